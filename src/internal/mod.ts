@@ -81,4 +81,3 @@ export {
   encodeHeaders,
   type Headers,
 } from "../../transports/http/http2/hpack.ts";
-export { detectHttpVersion } from "../../transports/http/http_version.ts";

@@ -1,8 +1,6 @@
 /**
  * A server for HTTP/2 with prior knowledge or with mutual TLS. It limits the
- * connections, and passes every request to the transport's Hono app. Clients may
- * also send single requests with HTTP/1.1, because `fetch` uses it on most
- * runtimes.
+ * connections, and passes every request to the transport's Hono app.
  *
  * @module
  */
@@ -23,8 +21,6 @@ import {
 } from "../link/channel.ts";
 import { type HandshakeLimits, Handshakes, listenOn } from "../node/sockets.ts";
 import { listenTls, type TlsSource } from "../node/tls.ts";
-import { serveHttp1 } from "./http1_connection.ts";
-import { detectHttpVersion } from "./http_version.ts";
 import { requestOf } from "./requests.ts";
 import type { Sender, StreamControl } from "./sender.ts";
 import { encodeGoaway, WINDOW_BYTES } from "./streams.ts";
@@ -38,7 +34,7 @@ export interface Http2ServerOptions extends HandshakeLimits {
   readonly tls: TlsSource | undefined;
   /** Maximum number of connections. */
   readonly maxConnections: number;
-  /** Handles every request. With HTTP/2, both bodies are streamed. */
+  /** Handles every request. Both bodies are streamed. */
   readonly respond: (
     request: Request,
     sender: Sender,
@@ -47,7 +43,7 @@ export interface Http2ServerOptions extends HandshakeLimits {
 
 /** Limits of a connection. A frame stream gets more after its handshake. */
 const LIMITS = {
-  // One call carries the frames of a host. The others are single requests.
+  // One call carries the frames of a host. A proxy may carry several hosts.
   maxCalls: 8,
   window: 65_535,
   maxReceived: 1 << 20,
@@ -80,7 +76,7 @@ export async function listenHttp2(
     const listening = await listenTls(at, {
       ...options,
       tls,
-      alpn: ["h2", "http/1.1"],
+      alpn: "h2",
       refusal: ({ code, message }) => encodeGoaway(`${code}: ${message}`),
     }, { accept, refused: events.refused });
     close = () => listening.close();
@@ -95,12 +91,10 @@ export async function listenHttp2(
 }
 
 /** An open connection. */
-interface Connection extends Sender {
+interface Connection extends Omit<Sender, "openStream"> {
   readonly socket: Socket;
   /** The open frame streams. Some proxies use one connection for several hosts. */
   readonly frameStreams: Set<Http2Call>;
-  /** True if the peer has sent a successful single request. */
-  hasRequests: boolean;
   /** True if the peer has sent the hello of a host. */
   isHost: boolean;
   /**
@@ -129,12 +123,10 @@ class ServerConnections {
   ) {
     this.#options = options;
     this.#events = events;
-    this.#silent = new Handshakes(options, (connection, code) => {
-      // After the last request, some clients keep the connection open for a while.
-      const isIdle = connection.hasRequests && code === "handshakeTimeout";
-      if (isIdle) connection.socket.destroy();
-      else this.#drop(connection, code);
-    }, ({ isHost }) => isHost);
+    this.#silent = new Handshakes(
+      options,
+      (connection, code) => this.#drop(connection, code),
+    );
   }
 
   add(socket: Socket): void {
@@ -146,12 +138,7 @@ class ServerConnections {
       remote,
       checkPeer: (address) =>
         tls === undefined ? null : tls.distrustOf(socket, address),
-      greeted() {
-        connection.isHost = true;
-        connection.unknownCalls = 0;
-      },
       frameStreams: new Set(),
-      hasRequests: false,
       isHost: false,
       unknownCalls: 0,
       countedSinceMs: 0,
@@ -167,32 +154,13 @@ class ServerConnections {
       return this.#drop(connection, "tooManyConnections");
     }
     this.#silent.start(connection);
-    detectHttpVersion(socket, (version) => {
-      if (version === 1) this.#serveHttp1(connection);
-      else this.#serveHttp2(connection);
-    });
-  }
-
-  #serveHttp2(connection: Connection): void {
-    new Http2Connection(connection.socket, {
+    new Http2Connection(socket, {
       ...LIMITS,
       open: (call, headers) => this.#serve(call, headers, connection),
       // The connection closes the socket itself.
       failed: () => {
         if (!this.#silent.finish(connection)) return;
         this.#report(connection, "malformedFrame");
-      },
-    });
-  }
-
-  #serveHttp1(connection: Connection): void {
-    const { handshakeTimeoutMs } = this.#options;
-    serveHttp1(connection.socket, {
-      idleMs: handshakeTimeoutMs,
-      respond: async (request) => {
-        const response = await this.#respond(request, connection);
-        this.#countRequest(response, connection);
-        return response;
       },
     });
   }
@@ -235,15 +203,10 @@ class ServerConnections {
     const closed = new Promise<void>((resolve) => {
       markClosed = resolve;
     });
-    let stream: StreamControl | undefined;
-    const { checkPeer, greeted, remote } = connection;
-    const openStream = () =>
-      stream ??= this.#openStream(call, connection, closed);
-    this.#respond(request, { checkPeer, greeted, openStream, remote })
-      .then((response) => {
-        if (stream === undefined) this.#countRequest(response, connection);
-        return sendResponse(call, response, closed);
-      })
+    const { checkPeer, remote } = connection;
+    const openStream = () => this.#openStream(call, connection, closed);
+    this.#respond(request, { checkPeer, openStream, remote })
+      .then((response) => sendResponse(call, response, closed))
       .catch(() => call.cancel());
     return {
       ...handler,
@@ -266,18 +229,6 @@ class ServerConnections {
     }
   }
 
-  /**
-   * Each successful single request of a host restarts the timer of the
-   * connection. Such a request must never stop the timer. Otherwise, a client
-   * could keep a connection open forever with one request.
-   */
-  #countRequest({ status }: Response, connection: Connection): void {
-    if (status !== 200) return;
-    connection.hasRequests = true;
-    const isTimed = connection.isHost && this.#silent.finish(connection);
-    if (isTimed) this.#silent.start(connection);
-  }
-
   /** @param closed Resolves when the call is over. */
   #openStream(
     call: Http2Call,
@@ -293,7 +244,8 @@ class ServerConnections {
         // Before the handshake, the peer may send at most 64 KiB more than this
         // host has read.
         call.widen(WINDOW_BYTES);
-        connection.greeted();
+        connection.isHost = true;
+        connection.unknownCalls = 0;
       },
       async linger() {
         const timer = setTimeout(() => call.cancel(), LINGER_MS);
@@ -320,7 +272,7 @@ class ServerConnections {
 }
 
 const REASONS: Partial<Readonly<Record<RefusalCode, string>>> = {
-  malformedFrame: "the peer does not use HTTP correctly",
+  malformedFrame: "the peer does not use HTTP/2 correctly",
   handshakeTimeout: "the peer opened no frame stream in time",
   tooManyConnections: "too many connections are open",
 };

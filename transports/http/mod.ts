@@ -9,11 +9,8 @@
  * server must support HTTP/2 and stream the request bodies. Pass its requests to
  * {@linkcode HttpTransport.fetch}.
  *
- * Some runtimes, such as Workers, cannot open HTTP/2 sessions. On these
- * runtimes, set the option `fetch`. The transport then sends single `POST`
- * requests, one at a time for each connection. All hosts accept such requests,
- * with HTTP/1.1 and HTTP/2. If a host uses `tls`, the requests must come with a
- * certificate for the sender's address.
+ * For servers, proxies and runtimes without HTTP/2, such as Workers, use
+ * `@balsa/raft/transports/websocket`.
  *
  * If a handshake is refused, the HTTP status shows the reason: 403 for a wrong
  * deployment, a wrong secret or a request from a web page, 409 for an
@@ -32,11 +29,7 @@
  */
 import type { Hono } from "hono";
 import * as z from "zod";
-import {
-  callback,
-  type OptionShape,
-  parseOptions,
-} from "../../src/codec/options.ts";
+import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import {
   CONFIGURING,
@@ -53,10 +46,8 @@ import {
 } from "../node/exposure.ts";
 import { findIps } from "../node/names.ts";
 import { type TlsOptions, TlsSource } from "../node/tls.ts";
-import { noop, Tasks } from "../../src/util/tasks.ts";
 import { dialHttp2 } from "./http2_client.ts";
 import { type Http2ServerOptions, listenHttp2 } from "./http2_server.ts";
-import { type Fetch, PostClient } from "./posts.ts";
 import { createApp, type RouteEnv } from "./routes.ts";
 import { DEFAULT_PATH } from "./streams.ts";
 import type {
@@ -91,17 +82,6 @@ export interface HttpTransportOptions
    * because the clients of that server can reach the transport. Default `false`.
    */
   readonly mounted?: boolean | undefined;
-  /**
-   * Sends messages with this function instead of HTTP/2 streams, in single
-   * `POST` requests. Usually the global `fetch`. The URLs begin with `http:`.
-   * For HTTPS, pass a function that replaces `http:` by `https:`. Each ping is
-   * also a request, so a longer `keepaliveMs` reduces the number of requests.
-   * The global `fetch` refuses some ports, for example 10080. Cannot be
-   * combined with `tls`. Default: HTTP/2 streams.
-   */
-  readonly fetch?:
-    | ((url: string, init: RequestInit) => Promise<Response>)
-    | undefined;
 }
 
 const OPTIONS = z.strictObject(
@@ -114,7 +94,6 @@ const OPTIONS = z.strictObject(
     path: z.string().regex(/^\/[^?#\s*:]*$/, { error: "an absolute path" })
       .default(DEFAULT_PATH),
     mounted: z.boolean().default(false),
-    fetch: callback<Fetch>().optional(),
   } satisfies OptionShape<HttpTransportOptions>,
 );
 
@@ -143,26 +122,16 @@ export class HttpTransport extends LinkTransport {
   async fetch(request: Request): Promise<Response> {
     return await this.#sockets.app.fetch(request, {});
   }
-
-  /** Stops the transport. Idempotent. */
-  override async close(): Promise<void> {
-    await super.close();
-    await this.#sockets.ending.idle();
-  }
 }
 
 /** Provides HTTP/2 streams as channels. */
 class HttpSockets implements SocketFactory {
   /** Handles all requests, on the transport's own port or mounted. */
   readonly app: Hono<RouteEnv>;
-  /** The last requests of closed connections. */
-  readonly ending: Tasks = new Tasks(noop);
   readonly #path: string;
   readonly #server: Http2ServerOptions;
   readonly #isMounted: boolean;
   readonly #isLocalOnly: boolean;
-  /** Sends single requests. Without it, the transport uses HTTP/2 streams. */
-  readonly #fetch: HttpTransportOptions["fetch"];
   /**
    * Receives the connections from the routes. `undefined` if the transport is
    * not running.
@@ -172,19 +141,15 @@ class HttpSockets implements SocketFactory {
   constructor(options: z.output<typeof OPTIONS>, config: LinkConfig) {
     this.#isMounted = options.mounted;
     this.#isLocalOnly = isLocalOnly(options);
-    const { fetch, path, tls } = options;
-    this.#fetch = fetch;
-    if (tls !== undefined && (this.#isMounted || fetch !== undefined)) {
-      const other = this.#isMounted ? "mounted" : "fetch";
+    const { path, tls } = options;
+    if (tls !== undefined && this.#isMounted) {
       throw new RangeError(
-        `${CONFIGURING}: \`tls\` cannot be combined with \`${other}\``,
+        `${CONFIGURING}: \`tls\` cannot be combined with \`mounted\``,
       );
     }
     const accept = (channel: ByteChannel) => this.#accept(channel);
-    // If a client sends no request for this time, it has given up.
-    const fetchTimeoutMs = 2 * config.keepaliveMs * config.maxMissedPings;
     this.#path = path;
-    this.app = createApp({ path, accept, fetchTimeoutMs });
+    this.app = createApp({ path, accept });
     this.#server = {
       tls: tls === undefined ? undefined : new TlsSource(tls),
       handshakeTimeoutMs: config.handshakeTimeoutMs,
@@ -196,12 +161,7 @@ class HttpSockets implements SocketFactory {
   }
 
   dial(at: DialTarget, signal: AbortSignal): Promise<ByteChannel> {
-    const fetch = this.#fetch;
-    const path = this.#path;
-    const { tls } = this.#server;
-    if (fetch === undefined) return dialHttp2(at, { path, signal, tls });
-    const options = { fetch, path, tasks: this.ending };
-    return Promise.resolve(new PostClient(at, options));
+    return dialHttp2(at, { path: this.#path, signal, tls: this.#server.tls });
   }
 
   get credentials(): TlsSource | undefined {

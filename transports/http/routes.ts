@@ -1,23 +1,20 @@
 /**
  * The Hono app of the transport. It gets every request, from the transport's own
  * server or from the server on which the transport is mounted. Frame streams
- * need a server that streams request bodies. Connections that consist of single
- * requests work on any server.
+ * need a server that streams request bodies.
  *
  * @module
  */
 import { type Context, Hono, type Next } from "hono";
-import {
-  CONNECTION_HEADER,
-  PostServer,
-  type PostServerOptions,
-} from "./posts.ts";
+import type { ByteChannel } from "../link/channel.ts";
 import type { Sender } from "./sender.ts";
 import { StreamChannel } from "./stream_channel.ts";
 
 /** Options of the routes. */
-export interface RouteOptions extends PostServerOptions {
-  /** Path for frame streams and for connections of single requests. */
+export interface RouteOptions {
+  /** Takes a new connection. Returns false if the transport is not running. */
+  readonly accept: (channel: ByteChannel) => boolean;
+  /** Path for frame streams. */
   readonly path: string;
 }
 
@@ -30,17 +27,9 @@ export interface RouteEnv {
 /** Creates the app. */
 export function createApp(options: RouteOptions): Hono<RouteEnv> {
   const { accept, path } = options;
-  const posts = new PostServer(options);
   const app = new Hono<RouteEnv>();
   app.post(path, refuseWebPages);
-  app.post(path, async ({ env, req }, next) => {
-    if (req.header(CONNECTION_HEADER) === undefined) return await next();
-    return await posts.respond(req.raw, env.sender);
-  });
   app.post(path, ({ env: { sender }, req: { raw: { body } } }) => {
-    if (sender !== undefined && sender.openStream === undefined) {
-      return problem(505, "Cannot connect: a frame stream needs HTTP/2");
-    }
     if (body === null) {
       return problem(400, "Cannot connect: the request has no body");
     }

@@ -11,16 +11,10 @@ export interface Sender extends Required<Pick<ByteChannel, "checkPeer">> {
   /** Address of the peer, for log messages. */
   readonly remote: string;
   /**
-   * Called for each request that belongs to a connection whose hello was read.
-   * If the hosts use a shared secret, the peer has proved that it knows the
-   * secret.
-   */
-  readonly greeted: () => void;
-  /**
    * Declares that the request is a frame stream, so that the server keeps its
-   * connection open. Missing with HTTP/1.1, which cannot carry frame streams.
+   * connection open.
    */
-  readonly openStream?: () => StreamControl;
+  readonly openStream: () => StreamControl;
 }
 
 /** Controls the HTTP/2 stream below a request and its response. */

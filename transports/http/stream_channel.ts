@@ -33,7 +33,7 @@ export class StreamChannel implements ByteChannel {
   constructor(body: ReadableStream<Uint8Array>, sender: Sender | undefined) {
     this.remote = sender?.remote ?? "http";
     if (sender !== undefined) this.checkPeer = sender.checkPeer;
-    this.#stream = sender?.openStream?.();
+    this.#stream = sender?.openStream();
     this.#reader = body.getReader();
     this.response = new Promise((resolve) => {
       this.#respond = resolve;

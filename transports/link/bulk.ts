@@ -291,13 +291,9 @@ export async function receiveSnapshot(
 ): Promise<void> {
   const watch = new Watch(channel, config);
   const writer = new FrameWriter(channel);
-  // If the sender uses single HTTP requests, the receiver responds to them with
-  // these frames while it is busy. The HTTP server closes a connection that has
-  // had no response for `handshakeTimeoutMs`, so send the frames more often.
-  const pulseMs = Math.min(config.keepaliveMs, config.handshakeTimeoutMs / 3);
   const pulse = new Ticker({
     clock: config.clock,
-    tickMs: pulseMs,
+    tickMs: config.keepaliveMs,
     onTick: () => {
       if (!writer.isBusy) writer.write(PONG).catch(() => channel.destroy());
     },

@@ -114,23 +114,19 @@ export interface HandshakeLimits {
 export class Handshakes<T> {
   readonly #limits: HandshakeLimits;
   readonly #drop: (connection: T, code: RefusalCode) => void;
-  readonly #isKnown: (connection: T) => boolean;
   /** The timer of each connection. */
   readonly #timers = new Map<T, ReturnType<typeof setTimeout>>();
 
   /**
    * Creates the object. It calls `drop` for each connection that exceeds a
-   * limit. If there are too many connections, it first drops those for which
-   * `isKnown` returns false.
+   * limit.
    */
   constructor(
     limits: HandshakeLimits,
     drop: (connection: T, code: RefusalCode) => void,
-    isKnown: (connection: T) => boolean = () => false,
   ) {
     this.#limits = limits;
     this.#drop = drop;
-    this.#isKnown = isKnown;
   }
 
   /**
@@ -142,9 +138,7 @@ export class Handshakes<T> {
     const { handshakeTimeoutMs, maxHalfOpen, random } = this.#limits;
     const running = this.running();
     if (running.length >= maxHalfOpen) {
-      const unknown = running.filter((other) => !this.#isKnown(other));
-      const victims = unknown.length > 0 ? unknown : running;
-      const victim = victims[Math.floor(random() * victims.length)];
+      const victim = running[Math.floor(random() * running.length)];
       if (victim !== undefined) this.#end(victim, "tooManyConnections");
     }
     const timer = setTimeout(

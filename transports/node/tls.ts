@@ -202,8 +202,8 @@ export async function dialTls(
 /** Options of {@linkcode listenTls}. */
 export interface TlsListenOptions extends HandshakeLimits {
   readonly tls: TlsSource;
-  /** The ALPN names of the protocols that the caller supports. */
-  readonly alpn?: readonly string[];
+  /** The ALPN name of the protocol that the caller supports. */
+  readonly alpn?: string;
   /** Encodes the response to a peer that is refused. */
   readonly refusal: (objection: Objection) => Uint8Array;
 }
@@ -269,7 +269,7 @@ class TlsListener {
     this.#credentials = credentials;
     this.#server = createServer({
       ...tlsSettings(credentials),
-      ...alpn === undefined ? {} : { ALPNProtocols: [...alpn] },
+      ...alpn === undefined ? {} : { ALPNProtocols: [alpn] },
     });
     this.#server.on("secureConnection", (socket) => this.#secured(socket));
     this.#server.on("tlsClientError", (error, socket) => {

@@ -15,7 +15,6 @@ import { finished } from "node:stream/promises";
 import { setImmediate } from "node:timers/promises";
 import {
   describeFailure,
-  detectHttpVersion,
   messageOf,
   NOT_CACHED,
   Problem,
@@ -28,6 +27,7 @@ import {
   Connections,
   isHealthCheck,
 } from "./connections.ts";
+import { detectHttpVersion } from "./http_version.ts";
 import { type PortTlsOptions, TlsHandshakes } from "./tls.ts";
 
 /** What the server passes to the handler besides the `Request`. */

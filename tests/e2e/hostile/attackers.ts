@@ -369,8 +369,6 @@ async function sendRequest(
   const stream = session.request({
     ":method": pick(draw, ["GET", "POST", "PUT", "DELETE", "OPTIONS", "x"]),
     ":path": pick(draw, [PATH, `${PATH}/`, "/", "//[", "*", "/%ff?%"]),
-    "balsa-connection": pick(draw, ["", "0", crypto.randomUUID()]),
-    "balsa-request": pick(draw, ["0", "1", "-1", "end"]),
   }, { endStream: false });
   await new Promise<void>((resolve) => {
     stream.once("end", resolve);

@@ -139,10 +139,6 @@ describe("the HTTP port", () => {
       [{ ":method": "GET", ":path": PATH }, [405]],
       [{ ":method": "TRACE", ":path": "/" }, [400, 404]],
       [{ ":method": "POST", ":path": "/else" }, [404]],
-      [
-        { ":method": "POST", ":path": PATH, "balsa-connection": "single" },
-        [404],
-      ],
     ] as const;
     for (const [headers, statuses] of cases) {
       const session = connect(`http://${target.address}`);
@@ -161,34 +157,12 @@ describe("the HTTP port", () => {
     await unharmed();
   });
 
-  it("responds to requests with HTTP/1.1 for other routes and for frame streams with an error status", async () => {
-    const id = "balsa-connection: single\r\n";
-    const cases = [
-      ["GET /", "", "404"],
-      [`GET ${PATH}`, "", "405"],
-      [`POST ${PATH}`, "", "505"],
-      [`POST ${PATH}`, id, "404"],
-    ];
-    for (const [route, headers, status] of cases) {
-      const socket = await RawSocket.open(target.address);
-      const text =
-        `${route} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n${headers}\r\n`;
-      socket.write(new TextEncoder().encode(text));
-      await socket.closed();
-      const answer = new TextDecoder().decode(await socket.read(12));
-      assertEquals([route, answer], [route, `HTTP/1.1 ${status}`]);
-    }
-    await unharmed();
-  });
-
   it("disconnects a client that repeats requests without a hello, or sends long headers", async () => {
     const stream = { ":path": PATH, ":method": "POST" };
-    const single = { ...stream, "balsa-connection": "" };
     const cases = [
       [11, repeatCall({ ":path": "/" }, 17)],
       [11, repeatCall(stream, 17)],
-      [11, repeatCall(single, 17)],
-      [9, repeatCall({ ...single, name: "x".repeat(16_230) }, 1)],
+      [9, repeatCall({ ...stream, name: "x".repeat(16_278) }, 1)],
     ] as const;
     for (const [code, bytes] of cases) {
       const socket = await RawSocket.open(target.address);
@@ -199,36 +173,6 @@ describe("the HTTP port", () => {
       assertEquals([answer.at(-14), answer.at(-1)], [7, code]);
     }
     await unharmed();
-  });
-
-  it("disconnects a client with HTTP/1.1 that does not wait for each response", async () => {
-    const socket = await RawSocket.open(target.address);
-    const request = "GET / HTTP/1.1\r\nhost: a\r\n\r\n";
-    socket.write(new TextEncoder().encode(request.repeat(3)));
-    assertEquals((await socket.read(Infinity)).length, 0);
-    await unharmed();
-  });
-
-  it("keeps the connection of a host that uses `fetch` when many silent connections arrive", async () => {
-    const { address, transport } = await host({ maxHalfOpen: 8 });
-    const socket = await RawSocket.open(address);
-    const id = crypto.randomUUID();
-    const post = (headers: string, body: Uint8Array) => {
-      const head = `POST ${PATH} HTTP/1.1\r\nhost: a\r\n` +
-        `balsa-connection: ${id}\r\ncontent-length: ${body.length}\r\n`;
-      socket.write(new TextEncoder().encode(`${head}${headers}\r\n\r\n`));
-      socket.write(body);
-    };
-    const hello = { target: address, from: FROM, deployment: DEPLOYMENT };
-    post("balsa-request: 0", helloOf(hello));
-    await socket.read(1);
-    const silent: RawSocket[] = [];
-    for (let i = 0; i < 60; i++) silent.push(await RawSocket.open(address));
-    post("balsa-request: 1\r\nconnection: close", new Uint8Array());
-    const answers = new TextDecoder().decode(await socket.read(Infinity));
-    assertEquals(answers.match(/HTTP\/1.1 200/g)?.length, 2);
-    for (const socket of silent) await socket.destroy();
-    await transport.close();
   });
 
   it("closes silent connections to make room for new ones", async () => {
@@ -296,21 +240,6 @@ describe("the time limit of the HTTP port", () => {
     const socket = await RawSocket.open(target.address);
     await socket.closed();
     await eventually("a report", () => target.refusals.length > count);
-    await unharmed();
-  });
-
-  it("disconnects a client that does not finish a request with HTTP/1.1", async () => {
-    const head = `POST ${PATH} HTTP/1.1\r\nhost: a\r\n`;
-    const id = "balsa-connection: 00000000-0000-0000-0000-000000000000\r\n" +
-      "balsa-request: 0\r\ncontent-length: 1000\r\n\r\n\0";
-    for (const text of [head, head + id]) {
-      const count = target.refusals.length;
-      const socket = await RawSocket.open(target.address);
-      socket.write(new TextEncoder().encode(text));
-      await socket.closed();
-      await eventually("a report", () => target.refusals.length > count);
-      assertEquals(codesSince(count)[0], "handshakeTimeout");
-    }
     await unharmed();
   });
 
@@ -420,11 +349,8 @@ describe("a peer of the HTTP transport", () => {
         stream.respond({ ":status": status });
         stream.end();
       });
-      const fetch = () => Promise.resolve(new Response(null, { status }));
-      for (const options of [{}, { fetch }]) {
-        const reason = await stateAfter(proxy.address, "unreachable", options);
-        assert(reason.includes(`${status}`), reason);
-      }
+      const reason = await stateAfter(proxy.address, "unreachable");
+      assert(reason.includes(`${status}`), reason);
       await proxy.close();
     }
   });

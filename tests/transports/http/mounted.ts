@@ -1,6 +1,5 @@
 /** HTTP transports that are mounted on other web servers. */
-import { createServer } from "node:http";
-import { createServer as createHttp2Server } from "node:http2";
+import { createServer, type Http2Server } from "node:http2";
 import { getRequestListener } from "@hono/node-server";
 import { HttpTransport } from "../../../transports/http/mod.ts";
 import type {
@@ -49,33 +48,13 @@ export async function denoServe(
 }
 
 /** The Hono adapter for `node:http2`. */
-export function nodeServe(address: string, fetch: Handle): Promise<Server> {
-  const create = () => createHttp2Server(getRequestListener(fetch));
-  return listen(address, create, "session");
-}
-
-/** The Hono adapter for HTTP/1.1. */
-export function http1Serve(address: string, fetch: Handle): Promise<Server> {
-  const create = () => createServer(getRequestListener(fetch));
-  return listen(address, create, "connection");
-}
-
-interface NodeServer {
-  on(event: "error", listener: (error: Error) => void): unknown;
-  on(event: string, listener: (peer: { destroy(): void }) => void): unknown;
-  listen(at: { host: string; port: number }, listener: () => void): unknown;
-  close(listener: () => void): unknown;
-}
-
-/** `opened` is the event for a new session or connection. */
-async function listen(
+export async function nodeServe(
   address: string,
-  create: () => NodeServer,
-  opened: "session" | "connection",
+  fetch: Handle,
 ): Promise<Server> {
   for (;;) {
     try {
-      return await listenOnce(address, create(), opened);
+      return await listenOnce(address, createServer(getRequestListener(fetch)));
     } catch (error) {
       // The port of a server that was just closed may not be free yet.
       const isBusy = error instanceof Error && "code" in error &&
@@ -86,13 +65,9 @@ async function listen(
   }
 }
 
-function listenOnce(
-  address: string,
-  server: NodeServer,
-  opened: "session" | "connection",
-): Promise<Server> {
+function listenOnce(address: string, server: Http2Server): Promise<Server> {
   const peers = new Set<{ destroy(): void }>();
-  server.on(opened, (peer) => peers.add(peer));
+  server.on("session", (peer) => peers.add(peer));
   const close = () =>
     new Promise<void>((resolve) => {
       server.close(() => resolve());

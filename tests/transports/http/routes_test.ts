@@ -21,7 +21,6 @@ describe("the server of the HTTP transport", () => {
       "/",
       createApp({
         path: PATH,
-        fetchTimeoutMs: 60_000,
         accept(channel) {
           channel.sendVerdict?.(new Uint8Array(1), null).catch(() => {});
           return true;

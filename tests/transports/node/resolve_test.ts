@@ -36,7 +36,6 @@ type Create = (options: Options) => LinkTransport;
 const SECRET = "a shared secret with 32 bytes or more";
 const tcp: Create = (options) => new TcpTransport(options);
 const http: Create = (options) => new HttpTransport(options);
-const posts: Create = (options) => new HttpTransport({ ...options, fetch });
 
 /** The port of all hosts, which listen on different loopback addresses. */
 let port = 0;
@@ -121,7 +120,7 @@ async function assertFails(
   assertMentions(error.message, ...facts);
 }
 
-for (const [kind, create] of Object.entries({ tcp, http, posts })) {
+for (const [kind, create] of Object.entries({ tcp, http })) {
   describe(`resolve() over ${kind}`, () => {
     useNetwork();
 
