@@ -16,7 +16,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   callback,
   type OptionShape,
@@ -104,17 +104,15 @@ const AMOUNT = z.custom<number>(
 
 const OPTIONS = z.strictObject(
   {
-    onFlush: callback<MemoryStorageOptions["onFlush"]>().optional(),
-    capacityBytes: AMOUNT.default(
-      Infinity,
-    ),
-    tailBytes: wholeNumber(0).default(4 << 20),
+    onFlush: z.optional(callback<MemoryStorageOptions["onFlush"]>()),
+    capacityBytes: z._default(AMOUNT, Infinity),
+    tailBytes: z._default(wholeNumber(0), 4 << 20),
   } satisfies OptionShape<MemoryStorageOptions>,
 );
 
 const CRASH_OPTIONS = z.strictObject(
   {
-    keepUnflushed: AMOUNT.default(0),
+    keepUnflushed: z._default(AMOUNT, 0),
   } satisfies OptionShape<CrashOptions>,
 );
 

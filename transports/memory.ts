@@ -15,7 +15,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { unlessAborted } from "../src/util/aborts.ts";
 import { copyEnvelope, envelopesBytes } from "../src/contracts/envelopes.ts";
 import { isRaftError, RaftError } from "../src/contracts/errors.ts";
@@ -82,21 +82,23 @@ export interface MemoryTransportOptions {
 
 const NETWORK_OPTIONS = z.strictObject(
   {
-    schedule: callback<(deliver: () => void) => void>().optional(),
-    wire: z.boolean().default(false),
-    maxQueueBytes: wholeNumber().default(32 << 20),
-    random: callback<() => number>().default(() => Math.random),
+    schedule: z.optional(callback<(deliver: () => void) => void>()),
+    wire: z._default(z.boolean(), false),
+    maxQueueBytes: z._default(wholeNumber(), 32 << 20),
+    random: z._default(callback<() => number>(), () => Math.random),
   } satisfies OptionShape<MemoryNetworkOptions>,
 );
 
 const TRANSPORT_OPTIONS = z.strictObject(
   {
-    protocol: z.strictObject({ min: wholeNumber(), max: wholeNumber() })
-      .default(PROTOCOL_VERSIONS),
+    protocol: z._default(
+      z.strictObject({ min: wholeNumber(), max: wholeNumber() }),
+      PROTOCOL_VERSIONS,
+    ),
   } satisfies OptionShape<MemoryTransportOptions>,
 );
 
-const PROBABILITY = z.number().min(0).max(1).optional();
+const PROBABILITY = z.optional(z.number().check(z.minimum(0), z.maximum(1)));
 
 const FAULTS = z.strictObject(
   {

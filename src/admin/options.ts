@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   callback,
   type OptionShape,
@@ -120,17 +120,18 @@ const tokens = z.custom<Tokens>(
 
 const OPTIONS = z.strictObject(
   {
-    token: tokens.optional(),
-    readToken: tokens.optional(),
-    anonymous: z.enum(["none", "read", "all"]).optional(),
-    hostNames: z.array(text(255)).optional(),
-    timeoutMs: wholeNumber().default(5_000),
-    title: text(100).default("Cluster"),
-    group: wholeNumber(0).optional(),
-    namesAreNumbers: z.boolean().optional(),
-    problemOf: callback<(group: number) => GroupProblem | undefined>()
-      .optional(),
-    traffic: withMethods<Traffic>("succeeded", "failed", "latest").optional(),
+    token: z.optional(tokens),
+    readToken: z.optional(tokens),
+    anonymous: z.optional(z.enum(["none", "read", "all"])),
+    hostNames: z.optional(z.array(text(255))),
+    timeoutMs: z._default(wholeNumber(), 5_000),
+    title: z._default(text(100), "Cluster"),
+    group: z.optional(wholeNumber(0)),
+    namesAreNumbers: z.optional(z.boolean()),
+    problemOf: z.optional(
+      callback<(group: number) => GroupProblem | undefined>(),
+    ),
+    traffic: z.optional(withMethods<Traffic>("succeeded", "failed", "latest")),
   } satisfies OptionShape<AdminOptions>,
 );
 

@@ -7,7 +7,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { findCatalog, isCatalog } from "../catalog/registry.ts";
 import type { Catalog } from "../catalog/types.ts";
 import {
@@ -112,10 +112,10 @@ const OPTIONS = z.strictObject(
       error:
         "a directory, a function, or an object with the methods write, list and delete",
     }),
-    everyMs: wholeNumber(1_000).default(3_600_000),
-    keep: wholeNumber().optional(),
-    signal: abortSignal().optional(),
-    clock: CLOCK.default(systemClock),
+    everyMs: z._default(wholeNumber(1_000), 3_600_000),
+    keep: z.optional(wholeNumber()),
+    signal: z.optional(abortSignal()),
+    clock: z._default(CLOCK, systemClock),
   } satisfies OptionShape<BackupScheduleOptions>,
 );
 const TARGET = z.object({

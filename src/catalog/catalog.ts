@@ -4,7 +4,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { callback, parseOptions, withMethods } from "../codec/options.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { MemberStatus } from "../contracts/status.ts";
@@ -53,11 +53,11 @@ const POLL_MS = 25;
 const { group: _, ...OWN_GROUP_OPTIONS } = GROUP_OPTIONS;
 const OPTIONS = z.strictObject({
   ...OWN_GROUP_OPTIONS,
-  machine: withMethods<KvMachine>("changed", "entries").optional(),
+  machine: z.optional(withMethods<KvMachine>("changed", "entries")),
   newMachine: callback(),
-  groupOptions: callback().optional(),
-  onStart: callback().optional(),
-  onProblem: callback().optional(),
+  groupOptions: z.optional(callback()),
+  onStart: z.optional(callback()),
+  onProblem: z.optional(callback()),
 });
 const NAMED = z.object({ name: NAME });
 const CHANGE_OPTIONS = { ...WAIT_OPTIONS, once: null };

@@ -13,8 +13,9 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
+import { parseWith } from "../codec/parse.ts";
 import type { GroupId, MemberAddress } from "../core/types.ts";
 import { reservedKey } from "../machines/kv/key_order.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
@@ -44,7 +45,7 @@ export type Stage =
   }
   | { readonly stage: "active"; readonly group: GroupId };
 
-const STAGE: z.ZodType<Stage> = z.discriminatedUnion("stage", [
+const STAGE: z.ZodMiniType<Stage> = z.discriminatedUnion("stage", [
   z.object({ stage: z.literal("requested") }),
   z.object({
     stage: z.literal("bootstrapping"),
@@ -129,9 +130,10 @@ export class Entries {
     if (known?.revision === revision) return known;
     const common = { name, created: item.created, revision };
     try {
-      const stage = STAGE.parse(decodeCbor(item.value));
+      const stage = parseWith(STAGE, decodeCbor(item.value));
       if (deletion === null) return { ...stage, ...common };
-      const { deployment, isForced } = DELETION.parse(
+      const { deployment, isForced } = parseWith(
+        DELETION,
         decodeCbor(deletion.value),
       );
       // A restore or a forced new cluster has left the old members behind.

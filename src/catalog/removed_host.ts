@@ -7,7 +7,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import type { GroupStatus } from "../contracts/status.ts";
 import type { GroupId } from "../core/types.ts";
 import type { GroupHost } from "../host/raft_group.ts";
@@ -27,7 +27,7 @@ export interface Overview extends WantedMembers {
   }[];
 }
 
-const SCHEMA: z.ZodType<Overview> = z.object({
+const SCHEMA: z.ZodMiniType<Overview> = z.object({
   groups: z.array(z.object({ name: z.string(), group: z.int() })),
   removed: z.array(z.int()),
   members: z.array(z.object({

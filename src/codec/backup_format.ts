@@ -20,7 +20,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { sha256 } from "./checksum.ts";
 import { confStateFromArray, confStateToArray } from "./cbor.ts";
 import type { ConfState, GroupId, LogIndex, Term } from "../core/types.ts";
@@ -61,15 +61,15 @@ export interface BackupManifest {
 /** The latest time that a `Date` can represent. */
 const MAX_TIME_MS = 8_640_000_000_000_000;
 
-const natural = z.int().min(0);
+const natural = z.int().check(z.minimum(0));
 const manifestFrame = z.tuple([
   z.literal("manifest"),
-  z.string().min(1).max(1_024),
-  z.int().min(1),
+  z.string().check(z.minLength(1), z.maxLength(1_024)),
+  z.int().check(z.minimum(1)),
   natural,
   natural,
   z.unknown(),
-  natural.max(MAX_TIME_MS),
+  natural.check(z.maximum(MAX_TIME_MS)),
   z.literal(DIGEST_NAME),
 ]);
 const bodyFrame = z.union([

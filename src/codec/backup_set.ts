@@ -13,7 +13,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { sha256 } from "./checksum.ts";
 import { type BackupManifest, BackupReader } from "./backup_format.ts";
 import { joinBytes, startsWith, toHex } from "../util/bytes.ts";
@@ -23,7 +23,11 @@ import { SnapshotFrameReader, SnapshotFrameWriter } from "./snapshot_frames.ts";
 const SET_VERSION = 1;
 const MAGIC: Uint8Array = new TextEncoder().encode("BALSASET");
 
-const setFrame = z.tuple([z.literal("set"), z.int(), z.int().min(1)]);
+const setFrame = z.tuple([
+  z.literal("set"),
+  z.int(),
+  z.int().check(z.minimum(1)),
+]);
 const bodyFrame = z.union([
   z.tuple([z.literal("data"), z.instanceof(Uint8Array)]),
   z.tuple([z.literal("end")]),

@@ -5,7 +5,7 @@
  * ```ts ignore
  * const OPTIONS = z.strictObject({
  *   directory: text(),
- *   segmentBytes: wholeNumber(4096).default(64 << 20),
+ *   segmentBytes: z._default(wholeNumber(4096), 64 << 20),
  * } satisfies OptionShape<LogOptions>);
  *
  * const settings = parseOptions("Cannot open the log", OPTIONS, options);
@@ -15,13 +15,15 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
+import { toDotPath } from "zod/v4/core";
 import {
   closestTo,
   describeFound,
   describeValue,
 } from "../util/option_checks.ts";
 import { isUtf8Text, UTF8_TEXT } from "../util/utf8_text.ts";
+import { inEnglish } from "./parse.ts";
 
 /**
  * The schemas of the options `T`. With `satisfies`, the compiler reports an
@@ -34,7 +36,7 @@ export type OptionShape<
   Parsed extends Partial<Record<keyof T, unknown>> = Record<keyof T, unknown>,
 > = {
   readonly [Name in keyof Required<T>]:
-    & z.ZodType<Parsed[Name], T[Name]>
+    & z.ZodMiniType<Parsed[Name], T[Name]>
     & (undefined extends T[Name] ? AcceptsOmission : unknown);
 };
 
@@ -55,26 +57,35 @@ interface AcceptsOmission {
 }
 
 /** A safe integer from `least` to `most`. */
-export function wholeNumber(least = 1, most: number = Infinity): z.ZodInt {
+export function wholeNumber(
+  least = 1,
+  most: number = Infinity,
+): z.ZodMiniNumberFormat {
   const error = most === Infinity
     ? `a whole number of at least ${least}`
     : `a whole number from ${least} to ${most}`;
-  return z.int({ error }).min(least, { error }).max(most, { error });
+  return z.int({ error }).check(
+    z.minimum(least, { error }),
+    z.maximum(most, { error }),
+  );
 }
 
 /** A string that is not empty. Without `most`, its length has no limit. */
-export function text(most: number = Infinity): z.ZodString {
+export function text(most: number = Infinity): z.ZodMiniString<string> {
   const error = most === Infinity ? "at least 1" : `1 to ${most}`;
-  return z.string().min(1, { error }).max(most, { error });
+  return z.string().check(
+    z.minLength(1, { error }),
+    z.maxLength(most, { error }),
+  );
 }
 
 /** Like {@linkcode text}, for a name or an address that is sent to other hosts. */
-export function utf8Text(most?: number): z.ZodString {
-  return text(most).refine(isUtf8Text, { error: UTF8_TEXT });
+export function utf8Text(most?: number): z.ZodMiniString<string> {
+  return text(most).check(z.refine(isUtf8Text, { error: UTF8_TEXT }));
 }
 
 /** A function. Unlike `z.function`, the schema does not wrap it. */
-export function callback<T>(): z.ZodType<T, T> {
+export function callback<T>(): z.ZodMiniType<T, T> {
   return z.custom<T>((value) => typeof value === "function", {
     error: "a function",
     params: { isTypeError: true },
@@ -82,7 +93,7 @@ export function callback<T>(): z.ZodType<T, T> {
 }
 
 /** An `AbortSignal`. */
-export function abortSignal(): z.ZodType<AbortSignal, AbortSignal> {
+export function abortSignal(): z.ZodMiniType<AbortSignal, AbortSignal> {
   return z.custom<AbortSignal>((value) => value instanceof AbortSignal, {
     error: "an AbortSignal",
     params: { isTypeError: true },
@@ -92,7 +103,7 @@ export function abortSignal(): z.ZodType<AbortSignal, AbortSignal> {
 /** An implementation of the interface `T`. The object is not copied. */
 export function withMethods<T>(
   ...methods: readonly (keyof T & string)[]
-): z.ZodType<T, T> {
+): z.ZodMiniType<T, T> {
   return z.custom<T>().check(({ value, issues }) => {
     const missing = methods.filter((method) =>
       typeof Reflect.get(Object(value), method) !== "function"
@@ -117,7 +128,7 @@ export function withMethods<T>(
  * @throws {TypeError} If an option is unknown, missing or of the wrong type.
  * @throws {RangeError} If a value is not allowed.
  */
-export function parseOptions<Schema extends z.ZodType>(
+export function parseOptions<Schema extends z.ZodMiniType>(
   action: string,
   schema: Schema,
   options: unknown,
@@ -162,7 +173,9 @@ function withinUnion(issue: z.core.$ZodIssue): z.core.$ZodIssue[] {
 }
 
 /** Words the expectation of a schema that has no `error` of its own. */
-function expectation(issue: z.core.$ZodRawIssue): string | undefined {
+function expectation(
+  issue: z.core.$ZodRawIssue,
+): ReturnType<z.core.$ZodErrorMap> {
   switch (issue.code) {
     case "invalid_type":
       if (issue.expected === "boolean") return "true or false";
@@ -176,7 +189,7 @@ function expectation(issue: z.core.$ZodRawIssue): string | undefined {
     case "too_big":
       return `${issue.inclusive ? "at most" : "less than"} ${issue.maximum}`;
     default:
-      return undefined;
+      return inEnglish(issue);
   }
 }
 
@@ -192,7 +205,7 @@ function isTypeError(issue: z.core.$ZodIssue): boolean {
 function describeIssue(issue: z.core.$ZodIssue): string {
   const subject = issue.path.length === 0
     ? "the options are"
-    : z.core.toDotPath(issue.path);
+    : toDotPath(issue.path);
   const verb = issue.path.length === 0 ? "" : "is ";
   const found = describeInput(issue, verb);
   return `${subject} ${found}, expected ${issue.message}`;
@@ -224,7 +237,7 @@ function describeUnknown(
   issues: readonly z.core.$ZodIssue[],
   foreign: ForeignOptions | undefined,
 ): string {
-  const found = `there is no option "${z.core.toDotPath([...path, name])}"`;
+  const found = `there is no option "${toDotPath([...path, name])}"`;
   const parent = path.filter((key) => typeof key === "string").join(".");
   const all = optionsOf(schema, [], path);
   const siblings = all.filter((one) => one.slice(0, -1).join(".") === parent);
@@ -252,7 +265,7 @@ function describeUnknown(
   );
   return missing === undefined
     ? `${found}, expected one of ${siblings.map(nameOf).join(", ")}`
-    : `${found}, and "${z.core.toDotPath(missing.path)}" is missing`;
+    : `${found}, and "${toDotPath(missing.path)}" is missing`;
 }
 
 /**
@@ -267,26 +280,27 @@ function optionsOf(
 ): (readonly string[])[] {
   const within = (part: z.core.$ZodType, ...names: string[]) =>
     optionsOf(part, [...path, ...names], given);
-  if (schema instanceof z.ZodObject) {
+  if (schema instanceof z.ZodMiniObject) {
     return Object.entries<z.core.$ZodType>(schema.shape).flatMap((
       [name, option],
     ) => [[...path, name], ...within(option, name)]);
   }
-  if (schema instanceof z.ZodRecord) {
+  if (schema instanceof z.ZodMiniRecord) {
     const key = given[path.length];
     const isGiven = path.every((name, at) => name === given[at]);
     return isGiven && typeof key === "string"
-      ? within(schema.valueType, key)
+      ? within(schema.def.valueType, key)
       : [];
   }
-  if (schema instanceof z.ZodPipe) {
-    return [schema.in, schema.out].flatMap((side) => within(side));
+  if (schema instanceof z.ZodMiniPipe) {
+    return [schema.def.in, schema.def.out].flatMap((side) => within(side));
   }
-  if (schema instanceof z.ZodUnion) {
-    return schema.options.flatMap((option) => within(option));
+  if (schema instanceof z.ZodMiniUnion) {
+    return schema.def.options.flatMap((option) => within(option));
   }
-  const wraps = schema instanceof z.ZodOptional ||
-    schema instanceof z.ZodDefault || schema instanceof z.ZodPrefault ||
-    schema instanceof z.ZodReadonly || schema instanceof z.ZodArray;
-  return wraps ? within(schema.unwrap()) : [];
+  if (schema instanceof z.ZodMiniArray) return within(schema.def.element);
+  const wraps = schema instanceof z.ZodMiniOptional ||
+    schema instanceof z.ZodMiniDefault || schema instanceof z.ZodMiniPrefault ||
+    schema instanceof z.ZodMiniReadonly;
+  return wraps ? within(schema.def.innerType) : [];
 }

@@ -4,20 +4,22 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
+import { $ZodError } from "zod/v4/core";
 import type { ConfChange, ConfState } from "../core/types.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { Relay } from "../contracts/transport.ts";
+import { parseWith } from "./parse.ts";
 
 const MAX_MEMBERS = 1_000;
 /** The highest `clusterId` of a configuration. */
 const MAX_CLUSTER_ID = 2 ** 32 - 1;
 
-const id = z.int().min(1);
-const ids = z.array(id).max(MAX_MEMBERS);
-const address = z.string().min(1).max(512);
+const id = z.int().check(z.minimum(1));
+const ids = z.array(id).check(z.maxLength(MAX_MEMBERS));
+const address = z.string().check(z.minLength(1), z.maxLength(512));
 
-const storageId = z.string().min(1).max(128);
+const storageId = z.string().check(z.minLength(1), z.maxLength(128));
 
 const stepType = z.enum([
   "addVoter",
@@ -36,11 +38,11 @@ const confStep = z.union([
 
 const confChange = z.tuple([
   z.enum(["auto", "simple", "implicit", "explicit"]),
-  z.array(confStep).max(MAX_MEMBERS),
+  z.array(confStep).check(z.maxLength(MAX_MEMBERS)),
 ]);
 
 /** 0 means that the cluster id is unknown. */
-const clusterId = z.int().min(0).max(MAX_CLUSTER_ID);
+const clusterId = z.int().check(z.minimum(0), z.maximum(MAX_CLUSTER_ID));
 
 const confState = z.tuple([
   ids,
@@ -49,25 +51,25 @@ const confState = z.tuple([
   ids,
   ids,
   z.boolean(),
-  z.array(id).max(1_000_000),
-  z.array(z.tuple([id, address])).max(2 * MAX_MEMBERS),
-  z.int().min(0),
+  z.array(id).check(z.maxLength(1_000_000)),
+  z.array(z.tuple([id, address])).check(z.maxLength(2 * MAX_MEMBERS)),
+  z.int().check(z.minimum(0)),
   ids,
-  z.array(z.tuple([id, storageId])).max(2 * MAX_MEMBERS),
-  clusterId.optional(),
+  z.array(z.tuple([id, storageId])).check(z.maxLength(2 * MAX_MEMBERS)),
+  z.optional(clusterId),
   // Above 0 only after a restore from a backup.
-  z.int().min(0).optional(),
-  z.array(address).min(1).max(MAX_MEMBERS).optional(),
+  z.optional(z.int().check(z.minimum(0))),
+  z.optional(z.array(address).check(z.minLength(1), z.maxLength(MAX_MEMBERS))),
 ]);
 
 /** Validates the id of a data directory. */
 export function parseStorageId(input: unknown): string {
-  return storageId.parse(input);
+  return parseWith(storageId, input);
 }
 
 /** Validates a decoded membership change. */
 export function parseConfChange(input: unknown): ConfChange {
-  const [transition, steps] = confChange.parse(input);
+  const [transition, steps] = parseWith(confChange, input);
   return {
     transition,
     steps: steps.map(([type, member, text]) => {
@@ -106,7 +108,7 @@ export function parseConfState(input: unknown): ConfState {
     clusterId = 0,
     restoredThrough = 0,
     removedAddresses,
-  ] = confState.parse(input);
+  ] = parseWith(confState, input);
   return {
     version,
     voters,
@@ -143,10 +145,10 @@ export const MAX_HOST_MESSAGE_BYTES: number = 1 << 20;
 /** Type code, term and payload of each entry, in a flat list. */
 export type WireEntries = readonly (number | Uint8Array)[];
 
-const natural = z.int().min(0);
+const natural = z.int().check(z.minimum(0));
 const flag = z.boolean();
 const bytes = z.instanceof(Uint8Array);
-const bytesList = z.array(bytes).max(MAX_MESSAGE_COMMANDS);
+const bytesList = z.array(bytes).check(z.maxLength(MAX_MESSAGE_COMMANDS));
 
 /**
  * Checks the whole list at once, which takes 0.03 µs per entry. A schema for
@@ -157,19 +159,19 @@ const entryList = z.custom<WireEntries>(isEntryList, "not a list of entries");
 /** An encoded membership change, the expected version, and the `force` flag. */
 export type WireChange = readonly [Uint8Array, number | null, boolean];
 
-const proposedChange: z.ZodType<WireChange | null> = z.tuple([
+const proposedChange: z.ZodMiniType<WireChange | null> = z.nullable(z.tuple([
   bytes,
-  natural.nullable(),
+  z.nullable(natural),
   flag,
-]).nullable();
+]));
 
 /** The kinds of relays in the order of their codes, which never change. */
 const RELAYS = ["to", "from", "back"] as const;
 /** Kind, address, and the data directory of the original sender. */
 const relay = z.tuple([
-  z.int().min(0).max(RELAYS.length - 1),
+  z.int().check(z.minimum(0), z.maximum(RELAYS.length - 1)),
   address,
-  storageId.nullable(),
+  z.nullable(storageId),
 ]);
 
 /**
@@ -178,12 +180,12 @@ const relay = z.tuple([
  * as fast. They use the schema only to create the error for an invalid value.
  */
 export function parseId(input: unknown): number {
-  return isNatural(input) && input > 0 ? input : id.parse(input);
+  return isNatural(input) && input > 0 ? input : parseWith(id, input);
 }
 
 /** Validates an item of a message: a whole number of at least 0. */
 export function parseNatural(input: unknown): number {
-  return isNatural(input) ? input : natural.parse(input);
+  return isNatural(input) ? input : parseWith(natural, input);
 }
 
 function isNatural(input: unknown): input is number {
@@ -192,22 +194,22 @@ function isNatural(input: unknown): input is number {
 
 /** Validates an item of a message: a boolean. */
 export function parseFlag(input: unknown): boolean {
-  return typeof input === "boolean" ? input : flag.parse(input);
+  return typeof input === "boolean" ? input : parseWith(flag, input);
 }
 
 /** Validates an item of a message: a list of commands. */
 export function parseBytesList(input: unknown): readonly Uint8Array[] {
-  return bytesList.parse(input);
+  return parseWith(bytesList, input);
 }
 
 /** Validates an item of a message: the entries of an `appendEntries`. */
 export function parseEntryList(input: unknown): WireEntries {
-  return isEntryList(input) ? input : entryList.parse(input);
+  return isEntryList(input) ? input : parseWith(entryList, input);
 }
 
 /** Validates an item of a message: a proposed membership change. */
 export function parseProposedChange(input: unknown): WireChange | null {
-  return input === null ? null : proposedChange.parse(input);
+  return input === null ? null : parseWith(proposedChange, input);
 }
 
 /** Converts a relay to an array. */
@@ -219,7 +221,7 @@ export function relayToArray(value: Relay): unknown[] {
 /** Validates the relay of a message or a snapshot, which may be `null`. */
 export function parseRelay(input: unknown): Relay | undefined {
   if (input === null) return undefined;
-  const [code, at, disk] = relay.parse(input);
+  const [code, at, disk] = parseWith(relay, input);
   const type = RELAYS[code] ?? "to";
   return type === "from"
     ? { type, address: at, storageId: disk }
@@ -230,7 +232,7 @@ export function parseRelay(input: unknown): Relay | undefined {
 export function parseClusterId(input: unknown): number {
   return isNatural(input) && input <= MAX_CLUSTER_ID
     ? input
-    : clusterId.parse(input);
+    : parseWith(clusterId, input);
 }
 
 const frameItems = z.custom<readonly unknown[][]>(
@@ -240,7 +242,7 @@ const frameItems = z.custom<readonly unknown[][]>(
 
 /** Validates the outermost array of a frame of messages. */
 export function parseFrameItems(input: unknown): readonly unknown[][] {
-  return isFrameItems(input) ? input : frameItems.parse(input);
+  return isFrameItems(input) ? input : parseWith(frameItems, input);
 }
 
 /** Checks only the outermost array. Its items are checked separately. */
@@ -344,17 +346,18 @@ export const MAX_FEATURES = 32;
 /** The name of a feature: 1 to 32 visible ASCII characters. */
 export const FEATURE_NAME: RegExp = /^[\x21-\x7e]{1,32}$/;
 
-const featureNames = z.array(z.string().regex(FEATURE_NAME))
-  .max(MAX_FEATURES);
+const featureNames = z.array(z.string().check(z.regex(FEATURE_NAME))).check(
+  z.maxLength(MAX_FEATURES),
+);
 
 /** Validates a list of feature names. */
 export function parseFeatures(input: unknown): readonly string[] {
-  return featureNames.parse(input);
+  return parseWith(featureNames, input);
 }
 
 const PURPOSES = ["messages", "snapshot", "address"] as const;
-const shortText = z.string().max(512);
-const version = z.int().min(1).max(0xffff);
+const shortText = z.string().check(z.maxLength(512));
+const version = z.int().check(z.minimum(1), z.maximum(0xffff));
 
 // Later versions may append items to these arrays. Additional items are ignored
 // (H136).
@@ -362,28 +365,28 @@ const hello = z.tuple([
   z.literal(HELLO_MAGIC),
   version,
   version,
-  z.string().min(1).max(512),
+  z.string().check(z.minLength(1), z.maxLength(512)),
   address,
-  address.nullable(),
+  z.nullable(address),
   address,
-  z.int().min(0).max(PURPOSES.length - 1),
-  storageId.nullable(),
+  z.int().check(z.minimum(0), z.maximum(PURPOSES.length - 1)),
+  z.nullable(storageId),
 ], z.unknown());
 const accept = z.tuple([
   version,
-  address.nullable(),
-  storageId.nullable(),
-  featureNames.nullable(),
+  z.nullable(address),
+  z.nullable(storageId),
+  z.nullable(featureNames),
 ], z.unknown());
 const ownAddress = z.tuple([address], z.unknown());
 const refusal = z.tuple([shortText, shortText], z.unknown());
-const crc = z.int().min(0).max(0xffff_ffff);
-const snapshotToken = z.string().min(1).max(512);
+const crc = z.int().check(z.minimum(0), z.maximum(0xffff_ffff));
+const snapshotToken = z.string().check(z.minLength(1), z.maxLength(512));
 const snapshotStart = z.tuple([
   ...[id, id, id, id, id, id] as const,
   z.unknown(),
-  snapshotToken.nullable(),
-  natural.nullable(),
+  z.nullable(snapshotToken),
+  z.nullable(natural),
   z.unknown(),
 ]);
 const snapshotChunk = z.tuple([natural, bytes, crc]);
@@ -417,7 +420,7 @@ export function parseHello(input: unknown): Hello {
     target,
     purpose,
     disk,
-  ] = hello.parse(input);
+  ] = parseWith(hello, input);
   if (min > max) throw new Error("Cannot decode a hello: empty version range");
   return {
     versions: { min, max },
@@ -438,7 +441,7 @@ export function acceptToArray(value: Accept): unknown[] {
 
 /** Validates a decoded {@linkcode Accept}. */
 export function parseAccept(input: unknown): Accept {
-  const [chosen, clientAddress, disk, features] = accept.parse(input);
+  const [chosen, clientAddress, disk, features] = parseWith(accept, input);
   return {
     version: chosen,
     clientAddress,
@@ -449,19 +452,19 @@ export function parseAccept(input: unknown): Accept {
 
 /** Validates the response to a hello with the purpose `address`. */
 export function parseOwnAddress(input: unknown): string {
-  return ownAddress.parse(input)[0];
+  return parseWith(ownAddress, input)[0];
 }
 
 /** Validates a decoded {@linkcode HelloRefusal}. */
 export function parseRefusal(input: unknown): HelloRefusal {
-  const [code, message] = refusal.parse(input);
+  const [code, message] = parseWith(refusal, input);
   return { code, message };
 }
 
 /** Validates the start of a snapshot transfer. */
 export function parseSnapshotStart(input: unknown): SnapshotStart {
   const [group, from, to, term, index, snapshotTerm, conf, token, bytes, way] =
-    snapshotStart.parse(input);
+    parseWith(snapshotStart, input);
   const meta = { index, term: snapshotTerm, conf: parseConfState(conf) };
   const data = { token: token ?? undefined, bytes: bytes ?? undefined };
   const start = { group, from, to, term, meta, ...data };
@@ -471,7 +474,7 @@ export function parseSnapshotStart(input: unknown): SnapshotStart {
 
 /** Validates the offset from which a receiver wants to get a snapshot. */
 export function parseSnapshotWanted(input: unknown): number {
-  return natural.parse(input);
+  return parseWith(natural, input);
 }
 
 /**
@@ -481,12 +484,12 @@ export function parseSnapshotWanted(input: unknown): number {
 export function parseSnapshotChunk(
   input: unknown,
 ): readonly [number, Uint8Array, number] {
-  return snapshotChunk.parse(input);
+  return parseWith(snapshotChunk, input);
 }
 
 /** Validates the end of a snapshot: length and CRC-32 of the transfer. */
 export function parseSnapshotEnd(input: unknown): readonly [number, number] {
-  return snapshotEnd.parse(input);
+  return parseWith(snapshotEnd, input);
 }
 
 /**
@@ -494,12 +497,12 @@ export function parseSnapshotEnd(input: unknown): readonly [number, number] {
  * if not.
  */
 export function parseSnapshotAck(input: unknown): readonly [boolean, string] {
-  return snapshotAck.parse(input);
+  return parseWith(snapshotAck, input);
 }
 
 /** Describes a failed check in one short line. */
 export function describeSchemaError(error: unknown): string {
-  if (error instanceof z.ZodError) {
+  if (error instanceof $ZodError) {
     const issue = error.issues[0];
     if (issue !== undefined) {
       return `${issue.message} at [${issue.path.join(".")}]`;

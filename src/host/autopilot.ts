@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { majority } from "../core/tracker.ts";
 import type { ConfState, MemberId } from "../core/types.ts";
 import { messageOf } from "../contracts/errors.ts";
@@ -118,12 +118,12 @@ export type AutopilotGroup = Pick<
 const OPTIONS = z.strictObject(
   {
     voters: wholeNumber(LEAST_VOTERS),
-    goneMs: wholeNumber(10_000).default(600_000),
-    keep: z.array(wholeNumber()).default([]),
-    dryRun: z.boolean().default(false),
-    onEvent: callback<(event: AutopilotEvent) => void>().optional(),
-    signal: abortSignal().optional(),
-    clock: CLOCK.default(systemClock),
+    goneMs: z._default(wholeNumber(10_000), 600_000),
+    keep: z._default(z.array(wholeNumber()), []),
+    dryRun: z._default(z.boolean(), false),
+    onEvent: z.optional(callback<(event: AutopilotEvent) => void>()),
+    signal: z.optional(abortSignal()),
+    clock: z._default(CLOCK, systemClock),
   } satisfies OptionShape<AutopilotOptions>,
 );
 

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   type CoreConfig,
   DEFAULT_CONFIG,
@@ -84,9 +84,9 @@ export interface CheckedGroupOptions extends Omit<AnyGroupOptions, "machine"> {
 const MAX_NAME_LENGTH = 256;
 
 /** A name or an address. */
-export const NAME: z.ZodString = utf8Text(MAX_NAME_LENGTH);
+export const NAME: z.ZodMiniString<string> = utf8Text(MAX_NAME_LENGTH);
 
-export const CLOCK: z.ZodType<Clock, Clock> = withMethods<Clock>(
+export const CLOCK: z.ZodMiniType<Clock, Clock> = withMethods<Clock>(
   "now",
   "wallNow",
   "random",
@@ -96,22 +96,22 @@ export const CLOCK: z.ZodType<Clock, Clock> = withMethods<Clock>(
 );
 
 export const HOST_TUNING: OptionShape<HostTuning, HostSettings["tuning"]> = {
-  tickMs: wholeNumber().default(50),
-  spreadLeaders: z.boolean().default(true),
-  flightRecorder: z.boolean().default(false),
+  tickMs: z._default(wholeNumber(), 50),
+  spreadLeaders: z._default(z.boolean(), true),
+  flightRecorder: z._default(z.boolean(), false),
 };
 
 export const HOST_RECOVERY: OptionShape<
   HostRecovery,
   HostSettings["recovery"]
 > = {
-  moved: z.boolean().default(false),
+  moved: z._default(z.boolean(), false),
 };
 
 export const HOST_OPTIONS: OptionShape<RaftHostOptions, HostSettings> = {
   deployment: NAME,
-  address: NAME.optional(),
-  clientAddress: NAME.optional(),
+  address: z.optional(NAME),
+  clientAddress: z.optional(NAME),
   storage: withMethods<Storage>(
     "open",
     "write",
@@ -124,34 +124,41 @@ export const HOST_OPTIONS: OptionShape<RaftHostOptions, HostSettings> = {
     "close",
   ),
   transport: withMethods<Transport>("start", "send", "sendSnapshot", "close"),
-  log: z.union([z.literal(false), withMethods<Logger>("error", "warn")], {
-    error: "false, or a logger with the methods error and warn",
-  }).optional(),
-  metrics: withMethods<HostMetrics>(
+  log: z.optional(
+    z.union([z.literal(false), withMethods<Logger>("error", "warn")], {
+      error: "false, or a logger with the methods error and warn",
+    }),
+  ),
+  metrics: z.optional(withMethods<HostMetrics>(
     "add",
     "startWrite",
     "failed",
     "refused",
     "wrote",
     "ticked",
-  ).optional(),
-  features: z.array(
-    z.string().regex(FEATURE_NAME, "1 to 32 visible ASCII characters"),
-  ).max(MAX_FEATURES).default([]),
-  clock: CLOCK.optional(),
-  tuning: z.strictObject(HOST_TUNING).prefault({}),
-  recovery: z.strictObject(HOST_RECOVERY).prefault({}),
+  )),
+  features: z._default(
+    z.array(
+      z.string().check(
+        z.regex(FEATURE_NAME, "1 to 32 visible ASCII characters"),
+      ),
+    ).check(z.maxLength(MAX_FEATURES)),
+    [],
+  ),
+  clock: z.optional(CLOCK),
+  tuning: z.prefault(z.strictObject(HOST_TUNING), {}),
+  recovery: z.prefault(z.strictObject(HOST_RECOVERY), {}),
 };
 
 const MAX_GROUP = TOMBSTONE_GROUP - 1;
 
-export const GROUP_ID: z.ZodInt = wholeNumber(1, MAX_GROUP);
+export const GROUP_ID: z.ZodMiniNumberFormat = wholeNumber(1, MAX_GROUP);
 
 const MEMBER = z.strictObject(
   { id: wholeNumber(), address: NAME } satisfies OptionShape<MemberAddress>,
 );
 
-export const MEMBERS: z.ZodType<MemberAddress[], MemberAddress[]> = z.array(
+export const MEMBERS: z.ZodMiniType<MemberAddress[], MemberAddress[]> = z.array(
   MEMBER,
 );
 
@@ -168,30 +175,34 @@ const DNS_MEMBERS = z.strictObject(
 const MAX_APPEND_BYTES = MAX_MESSAGE_ENTRIES * ENTRY_OVERHEAD_BYTES;
 
 export const GROUP_TUNING: OptionShape<GroupTuning, Checked<GroupTuning>> = {
-  electionTicks: wholeNumber().default(DEFAULT_CONFIG.electionTicks),
-  heartbeatTicks: wholeNumber().default(DEFAULT_CONFIG.heartbeatTicks),
-  preVote: z.boolean().default(DEFAULT_CONFIG.preVote),
-  checkQuorum: z.boolean().default(DEFAULT_CONFIG.checkQuorum),
-  priority: wholeNumber(0).default(DEFAULT_CONFIG.priority),
-  priorityTicks: wholeNumber().default(DEFAULT_CONFIG.priorityTicks),
-  quiesceTicks: wholeNumber(0).default(DEFAULT_CONFIG.quiesceTicks),
-  stallTicks: wholeNumber(0).default(DEFAULT_CONFIG.stallTicks),
-  maxAppendBytes: wholeNumber(0, MAX_APPEND_BYTES).optional(),
-  maxInflightCount: wholeNumber().default(DEFAULT_CONFIG.maxInflightCount),
-  maxInflightBytes: wholeNumber().default(DEFAULT_CONFIG.maxInflightBytes),
-  maxUncommittedBytes: wholeNumber().default(
+  electionTicks: z._default(wholeNumber(), DEFAULT_CONFIG.electionTicks),
+  heartbeatTicks: z._default(wholeNumber(), DEFAULT_CONFIG.heartbeatTicks),
+  preVote: z._default(z.boolean(), DEFAULT_CONFIG.preVote),
+  checkQuorum: z._default(z.boolean(), DEFAULT_CONFIG.checkQuorum),
+  priority: z._default(wholeNumber(0), DEFAULT_CONFIG.priority),
+  priorityTicks: z._default(wholeNumber(), DEFAULT_CONFIG.priorityTicks),
+  quiesceTicks: z._default(wholeNumber(0), DEFAULT_CONFIG.quiesceTicks),
+  stallTicks: z._default(wholeNumber(0), DEFAULT_CONFIG.stallTicks),
+  maxAppendBytes: z.optional(wholeNumber(0, MAX_APPEND_BYTES)),
+  maxInflightCount: z._default(wholeNumber(), DEFAULT_CONFIG.maxInflightCount),
+  maxInflightBytes: z._default(wholeNumber(), DEFAULT_CONFIG.maxInflightBytes),
+  maxUncommittedBytes: z._default(
+    wholeNumber(),
     DEFAULT_CONFIG.maxUncommittedBytes,
   ),
-  maxCommittedBytes: wholeNumber(0).default(DEFAULT_CONFIG.maxCommittedBytes),
-  maxTailBytes: wholeNumber(0).default(DEFAULT_CONFIG.maxTailBytes),
-  leaseReads: z.boolean().default(false),
-  stateCheckMs: wholeNumber(0).default(DEFAULT_STATE_CHECK_MS),
+  maxCommittedBytes: z._default(
+    wholeNumber(0),
+    DEFAULT_CONFIG.maxCommittedBytes,
+  ),
+  maxTailBytes: z._default(wholeNumber(0), DEFAULT_CONFIG.maxTailBytes),
+  leaseReads: z._default(z.boolean(), false),
+  stateCheckMs: z._default(wholeNumber(0), DEFAULT_STATE_CHECK_MS),
 };
 
 export const GROUP_RECOVERY: OptionShape<
   GroupRecovery,
   WithDefaults<GroupRecovery>
-> = { recheck: wholeNumber(0).default(0) };
+> = { recheck: z._default(wholeNumber(0), 0) };
 
 /** All options of a group except `machine`, which differs for workers. */
 export const GROUP_OPTIONS: OptionShape<
@@ -199,47 +210,57 @@ export const GROUP_OPTIONS: OptionShape<
   CheckedGroupOptions
 > = {
   group: GROUP_ID,
-  id: wholeNumber().optional(),
-  members: z.union([
+  id: z.optional(wholeNumber()),
+  members: z.optional(z.union([
     z.array(
       z.union([NAME, MEMBER], { error: '"host:port" or { id, address }' }),
     ),
     DNS_MEMBERS,
-  ], { error: 'a list of "host:port", or { dns, expect }' }).optional(),
-  join: z.boolean().default(false),
-  signal: abortSignal().optional(),
-  limits: z.strictObject(
-    {
-      timeoutMs: wholeNumber().default(10_000),
-      maxEntryBytes: wholeNumber().optional(),
-      maxPendingCount: wholeNumber().default(65_536),
-      maxPendingBytes: wholeNumber().default(32 << 20),
-      maxPendingReads: wholeNumber().default(DEFAULT_CONFIG.maxPendingReads),
-      maxFeedEntries: wholeNumber(0).default(10_000),
-      maxFeedBytes: wholeNumber(0, 1 << 30).default(4 << 20),
-    } satisfies OptionShape<GroupLimits>,
-  ).prefault({}),
-  snapshots: z.strictObject(
-    {
-      entries: wholeNumber().default(100_000),
-      bytes: wholeNumber().default(64 << 20),
-      trailing: wholeNumber(0).default(10_000),
-    } satisfies OptionShape<NonNullable<AnyGroupOptions["snapshots"]>>,
-  ).prefault({}),
-  sessions: SESSION_LIMITS.optional(),
-  tuning: z.strictObject(GROUP_TUNING).prefault({}),
-  recovery: z.strictObject(GROUP_RECOVERY).prefault({}),
+  ], { error: 'a list of "host:port", or { dns, expect }' })),
+  join: z._default(z.boolean(), false),
+  signal: z.optional(abortSignal()),
+  limits: z.prefault(
+    z.strictObject(
+      {
+        timeoutMs: z._default(wholeNumber(), 10_000),
+        maxEntryBytes: z.optional(wholeNumber()),
+        maxPendingCount: z._default(wholeNumber(), 65_536),
+        maxPendingBytes: z._default(wholeNumber(), 32 << 20),
+        maxPendingReads: z._default(
+          wholeNumber(),
+          DEFAULT_CONFIG.maxPendingReads,
+        ),
+        maxFeedEntries: z._default(wholeNumber(0), 10_000),
+        maxFeedBytes: z._default(wholeNumber(0, 1 << 30), 4 << 20),
+      } satisfies OptionShape<GroupLimits>,
+    ),
+    {},
+  ),
+  snapshots: z.prefault(
+    z.strictObject(
+      {
+        entries: z._default(wholeNumber(), 100_000),
+        bytes: z._default(wholeNumber(), 64 << 20),
+        trailing: z._default(wholeNumber(0), 10_000),
+      } satisfies OptionShape<NonNullable<AnyGroupOptions["snapshots"]>>,
+    ),
+    {},
+  ),
+  sessions: z.optional(SESSION_LIMITS),
+  tuning: z.prefault(z.strictObject(GROUP_TUNING), {}),
+  recovery: z.prefault(z.strictObject(GROUP_RECOVERY), {}),
 };
 
 type AnyMachine = AnyGroupOptions["machine"];
 
-export const MACHINE: z.ZodType<AnyMachine, AnyMachine> = z
-  .custom<AnyMachine>((value) => typeof value !== "function", {
+export const MACHINE: z.ZodMiniType<AnyMachine, AnyMachine> = z.pipe(
+  z.custom<AnyMachine>((value) => typeof value !== "function", {
     error:
       "a machine. Create one: use `new` with a class, or call the function that defineMachine returned",
     params: { isTypeError: true },
-  })
-  .pipe(withMethods<AnyMachine>("apply", "query", "snapshot", "restore"))
+  }),
+  withMethods<AnyMachine>("apply", "query", "snapshot", "restore"),
+)
   .check(({ value: { command }, issues }) => {
     const { parse, "~standard": standard }: Partial<Record<string, unknown>> =
       Object(command);

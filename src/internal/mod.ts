@@ -36,6 +36,7 @@ export {
   parseOptions,
   wholeNumber,
 } from "../codec/options.ts";
+export { parseWith } from "../codec/parse.ts";
 export { Slab } from "../codec/slab.ts";
 export { messageOf } from "../contracts/errors.ts";
 export {

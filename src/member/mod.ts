@@ -32,7 +32,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import type { AdminServerOptions } from "../admin/server.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { Storage } from "../contracts/storage.ts";
@@ -146,31 +146,34 @@ const ACTION = "Cannot start a member";
 const OPTIONS = z.strictObject(
   {
     ...MEMBER_OPTIONS,
-    directory: text().optional(),
-    secret: z.custom<TcpTransportOptions["secret"]>().optional(),
-    tcp: z.custom<Omit<TcpTransportOptions, "secret">>(
+    directory: z.optional(text()),
+    secret: z.optional(z.custom<TcpTransportOptions["secret"]>()),
+    tcp: z.optional(z.custom<Omit<TcpTransportOptions, "secret">>(
       (tcp) => typeof tcp === "object" && tcp !== null && !Array.isArray(tcp),
       {
         error: "an object",
         // The value may be the secret, so the message must not show it.
         params: { isTypeError: true, found: "is not an object" },
       },
-    ).optional(),
-    admin: z.custom<AdminServerOptions>(
+    )),
+    admin: z.optional(z.custom<AdminServerOptions>(
       (admin) => typeof admin === "object" && admin !== null,
       // The value may be the token.
       {
         error: "an object",
         params: { isTypeError: true, found: "is not an object" },
       },
-    ).optional(),
-    storage: MEMBER_OPTIONS.storage.optional(),
-    transport: MEMBER_OPTIONS.transport.optional(),
-    recovery: z.strictObject({
-      ...MEMBER_RECOVERY,
-      restore: z.custom<RestoreAtStart>().optional(),
-      forceNewCluster: z.custom<ForceAtStart>().optional(),
-    }).prefault({}),
+    )),
+    storage: z.optional(MEMBER_OPTIONS.storage),
+    transport: z.optional(MEMBER_OPTIONS.transport),
+    recovery: z.prefault(
+      z.strictObject({
+        ...MEMBER_RECOVERY,
+        restore: z.optional(z.custom<RestoreAtStart>()),
+        forceNewCluster: z.optional(z.custom<ForceAtStart>()),
+      }),
+      {},
+    ),
   } satisfies OptionShape<
     ServerMemberOptions<unknown, unknown, unknown, unknown>
   >,

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { findCatalog, untilCatalog } from "../catalog/registry.ts";
 import type { Catalog } from "../catalog/types.ts";
 import {
@@ -95,11 +95,11 @@ const ACTION = "Cannot prepare the shutdown";
 
 const OPTIONS = z.strictObject(
   {
-    close: callback<() => unknown>().optional(),
-    drainMs: wholeNumber(0, MAX_MS).default(1_000),
-    graceMs: wholeNumber(0, MAX_MS).default(5_000),
-    signal: abortSignal().optional(),
-    exit: z.boolean().default(true),
+    close: z.optional(callback<() => unknown>()),
+    drainMs: z._default(wholeNumber(0, MAX_MS), 1_000),
+    graceMs: z._default(wholeNumber(0, MAX_MS), 5_000),
+    signal: z.optional(abortSignal()),
+    exit: z._default(z.boolean(), true),
   } satisfies OptionShape<ShutdownOptions>,
 );
 const TARGET = z.object({

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import type { StateMachine } from "../contracts/state_machine.ts";
 import { type OptionShape, parseOptions } from "../codec/options.ts";
 import { startReloadable } from "../host/hot_reload.ts";
@@ -77,10 +77,10 @@ export const MEMBER_OPTIONS: OptionShape<
   ...HOST_OPTIONS,
   ...GROUP_OPTIONS,
   machine: MACHINE,
-  group: GROUP_ID.default(1),
-  deployment: NAME.default("balsa"),
-  tuning: z.strictObject({ ...HOST_TUNING, ...GROUP_TUNING }).prefault({}),
-  recovery: z.strictObject(MEMBER_RECOVERY).prefault({}),
+  group: z._default(GROUP_ID, 1),
+  deployment: z._default(NAME, "balsa"),
+  tuning: z.prefault(z.strictObject({ ...HOST_TUNING, ...GROUP_TUNING }), {}),
+  recovery: z.prefault(z.strictObject(MEMBER_RECOVERY), {}),
 };
 
 const OPTIONS = z.strictObject(MEMBER_OPTIONS);

@@ -4,8 +4,9 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { encodeCborBriefly } from "../codec/cbor.ts";
+import { parseWith } from "../codec/parse.ts";
 import { copyBytes } from "../util/bytes.ts";
 import { parseFeatures } from "../codec/schema.ts";
 import { RaftError } from "../contracts/errors.ts";
@@ -201,68 +202,99 @@ const CODES = {
   fence: 13,
 } as const;
 
-const count = z.int().min(0);
-const client = z.string().refine(isClientId);
+const count = z.int().check(z.minimum(0));
+const client = z.string().check(z.refine(isClientId));
 
 /** The schema of the content of each type, the inverse of `contentOf`. */
-const CONTENTS: Readonly<Record<number, z.ZodType<ControlEntry>>> = {
-  [CODES.limits]: z.array(count)
-    .transform((values) => ({
+const CONTENTS: Readonly<Record<number, z.ZodMiniType<ControlEntry>>> = {
+  [CODES.limits]: z.pipe(
+    z.array(count),
+    z.transform((values) => ({
       type: "limits" as const,
       limits: limitsFromArray(values),
     })),
-  [CODES.result]: z.tuple([z.array(z.unknown()), z.instanceof(Uint8Array)])
-    .transform(([session, result]) => ({
+  ),
+  [CODES.result]: z.pipe(
+    z.tuple([z.array(z.unknown()), z.instanceof(Uint8Array)]),
+    z.transform(([session, result]) => ({
       type: "result" as const,
       session: sessionFromTuple(session),
       result: copyBytes(result),
     })),
-  [CODES.skip]: count.transform((count) => ({ type: "skip" as const, count })),
-  [CODES.check]: z.null().transform(() => ({ type: "check" as const })),
-  [CODES.checksum]: z.tuple([count, count, count], count)
-    .transform(([index, member, checksum, ...copiedFrom]) => ({
+  ),
+  [CODES.skip]: z.pipe(
+    count,
+    z.transform((count) => ({ type: "skip" as const, count })),
+  ),
+  [CODES.check]: z.pipe(
+    z.null(),
+    z.transform(() => ({ type: "check" as const })),
+  ),
+  [CODES.checksum]: z.pipe(
+    z.tuple([count, count, count], count),
+    z.transform(([index, member, checksum, ...copiedFrom]) => ({
       type: "checksum" as const,
       index,
       member,
       checksum,
       copiedFrom,
     })),
-  [CODES.clear]: client.transform((client) => ({
-    type: "clear" as const,
+  ),
+  [CODES.clear]: z.pipe(
     client,
-  })),
-  [CODES.compare]: z.tuple([count, count])
-    .transform(([member, other]) => ({
+    z.transform((client) => ({
+      type: "clear" as const,
+      client,
+    })),
+  ),
+  [CODES.compare]: z.pipe(
+    z.tuple([count, count]),
+    z.transform(([member, other]) => ({
       type: "compare" as const,
       member,
       other,
     })),
-  [CODES.blocks]: z.tuple([count, z.array(count)])
-    .transform(([index, checksums]) => ({
+  ),
+  [CODES.blocks]: z.pipe(
+    z.tuple([count, z.array(count)]),
+    z.transform(([index, checksums]) => ({
       type: "blocks" as const,
       index,
       checksums,
     })),
-  [CODES.items]: z.tuple([count, count, z.array(z.tuple([z.string(), count]))])
-    .transform(([index, from, items]) => ({
+  ),
+  [CODES.items]: z.pipe(
+    z.tuple([count, count, z.array(z.tuple([z.string(), count]))]),
+    z.transform(([index, from, items]) => ({
       type: "items" as const,
       index,
       from,
       items,
     })),
-  [CODES.features]: z.unknown()
-    .transform((names) => ({
+  ),
+  [CODES.features]: z.pipe(
+    z.unknown(),
+    z.transform((names) => ({
       type: "features" as const,
       names: parseFeatures(names),
     })),
-  [CODES.deferred]: z.null().transform(() => ({ type: "deferred" as const })),
-  [CODES.fence]: z.null().transform(() => ({ type: "fence" as const })),
-  [CODES.declined]: z.tuple([z.enum(DECLINED_CODES), z.string()])
-    .transform(([code, message]) => ({
+  ),
+  [CODES.deferred]: z.pipe(
+    z.null(),
+    z.transform(() => ({ type: "deferred" as const })),
+  ),
+  [CODES.fence]: z.pipe(
+    z.null(),
+    z.transform(() => ({ type: "fence" as const })),
+  ),
+  [CODES.declined]: z.pipe(
+    z.tuple([z.enum(DECLINED_CODES), z.string()]),
+    z.transform(([code, message]) => ({
       type: "declined" as const,
       code,
       message,
     })),
+  ),
 };
 
 /** Encodes a control entry as the data of a log entry. */
@@ -280,8 +312,8 @@ export function controlEntryFrom(
   [code, content]: readonly unknown[],
 ): ControlEntry {
   try {
-    const schema = CONTENTS[z.int().min(1).parse(code)];
-    if (schema !== undefined) return schema.parse(content);
+    const schema = CONTENTS[parseWith(z.int().check(z.minimum(1)), code)];
+    if (schema !== undefined) return parseWith(schema, content);
   } catch (cause) {
     throw new Error("Cannot decode a log entry: it is malformed", { cause });
   }

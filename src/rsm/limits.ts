@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   type OptionShape,
   parseOptions,
@@ -79,32 +79,34 @@ export type SessionLimits = {
  * Every group uses the defaults until its log contains other limits. So they
  * must never change, or members that run different versions would disagree.
  */
-export const SESSION_LIMITS: z.ZodType<SessionLimits, SessionLimitOptions> = z
-  .strictObject(
-    {
-      maxClients: wholeNumber().default(10_000),
-      maxRetiredClients: wholeNumber(0).optional(),
-      maxResultsPerClient: wholeNumber().default(1_024),
-      maxResults: wholeNumber().optional(),
-      maxResultBytes: wholeNumber().default(64 << 20),
-    } satisfies OptionShape<SessionLimitOptions>,
-  )
-  .transform((given, { issues }) => {
-    const { maxClients, maxResultsPerClient } = given;
-    const {
-      maxRetiredClients = Math.min(10 * maxClients, Number.MAX_SAFE_INTEGER),
-      maxResults = Math.max(262_144, maxResultsPerClient),
-    } = given;
-    if (maxResults < maxResultsPerClient) {
-      issues.push({
-        code: "custom",
-        path: ["maxResults"],
-        input: maxResults,
-        message: `at least maxResultsPerClient ${maxResultsPerClient}`,
-      });
-    }
-    return { ...given, maxRetiredClients, maxResults };
-  });
+export const SESSION_LIMITS: z.ZodMiniType<SessionLimits, SessionLimitOptions> =
+  z.pipe(
+    z.strictObject(
+      {
+        maxClients: z._default(wholeNumber(), 10_000),
+        maxRetiredClients: z.optional(wholeNumber(0)),
+        maxResultsPerClient: z._default(wholeNumber(), 1_024),
+        maxResults: z.optional(wholeNumber()),
+        maxResultBytes: z._default(wholeNumber(), 64 << 20),
+      } satisfies OptionShape<SessionLimitOptions>,
+    ),
+    z.transform((given, { issues }) => {
+      const { maxClients, maxResultsPerClient } = given;
+      const {
+        maxRetiredClients = Math.min(10 * maxClients, Number.MAX_SAFE_INTEGER),
+        maxResults = Math.max(262_144, maxResultsPerClient),
+      } = given;
+      if (maxResults < maxResultsPerClient) {
+        issues.push({
+          code: "custom",
+          path: ["maxResults"],
+          input: maxResults,
+          message: `at least maxResultsPerClient ${maxResultsPerClient}`,
+        });
+      }
+      return { ...given, maxRetiredClients, maxResults };
+    }),
+  );
 
 /**
  * Fills in the defaults.

@@ -18,7 +18,8 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
+import { parseWith } from "../codec/parse.ts";
 import { copyBytes } from "../util/bytes.ts";
 import {
   FRAME_TARGET_BYTES,
@@ -41,8 +42,8 @@ const KIND = { clients: 1, commands: 2, results: 3, end: 4 } as const;
 /** Upper bound of the size of a row without its key or result, in bytes. */
 const ROW_OVERHEAD_BYTES = 32;
 
-const count = z.int().min(0);
-const mark = z.int().min(-1);
+const count = z.int().check(z.minimum(0));
+const mark = z.int().check(z.minimum(-1));
 const header = z.tuple([
   z.literal(NAME),
   z.literal(VERSION),
@@ -52,11 +53,13 @@ const header = z.tuple([
   z.boolean(),
   z.array(count),
   z.array(z.string()),
-  z.array(count).transform(limitsFromArray),
+  z.pipe(z.array(count), z.transform((list) => limitsFromArray(list))),
   count,
   mark,
-]).refine(([, , index, changedIndex, eventIndex]) =>
-  changedIndex <= index && eventIndex <= index
+]).check(
+  z.refine(([, , index, changedIndex, eventIndex]) =>
+    changedIndex <= index && eventIndex <= index
+  ),
 );
 const clientRow = z.tuple([z.string(), mark, count, z.boolean(), count]);
 const bodyFrame = z.union([
@@ -245,9 +248,9 @@ function parseHeader(content: readonly unknown[]): z.infer<typeof header> {
   return parse(header, content);
 }
 
-function parse<T>(schema: z.ZodType<T>, content: readonly unknown[]): T {
+function parse<T>(schema: z.ZodMiniType<T>, content: readonly unknown[]): T {
   try {
-    return schema.parse(content);
+    return parseWith(schema, content);
   } catch (cause) {
     throw corrupt("a frame of its session section has an invalid shape", cause);
   }

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
 import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
@@ -154,14 +154,14 @@ const FAST_POLLS = 200;
 
 /** The members check these options themselves. */
 function passedOn<Name extends keyof TestClusterOptions>() {
-  return z.custom<TestClusterOptions[Name]>().optional();
+  return z.optional(z.custom<TestClusterOptions[Name]>());
 }
 
 const OPTIONS = z.strictObject({
-  size: wholeNumber(1, 15).default(3),
-  now: z.preprocess(
-    (now) => now instanceof Date ? now.getTime() : now,
-    wholeNumber(0).default(() => Date.now()),
+  size: z._default(wholeNumber(1, 15), 3),
+  now: z.pipe(
+    z.transform((now) => now instanceof Date ? now.getTime() : now),
+    z._default(wholeNumber(0), () => Date.now()),
   ),
   features: passedOn<"features">(),
   limits: passedOn<"limits">(),

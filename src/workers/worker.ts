@@ -4,7 +4,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import type { GroupId } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { type Clock, systemClock } from "../util/clock.ts";

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import type { Message } from "../core/message.ts";
 import { ping } from "../core/quiesce.ts";
 import type { GroupId } from "../core/types.ts";
@@ -90,9 +90,12 @@ const OPTIONS = z.strictObject(
     ...SHARED_OPTIONS,
     address: NAME,
     workers: wholeNumber(),
-    lostStorages: z.array(z.string(), { error: "a list of ids" }).default([]),
+    lostStorages: z._default(
+      z.array(z.string(), { error: "a list of ids" }),
+      [],
+    ),
     newWorker: callback<() => WorkerThread>(),
-    data: z.unknown().optional(),
+    data: z.optional(z.unknown()),
   } satisfies OptionShape<WorkerHostOptions>,
 );
 

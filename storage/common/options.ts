@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { wholeNumber } from "../../src/codec/options.ts";
 import { toHex } from "../../src/util/bytes.ts";
 import { uniqueWords } from "../../src/util/random.ts";
@@ -12,10 +12,13 @@ import { uniqueWords } from "../../src/util/random.ts";
 const MAX_TOTAL_TAIL_BYTES = 64 << 20;
 
 /** The option `tailBytes`. */
-export const TAIL_BYTES: z.ZodDefault<z.ZodInt> = wholeNumber(
-  0,
-  MAX_TOTAL_TAIL_BYTES,
-).default(4 << 20);
+export const TAIL_BYTES: z.ZodMiniDefault<z.ZodMiniNumberFormat> = z._default(
+  wholeNumber(
+    0,
+    MAX_TOTAL_TAIL_BYTES,
+  ),
+  4 << 20,
+);
 
 /** Returns the limit for the tail of each of `count` groups. */
 export function tailBytesPerGroup(tailBytes: number, count: number): number {
@@ -24,10 +27,12 @@ export function tailBytesPerGroup(tailBytes: number, count: number): number {
 }
 
 /** The option that sets the id of a new storage. */
-export const STORAGE_ID: z.ZodOptional<z.ZodString> = z.string().regex(
-  /^[0-9a-f]{32}$/,
-  { error: "32 lower-case hexadecimal digits" },
-).optional();
+export const STORAGE_ID: z.ZodMiniOptional<z.ZodMiniString<string>> = z
+  .optional(
+    z.string().check(
+      z.regex(/^[0-9a-f]{32}$/, { error: "32 lower-case hexadecimal digits" }),
+    ),
+  );
 
 /** Returns 32 random hexadecimal digits, for example the id of a storage. */
 export function randomId(): string {

@@ -25,7 +25,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import { closedError, fencedError, fullError, lockedError } from "./errors.ts";
@@ -115,15 +115,18 @@ export interface DenoKvOptions {
 
 const OPTIONS = z.strictObject(
   {
-    prefix: z.array(
-      z.union([
-        z.string(),
-        z.number(),
-        z.bigint(),
-        z.boolean(),
-        z.instanceof(Uint8Array),
-      ], { error: "a string, number, bigint, boolean or Uint8Array" }),
-    ).readonly().default(["balsa"]),
+    prefix: z._default(
+      z.readonly(z.array(
+        z.union([
+          z.string(),
+          z.number(),
+          z.bigint(),
+          z.boolean(),
+          z.instanceof(Uint8Array),
+        ], { error: "a string, number, bigint, boolean or Uint8Array" }),
+      )),
+      ["balsa"],
+    ),
   } satisfies OptionShape<DenoKvOptions>,
 );
 

@@ -18,7 +18,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
 import { closedError, fencedError, lockedError } from "./errors.ts";
 import { failed } from "../common/errors.ts";
@@ -67,9 +67,12 @@ export interface DurableObjectKvOptions {
 
 const OPTIONS = z.strictObject(
   {
-    table: z.string().regex(/^[A-Za-z_][A-Za-z0-9_]{0,63}$/, {
-      error: "only letters, digits and underscores",
-    }).default("balsa_rows"),
+    table: z._default(
+      z.string().check(z.regex(/^[A-Za-z_][A-Za-z0-9_]{0,63}$/, {
+        error: "only letters, digits and underscores",
+      })),
+      "balsa_rows",
+    ),
   } satisfies OptionShape<DurableObjectKvOptions>,
 );
 

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { describeGroup, newestSnapshot } from "../common/group_contents.ts";
 import { Lifecycle, type OpenResult } from "../common/lifecycle.ts";
 import {

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   callback,
   type OptionShape,
@@ -48,13 +48,16 @@ export interface MemoryKvOptions {
 
 const OPTIONS = z.strictObject(
   {
-    limits: z.strictObject({
-      keyBytes: wholeNumber().default(2048),
-      valueBytes: wholeNumber().default(65_536),
-      batchBytes: wholeNumber().default(800_000),
-      batchOps: wholeNumber().default(1000),
-    }).prefault({}),
-    onCommit: callback<MemoryKvOptions["onCommit"]>().optional(),
+    limits: z.prefault(
+      z.strictObject({
+        keyBytes: z._default(wholeNumber(), 2048),
+        valueBytes: z._default(wholeNumber(), 65_536),
+        batchBytes: z._default(wholeNumber(), 800_000),
+        batchOps: z._default(wholeNumber(), 1000),
+      }),
+      {},
+    ),
+    onCommit: z.optional(callback<MemoryKvOptions["onCommit"]>()),
   } satisfies OptionShape<MemoryKvOptions>,
 );
 

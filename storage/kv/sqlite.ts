@@ -26,7 +26,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   callback,
   type OptionShape,
@@ -103,7 +103,7 @@ export interface SqliteKvOptions {
 const OPTIONS = z.strictObject(
   {
     path: text(),
-    driver: callback<(path: string) => SqliteDatabase>().optional(),
+    driver: z.optional(callback<(path: string) => SqliteDatabase>()),
   } satisfies OptionShape<SqliteKvOptions>,
 );
 

@@ -4,7 +4,7 @@
  * @module
  */
 import { Buffer, isUtf8 } from "node:buffer";
-import * as z from "zod";
+import * as z from "zod/mini";
 import { decodeCbor } from "../../src/codec/cbor.ts";
 import type {
   ConfChange,
@@ -42,8 +42,8 @@ export interface DumpOptions {
 const OPTIONS = z.strictObject(
   {
     group: wholeNumber(0),
-    from: wholeNumber(0).optional(),
-    through: wholeNumber(0).optional(),
+    from: z.optional(wholeNumber(0)),
+    through: z.optional(wholeNumber(0)),
   } satisfies OptionShape<DumpOptions>,
 );
 

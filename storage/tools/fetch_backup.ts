@@ -5,7 +5,7 @@
  */
 import fs from "node:fs";
 import { dirname } from "node:path";
-import * as z from "zod";
+import * as z from "zod/mini";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import {
   abortSignal,
@@ -52,13 +52,13 @@ const SILENCE_MS = 60_000;
 const OPTIONS = z.strictObject(
   {
     url: z.union([z.string(), z.instanceof(URL)], { error: "a URL" }),
-    headers: z.record(z.string(), z.string()).optional(),
-    ca: z.string().optional(),
-    cert: z.string().optional(),
-    key: z.string().optional(),
+    headers: z.optional(z.record(z.string(), z.string())),
+    ca: z.optional(z.string()),
+    cert: z.optional(z.string()),
+    key: z.optional(z.string()),
     file: text(),
-    progress: callback<ProgressListener>().optional(),
-    signal: abortSignal().optional(),
+    progress: z.optional(callback<ProgressListener>()),
+    signal: z.optional(abortSignal()),
   } satisfies OptionShape<FetchBackupOptions>,
 );
 

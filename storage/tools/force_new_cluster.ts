@@ -12,7 +12,7 @@
  * @module
  */
 import { resolve } from "node:path";
-import * as z from "zod";
+import * as z from "zod/mini";
 import type {
   ConfChangeStep,
   ConfState,
@@ -119,15 +119,15 @@ const OPTIONS = z.strictObject(
         {
           group: wholeNumber(0),
           id: wholeNumber(),
-          address: utf8Text().optional(),
+          address: z.optional(utf8Text()),
         } satisfies OptionShape<ForcedGroup>,
       ),
     ),
-    asGroup: wholeNumber().optional(),
+    asGroup: z.optional(wholeNumber()),
     deployment: utf8Text(),
-    others: z.array(text()).optional(),
-    skipRevisions: wholeNumber(1, MAX_SKIP).optional(),
-    progress: callback<ProgressListener>().optional(),
+    others: z.optional(z.array(text())),
+    skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
+    progress: z.optional(callback<ProgressListener>()),
   } satisfies OptionShape<ForceOptions>,
 );
 

@@ -5,7 +5,7 @@
  * @module
  */
 import fs from "node:fs";
-import * as z from "zod";
+import * as z from "zod/mini";
 import { MAX_SKIP } from "./copy_group.ts";
 import type { GroupId, MemberAddress, MemberId } from "../../src/core/types.ts";
 import {
@@ -46,20 +46,20 @@ export interface ForceAtStart
 
 const OPTIONS = z.object({
   recovery: z.object({
-    restore: z.strictObject(
+    restore: z.optional(z.strictObject(
       {
         file: text(),
-        sameDeployment: z.boolean().optional(),
-        skipRevisions: wholeNumber(1, MAX_SKIP).optional(),
+        sameDeployment: z.optional(z.boolean()),
+        skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
       } satisfies OptionShape<RestoreAtStart>,
-    ).optional(),
-    forceNewCluster: z.strictObject(
+    )),
+    forceNewCluster: z.optional(z.strictObject(
       {
         storageId: z.string(),
-        others: z.array(text()).optional(),
-        skipRevisions: wholeNumber(1, MAX_SKIP).optional(),
+        others: z.optional(z.array(text())),
+        skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
       } satisfies OptionShape<ForceAtStart>,
-    ).optional(),
+    )),
   }),
 });
 

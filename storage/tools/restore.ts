@@ -4,7 +4,7 @@
  * @module
  */
 import fs from "node:fs";
-import * as z from "zod";
+import * as z from "zod/mini";
 import type {
   BackupManifest,
   BackupReader,
@@ -96,12 +96,12 @@ const OPTIONS = z.strictObject(
     file: text(),
     directory: text(),
     deployment: utf8Text(),
-    group: wholeNumber().optional(),
+    group: z.optional(wholeNumber()),
     id: wholeNumber(),
     members: z.array(z.object({ id: wholeNumber(), address: utf8Text() })),
-    sameDeployment: z.boolean().optional(),
-    skipRevisions: wholeNumber(1, MAX_SKIP).default(DEFAULT_SKIP),
-    progress: callback<ProgressListener>().optional(),
+    sameDeployment: z.optional(z.boolean()),
+    skipRevisions: z._default(wholeNumber(1, MAX_SKIP), DEFAULT_SKIP),
+    progress: z.optional(callback<ProgressListener>()),
   } satisfies OptionShape<RestoreOptions>,
 );
 

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { resolve } from "node:path";
 import { STORAGE_ID, TAIL_BYTES } from "../common/options.ts";
 import {
@@ -97,15 +97,17 @@ const MAX_RETAINED = 1_000_000;
 
 const OPTIONS = z.strictObject(
   {
-    directory: z.string().transform((path) => resolve(path)),
-    segmentBytes: wholeNumber(256, 1 << 30).default(64 << 20),
-    flush: z.enum(["fdatasync", "dsync", "none"]).default("fdatasync"),
+    directory: z.pipe(z.string(), z.transform((path) => resolve(path))),
+    segmentBytes: z._default(wholeNumber(256, 1 << 30), 64 << 20),
+    flush: z._default(z.enum(["fdatasync", "dsync", "none"]), "fdatasync"),
     tailBytes: TAIL_BYTES,
-    retainSegments: wholeNumber(0, MAX_RETAINED).default(0),
-    retainSnapshots: wholeNumber(1, MAX_RETAINED).default(2),
+    retainSegments: z._default(wholeNumber(0, MAX_RETAINED), 0),
+    retainSnapshots: z._default(wholeNumber(1, MAX_RETAINED), 2),
     storageId: STORAGE_ID,
-    fileSystem: withMethods<WalFileSystem>("open", "write", "sync", "lock")
-      .default(nodeFileSystem),
+    fileSystem: z._default(
+      withMethods<WalFileSystem>("open", "write", "sync", "lock"),
+      nodeFileSystem,
+    ),
   } satisfies OptionShape<WalStorageOptions>,
 );
 

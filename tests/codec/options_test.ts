@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertStrictEquals, assertThrows } from "@std/assert";
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   callback,
   type OptionShape,
@@ -28,13 +28,15 @@ interface Options {
 const OPTIONS = z.strictObject(
   {
     name: text(8),
-    mode: z.enum(["fast", "safe"]).default("safe"),
-    sync: z.boolean().optional(),
-    door: withMethods<Door>("open", "close").optional(),
-    onOpen: callback<() => void>().optional(),
-    peers: z.array(z.strictObject({ id: wholeNumber() })).optional(),
-    snapshots: z.strictObject({ entries: wholeNumber(2, 9).default(5) })
-      .prefault({}),
+    mode: z._default(z.enum(["fast", "safe"]), "safe"),
+    sync: z.optional(z.boolean()),
+    door: z.optional(withMethods<Door>("open", "close")),
+    onOpen: z.optional(callback<() => void>()),
+    peers: z.optional(z.array(z.strictObject({ id: wholeNumber() }))),
+    snapshots: z.prefault(
+      z.strictObject({ entries: z._default(wholeNumber(2, 9), 5) }),
+      {},
+    ),
   } satisfies OptionShape<Options>,
 );
 

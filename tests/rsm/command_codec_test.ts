@@ -200,7 +200,7 @@ describe("CommandCodec.encode()", () => {
   it("reports the schema's error with the outcome notAppended", () => {
     const error = assertRefused(() => codec.encode({ ...command, text: "" }));
     assertStringIncludes(error.message, "Cannot propose a command: text: ");
-    assert(error.cause instanceof z.ZodError);
+    assert(error.cause instanceof z.core.$ZodError);
   });
 
   it("reports the errors of any schema", () => {

@@ -409,7 +409,7 @@ describe("Imports of third-party packages", () => {
 
   it("include zod only as a namespace, so that bundlers can drop unused parts", () => {
     const wrong = sources.filter(({ text }) =>
-      /^import (?!type |\* as z from )[^;]*? from "zod";/m.test(text)
+      /^import (?!type |\* as z from )[^;]*? from "zod(?:\/mini)?";/m.test(text)
     );
     assertEquals(wrong.map(({ path }) => path), []);
   });

@@ -28,7 +28,7 @@
  * @module
  */
 import type { Hono } from "hono";
-import * as z from "zod";
+import * as z from "zod/mini";
 import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import {
@@ -87,13 +87,17 @@ export interface HttpTransportOptions
 const OPTIONS = z.strictObject(
   {
     ...LINK_OPTIONS,
-    insecure: z.boolean().default(false),
+    insecure: z._default(z.boolean(), false),
     // `TlsSource` checks the credentials, and never shows the key in a message.
-    tls: z.custom<TlsOptions["tls"]>().optional(),
+    tls: z.optional(z.custom<TlsOptions["tls"]>()),
     // Hono would read `*` and `:` as a pattern.
-    path: z.string().regex(/^\/[^?#\s*:]*$/, { error: "an absolute path" })
-      .default(DEFAULT_PATH),
-    mounted: z.boolean().default(false),
+    path: z._default(
+      z.string().check(
+        z.regex(/^\/[^?#\s*:]*$/, { error: "an absolute path" }),
+      ),
+      DEFAULT_PATH,
+    ),
+    mounted: z._default(z.boolean(), false),
   } satisfies OptionShape<HttpTransportOptions>,
 );
 

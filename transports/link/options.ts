@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   callback,
   type OptionShape,
@@ -162,29 +162,33 @@ type ParsedOptions =
 
 /** The schemas of {@linkcode LinkOptions}, which each transport extends. */
 export const LINK_OPTIONS: OptionShape<LinkOptions, ParsedOptions> = {
-  listen: z.union([text(), z.literal(false)], {
+  listen: z.optional(z.union([text(), z.literal(false)], {
     error: '"host:port" or false',
-  }).optional(),
-  maxFrameBytes: wholeNumber(4_096, MAX_FRAME_LIMIT).default(
+  })),
+  maxFrameBytes: z._default(
+    wholeNumber(4_096, MAX_FRAME_LIMIT),
     DEFAULT_MAX_FRAME_BYTES,
   ),
-  maxQueueBytes: wholeNumber().default(32 << 20),
-  maxReceiveBytes: wholeNumber().default(256 << 20),
-  dialTimeoutMs: wholeNumber(1, MAX_MS).default(2_000),
-  handshakeTimeoutMs: wholeNumber(1, MAX_MS).default(3_000),
-  keepaliveMs: wholeNumber(1, MAX_MS).default(250),
-  maxMissedPings: wholeNumber(1, 1_000).default(20),
-  minBackoffMs: wholeNumber(1, MAX_BACKOFF_MS).default(50),
-  maxBackoffMs: wholeNumber(1, MAX_BACKOFF_MS).default(250),
-  maxInbound: wholeNumber().default(1_024),
-  maxHalfOpen: wholeNumber().default(64),
-  protocol: z.strictObject({
-    min: wholeNumber(1, MAX_VERSION),
-    max: wholeNumber(1, MAX_VERSION),
-  }).default(PROTOCOL_VERSIONS),
-  random: callback<() => number>().default(() => Math.random),
+  maxQueueBytes: z._default(wholeNumber(), 32 << 20),
+  maxReceiveBytes: z._default(wholeNumber(), 256 << 20),
+  dialTimeoutMs: z._default(wholeNumber(1, MAX_MS), 2_000),
+  handshakeTimeoutMs: z._default(wholeNumber(1, MAX_MS), 3_000),
+  keepaliveMs: z._default(wholeNumber(1, MAX_MS), 250),
+  maxMissedPings: z._default(wholeNumber(1, 1_000), 20),
+  minBackoffMs: z._default(wholeNumber(1, MAX_BACKOFF_MS), 50),
+  maxBackoffMs: z._default(wholeNumber(1, MAX_BACKOFF_MS), 250),
+  maxInbound: z._default(wholeNumber(), 1_024),
+  maxHalfOpen: z._default(wholeNumber(), 64),
+  protocol: z._default(
+    z.strictObject({
+      min: wholeNumber(1, MAX_VERSION),
+      max: wholeNumber(1, MAX_VERSION),
+    }),
+    PROTOCOL_VERSIONS,
+  ),
+  random: z._default(callback<() => number>(), () => Math.random),
   // Left to `checkSecrets`, because the usual messages would show the value.
-  secret: z.custom<LinkOptions["secret"]>().optional(),
+  secret: z.optional(z.custom<LinkOptions["secret"]>()),
 };
 
 /**

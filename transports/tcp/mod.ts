@@ -18,7 +18,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   type OptionShape,
   parseOptions,
@@ -71,10 +71,10 @@ export interface TcpTransportOptions
 const OPTIONS = z.strictObject(
   {
     ...LINK_OPTIONS,
-    insecure: z.boolean().default(false),
+    insecure: z._default(z.boolean(), false),
     // `TlsSource` checks the credentials, and never shows the key in a message.
-    tls: z.custom<TlsOptions["tls"]>().optional(),
-    sockets: withMethods<SocketFactory>("dial", "listen").optional(),
+    tls: z.optional(z.custom<TlsOptions["tls"]>()),
+    sockets: z.optional(withMethods<SocketFactory>("dial", "listen")),
   } satisfies OptionShape<TcpTransportOptions>,
 );
 

@@ -9,7 +9,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   decodeCbor,
   decodeStrictCbor,
@@ -18,6 +18,7 @@ import {
   messageOf,
   parseKvCommand,
   parseKvQuery,
+  parseWith,
   scanCbor,
   Slab,
 } from "@balsa/raft/internal";
@@ -115,9 +116,9 @@ export interface BatchResponse {
   readonly outcomes: readonly (KvOutcome | null)[];
 }
 
-const integer = z.int().min(0);
+const integer = z.int().check(z.minimum(0));
 const requestSchema = z.tuple(
-  [z.string().nullable(), integer, integer.nullable()],
+  [z.nullable(z.string()), integer, z.nullable(integer)],
   z.instanceof(Uint8Array),
 );
 const REQUEST_LIMITS = { maxDepth: 1, maxItems: KV_LIMITS.maxBatchCount + 4 };
@@ -129,10 +130,13 @@ const OPERATION_LIMITS = {
   allScalars: true,
 };
 
-const value = z.instanceof(Uint8Array).transform((bytes) =>
-  // Copy the value. The decoder returns a view, which would keep the whole
-  // response in memory.
-  new Uint8Array(bytes)
+const value = z.pipe(
+  z.instanceof(Uint8Array),
+  z.transform((bytes) =>
+    // Copy the value. The decoder returns a view, which would keep the whole
+    // response in memory.
+    new Uint8Array(bytes)
+  ),
 );
 const lease = z.union([z.int(), z.bigint()]);
 const item = z.object({
@@ -142,8 +146,8 @@ const item = z.object({
   created: integer,
   version: integer,
   lease,
-}) satisfies z.ZodType<KvItem>;
-const get = z.object({ type: z.literal("get"), item: item.nullable() });
+}) satisfies z.ZodMiniType<KvItem>;
+const get = z.object({ type: z.literal("get"), item: z.nullable(item) });
 const outcome = z.discriminatedUnion("type", [
   z.object({ type: z.literal("put"), revision: integer }),
   z.object({
@@ -165,7 +169,7 @@ const outcome = z.discriminatedUnion("type", [
   z.object({
     type: z.literal("list"),
     items: z.array(item),
-    next: z.string().nullable(),
+    next: z.nullable(z.string()),
     revision: integer,
   }),
   z.object({ type: z.literal("leaseIds"), leases: z.array(lease) }),
@@ -184,7 +188,7 @@ const outcome = z.discriminatedUnion("type", [
   z.object({
     type: z.literal("lock"),
     lease: integer,
-    token: integer.nullable(),
+    token: z.nullable(integer),
   }),
   z.object({ type: z.literal("locked"), owner: z.string() }),
   z.object({ type: z.literal("lease"), lease, ttlMs: integer }),
@@ -201,17 +205,17 @@ const outcome = z.discriminatedUnion("type", [
     code: z.string(),
     message: z.string(),
   }),
-]) satisfies z.ZodType<KvOutcome>;
-const responseSchema = z.tuple([integer], outcome.nullable());
+]) satisfies z.ZodMiniType<KvOutcome>;
+const responseSchema = z.tuple([integer], z.nullable(outcome));
 
 /** The parts of a malformed operation that have error codes of their own. */
 const part = z.object({
-  type: z.string().default(""),
-  key: z.string().default(""),
-  value: z.instanceof(Uint8Array).optional(),
+  type: z._default(z.string(), ""),
+  key: z._default(z.string(), ""),
+  value: z.optional(z.instanceof(Uint8Array)),
 });
-const parts = z.array(part).default([]);
-const malformed = part.extend({ if: parts, then: parts, else: parts });
+const parts = z._default(z.array(part), []);
+const malformed = z.extend(part, { if: parts, then: parts, else: parts });
 
 /**
  * Small operations share buffers, because allocating a buffer takes as long as
@@ -250,7 +254,8 @@ export function encodeRequest({ once, operations }: BatchRequest): Uint8Array {
  * @throws {Error} If it is malformed or has too many operations.
  */
 export function decodeRequest(bytes: Uint8Array): BatchRequest {
-  const [client, sequence, index, ...operations] = requestSchema.parse(
+  const [client, sequence, index, ...operations] = parseWith(
+    requestSchema,
     decodeStrictCbor(bytes, REQUEST_LIMITS),
   );
   const afterIndex = index ?? undefined;
@@ -334,6 +339,6 @@ export function encodeResponse({ index, outcomes }: BatchResponse): Uint8Array {
  * @throws {Error} If it is malformed.
  */
 export function decodeResponse(bytes: Uint8Array): BatchResponse {
-  const [index, ...outcomes] = responseSchema.parse(decodeCbor(bytes));
+  const [index, ...outcomes] = parseWith(responseSchema, decodeCbor(bytes));
   return { index, outcomes };
 }

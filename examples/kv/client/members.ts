@@ -4,7 +4,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   callback,
   messageOf,
@@ -81,15 +81,18 @@ const MAX_TIMEOUT_MS = 2 ** 31 - 1;
 
 const OPTIONS = z.strictObject(
   {
-    endpoints: z.array(z.string()).min(1),
-    token: z.union(
+    endpoints: z.array(z.string()).check(z.minLength(1)),
+    token: z.optional(z.union(
       [z.string(), callback<() => string>()],
       "a string or a function",
-    ).optional(),
-    group: wholeNumber().default(1),
-    timeoutMs: z.number().positive().max(MAX_TIMEOUT_MS).default(10_000),
-    failFast: z.boolean().optional(),
-    fetch: callback<NonNullable<KvClientOptions["fetch"]>>().optional(),
+    )),
+    group: z._default(wholeNumber(), 1),
+    timeoutMs: z._default(
+      z.number().check(z.positive(), z.maximum(MAX_TIMEOUT_MS)),
+      10_000,
+    ),
+    failFast: z.optional(z.boolean()),
+    fetch: z.optional(callback<NonNullable<KvClientOptions["fetch"]>>()),
   } satisfies OptionShape<KvClientOptions>,
 );
 
@@ -155,7 +158,7 @@ const errorSchema = z.object({
   error: z.object({
     code: z.string(),
     message: z.string(),
-    outcome: z.enum(["notAppended", "unknown"]).optional(),
+    outcome: z.optional(z.enum(["notAppended", "unknown"])),
   }),
 });
 

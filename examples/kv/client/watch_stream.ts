@@ -3,12 +3,13 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   checkOptions,
   describeFound,
   messageOf,
   type OptionTable,
+  parseWith,
   toSortKey,
 } from "@balsa/raft/internal";
 import { lockKey } from "@balsa/raft/machines/kv";
@@ -54,22 +55,26 @@ const changeSchema = z.object({
     z.object({ type: z.literal("put"), key: z.string(), value: z.string() }),
     z.object({ type: z.literal("delete"), key: z.string() }),
     // Watches see a lock as its reserved key, whose value is the owner.
-    z.object({
-      type: z.literal("acquire"),
-      name: z.string(),
-      owner: z.string(),
-    })
-      .transform(({ name, owner }) => ({
+    z.pipe(
+      z.object({
+        type: z.literal("acquire"),
+        name: z.string(),
+        owner: z.string(),
+      }),
+      z.transform(({ name, owner }) => ({
         type: "put" as const,
         key: lockKey(name),
         // `btoa` needs one character for each byte, as in a sort key.
         value: btoa(toSortKey(owner)),
       })),
-    z.object({ type: z.literal("release"), name: z.string() })
-      .transform(({ name }) => ({
+    ),
+    z.pipe(
+      z.object({ type: z.literal("release"), name: z.string() }),
+      z.transform(({ name }) => ({
         type: "delete" as const,
         key: lockKey(name),
       })),
+    ),
   ])),
 });
 
@@ -328,9 +333,9 @@ function checkType(name: string, value: unknown, expected: string): void {
   );
 }
 
-function parse<T>(schema: z.ZodType<T>, json: string): T {
+function parse<T>(schema: z.ZodMiniType<T>, json: string): T {
   try {
-    return schema.parse(JSON.parse(json));
+    return parseWith(schema, JSON.parse(json));
   } catch (error) {
     const reason = `an event is malformed: ${messageOf(error)}`;
     throw badStream({ reason, retryable: false });

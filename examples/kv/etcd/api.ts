@@ -4,7 +4,7 @@
  * @module
  */
 import type { Hono } from "hono";
-import * as z from "zod";
+import * as z from "zod/mini";
 import { parseOptions, wholeNumber } from "@balsa/raft/internal";
 import { authMethods, type AuthOptions } from "./auth.ts";
 import { EtcdError, etcdError } from "./errors.ts";
@@ -68,12 +68,13 @@ export interface ApiOptions extends StoreOptions, AuthOptions {
 
 const DAY_MS = 86_400_000;
 const SETTINGS = z.object({
-  maxRequestBytes: wholeNumber(1_024, REQUEST_LIMIT.highest).default(
+  maxRequestBytes: z._default(
+    wholeNumber(1_024, REQUEST_LIMIT.highest),
     REQUEST_LIMIT.default,
   ),
-  progressMs: wholeNumber(1, DAY_MS).default(5_000),
-  noLeaderMs: wholeNumber(1, DAY_MS).default(3_000),
-  snapshotStallMs: wholeNumber().default(30_000),
+  progressMs: z._default(wholeNumber(1, DAY_MS), 5_000),
+  noLeaderMs: z._default(wholeNumber(1, DAY_MS), 3_000),
+  snapshotStallMs: z._default(wholeNumber(), 30_000),
 });
 
 /** Time between two checks of the leader and of the open streams. */

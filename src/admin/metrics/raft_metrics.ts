@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import type { GroupId, Role } from "../../core/types.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type {
@@ -51,8 +51,8 @@ export interface RaftMetricsOptions {
 
 const OPTIONS = z.strictObject(
   {
-    tracer: withMethods<WriteTracer>("startSpan").optional(),
-    nameOf: callback<(group: GroupId) => string | number | null>().optional(),
+    tracer: z.optional(withMethods<WriteTracer>("startSpan")),
+    nameOf: z.optional(callback<(group: GroupId) => string | number | null>()),
   } satisfies OptionShape<RaftMetricsOptions>,
 );
 

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { parseWith } from "../../codec/parse.ts";
 import type { GroupId } from "../../core/types.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { StoredGroup } from "../../contracts/storage.ts";
@@ -43,10 +44,10 @@ export class Discovery {
     const { engine, memberOf } = options;
     engine.requests.respond(
       PROBE,
-      (data) => this.#probed(GROUP_ID.parse(data)),
+      (data) => this.#probed(parseWith(GROUP_ID, data)),
     );
     engine.requests.respond(JOIN, (data, address) => {
-      const request = JOIN_REQUEST.parse(data);
+      const request = parseWith(JOIN_REQUEST, data);
       engine.checkAddress(address);
       const member = memberOf(request.group);
       return member === undefined

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import type {
   GroupId,
   MemberAddress,
@@ -64,10 +64,10 @@ export type JoinResponse =
   | { readonly id: MemberId }
   | { readonly reason: string };
 
-const natural = z.int().min(0);
-const members = MEMBERS.refine(({ length }) => length <= MAX_MEMBERS);
+const natural = z.int().check(z.minimum(0));
+const members = MEMBERS.check(z.refine(({ length }) => length <= MAX_MEMBERS));
 
-export const PROBED: z.ZodType<Probed> = z.discriminatedUnion("type", [
+export const PROBED: z.ZodMiniType<Probed> = z.discriminatedUnion("type", [
   z.object({ type: z.literal("absent") }),
   z.object({ type: z.literal("empty"), members }),
   z.object({
@@ -82,13 +82,13 @@ export const PROBED: z.ZodType<Probed> = z.discriminatedUnion("type", [
   }),
 ]);
 
-export const JOIN_REQUEST: z.ZodType<JoinRequest> = z.object({
+export const JOIN_REQUEST: z.ZodMiniType<JoinRequest> = z.object({
   group: GROUP_ID,
   version: natural,
-  storageId: z.string().transform(parseStorageId),
+  storageId: z.pipe(z.string(), z.transform((id) => parseStorageId(id))),
 });
 
-export const JOIN_RESPONSE: z.ZodType<JoinResponse> = z.union([
-  z.object({ id: z.int().min(1) }),
+export const JOIN_RESPONSE: z.ZodMiniType<JoinResponse> = z.union([
+  z.object({ id: z.int().check(z.minimum(1)) }),
   z.object({ reason: z.string() }),
 ]);

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { parseWith } from "../../codec/parse.ts";
 import type { GroupId, MemberAddress } from "../../core/types.ts";
 import { MAX_MEMBERS } from "../../core/validate_change.ts";
 import { messageOf } from "../../contracts/errors.ts";
@@ -183,7 +184,7 @@ export class Search {
     try {
       const target = { address, group, signal, timeoutMs };
       const response = await engine.requests.request(PROBE, group, target);
-      return { address, ...PROBED.parse(response) };
+      return { address, ...parseWith(PROBED, response) };
     } catch (error) {
       return { address, type: "silent", reason: messageOf(error) };
     }
@@ -212,7 +213,8 @@ export class Search {
     try {
       const target = { address, group, signal, timeoutMs: 3 * probeMs };
       const request = { group, version, storageId: engine.storageId };
-      const response = JOIN_RESPONSE.parse(
+      const response = parseWith(
+        JOIN_RESPONSE,
         await engine.requests.request(JOIN, request, target),
       );
       return "id" in response

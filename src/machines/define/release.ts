@@ -4,7 +4,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { callback, parseOptions, wholeNumber } from "../../codec/options.ts";
 import { parserOf, type Schema } from "../../contracts/state_machine.ts";
 import type { LogIndex } from "../../core/types.ts";
@@ -61,40 +61,55 @@ const SCHEMA = z.custom<Schema<unknown>>(
   },
 );
 
-function synchronous<T>(): z.ZodType<T, T> {
-  return callback<T>().refine(
-    (work) => Reflect.get(Object(work), Symbol.toStringTag) !== "AsyncFunction",
-    {
-      error: "a synchronous function",
-      params: { isTypeError: true, found: "is async" },
-    },
+function synchronous<T>(): z.ZodMiniType<T, T> {
+  return callback<T>().check(
+    z.refine(
+      (work) =>
+        Reflect.get(Object(work), Symbol.toStringTag) !== "AsyncFunction",
+      {
+        error: "a synchronous function",
+        params: { isTypeError: true, found: "is async" },
+      },
+    ),
   );
 }
 
-function byName<T extends z.ZodType>(item: T): z.ZodRecord<z.ZodString, T> {
+function byName<T extends z.ZodMiniType>(
+  item: T,
+): z.ZodMiniRecord<z.ZodMiniString<string>, T> {
   return z.record(z.string(), item, { error: "an object" });
 }
 
 const RUN = synchronous<Handler<object>["run"]>();
-const HANDLER = z.strictObject({ input: SCHEMA.optional(), run: RUN }, {
+const HANDLER = z.strictObject({ input: z.optional(SCHEMA), run: RUN }, {
   error: "an object such as { input, run }",
 });
 
 const DEFINITION = z.strictObject({
   state: byName(z.unknown()),
   commands: byName(HANDLER),
-  queries: byName(
-    z.preprocess(
-      (run) => typeof run === "function" ? { input: ANYTHING, run } : run,
-      HANDLER,
+  queries: z._default(
+    byName(
+      z.pipe(
+        z.transform((run) =>
+          typeof run === "function" ? { input: ANYTHING, run } : run
+        ),
+        HANDLER,
+      ),
     ),
-  ).default({}),
-  event: SCHEMA.optional(),
-  version: wholeNumber().default(1),
-  migrations: byName(
-    byName(synchronous<(old: unknown, more: unknown) => unknown>().nullish()),
-  ).default({}),
-  onWarning: callback<Release["onWarning"]>().optional(),
+    {},
+  ),
+  event: z.optional(SCHEMA),
+  version: z._default(wholeNumber(), 1),
+  migrations: z._default(
+    byName(
+      byName(
+        z.nullish(synchronous<(old: unknown, more: unknown) => unknown>()),
+      ),
+    ),
+    {},
+  ),
+  onWarning: z.optional(callback<Release["onWarning"]>()),
 });
 
 const CLASS_FORM = {

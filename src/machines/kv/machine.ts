@@ -1,4 +1,4 @@
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   type OptionShape,
   parseOptions,
@@ -102,12 +102,15 @@ const BYTES = z.custom<number>(
 
 const OPTIONS = z.strictObject(
   {
-    history: z.union([wholeNumber(), z.literal("manual")], {
-      error: 'a whole number or "manual"',
-    }).default(KV_LIMITS.historyChanges),
-    historyBytes: BYTES.default(KV_LIMITS.maxHistoryBytes),
-    maxBytes: BYTES.default(Infinity),
-    shareValues: z.boolean().default(false),
+    history: z._default(
+      z.union([wholeNumber(), z.literal("manual")], {
+        error: 'a whole number or "manual"',
+      }),
+      KV_LIMITS.historyChanges,
+    ),
+    historyBytes: z._default(BYTES, KV_LIMITS.maxHistoryBytes),
+    maxBytes: z._default(BYTES, Infinity),
+    shareValues: z._default(z.boolean(), false),
   } satisfies OptionShape<KvOptions>,
 );
 

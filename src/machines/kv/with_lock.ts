@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { joinSignals } from "../../util/aborts.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import {
@@ -50,8 +50,8 @@ const OPTIONS = z.strictObject(
   {
     name: z.string(),
     owner: z.string(),
-    ttlMs: z.number().default(10_000),
-    signal: abortSignal().optional(),
+    ttlMs: z._default(z.number(), 10_000),
+    signal: z.optional(abortSignal()),
   } satisfies OptionShape<WithLockOptions>,
 );
 

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { DEFAULT_CONFIG } from "../../core/config.ts";
 import {
   callback,
@@ -30,9 +30,9 @@ export interface ShrinkOptions {
 const OPTIONS = z.strictObject(
   {
     run: callback<ShrinkOptions["run"]>(),
-    overrides: z.custom<SimOverrides>().optional(),
-    maxRuns: wholeNumber(0).optional(),
-    onProgress: callback<ShrinkOptions["onProgress"]>().optional(),
+    overrides: z.optional(z.custom<SimOverrides>()),
+    maxRuns: z.optional(wholeNumber(0)),
+    onProgress: z.optional(callback<ShrinkOptions["onProgress"]>()),
   } satisfies OptionShape<ShrinkOptions>,
 );
 

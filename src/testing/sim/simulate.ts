@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { describeFound } from "../../util/option_checks.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import type { StateMachine } from "../../contracts/state_machine.ts";
@@ -214,19 +214,19 @@ const OPTIONS = z.strictObject(
   {
     seed: wholeNumber(0),
     // `overridden` checks them against the options of the seed.
-    overrides: z.custom<SimOverrides>().optional(),
-    machine: plainFunction<AnyOptions["machine"]>(
+    overrides: z.optional(z.custom<SimOverrides>()),
+    machine: z.optional(plainFunction<AnyOptions["machine"]>(
       "a function that returns a new state machine",
-    ).optional(),
-    upgrade: plainFunction<AnyOptions["upgrade"]>(
+    )),
+    upgrade: z.optional(plainFunction<AnyOptions["upgrade"]>(
       "a function that returns a new state machine",
-    ).optional(),
-    invariant: plainFunction<AnyOptions["invariant"]>().optional(),
-    next: plainFunction<AnyOptions["next"]>().optional(),
-    checkHistory: plainFunction<AnyOptions["checkHistory"]>().optional(),
-    hooks: z.custom<SimHooks>().optional(),
-    parts: z.custom<SimParts>().optional(),
-    onEvent: plainFunction<AnyOptions["onEvent"]>().optional(),
+    )),
+    invariant: z.optional(plainFunction<AnyOptions["invariant"]>()),
+    next: z.optional(plainFunction<AnyOptions["next"]>()),
+    checkHistory: z.optional(plainFunction<AnyOptions["checkHistory"]>()),
+    hooks: z.optional(z.custom<SimHooks>()),
+    parts: z.optional(z.custom<SimParts>()),
+    onEvent: z.optional(plainFunction<AnyOptions["onEvent"]>()),
   } satisfies OptionShape<AnyOptions>,
 );
 
@@ -371,7 +371,7 @@ function parseSimulateOptions(given: object): z.output<typeof OPTIONS> {
 }
 
 /** A function, and not the class or the instance that is easily passed for it. */
-function plainFunction<T>(message = "a function"): z.ZodType<T, T> {
+function plainFunction<T>(message = "a function"): z.ZodMiniType<T, T> {
   return z.custom<T>().check(({ value, issues }) => {
     if (typeof value === "function" && !isClass(value)) return;
     const params = { isTypeError: true, found: `is ${describeKind(value)}` };

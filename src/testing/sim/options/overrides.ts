@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import { parseOptions, wholeNumber } from "../../../codec/options.ts";
 import { withSmallDrift } from "./draw_options.ts";
 import {
@@ -64,7 +64,7 @@ export function isGroup(
 }
 
 /** Schemas that do not follow from the name of the option and its type. */
-const SCHEMAS: Readonly<Record<string, z.ZodType>> = {
+const SCHEMAS: Readonly<Record<string, z.ZodMiniType>> = {
   "members": wholeNumber(1, 7),
   "groups": wholeNumber(1, 20),
   "ticks": wholeNumber(1, 100_000),
@@ -75,7 +75,7 @@ const SCHEMAS: Readonly<Record<string, z.ZodType>> = {
   "faults.kinds": z.array(
     z.enum([...FAULT_KINDS, ...LOSS_KINDS, ...STATE_KINDS]),
   ),
-  "faults.shapes": z.array(z.enum(PARTITION_SHAPES)).min(1),
+  "faults.shapes": z.array(z.enum(PARTITION_SHAPES)).check(z.minLength(1)),
   "protocol.kinds": z.array(z.enum([
     ...CHANGE_KINDS,
     "narrow",
@@ -112,11 +112,11 @@ const POSITIVE: readonly string[] = [
  *
  * @param drawn The randomly chosen value. A group contains every allowed name.
  */
-function schemaOf(path: readonly string[], drawn: unknown): z.ZodType {
+function schemaOf(path: readonly string[], drawn: unknown): z.ZodMiniType {
   if (isGroup(drawn)) {
     const shape = Object.entries(drawn).map((
       [name, value],
-    ) => [name, schemaOf([...path, name], value).optional()]);
+    ) => [name, z.optional(schemaOf([...path, name], value))]);
     return z.strictObject(Object.fromEntries(shape));
   }
   // The core checks the values of its own options.

@@ -1,0 +1,27 @@
+/**
+ * Parses with a schema of `zod/mini`, and reports issues in English.
+ *
+ * `zod/mini` loads no locale, so its own `parse` only says "Invalid input". The
+ * global configuration of zod belongs to the application, so the locale is
+ * passed to each call instead.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import english from "zod/v4/locales/en.js";
+
+/** Words an issue as the classic API of zod does. */
+export const inEnglish: z.core.$ZodErrorMap = english().localeError;
+
+/**
+ * Returns what `schema` makes of `input`.
+ *
+ * @throws {z.core.$ZodError} If `input` does not match.
+ */
+export function parseWith<T>(schema: z.core.$ZodType<T>, input: unknown): T {
+  // zod copies the options of each call, so only invalid input pays for them.
+  const result = z.safeParse(schema, input);
+  return result.success
+    ? result.data
+    : z.parse(schema, input, { error: inEnglish });
+}
