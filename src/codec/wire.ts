@@ -52,8 +52,9 @@ export const FRAME_KIND = {
   /** Replaces `accept` if the dialler only asks for the acceptor's address. */
   address: 0x07,
   messages: 0x11,
+  /** Contains 0, or {@linkcode IDLE}. */
   ping: 0x12,
-  /** Contains 0, or {@linkcode RECEIVING}. */
+  /** Contains 0, {@linkcode RECEIVING} or {@linkcode IDLE}. */
   pong: 0x13,
   snapshotStart: 0x14,
   snapshotChunk: 0x15,
@@ -67,6 +68,13 @@ export const FRAME_KIND = {
  * peer is still receiving the frames before the next ping.
  */
 export const RECEIVING = 1;
+
+/**
+ * Content of the ping of a dialler that wants to close an idle connection, and
+ * of its pong. Other pongs do not say which ping they respond to. This one proves
+ * that all earlier frames were delivered.
+ */
+export const IDLE = 2;
 
 /**
  * Maximum number of CBOR items in a frame. The largest message has 262,144

@@ -277,6 +277,13 @@ export interface Transport {
    */
   readonly maxCommandBytes?: number | undefined;
   /**
+   * Milliseconds without `send` after which the transport closes the connection
+   * to a peer. This loses no message and is not reported. The next `send`
+   * connects again and reports the result. Until then, the transport does not
+   * notice if the peer fails. Missing if connections stay open.
+   */
+  readonly idleMs?: number | undefined;
+  /**
    * The current state of the host's certificates, if the transport has any.
    * `explain()` of each group includes its problem.
    */

@@ -131,7 +131,11 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
   },
   "transports/memory": { code: [...common, "npm:zod"], types: ["core"] },
-  "transports/link": { code: [...common, "node:", "npm:zod"], types: ["core"] },
+  "transports/websocket": { code: [...common, "transports/link", "npm:zod"] },
+  "transports/link": {
+    code: [...common, "npm:@noble/hashes", "npm:zod"],
+    types: ["core"],
+  },
   "transports/node": {
     code: [...common, "transports/link", "node:", "npm:@noble/curves"],
   },

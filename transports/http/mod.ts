@@ -50,13 +50,12 @@ import { dialHttp2 } from "./http2_client.ts";
 import { type Http2ServerOptions, listenHttp2 } from "./http2_server.ts";
 import { createApp, type RouteEnv } from "./routes.ts";
 import { DEFAULT_PATH } from "./streams.ts";
-import type {
-  ByteChannel,
-  DialTarget,
-  HostPort,
-  ListenEvents,
-  Listening,
-  SocketFactory,
+import {
+  type ByteChannel,
+  type ListenEvents,
+  type Listening,
+  parseAddress,
+  type SocketFactory,
 } from "../link/channel.ts";
 
 export {
@@ -164,7 +163,12 @@ class HttpSockets implements SocketFactory {
     };
   }
 
-  dial(at: DialTarget, signal: AbortSignal): Promise<ByteChannel> {
+  dial(
+    address: string,
+    signal: AbortSignal,
+    isUnnamed?: boolean,
+  ): Promise<ByteChannel> {
+    const at = { ...parseAddress(address), isUnnamed };
     return dialHttp2(at, { path: this.#path, signal, tls: this.#server.tls });
   }
 
@@ -182,10 +186,10 @@ class HttpSockets implements SocketFactory {
     );
   }
 
-  async listen(at: HostPort, events: ListenEvents): Promise<Listening> {
+  async listen(address: string, events: ListenEvents): Promise<Listening> {
     const listening = this.#isMounted
       ? undefined
-      : await listenHttp2(at, this.#server, events);
+      : await listenHttp2(parseAddress(address), this.#server, events);
     this.#events = events;
     return {
       close: async (): Promise<void> => {

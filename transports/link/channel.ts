@@ -21,7 +21,7 @@ export interface DialTarget extends HostPort {
    * True if the dialler does not know the name of the host yet. The certificate
    * must still be trusted, but its name is left to `checkPeer` of the channel.
    */
-  readonly isUnnamed?: boolean;
+  readonly isUnnamed?: boolean | undefined;
 }
 
 /** A connection that carries bytes in both directions and in order. */
@@ -51,6 +51,11 @@ export interface ByteChannel {
    * checked the name.
    */
   checkPeer?(address: string): string | null;
+  /**
+   * Called on an inbound channel before the response to an accepted hello is
+   * written. A channel may keep its buffers small until then.
+   */
+  authenticated?(): void;
   /** Closes the channel after all written bytes were sent. Never rejects. */
   end(): Promise<void>;
   /** Destroys the channel. Pending calls settle. Idempotent. */
@@ -106,14 +111,26 @@ export interface ListenEvents {
  */
 export interface SocketFactory {
   /**
+   * Defines the syntax of addresses. Default: `host:port`.
+   *
+   * @throws {RangeError} If no host can be reached at such an address.
+   */
+  checkAddress?(address: string): void;
+  /**
    * Connects to a host. If `signal` is aborted, this rejects soon and leaves no
    * connection open.
    *
+   * @param isUnnamed True if `address` is a result of a DNS lookup, so that the
+   * name in a certificate is left to `checkPeer` of the channel.
    * @throws {DialError} If the host cannot be reached.
    */
-  dial(at: DialTarget, signal: AbortSignal): Promise<ByteChannel>;
+  dial(
+    address: string,
+    signal: AbortSignal,
+    isUnnamed?: boolean,
+  ): Promise<ByteChannel>;
   /** Starts listening. Rejects if the port is not available. */
-  listen(at: HostPort, events: ListenEvents): Promise<Listening>;
+  listen(address: string, events: ListenEvents): Promise<Listening>;
   /**
    * Called before `listen`, with the address as `host:port`. Rejects if
    * listening there would let unknown peers join the deployment.
@@ -188,6 +205,11 @@ const WILDCARDS: ReadonlySet<string> = new Set([
   "[::ffff:0:0]",
 ]);
 
+/** Returns true if the `hostname` of a URL means all addresses of a server. */
+export function isWildcard(hostname: string): boolean {
+  return WILDCARDS.has(hostname);
+}
+
 /**
  * Checks that other hosts can dial an address.
  *
@@ -198,7 +220,7 @@ export function checkPeerAddress(address: string): void {
   const url = `http://${address}`;
   // `URL.parse` does not exist in the first releases of Node 20.
   const host = URL.canParse(url) ? new URL(url).hostname : "";
-  if (port > 0 && isUtf8Text(address) && !WILDCARDS.has(host)) return;
+  if (port > 0 && isUtf8Text(address) && !isWildcard(host)) return;
   throw new RangeError(
     `Cannot reach a host at "${address}", expected a "host:port" that other hosts can reach`,
   );

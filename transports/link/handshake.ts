@@ -7,7 +7,6 @@
  *
  * @module
  */
-import { randomBytes } from "node:crypto";
 import {
   type Accept,
   acceptToArray,
@@ -29,7 +28,6 @@ import {
   type ByteChannel,
   checkPeerAddress,
   DialError,
-  parseAddress,
   type RefusalCode,
   RejectedError,
   respondToHello,
@@ -121,8 +119,7 @@ function shakeHands<Response>(
   const { clock, dialTimeoutMs: ms } = config;
   const deadline = { clock, ms, outer: signal };
   return withDeadline(deadline, async (limit) => {
-    const at = { ...parseAddress(address), isUnnamed: purpose === "address" };
-    const channel = await sockets.dial(at, limit);
+    const channel = await sockets.dial(address, limit, purpose === "address");
     onResponse?.();
     const giveUp = () => channel.destroy();
     limit.addEventListener("abort", giveUp);
@@ -159,7 +156,7 @@ async function proveSecret(
   const maxBytes = MAX_HANDSHAKE_BYTES;
   const reader = new FrameReader(channel, { maxBytes, budget });
   try {
-    const nonce = randomBytes(NONCE_BYTES);
+    const nonce = crypto.getRandomValues(new Uint8Array(NONCE_BYTES));
     await channel.write(encodeProof(secret, nonce));
     const keys = checkAcceptorProof(await nextResponse(reader), secret, nonce);
     return new RecordChannel(channel, reader, keys);
@@ -252,7 +249,7 @@ export async function acceptSecret(
   first: Frame,
   secrets: readonly string[],
 ): Promise<{ readonly channel: ByteChannel; readonly secret: string }> {
-  const nonce = randomBytes(NONCE_BYTES);
+  const nonce = crypto.getRandomValues(new Uint8Array(NONCE_BYTES));
   const { frame, keys, secret } = respondToProof(first, secrets, nonce);
   await respondToHello(channel, frame, null);
   return { channel: new RecordChannel(channel, reader, keys), secret };

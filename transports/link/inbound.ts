@@ -13,6 +13,7 @@ import {
   decodeEnvelopes,
   encodeControlFrame,
   FRAME_KIND,
+  IDLE,
   MAX_HANDSHAKE_BYTES,
   RECEIVING,
 } from "../../src/codec/wire.ts";
@@ -42,6 +43,7 @@ import {
 import type { LinkConfig } from "./options.ts";
 
 const PONG = encodeControlFrame(FRAME_KIND.pong, 0);
+const IDLE_PONG = encodeControlFrame(FRAME_KIND.pong, IDLE);
 const PROGRESS = encodeControlFrame(FRAME_KIND.pong, RECEIVING);
 
 /** Number of periodic checks after which a silent connection is closed. */
@@ -72,6 +74,8 @@ export interface InboundContext {
    * current shared secrets. They are `undefined` if they cannot be read.
    */
   readonly closeOutdated: (secrets: readonly string[] | undefined) => void;
+  /** Returns true if `closeOutdated` has anything to check. */
+  readonly needsReview: () => boolean;
 }
 
 /** One inbound connection. */
@@ -94,8 +98,8 @@ interface Connection {
   silentSweeps: number;
   /** True while a pong is being written. */
   isResponding: boolean;
-  /** True if a ping has arrived during the current write. */
-  hasPing: boolean;
+  /** The response to the pings that have arrived during the current write. */
+  nextPong: Uint8Array | undefined;
   /** Time of the latest pong. */
   respondedAtMs: number;
   /** Set if this host closed the connection during the handshake. */
@@ -117,7 +121,7 @@ export class Inbound {
   readonly #sweeper: Ticker;
   #closed = false;
 
-  /** Creates the object and starts the periodic check for silent peers. */
+  /** Creates the object, without connections. */
   constructor(context: InboundContext) {
     this.#context = context;
     const { clock, keepaliveMs, maxMissedPings } = context.config;
@@ -125,7 +129,15 @@ export class Inbound {
       clock,
       tickMs: keepaliveMs * maxMissedPings,
       onTick: () => this.#sweep(),
-    }).start();
+    });
+    this.scheduleSweeps();
+  }
+
+  /** Runs the periodic check only while there is something to check. */
+  scheduleSweeps(): void {
+    const isNeeded = this.#open.size > 0 || this.#context.needsReview();
+    if (isNeeded && !this.#closed) this.#sweeper.start();
+    else this.#sweeper.stop();
   }
 
   /** Starts to serve a connection. */
@@ -149,13 +161,14 @@ export class Inbound {
       address: undefined,
       silentSweeps: 0,
       isResponding: false,
-      hasPing: false,
+      nextPong: undefined,
       respondedAtMs: config.clock.now(),
       cause: undefined,
     };
     this.#makeRoom();
     this.#open.add(connection);
     this.#halfOpen.add(connection);
+    this.scheduleSweeps();
     tasks.start(this.#serve(connection));
   }
 
@@ -217,6 +230,7 @@ export class Inbound {
       this.#halfOpen.delete(connection);
       this.#listening.delete(connection);
       this.#open.delete(connection);
+      this.scheduleSweeps();
       connection.reader.dispose();
       connection.channel.destroy();
     }
@@ -303,6 +317,7 @@ export class Inbound {
         : refuse({ code: "wrongCertificate", message: distrust });
       const isAccepted = verdict.objection === null;
       const crowd = isAccepted ? this.#admit(connection, hello.address) : null;
+      if (isAccepted && crowd === null) channel.authenticated?.();
       return { hello, verdict: crowd ?? verdict };
     } catch (error) {
       if (error instanceof WrongSecretError) return { verdict: refuse(error) };
@@ -390,7 +405,10 @@ export class Inbound {
         }
       }
       case FRAME_KIND.ping:
-        return this.#respond(connection, PONG);
+        return this.#respond(
+          connection,
+          frame.body[0] === IDLE ? IDLE_PONG : PONG,
+        );
       default:
         throw new RaftError(
           "malformedFrame",
@@ -412,7 +430,8 @@ export class Inbound {
 
   #respond(connection: Connection, frame: Uint8Array): void {
     if (connection.isResponding) {
-      if (frame === PONG) connection.hasPing = true;
+      if (frame === PONG) connection.nextPong ??= frame;
+      if (frame === IDLE_PONG) connection.nextPong = frame;
       return;
     }
     connection.isResponding = true;
@@ -463,7 +482,8 @@ export class Inbound {
 
 /**
  * Returns an address without its port. A certificate for `a.example` is also
- * valid for `A.example.`, so both are the same host.
+ * valid for `A.example.`, so both are the same host. A URL with a path stays
+ * whole, because many hosts can share the name of one proxy.
  */
 function hostOf(address: string): string {
   return address.replace(/\.?:\d+$/, "").toLowerCase();
@@ -486,9 +506,10 @@ class DroppedError extends Error {}
 async function write(connection: Connection, pong: Uint8Array): Promise<void> {
   try {
     await connection.channel.write(pong);
-    while (connection.hasPing) {
-      connection.hasPing = false;
-      await connection.channel.write(PONG);
+    while (connection.nextPong !== undefined) {
+      const { nextPong } = connection;
+      connection.nextPong = undefined;
+      await connection.channel.write(nextPong);
     }
   } catch {
     connection.channel.destroy();

@@ -7,10 +7,8 @@
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import {
   checkPeerAddress,
-  type HostPort,
   type ListenEvents,
   type Listening,
-  parseAddress,
   type SocketFactory,
 } from "./channel.ts";
 import { sendSnapshot } from "./bulk.ts";
@@ -97,6 +95,11 @@ export class LinkTransport implements Transport {
     return this.#config.maxFrameBytes - MESSAGE_OVERHEAD_BYTES;
   }
 
+  /** Milliseconds after which an unused link closes. `undefined` if never. */
+  get idleMs(): number | undefined {
+    return this.#config.idleMs;
+  }
+
   /** The state of the TLS credentials. `undefined` without TLS. */
   get credentials(): CredentialStatus | undefined {
     return this.#sockets.credentials?.status;
@@ -119,7 +122,8 @@ export class LinkTransport implements Transport {
   }
 
   checkAddress(address: string): void {
-    checkPeerAddress(address);
+    if (this.#sockets.checkAddress === undefined) checkPeerAddress(address);
+    else this.#sockets.checkAddress(address);
   }
 
   send(address: string, envelopes: readonly Envelope[]): boolean {
@@ -129,6 +133,7 @@ export class LinkTransport implements Transport {
     if (link === undefined) {
       link = new OutboundLink(address, started.context);
       this.#links.set(address, link);
+      started.inbound.scheduleSweeps();
     }
     return link.send(envelopes);
   }
@@ -221,15 +226,19 @@ export class LinkTransport implements Transport {
       peerState: (address, state) => this.#peerState(address, state),
       gaveUp: (address, link) => {
         if (this.#links.get(address) === link) this.#links.delete(address);
+        inbound.scheduleSweeps();
       },
     };
-    const inbound = new Inbound({
+    const inbound: Inbound = new Inbound({
       identity,
       handler,
       config,
       budget,
       tasks,
       contact: (address) => this.#links.get(address)?.contact(),
+      // Certificates expire while a host is idle, too. No peer could then connect
+      // and cause a review.
+      needsReview: () => credentials !== undefined || this.#links.size > 0,
       closeOutdated: (secrets) => {
         if (credentials !== undefined) tasks.start(credentials.review());
         if (secrets === undefined) return;
@@ -244,7 +253,7 @@ export class LinkTransport implements Transport {
       };
     }
     try {
-      const at = parseAddress(this.#listen ?? identity.address);
+      const at = this.#listen ?? identity.address;
       const listening = await this.#listenAt(at, {
         accept: (channel) => inbound.accept(channel),
         refused: (...about) => this.#refused(...about),
@@ -263,7 +272,7 @@ export class LinkTransport implements Transport {
   }
 
   /** Starts listening. Tries again while the address is in use. */
-  async #listenAt(at: HostPort, events: ListenEvents): Promise<Listening> {
+  async #listenAt(at: string, events: ListenEvents): Promise<Listening> {
     const { clock } = this.#config;
     const end = clock.now() + ADDRESS_IN_USE_MS;
     for (;;) {

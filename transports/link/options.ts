@@ -69,6 +69,15 @@ export interface LinkOptions {
    */
   readonly maxMissedPings?: number | undefined;
   /**
+   * Milliseconds without messages after which the connection to a peer closes,
+   * at its next ping. No message is lost, and the next one connects again. A
+   * transport without connections has no timers, except one that renews `tls`,
+   * so a Durable Object can hibernate. Only groups with `quiesceTicks` become
+   * idle. Each host closes the connections that it has opened, so set the option
+   * on all hosts. Default: connections stay open.
+   */
+  readonly idleMs?: number | undefined;
+  /**
    * Shortest pause between attempts to connect, in milliseconds. Default 50.
    */
   readonly minBackoffMs?: number | undefined;
@@ -135,8 +144,8 @@ export type Secrets = string | readonly string[];
  */
 export interface LinkConfig
   extends
-    WithDefaults<Omit<LinkOptions, "listen" | "secret">>,
-    Pick<LinkOptions, "listen"> {
+    WithDefaults<Omit<LinkOptions, "idleMs" | "listen" | "secret">>,
+    Pick<LinkOptions, "idleMs" | "listen"> {
   readonly clock: TimerClock;
   /** Returns the current secrets. Throws if they are not valid. */
   readonly secrets: (() => readonly string[]) | undefined;
@@ -157,8 +166,8 @@ const MAX_VERSION = 65_535;
 const MIN_SECRET_BYTES = 32;
 
 type ParsedOptions =
-  & WithDefaults<Omit<LinkOptions, "listen" | "secret">>
-  & Pick<LinkOptions, "listen" | "secret">;
+  & WithDefaults<Omit<LinkOptions, "idleMs" | "listen" | "secret">>
+  & Pick<LinkOptions, "idleMs" | "listen" | "secret">;
 
 /** The schemas of {@linkcode LinkOptions}, which each transport extends. */
 export const LINK_OPTIONS: OptionShape<LinkOptions, ParsedOptions> = {
@@ -175,6 +184,7 @@ export const LINK_OPTIONS: OptionShape<LinkOptions, ParsedOptions> = {
   handshakeTimeoutMs: z._default(wholeNumber(1, MAX_MS), 3_000),
   keepaliveMs: z._default(wholeNumber(1, MAX_MS), 250),
   maxMissedPings: z._default(wholeNumber(1, 1_000), 20),
+  idleMs: z.optional(wholeNumber(1, MAX_MS)),
   minBackoffMs: z._default(wholeNumber(1, MAX_BACKOFF_MS), 50),
   maxBackoffMs: z._default(wholeNumber(1, MAX_BACKOFF_MS), 250),
   maxInbound: z._default(wholeNumber(), 1_024),

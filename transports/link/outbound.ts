@@ -10,6 +10,7 @@ import { isRaftError, messageOf } from "../../src/contracts/errors.ts";
 import {
   encodeControlFrame,
   FRAME_KIND,
+  IDLE,
   RECEIVING,
   writeFrames,
 } from "../../src/codec/wire.ts";
@@ -66,13 +67,14 @@ const MAX_OVERTAKING_BYTES = 16 << 10;
 const MAX_OVERTAKING_QUEUE_BYTES = 1 << 20;
 
 const PING = encodeControlFrame(FRAME_KIND.ping, 0);
+const IDLE_PING = encodeControlFrame(FRAME_KIND.ping, IDLE);
 
 /** The parts of the transport that a link uses. */
 export interface LinkContext extends Dialler {
   readonly tasks: Tasks;
   /** Called after each change of the connection state. */
   readonly peerState: (address: string, state: PeerState) => void;
-  /** Called when a link to an unreachable peer has stopped dialling. */
+  /** Called when a link is idle, or has stopped dialling an unreachable peer. */
   readonly gaveUp: (address: string, link: OutboundLink) => void;
 }
 
@@ -91,6 +93,10 @@ export interface LinkContext extends Dialler {
  * A peer that has returned ends the back-off when it connects to this host. If
  * there are messages for a peer that has returned, the link connects to the
  * peer within `maxBackoffMs + dialTimeoutMs` plus the duration of a handshake.
+ *
+ * With `idleMs`, an unused link asks the peer to confirm all frames, and ends
+ * when it has. A `send` before that keeps the connection. So the frames of the
+ * next link to this peer cannot overtake any of this one.
  */
 export class OutboundLink {
   readonly #address: string;
@@ -171,6 +177,12 @@ export class OutboundLink {
   #second: OutboundLink | undefined;
   /** Time at which `#second` was last needed. */
   #overtakenAtMs = 0;
+  /** Time of the latest `send`. Only kept with `idleMs`. */
+  #usedAtMs = 0;
+  /** True from an {@linkcode IDLE} ping until its pong. */
+  #isConfirming = false;
+  /** True if nothing was sent after the latest {@linkcode IDLE} ping. */
+  #isQuiet = false;
 
   /** Creates a link. It does not connect before the first `send`. */
   constructor(
@@ -194,6 +206,8 @@ export class OutboundLink {
   /** Queues one frame. Returns `false` if the queue is full. */
   send(envelopes: readonly Envelope[]): boolean {
     if (this.#closing.signal.aborted) return false;
+    if (this.#context.config.idleMs !== undefined) this.#usedAtMs = this.#now();
+    this.#isQuiet = false;
     return this.#isStalled()
       ? this.#sendPastStall(envelopes)
       : this.#sendInOrder(envelopes);
@@ -390,7 +404,29 @@ export class OutboundLink {
 
   /** Returns true if `send` was called recently. */
   #isWanted(): boolean {
-    return this.#now() - this.#lastSendMs < FORGET_AFTER_MS;
+    // The host must learn what became of the frames that the link has accepted.
+    if (this.#isUntried) return true;
+    return !this.#isIdle() && this.#now() - this.#lastSendMs < FORGET_AFTER_MS;
+  }
+
+  #isIdle(): boolean {
+    const { idleMs = Infinity } = this.#context.config;
+    return this.#now() - this.#usedAtMs >= idleMs;
+  }
+
+  /** True if the link is idle and the peer has confirmed all its frames. */
+  #isDrained(): boolean {
+    const second = this.#second;
+    return this.#isQuiet && !this.#isConfirming &&
+      (second === undefined || second.#channel === undefined ||
+        second.#isDrained());
+  }
+
+  #closeIfDrained(): void {
+    if (this.#role === "second" || !this.#isDrained()) return;
+    this.close();
+    // At once, so that the next `send` gets a new link.
+    this.#context.gaveUp(this.#address, this);
   }
 
   /** Makes one attempt to connect. */
@@ -436,6 +472,7 @@ export class OutboundLink {
     this.#isOutdated = false;
     this.#missedPings = 0;
     this.#isProbing = false;
+    this.#isConfirming = this.#isQuiet = false;
     this.#writtenBytes = this.#confirmedBytes = 0;
     this.#pingedBytes = this.#patientUntilMs = undefined;
     const { version: _version, ...peer } = accept;
@@ -456,6 +493,8 @@ export class OutboundLink {
         if (this.#missedPings > LATE_PINGS) this.#tell(connected);
         this.#missedPings = 0;
         if (isResponse) this.#responded();
+        if (frame.body[0] === IDLE) this.#isConfirming = false;
+        this.#closeIfDrained();
       }
     } catch {
       // An error has the same effect as a normal end: the link dials again.
@@ -501,7 +540,10 @@ export class OutboundLink {
    * lost, the operating system keeps accepting data for many minutes.
    */
   #ping(): void {
-    if (this.#now() - this.#overtakenAtMs > FORGET_AFTER_MS) {
+    // With `idleMs`, both connections close together. Workers limit the number of
+    // new sockets, and a Durable Object stalls whenever its storage is slow.
+    const keepsSecond = this.#context.config.idleMs !== undefined;
+    if (!keepsSecond && this.#now() - this.#overtakenAtMs > FORGET_AFTER_MS) {
       this.#closeSecond();
     }
     const isDead = this.#missedPings >= this.#context.config.maxMissedPings ||
@@ -529,7 +571,9 @@ export class OutboundLink {
     this.#pingedBytes ??= bytes;
     this.#patientUntilMs ??= this.#now() +
       (bytes - this.#confirmedBytes) / LEAST_BYTES_PER_MS;
-    this.#out.raw(PING);
+    const asks = this.#isIdle() && !this.#isQuiet && !this.#isConfirming;
+    if (asks) this.#isConfirming = this.#isQuiet = true;
+    this.#out.raw(asks ? IDLE_PING : PING);
   }
 
   #closeSecond(): void {

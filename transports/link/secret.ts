@@ -47,10 +47,10 @@
  *
  * @module
  */
-import { createHmac, timingSafeEqual } from "node:crypto";
 import { FRAME_HEADER_BYTES, FRAME_KIND } from "../../src/codec/wire.ts";
 import { type ByteChannel, RejectedError } from "./channel.ts";
 import type { Frame, FrameReader } from "./frame_reader.ts";
+import { isSameMac, mac } from "./hmac.ts";
 
 /** Number of random bytes that each host contributes. */
 export const NONCE_BYTES = 32;
@@ -110,7 +110,7 @@ export function respondToProof(
   const dialler = body.slice(0, NONCE_BYTES);
   const proof = body.subarray(NONCE_BYTES);
   const secret = secrets.find((secret) =>
-    isSame(proof, mac(secret, "balsa/1 dialler", dialler))
+    isSameMac(proof, mac(secret, "balsa/1 dialler", dialler))
   );
   if (secret === undefined) {
     throw new WrongSecretError(
@@ -142,7 +142,7 @@ export function checkAcceptorProof(
   const proof = mac(secret, "balsa/1 acceptor", dialler, acceptor);
   if (
     kind !== FRAME_KIND.acceptorProof ||
-    !isSame(body.subarray(NONCE_BYTES), proof)
+    !isSameMac(body.subarray(NONCE_BYTES), proof)
   ) {
     throw new WrongSecretError(
       "Cannot connect: wrongSecret: the accepting host did not prove that it knows the shared secret",
@@ -181,7 +181,7 @@ export class RecordChannel implements ByteChannel {
     const tag = tagOf(this.#keys.receive, this.#receivedCount, payload);
     if (
       frame.kind !== FRAME_KIND.record ||
-      !isSame(frame.body.subarray(0, TAG_BYTES), tag)
+      !isSameMac(frame.body.subarray(0, TAG_BYTES), tag)
     ) {
       throw new WrongSecretError(
         "Cannot read a record: its tag is wrong, so it was changed, inserted or replayed, or an earlier one is missing",
@@ -240,20 +240,6 @@ function tagOf(
   const number = new Uint8Array(8);
   new DataView(number.buffer).setBigUint64(0, BigInt(count));
   return mac(key, number, payload);
-}
-
-function mac(
-  key: string | Uint8Array,
-  ...parts: readonly (string | Uint8Array)[]
-): Uint8Array {
-  const hmac = createHmac("sha256", key);
-  for (const part of parts) hmac.update(part);
-  return hmac.digest();
-}
-
-/** Compares in constant time. */
-function isSame(left: Uint8Array, right: Uint8Array): boolean {
-  return left.length === right.length && timingSafeEqual(left, right);
 }
 
 /** Writes a frame whose body is not a CBOR item. Returns its length. */

@@ -11,9 +11,9 @@ import {
   type ByteChannel,
   DialError,
   formatAddress,
-  type HostPort,
   type ListenEvents,
   type Listening,
+  parseAddress,
   type SocketFactory,
 } from "../link/channel.ts";
 import { mayUseAddresses, names } from "../node/names.ts";
@@ -38,9 +38,10 @@ const MAX_ACCEPTED = 16;
 export const denoSockets: SocketFactory = { dial, listen };
 
 async function dial(
-  { host, port }: HostPort,
+  address: string,
   signal: AbortSignal,
 ): Promise<ByteChannel> {
+  const { host, port } = parseAddress(address);
   try {
     const hostname = await resolve(host, signal);
     const connection = await Deno.connect({ hostname, port, signal });
@@ -68,12 +69,13 @@ async function resolve(host: string, signal: AbortSignal): Promise<string> {
 }
 
 function listen(
-  { host, port }: HostPort,
+  address: string,
   events: ListenEvents,
 ): Promise<Listening> {
   // `Deno.listen` throws errors synchronously. The promise turns them into
   // rejections.
   return new Promise((resolve) => {
+    const { host, port } = parseAddress(address);
     const listener = Deno.listen({ hostname: host, port });
     const accepting = acceptAll(listener, events);
     resolve({

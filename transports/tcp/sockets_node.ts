@@ -7,27 +7,28 @@ import { connect, createServer, type Socket } from "node:net";
 import {
   type ByteChannel,
   formatAddress,
+  parseAddress,
   type SocketFactory,
 } from "../link/channel.ts";
 import { DuplexChannel } from "../link/duplex_channel.ts";
 import { connectOptions } from "../node/names.ts";
 import { connected, listenOn } from "../node/sockets.ts";
-import type { HostPort, ListenEvents, Listening } from "../link/channel.ts";
+import type { ListenEvents, Listening } from "../link/channel.ts";
 
 /** The sockets of `node:net`. */
 export const nodeSockets: SocketFactory = { dial, listen };
 
-function dial(at: HostPort, signal: AbortSignal): Promise<ByteChannel> {
+function dial(address: string, signal: AbortSignal): Promise<ByteChannel> {
   const options = { event: "connect", signal, open: channelOf } as const;
-  return connected(connect(connectOptions(at)), options);
+  return connected(connect(connectOptions(parseAddress(address))), options);
 }
 
 async function listen(
-  at: HostPort,
+  address: string,
   events: ListenEvents,
 ): Promise<Listening> {
   const server = createServer((socket) => events.accept(channelOf(socket)));
-  await listenOn(server, at);
+  await listenOn(server, parseAddress(address));
   return {
     close: () => new Promise((resolve) => server.close(() => resolve())),
   };

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { SocketFactory } from "../link/channel.ts";
+import { parseAddress, type SocketFactory } from "../link/channel.ts";
 import { refuse } from "../link/handshake.ts";
 import type { HandshakeLimits } from "../node/sockets.ts";
 import { dialTls, listenTls, type TlsSource } from "../node/tls.ts";
@@ -15,9 +15,14 @@ export function tlsSockets(
   limits: HandshakeLimits,
 ): SocketFactory {
   return {
-    dial: (at, signal) => dialTls(at, { tls, signal, open: channelOf }),
-    listen: (at, { accept, refused }) =>
-      listenTls(at, {
+    dial: (address, signal, isUnnamed) =>
+      dialTls({ ...parseAddress(address), isUnnamed }, {
+        tls,
+        signal,
+        open: channelOf,
+      }),
+    listen: (address, { accept, refused }) =>
+      listenTls(parseAddress(address), {
         ...limits,
         tls,
         refusal: (objection) => refuse(objection).frame,

@@ -46,6 +46,12 @@ export interface TransportSuiteOptions {
    * test has closed the connection.
    */
   actRaw(peer: RawPeer): Promise<void>;
+  /**
+   * Whether the sockets show that no process listens at an address. If so, the
+   * transport must report `refused` for it, and otherwise it must not. Default
+   * `true`.
+   */
+  readonly detectsRefusal?: boolean | undefined;
 }
 
 /** Test cases by the rules that they check. */

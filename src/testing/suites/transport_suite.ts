@@ -121,11 +121,12 @@ const MESSAGE_CASES: TransportCases = {
   ) {
     const a = await bench.host();
     const nobody = await bench.options.freeAddress();
+    const { detectsRefusal = true } = bench.options;
     // On a busy host, the first attempts to connect can time out.
-    await eventually("a connection to an unused port is refused", () => {
+    await eventually(`an unused address has refused: ${detectsRefusal}`, () => {
       a.transport.send(nobody, HELLO);
       return a.states(nobody).some((state) =>
-        state.type === "unreachable" && state.refused
+        state.type === "unreachable" && state.refused === detectsRefusal
       );
     });
   },

@@ -13,7 +13,7 @@ it("a pending write fails when its connection is destroyed, even if Deno leaves 
   };
   Object.assign(Deno, { connect: () => Promise.resolve(stuck) });
   try {
-    const at = { host: "127.0.0.1", port: 1 };
+    const at = "127.0.0.1:1";
     const channel = await denoSockets.dial(at, new AbortController().signal);
     const write = channel.write(new Uint8Array(1));
     channel.destroy();

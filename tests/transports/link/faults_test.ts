@@ -10,7 +10,6 @@ import { Host } from "../../../src/testing/suites/transport_host.ts";
 import {
   type ByteChannel,
   DialError,
-  formatAddress,
   type ListenEvents,
   type SocketFactory,
 } from "../../../transports/link/channel.ts";
@@ -111,9 +110,9 @@ class Network {
 
   async host(address: string, setup: LinkOptions = {}): Promise<Host> {
     const sockets: SocketFactory = {
-      dial: (at, signal) => this.#dial(formatAddress(at), signal),
+      dial: (at, signal) => this.#dial(at, signal),
       listen: (at, events) => {
-        this.#listeners.set(formatAddress(at), events);
+        this.#listeners.set(at, events);
         return Promise.resolve({ close: () => Promise.resolve() });
       },
     };

@@ -246,8 +246,8 @@ describe("LinkTransport", () => {
   it("passes the host name of a peer to `dial` on every attempt, so that a new DNS record takes effect", async () => {
     const records = new Map([["b", "10.0.0.1"]]);
     const dialled: (string | undefined)[] = [];
-    dial = ({ host }) => {
-      dialled.push(records.get(host));
+    dial = (address) => {
+      dialled.push(records.get(parseAddress(address).host));
       records.set("b", "10.0.0.2");
       return Promise.reject(new DialError("timed out", { refused: false }));
     };

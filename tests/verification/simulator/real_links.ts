@@ -36,6 +36,7 @@ import {
   type HostPort,
   type ListenEvents,
   type Listening,
+  parseAddress,
   type SocketFactory,
 } from "../../../transports/link/channel.ts";
 import { DuplexChannel } from "../../../transports/link/duplex_channel.ts";
@@ -177,11 +178,13 @@ class RealLinks implements HostNetwork {
   #sockets(owner: StreamOwner, queues: Queues): SocketFactory {
     return {
       dial: (at, signal) => {
-        const takeQueued = () => queues.take(`${at.host}:${at.port}`);
-        return this.#dial({ ...owner, takeQueued }, at, signal);
+        const takeQueued = () => queues.take(at);
+        return this.#dial({ ...owner, takeQueued }, parseAddress(at), signal);
       },
-      listen: ({ port }, events) =>
-        Promise.resolve(this.#listen({ owner, port, events })),
+      listen: (at, events) =>
+        Promise.resolve(
+          this.#listen({ owner, port: parseAddress(at).port, events }),
+        ),
     };
   }
 

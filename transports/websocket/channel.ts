@@ -1,0 +1,242 @@
+/**
+ * A byte stream with flow control over a WebSocket. A WebSocket cannot pause its
+ * peer, and on Workers it does not even say how much it has buffered. So each
+ * side sends only as much as the other has granted, as in HTTP/2.
+ *
+ * Every message is binary: new credit for the peer in 4 bytes, big-endian,
+ * followed by up to 64 KiB of data. A message with data costs the length of the
+ * data plus 256. Each side starts with a credit of 16 KiB, and never has more
+ * than 2 MiB. A message without data is free, and must grant at least 4 KiB.
+ *
+ * @module
+ */
+import { readLength } from "../../src/codec/wire.ts";
+import { RaftError } from "../../src/contracts/errors.ts";
+import { type ByteChannel, DialError } from "../link/channel.ts";
+
+const HEADER_BYTES = 4;
+const MAX_DATA_BYTES = 64 << 10;
+/** Limits the number of small messages in a window. */
+const MESSAGE_COST = 256;
+/** Enough for a handshake, and for all that an acceptor sends afterwards. */
+const FIRST_WINDOW = 16 << 10;
+/** Allows 20 MB/s with a round trip of 100 ms. */
+const FULL_WINDOW = 2 << 20;
+const LEAST_GRANT = FIRST_WINDOW / 4;
+
+const CONNECTING = 0;
+const OPEN = 1;
+const NORMAL_CLOSURE = 1000;
+const NOTHING = new Uint8Array(0);
+
+/**
+ * Size of the largest WebSocket message of the transport, in bytes. A server
+ * buffers each message completely before the transport can refuse it, so give
+ * it this limit if it has an option for one.
+ */
+export const MAX_MESSAGE_BYTES: number = HEADER_BYTES + MAX_DATA_BYTES;
+
+/**
+ * The part of the standard `WebSocket` that the transport uses. The sockets of
+ * Workers and of the package `ws` have it too.
+ */
+export interface WebSocketLike {
+  /** 0 while connecting, 1 while open, and higher afterwards. */
+  readonly readyState: number;
+  /** The transport sets it to `"arraybuffer"`. */
+  binaryType?: string;
+  /** Number of bytes that wait to be sent, if the runtime knows it. */
+  readonly bufferedAmount?: number;
+  /** Sends a binary message. */
+  send(data: Uint8Array<ArrayBuffer>): void;
+  /** Starts or completes the closing handshake. */
+  close(code?: number): void;
+  /** Closes the connection without waiting for the peer. */
+  terminate?(): void;
+  /** Adds a listener. The event of a message has the property `data`. */
+  addEventListener(
+    type: "open" | "message" | "close" | "error",
+    listener: (event: object) => void,
+  ): void;
+}
+
+/** A channel that takes over a connecting or open socket. */
+export class WebSocketChannel implements ByteChannel {
+  readonly remote: string;
+  readonly #socket: WebSocketLike;
+  /** Data that has arrived and was not read yet, the oldest first. */
+  #unread: Uint8Array[] = [];
+  #credit = FIRST_WINDOW;
+  #peerCredit = FIRST_WINDOW;
+  /** Credit that the next message grants to the peer. */
+  #owed = 0;
+  #window = FIRST_WINDOW;
+  /** Why the socket is closed. `undefined` before that. */
+  #ended: Error | undefined;
+  /** True if `read` rejects instead of returning the remaining data. */
+  #isDestroyed = false;
+  #wakeReader: (() => void) | undefined;
+  #wakeWriter: (() => void) | undefined;
+
+  constructor(socket: WebSocketLike, remote: string) {
+    this.remote = remote;
+    this.#socket = socket;
+    socket.binaryType = "arraybuffer";
+    socket.addEventListener("open", () => {
+      if (this.#ended === undefined) this.#wakeWriter?.();
+      else this.#closeSocket();
+    });
+    socket.addEventListener("message", (event) => {
+      this.#receive(Reflect.get(event, "data"));
+    });
+    socket.addEventListener("error", (event) => this.#end(failureOf(event)));
+    socket.addEventListener("close", () => this.#end());
+    if (socket.readyState > OPEN) this.#end();
+  }
+
+  /** Resolves when the socket is open. Rejects if it fails or is destroyed. */
+  async opened(): Promise<void> {
+    while (!this.#canWrite()) await this.#writable();
+  }
+
+  authenticated(): void {
+    this.#owed += FULL_WINDOW - this.#window;
+    this.#window = FULL_WINDOW;
+  }
+
+  async read(): Promise<Uint8Array | null> {
+    for (;;) {
+      if (this.#isDestroyed) throw this.#ended;
+      const data = this.#unread.shift();
+      if (data !== undefined) {
+        this.#owed += data.length + MESSAGE_COST;
+        if (this.#owed >= this.#window / 4) this.#send(NOTHING);
+        return data;
+      }
+      if (this.#ended !== undefined) return null;
+      await new Promise<void>((resolve) => this.#wakeReader = resolve);
+    }
+  }
+
+  async write(bytes: Uint8Array): Promise<void> {
+    for (let at = 0; at < bytes.length;) {
+      while (!this.#canWrite()) await this.#writable();
+      const most = Math.min(MAX_DATA_BYTES, this.#credit - MESSAGE_COST);
+      const data = bytes.subarray(at, at + most);
+      at += data.length;
+      this.#credit -= data.length + MESSAGE_COST;
+      this.#send(data);
+    }
+    if (this.#ended !== undefined) throw this.#ended;
+  }
+
+  end(): Promise<void> {
+    this.#end();
+    return Promise.resolve();
+  }
+
+  destroy(): void {
+    this.#isDestroyed = true;
+    this.#unread = [];
+    this.#end();
+  }
+
+  /** Throws if the socket is closed. */
+  #canWrite(): boolean {
+    if (this.#ended !== undefined) throw this.#ended;
+    return this.#credit > MESSAGE_COST &&
+      this.#socket.readyState !== CONNECTING;
+  }
+
+  #writable(): Promise<void> {
+    return new Promise((resolve) => this.#wakeWriter = resolve);
+  }
+
+  #send(data: Uint8Array): void {
+    if (this.#ended !== undefined) return;
+    if ((this.#socket.bufferedAmount ?? 0) > 2 * FULL_WINDOW) {
+      return this.#refuse("malformedFrame", "it grants credit for unsent data");
+    }
+    const message = new Uint8Array(HEADER_BYTES + data.length);
+    new DataView(message.buffer).setUint32(0, this.#owed);
+    message.set(data, HEADER_BYTES);
+    this.#peerCredit += this.#owed;
+    this.#owed = 0;
+    try {
+      this.#socket.send(message);
+    } catch {
+      // Some sockets throw between the end of the connection and its event.
+      this.#end();
+    }
+  }
+
+  #receive(content: unknown): void {
+    if (this.#ended !== undefined) return;
+    const message = bytesOf(content);
+    if (message === undefined || message.length < HEADER_BYTES) {
+      return this.#refuse("malformedFrame", "it is text or has no header");
+    }
+    const data = message.subarray(HEADER_BYTES);
+    const grant = readLength(message, 0);
+    const isUseless = data.length === 0 && grant < LEAST_GRANT;
+    if (isUseless || this.#credit + grant > FULL_WINDOW) {
+      return this.#refuse("malformedFrame", `it grants a credit of ${grant}`);
+    }
+    if (data.length > 0) {
+      const most = Math.min(MAX_DATA_BYTES, this.#peerCredit - MESSAGE_COST);
+      if (data.length > most) {
+        return this.#refuse(
+          "frameTooLarge",
+          `it has ${data.length} bytes, expected at most ${Math.max(0, most)}`,
+        );
+      }
+      this.#peerCredit -= data.length + MESSAGE_COST;
+      this.#unread.push(data);
+      this.#wakeReader?.();
+    }
+    this.#credit += grant;
+    this.#wakeWriter?.();
+  }
+
+  #refuse(code: "malformedFrame" | "frameTooLarge", why: string): void {
+    this.#end(new RaftError(code, `Cannot read a WebSocket message: ${why}`));
+    this.destroy();
+    this.#socket.terminate?.();
+  }
+
+  #end(reason?: Error): void {
+    if (this.#ended !== undefined) return;
+    this.#ended = reason ?? new Error("The WebSocket is closed");
+    // Also if the peer has closed first. Workers may leave the response to the
+    // program, and a Durable Object with a half-closed socket stays awake.
+    this.#closeSocket();
+    this.#wakeReader?.();
+    this.#wakeWriter?.();
+  }
+
+  #closeSocket(): void {
+    try {
+      this.#socket.close(NORMAL_CLOSURE);
+    } catch {
+      // Workers throw if the socket is closed already.
+    }
+  }
+}
+
+function bytesOf(content: unknown): Uint8Array | undefined {
+  if (content instanceof ArrayBuffer) return new Uint8Array(content);
+  if (!ArrayBuffer.isView(content)) return undefined;
+  return new Uint8Array(content.buffer, content.byteOffset, content.byteLength);
+}
+
+/**
+ * Only a refusal by the operating system counts as `refused`. The package `ws`
+ * shows it, but standard sockets hide it. A status such as 502 does not count,
+ * because a proxy also sends it if the peer is alive.
+ */
+function failureOf(event: object): DialError {
+  const { error, message } = event as { error?: unknown; message?: unknown };
+  const reason = String(message || "the WebSocket failed");
+  const refused = Reflect.get(Object(error), "code") === "ECONNREFUSED";
+  return new DialError(`Cannot connect: ${reason}`, { refused });
+}

@@ -1,0 +1,102 @@
+/**
+ * The socket factory for WebSockets. It has no listener of its own: the server
+ * of the program hands it the accepted sockets.
+ *
+ * @module
+ */
+import { unlessAborted } from "../../src/util/aborts.ts";
+import { isUtf8Text } from "../../src/util/utf8_text.ts";
+import {
+  isWildcard,
+  type ListenEvents,
+  type Listening,
+  type SocketFactory,
+} from "../link/channel.ts";
+import { WebSocketChannel, type WebSocketLike } from "./channel.ts";
+
+/**
+ * Opens a WebSocket to `url`. The socket may be connecting or open. `signal` is
+ * aborted if the transport gives up the attempt.
+ */
+export type ConnectWebSocket = (
+  url: string,
+  signal: AbortSignal,
+) => WebSocketLike | Promise<WebSocketLike>;
+
+/** Dials URLs, and passes accepted sockets to the link layer. */
+export class WebSockets implements SocketFactory {
+  readonly #connect: ConnectWebSocket;
+  readonly #maxEarly: number;
+  /** Connections that arrived before `listen`, the oldest first. */
+  readonly #early: WebSocketChannel[] = [];
+  #events: ListenEvents | undefined;
+  #isClosed = false;
+
+  /** At most `maxEarly` connections wait for `listen`. */
+  constructor(connect: ConnectWebSocket, maxEarly: number) {
+    this.#connect = connect;
+    this.#maxEarly = maxEarly;
+  }
+
+  checkAddress(address: string): void {
+    const isUrl = /^wss?:\/\/[^\s#]+$/.test(address) && isUtf8Text(address) &&
+      URL.canParse(address);
+    const url = isUrl ? new URL(address) : undefined;
+    if (url !== undefined && url.username + url.password !== "") {
+      throw new RangeError(
+        `Cannot use a URL of ${url.host} as an address: it has a user name or a password, which logs and clients would see`,
+      );
+    }
+    if (url === undefined || url.port === "0" || isWildcard(url.hostname)) {
+      throw new RangeError(
+        `Cannot reach a host at "${address}", expected a ws:// or wss:// URL that other hosts can reach`,
+      );
+    }
+  }
+
+  async dial(address: string, signal: AbortSignal): Promise<WebSocketChannel> {
+    // The address may come from the hello of a peer.
+    this.checkAddress(address);
+    const connecting = Promise.resolve(this.#connect(address, signal))
+      .then((socket) => new WebSocketChannel(socket, address));
+    try {
+      const channel = await unlessAborted(connecting, signal);
+      await unlessAborted(channel.opened(), signal);
+      return channel;
+    } catch (error) {
+      // `connect` may ignore the signal and deliver its socket later.
+      connecting.then((channel) => channel.destroy(), () => {});
+      throw error;
+    }
+  }
+
+  listen(_address: string, events: ListenEvents): Promise<Listening> {
+    this.#events = events;
+    for (const channel of this.#early.splice(0)) events.accept(channel);
+    return Promise.resolve({ close: () => Promise.resolve() });
+  }
+
+  /** Serves a connection, or keeps it until the transport has started. */
+  accept(channel: WebSocketChannel): void {
+    if (this.#isClosed) return channel.destroy();
+    if (this.#events !== undefined) return this.#events.accept(channel);
+    this.#early.push(channel);
+    if (this.#early.length > this.#maxEarly) this.#early.shift()?.destroy();
+  }
+
+  /** Closes and reports a connection that a web page has opened. */
+  refusePage(channel: WebSocketChannel): void {
+    channel.destroy();
+    this.#events?.refused(
+      channel.remote,
+      "wrongSecret",
+      "Cannot accept a connection: it comes from a web page, and this host has no shared secret",
+    );
+  }
+
+  /** Closes the waiting connections and all later ones. */
+  close(): void {
+    this.#isClosed = true;
+    for (const channel of this.#early.splice(0)) channel.destroy();
+  }
+}

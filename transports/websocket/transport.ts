@@ -1,0 +1,126 @@
+/**
+ * The WebSocket transport and its options.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+} from "../../src/codec/options.ts";
+import { LinkTransport } from "../link/link_transport.ts";
+import {
+  CONFIGURING,
+  LINK_OPTIONS,
+  type LinkOptions,
+  resolveLinkOptions,
+} from "../link/options.ts";
+import { WebSocketChannel, type WebSocketLike } from "./channel.ts";
+import { type ConnectWebSocket, WebSockets } from "./sockets.ts";
+
+/**
+ * Options of a {@linkcode WebSocketTransport}. It needs `secret` or `insecure`.
+ */
+export interface WebSocketTransportOptions extends Omit<LinkOptions, "listen"> {
+  /**
+   * Opens a socket to a peer. Default: the global `WebSocket`. Node 20 has none,
+   * so use the package `ws` there.
+   */
+  readonly connect?: ConnectWebSocket | undefined;
+  /**
+   * Accepts peers without `secret`. Anyone who can reach the URL can then change
+   * the data, so use it only in a network that you trust. Default `false`.
+   */
+  readonly insecure?: boolean | undefined;
+}
+
+/** What the server knows about the request that opened a socket. */
+export interface AcceptOptions {
+  /**
+   * The `Origin` header, or `null` or `undefined` if the request has none.
+   * Browsers let every web page open a WebSocket to any address, even in a
+   * private network. So a transport without a secret requires this property, and
+   * refuses sockets that have an origin.
+   */
+  readonly origin?: string | null | undefined;
+  /** Network address of the peer, for log messages. Default `"unknown"`. */
+  readonly remote?: string | undefined;
+}
+
+const { listen: _listen, ...SHARED_OPTIONS } = LINK_OPTIONS;
+const OPTIONS = z.strictObject(
+  {
+    ...SHARED_OPTIONS,
+    connect: z.optional(callback<ConnectWebSocket>()),
+    insecure: z.optional(z.boolean()),
+  } satisfies OptionShape<WebSocketTransportOptions>,
+);
+
+/**
+ * Sends messages between hosts over WebSockets. Addresses are `ws://` or
+ * `wss://` URLs. The transport opens no port: your server upgrades the requests
+ * for the host's URL, and passes the sockets to `accept`.
+ */
+export class WebSocketTransport extends LinkTransport {
+  readonly #sockets: WebSockets;
+  readonly #hasSecret: boolean;
+
+  /**
+   * Creates a transport.
+   *
+   * @throws {TypeError} If an option is unknown or of the wrong type, or if there
+   * is neither `connect` nor a global `WebSocket`.
+   * @throws {RangeError} If an option is out of range, or if there is neither
+   * `secret` nor `insecure`.
+   */
+  constructor(options: WebSocketTransportOptions) {
+    const parsed = parseOptions(CONFIGURING, OPTIONS, options);
+    const config = resolveLinkOptions(parsed);
+    const hasSecret = config.secrets !== undefined;
+    if (!hasSecret && parsed.insecure !== true) {
+      throw new RangeError(
+        `${CONFIGURING}: anyone who can reach its URL could change the data. Protect it with the option \`secret\`. In a network that you trust, use \`insecure: true\``,
+      );
+    }
+    const connect = parsed.connect ?? globalConnect();
+    const sockets = new WebSockets(connect, config.maxHalfOpen);
+    super(sockets, config);
+    this.#sockets = sockets;
+    this.#hasSecret = hasSecret;
+  }
+
+  /**
+   * Takes over a socket that your server has accepted. It may be connecting or
+   * open. Before `start`, up to `maxHalfOpen` sockets wait. After `close`, the
+   * socket is closed.
+   *
+   * @throws {TypeError} If the transport has no secret and `options` lacks
+   * `origin`.
+   */
+  accept(socket: WebSocketLike, options: AcceptOptions = {}): void {
+    const channel = new WebSocketChannel(socket, options.remote ?? "unknown");
+    if (this.#hasSecret) return this.#sockets.accept(channel);
+    if (!("origin" in options)) {
+      channel.destroy();
+      throw new TypeError(
+        "Cannot accept a socket: without a secret, the transport needs the Origin header to refuse web pages. Read it before the upgrade, and call accept(socket, { origin })",
+      );
+    }
+    if ((options.origin ?? null) === null) this.#sockets.accept(channel);
+    else this.#sockets.refusePage(channel);
+  }
+
+  /** Closes all sockets. Your server keeps running. */
+  override close(): Promise<void> {
+    this.#sockets.close();
+    return super.close();
+  }
+}
+
+function globalConnect(): ConnectWebSocket {
+  if (typeof WebSocket === "function") return (url) => new WebSocket(url);
+  throw new TypeError(
+    `${CONFIGURING}: this runtime has no global WebSocket. Use Node 22 or later, or import WebSocket from the package "ws" and pass \`connect: (url) => new WebSocket(url)\``,
+  );
+}
