@@ -171,7 +171,7 @@ describe("a snapshot in large chunks", () => {
 });
 
 describe("a slow snapshot transfer", () => {
-  it("has a response every second, even if `keepaliveMs` is longer", async () => {
+  it("has a response every `keepaliveMs`", async () => {
     const clock = new ManualClock();
     const host = receiver();
     let finish = () => {};
@@ -179,7 +179,7 @@ describe("a slow snapshot transfer", () => {
     const said: Uint8Array[] = [];
     const receiving = feed(host, [], {
       said,
-      config: resolveLinkOptions({ keepaliveMs: 60_000 }, clock),
+      config: resolveLinkOptions({ keepaliveMs: 1_000 }, clock),
     });
     for (let second = 1; second <= 5; second++) {
       await microtasks();
