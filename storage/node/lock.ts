@@ -19,6 +19,11 @@
  * systems without Unix sockets, processes use only the renewal times of the
  * lock files.
  *
+ * Deno may lack the permission for a socket. Its lock file is then a plain file
+ * with an advisory lock (`flock`), which the kernel also releases when the holder
+ * dies. Like a failed connection, a free advisory lock counts only under the same
+ * kernel and mount.
+ *
  * If two processes start at the same time, each process listens first and then
  * looks for other locks. At least one process finds the lock of the other
  * process and withdraws.
@@ -39,13 +44,24 @@ import { sleep } from "../../src/util/timers.ts";
 
 /** Name of a lock file: the holder's boot id, process id, random part. */
 const LOCK_NAME = /^lock-([0-9a-f]{8})-(\d{1,15})-[0-9a-f]{8}$/;
-/** Replaces the boot id in the name of a lock file that is not a socket. */
+/** Replaces the boot id if only the renewals show that a lock is held. */
 const NO_BOOT_ID = "00000000";
 /**
  * Maximum length of a socket path on macOS. Linux allows 107 bytes. Node
  * truncates longer paths silently.
  */
 const MAX_SOCKET_PATH_BYTES = 103;
+/** Linux's type numbers of file systems that only one kernel can mount. */
+const LOCAL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
+  0xef53, // ext2, ext3, ext4
+  0x58465342, // XFS
+  0x9123683e, // Btrfs
+  0x2fc12fc1, // ZFS
+  0xf2f52010, // F2FS
+  0x01021994, // tmpfs
+  0x794c7630, // OverlayFS
+]);
+const BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id";
 const MAX_ATTEMPTS = 16;
 const MAX_PAUSE_MS = 100;
 
@@ -241,14 +257,29 @@ async function settledStateOf(
 
 async function stateOf(file: LockFile): Promise<LockState> {
   try {
-    await withSocketPath(file.path, connect);
-    return "held";
+    if (await hasHolder(file.path)) return "held";
+    return file.bootId === bootIdOf(dirname(file.path)) ? "left" : "unknown";
   } catch (error) {
     if (isShortage(error)) throw error;
-    if (timeOf(file) === undefined) return "left";
-    const isLeft = errorCode(error) === "ECONNREFUSED" &&
-      file.bootId === bootIdOf(fs.statSync(dirname(file.path)).dev);
-    return isLeft ? "left" : "unknown";
+    return timeOf(file) === undefined ? "left" : "unknown";
+  }
+}
+
+/** Asks this kernel whether a lock file has a holder. Rejects if it cannot. */
+async function hasHolder(path: string): Promise<boolean> {
+  if (fs.statSync(path).isFile()) {
+    if (!("Deno" in globalThis)) {
+      throw new Error("Cannot test an advisory lock on this runtime");
+    }
+    const file = await Deno.open(path);
+    return !await file.tryLock(false).finally(() => file.close());
+  }
+  try {
+    await withSocketPath(path, connect);
+    return true;
+  } catch (error) {
+    if (errorCode(error) === "ECONNREFUSED") return false;
+    throw error;
   }
 }
 
@@ -263,8 +294,8 @@ function heldError(folder: string, { path, pid }: LockFile): RaftError {
 /** See {@linkcode DirectoryLock}. */
 class HeldDirectoryLock implements DirectoryLock {
   readonly path: string;
-  /** Closes the socket. `undefined` if the lock has none. */
-  readonly #stopListening: (() => Promise<void>) | undefined;
+  /** Closes the socket or the advisory lock, if there is one. */
+  readonly #close: (() => Promise<void>) | undefined;
   readonly #trustMs: number;
   readonly #timer: ReturnType<typeof setInterval>;
   /** When the last successful renewal was started. */
@@ -276,11 +307,11 @@ class HeldDirectoryLock implements DirectoryLock {
 
   private constructor(
     path: string,
-    stopListening: (() => Promise<void>) | undefined,
+    close: (() => Promise<void>) | undefined,
     { renewMs, trustMs }: LockTiming,
   ) {
     this.path = path;
-    this.#stopListening = stopListening;
+    this.#close = close;
     this.#trustMs = trustMs;
     this.#timer = setInterval(() => this.#renewLater(), renewMs);
     this.#timer.unref();
@@ -295,20 +326,17 @@ class HeldDirectoryLock implements DirectoryLock {
       const random = crypto.randomUUID().slice(0, 8);
       return join(folder, `lock-${bootId}-${process.pid}-${random}`);
     };
-    const path = pathFor(bootIdOf(fs.statSync(folder).dev));
-    try {
-      return new HeldDirectoryLock(
-        path,
-        await withSocketPath(path, listen),
-        timing,
-      );
-    } catch {
-      // Sockets may not work in this directory, so create a plain file. If the
-      // error had another cause, creating the plain file fails too.
-      const plain = pathFor(NO_BOOT_ID);
-      fs.closeSync(fs.openSync(plain, "wx", 0o600));
-      return new HeldDirectoryLock(plain, undefined, timing);
+    for (const hold of [holdSocket, holdAdvisoryLock]) {
+      const path = pathFor(bootIdOf(folder));
+      const close = await hold(path).catch(() => undefined);
+      if (close !== undefined) {
+        return new HeldDirectoryLock(path, close, timing);
+      }
     }
+    // If the errors had another cause than a missing feature, this fails too.
+    const plain = pathFor(NO_BOOT_ID);
+    fs.closeSync(fs.openSync(plain, "wx", 0o600));
+    return new HeldDirectoryLock(plain, undefined, timing);
   }
 
   confirm(): void {
@@ -325,7 +353,7 @@ class HeldDirectoryLock implements DirectoryLock {
     clearInterval(this.#timer);
     await this.#renewal;
     fs.rmSync(this.path, { force: true });
-    await this.#stopListening?.();
+    await this.#close?.();
   }
 
   /**
@@ -378,33 +406,81 @@ class HeldDirectoryLock implements DirectoryLock {
   }
 }
 
-let ownKernel: string | undefined;
-
 /**
  * Returns an id of the running kernel and a mounted file system. A process can
- * connect to every living process whose lock file has the same id.
+ * detect every living process whose lock file has the same id.
  *
  * @param device Device number of the data directory. If a file system is
  * mounted twice and the mounts do not share their sockets, the numbers differ.
  */
-export function bootIdOf(device: number): string {
-  ownKernel ??= kernelId();
-  const text = new TextEncoder().encode(`${ownKernel} ${device}`);
+export function bootIdOf(
+  folder: string,
+  device: number = fs.statSync(folder).dev,
+): string {
+  const text = new TextEncoder().encode(`${kernelId(folder)} ${device}`);
   return toHex(sha256(text)).slice(0, 8);
 }
 
-/** On Linux, the id changes with every restart. */
-function kernelId(): string {
+let linuxBootId: string | undefined;
+
+/** Returns an id that differs between kernels that use `folder` at once. */
+function kernelId(folder: string): string {
   try {
-    return process.platform === "linux"
-      ? fs.readFileSync("/proc/sys/kernel/random/boot_id", "utf8")
-      : os.hostname();
-  } catch {
-    // Deno may lack the permission to read the kernel id. With a random id,
-    // this process treats the locks of all other processes as if they came
-    // from another kernel, so it waits before it deletes one.
-    return crypto.randomUUID();
+    if (process.platform !== "linux") return os.hostname();
+    linuxBootId ??= readBootId();
+    if (linuxBootId !== undefined) return linuxBootId;
+    // No other kernel uses a local file system. The host name tells virtual
+    // machines apart, whose shared folders can report the type of the real disk.
+    if (LOCAL_FILE_SYSTEMS.has(fs.statfsSync(folder).type >>> 0)) {
+      return `local ${os.hostname()}`;
+    }
+  } catch (error) {
+    if (isShortage(error)) throw error;
   }
+  // With a random id, all other locks count as those of another kernel, so this
+  // process waits before it deletes one.
+  return crypto.randomUUID();
+}
+
+/** Deno opens the boot id only for processes that have all permissions. */
+function readBootId(): string | undefined {
+  try {
+    return isGranted("read")
+      ? fs.readFileSync(BOOT_ID_PATH, "utf8")
+      : undefined;
+  } catch (error) {
+    if (isShortage(error)) throw error;
+    return undefined;
+  }
+}
+
+/** Checking first avoids a prompt of Deno for a permission that is optional. */
+function isGranted(name: "read" | "net"): boolean {
+  return !("Deno" in globalThis) ||
+    Deno.permissions.querySync({ name }).state === "granted";
+}
+
+async function holdSocket(
+  path: string,
+): Promise<(() => Promise<void>) | undefined> {
+  return isGranted("net") ? await withSocketPath(path, listen) : undefined;
+}
+
+/** Returns `undefined` on Node and Bun, which have no advisory locks. */
+async function holdAdvisoryLock(
+  path: string,
+): Promise<(() => Promise<void>) | undefined> {
+  if (!("Deno" in globalThis)) return undefined;
+  const options = { createNew: true, write: true, mode: 0o600 };
+  const file = await Deno.open(path, options);
+  try {
+    await file.lock(true);
+  } catch (error) {
+    file.close();
+    fs.rmSync(path, { force: true });
+    throw error;
+  }
+  return () => Promise.resolve(file[Symbol.dispose]());
 }
 
 /**

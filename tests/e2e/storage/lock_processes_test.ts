@@ -19,9 +19,16 @@ function commandOf(runtime: string): [string, string[]] {
   switch (runtime) {
     case "deno":
       return [Deno.execPath(), ["run", "-A", "--no-config", program]];
-    case "deno with access to one folder": {
+    case "deno with access to one folder":
+    case "deno without sockets": {
       const files = [`--allow-read=${folder}`, `--allow-write=${folder}`];
-      const options = ["--no-config", "--no-prompt", "--allow-net", ...files];
+      const options = [
+        "--no-config",
+        "--no-prompt",
+        "--allow-sys=hostname,statfs",
+        ...files,
+      ];
+      if (runtime !== "deno without sockets") options.push("--allow-net");
       return [Deno.execPath(), ["run", ...options, program]];
     }
     case "node":
@@ -34,6 +41,7 @@ function commandOf(runtime: string): [string, string[]] {
 interface Holder {
   /** The first output: "open" with the process id, or an error message. */
   readonly said: string;
+  readonly pid: number;
   kill(): Promise<void>;
 }
 
@@ -49,6 +57,7 @@ async function start(
     stdin: "null",
     stdout: "piped",
     stderr: "null",
+    signal: AbortSignal.timeout(60_000),
   }).spawn();
   const reader = child.stdout.pipeThrough(new TextDecoderStream()).getReader();
   let said = "";
@@ -59,6 +68,7 @@ async function start(
   }
   return {
     said: said.trim(),
+    pid: child.pid,
     kill: async () => {
       tryKill(child.pid);
       await child.status;
@@ -105,6 +115,29 @@ describe("the directory lock", () => {
     });
   }
 
+  for (
+    const runtime of ["deno with access to one folder", "deno without sockets"]
+  ) {
+    it(`of ${runtime} holds during a pause, and is free without a wait after kill -9`, async () => {
+      const directory = `${folder}/${runtime.length}`;
+      const holder = await start(runtime, directory);
+      try {
+        const onNode = await start("node", directory, ["patient"]);
+        await onNode.kill();
+        assert(/is using it$/.test(onNode.said), onNode.said);
+        Deno.kill(holder.pid, "SIGSTOP");
+        const second = await start(runtime, directory, []);
+        await second.kill();
+        assert(/is using it$/.test(second.said), second.said);
+      } finally {
+        await holder.kill();
+      }
+      const third = await start(runtime, directory, ["patient"]);
+      await third.kill();
+      assert(/^open \d+ at 1$/.test(third.said), third.said);
+    });
+  }
+
   it("needs no access to the parent directories on Deno", async () => {
     const directory = `${folder}/new/data`;
     const holder = await start("deno with access to one folder", directory);
@@ -114,9 +147,8 @@ describe("the directory lock", () => {
 
   it("stops a process that lost the lock during a pause, before it acknowledges another write", async () => {
     const directory = `${folder}/paused`;
-    // Without network permission, the process cannot create a socket for the
-    // lock. The same happens on some shared folders. Then only the modification
-    // time of the lock file shows that the lock is held.
+    // Without permissions, the holder cannot identify its kernel. Node cannot see
+    // its advisory lock either, so the two behave like different servers.
     const holder = new Deno.Command(Deno.execPath(), {
       args: [
         ...["run", "--no-config", "--no-prompt"],
@@ -140,7 +172,7 @@ describe("the directory lock", () => {
     try {
       await readUntil("wrote 9\n");
       Deno.kill(holder.pid, "SIGSTOP");
-      const taker = await start("deno", directory, []);
+      const taker = await start("node", directory, []);
       await taker.kill();
       const [, last] = /^open \d+ at (\d+)$/.exec(taker.said) ?? [];
       assert(last !== undefined, taker.said);

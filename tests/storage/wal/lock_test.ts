@@ -238,7 +238,7 @@ describe("Lock of a data directory", () => {
   it("cannot be taken while a process that uses another mount updates the lock file", () =>
     inFolder(async (folder) => {
       const device = fs.statSync(folder).dev + 1;
-      const path = join(folder, `lock-${bootIdOf(device)}-7-01234567`);
+      const path = join(folder, `lock-${bootIdOf(folder, device)}-7-01234567`);
       // Through another mount, the system refuses connections to the socket of
       // a living process, as to the socket of a dead one.
       await listener(path, ({ kill }) => kill());
