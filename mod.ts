@@ -95,6 +95,7 @@ export type {
   DnsMembers,
   FeedItem,
   GroupOptions,
+  ListedMember,
   ProposeOptions,
   RaftHostOptions,
   ReadConsistency,

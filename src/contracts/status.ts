@@ -50,8 +50,8 @@ export interface MemberStatus {
   readonly lagging: boolean;
   /**
    * `versions.own` of the member's machine, according to its last message. `null`
-   * if none has arrived, or if the reporting member's machine has no versions. A
-   * follower usually hears only from the leader.
+   * for a witness, if none has arrived, or if the reporting member's machine has no
+   * versions. A follower usually hears only from the leader.
    */
   readonly version: number | null;
 }

@@ -28,7 +28,12 @@ import { addressOf } from "./calls/membership_change.ts";
 import type { MemberLocations } from "./member/locations.ts";
 import type { Peers } from "./member/peers.ts";
 import { removalReason } from "./member/stop_reasons.ts";
-import type { FirstOptions, StartSettings } from "./options.ts";
+import {
+  initialMembersOf,
+  withoutRoles,
+  witnessesIn,
+} from "./initial_members.ts";
+import type { FirstOptions, InitialMember, StartSettings } from "./options.ts";
 import type { HostSettings } from "./settings.ts";
 
 /** Maximum size of the entries that one call reads from the storage. */
@@ -55,7 +60,8 @@ export function isSuperseded(
   // `firstState` refuses this contradiction, as it does at a first start.
   if (join && members.length > 0) return true;
   const given = sortedById(members);
-  return stored.id !== member || !isSame(given, stored.snapshot.conf.addresses);
+  return stored.id !== member ||
+    !isSame(given, initialMembersOf(stored.snapshot.conf));
 }
 
 /**
@@ -74,7 +80,7 @@ export function identify(
   if (stored !== undefined && !isBlank(stored)) return stored.id;
   if (seeds !== undefined) {
     // A mistyped address would otherwise join as an additional voter.
-    if (join || "dns" in seeds || seeds.includes(address)) return undefined;
+    if (join || "dns" in seeds || lists(seeds, address)) return undefined;
     throw new RangeError(
       `Cannot start a group: \`members\` lacks this host's address "${address}". Correct one of them, or set \`join\` to join through the listed hosts`,
     );
@@ -198,7 +204,7 @@ export function checkMove({ seeds }: StartSettings, stored: StoredGroup): void {
   const { addresses } = newestConf(stored).conf;
   const others = addresses.filter(({ id }) => id !== stored.id);
   if (others.length === 0) return;
-  if (others.some(({ address }) => seeds.includes(address))) return;
+  if (others.some(({ address }) => lists(seeds, address))) return;
   const before = addresses.map(({ address, id }) => `${id} at "${address}"`);
   throw new RangeError(
     `Cannot start group ${stored.group} with \`recovery.moved\`: \`members\` has new addresses without ids, expected \`{ id, address }\` for each member. The members were ${
@@ -360,7 +366,7 @@ function firstConf(
 function initialConf(
   name: GroupName,
   member: MemberId,
-  members: readonly MemberAddress[],
+  members: readonly InitialMember[],
 ): ConfState {
   if (!members.some(({ id }) => id === member)) {
     const ids = members.map(({ id }) => id).join(", ") || "none";
@@ -368,11 +374,12 @@ function initialConf(
       `Cannot start a group: it has no data yet, and member ${member} is missing from members: ${ids}`,
     );
   }
-  const addresses = sortedById(members);
+  const sorted = sortedById(members);
   return {
     ...EMPTY_CONF,
-    voters: addresses.map(({ id }) => id),
-    addresses,
+    voters: sorted.map(({ id }) => id),
+    witnesses: witnessesIn(sorted).map(({ id }) => id),
+    addresses: withoutRoles(sorted),
     clusterId: members.length === 1
       ? clusterIdOf(name.serial)
       : sharedClusterId(name, members),
@@ -385,14 +392,17 @@ function initialConf(
  */
 function sharedClusterId(
   { deployment, group }: Omit<GroupName, "serial">,
-  members: readonly MemberAddress[],
+  members: readonly InitialMember[],
 ): number {
   return clusterIdOf([deployment, group, sortedById(members)]);
 }
 
-function sortedById(members: readonly MemberAddress[]): MemberAddress[] {
-  return members.map(({ id, address }) => ({ id, address }))
-    .sort((left, right) => left.id - right.id);
+function lists(members: readonly MemberAddress[], address: string): boolean {
+  return members.some((member) => member.address === address);
+}
+
+function sortedById(members: readonly InitialMember[]): InitialMember[] {
+  return [...members].sort((left, right) => left.id - right.id);
 }
 
 /**

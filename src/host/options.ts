@@ -71,7 +71,7 @@ export interface RaftHostOptions {
   /**
    * Names of new features of a state machine without `fork`, such as a new
    * command. Machines from `defineMachine` do not need them. When the
-   * hosts of all members of a group have a name in this list, the group
+   * hosts of all members except witnesses have a name in this list, the group
    * activates the feature: the name appears in `features` of
    * {@linkcode GroupStatus} on every member. Use the new command only if its
    * name is there.
@@ -162,6 +162,25 @@ export type CoreOptions = {
   ]?: CoreConfig[Name] | undefined;
 };
 
+/** An entry of the option `members` that states more than an address. */
+export interface ListedMember {
+  /** The address at which other hosts reach the member. */
+  readonly address: string;
+  /**
+   * Id of the member, 1 or more.
+   *
+   * @default {chosen by the group, or the position in the list if ids are in use}
+   */
+  readonly id?: MemberId | undefined;
+  /**
+   * A witness votes, but keeps no data and never leads, so it needs no `machine`.
+   * The witnesses must not be a majority of the list.
+   *
+   * @default {"voter"}
+   */
+  readonly role?: "voter" | "witness" | undefined;
+}
+
 /** The hosts behind a DNS name, such as a headless service of Kubernetes. */
 export interface DnsMembers {
   /** The name and the port of the hosts, as `name:port`. */
@@ -207,7 +226,8 @@ export interface GroupOptions<C, R, Q, A, E = C> {
   /**
    * The hosts of the group, including this one: their addresses (`host:port`),
    * or a DNS name with the number of hosts. With `id`, the first address is that
-   * of member 1, and so on, unless the list states the ids.
+   * of member 1, and so on, unless the list states the ids. List a witness as
+   * `{ address, role: "witness" }` on every host.
    *
    * A new group elects its first leader only after every host in the list has
    * confirmed that it has no data and the same list. Until then, the log and
@@ -220,7 +240,7 @@ export interface GroupOptions<C, R, Q, A, E = C> {
    * that are listed with ids replace the stored ones.
    */
   readonly members?:
-    | readonly (string | MemberAddress)[]
+    | readonly (string | ListedMember)[]
     | DnsMembers
     | undefined;
   /**
@@ -237,8 +257,13 @@ export interface GroupOptions<C, R, Q, A, E = C> {
    * rejects with the signal's reason. It has no effect on a running member.
    */
   readonly signal?: AbortSignal | undefined;
-  /** The state machine that the group replicates. */
-  readonly machine: StateMachine<C, R, Q, A, E>;
+  /**
+   * The state machine that the group replicates. Only a witness can leave it out:
+   * one that `members` lists with this role, or one that starts with `id` and
+   * `join`. If the group has another role for a member without a machine, the
+   * member stops with `identityMismatch`.
+   */
+  readonly machine?: StateMachine<C, R, Q, A, E> | undefined;
   /** Limits of the calls that this member accepts, and of its change feed. */
   readonly limits?: {
     /**
@@ -529,15 +554,20 @@ export interface SnapshotSettings {
   readonly trailing: number;
 }
 
+/** A checked entry of `members`. Only a witness has a `role`. */
+export interface InitialMember extends MemberAddress {
+  readonly role?: "witness" | undefined;
+}
+
 /** Who a member is, and how it gets its first configuration. */
 export interface FirstOptions {
   readonly id: MemberId;
-  readonly members: readonly MemberAddress[] | undefined;
+  readonly members: readonly InitialMember[] | undefined;
   readonly join: boolean;
 }
 
 /** The hosts that a host without data and without an id asks. */
-export type Seeds = readonly string[] | DnsMembers;
+export type Seeds = readonly InitialMember[] | DnsMembers;
 
 /** The settings of a member whose id may still be unknown. */
 export interface StartSettings extends Omit<GroupSettings, "id"> {

@@ -10,10 +10,11 @@ import { RaftError } from "../contracts/errors.ts";
 import { combineMetrics, type HostMetrics } from "../contracts/host_metrics.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
 import type { StateMachine } from "../contracts/state_machine.ts";
-import type {
-  GroupWrite,
-  OpenedStorage,
-  StoredGroup,
+import {
+  type GroupWrite,
+  newestConf,
+  type OpenedStorage,
+  type StoredGroup,
 } from "../contracts/storage.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import {
@@ -52,6 +53,7 @@ import { HostEngine } from "./engine/turns.ts";
 import { Member, type MemberOptions } from "./member/member.ts";
 import { type Closable, closeMachine, limited } from "./member/shutdown.ts";
 import { ReceivedRequests } from "./member/received_requests.ts";
+import { absentMachine, assertNeedsNoMachine } from "./member/witness.ts";
 import type {
   GroupOptions,
   GroupSettings,
@@ -62,6 +64,7 @@ import type {
 import {
   type CheckedGroupOptions,
   checkGroupId,
+  checkWitness,
   groupSettings,
   type HostSettings,
   parseGroupOptions,
@@ -108,7 +111,8 @@ export interface RaftHost extends GroupHost, AsyncDisposable {
    * @throws {TypeError | RangeError} If an option is wrong.
    * @throws {RaftError} `identityMismatch` if the stored data belongs to
    * another member, if the configuration has another address for this member,
-   * or if the state machine has applied entries that the log lacks.
+   * if the state machine has applied entries that the log lacks, or if `machine`
+   * is missing and the data is not that of a witness.
    * `replacedDisk` if the configuration has another data directory for this
    * member. `unsupported` if the group already runs on this host, or if its
    * state machine is still busy. `removedMember` if this member was destroyed on
@@ -428,15 +432,20 @@ export class LocalHost implements RaftHost {
   /** Like `startGroup`, for callers that have checked the options already. */
   async startWithSettings<C, R, Q, A, E>(
     settings: StartSettings,
-    machine: StateMachine<C, R, Q, A, E>,
+    machine: StateMachine<C, R, Q, A, E> | undefined,
   ): Promise<LocalGroup<C, R, Q, A, E>> {
-    return await withNewMachine(machine, () => this.#start(settings, machine));
+    const start = () => this.#start(settings, machine);
+    if (machine !== undefined) return await withNewMachine(machine, start);
+    checkWitness("Cannot start a group", settings, this.address);
+    return await start();
   }
 
   async #start<C, R, Q, A, E>(
     given: StartSettings,
-    machine: StateMachine<C, R, Q, A, E>,
+    givenMachine: StateMachine<C, R, Q, A, E> | undefined,
   ): Promise<LocalGroup<C, R, Q, A, E>> {
+    const hasMachine = givenMachine !== undefined;
+    const machine = givenMachine ?? absentMachine();
     const runner = this.#seams?.newRunner(machine) ??
       new MachineRunner(machine);
     runner.knownFeatures = this.#options.features;
@@ -463,13 +472,18 @@ export class LocalHost implements RaftHost {
         storageId: this.#engine.storageId,
         moved: this.#options.recovery.moved,
       });
+      if (!hasMachine) {
+        assertNeedsNoMachine({ ...newestConf(initial), id: settings.id });
+        // From now on, calls are refused, even before the member knows its role.
+        runner.skipTo(0);
+      }
       const verdict = await this.#tombstones.verdictOn(settings, !found);
       const { clock, storage } = this.#engine;
       const stored = await withUncommitted(storage, initial);
       await runner.open();
       checkMachineIndex(machine, initial);
       const restored = await restoreGroup(runner, storage, stored, clock);
-      const parts = { stored, runner, restored, verdict };
+      const parts = { hasMachine, stored, runner, restored, verdict };
       const member = this.#member(settings, parts);
       // Create the data last: a failed start must leave no group behind.
       if (found === undefined) {
@@ -676,8 +690,11 @@ export class LocalHost implements RaftHost {
 
   #member<C, R, Q, A>(
     settings: GroupSettings,
-    { stored, restored, runner, verdict }:
-      & Pick<MemberOptions<C, R, Q, A>, "restored" | "runner" | "verdict">
+    { hasMachine, stored, restored, runner, verdict }:
+      & Pick<
+        MemberOptions<C, R, Q, A>,
+        "hasMachine" | "restored" | "runner" | "verdict"
+      >
       & { readonly stored: StoredGroup },
   ): Member<C, R, Q, A> {
     const { moved } = this.#options.recovery;
@@ -699,6 +716,7 @@ export class LocalHost implements RaftHost {
       settings,
       core,
       runner,
+      hasMachine,
       restored,
       memberLocations: memberLocationsOf(stored, {
         address: this.address,

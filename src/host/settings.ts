@@ -10,11 +10,8 @@ import {
   DEFAULT_CONFIG,
   resolveConfig,
 } from "../core/config.ts";
-import {
-  ENTRY_OVERHEAD_BYTES,
-  type GroupId,
-  type MemberAddress,
-} from "../core/types.ts";
+import { ENTRY_OVERHEAD_BYTES, type GroupId } from "../core/types.ts";
+import { majority } from "../core/tracker.ts";
 import { MAX_MEMBERS } from "../core/validate_change.ts";
 import type { Clock } from "../util/clock.ts";
 import type { Logger } from "../util/log.ts";
@@ -38,10 +35,13 @@ import {
 } from "../codec/schema.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { SESSION_LIMITS, type SessionLimits } from "../rsm/limits.ts";
+import { numberedByAddress, withIds, witnessesIn } from "./initial_members.ts";
 import {
   DEFAULT_STATE_CHECK_MS,
   type DnsMembers,
   type GroupOptions,
+  type InitialMember,
+  type ListedMember,
   type RaftHostOptions,
   type Seeds,
   type SnapshotSettings,
@@ -155,11 +155,11 @@ const MAX_GROUP = TOMBSTONE_GROUP - 1;
 export const GROUP_ID: z.ZodMiniNumberFormat = wholeNumber(1, MAX_GROUP);
 
 const MEMBER = z.strictObject(
-  { id: wholeNumber(), address: NAME } satisfies OptionShape<MemberAddress>,
-);
-
-export const MEMBERS: z.ZodMiniType<MemberAddress[], MemberAddress[]> = z.array(
-  MEMBER,
+  {
+    id: z.optional(wholeNumber()),
+    address: NAME,
+    role: z.optional(z.enum(["voter", "witness"])),
+  } satisfies OptionShape<ListedMember>,
 );
 
 const DNS_MEMBERS = z.strictObject(
@@ -213,7 +213,9 @@ export const GROUP_OPTIONS: OptionShape<
   id: z.optional(wholeNumber()),
   members: z.optional(z.union([
     z.array(
-      z.union([NAME, MEMBER], { error: '"host:port" or { id, address }' }),
+      z.union([NAME, MEMBER], {
+        error: '"host:port" or { address, id, role }',
+      }),
     ),
     DNS_MEMBERS,
   ], { error: 'a list of "host:port", or { dns, expect }' })),
@@ -251,7 +253,7 @@ export const GROUP_OPTIONS: OptionShape<
   recovery: z.prefault(z.strictObject(GROUP_RECOVERY), {}),
 };
 
-type AnyMachine = AnyGroupOptions["machine"];
+type AnyMachine = NonNullable<AnyGroupOptions["machine"]>;
 
 export const MACHINE: z.ZodMiniType<AnyMachine, AnyMachine> = z.pipe(
   z.custom<AnyMachine>((value) => typeof value !== "function", {
@@ -276,7 +278,10 @@ export const MACHINE: z.ZodMiniType<AnyMachine, AnyMachine> = z.pipe(
   });
 
 const HOST = z.strictObject(HOST_OPTIONS);
-const GROUP = z.strictObject({ ...GROUP_OPTIONS, machine: MACHINE });
+const GROUP = z.strictObject({
+  ...GROUP_OPTIONS,
+  machine: z.optional(MACHINE),
+});
 
 /** @throws {TypeError | RangeError} If an option is wrong. */
 export function parseHostOptions(options: RaftHostOptions): HostSettings {
@@ -405,26 +410,39 @@ export function membersOf(
       "Cannot start a group: `id` cannot be combined with a DNS name in `members`. Leave it out, and the group chooses the ids",
     );
   }
-  if (id === undefined && members.every((it) => typeof it === "string")) {
-    return {
-      members: undefined,
-      seeds: members.length > 0 ? members : undefined,
-    };
-  }
-  return { members: withIds(members), seeds: undefined };
+  const listed = withIds(members);
+  const hasIds = id !== undefined ||
+    members.some((it) => typeof it !== "string" && it.id !== undefined);
+  if (hasIds) return { members: listed, seeds: undefined };
+  const seeds = listed.length > 0 ? numberedByAddress(listed) : undefined;
+  return { members: undefined, seeds };
 }
 
-function withIds(
-  members: readonly (string | MemberAddress)[],
-): MemberAddress[] {
-  return members.map((member, at) =>
-    typeof member === "string" ? { id: at + 1, address: member } : member
+/**
+ * Checks the options of a member that has no machine.
+ *
+ * @param address The address of its host, or `undefined` if not known yet.
+ * @throws {TypeError} If the member is not meant to be a witness.
+ */
+export function checkWitness(
+  action: string,
+  { id, join, members, seeds }: StartSettings,
+  address: string | undefined,
+): void {
+  // Such a member has no list. It learns its role from the leader.
+  if (join && id !== undefined) return;
+  const isListed = witnessesIn(members ?? seeds).some((it) =>
+    id === undefined ? it.address === (address ?? it.address) : it.id === id
+  );
+  if (isListed) return;
+  throw new TypeError(
+    `${action}: the option "machine" is missing. Only a member that \`members\` lists as { address, role: "witness" } needs none`,
   );
 }
 
 /** @throws {RangeError} If the transport cannot reach the seeds. */
 function checkSeeds(seeds: Seeds, transport: Transport): void {
-  if (!("dns" in seeds)) return checkMembers(withIds(seeds), transport);
+  if (!("dns" in seeds)) return checkMembers(seeds, transport);
   transport.checkAddress?.(seeds.dns);
   if (transport.resolve !== undefined) return;
   throw new RangeError(
@@ -433,11 +451,11 @@ function checkSeeds(seeds: Seeds, transport: Transport): void {
 }
 
 /**
- * @throws {RangeError} If the transport cannot use an address, or if an id or
- * an address is listed twice.
+ * @throws {RangeError} If the transport cannot use an address, if an id or an
+ * address is listed twice, or if the witnesses are a quorum.
  */
 function checkMembers(
-  members: readonly MemberAddress[],
+  members: readonly InitialMember[],
   transport: Transport,
 ): void {
   const ids = new Set<number>();
@@ -457,6 +475,11 @@ function checkMembers(
     ids.add(id);
     addresses.add(address);
   }
+  const witnesses = witnessesIn(members).length;
+  if (witnesses < majority(members.length)) return;
+  throw new RangeError(
+    `Cannot start a group: ${witnesses} of the ${members.length} \`members\` are witnesses, which keep no data but would be a quorum. List more members with data`,
+  );
 }
 
 /**

@@ -38,7 +38,7 @@ import { RaftError } from "../contracts/errors.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
 import { type OptionShape, parseOptions, text } from "../codec/options.ts";
-import { initialMembers } from "../host/discovery/decision.ts";
+import { numberedByAddress, witnessesIn } from "../host/initial_members.ts";
 import { membersOf } from "../host/settings.ts";
 import { onStopRequest } from "../util/signals.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
@@ -118,7 +118,8 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
        *
        * The backup becomes a new cluster with the name `deployment`, which must
        * differ from the old name. Start all of its `members` with the same
-       * backup.
+       * backup, except witnesses: they start empty and join, which requires a
+       * list without ids.
        */
       readonly restore?: RestoreAtStart | undefined;
       /**
@@ -313,6 +314,18 @@ function checkRecovery(settings: Settings): void {
     refuse("`storage` is set, expected only `directory`");
   }
   if (join) refuse("`join` is true, but the member starts a cluster");
+  const isWitness = settings.machine === undefined ||
+    witnessesIn(membersOf(settings).seeds).some((it) => it.address === address);
+  if (isWitness) {
+    refuse(
+      "only a member with a `machine` that is not a witness has data. Start a witness with an empty directory and without this option",
+    );
+  }
+  if (restore !== undefined && witnessesIn(members).length > 0) {
+    refuse(
+      "`members` has ids and a witness. Leave out the ids, or add the witness afterwards with changeMembership()",
+    );
+  }
   if (restore !== undefined && !members.some((member) => member.id === id)) {
     const own = id === undefined ? `the address "${address}"` : `member ${id}`;
     refuse(`\`members\` is not a list that contains ${own}`);
@@ -322,12 +335,18 @@ function checkRecovery(settings: Settings): void {
   }
 }
 
-/** Numbers the members of a restored cluster like those of a new one. */
+/**
+ * Numbers the members of a restored cluster like those of a new one. Witnesses
+ * without ids are left out, because they join once the cluster runs.
+ */
 function recoveredMember(
   settings: Settings,
 ): Pick<RecoveryOptions, "id" | "members"> {
   const { members: listed = [], seeds = [] } = membersOf(settings);
-  const members = "dns" in seeds ? [] : [...listed, ...initialMembers(seeds)];
+  const withData = "dns" in seeds
+    ? []
+    : seeds.filter(({ role }) => role !== "witness");
+  const members = [...listed, ...numberedByAddress(withData)];
   const own = members.find(({ address }) => address === settings.address);
   return { id: settings.id ?? own?.id, members };
 }

@@ -13,6 +13,7 @@ import type { GroupHost, RaftGroup } from "../host/raft_group.ts";
 import { LocalHost } from "../host/raft_host.ts";
 import {
   type CheckedGroupOptions,
+  checkWitness,
   GROUP_ID,
   GROUP_OPTIONS,
   GROUP_RECOVERY,
@@ -76,7 +77,7 @@ export const MEMBER_OPTIONS: OptionShape<
 > = {
   ...HOST_OPTIONS,
   ...GROUP_OPTIONS,
-  machine: MACHINE,
+  machine: z.optional(MACHINE),
   group: z._default(GROUP_ID, 1),
   deployment: z._default(NAME, "balsa"),
   tuning: z.prefault(z.strictObject({ ...HOST_TUNING, ...GROUP_TUNING }), {}),
@@ -131,12 +132,15 @@ export function addressIn(
  */
 export function startWithParts<C, R, Q, A, E>(
   options: MemberSettings,
-  machine: StateMachine<C, R, Q, A, E>,
+  machine: StateMachine<C, R, Q, A, E> | undefined,
   serve?: (host: GroupHost) => Promise<() => Promise<void>>,
 ): Promise<RaftGroup<C, R, Q, A, E>> {
   const hostSettings = { ...options, address: addressIn(options) };
   // This comes first, so that contradicting options create no files.
   const onlyGroup = groupSettings(options, hostSettings);
+  if (machine === undefined) {
+    checkWitness("Cannot start a member", onlyGroup, hostSettings.address);
+  }
   return startReloadable(hostSettings, async () => {
     let close: (() => Promise<void>) | undefined;
     const onStop = () => close?.();

@@ -200,7 +200,7 @@ const hostOrder: readonly (readonly string[])[] = [
     "member/stop_reasons.ts",
     "member/upgrades.ts",
   ],
-  ["options.ts", "settings.ts"],
+  ["options.ts", "settings.ts", "initial_members.ts"],
   ["engine/"],
 ];
 

@@ -4,13 +4,10 @@
  *
  * @module
  */
-import type {
-  ConfState,
-  MemberAddress,
-  MemberId,
-  Term,
-} from "../../core/types.ts";
+import type { ConfState, MemberId, Term } from "../../core/types.ts";
 import { isSame } from "../../util/is_same.ts";
+import { initialMembersOf, numberedByAddress } from "../initial_members.ts";
+import type { InitialMember } from "../options.ts";
 import type { Probed } from "./protocol.ts";
 
 /** The response of a host, or the reason why there is none. */
@@ -23,7 +20,7 @@ export type FoundMember = Extract<Finding, { readonly type: "member" }>;
 
 /** The next step of a host without data. */
 export type Decision =
-  | { readonly type: "bootstrap"; readonly members: readonly MemberAddress[] }
+  | { readonly type: "bootstrap"; readonly members: readonly InitialMember[] }
   | { readonly type: "join"; readonly leader: FoundMember }
   | { readonly type: "wait"; readonly reason: string };
 
@@ -37,13 +34,8 @@ export interface EmptyMember {
 /** What a host has learned in one round of probes. */
 export interface Survey {
   /** The initial members with which it would bootstrap now; empty if with none. */
-  readonly members: readonly MemberAddress[];
+  readonly members: readonly InitialMember[];
   readonly findings: readonly Finding[];
-}
-
-/** Numbers the initial members, independently of the order of the list. */
-export function initialMembers(addresses: readonly string[]): MemberAddress[] {
-  return [...addresses].sort().map((address, at) => ({ id: at + 1, address }));
 }
 
 /** Decides for a host that knows that its group exists. */
@@ -74,13 +66,15 @@ export function decideToJoin(findings: readonly Finding[]): Decision {
  * @param findings The responses of all other initial members.
  */
 export function decideToBootstrap(
-  own: readonly MemberAddress[],
+  own: readonly InitialMember[],
   findings: readonly Finding[],
 ): Decision {
   const obstacles = findings.flatMap((finding) => {
     if (finding.type !== "empty") return [describe(finding)];
-    const listed = finding.members.map(({ address }) => address);
-    if (isSame(initialMembers(listed), own)) return [];
+    if (isSame(numberedByAddress(finding.members), own)) return [];
+    const listed = finding.members.map(({ address, role }) =>
+      role === undefined ? address : `${address} (${role})`
+    );
     return listed.length === 0
       ? [`"${finding.address}" is not ready to bootstrap`]
       : [`"${finding.address}" has other \`members\`: ${listed.join(", ")}`];
@@ -114,7 +108,7 @@ export function whyStranded(
   }
   // A vote may have elected a leader, so it rules out other initial members.
   if (term > 0 || members.length === 0) return undefined;
-  const own = initialMembers(conf.addresses.map(({ address }) => address));
+  const own = numberedByAddress(initialMembersOf(conf));
   return isSame(own, members) ? undefined : "the initial members have changed";
 }
 

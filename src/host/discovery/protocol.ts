@@ -12,8 +12,10 @@ import type {
   Term,
 } from "../../core/types.ts";
 import { MAX_MEMBERS } from "../../core/validate_change.ts";
+import { wholeNumber } from "../../codec/options.ts";
 import { parseStorageId } from "../../codec/schema.ts";
-import { GROUP_ID, MEMBERS } from "../settings.ts";
+import type { InitialMember } from "../options.ts";
+import { GROUP_ID, NAME } from "../settings.ts";
 
 /** Asks what a host knows about a group. The response is a {@linkcode Probed}. */
 export const PROBE = "balsa.probe";
@@ -28,7 +30,7 @@ export type Probed =
     /** The host has no log entries. */
     readonly type: "empty";
     /** The initial members with which it would bootstrap; empty if with none. */
-    readonly members: readonly MemberAddress[];
+    readonly members: readonly InitialMember[];
   }
   | {
     /** The host has log entries, so the group exists. */
@@ -57,6 +59,8 @@ export interface JoinRequest {
   readonly version: number;
   /** The sender's storage. The id that it gets is valid only with this one. */
   readonly storageId: string;
+  /** Set if the sender's `members` list it as a witness. */
+  readonly role?: "witness" | undefined;
 }
 
 /** The id of the new member, or the reason why it has to wait. */
@@ -65,7 +69,10 @@ export type JoinResponse =
   | { readonly reason: string };
 
 const natural = z.int().check(z.minimum(0));
-const members = MEMBERS.check(z.refine(({ length }) => length <= MAX_MEMBERS));
+const role = z.optional(z.literal("witness"));
+const members = z.array(
+  z.strictObject({ id: wholeNumber(), address: NAME, role }),
+).check(z.maxLength(MAX_MEMBERS));
 
 export const PROBED: z.ZodMiniType<Probed> = z.discriminatedUnion("type", [
   z.object({ type: z.literal("absent") }),
@@ -84,6 +91,7 @@ export const PROBED: z.ZodMiniType<Probed> = z.discriminatedUnion("type", [
 
 export const JOIN_REQUEST: z.ZodMiniType<JoinRequest> = z.object({
   group: GROUP_ID,
+  role,
   version: natural,
   storageId: z.pipe(z.string(), z.transform((id) => parseStorageId(id))),
 });

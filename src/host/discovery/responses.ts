@@ -8,6 +8,7 @@ import { messageOf } from "../../contracts/errors.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
 import { unusedId } from "../calls/admission.ts";
 import type { MembershipChange } from "../calls/membership_change.ts";
+import { initialMembersOf } from "../initial_members.ts";
 import type { Member } from "../member/member.ts";
 import type { JoinRequest, JoinResponse, Probed } from "./protocol.ts";
 
@@ -21,7 +22,9 @@ export type RespondingMember = Member<unknown, unknown, unknown, unknown>;
 export function probeResponse(member: RespondingMember): Probed {
   const { commitIndex, conf, lastIndex, role, term } = member.status();
   const { addresses: members, clusterId, removed, version } = conf;
-  if (lastIndex === 0) return { type: "empty", members };
+  if (lastIndex === 0) {
+    return { type: "empty", members: initialMembersOf(conf) };
+  }
   const isLeader = role === "leader" && member.phase === "running";
   return {
     type: "member",
@@ -73,7 +76,7 @@ export async function joinResponse(
  */
 function placeFor(
   status: GroupStatus,
-  { address, storageId }: Applicant,
+  { address, role: wanted, storageId }: Applicant,
   electionMs: number,
 ):
   | { readonly id: MemberId; readonly change?: MembershipChange }
@@ -88,17 +91,28 @@ function placeFor(
   const id = unusedId(status);
   const old = members.find((member) => member.address === address);
   if (old === undefined) {
-    return { id, change: { add: [{ id, address, role: "staging" }] } };
+    return {
+      id,
+      change: { add: [{ id, address, role: wanted ?? "staging" }] },
+    };
   }
   const owner = conf.storageIds.find((it) => it.id === old.id)?.storageId;
+  // An operator has admitted the address, and no host has used the id yet.
+  const isAdmitted = owner === undefined && old.role === "staging" &&
+    old.matchIndex === 0;
+  if (wanted !== undefined && old.role !== wanted) {
+    const add = [{ id, address, role: wanted }];
+    // A mistake in one list must not cost the group a copy of its data.
+    return isAdmitted ? { id, change: { add, remove: [old.id] } } : {
+      reason:
+        `\`members\` lists this host as a witness, but member ${old.id} at "${address}" keeps data. Correct the list, or remove that member`,
+    };
+  }
   // This is a retry. A voter cannot prove that it has forgotten no vote.
   if (owner === storageId && !conf.voters.includes(old.id)) {
     return { id: old.id };
   }
-  // An operator has admitted the address, and no host has used the id yet.
-  if (owner === undefined && old.role === "staging" && old.matchIndex === 0) {
-    return { id: old.id, change: {} };
-  }
+  if (isAdmitted) return { id: old.id, change: {} };
   // The request may be a delayed one, from a process that no longer runs.
   if ((old.lastContactMs ?? Infinity) < electionMs) {
     return { reason: `member ${old.id} at "${address}" has just responded` };

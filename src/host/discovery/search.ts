@@ -5,7 +5,7 @@
  * @module
  */
 import { parseWith } from "../../codec/parse.ts";
-import type { GroupId, MemberAddress } from "../../core/types.ts";
+import type { GroupId } from "../../core/types.ts";
 import { MAX_MEMBERS } from "../../core/validate_change.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import type { Transport } from "../../contracts/transport.ts";
@@ -13,14 +13,14 @@ import { unlessAborted } from "../../util/aborts.ts";
 import { noop } from "../../util/tasks.ts";
 import { sleep } from "../../util/timers.ts";
 import type { HostEngine } from "../engine/turns.ts";
-import type { FirstOptions, Seeds } from "../options.ts";
+import { numberedByAddress, witnessesIn } from "../initial_members.ts";
+import type { FirstOptions, InitialMember, Seeds } from "../options.ts";
 import {
   decideToBootstrap,
   decideToJoin,
   type Decision,
   type Finding,
   type FoundMember,
-  initialMembers,
   type Survey,
 } from "./decision.ts";
 import { JOIN, JOIN_RESPONSE, PROBE, PROBED } from "./protocol.ts";
@@ -51,7 +51,7 @@ export class Search {
    * The initial members with which this host would bootstrap. Empty if it would
    * not.
    */
-  members: readonly MemberAddress[] = [];
+  members: readonly InitialMember[] = [];
   readonly #options: SearchOptions;
   /**
    * The addresses in the newest configuration that a host has reported, or
@@ -93,7 +93,9 @@ export class Search {
     const { addresses, obstacle } = await this.#lookUp();
     const mayBootstrap = obstacle === undefined && this.#known === undefined;
     const members = this.members = mayBootstrap
-      ? initialMembers(addresses)
+      ? numberedByAddress(
+        addresses.map((address) => ({ address, role: this.#roleAt(address) })),
+      )
       : [];
     const others = new Set([...addresses, ...this.#known ?? []]);
     others.delete(this.#options.address);
@@ -148,7 +150,8 @@ export class Search {
   }> {
     const { seeds, transport } = this.#options;
     if (!("dns" in seeds)) {
-      return { addresses: seeds, obstacle: this.#obstacle(seeds) };
+      const addresses = seeds.map(({ address }) => address);
+      return { addresses, obstacle: this.#obstacle(addresses) };
     }
     try {
       let leftOut = "";
@@ -166,6 +169,11 @@ export class Search {
     } catch (error) {
       return { addresses: [], obstacle: messageOf(error) };
     }
+  }
+
+  #roleAt(address: string): InitialMember["role"] {
+    return witnessesIn(this.#options.seeds).find((it) => it.address === address)
+      ?.role;
   }
 
   #obstacle(addresses: readonly string[]): string | undefined {
@@ -212,7 +220,8 @@ export class Search {
     const { engine, group, probeMs, signal } = this.#options;
     try {
       const target = { address, group, signal, timeoutMs: 3 * probeMs };
-      const request = { group, version, storageId: engine.storageId };
+      const role = this.#roleAt(this.#options.address);
+      const request = { group, role, version, storageId: engine.storageId };
       const response = parseWith(
         JOIN_RESPONSE,
         await engine.requests.request(JOIN, request, target),

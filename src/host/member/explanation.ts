@@ -135,7 +135,7 @@ function describeVersions(
   if (versions === null) return [];
   const { stored } = versions;
   const known = members.flatMap(({ version, ...member }) =>
-    version !== null && member.role !== "witness" &&
+    version !== null &&
       (member.id === self || isAlive(member.id))
       ? [{ ...member, version }]
       : []

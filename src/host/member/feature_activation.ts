@@ -28,13 +28,16 @@ export class FeatureActivation {
    * of a leader that has committed an entry in its term.
    */
   tick(): void {
-    const { clock, engine: { connections }, peers, runner, settings } =
+    const { clock, core, engine: { connections }, peers, runner, settings } =
       this.#context;
     const { features, knownFeatures = [] } = runner;
     if (this.#isActivating || knownFeatures.length <= features.length) return;
+    // A witness applies no commands, so its release does not matter.
+    const witnesses = core.conf.witnesses.map((id) => peers.addressOf(id));
     const names = knownFeatures.filter((name) =>
       !features.includes(name) &&
       peers.addresses.every((address) =>
+        witnesses.includes(address) ||
         connections.featuresAt(address).includes(name)
       )
     );

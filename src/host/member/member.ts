@@ -56,6 +56,7 @@ import { describeMember, isJoining, isReady } from "./status.ts";
 import { removalReason, stopReasonOf } from "./stop_reasons.ts";
 import { Timeouts } from "./timeouts.ts";
 import type { VerdictRecord } from "./verdict.ts";
+import { assertNeedsNoMachine, hasCommands } from "./witness.ts";
 
 /** Largest number of Readys per turn. Further Readys wait for the next turn. */
 const MAX_READYS_PER_TURN = 8;
@@ -66,6 +67,8 @@ export interface MemberOptions<C, R, Q, A> {
   readonly settings: GroupSettings;
   readonly core: RawNode;
   readonly runner: MachineRunner<C, R, Q, A>;
+  /** False for a witness that was started without a machine. */
+  readonly hasMachine: boolean;
   readonly restored: Restored;
   /** Addresses of all members, including this one. */
   readonly memberLocations: MemberLocations;
@@ -99,6 +102,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly ended: Promise<void>;
   marked = false;
   applying = false;
+  readonly #hasMachine: boolean;
   readonly #calls: Calls<R, Q, A>;
   readonly #gate: MessageGate;
   readonly #forwarded: ForwardedProposals;
@@ -124,6 +128,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.id = context.id;
     this.core = core;
     this.runner = runner;
+    this.#hasMachine = options.hasMachine;
     this.peers = peers;
     this.ended = new Promise((resolve) => this.#end = resolve);
     const firstStamp = requestNumberBase(clock) + 1;
@@ -274,6 +279,7 @@ export class Member<C, R, Q, A> implements Participant {
     }
     // Snapshots must arrive on the snapshot channel, which carries the data.
     if (message.type === "installSnapshot") return "unsupported";
+    if (!this.#hasMachine) assertNeedsNoMachine(core, hasCommands(message));
     this.context.upgrades.heard(message.from);
     if (message.type === "propose") this.#forwarded.receive(message);
     else core.step(this.#withTruePriority(message), this.#freshness.stamp(now));
@@ -290,7 +296,14 @@ export class Member<C, R, Q, A> implements Participant {
   receiveSnapshot(sender: Sender, transfer: SnapshotTransfer): Promise<void> {
     const received = this.snapshots.receive(
       transfer,
-      (message) => this.#gate.admitSnapshot(sender, message),
+      (message) => {
+        const ignored = this.#gate.admitSnapshot(sender, message);
+        if (ignored !== null || this.#hasMachine || !transfer.bytes) {
+          return ignored;
+        }
+        this.context.inTurn(() => assertNeedsNoMachine(this.core, true));
+        return "unsupported";
+      },
     );
     // The transport handles a failure, so ignore it here.
     this.context.tasks.start(received, noop);
@@ -324,6 +337,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.#durability.release();
     this.context.runWork();
     if (this.isStopped) return;
+    if (!this.#hasMachine) assertNeedsNoMachine(core);
     this.#noticeChanges();
     for (const response of core.takeForwardResponses()) {
       this.#responded(response);

@@ -122,7 +122,7 @@ function describeMembers(
       lostLog: known !== undefined &&
         (known.lostLog || replacedMs < (lastContactMs ?? Infinity)),
       lagging: known?.lagging ?? false,
-      version: versions &&
+      version: core.conf.witnesses.includes(id) ? null : versions &&
         (id === core.id ? versions.own : peers.versionOf(id)),
     };
   });

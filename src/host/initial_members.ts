@@ -1,0 +1,50 @@
+/**
+ * The canonical form of a list of initial members, in which hosts compare their
+ * lists.
+ *
+ * @module
+ */
+import type { ConfState, MemberAddress } from "../core/types.ts";
+import type { DnsMembers, InitialMember, ListedMember } from "./options.ts";
+
+/** Gives each entry without an id its position in the list, from 1. */
+export function withIds(
+  members: readonly (string | ListedMember)[],
+): InitialMember[] {
+  return members.map((member, at) => {
+    const { address, id = at + 1, role }: ListedMember =
+      typeof member === "string" ? { address: member } : member;
+    return role === "witness" ? { id, address, role } : { id, address };
+  });
+}
+
+/** Numbers the members anew, independently of the order of the list. */
+export function numberedByAddress(
+  members: readonly ListedMember[],
+): InitialMember[] {
+  return withIds(
+    members.map(({ address, role }) => ({ address, role }))
+      .sort((left, right) => left.address < right.address ? -1 : 1),
+  );
+}
+
+/** Returns the list that results in a first configuration. */
+export function initialMembersOf(
+  { addresses, witnesses }: ConfState,
+): InitialMember[] {
+  return addresses.map((member) =>
+    witnesses.includes(member.id) ? { ...member, role: "witness" } : member
+  );
+}
+
+export function withoutRoles(
+  members: readonly InitialMember[],
+): MemberAddress[] {
+  return members.map(({ id, address }) => ({ id, address }));
+}
+
+export function witnessesIn(
+  members: readonly InitialMember[] | DnsMembers = [],
+): InitialMember[] {
+  return "dns" in members ? [] : members.filter((it) => it.role === "witness");
+}
