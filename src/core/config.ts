@@ -154,7 +154,7 @@ export interface CoreConfig {
    * quorum in the meantime. The group can quiesce even if some members do not
    * respond. Requires `checkQuorum`.
    *
-   * @default {0}
+   * @default {0; on a host whose transport has `idleMs`, the ticks of one second or `electionTicks`, whichever is more}
    */
   readonly quiesceTicks: number;
   /**

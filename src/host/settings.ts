@@ -62,13 +62,15 @@ export interface HostSettings extends RaftHostOptions {
   readonly recovery: WithDefaults<HostRecovery>;
 }
 
-/** Options whose defaults depend on the transport. */
 type SizeLimit = "maxAppendBytes" | "maxEntryBytes";
 
-/** The options `T` with all defaults, except those of {@linkcode SizeLimit}. */
+/** Options whose defaults depend on the transport. */
+type ByTransport = SizeLimit | "quiesceTicks";
+
+/** The options `T` with all defaults, except those of {@linkcode ByTransport}. */
 type Checked<T> =
-  & WithDefaults<Omit<T, SizeLimit>>
-  & Pick<T, SizeLimit & keyof T>;
+  & WithDefaults<Omit<T, ByTransport>>
+  & Pick<T, ByTransport & keyof T>;
 
 /** The checked options of a group, except its machine. They are plain data. */
 export interface CheckedGroupOptions extends Omit<AnyGroupOptions, "machine"> {
@@ -181,7 +183,7 @@ export const GROUP_TUNING: OptionShape<GroupTuning, Checked<GroupTuning>> = {
   checkQuorum: z._default(z.boolean(), DEFAULT_CONFIG.checkQuorum),
   priority: z._default(wholeNumber(0), DEFAULT_CONFIG.priority),
   priorityTicks: z._default(wholeNumber(), DEFAULT_CONFIG.priorityTicks),
-  quiesceTicks: z._default(wholeNumber(0), DEFAULT_CONFIG.quiesceTicks),
+  quiesceTicks: z.optional(wholeNumber(0)),
   stallTicks: z._default(wholeNumber(0), DEFAULT_CONFIG.stallTicks),
   maxAppendBytes: z.optional(wholeNumber(0, MAX_APPEND_BYTES)),
   maxInflightCount: z._default(wholeNumber(), DEFAULT_CONFIG.maxInflightCount),
@@ -346,6 +348,12 @@ export async function withNewMachine<T, C, R, Q, A>(
 }
 
 /**
+ * Default idle time after which a group quiesces if its transport closes idle
+ * connections. Heartbeats would keep them open.
+ */
+const QUIESCE_MS = 1_000;
+
+/**
  * Derives the settings of a group on a host.
  *
  * @throws {RangeError} If an option contradicts another one, or if it does not
@@ -387,6 +395,10 @@ export function groupSettings(
     core: resolveConfig({
       ...Object.fromEntries(coreTuning),
       ...sizeLimits(options, maxCommandBytes),
+      quiesceTicks: tuning.quiesceTicks ??
+        (transport.idleMs === undefined
+          ? DEFAULT_CONFIG.quiesceTicks
+          : Math.max(tuning.electionTicks, Math.ceil(QUIESCE_MS / tickMs))),
       maxPendingReads: limits.maxPendingReads,
       leaseMs: leaseMs(tuning, tickMs),
       asyncStorageWrites: true,

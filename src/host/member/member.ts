@@ -279,7 +279,9 @@ export class Member<C, R, Q, A> implements Participant {
     }
     // Snapshots must arrive on the snapshot channel, which carries the data.
     if (message.type === "installSnapshot") return "unsupported";
-    if (!this.#hasMachine) assertNeedsNoMachine(core, hasCommands(message));
+    if (!this.#hasMachine) {
+      assertNeedsNoMachine(core, { receivesData: hasCommands(message) });
+    }
     this.context.upgrades.heard(message.from);
     if (message.type === "propose") this.#forwarded.receive(message);
     else core.step(this.#withTruePriority(message), this.#freshness.stamp(now));
@@ -301,7 +303,9 @@ export class Member<C, R, Q, A> implements Participant {
         if (ignored !== null || this.#hasMachine || !transfer.bytes) {
           return ignored;
         }
-        this.context.inTurn(() => assertNeedsNoMachine(this.core, true));
+        this.context.inTurn(() =>
+          assertNeedsNoMachine(this.core, { receivesData: true })
+        );
         return "unsupported";
       },
     );

@@ -38,7 +38,7 @@ export function hasCommands(message: Message): boolean {
  */
 export function assertNeedsNoMachine(
   { conf, id }: { readonly conf: ConfState; readonly id: MemberId },
-  receivesData = false,
+  { receivesData = false }: { readonly receivesData?: boolean } = {},
 ): void {
   if (isWitness(conf, id)) return;
   if (!receivesData && !allMembers(conf).includes(id)) return;

@@ -26,7 +26,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what: "a host bootstraps with hosts that list other members",
     patches: [{
       file: DECISION,
-      find: `if (isSame(initialMembers(listed), own)) return [];`,
+      find: `if (isSame(numberedByAddress(finding.members), own)) return [];`,
       replace: `if (listed.length > 0) return [];`,
     }],
   },
