@@ -27,16 +27,16 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     patches: [{
       file: DECISION,
       find: `if (isSame(numberedByAddress(finding.members), own)) return [];`,
-      replace: `if (listed.length > 0) return [];`,
+      replace: `if (finding.members.length > 0) return [];`,
     }],
   },
   {
     id: "bootstrap-numbers-unsorted",
     what: "the initial ids depend on the order of the list",
     patches: [{
-      file: DECISION,
-      find: `[...addresses].sort().map(`,
-      replace: `[...addresses].map(`,
+      file: "src/host/initial_members.ts",
+      find: `left.address < right.address ? -1 : 1`,
+      replace: `0`,
     }],
   },
   {
@@ -129,8 +129,8 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what: "a member claims to be empty until it knows of a commit",
     patches: [{
       file: RESPONSES,
-      find: `if (lastIndex === 0) return`,
-      replace: `if (commitIndex === 0) return`,
+      find: `if (lastIndex === 0)`,
+      replace: `if (commitIndex === 0)`,
     }],
   },
   {
@@ -203,8 +203,8 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
       "an empty disk gets the id of a voter whose disk is not registered yet",
     patches: [{
       file: RESPONSES,
-      find: ` && old.role === "staging" && old.matchIndex === 0`,
-      replace: ` && old.matchIndex === 0`,
+      find: ` && old.role === "staging"`,
+      replace: ``,
     }],
   },
   {
@@ -213,8 +213,8 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
       "an empty disk gets the id of a staging member that has acknowledged entries",
     patches: [{
       file: RESPONSES,
-      find: ` && old.matchIndex === 0`,
-      replace: ``,
+      find: `old.matchIndex === 0`,
+      replace: `true`,
     }],
   },
   {
