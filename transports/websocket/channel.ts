@@ -75,6 +75,8 @@ export class WebSocketChannel implements ByteChannel {
   #ended: Error | undefined;
   /** True if `read` rejects instead of returning the remaining data. */
   #isDestroyed = false;
+  /** True for an inbound socket until its handshake has succeeded. */
+  #isStranger = true;
   #wakeReader: (() => void) | undefined;
   #wakeWriter: (() => void) | undefined;
 
@@ -94,12 +96,15 @@ export class WebSocketChannel implements ByteChannel {
     if (socket.readyState > OPEN) this.#end();
   }
 
-  /** Resolves when the socket is open. Rejects if it fails or is destroyed. */
+  /** Resolves when an outbound socket is open. Rejects if it closes before. */
   async opened(): Promise<void> {
-    while (!this.#canWrite()) await this.#writable();
+    this.#isStranger = false;
+    while (this.#mustWait()) await this.#writable();
+    if (this.#ended !== undefined) throw this.#ended;
   }
 
   authenticated(): void {
+    this.#isStranger = false;
     this.#owed += FULL_WINDOW - this.#window;
     this.#window = FULL_WINDOW;
   }
@@ -120,14 +125,16 @@ export class WebSocketChannel implements ByteChannel {
 
   async write(bytes: Uint8Array): Promise<void> {
     for (let at = 0; at < bytes.length;) {
-      while (!this.#canWrite()) await this.#writable();
+      while (this.#mustWait()) await this.#writable();
+      if (this.#ended !== undefined) break;
       const most = Math.min(MAX_DATA_BYTES, this.#credit - MESSAGE_COST);
       const data = bytes.subarray(at, at + most);
       at += data.length;
       this.#credit -= data.length + MESSAGE_COST;
       this.#send(data);
     }
-    if (this.#ended !== undefined) throw this.#ended;
+    if (this.#ended === undefined) return;
+    throw new Error("Cannot write: the WebSocket is closed");
   }
 
   end(): Promise<void> {
@@ -138,14 +145,15 @@ export class WebSocketChannel implements ByteChannel {
   destroy(): void {
     this.#isDestroyed = true;
     this.#unread = [];
+    if (this.#ended !== undefined) return;
     this.#end();
+    // A stranger could keep its socket by ignoring the close frame.
+    if (this.#isStranger) this.#socket.terminate?.();
   }
 
-  /** Throws if the socket is closed. */
-  #canWrite(): boolean {
-    if (this.#ended !== undefined) throw this.#ended;
-    return this.#credit > MESSAGE_COST &&
-      this.#socket.readyState !== CONNECTING;
+  #mustWait(): boolean {
+    return this.#ended === undefined &&
+      (this.#credit <= MESSAGE_COST || this.#socket.readyState === CONNECTING);
   }
 
   #writable(): Promise<void> {

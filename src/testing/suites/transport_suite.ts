@@ -299,8 +299,10 @@ async function closesOn(
     "an invalid frame was delivered",
   );
   await a.connect(b);
-  const lost = a.statesSinceConnected(b.address)
-    .filter(({ type }) => type !== "connected");
+  // Late responses on an open connection only mean that the host is busy.
+  const lost = a.statesSinceConnected(b.address).filter((state) =>
+    state.type === "unreachable" ? !state.isOpen : state.type === "rejected"
+  );
   check(lost.length === 0, "the connection of another peer was lost");
 }
 

@@ -1,0 +1,34 @@
+/** Tests the WebSocket transport in workerd, without `nodejs_compat`. */
+import { it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { Miniflare } from "miniflare";
+import { bundleWorker } from "../bundle_worker.ts";
+
+const script = await bundleWorker(
+  new URL("./websocket_worker.ts", import.meta.url),
+);
+
+// With the first date, the program must respond to a close frame. With the
+// second one, binary messages are blobs by default.
+const RUNS = [["2026-01-01", "/run?idle"], ["2026-04-20", "/run"]] as const;
+
+for (const [compatibilityDate, path] of RUNS) {
+  it(`WebSocketTransport fulfils the contract in workerd: ${compatibilityDate}, ${path}`, async () => {
+    const miniflare = new Miniflare({
+      modules: true,
+      script,
+      compatibilityDate,
+      durableObjects: { HOSTS: "Hosts" },
+    });
+    try {
+      const response = await fetch(
+        new URL(path, String(await miniflare.ready)),
+      );
+      const { count, failures } = await response.json();
+      assertEquals(failures, []);
+      assert(count > 0);
+    } finally {
+      await miniflare.dispose();
+    }
+  });
+}

@@ -1,0 +1,118 @@
+/** The cases that need real WebSockets. They also run in workerd. */
+import { type TestCase, transportCases } from "../../../src/testing/mod.ts";
+import {
+  check,
+  eventually,
+  TransportBench,
+  type TransportCases,
+  type TransportSuiteOptions,
+} from "../../../src/testing/suites/transport_host.ts";
+import { appendOf } from "../../../src/testing/suites/transport_samples.ts";
+import { isSame } from "../../../src/util/is_same.ts";
+import type {
+  ConnectWebSocket,
+  WebSocketLike,
+  WebSocketTransport,
+  WebSocketTransportOptions,
+} from "../../../transports/websocket/mod.ts";
+import { WebSockets } from "../../../transports/websocket/sockets.ts";
+import { actRawOver } from "../link/raw_peer.ts";
+
+/** A runtime and a server. */
+export interface Platform
+  extends Pick<TransportSuiteOptions, "detectsRefusal" | "freeAddress"> {
+  create(options: WebSocketTransportOptions): WebSocketTransport;
+  readonly connect: ConnectWebSocket;
+}
+
+const CLOSED = 3;
+const COMMON = {
+  secret: "a shared secret with 32 bytes or more",
+  dialTimeoutMs: 5_000,
+};
+
+/** Makes links close between the steps of a case. */
+export const SOON_IDLE = { idleMs: 1, keepaliveMs: 5, maxMissedPings: 1_000 };
+
+/** Returns the contract suite, and the cases that only concern WebSockets. */
+export function webSocketCases(
+  platform: Platform,
+  options: WebSocketTransportOptions,
+): TestCase[] {
+  const suite: TransportSuiteOptions = {
+    ...platform,
+    create: (setup) => platform.create({ ...COMMON, ...options, ...setup }),
+    actRaw: actRawOver(new WebSockets(platform.connect, 0), COMMON),
+  };
+  const own = Object.entries(ownCases(platform)).map(([name, body]) => ({
+    name,
+    run() {
+      const bench = new TransportBench(suite);
+      return body(bench).finally(() => bench.close());
+    },
+  }));
+  return [...transportCases(suite), ...own];
+}
+
+function ownCases({ connect }: Platform): TransportCases {
+  return {
+    async "an idle socket closes completely, and no frame is lost or reordered"(
+      bench,
+    ) {
+      const sockets: WebSocketLike[] = [];
+      const setup: object = {
+        ...SOON_IDLE,
+        async connect(url: string, signal: AbortSignal) {
+          const socket = await connect(url, signal);
+          sockets.push(socket);
+          return socket;
+        },
+      };
+      const [a, b] = [
+        await bench.host(undefined, { setup }),
+        await bench.host(),
+      ];
+      // The second frame is larger than the window.
+      const frames = [1, 3 << 20, 2].map((
+        bytes,
+      ) => [appendOf(1, new Uint8Array(bytes).fill(7))]);
+      for (const [at, frame] of frames.entries()) {
+        check(a.transport.send(b.address, frame), "a frame was dropped");
+        await eventually(
+          "the socket closes",
+          () => sockets[at]?.readyState === CLOSED,
+        );
+      }
+      check(
+        isSame(b.received.map(({ envelopes }) => envelopes), frames),
+        "other frames arrived",
+      );
+      check(
+        a.states(b.address).at(-1)?.type === "connected" &&
+          b.refusals.length === 0,
+        "the closing was reported",
+      );
+    },
+
+    async "a stranger's text or large message only closes its own socket"(
+      bench,
+    ) {
+      const [a, b] = await bench.pair();
+      for (const message of ["hello", new Uint8Array(20_000)]) {
+        const socket = await connect(b.address, new AbortController().signal);
+        socket.addEventListener("error", () => {});
+        socket.addEventListener(
+          "open",
+          () => (socket as WebSocket).send(message),
+        );
+        await eventually("the socket closes", () => socket.readyState > 1);
+      }
+      const codes = b.refusals.map(({ code }) => code);
+      check(
+        isSame(codes, ["malformedFrame", "frameTooLarge"]),
+        `the refusals are ${codes}`,
+      );
+      await a.connect(b);
+    },
+  };
+}
