@@ -418,7 +418,7 @@ export class OutboundLink {
   #isDrained(): boolean {
     const second = this.#second;
     return this.#isQuiet && !this.#isConfirming &&
-      (second === undefined || second.#channel === undefined ||
+      (second === undefined || !second.#running ||
         second.#isDrained());
   }
 

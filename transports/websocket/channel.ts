@@ -238,9 +238,9 @@ function bytesOf(content: unknown): Uint8Array | undefined {
 }
 
 /**
- * Only a refusal by the operating system counts as `refused`. The package `ws`
- * shows it, but standard sockets hide it. A status such as 502 does not count,
- * because a proxy also sends it if the peer is alive.
+ * Only a refusal by the operating system counts as `refused`. Bun and the
+ * package `ws` show it, but Deno and Workers do not. A status such as 502 does
+ * not count, because a proxy also sends it if the peer is alive.
  */
 function failureOf(event: object): DialError {
   const { error, message } = event as { error?: unknown; message?: unknown };

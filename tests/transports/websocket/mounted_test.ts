@@ -1,18 +1,16 @@
 /** Tests the WebSocket transport on each server of the current runtime. */
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { describe, it } from "node:test";
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { HELLO, Host } from "../../../src/testing/suites/transport_host.ts";
-import type { WebSocketTransportOptions } from "../../../transports/websocket/mod.ts";
+import {
+  WebSocketTransport,
+  type WebSocketTransportOptions,
+} from "../../../transports/websocket/mod.ts";
 import { until } from "../../support/waiting.ts";
 import { SOON_IDLE, webSocketCases } from "./cases.ts";
-import {
-  connect,
-  connectAsPage,
-  freeUrl,
-  Served,
-  SERVERS,
-  USES_WS,
-} from "./servers.ts";
+import { connect, connectAsPage, freeUrl, Served, SERVERS } from "./servers.ts";
 
 for (const [server, serve] of Object.entries(SERVERS)) {
   const create = (options: WebSocketTransportOptions) =>
@@ -21,7 +19,7 @@ for (const [server, serve] of Object.entries(SERVERS)) {
     create,
     connect,
     freeAddress: freeUrl,
-    detectsRefusal: USES_WS,
+    detectsRefusal: !("Deno" in globalThis),
   };
   // Hono uses the same sockets as the other server, so each tests one setting.
   const isIdle = server === "Hono";
@@ -51,3 +49,22 @@ for (const [server, serve] of Object.entries(SERVERS)) {
     });
   });
 }
+
+it("the status 502 of a proxy does not count as a refused connection", async () => {
+  const url = await freeUrl();
+  const proxy = createServer((_, response) =>
+    response.writeHead(502, { connection: "close" }).end()
+  );
+  await once(proxy.listen(Number(new URL(url).port), "127.0.0.1"), "listening");
+  const transport = new WebSocketTransport({ insecure: true, connect });
+  const host = new Host(transport, { deployment: "tests", address: "ws://a/" });
+  try {
+    await host.start();
+    transport.send(url, HELLO);
+    const state = await until(() => host.states(url)[0]);
+    assert(state.type === "unreachable" && !state.refused);
+  } finally {
+    await transport.close();
+    proxy.close();
+  }
+});

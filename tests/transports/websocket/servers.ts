@@ -11,9 +11,9 @@ import type {
 } from "../../../src/contracts/transport.ts";
 import {
   bunHandler,
-  type ConnectWebSocket,
   honoHandler,
   MAX_MESSAGE_BYTES,
+  type WebSocketLike,
   WebSocketTransport,
   type WebSocketTransportOptions,
 } from "../../../transports/websocket/mod.ts";
@@ -105,15 +105,19 @@ export const SERVERS: Readonly<Record<string, Serve>> = "Deno" in globalThis
   : ON_NODE;
 
 /** True if {@linkcode connect} uses the package `ws`. */
-export const USES_WS: boolean = SERVERS === ON_NODE;
+const USES_WS: boolean = SERVERS === ON_NODE;
 
 /** Opens a socket in the usual way of this runtime. */
-export const connect: ConnectWebSocket = (url) =>
-  USES_WS ? new NodeWebSocket(url) : new WebSocket(url);
+export function connect(url: string): WebSocketLike {
+  return USES_WS ? new NodeWebSocket(url) : new WebSocket(url);
+}
 
 /** Opens a socket with the header that a browser would send. */
-export const connectAsPage: ConnectWebSocket = (url) =>
-  new NodeWebSocket(url, { headers: { origin: "https://evil.example" } });
+export function connectAsPage(url: string): WebSocketLike {
+  return new NodeWebSocket(url, {
+    headers: { origin: "https://evil.example" },
+  });
+}
 
 /** Returns a URL with a free port. */
 export async function freeUrl(): Promise<string> {

@@ -1,0 +1,133 @@
+/** Tests the option `idleMs` with simulated connections and time. */
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import {
+  HELLO,
+  type Host,
+} from "../../../src/testing/suites/transport_host.ts";
+import {
+  appendOf,
+  SAMPLES,
+} from "../../../src/testing/suites/transport_samples.ts";
+import type { LinkOptions } from "../../../transports/link/options.ts";
+import { Network } from "./network.ts";
+
+const BEAT = [{ group: 1, message: SAMPLES.heartbeat }];
+
+async function pair(options: LinkOptions) {
+  const network = new Network();
+  const from = await network.host("a:1", options);
+  const to = await network.host("b:1", options);
+  const send = () => from.transport.send(to.address, BEAT);
+  return { network, from, to, send };
+}
+
+function statesOf(host: Host, peer = "b:1"): string[] {
+  return host.states(peer).map(({ type }) => type);
+}
+
+describe("With idleMs, a link", () => {
+  it("stays open while it is used, closes without a report or a timer, and connects again", async () => {
+    const { network, from, to, send } = await pair({ idleMs: 500 });
+    assertEquals(network.clock.timerCount, 0);
+    for (const round of [1, 2]) {
+      await network.run(2_000, send);
+      await network.run(800);
+      assertEquals(network.clock.timerCount, 0);
+      assertEquals(network.dials.length, round);
+      assertEquals(statesOf(from), Array(round).fill("connected"));
+    }
+    assertEquals([to.received.length, to.refusals], [400, []]);
+  });
+
+  it("delivers every frame once and in order, at whatever moment of the closing it is sent", async () => {
+    // A round trip takes 200 ms, so several pings are on their way.
+    const { network, from, to } = await pair({ idleMs: 10, keepaliveMs: 70 });
+    network.weather = "distant";
+    const groups = Array.from({ length: 60 }, (_, at) => at + 1);
+    for (const group of groups) {
+      const frame = [{ group, message: SAMPLES.timeoutNow, isOrdered: true }];
+      assert(from.transport.send(to.address, frame));
+      await network.run(10 * group);
+    }
+    assertEquals(
+      to.received.map(({ envelopes }) => envelopes[0]?.group),
+      groups,
+    );
+    assert(network.dials.length > 5);
+    assertEquals(new Set(statesOf(from)), new Set(["connected"]));
+  });
+
+  it("reports the peer if it cannot confirm the last frame", async () => {
+    const { network, from, send } = await pair({ idleMs: 100 });
+    await network.run(50, send);
+    for (const end of network.dials) end.weather = "lost";
+    send();
+    await network.run(20_000);
+    assertEquals(statesOf(from).at(-1), "unreachable");
+    assertEquals(network.clock.timerCount, 0);
+  });
+
+  it("stops dialling an unreachable peer", async () => {
+    const { network, from } = await pair({ idleMs: 500 });
+    from.transport.send("c:1", HELLO);
+    await network.run(1_100);
+    assertEquals(statesOf(from, "c:1")[0], "unreachable");
+    assertEquals(network.clock.timerCount, 0);
+  });
+
+  it("keeps its first frames when it replaces a hanging attempt", async () => {
+    const { network, from, to, send } = await pair({ idleMs: 100 });
+    network.weather = "lost";
+    send();
+    await network.run(500);
+    network.weather = "clear";
+    to.transport.send(from.address, HELLO);
+    await network.run(100);
+    assertEquals(to.received.length, 1);
+  });
+
+  it("opens one second connection for all stalls, and closes it too", async () => {
+    const { network, send } = await pair({ idleMs: 500 });
+    for (const weather of ["clear", "distant", "clear", "distant"] as const) {
+      const [main] = network.dials;
+      if (main?.other) main.weather = main.other.weather = weather;
+      await network.run(weather === "clear" ? 11_000 : 1_000, send);
+    }
+    await network.run(1_500);
+    assertEquals([network.dials.length, network.clock.timerCount], [2, 0]);
+  });
+
+  it("waits for the frames of its second connection", async () => {
+    const { network, from, to, send } = await pair({
+      idleMs: 150,
+      keepaliveMs: 100,
+    });
+    await network.run(200, send);
+    const [main] = network.dials;
+    assert(main?.other);
+    main.weather = main.other.weather = "distant";
+    send();
+    await network.run(120);
+    network.weather = "slow";
+    const frame = [appendOf(1, new Uint8Array(15_000))];
+    for (let i = 0; i < 5; i++) from.transport.send(to.address, frame);
+    await network.run(3_000);
+    assertEquals([network.dials.length, to.received.length], [2, 26]);
+    assertEquals(network.clock.timerCount, 0);
+  });
+
+  it("still loses its connection if its secret is removed after a pause", async () => {
+    let secret = "an old secret with 32 bytes or more";
+    const network = new Network();
+    const from = await network.host("a:1", { idleMs: 500, secret });
+    await network.host("b:1", { idleMs: 500, secret: () => secret });
+    const send = () => from.transport.send("b:1", BEAT);
+    send();
+    await network.run(1_000);
+    await network.run(100, send);
+    secret = "the new secret with 32 bytes or more";
+    await network.run(10_500, send);
+    assertEquals(statesOf(from).at(-1), "rejected");
+  });
+});
