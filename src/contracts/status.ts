@@ -21,7 +21,7 @@ import type { PeerState } from "./transport.ts";
 export interface MemberStatus {
   /** Id of the member. */
   readonly id: MemberId;
-  /** Address of the member in the configuration in force (`host:port`). */
+  /** Address of the member in the configuration in force. */
   readonly address: string;
   /** Address for clients (`host:port`), or `null` if it is unknown. */
   readonly clientAddress: string | null;

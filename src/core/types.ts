@@ -151,7 +151,7 @@ export interface MemberStorageId {
 export interface MemberAddress {
   /** The member. */
   readonly id: MemberId;
-  /** `host:port`. */
+  /** In the syntax of the transport, such as `host:port`. */
   readonly address: string;
 }
 

@@ -29,7 +29,8 @@ export interface RaftHostOptions {
    */
   readonly deployment: string;
   /**
-   * The address at which other hosts reach this host, as `host:port`. It cannot
+   * The address at which other hosts reach this host: `host:port`, or a URL for
+   * the WebSocket transport. It cannot
    * be `0.0.0.0`. Network transports also listen there, unless their option
    * `listen` names another address.
    *

@@ -8,6 +8,7 @@ import {
   type TransportSuiteOptions,
 } from "../../src/testing/mod.ts";
 import { HttpTransport } from "../../transports/http/mod.ts";
+import { createTransport } from "../../transports/link/mod.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
 import { nodeSockets as sockets } from "../../transports/tcp/sockets_node.ts";
 import { HOSTS } from "../support/certificates.ts";
@@ -62,8 +63,8 @@ checkContract(
 );
 if ("Deno" in globalThis) {
   checkContract(
-    "TcpTransport with the sockets of node:net on Deno",
-    (setup) => new TcpTransport({ ...setup, sockets }),
+    "createTransport() with the sockets of node:net on Deno",
+    (setup) => createTransport(sockets, { ...setup, insecure: true }),
     tcp.actRaw,
   );
 }

@@ -30,6 +30,7 @@
 import type { Hono } from "hono";
 import * as z from "zod/mini";
 import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
+import type { Transport } from "../../src/contracts/transport.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import {
   CONFIGURING,
@@ -102,6 +103,9 @@ const OPTIONS = z.strictObject(
 
 /** Sends messages between hosts over HTTP/2. */
 export class HttpTransport extends LinkTransport {
+  /** Finds the hosts behind a DNS name. */
+  declare readonly resolve: NonNullable<Transport["resolve"]>;
+
   readonly #sockets: HttpSockets;
 
   /**

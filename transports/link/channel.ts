@@ -90,7 +90,7 @@ export async function respondToHello(
   if (refusal !== null) await channel.end();
 }
 
-/** A listener on a port. */
+/** A listener at an address. */
 export interface Listening {
   /** Stops listening. Connections that were accepted stay open. */
   close(): Promise<void>;
@@ -104,11 +104,7 @@ export interface ListenEvents {
   refused(remote: string, code: RefusalCode, reason: string): void;
 }
 
-/**
- * Connects to hosts and accepts connections from them.
- *
- * @internal
- */
+/** Connects to hosts and accepts connections from them. */
 export interface SocketFactory {
   /**
    * Defines the syntax of addresses. Default: `host:port`.
@@ -129,10 +125,10 @@ export interface SocketFactory {
     signal: AbortSignal,
     isUnnamed?: boolean,
   ): Promise<ByteChannel>;
-  /** Starts listening. Rejects if the port is not available. */
+  /** Starts listening. Rejects if the address is not available. */
   listen(address: string, events: ListenEvents): Promise<Listening>;
   /**
-   * Called before `listen`, with the address as `host:port`. Rejects if
+   * Called before `listen`, with the same address. Rejects if
    * listening there would let unknown peers join the deployment.
    */
   checkExposure?(address: string): Promise<void>;

@@ -6,7 +6,11 @@
 import { systemClock, type TimerClock } from "../../src/util/clock.ts";
 import type { ByteChannel } from "./channel.ts";
 
-/** The part of a duplex stream that a channel uses. */
+/**
+ * The part of a duplex stream that a channel uses.
+ *
+ * @internal
+ */
 export interface DuplexLike {
   on(event: "data", listener: (chunk: Uint8Array) => void): unknown;
   on(event: "end" | "close", listener: () => void): unknown;
@@ -48,6 +52,20 @@ const END_TIMEOUT_MS = 1_000;
 interface Waiter<T> {
   readonly resolve: (value: T) => void;
   readonly reject: (error: Error) => void;
+}
+
+/**
+ * Returns a channel that takes over a connected duplex stream of Node, such as a
+ * socket of `node:net`. The stream must not use written bytes after it has called
+ * the callback of the write.
+ *
+ * @param remote Address of the peer, for log messages.
+ */
+export function channelOfStream(
+  stream: DuplexLike & { destroy(): unknown },
+  remote: string,
+): ByteChannel {
+  return new DuplexChannel(stream, { remote, destroy: () => stream.destroy() });
 }
 
 /** Reads and writes one stream. */

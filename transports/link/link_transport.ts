@@ -57,6 +57,8 @@ interface Started {
  * @internal
  */
 export class LinkTransport implements Transport {
+  /** Missing if addresses are not `host:port`, so that DNS cannot list them. */
+  readonly resolve?: NonNullable<Transport["resolve"]>;
   readonly #sockets: SocketFactory;
   readonly #config: LinkConfig;
   readonly #findIps: FindIps;
@@ -88,6 +90,9 @@ export class LinkTransport implements Transport {
     this.#sockets = sockets;
     this.#config = config;
     this.#listen = config.listen;
+    if (sockets.checkAddress === undefined) {
+      this.resolve = (name, onLeftOut) => this.#resolve(name, onLeftOut);
+    }
   }
 
   /** Maximum size of a command, in bytes. Depends on `maxFrameBytes`. */
@@ -138,7 +143,7 @@ export class LinkTransport implements Transport {
     return link.send(envelopes);
   }
 
-  resolve(
+  #resolve(
     name: string,
     onLeftOut?: (reasons: string) => void,
   ): Promise<readonly string[]> {

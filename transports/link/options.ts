@@ -228,6 +228,18 @@ export function resolveLinkOptions(
   return { ...parsed, clock, secrets: resolveSecrets(options) };
 }
 
+/**
+ * For transports that cannot tell who can reach them.
+ *
+ * @throws {RangeError} If there is neither a secret nor `insecure`.
+ */
+export function requireSecret(config: LinkConfig, insecure = false): void {
+  if (config.secrets !== undefined || insecure) return;
+  throw new RangeError(
+    `${CONFIGURING}: anyone who can connect could change the data. Protect it with the option \`secret\`. In a network that you trust, use \`insecure: true\``,
+  );
+}
+
 /** A later failure would be `unreachable`, which tells callers to try again. */
 function checkListenAddress(listen: string): void {
   try {

@@ -19,11 +19,8 @@
  * @module
  */
 import * as z from "zod/mini";
-import {
-  type OptionShape,
-  parseOptions,
-  withMethods,
-} from "../../src/codec/options.ts";
+import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
+import type { Transport } from "../../src/contracts/transport.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import {
   type ExposureOptions,
@@ -59,14 +56,7 @@ export type { ExposureOptions } from "../node/exposure.ts";
 
 /** Options of a {@linkcode TcpTransport}. All have defaults. */
 export interface TcpTransportOptions
-  extends LinkOptions, TlsOptions, ExposureOptions {
-  /**
-   * Opens the connections. Default: the sockets of the runtime. Cannot be
-   * combined with `tls`. The transport does not check who can reach these
-   * sockets.
-   */
-  readonly sockets?: SocketFactory | undefined;
-}
+  extends LinkOptions, TlsOptions, ExposureOptions {}
 
 const OPTIONS = z.strictObject(
   {
@@ -74,7 +64,6 @@ const OPTIONS = z.strictObject(
     insecure: z._default(z.boolean(), false),
     // `TlsSource` checks the credentials, and never shows the key in a message.
     tls: z.optional(z.custom<TlsOptions["tls"]>()),
-    sockets: z.optional(withMethods<SocketFactory>("dial", "listen")),
   } satisfies OptionShape<TcpTransportOptions>,
 );
 
@@ -97,20 +86,18 @@ function socketsOf(
   options: TcpTransportOptions,
   config: LinkConfig,
 ): SocketFactory {
-  const { sockets, tls } = options;
+  const { tls } = options;
   if (tls === undefined) {
-    return sockets ?? (isLocalOnly(options) ? localSockets : runtimeSockets);
-  }
-  if (sockets !== undefined) {
-    throw new RangeError(
-      `${CONFIGURING}: \`tls\` cannot be combined with \`sockets\``,
-    );
+    return isLocalOnly(options) ? localSockets : runtimeSockets;
   }
   return tlsSockets(new TlsSource(tls), config);
 }
 
 /** Sends messages between hosts over TCP. */
 export class TcpTransport extends LinkTransport {
+  /** Finds the hosts behind a DNS name. */
+  declare readonly resolve: NonNullable<Transport["resolve"]>;
+
   /**
    * Creates a transport. It does not listen before `start`.
    *

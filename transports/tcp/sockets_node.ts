@@ -10,7 +10,7 @@ import {
   parseAddress,
   type SocketFactory,
 } from "../link/channel.ts";
-import { DuplexChannel } from "../link/duplex_channel.ts";
+import { channelOfStream } from "../link/duplex_channel.ts";
 import { connectOptions } from "../node/names.ts";
 import { connected, listenOn } from "../node/sockets.ts";
 import type { ListenEvents, Listening } from "../link/channel.ts";
@@ -40,8 +40,8 @@ export function channelOf(socket: Socket): ByteChannel {
   // Send small frames immediately. By default, a small frame waits until the
   // previous one is acknowledged.
   socket.setNoDelay(true);
-  return new DuplexChannel(socket, {
-    remote: formatAddress({ host: remoteAddress, port: remotePort }),
-    destroy: () => socket.destroy(),
-  });
+  return channelOfStream(
+    socket,
+    formatAddress({ host: remoteAddress, port: remotePort }),
+  );
 }

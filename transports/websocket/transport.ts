@@ -14,6 +14,7 @@ import {
   CONFIGURING,
   LINK_OPTIONS,
   type LinkOptions,
+  requireSecret,
   resolveLinkOptions,
 } from "../link/options.ts";
 import { WebSocketChannel, type WebSocketLike } from "./channel.ts";
@@ -77,17 +78,12 @@ export class WebSocketTransport extends LinkTransport {
   constructor(options: WebSocketTransportOptions) {
     const parsed = parseOptions(CONFIGURING, OPTIONS, options);
     const config = resolveLinkOptions(parsed);
-    const hasSecret = config.secrets !== undefined;
-    if (!hasSecret && parsed.insecure !== true) {
-      throw new RangeError(
-        `${CONFIGURING}: anyone who can reach its URL could change the data. Protect it with the option \`secret\`. In a network that you trust, use \`insecure: true\``,
-      );
-    }
+    requireSecret(config, parsed.insecure);
     const connect = parsed.connect ?? globalConnect();
     const sockets = new WebSockets(connect, config.maxHalfOpen);
     super(sockets, config);
     this.#sockets = sockets;
-    this.#hasSecret = hasSecret;
+    this.#hasSecret = config.secrets !== undefined;
   }
 
   /**

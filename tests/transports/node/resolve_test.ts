@@ -30,7 +30,7 @@ import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { freePorts, PATIENT } from "../../support/ports.ts";
 
-type Options = Omit<TcpTransportOptions, "sockets">;
+type Options = TcpTransportOptions;
 type Create = (options: Options) => LinkTransport;
 
 const SECRET = "a shared secret with 32 bytes or more";

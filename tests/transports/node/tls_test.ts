@@ -37,7 +37,7 @@ import { RawSocket } from "../../support/raw_sockets.ts";
 import { shakeHands } from "../handshake.ts";
 
 /** Options that both transports have. */
-type Options = Omit<TcpTransportOptions, "sockets">;
+type Options = TcpTransportOptions;
 
 /** A host that trusts its own authority, which the others do not know. */
 const UNTRUSTED = { ...HOSTS.untrusted, ca: CA + OTHER_CA };

@@ -10,7 +10,12 @@ const HANDSHAKE = "transports/link/handshake.ts";
 const INBOUND = "transports/link/inbound.ts";
 const OUTBOUND = "transports/link/outbound.ts";
 const READER = "transports/link/frame_reader.ts";
+const WEBSOCKET = "transports/websocket/channel.ts";
 
+const IDLE_TESTS: readonly string[] = ["tests/transports/link/idle_test.ts"];
+const WINDOW_TESTS: readonly string[] = [
+  "tests/transports/websocket/transport_test.ts",
+];
 const CONTRACT_TESTS: readonly string[] = [
   "tests/transports/contract_test.ts",
 ];
@@ -276,9 +281,103 @@ const BULK_MUTANTS: readonly Mutant[] = [
   },
 ];
 
+/** Idle links and flow control. */
+const RESOURCE_MUTANTS: readonly Mutant[] = [
+  {
+    id: "idle-link-closes-unconfirmed",
+    hazard: "H126",
+    what: "an idle link takes any pong as the confirmation of its frames",
+    tests: IDLE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `if (frame.body[0] === IDLE) this.#isConfirming = false;`,
+      replace: `this.#isConfirming = false;`,
+    }],
+  },
+  {
+    id: "idle-link-ignores-late-send",
+    hazard: "H126",
+    what: "a link closes although a frame was sent after its idle ping",
+    tests: IDLE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `    this.#isQuiet = false;
+`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "idle-link-drops-second",
+    hazard: "H126",
+    what: "an idle link closes while its second connection has frames",
+    tests: IDLE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `second === undefined || !second.#running`,
+      replace: `second === undefined || second.#running`,
+    }],
+  },
+  {
+    id: "idle-link-keeps-dialling",
+    hazard: "H126",
+    what: "an idle link keeps dialling an unreachable peer",
+    tests: IDLE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `return !this.#isIdle() && this.#now()`,
+      replace: `return this.#now()`,
+    }],
+  },
+  {
+    id: "idle-link-gives-up-untried",
+    hazard: "H126",
+    what: "an idle link drops its first frames without a report",
+    tests: IDLE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `if (this.#isUntried) return true;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "idle-transport-keeps-sweeping",
+    hazard: "H126",
+    what: "a transport without connections keeps a timer",
+    tests: IDLE_TESTS,
+    patches: [{
+      file: INBOUND,
+      find: `else this.#sweeper.stop();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "websocket-window-unchecked",
+    hazard: "H132",
+    what: "a peer may send more than its credit",
+    tests: WINDOW_TESTS,
+    patches: [{
+      file: WEBSOCKET,
+      find: `this.#peerCredit -= data.length + MESSAGE_COST;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "websocket-credit-ignored",
+    hazard: "H132",
+    what: "a host sends more than its credit",
+    tests: WINDOW_TESTS,
+    patches: [{
+      file: WEBSOCKET,
+      find: `this.#credit -= data.length + MESSAGE_COST;`,
+      replace: ``,
+    }],
+  },
+];
+
 /** All mutants of this file. */
 export const LINKS: readonly Mutant[] = [
   ...HANDSHAKE_MUTANTS,
   ...FRAME_MUTANTS,
   ...BULK_MUTANTS,
+  ...RESOURCE_MUTANTS,
 ];

@@ -1,0 +1,83 @@
+/**
+ * Builds a transport from your own sockets. You provide ordered byte streams.
+ * The link layer adds the handshake, the shared secret, bounded queues, pings,
+ * reconnects and resumable snapshots. `docs/transports.md` has an example with
+ * Unix sockets.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import {
+  type OptionShape,
+  parseOptions,
+  withMethods,
+} from "../../src/codec/options.ts";
+import type { Transport } from "../../src/contracts/transport.ts";
+import type { SocketFactory } from "./channel.ts";
+import { LinkTransport } from "./link_transport.ts";
+import {
+  CONFIGURING,
+  LINK_OPTIONS,
+  type LinkOptions,
+  requireSecret,
+  resolveLinkOptions,
+} from "./options.ts";
+
+export {
+  type ByteChannel,
+  DialError,
+  type ListenEvents,
+  type Listening,
+  type RefusalCode,
+  type SocketCredentials,
+  type SocketFactory,
+} from "./channel.ts";
+export { channelOfStream } from "./duplex_channel.ts";
+export type { LinkOptions } from "./options.ts";
+
+/** Options of {@linkcode createTransport}. It needs `secret` or `insecure`. */
+export interface CustomTransportOptions extends LinkOptions {
+  /**
+   * Accepts peers without `secret`. Use it only if nobody except the members can
+   * connect to your sockets. Default `false`.
+   */
+  readonly insecure?: boolean | undefined;
+}
+
+const SOCKETS = z.object({
+  sockets: withMethods<SocketFactory>("dial", "listen"),
+});
+const OPTIONS = z.strictObject(
+  { ...LINK_OPTIONS, insecure: z.optional(z.boolean()) } satisfies OptionShape<
+    CustomTransportOptions
+  >,
+);
+
+/**
+ * Returns a transport that connects hosts with `sockets`.
+ *
+ * @example A host that is cut off from all others
+ * ```ts
+ * import { createTransport } from "@balsa/raft/transports/link";
+ *
+ * const transport = createTransport({
+ *   dial: (address) => Promise.reject(new Error(`No route to ${address}`)),
+ *   listen: () => Promise.resolve({ close: () => Promise.resolve() }),
+ * }, { insecure: true });
+ * ```
+ *
+ * @throws {TypeError} If `sockets` lacks a method, or if an option is unknown or
+ * of the wrong type.
+ * @throws {RangeError} If an option is out of range, or if there is neither
+ * `secret` nor `insecure`.
+ */
+export function createTransport(
+  sockets: SocketFactory,
+  options: CustomTransportOptions,
+): Transport {
+  parseOptions(CONFIGURING, SOCKETS, { sockets });
+  const parsed = parseOptions(CONFIGURING, OPTIONS, options);
+  const config = resolveLinkOptions(parsed);
+  requireSecret(config, parsed.insecure);
+  return new LinkTransport(sockets, config);
+}
