@@ -11,6 +11,13 @@
  * `setImmediate` is not a web standard, so it may be missing.
  */
 export function scheduler(): (callback: () => void) => void {
+  // workerd delivers port messages as microtasks, and garbage-collects a port that
+  // is only listening. Unlike browsers, it does not delay nested timers.
+  if (
+    Reflect.get(globalThis, "navigator")?.userAgent === "Cloudflare-Workers"
+  ) {
+    return (callback) => void setTimeout(callback, 0);
+  }
   const immediate: unknown = Reflect.get(globalThis, "setImmediate");
   if (typeof immediate === "function") {
     return (callback) => {
@@ -20,7 +27,7 @@ export function scheduler(): (callback: () => void) => void {
   return channelScheduler();
 }
 
-/** Schedules with a message channel, for browsers and workers. */
+/** Schedules with a message channel, for browsers. */
 function channelScheduler(): (callback: () => void) => void {
   const { port1, port2 } = new MessageChannel();
   const waiting: (() => void)[] = [];
