@@ -340,7 +340,7 @@ export class LocalHost implements RaftHost {
       await host.#adopt(opened);
       const { storageId } = opened;
       const own = { deployment, address, clientAddress, features, storageId };
-      await transport.start(own, engine.ownership.guard(opened));
+      await transport.start(own, engine.ownership.guard(opened, transport));
     } catch (error) {
       // Ignore a second failure. The caller must get the first one.
       await host.stop().catch(() => {});

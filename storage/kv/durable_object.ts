@@ -2,7 +2,8 @@
  * Uses the SQL storage of a Durable Object as the engine of a storage.
  *
  * Each commit is one `transactionSync` and resolves after `sync`, when it is
- * durable. The platform guarantees that there is only one object per name.
+ * durable. After the platform has moved an object, the old copy can run until it
+ * accesses its storage, so the host does that before it confirms a read.
  * Within the object, a second opening rejects with `locked`. The module imports
  * nothing from `node:` and compiles no code at run time, as Workers require.
  *
@@ -117,8 +118,6 @@ export async function useDurableObjectKv(
 class DurableObjectKv implements OrderedKv {
   readonly name: string;
   readonly limits: KvLimits = LIMITS;
-  /** The platform runs one object per name. */
-  readonly isExclusive = true;
   readonly #storage: DurableObjectStorage;
   readonly #release: () => void;
   #isClosed = false;

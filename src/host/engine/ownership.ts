@@ -14,7 +14,7 @@
  */
 import { envelopesBytes } from "../../contracts/envelopes.ts";
 import type { OpenedStorage } from "../../contracts/storage.ts";
-import type { TransportHandler } from "../../contracts/transport.ts";
+import type { Transport, TransportHandler } from "../../contracts/transport.ts";
 import type { Clock } from "../../util/clock.ts";
 import type { Tasks } from "../../util/tasks.ts";
 import { Ticker } from "../../util/timers.ts";
@@ -51,7 +51,10 @@ export class OwnershipGate {
   }
 
   /** Starts to guard a storage. Returns the handler for the transport. */
-  guard({ confirmOwnership }: OpenedStorage): TransportHandler {
+  guard(
+    { confirmOwnership }: OpenedStorage,
+    { idleMs }: Pick<Transport, "idleMs">,
+  ): TransportHandler {
     const host = this.#host;
     if (confirmOwnership === undefined) return host;
     this.#confirm = confirmOwnership;
@@ -61,7 +64,9 @@ export class OwnershipGate {
       phase: host.clock.random(),
       onTick: () => this.#check(),
     });
-    this.#ticker.start();
+    // A host that closes idle links must leave no timer. If it has been replaced,
+    // it stops at its next message or read.
+    if (idleMs === undefined) this.#ticker.start();
     return {
       receive: (address, envelopes, storageId) => {
         if (this.#waitingBytes >= MAX_WAITING_BYTES) return;
