@@ -29,6 +29,14 @@ export interface DueCommands<Command> {
    * clock, which can jump. Default: only after the next command.
    */
   readonly nextAt?: number | undefined;
+  /**
+   * True if `nextAt` follows from the replicated state and the wall clock, so that
+   * neither a restart nor a new term postpones it. A member in a Durable Object
+   * then hibernates until that time; otherwise it stays awake.
+   *
+   * @default {false}
+   */
+  readonly isPersistent?: boolean | undefined;
 }
 
 /**

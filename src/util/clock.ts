@@ -41,6 +41,30 @@ export interface Clock {
    * numbers. A restarted member must not get the same numbers as before.
    */
   random(): number;
+  /**
+   * Only for a host with one group, on a platform that unloads idle programs.
+   * Arranges that the host runs again when its machine has work.
+   *
+   * @returns True if the host may be unloaded until then, and so sets no timer.
+   * @internal
+   */
+  planWakeUp?(wakeUp: WakeUp): boolean;
+}
+
+/**
+ * The next time at which a state machine has work. It replaces the previous one.
+ *
+ * @internal
+ */
+export interface WakeUp {
+  /** Milliseconds from now. `Infinity` if the machine waits for nothing. */
+  readonly delayMs: number;
+  /** See `isPersistent` of `DueCommands`. */
+  readonly isPersistent: boolean;
+  /** True if the log has unapplied entries, which may bring earlier work. */
+  readonly isProvisional: boolean;
+  /** Asks the machine again, which leads to a new plan. */
+  readonly check: () => void;
 }
 
 /** The part of a {@linkcode Clock} that timers need. */

@@ -65,6 +65,17 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
     types: ["core"],
   },
+  edge: {
+    code: [
+      ...common,
+      "host",
+      "member",
+      "storage/kv",
+      "transports/websocket",
+      "npm:zod",
+    ],
+    types: ["core"],
+  },
   workers: { code: [...common, "core", "host", "node:", "npm:zod"] },
   machines: { code: [...common, "npm:zod"], types: ["core"] },
   catalog: {

@@ -105,7 +105,8 @@ export function queriesOf<Q>(
   );
 }
 
-function methodsOf<Call, Options>(
+/** Returns a method for each name, which passes its call to `send`. */
+export function methodsOf<Call, Options>(
   names: readonly string[] | undefined,
   send: (call: NamedCall, options?: Options) => Promise<unknown>,
 ): Methods<Call, Options> {

@@ -5,6 +5,7 @@
  */
 import type { LogIndex, Term } from "../../core/types.ts";
 import { digestOf } from "../../codec/value_hash.ts";
+import type { DueCommands } from "../../contracts/state_machine.ts";
 import type { Proposals } from "../calls/proposals.ts";
 import type { MemberContext } from "./context.ts";
 
@@ -80,7 +81,9 @@ export class Timeouts {
     const now = clock.now();
     const stalledMs = this.#earlierStallsMs + this.#stallMs;
     const due = runner.dueCommands(now, core.term, stalledMs);
+    const mayUnload = this.#planWakeUp(due, now);
     if (due === undefined) return;
+    if (mayUnload) return this.stop();
     const { commands, nextAt = Infinity } = due;
     const leadership = this.#leadership;
     const pausedUntil = leadership?.pausedUntil ?? 0;
@@ -134,6 +137,20 @@ export class Timeouts {
     if (this.#timer !== undefined) this.#context.clock.clearTimer(this.#timer);
     this.#timer = undefined;
     this.#timerAt = Infinity;
+  }
+
+  /** See `planWakeUp` of the clock. */
+  #planWakeUp(due: DueCommands<unknown> | undefined, now: number): boolean {
+    const { clock, core } = this.#context;
+    if (clock.planWakeUp === undefined) return false;
+    const { commands = [], isPersistent = false, nextAt = Infinity } = due ??
+      {};
+    return clock.planWakeUp({
+      delayMs: commands.length > 0 ? 0 : nextAt - now,
+      isPersistent,
+      isProvisional: core.appliedIndex < core.lastIndex,
+      check: () => this.#context.inTurn(() => this.check()),
+    });
   }
 
   /**

@@ -175,7 +175,7 @@ export class TableMachine
       commands.push({ name: FIRE, input: id });
     }
     if (wakeAt === Infinity) return { commands };
-    return { commands, nextAt: now + (wakeAt - wallNow) };
+    return { commands, nextAt: now + (wakeAt - wallNow), isPersistent: true };
   }
 
   checksum(): number {

@@ -1,0 +1,93 @@
+/**
+ * Decides when the platform must run an object again. Hibernation, a crash or a
+ * deployment ends all timers of an object, and only its alarm survives.
+ *
+ * @module
+ */
+import type { Clock, WakeUp } from "../util/clock.ts";
+import { noop } from "../util/tasks.ts";
+import { Ticker } from "../util/timers.ts";
+import type { AlarmStorage } from "./platform.ts";
+
+/**
+ * Milliseconds between the alarms of an object that must stay awake. They restart
+ * it after a crash, and prevent the eviction of an object without requests.
+ */
+const WATCHDOG_MS = 10_000;
+/** Objects wake this much before their work is due, to elect a leader. */
+const HEAD_START_MS = 3_000;
+
+/** The alarm of one object. */
+export class Alarm {
+  readonly #storage: AlarmStorage;
+  readonly #clock: Clock;
+  /** The stored time on the wall clock, or `Infinity`. */
+  #at: number;
+  /** The latest plan of the member. */
+  #wakeUp: WakeUp | undefined;
+  #holdCount = 0;
+
+  constructor(storage: AlarmStorage, clock: Clock, storedAt: number | null) {
+    this.#storage = storage;
+    this.#clock = clock;
+    this.#at = storedAt ?? Infinity;
+  }
+
+  /** Implements `planWakeUp` of the member's clock. */
+  plan(wakeUp: WakeUp): boolean {
+    this.#wakeUp = wakeUp;
+    const { delayMs, isPersistent, isProvisional } = wakeUp;
+    const sleepMs = delayMs - HEAD_START_MS;
+    const mayHibernate = this.#holdCount === 0 &&
+      (delayMs === Infinity || isPersistent && sleepMs > WATCHDOG_MS);
+    const at = this.#clock.wallNow() + (mayHibernate ? sleepMs : WATCHDOG_MS);
+    // Each change is a billed write, so keep an alarm that is nearly right.
+    const isLate = this.#at > at + HEAD_START_MS / 3;
+    const isEarly = this.#at < at - WATCHDOG_MS;
+    if (isLate || isEarly && !isProvisional) this.#set(at);
+    return mayHibernate;
+  }
+
+  /**
+   * Called when the alarm fires. It fires again unless the member makes a new
+   * plan, which it cannot do without a leader.
+   */
+  ring(): void {
+    this.#set(this.#clock.wallNow() + WATCHDOG_MS);
+    this.#wakeUp?.check();
+  }
+
+  /** Keeps the object awake until `work` has settled. */
+  async hold(work: () => unknown): Promise<void> {
+    // Only a timer prevents hibernation; the work may be waiting without one.
+    const ticker = new Ticker({
+      clock: this.#clock,
+      tickMs: WATCHDOG_MS,
+      onTick: noop,
+    }).start();
+    this.#holdCount++;
+    this.ring();
+    try {
+      await work();
+    } finally {
+      ticker.stop();
+      this.#holdCount--;
+      this.#wakeUp?.check();
+    }
+  }
+
+  /** For a member that will never run again. */
+  cancel(): void {
+    this.#set(Infinity);
+  }
+
+  #set(at: number): void {
+    this.#at = at;
+    const write = at === Infinity
+      ? this.#storage.deleteAlarm()
+      : this.#storage.setAlarm(Math.ceil(at));
+    // The platform holds back all output until the write is durable, and resets
+    // the object if it fails.
+    write.catch(noop);
+  }
+}

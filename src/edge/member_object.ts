@@ -1,0 +1,216 @@
+/**
+ * A Durable Object that runs one member. The first request or alarm starts the
+ * member, and the next one after a failure starts it again.
+ *
+ * @module
+ */
+import { useDurableObjectKv } from "../../storage/kv/durable_object.ts";
+import { KvStorage } from "../../storage/kv/kv_storage.ts";
+import { WebSocketTransport } from "../../transports/websocket/mod.ts";
+import { decodeOwnCbor } from "../codec/cbor.ts";
+import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import { startCustomMember } from "../member/start_member.ts";
+import { type Clock, systemClock } from "../util/clock.ts";
+import { Log, sinkOf } from "../util/log.ts";
+import { noop } from "../util/tasks.ts";
+import { sleep } from "../util/timers.ts";
+import { Alarm } from "./alarm.ts";
+import {
+  asRetryable,
+  type Call,
+  encodeFailure,
+  isWrite,
+  serveCall,
+} from "./calls.ts";
+import {
+  isUpgrade,
+  OBJECT_URL,
+  type ObjectState,
+  requestUpgrade,
+  socketOf,
+  upgrade,
+} from "./platform.ts";
+import type { Settings } from "./settings.ts";
+
+/** Milliseconds before a failed member or a failed `whileLeading` runs again. */
+const RETRY_MS = 1_000;
+
+/** One start of the member. Its transport takes sockets while it looks for its group. */
+interface Run {
+  readonly transport: WebSocketTransport;
+  readonly member: Promise<AnyGroup>;
+  /** The time from which the next run may replace this one. */
+  expiresAt: number;
+}
+
+/** The base of the class `Member` of groups and witnesses. */
+export class MemberObject<Group> {
+  readonly #state: ObjectState;
+  readonly #settings: Settings;
+  readonly #clock: Clock = systemClock();
+  readonly #alarm: Promise<Alarm>;
+  readonly #log: Log;
+  #run: Run | undefined;
+
+  constructor(state: ObjectState, settings: Settings) {
+    this.#state = state;
+    this.#settings = settings;
+    this.#log = new Log(sinkOf(settings.member.log), "the object");
+    this.#alarm = state.storage.getAlarm().then((storedAt) => {
+      const alarm = new Alarm(state.storage, this.#clock, storedAt);
+      this.#clock.planWakeUp = (wakeUp) => alarm.plan(wakeUp);
+      return alarm;
+    });
+  }
+
+  member(): Promise<Group> {
+    return this.#running().member as Promise<Group>; // the type of its machine
+  }
+
+  async fetch(request: Request): Promise<Response> {
+    // A Worker that passes on public requests must not expose the member.
+    if (request.url !== OBJECT_URL) {
+      return new Response("Use connect() or fetch() of the group\n", {
+        status: 404,
+      });
+    }
+    if (request.method === "POST") {
+      const body = new Uint8Array(await request.arrayBuffer());
+      // Only the Worker's own client can send this request.
+      return new Response(
+        await this.#serve(decodeOwnCbor(body) as Call) as BodyInit,
+      );
+    }
+    const { transport } = this.#running();
+    return isUpgrade(request)
+      ? upgrade((socket) => transport.accept(socket, { origin: null }))
+      : new Response(null, { status: 204 });
+  }
+
+  async alarm(): Promise<void> {
+    (await this.#alarm).ring();
+    this.#running();
+  }
+
+  async #serve(call: Call): Promise<Uint8Array> {
+    const clock = this.#clock;
+    const deadline = clock.now() + call.timeoutMs;
+    let member: AnyGroup;
+    try {
+      member = await this.#startedWithin(call.timeoutMs);
+    } catch (error) {
+      const outcome = isWrite(call) ? "notAppended" : undefined;
+      return encodeFailure(asRetryable(error, outcome));
+    }
+    const timeoutMs = Math.max(1, deadline - clock.now());
+    return await serveCall(member, { ...call, timeoutMs });
+  }
+
+  #startedWithin(timeoutMs: number): Promise<AnyGroup> {
+    const { member } = this.#running();
+    return new Promise((resolve, reject) => {
+      const timer = this.#clock.setTimer(
+        () =>
+          reject(
+            new RaftError(
+              "noLeader",
+              "Cannot serve the call: the member has not yet bootstrapped or joined its group. Its log says what it waits for",
+            ),
+          ),
+        timeoutMs,
+      );
+      member.then(resolve, reject).finally(() => this.#clock.clearTimer(timer));
+    });
+  }
+
+  #running(): Run {
+    if (this.#run !== undefined && this.#clock.now() < this.#run.expiresAt) {
+      return this.#run;
+    }
+    const transport = new WebSocketTransport({
+      ...this.#settings.transport,
+      connect: async (url) => {
+        const object = this.#settings.objectAt(url);
+        return object === undefined
+          ? new WebSocket(url)
+          : await socketOf(await requestUpgrade(object.stub()));
+      },
+    });
+    const run = {
+      transport,
+      member: this.#start(transport),
+      expiresAt: Infinity,
+    };
+    void this.#supervise(run);
+    return this.#run = run;
+  }
+
+  async #start(transport: WebSocketTransport): Promise<AnyGroup> {
+    const { id, storage } = this.#state;
+    const { machine, member, objectAt, objects } = this.#settings;
+    const address = objects.find((it) => `${objectAt(it)?.id}` === `${id}`);
+    await this.#alarm;
+    return await startCustomMember({
+      ...member,
+      address,
+      // An object that is no longer listed keeps its stored address and its vote.
+      members: address === undefined ? undefined : member.members,
+      machine: machine?.(),
+      storage: new KvStorage({ open: () => useDurableObjectKv(storage) }),
+      transport,
+      clock: this.#clock,
+    });
+  }
+
+  /** Accompanies a run until it has released the storage. Never rejects. */
+  async #supervise(run: Run): Promise<void> {
+    let code: string | undefined;
+    try {
+      const member = await run.member;
+      member.ready.then(() => this.#wakeNewcomers(member)).catch(noop);
+      this.#lead(member).catch(noop);
+      ({ code } = await member.closed);
+      await member.stop();
+    } catch (error) {
+      if (isRaftError(error)) code ??= error.code;
+      this.#log.write("error", "stopped", messageOf(error));
+    }
+    await run.transport.close();
+    if (code === "removed" || code === "removedMember") {
+      (await this.#alarm).cancel();
+    }
+    run.expiresAt = this.#clock.now() + RETRY_MS;
+  }
+
+  /** An object exists only after its first request. It then joins by itself. */
+  async #wakeNewcomers(member: AnyGroup): Promise<void> {
+    const { objectAt, objects } = this.#settings;
+    const known = member.status().members.map(({ address }) => address);
+    await Promise.all(
+      objects.filter((it) => !known.includes(it)).map((it) =>
+        objectAt(it)?.stub().fetch(OBJECT_URL)
+      ),
+    );
+  }
+
+  async #lead(member: AnyGroup): Promise<void> {
+    const { whileLeading } = this.#settings;
+    if (whileLeading === undefined) return;
+    const alarm = await this.#alarm;
+    await member.whileLeading((signal, term) =>
+      alarm.hold(async () => {
+        while (!signal.aborted) {
+          try {
+            return await whileLeading(member, signal, term);
+          } catch (cause) {
+            if (signal.aborted) return;
+            const message = `whileLeading has failed: ${messageOf(cause)}`;
+            this.#log.write("error", "whileLeading", message, { cause });
+            await sleep(RETRY_MS, { clock: this.#clock, signal });
+          }
+        }
+      })
+    );
+  }
+}

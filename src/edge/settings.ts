@@ -1,0 +1,309 @@
+/**
+ * Checks the options of groups and witnesses, and brings both into one form.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import {
+  callback,
+  type OptionShape,
+  parseOptions,
+  text,
+} from "../codec/options.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import { MEMBER_OPTIONS, type MemberOptions } from "../member/start_member.ts";
+import type { WebSocketTransportOptions } from "../../transports/websocket/mod.ts";
+import type {
+  DurableGroupOptions,
+  DurableOptions,
+  DurableWitnessOptions,
+} from "./options.ts";
+import type { Namespace, ObjectState, Stub } from "./platform.ts";
+
+type AnyGroupOptions = DurableGroupOptions<unknown, unknown, unknown, unknown>;
+type AnyMemberOptions = MemberOptions<unknown, unknown, unknown, unknown>;
+
+/** What the Worker and its objects know about a group. */
+export interface Settings {
+  /** The addresses in `members` that belong to objects of this Worker. */
+  readonly objects: readonly string[];
+  /** False if only the Worker may reach the objects. */
+  readonly isPublic: boolean;
+  readonly member: Omit<AnyMemberOptions, "machine" | "storage" | "transport">;
+  readonly transport: WebSocketTransportOptions;
+  readonly machine?: AnyGroupOptions["machine"];
+  readonly whileLeading?:
+    | ((member: AnyGroup, signal: AbortSignal, term: number) => unknown)
+    | undefined;
+  /** Returns the address for an entry of `members`. */
+  addressOf(entry: string): string;
+  /** Returns the object at an address, or `undefined` for a server. */
+  objectAt(address: string): ObjectRef | undefined;
+}
+
+interface ObjectRef {
+  readonly id: ObjectState["id"];
+  stub(): Stub;
+}
+
+/** The start of the addresses of objects that have no public URL. */
+const PRIVATE_URL = "ws://durable-object.invalid";
+const SOCKET_URL = /^wss?:\/\//;
+const HINTS = [
+  "wnam",
+  "enam",
+  "sam",
+  "weur",
+  "eeur",
+  "apac",
+  "oc",
+  "afr",
+  "me",
+];
+const OBJECT_NAME = new RegExp(`^(${HINTS.join("|")})(?:-\\d+)?$`);
+const MIB = 1 << 20;
+
+const {
+  deployment,
+  features,
+  limits,
+  log,
+  recovery,
+  sessions,
+  snapshots,
+  tuning,
+} = MEMBER_OPTIONS;
+const COMMON = {
+  deployment,
+  features,
+  limits,
+  log,
+  recovery,
+  sessions,
+  snapshots,
+  tuning,
+  binding: z._default(text(), "MEMBER"),
+  // Left to the transport, whose messages never show the value.
+  secret: z.optional(z.custom<DurableOptions["secret"]>()),
+} satisfies OptionShape<DurableOptions>;
+
+const GROUP = z.strictObject(
+  {
+    ...COMMON,
+    members: z.array(
+      z.string().check(
+        z.refine((it) => OBJECT_NAME.test(it) || SOCKET_URL.test(it), {
+          error: `a wss:// URL, or one of ${
+            HINTS.join(", ")
+          } with an optional number, as in "weur-2"`,
+        }),
+      ),
+    ).check(
+      z.refine(
+        (all) =>
+          all.some((it) => OBJECT_NAME.test(it)) &&
+          new Set(all).size === all.length,
+        {
+          error:
+            'distinct entries with at least one object, such as ["weur", "weur-2", "enam"]',
+        },
+      ),
+    ),
+    machine: z.custom<AnyGroupOptions["machine"]>(
+      (it) => typeof it === "function",
+      {
+        error:
+          "a function that creates one, because each object needs its own machine",
+        params: { isTypeError: true },
+      },
+    ),
+    url: z.optional(
+      z.string().check(
+        z.regex(/^wss?:\/\/[^?#]*[^?#/]$/, {
+          error: "a wss:// URL without a trailing slash",
+        }),
+      ),
+    ),
+    whileLeading: z.optional(callback<AnyGroupOptions["whileLeading"]>()),
+  } satisfies OptionShape<AnyGroupOptions>,
+);
+
+const WITNESS = z.strictObject({
+  ...COMMON,
+  members: z.pipe(
+    z.array(z.any()),
+    MEMBER_OPTIONS.members as z.ZodMiniType<unknown, unknown[]>,
+  ),
+  address: z.optional(text()),
+  locationHint: z.optional(z.enum(HINTS)),
+});
+
+/** @throws {TypeError | RangeError} If an option or the binding is wrong. */
+export function groupSettings(options: DurableOptions, env: object): Settings {
+  const action = "Cannot configure a group of Durable Objects";
+  const { binding, machine, members, url, whileLeading } = parseOptions(
+    action,
+    GROUP,
+    options,
+  );
+  const server = members.find((it) => SOCKET_URL.test(it));
+  if (server !== undefined && url === undefined) {
+    throw new TypeError(
+      `${action}: url is missing, expected the URL at which ${server} reaches this Worker`,
+    );
+  }
+  const namespace = namespaceIn(env, binding, action);
+  const prefix = `${url ?? PRIVATE_URL}/`;
+  const addressOf = (entry: string) =>
+    SOCKET_URL.test(entry) ? entry : prefix + entry;
+  const isPublic = url !== undefined;
+  // Objects are often on different continents, and each message is billed.
+  const tuning = { electionTicks: 14, heartbeatTicks: 2, ...options.tuning };
+  return {
+    objects: members.filter((it) => OBJECT_NAME.test(it)).map(addressOf),
+    isPublic,
+    member: {
+      ...withDefaults({ ...options, tuning }, action),
+      members: members.map(addressOf),
+    },
+    transport: isPublic
+      ? publicTransport(options, action)
+      : { ...TRANSPORT, insecure: true },
+    machine,
+    whileLeading,
+    addressOf,
+    objectAt(address) {
+      const name = address.startsWith(prefix)
+        ? address.slice(prefix.length)
+        : "";
+      const hint = OBJECT_NAME.exec(name)?.[1];
+      return hint === undefined ? undefined : objectIn(namespace, name, hint);
+    },
+  };
+}
+
+/** @throws {TypeError | RangeError} If an option or the binding is wrong. */
+export function witnessSettings(
+  options: DurableWitnessOptions,
+  env: object,
+): Settings {
+  const action = "Cannot configure a witness in a Durable Object";
+  const { address, binding, deployment, locationHint } = parseOptions(
+    action,
+    WITNESS,
+    options,
+  );
+  const { members } = options;
+  const [own, ...others] = members.filter((it) => typeof it !== "string")
+    .filter((it) =>
+      it.role === "witness" && it.address === (address ?? it.address)
+    );
+  if (own === undefined || others.length > 0) {
+    throw new RangeError(
+      `${action}: expected this Worker in members as { address, role: "witness" }, and in the option address if there are several witnesses`,
+    );
+  }
+  // A restored cluster has a new deployment name, and needs an empty witness.
+  const object = objectIn(
+    namespaceIn(env, binding, action),
+    `${deployment} ${own.address}`,
+    locationHint,
+  );
+  return {
+    objects: [own.address],
+    isPublic: true,
+    member: { ...withDefaults(options, action), members, id: own.id },
+    transport: publicTransport(options, action),
+    addressOf: (entry) => entry,
+    objectAt: (address) => address === own.address ? object : undefined,
+  };
+}
+
+/** The frame size stays at its default, because all hosts must agree on it. */
+const TRANSPORT: WebSocketTransportOptions = {
+  idleMs: 2_000,
+  keepaliveMs: 500,
+  // The other object may have to be started first.
+  dialTimeoutMs: 5_000,
+  maxQueueBytes: 16 * MIB,
+  maxReceiveBytes: 16 * MIB,
+  maxInbound: 128,
+};
+
+function publicTransport(
+  { secret }: DurableOptions,
+  action: string,
+): WebSocketTransportOptions {
+  if (secret !== undefined) return { ...TRANSPORT, secret };
+  throw new TypeError(
+    `${action}: secret is missing, so anyone could change the data. Store it with \`wrangler secret put\`, and pass the options as a function of env`,
+  );
+}
+
+/** The defaults leave most of an object's memory to the state machine. */
+function withDefaults(
+  options: DurableOptions,
+  action: string,
+): Settings["member"] {
+  const {
+    deployment,
+    features,
+    limits,
+    log,
+    recovery,
+    sessions,
+    snapshots,
+    tuning,
+  } = options;
+  if (tuning?.leaseReads === true) {
+    throw new RangeError(
+      `${action}: tuning.leaseReads is unsafe, because the clock of Workers can lag behind`,
+    );
+  }
+  return {
+    deployment,
+    features,
+    log,
+    recovery,
+    limits: {
+      maxEntryBytes: MIB,
+      maxPendingCount: 4_096,
+      maxPendingBytes: 4 * MIB,
+      maxPendingReads: 4_096,
+      maxFeedBytes: MIB,
+      ...limits,
+    },
+    sessions: {
+      maxRetiredClients: 10_000,
+      maxResults: 16_384,
+      maxResultBytes: 4 * MIB,
+      ...sessions,
+    },
+    // After each hibernation, a member replays the log since its snapshot.
+    snapshots: { entries: 1_000, bytes: 4 * MIB, trailing: 500, ...snapshots },
+    tuning: {
+      maxInflightBytes: 2 * MIB,
+      maxUncommittedBytes: 4 * MIB,
+      maxCommittedBytes: MIB,
+      maxTailBytes: 2 * MIB,
+      ...tuning,
+    },
+  };
+}
+
+function namespaceIn(env: object, binding: string, action: string): Namespace {
+  const namespace = Reflect.get(env, binding);
+  if (typeof namespace?.idFromName === "function") return namespace;
+  throw new TypeError(
+    `${action}: env.${binding} is not a Durable Object binding. Add it to durable_objects.bindings of the Worker, or set the option binding`,
+  );
+}
+
+function objectIn(
+  namespace: Namespace,
+  name: string,
+  locationHint: string | undefined,
+): ObjectRef {
+  const id = namespace.idFromName(name);
+  return { id, stub: () => namespace.get(id, { locationHint }) };
+}

@@ -1,0 +1,186 @@
+/**
+ * What a Worker exports and calls: the class of the objects, the route for the
+ * sockets of servers, and the client.
+ *
+ * @module
+ */
+import type { AnyGroup, RaftGroup } from "../host/raft_group.ts";
+import { systemClock } from "../util/clock.ts";
+import { describeFound } from "../util/option_checks.ts";
+import { type DurableClient, FailoverClient } from "./client.ts";
+import { MemberObject } from "./member_object.ts";
+import type { DurableGroupOptions, DurableWitnessOptions } from "./options.ts";
+import {
+  isUpgrade,
+  OBJECT_URL,
+  type ObjectState,
+  requestUpgrade,
+} from "./platform.ts";
+import { groupSettings, type Settings, witnessSettings } from "./settings.ts";
+
+/** A Durable Object with one member. Its alarm belongs to the member. */
+export interface DurableMember<Group> {
+  /**
+   * Starts the member if necessary. A subclass can use it for everything that the
+   * client lacks, such as `watch()`, `backup()` and `explain()`.
+   */
+  member(): Promise<Group>;
+  /** Serves calls and other members. A subclass passes on all unknown requests. */
+  fetch(request: Request): Promise<Response>;
+  /** Called by the platform when the machine has work. */
+  alarm(): Promise<void>;
+}
+
+/** The members that a Worker runs. */
+export interface DurableMembers<Env, Group = AnyGroup> {
+  /** Export a subclass, and bind it as a Durable Object with SQLite storage. */
+  readonly Member: new (state: ObjectState, env: Env) => DurableMember<Group>;
+  /**
+   * Passes the WebSocket of a server to the object whose address has the path of
+   * the request. Responds with 404 for other paths, and with 426 to a request
+   * without an upgrade; neither wakes an object.
+   */
+  readonly fetch: (request: Request, env: Env) => Promise<Response>;
+}
+
+/** The result of {@linkcode durableGroup}. */
+export interface DurableGroup<Env, C, R, Q, A, E = C>
+  extends DurableMembers<Env, RaftGroup<C, R, Q, A, E>> {
+  /**
+   * Returns a client. This sends nothing, so you can call it for each request.
+   *
+   * @throws {TypeError | RangeError} If an option or the binding is wrong.
+   */
+  connect(env: Env): DurableClient<C, R, Q, A>;
+}
+
+/**
+ * Defines a group whose members are Durable Objects. They bootstrap at the first
+ * call. A write resolves when a majority of them has stored it. The module's
+ * documentation has an example.
+ *
+ * @param options The options, or a function that derives them from the Worker's
+ * variables and secrets. They are checked at their first use.
+ */
+export function durableGroup<
+  C,
+  R,
+  Q = void,
+  A = unknown,
+  E = C,
+  Env extends object = object,
+>(
+  options:
+    | DurableGroupOptions<C, R, Q, A, E>
+    | ((env: Env) => DurableGroupOptions<C, R, Q, A, E>),
+): DurableGroup<Env, C, R, Q, A, E> {
+  const settingsOf = perEnv((env: Env) =>
+    groupSettings(typeof options === "function" ? options(env) : options, env)
+  );
+  return {
+    ...membersOf(settingsOf),
+    connect: perEnv((env: Env) => clientOf(settingsOf(env))),
+  };
+}
+
+/**
+ * Defines a witness in a Durable Object, so that a group of two servers survives
+ * the loss of either. It votes, but never receives the content of a command. It
+ * hibernates while the group is idle, if the servers' transports have `idleMs`.
+ *
+ * @example
+ * ```ts
+ * import { durableWitness } from "@balsa/raft/durable-object";
+ *
+ * const witness = durableWitness((env: { RAFT_SECRET: string }) => ({
+ *   secret: env.RAFT_SECRET,
+ *   members: [
+ *     "wss://a.example/raft",
+ *     "wss://b.example/raft",
+ *     { address: "wss://witness.example/raft", role: "witness" },
+ *   ],
+ * }));
+ * export class Member extends witness.Member {}
+ * export default { fetch: witness.fetch };
+ * ```
+ *
+ * @param options As for {@linkcode durableGroup}.
+ */
+export function durableWitness<Env extends object = object>(
+  options: DurableWitnessOptions | ((env: Env) => DurableWitnessOptions),
+): DurableMembers<Env> {
+  return membersOf(
+    perEnv((env: Env) =>
+      witnessSettings(
+        typeof options === "function" ? options(env) : options,
+        env,
+      )
+    ),
+  );
+}
+
+function membersOf<Env, Group>(
+  settingsOf: (env: Env) => Settings,
+): DurableMembers<Env, Group> {
+  return {
+    Member: class extends MemberObject<Group> {
+      constructor(state: ObjectState, env: Env) {
+        super(state, settingsOf(env));
+      }
+    },
+    fetch: async (request, env) => {
+      const { isPublic, objectAt, objects } = settingsOf(env);
+      const { pathname } = new URL(request.url);
+      const address = objects.find((it) => new URL(it).pathname === pathname);
+      const object = isPublic && address !== undefined
+        ? objectAt(address)
+        : undefined;
+      if (object === undefined) {
+        return new Response("No member has this address\n", { status: 404 });
+      }
+      if (isUpgrade(request)) return await requestUpgrade(object.stub());
+      return new Response("Expected a WebSocket\n", { status: 426 });
+    },
+  };
+}
+
+function clientOf<C, R, Q, A>(
+  { addressOf, machine, member, objectAt, objects }: Settings,
+): DurableClient<C, R, Q, A> {
+  return new FailoverClient({
+    clock: systemClock(),
+    names: machine?.().names,
+    timeoutMs: member.limits?.timeoutMs ?? 10_000,
+    addresses: objects,
+    addressOf,
+    send: async (address, call) => {
+      const response = await objectAt(address)?.stub().fetch(OBJECT_URL, {
+        method: "POST",
+        body: call as BodyInit,
+      });
+      if (response?.ok) return new Uint8Array(await response.arrayBuffer());
+      throw new Error(
+        `Cannot use a response with the status ${response?.status}. Does the class Member pass unknown requests to super.fetch?`,
+      );
+    },
+  });
+}
+
+/** Memoizes a function. A Worker usually gets the same `env` for all requests. */
+function perEnv<Env extends object, T>(
+  create: (env: Env) => T,
+): (env: Env) => T {
+  const created = new WeakMap<Env, T>();
+  return (env) => {
+    if (typeof env !== "object" || env === null) {
+      throw new TypeError(
+        `Cannot find the Durable Objects: env is ${
+          describeFound(env)
+        }, expected the bindings of the Worker`,
+      );
+    }
+    const value = created.get(env) ?? create(env);
+    created.set(env, value);
+    return value;
+  };
+}
