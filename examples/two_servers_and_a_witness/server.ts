@@ -1,0 +1,64 @@
+// One of the two servers of a replicated counter, for Deno and Bun. Its clients,
+// the other server and the witness all use one HTTP port.
+import process from "node:process";
+import { defineMachine, isRaftError } from "@balsa/raft";
+import { shutDownOnSignal, startMember } from "@balsa/raft/member";
+import {
+  honoHandler,
+  WebSocketTransport,
+} from "@balsa/raft/transports/websocket";
+import { Hono } from "hono";
+import * as z from "zod";
+import { clusterOf } from "./cluster.ts";
+
+const { members, secret } = clusterOf(process.env);
+const env = z.object({
+  PORT: z.coerce.number(),
+  ADDRESS: z.string().optional(), // the public URL, behind a proxy
+  DATA_DIRECTORY: z.string().optional(),
+}).parse(process.env);
+
+const newCounter = defineMachine({
+  state: { total: 0 },
+  commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
+  queries: { total: (state) => state.total },
+});
+
+// With idleMs, an idle group closes its sockets, so the witness can hibernate.
+const transport = new WebSocketTransport({ secret, idleMs: 2_000 });
+// The first start waits for the other members, and they need the server below.
+const counter = startMember({
+  address: env.ADDRESS ?? `ws://127.0.0.1:${env.PORT}/raft`,
+  members,
+  directory: env.DATA_DIRECTORY ?? `witness-data/${env.PORT}`,
+  machine: newCounter(),
+  transport,
+});
+
+const app = new Hono();
+app.get("/", async (c) => c.json(await (await counter).queries.total()));
+app.post("/", async (c) => c.json(await (await counter).commands.add(1)));
+app.get("/explain", async (c) => c.json((await counter).explain()));
+app.get("/status", async (c) => c.json((await counter).status()));
+app.onError((error, c) => {
+  const { message } = error;
+  if (!isRaftError(error)) return c.json({ message }, 500);
+  return c.json({ message, outcome: error.outcome }, error.httpStatus);
+});
+
+const listen = { hostname: "127.0.0.1", port: env.PORT };
+if ("Deno" in globalThis) {
+  const { upgradeWebSocket } = await import("hono/deno");
+  app.get("/raft", upgradeWebSocket(honoHandler(transport)));
+  Deno.serve(listen, app.fetch);
+} else {
+  const { upgradeWebSocket, websocket } = await import("hono/bun");
+  app.get("/raft", upgradeWebSocket(honoHandler(transport)));
+  Reflect.get(globalThis, "Bun").serve({
+    ...listen,
+    fetch: app.fetch,
+    websocket,
+    idleTimeout: 30,
+  });
+}
+shutDownOnSignal(await counter);

@@ -1,0 +1,171 @@
+/** A group of Durable Objects that `group_test.ts` controls through variables and requests. */
+import * as z from "zod";
+import {
+  defineMachine,
+  HandlerError,
+  isRaftError,
+  type StateMachine,
+  Table,
+} from "../../../mod.ts";
+import {
+  durableGroup,
+  type DurableGroupOptions,
+} from "../../../src/edge/mod.ts";
+import type { Namespace, ObjectState } from "../../../src/edge/platform.ts";
+import { KvMachine } from "../../../src/machines/kv/mod.ts";
+import { KvStorage, useDurableObjectKv } from "../../../storage/kv/mod.ts";
+import { counts } from "./probe.ts";
+
+interface Env {
+  readonly MEMBER: Namespace;
+  readonly OPTIONS?: object;
+  readonly MODE?: "kv" | "job";
+}
+
+/** What the objects have noted, without being asked. */
+const notes: string[] = [];
+
+const newCounter = defineMachine({
+  state: { total: 0, rows: new Table<number, string>() },
+  commands: {
+    add: { input: z.int(), run: (state, n) => state.total += n },
+    store: {
+      input: z.int(),
+      run: ({ rows }, bytes) => void rows.set(rows.size, "x".repeat(bytes)),
+    },
+    later: { input: z.int(), run: (_, ms, ctx) => ctx.after(ms, "ring") },
+    ring: { run: () => notes.push("rang") },
+    fail: {
+      run() {
+        throw new HandlerError("soldOut", "No seat is left");
+      },
+    },
+  },
+  queries: { total: (state) => state.total },
+});
+
+const stores: KvMachine[] = [];
+
+function newStore(): KvMachine {
+  const store = new KvMachine();
+  stores.push(store);
+  return store;
+}
+
+/** Fails once, and then waits without a timer. */
+async function job(_: unknown, signal: AbortSignal): Promise<void> {
+  if (notes.push("job") === 1) throw new Error("Cannot work the first time");
+  await new Promise((end) => signal.addEventListener("abort", end));
+}
+
+const group = durableGroup((
+  env: Env,
+): DurableGroupOptions<unknown, unknown, unknown, unknown> => ({
+  members: ["weur", "enam", "wnam"],
+  machine: (env.MODE === "kv" ? newStore : newCounter) as () => StateMachine<
+    unknown,
+    unknown,
+    unknown,
+    unknown
+  >,
+  whileLeading: env.MODE === "job" ? job : undefined,
+  ...env.OPTIONS,
+}));
+
+/** The ids of the objects that refuse all requests. */
+const down = new Set<string>();
+
+export class Member extends group.Member {
+  readonly #state: ObjectState & { abort(): void };
+
+  constructor(state: ObjectState & { abort(): void }, env: Env) {
+    super(state, env);
+    this.#state = state;
+    counts.constructors++;
+  }
+
+  override async fetch(request: Request): Promise<Response> {
+    const { pathname } = new URL(request.url);
+    const id = `${this.#state.id}`;
+    if (pathname === "/down") down.add(id);
+    if (pathname === "/abort" || down.has(id)) this.#state.abort();
+    if (pathname === "/takeOver") {
+      // A second copy of the object opens the storage, which raises its epoch.
+      const { sql } = this.#state.storage;
+      const storage = new KvStorage({
+        open: () =>
+          useDurableObjectKv({
+            sql,
+            sync: () => this.#state.storage.sync(),
+            transactionSync: (run) => this.#state.storage.transactionSync(run),
+          }),
+      });
+      const old = await this.member();
+      await storage.open({ deployment: "balsa" });
+      await storage.close();
+      return Response.json(
+        await old.read({ name: "total" }).catch(({ code }) => code),
+      );
+    }
+    if (pathname === "/state") {
+      const member = await this.member();
+      await member.barrier();
+      const total = await member.read({ name: "total" }, {
+        consistency: "stale",
+      });
+      return Response.json({ ...member.status(), total });
+    }
+    if (request.headers.has("upgrade")) counts.sockets++;
+    return await super.fetch(request);
+  }
+
+  override alarm(): Promise<void> {
+    counts.alarms++;
+    return super.alarm();
+  }
+}
+
+/** Calls a method of the client, such as `commands.add`. */
+async function call(env: Env, path: string, args: unknown[]): Promise<unknown> {
+  try {
+    const client = Object(group.connect(env));
+    const [first = "", second] = path.split(".");
+    return {
+      value: await (second === undefined
+        ? client[first](...args)
+        : client[first][second](...args)),
+    };
+  } catch (error) {
+    const { code, message, name, outcome } = Object(error);
+    return {
+      error: { code, message, name, outcome, isRaftError: isRaftError(error) },
+    };
+  }
+}
+
+export default {
+  async fetch(request: Request, env: Env): Promise<Response> {
+    const [, route, name = "", action] = new URL(request.url).pathname.split(
+      "/",
+    );
+    switch (route) {
+      case "call":
+        return Response.json(await call(env, name, await request.json()));
+      case "counts":
+        return Response.json(counts);
+      case "notes":
+        return Response.json(notes);
+      case "leases":
+        return Response.json(
+          stores.filter((it) => it.remainingMs(Number(name), 0) !== undefined)
+            .length,
+        );
+      case "object":
+        return await env.MEMBER.get(env.MEMBER.idFromName(name), {}).fetch(
+          `http://object/${action}`,
+        ).catch(() => Response.json(null));
+      default:
+        return await group.fetch(request, env);
+    }
+  },
+};
