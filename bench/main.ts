@@ -29,7 +29,12 @@ import {
 } from "./processes.ts";
 import { measureRows } from "./rows.ts";
 import { measureRuntimes } from "./runtimes.ts";
-import { type Context, measureServers, measureSlowDisks } from "./servers.ts";
+import {
+  type Context,
+  measureServers,
+  measureSlowDisks,
+  measureWebSockets,
+} from "./servers.ts";
 import { formatTable, type Table, tableSchema } from "./stats.ts";
 import { measureVersions } from "./versions.ts";
 import { messageOf } from "../src/contracts/errors.ts";
@@ -37,7 +42,7 @@ import { messageOf } from "../src/contracts/errors.ts";
 const PARTS = [
   ...["core", "hosts", "storage", "frames"] as const,
   ...["http", "client", "memory", "failover", "runtimes"] as const,
-  ...["machines", "rows"] as const,
+  ...["machines", "rows", "websocket"] as const,
 ] as const;
 /** Parts that run only if `--only` names them. */
 const MORE = ["slow", "endurance"] as const;
@@ -67,6 +72,7 @@ const MEASURE: Readonly<Record<Part, Measure>> = {
   runtimes: measureRuntimes,
   machines: async (context) => [await measureMachines(context)],
   rows: measureRows,
+  websocket: measureWebSockets,
   slow: measureSlowDisks,
   endurance: measureEndurance,
 };

@@ -155,6 +155,28 @@ export async function measureSlowDisks(context: Context): Promise<Table[]> {
   return [comparison("Slow disks", "in flight", rows)];
 }
 
+/** Measures writes over WebSockets beside TCP, both with a shared secret. */
+export async function measureWebSockets(context: Context): Promise<Table[]> {
+  const targets = (["tcp", "websocket"] as const).map((name): Target => ({
+    name,
+    api: "kv",
+    start: (directory) => startKvServer(context.runtime, directory, name),
+  }));
+  const loads = context.clients.map((inFlight): [string, Load] => [
+    `${inFlight}`,
+    { work: "write", inFlight, valueBytes: VALUE_BYTES },
+  ]);
+  const rows = await measure(context, targets, Object.fromEntries(loads));
+  return [requestTable("WebSocket", "in flight", rows, {
+    "of TCP's rate": ({ figures, label }) => {
+      const tcp = rows.find((row) => row.label === label && row.name === "tcp");
+      return tcp
+        ? formatRatio(figures.perSecond.median, tcp.figures.perSecond.median)
+        : null;
+    },
+  })];
+}
+
 function nullServer(
   runtime: Runtime,
   options: NullOptions = { keepsData: false },

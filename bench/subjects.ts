@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { mkdir } from "node:fs/promises";
+import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import * as z from "zod";
 import { Child, type Runtime, startBench } from "./processes.ts";
@@ -84,13 +84,27 @@ async function stopAll(children: readonly Child[]): Promise<void> {
 
 const IDS = [1, 2, 3];
 
-/** Starts three members of the key-value server. */
+/**
+ * Starts three members of the key-value server.
+ *
+ * @param transport Used with a shared secret. Default: TCP without a secret.
+ */
 export async function startKvServer(
   runtime: Runtime,
   directory: string,
+  transport?: "tcp" | "websocket",
 ): Promise<Subject> {
   const [http, etcd, raft] = await memberPorts();
-  const members = IDS.map((id, at) => `${id}=127.0.0.1:${raft[at]}`).join(",");
+  const addresses = transport === "websocket"
+    ? http.map((port) => `ws://127.0.0.1:${port}/raft`)
+    : raft.map((port) => `127.0.0.1:${port}`);
+  const members = IDS.map((id, at) => `${id}=${addresses[at]}`).join(",");
+  const flags: string[] = [];
+  if (transport !== undefined) {
+    const secret = join(await makeDirectory(directory, "."), "secret");
+    await writeFile(secret, crypto.randomUUID());
+    flags.push("--transport", transport, "--secret-file", secret);
+  }
   const children = await Promise.all(IDS.map(async (id, at) => {
     const data = await makeDirectory(directory, `member-${id}`);
     return new Child(`member ${id} on ${runtime.name}`, [
@@ -99,9 +113,9 @@ export async function startKvServer(
       ...["--id", `${id}`],
       ...["--http", `127.0.0.1:${http[at]}`],
       ...["--etcd", `127.0.0.1:${etcd[at]}`],
-      ...["--raft", `127.0.0.1:${raft[at]}`],
       ...["--data", data],
       ...["--members", members],
+      ...flags,
     ]);
   }));
   for (const child of children) await child.line("ready");

@@ -6,6 +6,7 @@
  * @module
  */
 import * as z from "zod";
+import { isWebSocketUrl } from "../util/websocket_url.ts";
 
 /** The role of a member in the configuration of its group. */
 export type MemberRole = "voter" | "learner" | "staging" | "witness";
@@ -142,8 +143,6 @@ export interface ErrorBody {
 /** A group cannot have more members than this. */
 const MAX_MEMBERS = 100;
 const HOST_PORT = /^(?:\[[\da-f:.]+\]|[\w.-]+):[1-9]\d{0,4}$/i;
-/** URL parsers turn the other spellings, such as `0`, into these. */
-const WILDCARDS: readonly string[] = ["0.0.0.0", "[::]", "[::ffff:0:0]"];
 
 const id = z.int().min(1);
 const ids = z.array(id).max(MAX_MEMBERS);
@@ -155,10 +154,8 @@ const member = location.extend({
   lastContactMs: z.number().nullable(),
 });
 const reachable = z.string().max(255).refine(
-  (text) =>
-    HOST_PORT.test(text) && URL.canParse(`http://${text}`) &&
-    !WILDCARDS.includes(new URL(`http://${text}`).hostname),
-  "expected HOST:PORT that the other members can reach, so not 0.0.0.0 or [::]",
+  (text) => isWebSocketUrl(HOST_PORT.test(text) ? `ws://${text}` : text),
+  "expected HOST:PORT that the other members can reach, so not 0.0.0.0 or [::]; with WebSockets, a ws:// or wss:// URL",
 );
 
 export const statusSchema: z.ZodType<StatusBody> = z.object({

@@ -82,3 +82,4 @@ export {
   encodeHeaders,
   type Headers,
 } from "../../transports/http/http2/hpack.ts";
+export { isWebSocketUrl } from "../util/websocket_url.ts";

@@ -7,6 +7,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { DnsMembers, MemberAddress } from "@balsa/raft";
+import { isWebSocketUrl } from "@balsa/raft/internal";
 import { type ExitError, usage, variableOf } from "@balsa/raft/internal/cli";
 import type * as z from "zod";
 import { formatHostPort, isWildcard } from "../util/address.ts";
@@ -16,6 +17,7 @@ import {
   CLUSTER_SIZE,
   type CREDENTIAL_FILES,
   NEEDS,
+  NOT_WITH_WEBSOCKET,
   SERVE,
   type SHARED,
 } from "./settings.ts";
@@ -32,7 +34,10 @@ export type ServeConfig =
   & Places;
 
 /** The settings of the launcher by their names. Times are in milliseconds. */
-export type ClusterConfig = With<typeof CLUSTER, "etcd-port" | "timeout">;
+export type ClusterConfig = With<
+  typeof CLUSTER,
+  "etcd-port" | "raft-port" | "timeout"
+>;
 
 /** The paths of the files with credentials. */
 export type CredentialFiles = z.output<typeof CREDENTIAL_FILES>;
@@ -56,6 +61,7 @@ interface Places {
  */
 export function readServeConfig(sources: ConfigSources): ServeConfig {
   const settings = completeShared(readSettings(SERVE, sources));
+  checkTransport(settings);
   const { id } = settings;
   const {
     data = join("data", id === undefined ? "member" : `member-${id}`),
@@ -91,10 +97,13 @@ export function readClusterConfig(sources: ConfigSources): ClusterConfig {
   const settings = completeShared(readSettings(CLUSTER, sources));
   const config = {
     ...settings,
+    "raft-port": settings["raft-port"] ?? 9001,
     "etcd-port": settings["etcd-port"] ??
       Math.min(settings["http-port"] + 100, 65_536 - CLUSTER_SIZE),
   };
-  const ports = ["http-port", "raft-port", "etcd-port"] as const;
+  const ports = config.transport === "websocket"
+    ? ["http-port", "etcd-port"] as const
+    : ["http-port", "raft-port", "etcd-port"] as const;
   for (const [at, one] of ports.entries()) {
     for (const other of ports.slice(at + 1)) {
       if (Math.abs(config[one] - config[other]) >= CLUSTER_SIZE) continue;
@@ -110,6 +119,10 @@ export function readClusterConfig(sources: ConfigSources): ClusterConfig {
 
 function completeShared<T extends z.output<typeof SHARED>>(settings: T) {
   const isSet = (name: string) => Boolean(Reflect.get(settings, name));
+  for (const [name, why] of Object.entries(NOT_WITH_WEBSOCKET)) {
+    if (settings.transport !== "websocket" || !isSet(name)) continue;
+    throw usage(`Cannot use --${name} with --transport websocket: ${why}`);
+  }
   for (const [name, others] of Object.entries(NEEDS)) {
     const missing = others.find((other) => !isSet(other));
     if (!isSet(name) || missing === undefined) continue;
@@ -118,6 +131,32 @@ function completeShared<T extends z.output<typeof SHARED>>(settings: T) {
   const timeout: number = settings.timeout ??
     Math.max(5_000, 3 * settings["election-timeout"]);
   return { ...settings, timeout };
+}
+
+function checkTransport(settings: z.output<typeof SERVE>): void {
+  const { members = [], raft, transport } = settings;
+  const needsUrls = transport === "websocket";
+  for (const member of [...members, ...raft === undefined ? [] : [raft]]) {
+    const address = typeof member === "string" ? member : member.address;
+    if (isWebSocketUrl(address) === needsUrls) continue;
+    const expected = needsUrls
+      ? "a ws:// or wss:// URL that leads to the member's --http"
+      : "HOST:PORT; a URL needs --transport websocket";
+    throw usage(
+      `Cannot use the address "${address}" with --transport ${transport}: expected ${expected}`,
+    );
+  }
+  // A loopback address is no protection here, because a proxy may expose it.
+  if (!needsUrls || settings["secret-file"] !== undefined) return;
+  const tokens = settings["token-file"] ?? settings["admin-token-file"];
+  if (settings.insecure && tokens === undefined) return;
+  throw usage(
+    `Cannot use --transport websocket without --secret-file: every client could act as a member${
+      tokens === undefined
+        ? ". In a network that you trust, use --insecure"
+        : ", even without a token"
+    }`,
+  );
 }
 
 function placesByAddress(

@@ -5,6 +5,7 @@
  * @module
  */
 import type { MemberAddress } from "@balsa/raft";
+import { isWebSocketUrl } from "@balsa/raft/internal";
 import { parseTime } from "@balsa/raft/internal/cli";
 import * as z from "zod";
 import { formatHostPort, isWildcard, parseHostPort } from "../util/address.ts";
@@ -28,6 +29,8 @@ export const MAX_MEMBERS = 99;
 /** Describes an address for other hosts in error messages. */
 export const REACHABLE =
   "a HOST:PORT that others can reach, not 0.0.0.0 or [::]";
+const OR_URL =
+  "; with --transport websocket, an address is a ws:// or wss:// URL";
 
 function form<T extends z.ZodType>(schema: T, names: Form): T {
   FORMS.add(schema, names);
@@ -164,7 +167,16 @@ export const reachableAddress = form(
   { value: "HOST:PORT", expected: REACHABLE },
 );
 
-const address = z.string().regex(/^[^=]*$/).pipe(reachableAddress);
+/** The address of a member for other members, with any transport. */
+export const raftAddress = form(
+  z.union([
+    reachableAddress,
+    z.string().regex(/^[^,=]{1,255}$/).refine(isWebSocketUrl),
+  ]),
+  { value: "HOST:PORT", expected: `${REACHABLE}${OR_URL}` },
+);
+
+const address = z.string().regex(/^[^=]*$/).pipe(raftAddress);
 const pair = z.string().transform((text): unknown => text.split("="));
 const member = z.tuple([count(1), address]);
 
@@ -185,7 +197,7 @@ export const members = form(
   {
     value: "[ID=]HOST:PORT,…",
     expected:
-      `HOST:PORT,HOST:PORT,… or ID=HOST:PORT,ID=HOST:PORT,… with at most ${MAX_MEMBERS} addresses that others can reach, not 0.0.0.0 or [::]`,
+      `HOST:PORT,HOST:PORT,… or ID=HOST:PORT,ID=HOST:PORT,… with at most ${MAX_MEMBERS} addresses that others can reach, not 0.0.0.0 or [::]${OR_URL}`,
   },
 );
 

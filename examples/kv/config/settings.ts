@@ -30,7 +30,7 @@ export const CREDENTIAL_FILES = z.object({
     "authorities of client certificates, in PEM; the ports for HTTP and etcd then demand one",
   ),
   "ca": form.file.optional().describe(
-    "authorities of the members' --http-tls-cert, in PEM (--tls-ca, or those of the system)",
+    "authorities of the members' --http-tls-cert and wss:// URLs, in PEM (--tls-ca, or those of the system)",
   ),
   "secret-file": form.file.optional().describe(
     "file with the secret of the members, at least 32 bytes; must be equal on all members",
@@ -48,8 +48,8 @@ export const CREDENTIAL_FILES = z.object({
 
 /** Settings of `serve` that the launcher also has and passes on. */
 export const SHARED = z.object({
-  "transport": form.choice("tcp", "http").default("tcp").describe(
-    "protocol between members",
+  "transport": form.choice("tcp", "http", "websocket").default("tcp").describe(
+    "protocol between members; websocket uses their HTTP ports, and ws:// or wss:// URLs as Raft addresses",
   ),
   "timeout": form.time("100ms", "10m").optional().describe(
     "how long a request waits for a leader and a quorum (5s, or three times --election-timeout)",
@@ -100,7 +100,7 @@ export const SHARED = z.object({
 
 /** Settings of `serve`, which runs one member. */
 export const SERVE = z.object({
-  "raft": form.reachableAddress.optional().describe(
+  "raft": form.raftAddress.optional().describe(
     "address at which other members reach this member (with --id, its address in --members)",
   ),
   "members": form.members.optional().describe(
@@ -175,8 +175,8 @@ export const CLUSTER = z.object({
   "etcd-port": form.firstPort(CLUSTER_SIZE).optional().describe(
     "port of member 1 for clients of etcd; members 2 and 3 use the next ports (--http-port plus 100)",
   ),
-  "raft-port": form.firstPort(CLUSTER_SIZE).default(9001).describe(
-    "Raft port of member 1; members 2 and 3 use the next ports",
+  "raft-port": form.firstPort(CLUSTER_SIZE).optional().describe(
+    "Raft port of member 1; members 2 and 3 use the next ports (9001)",
   ),
   ...SHARED.shape,
 });
@@ -195,4 +195,17 @@ export const NEEDS: {
   "autopilot-after": ["autopilot"],
   "autopilot-keep": ["autopilot"],
   "autopilot-dry-run": ["autopilot"],
+};
+
+/** The settings that cannot work with `--transport websocket`, and why. */
+export const NOT_WITH_WEBSOCKET: {
+  readonly [name in keyof (typeof SERVE.shape & typeof CLUSTER.shape)]?: string;
+} = {
+  "raft-listen": "members connect to the port of --http",
+  "raft-port": "members connect to the ports of --http-port",
+  "tls-cert":
+    "use --secret-file, and wss:// URLs with --http-tls-cert or a proxy",
+  "client-ca":
+    "members share the port of clients, and have no client certificates",
+  "expect": "a DNS name does not tell the URLs of the members",
 };

@@ -8,7 +8,7 @@ import {
   isRaftError,
   type MembershipChange,
 } from "@balsa/raft";
-import { sleep } from "@balsa/raft/internal";
+import { isWebSocketUrl, sleep } from "@balsa/raft/internal";
 import { EtcdError, etcdError } from "./errors.ts";
 import type { Message, Reply } from "./messages.ts";
 import { forAdmins, type Method, unary } from "./service.ts";
@@ -35,7 +35,7 @@ export function memberMethods(
       async ({ address, id, role }) => ({
         id,
         name: `member-${id}`,
-        peerUrls: [`http://${address}`],
+        peerUrls: [isWebSocketUrl(address) ? address : `http://${address}`],
         // A witness refuses all clients.
         clientUrls: role === "witness" ? [] : await clientUrls(id),
         isLearner: role === "learner",
@@ -121,7 +121,10 @@ function newAddress(
   urls: readonly string[],
   others: readonly Member[],
 ): string {
-  const [, address] = /^https?:\/\/([^/,]+)$/.exec(urls.join()) ?? [];
+  const url = urls.join();
+  const address = urls.length === 1 && isWebSocketUrl(url)
+    ? url
+    : /^https?:\/\/([^/,]+)$/.exec(url)?.[1];
   if (address === undefined) throw etcdError("badPeerUrls");
   if (others.some((other) => other.address === address)) {
     throw new EtcdError(9, "Peer URLs already exists");

@@ -141,6 +141,12 @@ export class Connections {
     });
   }
 
+  /** Returns true if a connection is open and has no unfinished request. */
+  isIdle(socket: Socket): boolean {
+    const connection = this.#open.get(socket);
+    return connection !== undefined && isIdle(connection);
+  }
+
   /** Stops counting a connection and its responses. */
   forget(socket: Socket): void {
     const { length = 0 } = this.#open.get(socket)?.responses ?? {};

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { Buffer } from "node:buffer";
 import {
   createServer,
   type IncomingMessage,
@@ -57,6 +58,13 @@ export type FetchHandler = (
   env: RequestEnv,
 ) => Response | Promise<Response>;
 
+/** Takes over a connection. `head` has the bytes that followed the request. */
+export type UpgradeHandler = (
+  request: IncomingMessage,
+  socket: Socket,
+  head: Buffer,
+) => void;
+
 /** Options of {@linkcode listen}. */
 export interface HttpOptions extends PortTlsOptions, Partial<ConnectionLimits> {
   /**
@@ -74,6 +82,11 @@ export interface HttpOptions extends PortTlsOptions, Partial<ConnectionLimits> {
   readonly serveHttp2?:
     | ((socket: Socket, beginCall: () => () => void) => { close(): void })
     | undefined;
+  /**
+   * Takes over the requests for a WebSocket. Their connections no longer count as
+   * clients, and stay open after `close`. Default: the port ignores `Upgrade`.
+   */
+  readonly serveWebSocket?: UpgradeHandler | undefined;
   /**
    * Whether `@hono/node-server` replaces the global `Request` and `Response`
    * with its faster ones. @default {true}
@@ -144,6 +157,21 @@ export async function listen(
   const handshakes = tls && new TlsHandshakes(tls, clientCa);
   const distrusts = new WeakMap<Socket, string>();
   const http = createHttpServer(fetch, { ...options, connections, distrusts });
+  const { serveWebSocket } = options;
+  if (serveWebSocket !== undefined) {
+    http.on("upgrade", (request: IncomingMessage, socket: Socket, head) => {
+      // The upgrade must not overtake the responses to pipelined requests.
+      if (!connections.isIdle(socket) || distrusts.has(socket)) {
+        return void socket.destroy();
+      }
+      if (wantsWebSocket(request)) {
+        connections.forget(socket);
+        return serveWebSocket(request, socket, head);
+      }
+      socket.unshift(Buffer.concat([withoutUpgrade(request), head]));
+      http.emit("connection", socket);
+    });
+  }
   const serve = (socket: Socket) => {
     if (serveHttp2 === undefined) return void http.emit("connection", socket);
     detectHttpVersion(socket, (version) => {
@@ -157,8 +185,9 @@ export async function listen(
     connections.add(socket);
     return !socket.destroyed;
   };
-  // TLS and HTTP/2 have to see a connection before `node:http` gets it.
-  const isPlain = handshakes === undefined && serveHttp2 === undefined;
+  // TLS and HTTP/2 have to see a connection before `node:http` gets it, and a
+  // declined upgrade passes it to `node:http` a second time.
+  const isPlain = (handshakes ?? serveHttp2 ?? serveWebSocket) === undefined;
   const listener = isPlain ? http : createTcpServer(SOCKET_OPTIONS);
   if (!isPlain) allowKeepAlive(http);
   let acceptedCount = 0;
@@ -213,11 +242,13 @@ export async function listen(
 
 function createHttpServer(
   fetch: FetchHandler,
-  { connections, distrusts, overrideGlobalObjects = true }: HttpOptions & {
-    readonly connections: Connections;
-    /** Why the certificate of a connection is refused. */
-    readonly distrusts: WeakMap<Socket, string>;
-  },
+  { connections, distrusts, overrideGlobalObjects = true, serveWebSocket }:
+    & HttpOptions
+    & {
+      readonly connections: Connections;
+      /** Why the certificate of a connection is refused. */
+      readonly distrusts: WeakMap<Socket, string>;
+    },
 ): Server {
   /** The original request targets that `normalize` has changed. */
   const targets = new WeakMap<IncomingMessage, string | undefined>();
@@ -262,7 +293,11 @@ function createHttpServer(
   };
   // `Connections` has the time limits for headers, and the handler for bodies.
   const times = { keepAliveTimeout: 0, requestTimeout: 0 };
-  const server = createServer({ ...SOCKET_OPTIONS, ...times }, serve);
+  const upgrades = serveWebSocket && { shouldUpgradeCallback: wantsWebSocket };
+  const server = createServer(
+    { ...SOCKET_OPTIONS, ...times, ...upgrades },
+    serve,
+  );
   // Send "100 Continue" only when a handler reads the body. If the request is
   // refused before that, the client does not send its body.
   server.on("checkContinue", (incoming, outgoing) => {
@@ -275,6 +310,30 @@ function createHttpServer(
   // empty 417 response.
   server.on("checkExpectation", serve);
   return server;
+}
+
+function wantsWebSocket({ headers }: IncomingMessage): boolean {
+  return headers.upgrade?.toLowerCase() === "websocket";
+}
+
+/**
+ * Encodes the head of a request without its offer to upgrade. Clients such as
+ * Java's offer HTTP/2 in ordinary requests, and Node 20 has no
+ * `shouldUpgradeCallback` to decline that.
+ */
+function withoutUpgrade(request: IncomingMessage): Buffer {
+  const { httpVersion, method, rawHeaders, url } = request;
+  const lines = rawHeaders.flatMap((name, at) =>
+    at % 2 === 1 || name.toLowerCase() === "upgrade"
+      ? []
+      : `${name}: ${rawHeaders[at + 1]}\r\n`
+  );
+  const start = `${method} ${url} HTTP/${httpVersion}\r\n`;
+  // Closing keeps a client from making the server parse one socket many times.
+  return Buffer.from(
+    `${start}${lines.join("")}Connection: close\r\n\r\n`,
+    "latin1",
+  );
 }
 
 /** Rewrites the valid forms of a request that `@hono/node-server` refuses. */

@@ -149,7 +149,7 @@ function memberEnvironment(): Record<string, string | undefined> {
 function serveArguments(id: number, config: ClusterConfig): string[] {
   const members: string[] = [];
   for (let peer = 1; peer <= CLUSTER_SIZE; peer += 1) {
-    members.push(`${peer}=127.0.0.1:${config["raft-port"] + peer - 1}`);
+    members.push(`${peer}=${raftAddress(peer, config)}`);
   }
   return [
     "serve",
@@ -160,16 +160,28 @@ function serveArguments(id: number, config: ClusterConfig): string[] {
     "--etcd",
     `127.0.0.1:${config["etcd-port"] + id - 1}`,
     "--raft",
-    `127.0.0.1:${config["raft-port"] + id - 1}`,
+    raftAddress(id, config),
     "--data",
     join(config.data, `member-${id}`),
     "--members",
     members.join(","),
     ...sharedArguments(config),
+    // Only this host can reach the members.
+    ...config.transport === "websocket" && config["secret-file"] === undefined
+      ? ["--insecure"]
+      : [],
     // Stop serving immediately, because all members stop together.
     "--drain",
     "0",
   ];
+}
+
+function raftAddress(id: number, config: ClusterConfig): string {
+  if (config.transport !== "websocket") {
+    return `127.0.0.1:${config["raft-port"] + id - 1}`;
+  }
+  const scheme = config["http-tls-cert"] === undefined ? "ws" : "wss";
+  return `${scheme}://127.0.0.1:${config["http-port"] + id - 1}/raft`;
 }
 
 function sharedArguments(config: ClusterConfig): string[] {

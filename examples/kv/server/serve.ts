@@ -46,7 +46,7 @@ import {
 import { FIRST_GROUP } from "../http/group_stores.ts";
 import { httpHostsOf } from "./certificate.ts";
 import { MemberStorage } from "./member_storage.ts";
-import { listen } from "../http/listen.ts";
+import { listen, type UpgradeHandler } from "../http/listen.ts";
 import type { Log } from "../util/log.ts";
 import {
   type ProcessIo,
@@ -60,6 +60,7 @@ import {
   isUnreachable,
   refuseInsecure,
 } from "./reachability.ts";
+import { webSocketTransport } from "./websocket.ts";
 
 /** Ticks without a request after which a group pauses its heartbeats. */
 const SLEEP_TICKS = 20;
@@ -127,7 +128,11 @@ export async function serve(
     httpHostsOf(config),
   );
   await credentials.readChanged();
-  const transport = makeTransport(config, credentials, shares.peers);
+  const { serveWebSocket, transport } = makeTransport(
+    config,
+    credentials,
+    shares.peers,
+  );
   setInterval(credentials.readChanged, CHECK_FILES_MS).unref();
   const app = new KvApp({
     timeoutMs: config.timeout,
@@ -148,6 +153,7 @@ export async function serve(
     clientCa: credentials.clientCa,
     maxConnections: shares.clients,
     maxWaiting: shares.waiting,
+    serveWebSocket,
   }).catch((error) => {
     const where = formatHostPort(config.http);
     const message = `Cannot listen on ${where} for HTTP: ${messageOf(error)}`;
@@ -449,22 +455,22 @@ async function startMember(
  */
 function makeTransport(
   config: ServeConfig,
-  { secret, tls }: Credentials,
+  { ca, secret, tls }: Credentials,
   files: number,
-): Transport {
-  const options = {
-    tls,
+): { transport: Transport; serveWebSocket?: UpgradeHandler } {
+  const shared = {
     ...secret && { secret },
     insecure: config.insecure,
-    listen: config["raft-listen"],
     maxInbound: Math.floor(files * 2 / 3),
     maxHalfOpen: Math.min(Math.floor(files / 3), 64),
   };
+  if (config.transport === "websocket") return webSocketTransport(shared, ca);
+  const options = { ...shared, tls, listen: config["raft-listen"] };
   const transport = config.transport === "tcp"
     ? new TcpTransport(options)
     : new HttpTransport(options);
   if (tls !== undefined || secret !== undefined || config.insecure) {
-    return transport;
+    return { transport };
   }
   // The address may come from the data directory, so it is not known earlier.
   const start = transport.start.bind(transport);
@@ -472,7 +478,7 @@ function makeTransport(
     await refuseInsecure(config["raft-listen"] ?? identity.address);
     await start(identity, handler);
   };
-  return transport;
+  return { transport };
 }
 
 function startError(error: unknown, config: ServeConfig): ExitError {

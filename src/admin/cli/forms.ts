@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { isWebSocketUrl } from "../../util/websocket_url.ts";
 import { usage } from "./exit.ts";
 
 /** Says whether a text has a form, and describes the form for an error. */
@@ -30,19 +31,19 @@ const FORMS: Readonly<Partial<Record<string, Form>>> = {
     (text) => /^\d{1,9}(ms|s|m)?$/.test(text),
     "a time such as 10s or 500ms",
   ],
-  "HOST:PORT": [isAddress, "HOST:PORT"],
+  "HOST:PORT": [isPeer, "HOST:PORT"],
   MEMBER: [isMember, "the id of a member, or its address as HOST:PORT"],
   "MEMBER=HOST:PORT": [
     (text) => isAssignment(text, isMember),
     "a member and its new address, such as 4=10.0.0.5:9001",
   ],
   "[ID=]HOST:PORT": [
-    (text) => isAddress(text) || isAssignment(text, isId),
+    (text) => isPeer(text) || isAssignment(text, isId),
     "HOST:PORT or ID=HOST:PORT",
   ],
   "[ID=]HOST:PORT,…": [
     (text) =>
-      text.split(",").every(isAddress) ||
+      text.split(",").every(isPeer) ||
       text.split(",").every((item) => isAssignment(item, isId)),
     "HOST:PORT,HOST:PORT,… or ID=HOST:PORT,ID=HOST:PORT,…",
   ],
@@ -94,11 +95,16 @@ export function isAddress(text: string): boolean {
   return port >= 1 && port <= 65_535;
 }
 
+/** Returns true for the address of a member, with any transport. */
+function isPeer(text: string): boolean {
+  return isAddress(text) || isWebSocketUrl(text) && !/[,=]/.test(text);
+}
+
 function isMember(text: string): boolean {
-  return isId(text) || isAddress(text);
+  return isId(text) || isPeer(text);
 }
 
 function isAssignment(text: string, isName: (text: string) => boolean) {
   const [name = "", address = "", ...rest] = text.split("=");
-  return isName(name) && isAddress(address) && rest.length === 0;
+  return isName(name) && isPeer(address) && rest.length === 0;
 }

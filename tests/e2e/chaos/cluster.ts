@@ -11,17 +11,29 @@ import process from "node:process";
 import { eachLine } from "../../../examples/kv/server/launcher.ts";
 import { HOSTS } from "../../support/certificates.ts";
 import type { Network } from "./network.ts";
+import { startNginx } from "./nginx.ts";
 import type { Program } from "./program.ts";
 import { until, withTimeout } from "../../support/waiting.ts";
 import { freePorts } from "../../support/ports.ts";
 import { sendSignal } from "../../support/processes.ts";
 
+/** The values of `--transport`. */
+export type TransportName = "tcp" | "http" | "websocket";
+
+/** Returns true if `text` is a {@linkcode TransportName}. */
+export function isTransport(text: string): text is TransportName {
+  return ["tcp", "http", "websocket"].includes(text);
+}
+
 /** What the members run, and how they are connected. */
 export interface MemberOptions {
   /** The program of all members, or an array with the program of each one. */
   readonly program: Program | readonly Program[];
-  readonly transport: "tcp" | "http";
-  /** True for mutual TLS between the members. Default: no TLS. */
+  readonly transport: TransportName;
+  /**
+   * True for mutual TLS between the members. With WebSockets, they connect
+   * through nginx with TLS and use a secret instead. Default: no TLS.
+   */
   readonly hasTls?: boolean | undefined;
 }
 
@@ -68,6 +80,7 @@ export class ProcessCluster {
   readonly #options: ClusterOptions;
   readonly #ports: readonly number[];
   readonly #running = new Map<number, Running>();
+  #killProxy: (() => Promise<void>) | undefined;
   #removed = false;
 
   /** Needs two free ports per member; see {@linkcode freePorts}. */
@@ -77,6 +90,7 @@ export class ProcessCluster {
     this.ids = Array.from({ length: options.size }, (_, i) => i + 1);
     this.directory = mkdtempSync(join(tmpdir(), "balsa-kv-"));
     if (options.hasTls !== true) return;
+    writeFileSync(join(this.directory, "secret"), crypto.randomUUID());
     for (const [name, pem] of Object.entries(HOSTS.host)) {
       writeFileSync(join(this.directory, name), pem);
     }
@@ -99,7 +113,23 @@ export class ProcessCluster {
 
   /** The address of a member for other members. */
   raftAddress(id: number): string {
-    return `${this.#host(id)}:${this.#ports[this.#options.size + id - 1]}`;
+    if (this.#options.transport !== "websocket") return this.#raftPort(id);
+    return this.hasProxy
+      ? `wss://${this.#raftPort(1)}/${id}/raft`
+      : `${this.url(id).replace("http", "ws")}/raft`;
+  }
+
+  /** True if the members reach each other through nginx. */
+  get hasProxy(): boolean {
+    const { hasTls = false, transport } = this.#options;
+    return hasTls && transport === "websocket";
+  }
+
+  /** Kills nginx if it is running, and starts it. */
+  async restartProxy(): Promise<void> {
+    await this.#killProxy?.();
+    const urls = this.ids.map((id) => this.url(id));
+    this.#killProxy = await startNginx(this.directory, this.#raftPort(1), urls);
   }
 
   /** The data directory of a member. */
@@ -126,7 +156,12 @@ export class ProcessCluster {
       "--members",
       this.ids.map((member) => `${member}=${this.raftAddress(member)}`).join(),
       ...["--transport", this.#options.transport],
-      ...(this.#options.hasTls === true
+      ...(this.hasProxy
+        ? [...["--ca", join(this.directory, "ca")], ...[
+          "--secret-file",
+          join(this.directory, "secret"),
+        ]]
+        : this.#options.hasTls === true
         ? Object.keys(HOSTS.host).flatMap((name) => [
           `--tls-${name}`,
           join(this.directory, name),
@@ -190,6 +225,9 @@ export class ProcessCluster {
 
   /** Starts all members that are not running. */
   async startAll(): Promise<void> {
+    if (this.hasProxy && this.#killProxy === undefined) {
+      await this.restartProxy();
+    }
     const down = this.ids.filter((id) => !this.#running.has(id));
     await Promise.all(down.map((id) => this.start(id)));
   }
@@ -294,7 +332,12 @@ export class ProcessCluster {
   async remove(): Promise<void> {
     this.#removed = true;
     await this.signal(this.live, "SIGKILL");
+    await this.#killProxy?.();
     rmSync(this.directory, { recursive: true, force: true, maxRetries: 3 });
+  }
+
+  #raftPort(id: number): string {
+    return `${this.#host(id)}:${this.#ports[this.#options.size + id - 1]}`;
   }
 
   #host(id: number): string {

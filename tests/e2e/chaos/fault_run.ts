@@ -15,6 +15,7 @@ import {
   type Fault,
   NETWORK_FAULTS,
   PROCESS_FAULTS,
+  PROXY_FAULT,
   type Stage,
 } from "./faults.ts";
 import { isSandboxed, Network } from "./network.ts";
@@ -156,9 +157,10 @@ async function orAborted<T>(
 
 /** Returns the faults that are possible on this system. */
 async function chooseFaults(
-  { network, options }: Run,
+  { cluster, network, options }: Run,
 ): Promise<Fault[]> {
   const faults = [...PROCESS_FAULTS];
+  if (cluster.hasProxy) faults.push(PROXY_FAULT);
   if (network !== undefined) {
     faults.push(DISK_FAULT);
     for (const fault of [...NETWORK_FAULTS, DELAY_FAULT]) {

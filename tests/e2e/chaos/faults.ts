@@ -209,6 +209,17 @@ export const PROCESS_FAULTS: readonly Fault[] = [
   },
 ];
 
+/** Breaks all connections between the members at once. Needs a proxy. */
+export const PROXY_FAULT: Fault = {
+  name: "the proxy is killed",
+  holdMs: 0,
+  keepsLeader: false,
+  async begin({ cluster }) {
+    await cluster.restartProxy();
+    return { sinceMs: performance.now(), end() {} };
+  },
+};
+
 /** A full disk. Each member needs a small file system of its own. */
 export const DISK_FAULT: Fault = {
   name: "the disk of the leader is full",

@@ -7,16 +7,21 @@
  */
 import { parseArgs } from "node:util";
 import process from "node:process";
+import { isTransport } from "./cluster.ts";
 import { runFaults } from "./fault_run.ts";
 import { isSandboxed, runInSandbox, sandboxProblem } from "./network.ts";
+import { hasNginx } from "./nginx.ts";
 import { buildProgram, isForm } from "./program.ts";
 
 const USAGE = `deno task chaos [--network] [--faults WORDS,WORDS]
   [--runtime deno|bun|node|exe|mixed]
-  [--transport tcp|http] [--tls] [--seconds N] [--seed N] [--clients N] [--busy]
+  [--transport tcp|http|websocket] [--tls]
+  [--seconds N] [--seed N] [--clients N] [--busy]
 
 With --runtime mixed, each member runs on another runtime. --tls turns on mutual
-TLS between the members. --busy is for a machine that also runs other programs:
+TLS between the members. With websocket, it puts nginx with TLS between them
+instead, and cannot be combined with --network.
+--busy is for a machine that also runs other programs:
 elections and slow writes do not fail the run.`;
 
 /** The runtimes of members 1 to 3 with `--runtime mixed`. */
@@ -38,12 +43,17 @@ async function main(): Promise<number> {
     },
   });
   const { runtime, transport } = values;
+  const hasProxy = transport === "websocket" && values.tls;
   if (
     values.help || !(runtime === "mixed" || isForm(runtime)) ||
-    (transport !== "tcp" && transport !== "http")
+    !isTransport(transport) || (hasProxy && values.network)
   ) {
     console.error(USAGE);
     return values.help ? 0 : 2;
+  }
+  if (hasProxy && !hasNginx()) {
+    console.log("skipped: WebSockets through a proxy: nginx is not installed");
+    return 0;
   }
   // Also build the program before the sandbox starts. In the sandbox, `npx` cannot
   // download Bun.
@@ -62,7 +72,11 @@ async function main(): Promise<number> {
   }
   const start = performance.now();
   const seed = count(values.seed, "seed");
-  const security = values.tls ? " with TLS" : "";
+  const security = hasProxy
+    ? " through nginx with TLS"
+    : values.tls
+    ? " with TLS"
+    : "";
   console.log(
     `runtime ${runtime}, transport ${transport}${security}, seed ${seed}`,
   );

@@ -6,7 +6,7 @@
  */
 import { run } from "../../examples/kv/support/run_client.ts";
 import { Connection, NotSeen } from "../kv/balancer.ts";
-import { ProcessCluster } from "./cluster.ts";
+import { ProcessCluster, type TransportName } from "./cluster.ts";
 import type { Program } from "./program.ts";
 import { sleep } from "../../support/waiting.ts";
 
@@ -19,7 +19,7 @@ export interface RollingOptions {
   readonly program: Program;
   /** What the members run before their restart. Default: the same. */
   readonly before?: Program | undefined;
-  readonly transport: "tcp" | "http";
+  readonly transport: TransportName;
   /** Additional flags for `serve`. */
   readonly flags?: readonly string[] | undefined;
   readonly clients: number;

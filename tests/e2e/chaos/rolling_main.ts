@@ -7,6 +7,7 @@
  * @module
  */
 import { parseArgs } from "node:util";
+import { isTransport } from "./cluster.ts";
 import process from "node:process";
 import { buildProgram, buildRelease, isForm } from "./program.ts";
 import { describeTimes, percentile, runRolling } from "./rolling.ts";
@@ -15,7 +16,7 @@ import { describeTimes, percentile, runRolling } from "./rolling.ts";
 const LIMIT_MS = 250;
 
 const USAGE = `deno task rolling [--from COMMIT]
-  [--runtime deno|bun|node] [--transport tcp|http] [--clients N]
+  [--runtime deno|bun|node] [--transport tcp|http|websocket] [--clients N]
   [--pause MS] [--requests-between N]`;
 
 async function main(): Promise<number> {
@@ -32,7 +33,7 @@ async function main(): Promise<number> {
   });
   const { from, runtime, transport } = values;
   const isKnown = isForm(runtime) && runtime !== "exe" &&
-    (transport === "tcp" || transport === "http");
+    isTransport(transport);
   if (values.help || !isKnown) {
     console.error(USAGE);
     return values.help ? 0 : 2;

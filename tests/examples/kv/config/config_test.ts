@@ -320,7 +320,10 @@ describe("readServeConfig()", () => {
     [{ raft: "%:9001" }, "Cannot use --raft"],
     [{ "host-names": "a:80" }, "Cannot use --host-names"],
     [{ data: "" }, "Cannot use --data"],
-    [{ transport: "udp" }, `--transport: it is "udp", expected tcp or http`],
+    [
+      { transport: "udp" },
+      `--transport: it is "udp", expected one of tcp, http, websocket`,
+    ],
     [{ timeout: "soon" }, `Cannot use --timeout: it is "soon"`],
     [{ timeout: "5" }, `Cannot use --timeout: it is "5", expected a time`],
     [{ timeout: "11m" }, "Cannot use --timeout"],
@@ -481,4 +484,53 @@ describe("parseHostPort()", () => {
       assertEquals(parseHostPort(text), undefined);
     });
   }
+});
+
+describe("--transport websocket", () => {
+  const url = "wss://a.example/raft";
+  const base = { transport: "websocket", id: "1", members: `1=${url}` };
+  const read = (flags: Record<string, string>) =>
+    readServeConfig(sources({ ...base, ...flags }));
+
+  it("needs a secret, or --insecure on a server without tokens", () => {
+    assertEquals(read({ "secret-file": "s", "token-file": "t" }).raft, url);
+    assertEquals(read({ insecure: "true" }).raft, url);
+    assertUsage(() => read({}), "without --secret-file");
+    for (const name of ["token-file", "admin-token-file"]) {
+      assertUsage(
+        () => read({ insecure: "true", [name]: "t" }),
+        "without --secret-file",
+      );
+    }
+  });
+
+  it("is the only transport with URLs, and has no other addresses", () => {
+    assertUsage(() => read({ members: MEMBERS }), "expected a ws://");
+    assertUsage(
+      () => read({ transport: "tcp" }),
+      "needs --transport websocket",
+    );
+    for (
+      const raft of ["ws://0.0.0.0:1", "ws://a:0", "ws://u:p@a", "https://a"]
+    ) {
+      assertUsage(() => read({ raft }), "Cannot use --raft");
+    }
+  });
+
+  it("refuses the settings that cannot work with it", () => {
+    const flags = {
+      "raft-listen": "a:1",
+      "tls-cert": "f",
+      "client-ca": "f",
+      expect: "3",
+    };
+    for (const [name, value] of Object.entries(flags)) {
+      assertUsage(() => read({ [name]: value }), `--${name} with --transport`);
+    }
+    const launcher = sources({ transport: "websocket", "raft-port": "9001" });
+    assertUsage(
+      () => readClusterConfig(launcher),
+      "--raft-port with --transport",
+    );
+  });
 });

@@ -1,0 +1,59 @@
+/**
+ * Connects the members over WebSockets on their HTTP ports. The package `ws`
+ * works with `node:http` on every runtime, and limits the size of messages.
+ *
+ * @module
+ */
+import {
+  MAX_MESSAGE_BYTES,
+  WebSocketTransport,
+  type WebSocketTransportOptions,
+} from "@balsa/raft/transports/websocket";
+// @ts-types="@types/ws"
+import { WebSocket, WebSocketServer } from "ws";
+import type { UpgradeHandler } from "../http/listen.ts";
+import { formatHostPort } from "../util/address.ts";
+
+const SOCKET_OPTIONS = {
+  maxPayload: MAX_MESSAGE_BYTES,
+  // Each piece of a message costs more memory than its bytes.
+  maxFragments: 1_024,
+  maxBufferedChunks: 1_024,
+  perMessageDeflate: false,
+  // No limit counts a closing socket, so do not wait long for its peer.
+  closeTimeout: 1_000,
+};
+
+/**
+ * Creates the transport, and the handler that the HTTP port needs for it.
+ *
+ * @param ca Returns the authorities for `wss:` URLs. Default: those of the system.
+ */
+export function webSocketTransport(
+  options: WebSocketTransportOptions,
+  ca: (() => string) | undefined,
+): { transport: WebSocketTransport; serveWebSocket: UpgradeHandler } {
+  const transport = new WebSocketTransport({
+    ...options,
+    connect: (url) => new WebSocket(url, { ...SOCKET_OPTIONS, ca: ca?.() }),
+  });
+  const server = new WebSocketServer({
+    ...SOCKET_OPTIONS,
+    noServer: true,
+    clientTracking: false,
+  });
+  return {
+    transport,
+    // Every path is accepted, because a proxy may rewrite it. The hello of the
+    // peer names the address that it has dialled.
+    serveWebSocket(request, socket, head) {
+      const { remoteAddress: host = "unknown", remotePort: port = 0 } = socket;
+      server.handleUpgrade(request, socket, head, (accepted) => {
+        transport.accept(accepted, {
+          origin: request.headers.origin,
+          remote: formatHostPort({ host, port }),
+        });
+      });
+    },
+  };
+}

@@ -1,0 +1,16 @@
+/**
+ * The addresses of the WebSocket transport, as operators write them.
+ *
+ * @module
+ */
+
+/** URL parsers turn the other spellings, such as `0`, into these. */
+const WILDCARDS: readonly string[] = ["0.0.0.0", "[::]", "[::ffff:0:0]"];
+
+/** Returns true for a `ws:` or `wss:` URL without credentials that peers can dial. */
+export function isWebSocketUrl(text: string): boolean {
+  if (!/^wss?:\/\/[^\s#]+$/.test(text) || !URL.canParse(text)) return false;
+  const { hostname, password, port, username } = new URL(text);
+  return username + password === "" && port !== "0" &&
+    !WILDCARDS.includes(hostname);
+}
