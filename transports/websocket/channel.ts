@@ -6,7 +6,9 @@
  * Every message is binary: new credit for the peer in 4 bytes, big-endian,
  * followed by up to 64 KiB of data. A message with data costs the length of the
  * data plus 256. Each side starts with a credit of 16 KiB, and never has more
- * than 2 MiB. A message without data is free, and must grant at least 4 KiB.
+ * than 2 MiB. A message without data is free, and must grant at least 256. The
+ * highest bit of the header is not credit: it asks the peer to return credit
+ * immediately.
  *
  * @module
  */
@@ -22,7 +24,7 @@ const MESSAGE_COST = 256;
 const FIRST_WINDOW = 16 << 10;
 /** Allows 20 MB/s with a round trip of 100 ms. */
 const FULL_WINDOW = 2 << 20;
-const LEAST_GRANT = FIRST_WINDOW / 4;
+const QUICK_ACK = 2 ** 31;
 
 const CONNECTING = 0;
 const OPEN = 1;
@@ -77,6 +79,9 @@ export class WebSocketChannel implements ByteChannel {
   #isDestroyed = false;
   /** True for an inbound socket until its handshake has succeeded. */
   #isStranger = true;
+  /** {@linkcode QUICK_ACK} or 0. */
+  #flags = 0;
+  #peerNeedsQuickAck = false;
   #wakeReader: (() => void) | undefined;
   #wakeWriter: (() => void) | undefined;
 
@@ -99,6 +104,7 @@ export class WebSocketChannel implements ByteChannel {
   /** Resolves when an outbound socket is open. Rejects if it closes before. */
   async opened(): Promise<void> {
     this.#isStranger = false;
+    if (usesNagle(this.#socket)) this.#flags = QUICK_ACK;
     while (this.#mustWait()) await this.#writable();
     if (this.#ended !== undefined) throw this.#ended;
   }
@@ -115,7 +121,9 @@ export class WebSocketChannel implements ByteChannel {
       const data = this.#unread.shift();
       if (data !== undefined) {
         this.#owed += data.length + MESSAGE_COST;
-        if (this.#owed >= this.#window / 4) this.#send(NOTHING);
+        if (this.#peerNeedsQuickAck || this.#owed >= this.#window / 4) {
+          this.#send(NOTHING);
+        }
         return data;
       }
       if (this.#ended !== undefined) return null;
@@ -166,7 +174,7 @@ export class WebSocketChannel implements ByteChannel {
       return this.#refuse("malformedFrame", "it grants credit for unsent data");
     }
     const message = new Uint8Array(HEADER_BYTES + data.length);
-    new DataView(message.buffer).setUint32(0, this.#owed);
+    new DataView(message.buffer).setUint32(0, this.#flags + this.#owed);
     message.set(data, HEADER_BYTES);
     this.#peerCredit += this.#owed;
     this.#owed = 0;
@@ -185,8 +193,10 @@ export class WebSocketChannel implements ByteChannel {
       return this.#refuse("malformedFrame", "it is text or has no header");
     }
     const data = message.subarray(HEADER_BYTES);
-    const grant = readLength(message, 0);
-    const isUseless = data.length === 0 && grant < LEAST_GRANT;
+    const header = readLength(message, 0);
+    const grant = header % QUICK_ACK;
+    this.#peerNeedsQuickAck = header >= QUICK_ACK;
+    const isUseless = data.length === 0 && grant < MESSAGE_COST;
     if (isUseless || this.#credit + grant > FULL_WINDOW) {
       return this.#refuse("malformedFrame", `it grants a credit of ${grant}`);
     }
@@ -229,6 +239,15 @@ export class WebSocketChannel implements ByteChannel {
       // Workers throw if the socket is closed already.
     }
   }
+}
+
+/**
+ * Deno's client cannot turn off Nagle's algorithm, so it holds back a message
+ * until TCP has acknowledged the previous one. The peer's operating system delays
+ * this by 40 ms, unless the peer sends something.
+ */
+function usesNagle(socket: WebSocketLike): boolean {
+  return "Deno" in globalThis && socket instanceof WebSocket;
 }
 
 function bytesOf(content: unknown): Uint8Array | undefined {

@@ -71,6 +71,16 @@ describe("WebSocketChannel", () => {
     await writing;
   });
 
+  it("returns the credit for a small message only if the peer asks for that", async () => {
+    const socket = new Socket();
+    const channel = new WebSocketChannel(socket, "a");
+    for (const [header, sentBytes] of [[0, 0], [2 ** 31, 4]] as const) {
+      socket.arrive(messageOf(header, 1));
+      await channel.read();
+      assertEquals(socket.sentBytes, sentBytes);
+    }
+  });
+
   const ATTACKS: [string, unknown, number, string][] = [
     ["text", "hello", 1, "malformedFrame"],
     ["a message without a header", new ArrayBuffer(3), 1, "malformedFrame"],
