@@ -84,7 +84,7 @@ export class Search {
         await sleep(pauseMs, { clock: engine.clock, signal });
       }
     } finally {
-      engine.waiting.delete(group);
+      engine.endWaiting(group);
     }
   }
 

@@ -96,10 +96,16 @@ export class HostEventLog {
   /** Cancels the warnings that are not due yet. */
   close(): void {
     this.#isClosed = true;
-    const timers = [...this.#outages.values()].map(({ timer }) => timer);
-    for (const timer of [...timers, this.#waitTimer]) {
+    this.cancelReminder();
+    for (const { timer } of this.#outages.values()) {
       if (timer !== null) this.#clock.clearTimer(timer);
     }
+  }
+
+  /** Called when no group waits any more. The timer would delay hibernation. */
+  cancelReminder(): void {
+    if (this.#waitTimer !== null) this.#clock.clearTimer(this.#waitTimer);
+    this.#waitTimer = null;
   }
 
   #peer(address: string, state: PeerState): void {

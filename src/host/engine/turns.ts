@@ -307,6 +307,12 @@ export class HostEngine implements TransportHandler {
     this.events.emit({ type: "waiting", ...waiting });
   }
 
+  /** Withdraws the report of {@linkcode noteWaiting}. */
+  endWaiting(group: GroupId): void {
+    this.waiting.delete(group);
+    if (this.waiting.size === 0) this.#eventLog.cancelReminder();
+  }
+
   /** Returns the events that a new subscriber receives first. */
   #current(): HostEvent[] {
     return [

@@ -1,0 +1,111 @@
+/** Checks what a Worker refuses before it contacts any object. */
+import { describe, it } from "node:test";
+import { assertEquals, assertRejects, assertThrows } from "@std/assert";
+import * as z from "zod";
+import { defineMachine, RaftError } from "../../mod.ts";
+import { durableGroup, durableWitness } from "../../src/edge/mod.ts";
+import { assertMentions } from "../support/messages.ts";
+
+const machine = defineMachine({
+  state: { total: 0 },
+  commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
+});
+const GROUP = { machine, members: ["weur", "enam", "wnam"] };
+const secret = "s".repeat(32);
+const WITNESS = { address: "wss://w.example/raft", role: "witness" } as const;
+const SERVERS = ["wss://a.example/raft", "wss://b.example/raft"];
+
+/** Each object responds with its name and its location hint. */
+const env = {
+  MEMBER: {
+    idFromName: (name: string) => name,
+    get: (name: string, options: object) => ({
+      fetch: () => Response.json({ name, ...options }),
+    }),
+  },
+};
+const upgrade = (url: string) =>
+  new Request(url, { headers: { upgrade: "websocket" } });
+
+describe("durableGroup", () => {
+  const mistakes: [string, object, string][] = [
+    ["lease reads", { tuning: { leaseReads: true } }, "leaseReads"],
+    ["a shared machine", { machine: machine() }, "its own machine"],
+    ["an unknown region", { members: ["europe"] }, "weur"],
+    ["a repeated name", { members: ["weur", "weur"] }, "weur-2"],
+    [
+      "a server that cannot connect back",
+      { members: ["weur", ...SERVERS] },
+      "url",
+    ],
+    ["a public URL without a secret", { url: "wss://w.example" }, "secret"],
+    ["a missing binding", { binding: "COUNTER" }, "env.COUNTER"],
+    ["a misplaced option", { timeoutMs: 5 }, "limits.timeoutMs"],
+  ];
+  for (const [name, options, fact] of mistakes) {
+    it(`refuses ${name}`, () => {
+      const { message } = assertThrows(
+        () => durableGroup({ ...GROUP, ...options }).connect(env),
+        Error,
+      );
+      assertMentions(message, fact);
+    });
+  }
+
+  it("refuses half of a command's identity, and input that is not plain data", async () => {
+    const { commands } = durableGroup(GROUP).connect(env);
+    await assertRejects(() => commands.add(1, { sequence: 1 }), TypeError);
+    await assertRejects(() => commands.add(1, { client: "c" }), TypeError);
+    const { code, outcome } = await assertRejects(
+      () => commands.add(Object(() => 1)),
+      RaftError,
+    );
+    assertEquals([code, outcome], ["invalidCommand", "notAppended"]);
+  });
+
+  it("passes on only the sockets for listed objects", async () => {
+    const { fetch } = durableGroup({
+      ...GROUP,
+      members: ["weur-2", ...SERVERS],
+      secret,
+      url: "wss://w.example/raft",
+    });
+    const response = await fetch(upgrade("https://w.example/raft/weur-2"), env);
+    assertEquals(await response.json(), {
+      name: "weur-2",
+      locationHint: "weur",
+    });
+    assertEquals(
+      (await fetch(upgrade("https://w.example/raft/weur-3"), env)).status,
+      404,
+    );
+    assertEquals(
+      (await fetch(new Request("https://w.example/raft/weur-2"), env)).status,
+      426,
+    );
+    assertEquals(
+      (await durableGroup(GROUP).fetch(upgrade("https://w.example/weur"), env))
+        .status,
+      404,
+    );
+  });
+});
+
+describe("durableWitness", () => {
+  const open = (options: object) =>
+    durableWitness({ secret, members: [...SERVERS, WITNESS], ...options })
+      .fetch(upgrade("https://w.example/raft"), env);
+
+  it("needs a secret and its entry in members", async () => {
+    await assertRejects(() => open({ secret: undefined }), TypeError, "secret");
+    await assertRejects(() => open({ members: SERVERS }), RangeError, "role");
+  });
+
+  it("has one object for each deployment", async () => {
+    const response = await open({ deployment: "restored", locationHint: "oc" });
+    assertEquals(await response.json(), {
+      name: `restored ${WITNESS.address}`,
+      locationHint: "oc",
+    });
+  });
+});
