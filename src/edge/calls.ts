@@ -101,11 +101,14 @@ export function asRetryable(
   error: unknown,
   outcome?: ProposalOutcome,
 ): unknown {
-  if (!isRaftError(error)) return error;
-  const code = error.retryable ? error.code : "stopped";
-  return new RaftError(code, error.message, {
-    outcome: outcome ?? error.outcome,
-  });
+  // Wrong options are wrong on every member.
+  if (error instanceof TypeError || error instanceof RangeError) return error;
+  const known = isRaftError(error) ? error : undefined;
+  return new RaftError(
+    known?.retryable ? known.code : "stopped",
+    messageOf(error),
+    { outcome: outcome ?? known?.outcome },
+  );
 }
 
 /** Returns the encoded {@linkcode CallResult} for an error. */

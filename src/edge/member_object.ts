@@ -31,6 +31,7 @@ import {
   socketOf,
   upgrade,
 } from "./platform.ts";
+import { REGISTRY_URL, serveRegistry, startRegistered } from "./registry.ts";
 import type { Settings } from "./settings.ts";
 
 /** Milliseconds before a failed member or a failed `whileLeading` runs again. */
@@ -69,6 +70,9 @@ export class MemberObject<Group> {
   }
 
   async fetch(request: Request): Promise<Response> {
+    if (request.url === REGISTRY_URL) {
+      return await serveRegistry(request, this.#state);
+    }
     // A Worker that passes on public requests must not expose the member.
     if (request.url !== OBJECT_URL) {
       return new Response("Use connect() or fetch() of the group\n", {
@@ -148,19 +152,32 @@ export class MemberObject<Group> {
 
   async #start(transport: WebSocketTransport): Promise<AnyGroup> {
     const { id, storage } = this.#state;
-    const { machine, member, objectAt, objects } = this.#settings;
+    const { machine, member, objectAt, objects, registry } = this.#settings;
     const address = objects.find((it) => `${objectAt(it)?.id}` === `${id}`);
     await this.#alarm;
-    return await startCustomMember({
-      ...member,
+    const start = (changes: Settings["member"] = {}) =>
+      startCustomMember({
+        ...member,
+        ...changes,
+        address,
+        machine: machine?.(),
+        storage: new KvStorage({ open: () => useDurableObjectKv(storage) }),
+        transport,
+        clock: this.#clock,
+      });
+    // An object that is no longer listed keeps its stored address and its vote.
+    if (address === undefined) return await start({ members: undefined });
+    if (registry === undefined) return await start();
+    return await startRegistered(
+      registry.stub(),
+      this.#state,
       address,
-      // An object that is no longer listed keeps its stored address and its vote.
-      members: address === undefined ? undefined : member.members,
-      machine: machine?.(),
-      storage: new KvStorage({ open: () => useDurableObjectKv(storage) }),
-      transport,
-      clock: this.#clock,
-    });
+      (registered) => {
+        const isListed = registered.every((it) => objects.includes(it));
+        const members = [...new Set([...objects, ...registered])];
+        return start(isListed ? {} : { members, join: true });
+      },
+    );
   }
 
   /** Accompanies a run until it has released the storage. Never rejects. */

@@ -21,6 +21,8 @@ export interface AlarmStorage {
 export interface ObjectState {
   readonly id: { toString(): string };
   readonly storage: DurableObjectStorage & AlarmStorage & {
+    get<T>(key: string): Promise<T | undefined>;
+    put(key: string, value: unknown): Promise<void>;
     getAlarm(): Promise<number | null>;
   };
 }

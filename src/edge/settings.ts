@@ -31,6 +31,8 @@ export interface Settings {
   readonly isPublic: boolean;
   readonly member: Omit<AnyMemberOptions, "machine" | "storage" | "transport">;
   readonly transport: WebSocketTransportOptions;
+  /** See `registry.ts`. A witness needs none, as it cannot bootstrap alone. */
+  readonly registry?: ObjectRef;
   readonly machine?: AnyGroupOptions["machine"];
   readonly whileLeading?:
     | ((member: AnyGroup, signal: AbortSignal, term: number) => unknown)
@@ -169,6 +171,7 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
     transport: isPublic
       ? publicTransport(options, action)
       : { ...TRANSPORT, insecure: true },
+    registry: objectIn(namespace, "registry", undefined),
     machine,
     whileLeading,
     addressOf,

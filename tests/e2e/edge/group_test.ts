@@ -96,7 +96,7 @@ describe("a group of Durable Objects", () => {
       results.toSorted((a, b) => a - b),
       results.map((_, at) => at + 1),
     );
-    assert((await edge.counts()).constructors >= 11);
+    assert((await edge.counts()).constructors >= 12);
     await edge.restart();
     assertEquals(await total(edge), results.length);
   });
@@ -124,6 +124,13 @@ describe("a group of Durable Objects", () => {
     });
     await edge.json("/object/weur/down");
     assertEquals(await add(edge), 31);
+  });
+
+  it("keeps its data if a deployment renames all members", async () => {
+    await using edge = new Workerd(script, { OPTIONS: { members: ["weur"] } });
+    await add(edge);
+    await edge.restart({ OPTIONS: { members: ["enam", "wnam"] } });
+    assertEquals(await add(edge), 2);
   });
 
   it("keeps the fields of errors", async () => {
@@ -195,7 +202,7 @@ const waitingCases: Record<string, () => Promise<void>> = {
     await call(edge, "commands.later", 50_000, PATIENT);
     await untilNotes(edge, 1);
     await edge.untilQuiet();
-    assert((await edge.counts()).constructors >= 6);
+    assert((await edge.counts()).constructors >= 7);
   },
 
   async "fires a timer after a restart of workerd, without a call"() {

@@ -39,6 +39,7 @@ export interface Mutant {
 /** The test folder for each source folder. */
 const TEST_FOLDERS: Readonly<Record<string, string>> = {
   "src/catalog/": "tests/catalog",
+  "src/edge/": "tests/edge",
   "src/core/": "tests/core",
   "src/host/": "tests/host",
   "src/member/": "tests/member",
@@ -64,11 +65,11 @@ export function isOfCore({ patches }: Mutant): boolean {
 }
 
 /**
- * Returns true if a mutant patches the connections or the log. Most runs of the
+ * Returns true if a mutant patches the connections, the log or the edge. Most runs of the
  * simulator use models instead of this code.
  */
 export function isOfRealParts({ patches }: Mutant): boolean {
-  return patches.some(({ file }) => !file.startsWith("src/"));
+  return patches.some(({ file }) => !/^src\/(?!edge\/)/.test(file));
 }
 
 /** Returns the scenario of the simulator that runs a mutant's code, if any. */

@@ -7,6 +7,7 @@ import type { Mutant } from "../mutant.ts";
 import { CALLS } from "./calls.ts";
 import { CATALOG_BUGS } from "./catalog.ts";
 import { DISCOVERY_BUGS } from "./discovery.ts";
+import { EDGE_BUGS } from "./edge.ts";
 import { DISKS } from "./disks.ts";
 import { EFFECTS } from "./effects.ts";
 import { ELECTIONS } from "./elections.ts";
@@ -31,6 +32,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...MEMBERSHIP_MUTANTS,
   ...DISKS,
   ...DISCOVERY_BUGS,
+  ...EDGE_BUGS,
   ...SERVICES,
   ...SESSIONS,
   ...TIME,
