@@ -19,9 +19,19 @@ export const inEnglish: z.core.$ZodErrorMap = english().localeError;
  * @throws {z.core.$ZodError} If `input` does not match.
  */
 export function parseWith<T>(schema: z.core.$ZodType<T>, input: unknown): T {
+  const result = safeParseWith(schema, input);
+  if (result.success) return result.data;
+  throw result.error;
+}
+
+/** Like {@linkcode parseWith}, but returns the error. */
+export function safeParseWith<T>(
+  schema: z.core.$ZodType<T>,
+  input: unknown,
+): z.core.util.SafeParseResult<T> {
   // zod copies the options of each call, so only invalid input pays for them.
   const result = z.safeParse(schema, input);
   return result.success
-    ? result.data
-    : z.parse(schema, input, { error: inEnglish });
+    ? result
+    : z.safeParse(schema, input, { error: inEnglish });
 }

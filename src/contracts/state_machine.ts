@@ -423,7 +423,8 @@ export function describeRefusal(cause: unknown): string {
     : messageOf(cause);
 }
 
-function describeIssue({ message, path = [] }: StandardIssue): string {
+/** Describes one issue of a schema, with its path. */
+export function describeIssue({ message, path = [] }: StandardIssue): string {
   const keys = path.map((part) =>
     String(typeof part === "object" ? part.key : part)
   );

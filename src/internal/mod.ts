@@ -27,6 +27,7 @@ export {
   encodeCbor,
   encodeCborBriefly,
 } from "../codec/cbor.ts";
+export { object } from "../codec/compiled_object.ts";
 export { hashBytes, hashText } from "../codec/hash.ts";
 export { scanCbor } from "../codec/cbor_scan.ts";
 export { joinBytes } from "../util/bytes.ts";

@@ -16,6 +16,7 @@ import {
   encodeCbor,
   encodeCborBriefly,
   messageOf,
+  object,
   parseKvCommand,
   parseKvQuery,
   parseWith,
@@ -139,7 +140,7 @@ const value = z.pipe(
   ),
 );
 const lease = z.union([z.int(), z.bigint()]);
-const item = z.object({
+const item = object({
   key: z.string(),
   value,
   revision: integer,
@@ -147,36 +148,36 @@ const item = z.object({
   version: integer,
   lease,
 }) satisfies z.ZodMiniType<KvItem>;
-const get = z.object({ type: z.literal("get"), item: z.nullable(item) });
+const get = object({ type: z.literal("get"), item: z.nullable(item) });
 const outcome = z.discriminatedUnion("type", [
-  z.object({ type: z.literal("put"), revision: integer }),
-  z.object({
+  object({ type: z.literal("put"), revision: integer }),
+  object({
     type: z.literal("delete"),
     revision: integer,
     deleted: z.boolean(),
   }),
   get,
-  z.object({
+  object({
     type: z.literal("txn"),
     revision: integer,
     succeeded: z.boolean(),
     results: z.array(z.discriminatedUnion("type", [
-      z.object({ type: z.literal("put"), revision: integer }),
-      z.object({ type: z.literal("delete"), deleted: z.boolean() }),
+      object({ type: z.literal("put"), revision: integer }),
+      object({ type: z.literal("delete"), deleted: z.boolean() }),
       get,
     ])),
   }),
-  z.object({
+  object({
     type: z.literal("list"),
     items: z.array(item),
     next: z.nullable(z.string()),
     revision: integer,
   }),
-  z.object({ type: z.literal("leaseIds"), leases: z.array(lease) }),
-  z.object({
+  object({ type: z.literal("leaseIds"), leases: z.array(lease) }),
+  object({
     type: z.literal("leases"),
     leases: z.array(
-      z.object({
+      object({
         lease,
         ttlMs: integer,
         remainingMs: z.number(),
@@ -184,23 +185,23 @@ const outcome = z.discriminatedUnion("type", [
       }),
     ),
   }),
-  z.object({ type: z.literal("conflict"), revision: integer }),
-  z.object({
+  object({ type: z.literal("conflict"), revision: integer }),
+  object({
     type: z.literal("lock"),
     lease: integer,
     token: z.nullable(integer),
   }),
-  z.object({ type: z.literal("locked"), owner: z.string() }),
-  z.object({ type: z.literal("lease"), lease, ttlMs: integer }),
-  z.object({ type: z.literal("noSuchLease"), lease }),
-  z.object({ type: z.literal("leaseFull"), lease }),
-  z.object({ type: z.literal("tooLarge"), bytes: integer }),
-  z.object({
+  object({ type: z.literal("locked"), owner: z.string() }),
+  object({ type: z.literal("lease"), lease, ttlMs: integer }),
+  object({ type: z.literal("noSuchLease"), lease }),
+  object({ type: z.literal("leaseFull"), lease }),
+  object({ type: z.literal("tooLarge"), bytes: integer }),
+  object({
     type: z.literal("revoke"),
     revision: integer,
     deleted: z.array(z.string()),
   }),
-  z.object({
+  object({
     type: z.literal("refused"),
     code: z.string(),
     message: z.string(),
@@ -209,7 +210,7 @@ const outcome = z.discriminatedUnion("type", [
 const responseSchema = z.tuple([integer], z.nullable(outcome));
 
 /** The parts of a malformed operation that have error codes of their own. */
-const part = z.object({
+const part = object({
   type: z._default(z.string(), ""),
   key: z._default(z.string(), ""),
   value: z.optional(z.instanceof(Uint8Array)),

@@ -8,6 +8,7 @@ import {
   checkOptions,
   describeFound,
   messageOf,
+  object,
   type OptionTable,
   parseWith,
   toSortKey,
@@ -42,21 +43,21 @@ const CATCH_UP_MS = 1_000;
 
 const LOCKS = lockKey("");
 
-const readySchema = z.object({
+const readySchema = object({
   newest: z.int(),
-  refused: z.array(z.object({
+  refused: z.array(object({
     watch: z.int(),
     error: z.looseObject({ code: z.string(), message: z.string() }),
   })),
 });
-const changeSchema = z.object({
+const changeSchema = object({
   revision: z.int(),
   changes: z.array(z.discriminatedUnion("type", [
-    z.object({ type: z.literal("put"), key: z.string(), value: z.string() }),
-    z.object({ type: z.literal("delete"), key: z.string() }),
+    object({ type: z.literal("put"), key: z.string(), value: z.string() }),
+    object({ type: z.literal("delete"), key: z.string() }),
     // Watches see a lock as its reserved key, whose value is the owner.
     z.pipe(
-      z.object({
+      object({
         type: z.literal("acquire"),
         name: z.string(),
         owner: z.string(),
@@ -69,7 +70,7 @@ const changeSchema = z.object({
       })),
     ),
     z.pipe(
-      z.object({ type: z.literal("release"), name: z.string() }),
+      object({ type: z.literal("release"), name: z.string() }),
       z.transform(({ name }) => ({
         type: "delete" as const,
         key: lockKey(name),

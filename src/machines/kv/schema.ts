@@ -3,9 +3,11 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
+import { strictObject } from "../../codec/compiled_object.ts";
+import { safeParseWith } from "../../codec/parse.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
-import { parserOf } from "../../contracts/state_machine.ts";
+import { describeIssue } from "../../contracts/state_machine.ts";
 import {
   isKvKey,
   isReserved,
@@ -27,23 +29,26 @@ import {
 } from "./types.ts";
 
 /** An ordinary or a reserved key. */
-const key = z.string().refine(
-  (text) => isKvKey(withoutMark(text)),
-  `must be well-formed text of 1 to ${KV_LIMITS.maxKeyBytes} bytes`,
+const key = z.string().check(
+  z.refine(
+    (text) => isKvKey(withoutMark(text)),
+    `must be well-formed text of 1 to ${KV_LIMITS.maxKeyBytes} bytes`,
+  ),
 );
 
-const writable = key.refine((text) => !text.startsWith(lockKey("")), {
+const writable = key.check(z.refine((text) => !text.startsWith(lockKey("")), {
   error: "must not be the key of a lock",
-});
+}));
 
 /** The value of a key. */
-export const value: z.ZodType<Uint8Array> = z.instanceof(Uint8Array).refine(
-  (bytes) => bytes.length <= KV_LIMITS.maxValueBytes,
-  { error: `must have at most ${KV_LIMITS.maxValueBytes} bytes` },
+export const value: z.ZodMiniType<Uint8Array> = z.instanceof(Uint8Array).check(
+  z.refine((bytes) => bytes.length <= KV_LIMITS.maxValueBytes, {
+    error: `must have at most ${KV_LIMITS.maxValueBytes} bytes`,
+  }),
 );
 
 /** The id of a lease, or 0. */
-export const leaseOrNone: z.ZodType<KvLeaseId> = z.custom<KvLeaseId>(
+export const leaseOrNone: z.ZodMiniType<KvLeaseId> = z.custom<KvLeaseId>(
   (id) =>
     typeof id === "bigint"
       ? id === BigInt.asIntN(64, id) && !Number.isSafeInteger(Number(id))
@@ -51,97 +56,111 @@ export const leaseOrNone: z.ZodType<KvLeaseId> = z.custom<KvLeaseId>(
   "must be a safe integer, or a larger bigint of 64 bits",
 );
 /** The id of a lease. */
-export const leaseId: z.ZodType<KvLeaseId> = leaseOrNone.refine(
-  (id) => id !== 0,
-  "must not be 0",
+export const leaseId: z.ZodMiniType<KvLeaseId> = leaseOrNone.check(
+  z.refine((id) => id !== 0, "must not be 0"),
 );
 /** A limit of the history. */
-export const historyLimit: z.ZodType<number> = z.number().min(0).or(
+export const historyLimit: z.ZodMiniType<number> = z.union([
+  z.number().check(z.minimum(0)),
   z.literal(Infinity),
+]);
+const revision = z.int().check(z.minimum(0));
+const ttlMs = z.int().check(
+  z.minimum(KV_LIMITS.minTtlMs),
+  z.maximum(KV_LIMITS.maxTtlMs),
 );
-const revision = z.int().min(0);
-const ttlMs = z.int().min(KV_LIMITS.minTtlMs).max(KV_LIMITS.maxTtlMs);
-const revisions = z.array(revision).max(KV_LIMITS.maxExpectedRevisions);
+const revisions = z.array(revision).check(
+  z.maxLength(KV_LIMITS.maxExpectedRevisions),
+);
 
-const expectation = z.discriminatedUnion("type", [
-  z.strictObject({ type: z.literal("any") }),
-  z.strictObject({ type: z.literal("revision"), revision: z.int().min(1) }),
-  z.strictObject({ type: z.literal("present") }),
-  z.strictObject({ type: z.literal("absent") }),
-  z.strictObject({ type: z.literal("oneOf"), revisions }),
-  z.strictObject({ type: z.literal("noneOf"), revisions }),
-]).optional();
+const expectation = z.optional(z.discriminatedUnion("type", [
+  strictObject({ type: z.literal("any") }),
+  strictObject({
+    type: z.literal("revision"),
+    revision: z.int().check(z.minimum(1)),
+  }),
+  strictObject({ type: z.literal("present") }),
+  strictObject({ type: z.literal("absent") }),
+  strictObject({ type: z.literal("oneOf"), revisions }),
+  strictObject({ type: z.literal("noneOf"), revisions }),
+]));
 
-const keyCondition = z.strictObject({
+const keyCondition = strictObject({
   key,
-  revision: revision.optional(),
-  exists: z.boolean().optional(),
-  value: value.optional(),
-}).refine(
-  ({ exists, revision, value }) =>
-    exists !== undefined || revision !== undefined || value !== undefined,
-  { error: "must have a revision, exists or value" },
+  revision: z.optional(revision),
+  exists: z.optional(z.boolean()),
+  value: z.optional(value),
+}).check(
+  z.refine(
+    ({ exists, revision, value }) =>
+      exists !== undefined || revision !== undefined || value !== undefined,
+    {
+      error: "must have a revision, exists or value",
+    },
+  ),
 );
 
 /**
  * A prefix or the bound of a range. It can be empty, or longer than any key by
  * one character.
  */
-const bound = z.string().refine(
-  (text) => standsForBytes(withoutMark(text), KV_LIMITS.maxKeyBytes + 4),
-  {
-    error: `must be well-formed text of at most ${
-      KV_LIMITS.maxKeyBytes + 4
-    } bytes`,
-  },
+const bound = z.string().check(
+  z.refine(
+    (text) => standsForBytes(withoutMark(text), KV_LIMITS.maxKeyBytes + 4),
+    {
+      error: `must be well-formed text of at most ${
+        KV_LIMITS.maxKeyBytes + 4
+      } bytes`,
+    },
+  ),
 );
-const range = { key: bound, end: bound.nullable().optional() };
+const range = { key: bound, end: z.optional(z.nullable(bound)) };
 const comparison = {
   ...range,
   is: z.enum(["equal", "notEqual", "greater", "less"]),
 };
 // Each option that does not match costs time, so the most common one is first.
 const condition = z.union([
-  z.strictObject({
+  strictObject({
     ...comparison,
     field: z.enum(["version", "created", "revision", "lease"]),
     than: leaseOrNone,
   }),
   keyCondition,
-  z.strictObject({ ...comparison, field: z.literal("value"), than: value }),
+  strictObject({ ...comparison, field: z.literal("value"), than: value }),
 ]);
 
-const rangeQuery = z.strictObject({
+const rangeQuery = strictObject({
   type: z.literal("range"),
   ...range,
-  revision: revision.optional(),
-  limit: z.int().min(0).optional(),
-  keysOnly: z.boolean().optional(),
+  revision: z.optional(revision),
+  limit: z.optional(z.int().check(z.minimum(0))),
+  keysOnly: z.optional(z.boolean()),
 });
 
 const operation = z.discriminatedUnion("type", [
-  z.strictObject({
+  strictObject({
     type: z.literal("put"),
     key: writable,
     value,
-    lease: leaseId.optional(),
+    lease: z.optional(leaseId),
   }),
-  z.strictObject({ type: z.literal("delete"), key: writable }),
-  z.strictObject({ type: z.literal("get"), key }),
-  z.strictObject({
+  strictObject({ type: z.literal("delete"), key: writable }),
+  strictObject({ type: z.literal("get"), key }),
+  strictObject({
     type: z.literal("update"),
     key: writable,
-    value: value.optional(),
-    lease: leaseOrNone.optional(),
+    value: z.optional(value),
+    lease: z.optional(leaseOrNone),
   }),
   rangeQuery,
-  z.strictObject({
+  strictObject({
     type: z.literal("deleteRange"),
     ...range,
-  }).refine(({ key }) => !isReserved(key), {
+  }).check(z.refine(({ key }) => !isReserved(key), {
     error: "must not remove reserved keys",
-  }),
-  z.strictObject({
+  })),
+  strictObject({
     type: z.literal("txn"),
     get if() {
       return conditions;
@@ -156,119 +175,137 @@ const operation = z.discriminatedUnion("type", [
 ]);
 
 const WRITES: ReadonlySet<string> = new Set(["put", "update", "delete"]);
-const conditions = z.array(condition).max(KV_LIMITS.maxTxnSteps).optional();
-const branch: z.ZodOptional<z.ZodType<readonly KvOperation[]>> = z.array(
-  operation,
-).max(KV_LIMITS.maxTxnSteps).refine(
-  (operations) => {
-    const keys = operations.flatMap((operation) =>
-      operation.type !== "txn" && WRITES.has(operation.type)
-        ? [operation.key]
-        : []
-    );
-    return new Set(keys).size === keys.length;
-  },
-  { error: "must write each key only once" },
-).optional();
+const conditions = z.optional(
+  z.array(condition).check(z.maxLength(KV_LIMITS.maxTxnSteps)),
+);
+const branch: z.ZodMiniOptional<z.ZodMiniType<readonly KvOperation[]>> = z
+  .optional(
+    z.array(
+      operation,
+    ).check(
+      z.maxLength(KV_LIMITS.maxTxnSteps),
+      z.refine((operations) => {
+        const keys = operations.flatMap((operation) =>
+          operation.type !== "txn" && WRITES.has(operation.type)
+            ? [operation.key]
+            : []
+        );
+        return new Set(keys).size === keys.length;
+      }, { error: "must write each key only once" }),
+    ),
+  );
 
 /** The name of a lock, or of its owner. */
-export const name: z.ZodString = z.string().refine(
-  (text) =>
+export const name: z.ZodMiniString<string> = z.string().check(
+  z.refine((text) =>
     text !== "" && text.isWellFormed() &&
-    utf8Length(text) <= KV_LIMITS.maxNameBytes,
-  { error: `must be well-formed text of 1 to ${KV_LIMITS.maxNameBytes} bytes` },
+    utf8Length(text) <= KV_LIMITS.maxNameBytes, {
+    error: `must be well-formed text of 1 to ${KV_LIMITS.maxNameBytes} bytes`,
+  }),
 );
 
 const single = z.discriminatedUnion("type", [
-  z.strictObject({
+  strictObject({
     type: z.literal("put"),
     key: writable,
     value,
     expect: expectation,
-    lease: leaseId.optional(),
+    lease: z.optional(leaseId),
   }),
-  z.strictObject({
+  strictObject({
     type: z.literal("delete"),
     key: writable,
     expect: expectation,
   }),
-  z.strictObject({
+  strictObject({
     type: z.literal("txn"),
     if: conditions,
     then: branch,
     else: branch,
-    maxResultBytes: revision.max(KV_LIMITS.highestTxnResultBytes).optional(),
+    maxResultBytes: z.optional(
+      revision.check(z.maximum(KV_LIMITS.highestTxnResultBytes)),
+    ),
   }),
-  z.strictObject({
+  strictObject({
     type: z.literal("grant"),
     ttlMs,
-    lease: leaseId.optional(),
+    lease: z.optional(leaseId),
   }),
-  z.strictObject({ type: z.literal("renew"), lease: leaseId }),
-  z.strictObject({
+  strictObject({ type: z.literal("renew"), lease: leaseId }),
+  strictObject({
     type: z.literal("revoke"),
     lease: leaseId,
-    renewals: z.int().min(0).optional(),
-    waiting: z.boolean().optional(),
+    renewals: z.optional(z.int().check(z.minimum(0))),
+    waiting: z.optional(z.boolean()),
   }),
-  z.strictObject({
+  strictObject({
     type: z.literal("lock"),
     name,
     owner: name,
     ttlMs,
-    wait: z.boolean().optional(),
+    wait: z.optional(z.boolean()),
   }),
-  z.strictObject({ type: z.literal("compact"), revision }),
-  z.strictObject({
+  strictObject({ type: z.literal("compact"), revision }),
+  strictObject({
     type: z.literal("startAt"),
-    revision: z.int().min(1).max(2 ** 52),
+    revision: z.int().check(z.minimum(1), z.maximum(2 ** 52)),
   }),
-  z.strictObject({ type: z.literal("identify"), id: z.int().min(1) }),
-  z.strictObject({ type: z.literal("setFull"), isFull: z.boolean() }),
-  z.strictObject({
+  strictObject({
+    type: z.literal("identify"),
+    id: z.int().check(z.minimum(1)),
+  }),
+  strictObject({ type: z.literal("setFull"), isFull: z.boolean() }),
+  strictObject({
     type: z.literal("setHistory"),
     changes: historyLimit,
     bytes: historyLimit,
   }),
-]) satisfies z.ZodType<KvSingleCommand>;
+]) satisfies z.ZodMiniType<KvSingleCommand>;
 
 const command = z.discriminatedUnion("type", [
   single,
-  z.strictObject({
+  strictObject({
     type: z.literal("batch"),
-    commands: z.array(single).max(KV_LIMITS.maxBatchCount),
+    commands: z.array(single).check(z.maxLength(KV_LIMITS.maxBatchCount)),
   }),
-]) satisfies z.ZodType<KvCommand>;
+]) satisfies z.ZodMiniType<KvCommand>;
 
 const query = z.discriminatedUnion("type", [
-  z.strictObject({
+  strictObject({
     type: z.literal("get"),
     key,
-    revision: revision.optional(),
+    revision: z.optional(revision),
   }),
-  z.strictObject({
+  strictObject({
     type: z.literal("list"),
-    prefix: bound.optional(),
-    after: bound.optional(),
-    limit: z.int().min(1).max(KV_LIMITS.maxListLimit).optional(),
-    maxBytes: z.int().min(1).max(KV_LIMITS.maxListBytes).optional(),
-    revision: revision.optional(),
+    prefix: z.optional(bound),
+    after: z.optional(bound),
+    limit: z.optional(
+      z.int().check(z.minimum(1), z.maximum(KV_LIMITS.maxListLimit)),
+    ),
+    maxBytes: z.optional(
+      z.int().check(z.minimum(1), z.maximum(KV_LIMITS.maxListBytes)),
+    ),
+    revision: z.optional(revision),
   }),
   rangeQuery,
-  z.strictObject({ type: z.literal("leases"), lease: leaseId.optional() }),
-  z.strictObject({ type: z.literal("leaseIds") }),
-  z.strictObject({ type: z.literal("lock"), name }),
-]) satisfies z.ZodType<KvQuery>;
+  strictObject({ type: z.literal("leases"), lease: z.optional(leaseId) }),
+  strictObject({ type: z.literal("leaseIds") }),
+  strictObject({ type: z.literal("lock"), name }),
+]) satisfies z.ZodMiniType<KvQuery>;
 
-const parseCommand = parserOf<KvCommand>({ "~standard": command["~standard"] });
-const parseQuery = parserOf<KvQuery>({ "~standard": query["~standard"] });
+function parse<T>(schema: z.ZodMiniType<T>, input: unknown): T {
+  const result = safeParseWith(schema, input);
+  if (result.success) return result.data;
+  throw new TypeError(result.error.issues.map(describeIssue).join("; "));
+}
 
 /**
  * Parses a command. Throws if `input` is not a valid command. The message of the
  * error is one line, while the message of zod's own error is JSON.
  */
 export function parseKvCommand(input: unknown): KvCommand {
-  return plainPut(input) ?? plainPuts(input) ?? parseCommand(input);
+  return plainPut(input) ?? plainPuts(input) ?? parse(command, input);
 }
 
 // The next three functions are fast paths for the most common input: a put, a
@@ -328,7 +365,7 @@ function hasForm(
  */
 export function parseKvQuery(input: unknown): KvQuery {
   try {
-    return plainGet(input) ?? parseQuery(input);
+    return plainGet(input) ?? parse(query, input);
   } catch (cause) {
     throw new RaftError(
       "invalidCommand",

@@ -17,7 +17,8 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
+import { safeParseWith } from "../../codec/parse.ts";
 import { CborWriter } from "../../codec/cbor_writer.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import {
@@ -51,10 +52,10 @@ const LAST_KIND = Math.max(...Object.values(KIND));
 /** Approximate number of bytes that a row takes besides its key and value. */
 const ROW_OVERHEAD_BYTES = 32;
 
-const count = z.int().min(0);
-const id = z.int().min(1);
+const count = z.int().check(z.minimum(0));
+const id = z.int().check(z.minimum(1));
 const rows = z.array(z.unknown());
-const key = z.string().refine(isSortKey);
+const key = z.string().check(z.refine(isSortKey));
 const header = z.tuple([
   z.literal(NAME),
   z.literal(VERSION),
@@ -73,10 +74,10 @@ const bodyFrame = z.union([
   z.tuple([z.literal(KIND.end), count, count, count, count]),
 ]);
 const item = z.tuple([key, value, id, id, id, leaseOrNone]);
-const change = z.tuple([id, key, value.nullable(), leaseOrNone]);
+const change = z.tuple([id, key, z.nullable(value), leaseOrNone]);
 const lease = z.tuple([
   leaseId,
-  z.int().min(KV_LIMITS.minTtlMs).max(KV_LIMITS.maxTtlMs),
+  z.int().check(z.minimum(KV_LIMITS.minTtlMs), z.maximum(KV_LIMITS.maxTtlMs)),
   count,
 ]);
 const lockClient = z.tuple([id, name]);
@@ -355,7 +356,9 @@ function parseBody(content: readonly unknown[]): z.infer<typeof bodyFrame> {
 
 /** Splits the content of a frame into rows. */
 function* parseRows<T extends unknown[]>(
-  row: z.ZodType<T> & { readonly def: { readonly items: readonly unknown[] } },
+  row: z.ZodMiniType<T> & {
+    readonly def: { readonly items: readonly unknown[] };
+  },
   content: readonly unknown[],
 ): Generator<T, void, undefined> {
   const { length } = row.def.items;
@@ -364,8 +367,8 @@ function* parseRows<T extends unknown[]>(
   }
 }
 
-function parse<T>(schema: z.ZodType<T>, content: unknown): T {
-  const parsed = schema.safeParse(content);
+function parse<T>(schema: z.ZodMiniType<T>, content: unknown): T {
+  const parsed = safeParseWith(schema, content);
   if (!parsed.success) {
     throw corrupt("a frame has an unexpected structure", parsed.error);
   }

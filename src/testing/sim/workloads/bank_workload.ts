@@ -5,7 +5,7 @@
  *
  * @module
  */
-import * as z from "zod";
+import * as z from "zod/mini";
 import {
   HandlerError,
   type NamedCall,
@@ -57,7 +57,7 @@ const STATE = {
 
 type Bank = typeof STATE;
 type Context = CommandContext<
-  Record<string, z.ZodUnknown>,
+  Record<string, z.ZodMiniUnknown>,
   { type: string; at: Date }
 >;
 
@@ -69,8 +69,8 @@ const TO_CENTS: Migration<Bank> = {
   $fields: (fields) => ({ ...fields, fees: fields.fees * CENTS, unit: CENTS }),
 };
 
-const ACCOUNT = z.int().min(0).lt(ACCOUNT_COUNT);
-const AMOUNT = z.int().min(1);
+const ACCOUNT = z.int().check(z.minimum(0), z.lt(ACCOUNT_COUNT));
+const AMOUNT = z.int().check(z.minimum(1));
 
 /** Returns the workload. Releases after the third one are equal to it. */
 export function bankWorkload(releaseCount: number): AnyWorkload {
@@ -107,7 +107,7 @@ function defineBank(release: number): () => AnyMachine {
 
 /** Gives a handler its types outside of `defineMachine`. */
 function command<Input>(
-  input: z.ZodType<Input>,
+  input: z.ZodMiniType<Input>,
   run: (
     state: Bank & { auditCount?: number },
     input: Input,
