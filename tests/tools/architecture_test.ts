@@ -422,6 +422,15 @@ describe("Imports of third-party packages", () => {
     assertEquals([...new Set(doors)], ["src/codec/cbor.ts"]);
   });
 
+  it("include zod/mini only with parseWith(), because parse() has no messages", () => {
+    const wrong = sources.filter(({ path, text }) =>
+      path.endsWith(".ts") && isPublic(path) &&
+      /^import .* "zod\/mini";/m.test(text) &&
+      /(?<!JSON|Date|URL)\.parse\(/.test(text)
+    );
+    assertEquals(wrong.map(({ path }) => path), []);
+  });
+
   it("include zod only as a namespace, so that bundlers can drop unused parts", () => {
     const wrong = sources.filter(({ text }) =>
       /^import (?!type |\* as z from )[^;]*? from "zod(?:\/mini)?";/m.test(text)

@@ -3,7 +3,8 @@ import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
-import { assertEquals, assertStringIncludes } from "@std/assert";
+import { gzipSync } from "node:zlib";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { buildNpmPackages } from "../../../tools/build_npm.ts";
 import { readEntryPoints, readPackages } from "../../../tools/packages.ts";
 import { findBun } from "../../../tools/programs.ts";
@@ -79,7 +80,7 @@ before(async () => {
   writeFileSync(join(project, "package.json"), "{}");
   writeFileSync(join(project, "program.mjs"), PROGRAM);
   const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
-  const others = ["zod@4", "typescript@5", "@types/node@20"];
+  const others = ["zod@4", "typescript@5", "@types/node@20", "esbuild@0.25"];
   run("npm", "install", ...flags, ...buildNpmPackages(project), ...others);
 });
 
@@ -194,6 +195,22 @@ describe("The npm packages", () => {
       "types",
     );
     compile("user.mts", user, "--noEmit");
+  });
+
+  it("let a bundler drop the modules that a program does not use", () => {
+    const programs = [
+      ['export { isRaftError } from "@balsa/raft";', 1_000],
+      ['export * from "@balsa/kv/client";', 39_000],
+    ] as const;
+    for (const [program, maxBytes] of programs) {
+      writeFileSync(join(project, "page.mjs"), program);
+      const flags = ["--bundle", "--minify", "--format=esm"];
+      const { length } = gzipSync(
+        run("node_modules/.bin/esbuild", ...flags, "page.mjs"),
+      );
+      console.log(`${length} bytes gzipped: ${program}`);
+      assert(length <= maxBytes, `${program} has more than ${maxBytes} bytes`);
+    }
   });
 
   it("declare that they have no side effects, and contain no source maps", () => {
