@@ -41,6 +41,7 @@ export async function runLiveness(
 ): Promise<void> {
   const { groups, hosts, marks, network, options } = world;
   for (const clients of world.clients) clients.stop();
+  world.mayHibernate = false;
   network.calm(CALM_NETWORK);
   for (const host of hosts) restore(world, host);
   await awaitBootstrap(world);
@@ -61,6 +62,7 @@ export async function runLiveness(
   await awaitPreferred(world);
   await quiesceWithoutOne(world);
   await converge(world, "after quiescing, without a write");
+  await serveAfterHibernation(world, random);
   await awaitCalls(world);
   await awaitDefinedMachines(world);
   for (const { changes } of groups) changes.check();
@@ -636,6 +638,57 @@ async function quiesceWithoutOne(world: Simulation): Promise<void> {
   );
   network.heal(links);
   marks.hit("tailQuiescedWithoutOne");
+}
+
+/**
+ * Waits until all hosts hibernate, which shows that they do not keep waking each
+ * other. Then one of them fails unnoticed, and a call starts another one.
+ */
+async function serveAfterHibernation(
+  world: Simulation,
+  random: SimRandom,
+): Promise<void> {
+  const { groups, hosts, links, marks, options: { core, flags, host } } = world;
+  const mayHibernate = host.hibernateMs > 0 && host.idleMs > 0 &&
+    (core.quiesceTicks ?? 0) > 0 &&
+    flags.flat().every(({ checkQuorum }) => checkQuorum !== false);
+  // A leader keeps looking for a lost member.
+  if (!mayHibernate || groups.some((group) => group.hasHurtMember())) return;
+  const members = groups.flatMap((group) => group.settledMembers());
+  // A machine may have timers of its own. A host that the group does not know
+  // keeps waiting for it.
+  const mayStayAwake =
+    members.some(({ machine }) =>
+      machine?.handlers.machine.dueCommands !== undefined
+    ) ||
+    groups.some((group) =>
+      group.members.some((one) => !one.isRetired && !members.includes(one))
+    );
+  const awake = () => hosts.filter(({ id }) => !links.isHibernating(id));
+  world.mayHibernate = true;
+  await until(
+    world,
+    (round) =>
+      awake().length === 0 ||
+      mayStayAwake && round * world.electionMs > 3 * STATE_CHECK_MS,
+    {
+      describe: () =>
+        `hosts ${awake().map(({ id }) => id).join(", ")} do not hibernate: ${
+          groups.map(describe).join("; ")
+        }`,
+    },
+  );
+  world.mayHibernate = false;
+  if (awake().length === 0) marks.hit("tailHibernated");
+  const dead = random.shuffle(hosts).find((one) => areQuorate(world, [one]));
+  if (dead !== undefined) world.crash(dead);
+  for (const group of groups) {
+    const left = group.settledMembers().filter(({ id }) => id !== dead?.id);
+    world.hostOf(random.pick(left).id).start();
+  }
+  await serve(world, "after hibernation");
+  for (const one of hosts) one.start();
+  await converge(world, "after hibernation");
 }
 
 async function awaitCalls(world: Simulation): Promise<void> {

@@ -70,6 +70,7 @@ export function drawOptions(seed: number): SimOptions {
       forkingMachine: new SimRandom(seed).fork("effects").chance(400),
       definedMachine: new SimRandom(seed).fork("bank").chance(200),
       releaseCount: new SimRandom(seed).fork("releases").pick([1, 1, 2, 3]),
+      witnessCount: drawWitnessCount(new SimRandom(seed).fork("witnesses")),
     },
     clock: {
       ...drawClock(random, members),
@@ -93,8 +94,38 @@ export function drawOptions(seed: number): SimOptions {
   };
   return withWrongStates(
     new SimRandom(seed).fork("states"),
-    withLeases(random, options),
+    withIdleLinks(
+      new SimRandom(seed).fork("idle"),
+      withLeases(random, options),
+    ),
   );
+}
+
+function drawWitnessCount(random: SimRandom): number {
+  return random.chance(150) ? random.pick([1, 1, 2]) : 0;
+}
+
+/** Lets some runs close idle links. Their groups must quiesce, and often. */
+function withIdleLinks(random: SimRandom, options: SimOptions): SimOptions {
+  if (options.host.realParts || !random.chance(150)) return options;
+  const { clients, core, flags, host } = options;
+  const { electionTicks = 10 } = core;
+  return {
+    ...options,
+    clients: {
+      ...clients,
+      thinkMs: random.pick([4_000, 12_000]) * clients.count,
+    },
+    core: { ...core, quiesceTicks: electionTicks * random.between(1, 2) },
+    flags: flags.map((starts) =>
+      starts.map((own) => ({ ...own, checkQuorum: true }))
+    ),
+    host: {
+      ...host,
+      idleMs: random.pick([400, 400, 2_000]),
+      hibernateMs: random.pick([0, 100, 100, 1_000]),
+    },
+  };
 }
 
 /**
@@ -223,13 +254,18 @@ function drawDisk(random: SimRandom): DiskOptions {
 
 function drawHost(
   random: SimRandom,
-): Omit<HostOptions, "definedMachine" | "forkingMachine" | "releaseCount"> {
+): Omit<
+  HostOptions,
+  "definedMachine" | "forkingMachine" | "releaseCount" | "witnessCount"
+> {
   return {
     turnMs: random.pick([0, 0, 1, 10, 60]),
     applyMs: random.pick([0, 0, 20, 300]),
     restoreTailBytes: random.pick([0, 300, 4_000]),
     durableMachine: random.chance(250),
     realParts: random.chance(200),
+    idleMs: 0,
+    hibernateMs: 0,
   };
 }
 

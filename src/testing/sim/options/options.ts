@@ -148,6 +148,21 @@ export interface HostOptions {
    * protocol. The caller must provide them as `parts`.
    */
   readonly realParts: boolean;
+  /**
+   * Milliseconds without messages after which a link closes unreported, or 0 if
+   * links stay open. Such runs simulate the connections even with `realParts`.
+   */
+  readonly idleMs: number;
+  /**
+   * Milliseconds without timers and open links after which a host hibernates, or 0
+   * for never. It loses its memory, and the next connection or call starts it.
+   */
+  readonly hibernateMs: number;
+  /**
+   * Number of initial members that are witnesses without a machine. They have the
+   * highest ids, and are limited to fewer than half of the members.
+   */
+  readonly witnessCount: number;
 }
 
 /** How clocks run. */

@@ -67,6 +67,11 @@ export class SimProcess implements Clock {
     return this.#waiting !== undefined;
   }
 
+  /** Changes with every new timer. `undefined` while a timer is pending. */
+  get idleStamp(): number | undefined {
+    return this.#timers.size === 0 ? this.#lastTimer : undefined;
+  }
+
   now(): number {
     const { clock, time } = this.#parts;
     const extraMs = this.#extraMs;

@@ -15,6 +15,7 @@ import type {
   TransportIdentity,
 } from "../../../contracts/transport.ts";
 import { type MarkCounter, RELAY_MARK } from "../base/marks.ts";
+import { SimIdleLinks } from "./idle_links.ts";
 import type { Link, Packet, SimNetwork } from "./network.ts";
 import type { SimOptions } from "../options/options.ts";
 import type { SimRandom } from "../base/prng.ts";
@@ -63,7 +64,9 @@ interface Sent {
   readonly envelope: Envelope;
   readonly from: Endpoint;
   /** `undefined` if no process listened at the address. */
-  readonly to: Endpoint | undefined;
+  to: Endpoint | undefined;
+  /** True until `to` is known, if the receiver hibernated. */
+  wakes: boolean;
   /** True after one of the copies has arrived. */
   hasArrived: boolean;
 }
@@ -93,6 +96,7 @@ export interface WiringParts {
 
 /** The default network; see {@linkcode addressOf} for the addresses. */
 export class Wiring implements HostNetwork {
+  readonly links: SimIdleLinks;
   readonly #parts: WiringParts;
   readonly #endpoints = new Map<MemberId, Endpoint>();
   /** Messages that were sent and may still arrive. */
@@ -100,11 +104,13 @@ export class Wiring implements HostNetwork {
 
   constructor(parts: WiringParts) {
     this.#parts = parts;
+    this.links = new SimIdleLinks(parts.time, parts.options.host.idleMs);
   }
 
   transport(host: MemberId, process: SimProcess): Transport {
     let isClosed = false;
     return {
+      idleMs: this.links.idleMs,
       start: (identity, handler) => {
         if (isClosed) {
           const message = "Cannot start: the transport is closed";
@@ -114,14 +120,15 @@ export class Wiring implements HostNetwork {
         const refused = new Set<string>();
         const endpoint = { process, identity, handler, lost, refused };
         this.#endpoints.set(host, endpoint);
+        this.links.reset(host);
         return Promise.resolve();
       },
       send: (address, envelopes) => {
         const own = this.#endpoints.get(host);
-        if (own?.process !== process || own.lost.has(hostAt(address))) {
-          return false;
-        }
+        if (own?.process !== process) return false;
         const link = { from: host, to: hostAt(address) };
+        if (this.links.use(link)) this.#dial(own, address, link);
+        if (own.lost.has(link.to)) return false;
         // If the last connection was refused, each frame makes the transport
         // connect again, even an empty frame.
         if (
@@ -147,8 +154,10 @@ export class Wiring implements HostNetwork {
   crashed(host: MemberId): void {
     const { random } = this.#parts;
     this.#endpoints.delete(host);
+    this.links.release(host);
     if (!random.chance(REFUSED_PERMILLE)) return;
     for (const other of this.#endpoints.keys()) {
+      if (!this.links.isOpen({ from: other, to: host })) continue;
       if (random.chance(500)) this.#lose(other, host, "refused");
     }
   }
@@ -167,6 +176,11 @@ export class Wiring implements HostNetwork {
     const { marks, network, time } = this.#parts;
     const { link: { from, to }, message } = packet;
     const sent = this.#sent.get(message);
+    if (sent?.wakes && !packet.copy) {
+      if (this.#wakes(packet.link, () => this.#arrive(packet))) return;
+      sent.to = this.#endpointAt(sent.address);
+      sent.wakes = false;
+    }
     const arrival = network.arrive(packet, time.now);
     if (typeof arrival === "number") return this.deliver(arrival, packet);
     if (arrival === "void" || sent === undefined) return;
@@ -219,9 +233,40 @@ export class Wiring implements HostNetwork {
       envelope: copy,
       from,
       to,
+      wakes: this.links.isHibernating(link.to),
       hasArrived: false,
     });
     network.send({ group, message, link }, from.process.life, time.now);
+  }
+
+  /** Opens a link that was idle, and reports the result. */
+  #dial(own: Endpoint, address: string, link: Link): void {
+    const { network, random, time } = this.#parts;
+    const { from, to } = link;
+    own.lost.delete(to);
+    const report = () => {
+      if (this.#endpoints.get(from) !== own || this.#wakes(link, report)) {
+        return;
+      }
+      const target = this.#endpointAt(address);
+      if (network.isCut(from, to)) this.#lose(from, to, "timed out");
+      else if (target !== undefined) this.#connected(own, to, target);
+      else if (this.#endpoints.has(to)) own.refused.add(address);
+      else this.#lose(from, to, random.pick(["refused", "timed out"]));
+    };
+    time.later(network.travelMs(), {
+      type: "dialled",
+      host: from,
+      about: { to },
+    }, report);
+  }
+
+  /** Returns true if `then` has to wait until a hibernating host has started. */
+  #wakes({ from, to }: Link, then: () => void): boolean {
+    const { marks, network } = this.#parts;
+    if (network.isCut(from, to) || !this.links.wake(to, then)) return false;
+    marks.hit("wokenByConnection");
+    return true;
   }
 
   #endpointAt(address: string): Endpoint | undefined {
@@ -243,8 +288,13 @@ export class Wiring implements HostNetwork {
     time.later(delay, { type: "lost", host: from, about: { to } }, () => {
       const endpoint = this.#endpoints.get(from);
       if (endpoint === undefined || endpoint.lost.has(to)) return;
+      if (!this.links.isOpen({ from, to })) return;
       const refused = reason === "refused";
-      if (refused && this.#endpoints.has(to)) return;
+      if (refused && this.#endpoints.has(to)) {
+        // A dial always ends with a report.
+        if (this.links.idleMs !== undefined) this.#retry(from, to, endpoint);
+        return;
+      }
       endpoint.lost.add(to);
       const state = { type: "unreachable", reason, refused } as const;
       this.#tell(endpoint, address, state);
@@ -256,16 +306,23 @@ export class Wiring implements HostNetwork {
     const { network, time } = this.#parts;
     time.later(RETRY_MS, { type: "dialled", host: from, about: { to } }, () => {
       if (this.#endpoints.get(from) !== endpoint) return;
+      if (!this.links.isOpen({ from, to })) return;
+      if (this.#wakes({ from, to }, () => this.#retry(from, to, endpoint))) {
+        return;
+      }
       const target = this.#endpoints.get(to);
       if (target === undefined || network.isCut(from, to)) {
         return this.#retry(from, to, endpoint);
       }
-      endpoint.lost.delete(to);
-      const { address, clientAddress = null, storageId = null } =
-        target.identity;
-      const state = { type: "connected", clientAddress, storageId } as const;
-      this.#tell(endpoint, address, state);
+      this.#connected(endpoint, to, target);
     });
+  }
+
+  #connected(endpoint: Endpoint, to: MemberId, target: Endpoint): void {
+    endpoint.lost.delete(to);
+    const { address, clientAddress = null, storageId = null } = target.identity;
+    const state = { type: "connected", clientAddress, storageId } as const;
+    this.#tell(endpoint, address, state);
   }
 
   #tell(

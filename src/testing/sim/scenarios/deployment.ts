@@ -108,7 +108,10 @@ export class Deployment {
       onArrival: () => {},
     };
     const wiring = new Wiring(wiringParts);
-    this.wiring = this.parts.newNetwork?.(wiringParts) ?? wiring;
+    const newNetwork = options.host.idleMs === 0
+      ? this.parts.newNetwork
+      : undefined;
+    this.wiring = newNetwork?.(wiringParts) ?? wiring;
   }
 
   /** Digest of all events. */

@@ -29,6 +29,8 @@ export class DiscoveryChecks {
   readonly targets: Set<MemberId> = new Set();
   /** Addresses that an operator has removed, and has not tried to admit. */
   readonly barred: Set<string> = new Set();
+  /** The address that `members` lists as a witness. Its host has no machine. */
+  listedWitness: string | undefined;
   readonly #marks: MarkCounter;
   readonly #disks = new Map<Server, Disk>();
   /** The disk that has voted or stored entries under each id. */
@@ -145,7 +147,12 @@ export class DiscoveryChecks {
     if (hasDisk && owner.core.stableIndex > 0) {
       fail("changeRules", `Member ${id} was replaced, but still has its disk`);
     }
-    const old = roleIn(before, id);
+    const isListed = before.addresses.some((it) =>
+      it.id === id && it.address === this.listedWitness
+    );
+    if (isListed) this.#marks.hit("listedWitnessRejoined");
+    // `admit` reserves the place of a staging member, even for a witness.
+    const old = isListed ? "witness" : roleIn(before, id);
     if (role !== old && !this.targets.has(id)) {
       fail("changeRules", `The ${old} ${id} was replaced by a ${role}`);
     }

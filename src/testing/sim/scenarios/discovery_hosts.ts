@@ -74,6 +74,11 @@ export class DiscoveryHosts implements Fleet {
     const count = size +
       (dns === undefined ? 0 : random.below(Math.min(size, 3)));
     for (let at = 0; at < count; at++) this.#addServer(size);
+    if (
+      dns === undefined && size >= 3 && deployment.options.host.witnessCount > 0
+    ) {
+      this.checks.listedWitness = deployment.servers[1]?.address;
+    }
     this.#publish();
     deployment.resolve = dns && ((server) => dns.resolve(server));
     deployment.afterEvent = (server) => {
@@ -89,13 +94,20 @@ export class DiscoveryHosts implements Fleet {
     const { everyCount, trailingCount: trailing } = protocol.snapshots;
     const { process } = server;
     const expect = this.sizes.get(server) ?? 0;
-    const listed = servers.slice(0, expect).map(({ address }) => address);
+    const { listedWitness } = this.checks;
+    const listed = servers.slice(0, expect).map(({ address }) =>
+      address === listedWitness
+        ? { address, role: "witness" } as const
+        : address
+    );
     const member = await host.startGroup({
       group: GROUP,
       members: this.#dns === undefined
         ? this.#random.shuffle(listed)
         : { dns: "members:1", expect },
-      machine: new RegisterMachine(),
+      machine: server.address === listedWitness
+        ? undefined
+        : new RegisterMachine(),
       snapshots: { entries: everyCount || undefined, trailing },
       tuning: { electionTicks, heartbeatTicks, quiesceTicks },
     });
@@ -229,7 +241,8 @@ export class DiscoveryHosts implements Fleet {
     const [first, second] = [this.#addServer(size), this.#addServer(size)];
     this.#startSoon(first);
     const { voters = [], witnesses = [] } = this.checks.conf ?? {};
-    const mayWitness = voters.length >= 2 && witnesses.length === 0;
+    const mayWitness = voters.length >= 2 && witnesses.length === 0 &&
+      this.checks.listedWitness === undefined;
     const role = this.#random.pick([null, "learner", "witness"] as const);
     if (
       role !== null && (role === "learner" || mayWitness) && this.#isWhole()

@@ -158,8 +158,14 @@ export class SimClients {
     this.#group.time.later(delay, { type: "client" }, () => {
       if (this.#isStopped) return;
       const member = this.#chooseMember();
-      if (member.handle === undefined) return this.#think(client);
-      this.#perform(client, member, this.#drawAll(client));
+      const call = () => {
+        if (this.#isStopped) return;
+        if (member.handle === undefined) return this.#think(client);
+        this.#perform(client, member, this.#drawAll(client));
+      };
+      const { links, marks } = this.#group.world;
+      if (links.wake(member.id, call)) marks.hit("wokenByCall");
+      else call();
     });
   }
 

@@ -21,6 +21,7 @@ import {
   stepsOf,
 } from "../../../host/calls/membership_change.ts";
 import type { MembershipOutcome } from "../../../host/calls/memberships.ts";
+import { initialMembersOf } from "../../../host/initial_members.ts";
 import { tally } from "../../../host/member/opinions.ts";
 import { decodeEntry } from "../../../rsm/command_codec.ts";
 import type { MarkCounter } from "../base/marks.ts";
@@ -133,7 +134,8 @@ export class SimGroup implements GroupContext, MemberProgram {
     this.time = world.time;
     const { electionTicks = 10 } = options.core;
     const { members } = this;
-    this.conf = initialConf(options.members);
+    this.conf = initialConf(options);
+    if (this.conf.witnesses.length > 0) marks.hit("initialWitness");
     this.oracle = new Oracle({
       members,
       conf: this.conf,
@@ -477,9 +479,10 @@ export class SimGroup implements GroupContext, MemberProgram {
     const { leaseReads, snapshots } = options.protocol;
     // When a host has moved, operators start its members with the current
     // addresses of all initial members.
-    const initialMembers = this.world.hostOf(member.id).isElsewhere
+    const addresses = this.world.hostOf(member.id).isElsewhere
       ? this.conf.voters.map((id) => ({ id, address: this.addressOf(id) }))
       : this.conf.addresses;
+    const initialMembers = initialMembersOf({ ...this.conf, addresses });
     const isInitialMember = this.conf.voters.includes(member.id);
     const handlers = this.#install(member);
     member.config = { ...options.core, ...flags };
@@ -487,15 +490,17 @@ export class SimGroup implements GroupContext, MemberProgram {
     const { forwardProposals: _, maxEntryBytes, maxPendingReads, ...tuning } =
       member.config;
     const { snapshotBytes, ...pending } = options.limits;
-    member.machine = new WatchedMachine(handlers, this, {
-      member,
-      process: member.host.process,
-      random: this.random.fork("machine"),
-      flaw: this.states.flawOf(
+    member.machine = this.conf.witnesses.includes(member.id)
+      ? undefined
+      : new WatchedMachine(handlers, this, {
         member,
-        handlers.machine.appliedIndex !== undefined,
-      ),
-    });
+        process: member.host.process,
+        random: this.random.fork("machine"),
+        flaw: this.states.flawOf(
+          member,
+          handlers.machine.appliedIndex !== undefined,
+        ),
+      });
     return {
       group: this.group,
       id: member.id,
@@ -548,8 +553,11 @@ export class SimGroup implements GroupContext, MemberProgram {
   }
 }
 
-function initialConf(count: number): ConfState {
+function initialConf({ host, members: count }: SimOptions): ConfState {
   const voters = Array.from({ length: count }, (_, at) => at + 1);
   const addresses = voters.map((id) => ({ id, address: addressOf(id) }));
-  return { ...EMPTY_CONF, voters, addresses };
+  const witnesses = voters.slice(
+    count - Math.min(host.witnessCount, (count - 1) >> 1),
+  );
+  return { ...EMPTY_CONF, voters, witnesses, addresses };
 }

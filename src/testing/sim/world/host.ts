@@ -17,6 +17,7 @@ import type { SimRandom } from "../base/prng.ts";
 import { expectSettled } from "../checks/call_deadlines.ts";
 import type { TrackedQuery } from "../checks/machine_checks.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
+import type { SimIdleLinks } from "../platform/idle_links.ts";
 import { SimClock, SimProcess } from "../platform/process.ts";
 import { addressOf } from "../platform/wiring.ts";
 import type { RunContext } from "./context.ts";
@@ -34,6 +35,9 @@ export type MemberOptions = GroupOptions<
 /** All hosts of a run, and the supervisor that restarts them. */
 export interface Cluster extends RunContext {
   readonly hosts: readonly SimHost[];
+  readonly links: SimIdleLinks;
+  /** False while checks need to see the memory of all members. */
+  readonly mayHibernate: boolean;
   /** Returns the host with this id. Creates it if necessary. */
   hostOf(id: MemberId): SimHost;
   /** Kills the process of a host and breaks the connections of its clients. */
@@ -173,8 +177,9 @@ export class SimHost {
 
   /** Kills the process. The disk loses what was not flushed. */
   crash(): void {
-    if (!this.isUp) return;
-    const { marks } = this.#world;
+    const { links, marks } = this.#world;
+    if (!this.isUp) return links.release(this.id);
+    if (links.isUnconnected(this.id)) marks.hit("crashBehindClosedLink");
     let leads = false;
     for (const { core, handle } of this.members.values()) {
       leads ||= core?.role === "leader";
@@ -405,6 +410,43 @@ export class SimHost {
     for (const member of this.members.values()) {
       await this.#startMember(member, raft, process);
     }
+    if (process.isOver) return;
+    this.#world.links.release(this.id);
+    if (options.host.hibernateMs > 0) this.#hibernateIfIdle(process);
+  }
+
+  /** Ends the process without a shutdown once it has no timers and no links. */
+  #hibernateIfIdle(process: SimProcess): void {
+    const { links, marks, options, time } = this.#world;
+    const stampNow = () =>
+      links.isUnconnected(this.id) ? process.idleStamp : undefined;
+    const stamp = stampNow();
+    time.later(
+      options.host.hibernateMs,
+      { type: "timer", host: this.id },
+      () => {
+        if (process.isOver) return;
+        const members = [...this.members.values()];
+        // A member that is starting or stopping waits for its disk without a timer.
+        const isIdle = stamp !== undefined && stamp === stampNow() &&
+          members.every(({ handle, isRetired }) =>
+            isRetired || handle?.status().stopped === null
+          );
+        if (!isIdle || !this.isRunning || !this.#world.mayHibernate) {
+          return this.#hibernateIfIdle(process);
+        }
+        for (const { core } of members) {
+          if (core?.role === "leader") marks.hit("leaderHibernated");
+          if (core?.conf.witnesses.includes(this.id)) {
+            marks.hit(
+              "witnessHibernated",
+            );
+          }
+        }
+        this.#end();
+        links.hibernate(this.id, () => this.start());
+      },
+    );
   }
 
   async #startMember(

@@ -14,6 +14,7 @@ import { hashBytes, TraceHash } from "../base/trace_hash.ts";
 import { type Happening, VirtualTime } from "../base/virtual_time.ts";
 import type { AnyWorkload } from "../base/workload.ts";
 import type { SimOptions } from "../options/options.ts";
+import type { SimIdleLinks } from "../platform/idle_links.ts";
 import { SimNetwork } from "../platform/network.ts";
 import {
   type HostNetwork,
@@ -106,6 +107,8 @@ export class World implements Cluster {
   readonly network: SimNetwork;
   readonly wiring: HostNetwork;
   readonly warnings: Map<string, MachineWarning> = new Map();
+  readonly links: SimIdleLinks;
+  mayHibernate = true;
   isCalm = false;
   /** Workloads and faults fork their random numbers from this stream. */
   readonly random: SimRandom;
@@ -155,7 +158,9 @@ export class World implements Cluster {
       onArrival: (packet) => this.groups[packet.group - 1]?.arrives(packet),
     };
     const wiring = new Wiring(wiringParts);
-    const newNetwork = options.host.realParts ? parts.newNetwork : undefined;
+    this.links = wiring.links;
+    const { idleMs, realParts } = options.host;
+    const newNetwork = realParts && idleMs === 0 ? parts.newNetwork : undefined;
     this.wiring = newNetwork?.(wiringParts) ?? wiring;
     for (let group = 1; group <= options.groups; group++) {
       this.groups.push(
