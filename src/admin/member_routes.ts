@@ -22,6 +22,7 @@ import {
 } from "./middleware.ts";
 import { describeMember, type Operations } from "./operations.ts";
 import type { AdminSettings } from "./options.ts";
+import { LocalGroup } from "../host/local_group.ts";
 import { isJoining } from "../host/member/status.ts";
 import { noSuchGroup, Problem } from "./problem.ts";
 import {
@@ -237,6 +238,8 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
     throw refuse("stopping", "the member is stopping");
   }
   const member = view.get(group);
+  // If the leader has failed behind a closed connection, the next check shows it.
+  LocalGroup.memberOf(member)?.context.idleLinks.probe();
   const { appliedIndex, commitIndex, conf, leader, ready, stopped } = member
     .status();
   if (stopped !== null) {

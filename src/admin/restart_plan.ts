@@ -5,6 +5,7 @@
  */
 import * as z from "zod";
 import { messageOf } from "../contracts/errors.ts";
+import { PROBE, PROBED } from "../host/discovery/protocol.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { HostView } from "./host_view.ts";
 import { shareOperation } from "./peers.ts";
@@ -61,7 +62,7 @@ export function restartPlanner(
     }
     const groups = new Map<string, GroupState>();
     const states = await Promise.all(
-      members.map(async ({ id, leader, role }) => {
+      members.map(async ({ address, id, leader, role }) => {
         try {
           const found = await readiness(
             { group: view.first, id, timeoutMs },
@@ -70,6 +71,11 @@ export function restartPlanner(
           for (const one of found.groups) groups.set(JSON.stringify(one), one);
           return { id, role, leader, ready: found.ready };
         } catch (error) {
+          if (
+            role === "witness" && await runsMember(view, address, timeoutMs)
+          ) {
+            return { id, role, leader, ready: true };
+          }
           const problem = messageOf(error);
           return { id, role, leader, ready: false, problem };
         }
@@ -77,6 +83,22 @@ export function restartPlanner(
     );
     return { members: planRestart(states, [...groups.values()]) };
   };
+}
+
+/**
+ * Returns true if a host has a running member of the first group with a log. That
+ * is all a witness needs, and its host responds even without an admin app.
+ */
+async function runsMember(
+  view: HostView,
+  address: string,
+  timeoutMs: number,
+): Promise<boolean> {
+  const { conf, group } = view.get().status();
+  const response = await view.host.request(address, PROBE, group, { timeoutMs })
+    .catch(() => null);
+  const { data } = PROBED.safeParse(response);
+  return data?.type === "member" && data.clusterId === conf.clusterId;
 }
 
 /**

@@ -22,7 +22,7 @@ import { isHandingOver } from "./removal.ts";
 import type { Message, Quiesce } from "./message.ts";
 import type { Raft } from "./raft.ts";
 import { broadcastHeartbeat } from "./reads.ts";
-import { jointVote } from "./tracker.ts";
+import { allVoters, jointVote } from "./tracker.ts";
 import type { MemberId } from "./types.ts";
 
 /**
@@ -143,7 +143,15 @@ export function wake(raft: Raft, cause: MemberId | null): void {
       progress.recentActive = id === raft.id;
     }
     broadcastHeartbeat(raft, 0);
-  } else if (leader !== null && leader !== cause) ping(raft, leader);
+  } else if (leader !== null && leader !== cause) {
+    ping(raft, leader);
+    if (cause !== null) return;
+    // If the leader has failed, the other voters must wait for it at the same
+    // time. Otherwise, they would ignore this member's first campaign.
+    for (const id of allVoters(raft.tracker.conf)) {
+      if (id !== leader && id !== raft.id) ping(raft, id);
+    }
+  }
 }
 
 /**

@@ -111,6 +111,8 @@ export class LeaderBalance implements HostObserver {
 
   /** Transfers the leadership of some groups to each host that has returned. */
   step(): void {
+    // A single group never moves, and the timer would prevent hibernation.
+    if (this.#options.groups().length <= 1) this.#returned.clear();
     const now = this.#options.clock.now();
     for (const [address, host] of this.#returned) {
       if (now >= host.until) this.#returned.delete(address);

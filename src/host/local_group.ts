@@ -272,6 +272,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     const member = this.#member;
     const { clock, connections, refusals } = this.#options.engine;
     const status = member.status();
+    if (status.quiesced) member.context.idleLinks.probe();
     const { reasons, serving } = explain(status, {
       conflicts: member.peers.conflicts.current(clock.now()),
       connections,
@@ -280,6 +281,10 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       isAlive: (id) => member.context.isAlive(id),
       isHolding: member.context.upgrades.isHolding,
       isMachineStalled: member.context.machineWatch.isStalled,
+      lastEntries: member.peers.lastEntries(
+        clock.now(),
+        member.context.electionMs,
+      ),
       machineWait: member.context.machineWatch.describe(),
       peers: member.peers,
       refusal: refusals.latest(clock.now()),
@@ -309,7 +314,10 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     options: { readonly signal?: AbortSignal | undefined } = {},
   ): Promise<void> {
     checkOptions("Cannot call whileLeading()", options, EVENT_OPTIONS);
-    await whileLeading(this, work, options.signal);
+    // The work needs a leader even if no call wakes the group.
+    await this.#member.context.idleLinks.keepOpenDuring(() =>
+      whileLeading(this, work, options.signal)
+    );
   }
 
   /** For {@linkcode whileLeading}, also on another thread. */

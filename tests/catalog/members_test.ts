@@ -52,6 +52,20 @@ describe("the groups of a catalog", () => {
       assertEquals(witness.host.groups(), [1]);
     }));
 
+  it("do not get an initial witness", () =>
+    withHosts(3, async (hosts) => {
+      const members = ["host-1:1", "host-2:1", {
+        address: "host-3:1",
+        role: "witness",
+      }] as const;
+      const [{ catalog }, , witness] = await hosts.startAll(() => ({
+        members,
+      }));
+      await untilMembers(await catalog.create("a"), [1, 2], []);
+      await witness?.catalog.ready;
+      assertEquals(witness?.host.groups(), [1]);
+    }));
+
   it("follow other changes although a new host never starts", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }] = await hosts.startAll();

@@ -90,7 +90,10 @@ describe("A witness in `members`", () => {
         );
         await untilRoles(world, last, "1 voter, 2 voter, 3 witness");
         await world.crash(leader.id);
-        await world.leader([follower, last]);
+        await world.until("the other server leads", () => {
+          assert(!last.explain().reasons.join().includes("newest entries"));
+          return follower.status().role === "leader";
+        });
         await write(world, follower, ["b"]);
         assertEquals(await world.value(follower.read(null)), ["a", "b"]);
       }));
@@ -159,6 +162,29 @@ describe("A witness in `members`", () => {
         `${follower.id} voter, 3 witness, 4 voter`,
       );
       assertEquals(await world.value(again.read(null)), ["a"]);
+    }));
+
+  it("explains the wait for the only server with the newest entries", () =>
+    withWorld(3, async (world) => {
+      const { follower, last, leader } = await cluster(world);
+      world.network.isolate(addressOf(follower.id));
+      await write(world, leader, ["b"]);
+      await world.crash(leader.id);
+      world.network.heal();
+      await world.advance(2_000);
+      for (let round = 0; round < 20; round++) {
+        await world.advance(250);
+        for (const member of [follower, last]) {
+          const { reasons: [first = ""], serving } = member.explain();
+          assert(!serving);
+          assertStringIncludes(first, `waits for member ${leader.id}`);
+          assertStringIncludes(first, "newest entries");
+        }
+      }
+      await world.restartHost(leader.id);
+      start(world, leader.id);
+      assertEquals(await world.value(follower.read(null)), ["a", "b"]);
+      assertEquals(follower.explain().reasons, []);
     }));
 
   it("compacts its log, receives snapshots and restarts from them", () =>

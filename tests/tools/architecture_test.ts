@@ -205,6 +205,7 @@ const hostOrder: readonly (readonly string[])[] = [
     "member/context.ts",
     "member/executor.ts",
     "member/locations.ts",
+    "member/idle_links.ts",
     "member/machine_watch.ts",
     "member/peers.ts",
     "member/received_requests.ts",

@@ -10,6 +10,7 @@ import type {
   GroupStatus,
   MemberStatus,
 } from "../../contracts/status.ts";
+import { LocalGroup } from "../../host/local_group.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import type { HostView } from "../host_view.ts";
 import { type Slot, SLOTS, type Traffic } from "./traffic.ts";
@@ -135,6 +136,10 @@ export class Reporter {
     const [problem = null] = this.#view.list().flatMap(({ member }) =>
       member?.status().snapshotProblem ?? []
     );
+    // The members of a quiesced group send nothing, so silence is no failure.
+    const isQuiesced = (other: number) =>
+      status.quiesced && (role === "leader" || other === leader) &&
+      LocalGroup.memberOf(group)?.context.isAlive(other);
     const [unready] = this.#view.unready();
     const now = performance.now();
     return {
@@ -145,7 +150,9 @@ export class Reporter {
       commitIndex,
       lastIndex,
       snapshotBytes,
-      members,
+      members: members.map((one) =>
+        isQuiesced(one.id) ? { ...one, lastContactMs: 0 } : one
+      ),
       serving,
       reasons: reasons.map(withoutFolders),
       stopped: stopped === null ? null : withoutFolders(stopped.message),

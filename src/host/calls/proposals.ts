@@ -369,11 +369,13 @@ export class Proposals<R> {
    * or rejects it.
    */
   #mayLeave(proposal: Proposal<R>): boolean {
-    const { core } = this.#context;
-    if (proposal.forward || core.role === "leader") return true;
+    const { core, idleLinks: { isLeaderInDoubt } } = this.#context;
+    if (proposal.forward && !isLeaderInDoubt || core.role === "leader") {
+      return true;
+    }
     // A quiesced follower would name a failed leader forever.
     core.wake();
-    if (core.leader === null) {
+    if (core.leader === null || isLeaderInDoubt) {
       // Block the queue until the next tick or the next leader. Before that,
       // another attempt would fail as well.
       this.#blocked = true;

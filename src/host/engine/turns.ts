@@ -265,6 +265,11 @@ export class HostEngine implements TransportHandler {
     });
   }
 
+  /** See `Transport.idleMs`. */
+  get idleMs(): number | undefined {
+    return this.#options.transport.idleMs;
+  }
+
   get credentialProblem(): string | null {
     return this.#options.transport.credentials?.problem ?? null;
   }

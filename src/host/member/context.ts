@@ -16,6 +16,7 @@ import type { GroupSettings } from "../options.ts";
 import { Announcer } from "./announcer.ts";
 import { Applier } from "./applier.ts";
 import { Executor } from "./executor.ts";
+import { IdleLinks } from "./idle_links.ts";
 import { MachineWatch } from "./machine_watch.ts";
 import type { Peers } from "./peers.ts";
 import { stopError } from "./stop_reasons.ts";
@@ -41,6 +42,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
   readonly clock: Clock;
   readonly core: RawNode;
   readonly peers: Peers;
+  readonly idleLinks: IdleLinks;
   readonly runner: MachineRunner<C, R, Q, A>;
   readonly applier: Applier<R>;
   readonly upgrades: Upgrades;
@@ -74,6 +76,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     this.clock = engine.clock;
     this.core = core;
     this.peers = peers;
+    this.idleLinks = new IdleLinks(core, engine, peers);
     this.runner = runner;
     this.applier = new Applier(runner, engine.clock);
     const { electionTicks, maxEntryBytes } = settings.core;

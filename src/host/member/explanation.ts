@@ -9,7 +9,7 @@ import type {
   MemberStatus,
   StopReason,
 } from "../../contracts/status.ts";
-import type { MemberId } from "../../core/types.ts";
+import type { EntryId, MemberId } from "../../core/types.ts";
 import type { Connections } from "../engine/connections.ts";
 import type { RefusedConnection } from "../engine/refusals.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
@@ -38,6 +38,8 @@ export interface Observations {
   readonly isMachineStalled: boolean;
   /** True if this leader holds its requests because of an upgrade. */
   readonly isHolding: boolean;
+  /** See `Peers.lastEntries`. */
+  readonly lastEntries: ReadonlyMap<MemberId, EntryId>;
   /** Describes a long call of the state machine, or is `null` for none. */
   readonly machineWait: string | null;
   /** Returns true if the given member is probably running and reachable. */
@@ -81,11 +83,14 @@ export function explain(
   // A follower hears only from the leader. After the loss of the leader, the
   // other members need time to respond. Do not report a lost quorum before.
   const isElecting = leader === null && silenceMs(silent) < SILENT_MS;
+  const missingEntries = describeMissingEntries(status, observations);
   if (leader === null && isMachineStalled) {
     // This member asks nobody for a vote, so their silence means nothing.
     reasons.push(
       `no leader is known, and member ${self} does not campaign while its state machine hangs: check the other members too`,
     );
+  } else if (missingEntries !== null) {
+    reasons.push(missingEntries);
   } else if (!hasQuorum && !isElecting) {
     reasons.push(`${describeSilent(silent)}: no quorum`);
   } else if (leader === null) {
@@ -107,18 +112,49 @@ export function explain(
   }
   reasons.push(...describeLagging(status, observations));
   reasons.push(...describeOwnWork(status, observations));
-  const isWitness = members.some(({ id, role }) =>
-    id === self && role === "witness"
-  );
+  const isWitness = conf.witnesses.includes(self);
   if (isWitness) {
     reasons.push(`member ${self} is a witness: it votes, but keeps no data`);
   }
   if (!ready && reasons.length === 0) {
-    reasons.push(
-      `member ${self} lacks entries that the leader has committed`,
-    );
+    reasons.push(`member ${self} lacks entries that the leader has committed`);
   }
   return { serving: ready && hasQuorum && !isWitness, reasons };
+}
+
+/**
+ * Describes an election that nobody can win, because it needs the vote of a
+ * witness whose log is newer than that of every candidate.
+ */
+function describeMissingEntries(
+  { conf, leader, members }: GroupStatus,
+  { lastEntries }: Observations,
+): string | null {
+  if (leader !== null) return null;
+  const isNewer = (one: MemberStatus, other: MemberStatus) => {
+    const [own, their] = [lastEntries.get(one.id), lastEntries.get(other.id)];
+    return own !== undefined && their !== undefined &&
+      (own.term - their.term || own.index - their.index) > 0;
+  };
+  const voters = members.filter(({ role }) => role === "voter");
+  const candidates = voters.filter(({ id }) => lastEntries.has(id));
+  const down = voters.filter(({ id }) => !lastEntries.has(id));
+  const ahead = members.filter((one) =>
+    one.role === "witness" && candidates.every((other) => isNewer(one, other))
+  );
+  if ([candidates, down, ahead].some(({ length }) => length === 0)) return null;
+  const lost = members.filter((one) =>
+    ahead.includes(one) || !lastEntries.has(one.id)
+  );
+  if (
+    hasMajority(conf.voters, lost) && hasMajority(conf.votersOutgoing, lost)
+  ) return null;
+  const names = down.map(({ address, id }) => `member ${id} at "${address}"`);
+  return `the group waits for ${
+    names.join(" or ")
+  }, which has the newest entries: they are missing on ${
+    nameAll(candidates)
+  }, and a witness has acknowledged them but keeps no data`;
 }
 
 function describeTransfer({ transferTarget }: GroupStatus): string[] {

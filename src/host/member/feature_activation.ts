@@ -4,6 +4,7 @@
  *
  * @module
  */
+import type { MemberId } from "../../core/types.ts";
 import { encodeControlEntry } from "../../rsm/control_entries.ts";
 import type { Proposals } from "../calls/proposals.ts";
 import type { MemberContext } from "./context.ts";
@@ -28,18 +29,16 @@ export class FeatureActivation {
    * of a leader that has committed an entry in its term.
    */
   tick(): void {
-    const { clock, core, engine: { connections }, peers, runner, settings } =
-      this.#context;
+    const { clock, core, runner, settings } = this.#context;
     const { features, knownFeatures = [] } = runner;
     if (this.#isActivating || knownFeatures.length <= features.length) return;
     // A witness applies no commands, so its release does not matter.
-    const witnesses = core.conf.witnesses.map((id) => peers.addressOf(id));
+    const others = core.conf.addresses.filter(({ id }) =>
+      id !== core.id && !core.conf.witnesses.includes(id)
+    );
     const names = knownFeatures.filter((name) =>
       !features.includes(name) &&
-      peers.addresses.every((address) =>
-        witnesses.includes(address) ||
-        connections.featuresAt(address).includes(name)
-      )
+      others.every(({ id }) => this.#featuresOf(id).includes(name))
     );
     if (names.length === 0) return;
     this.#isActivating = true;
@@ -49,5 +48,14 @@ export class FeatureActivation {
       forward: false,
       signal: undefined,
     }).then(settled, settled);
+  }
+
+  #featuresOf(id: MemberId): readonly string[] {
+    const { clock, engine: { connections, idleMs }, peers, electionMs } =
+      this.#context;
+    const silentMs = peers.lastContactMs(id, clock.now()) ?? Infinity;
+    // Behind a closed connection, the member may have been rolled back.
+    if (idleMs !== undefined && silentMs >= electionMs) return [];
+    return connections.featuresAt(peers.addressOf(id) ?? "");
   }
 }

@@ -291,6 +291,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.#notices.stepped(message, core.lastIndex);
     if (message.from === core.leader && message.term === core.term) {
       this.#freshness.heard(message, this.runner.appliedIndex, now);
+      if (this.context.idleLinks.heardLeader()) this.proposals.unblock();
     }
     return null;
   }

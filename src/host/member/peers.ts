@@ -11,6 +11,7 @@ import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type {
   ConfState,
+  EntryId,
   LogIndex,
   MemberAddress,
   MemberId,
@@ -45,6 +46,8 @@ interface Peer {
   lastContactAt: number | null;
   /** The version of the member's machine, according to its last message. */
   version: number | null;
+  /** The end of the member's log according to its last vote request, and when. */
+  lastEntry: EntryId & { readonly at: number } | null;
 }
 
 /**
@@ -146,6 +149,7 @@ export class Peers {
         proved: before.get(id)?.proved ?? null,
         lastContactAt: before.get(id)?.lastContactAt ?? null,
         version: before.get(id)?.version ?? null,
+        lastEntry: null,
       }]),
     );
     this.#hasMoved = [...this.#peers.values()].some((peer) =>
@@ -290,6 +294,25 @@ export class Peers {
     if (peer !== undefined) peer.version = machineVersion;
   }
 
+  /**
+   * Returns where the logs of this member and of those that ask it for votes end.
+   * Without a leader, each voter asks at least once in two election timeouts. So
+   * does a witness, to learn whether it was removed.
+   */
+  lastEntries(now: number, electionMs: number): Map<MemberId, EntryId> {
+    const { id: self, lastIndex: index } = this.#core;
+    const entries = new Map([[self, {
+      index,
+      term: this.#core.termAt(index) ?? 0,
+    }]]);
+    for (const [id, { lastEntry }] of this.#peers) {
+      if (lastEntry !== null && now - lastEntry.at < 4 * electionMs) {
+        entries.set(id, lastEntry);
+      }
+    }
+    return entries;
+  }
+
   /** Returns the milliseconds since the last message of a member. */
   lastContactMs(id: MemberId, now: number): number | null {
     const at = this.#peers.get(id)?.lastContactAt ?? null;
@@ -371,6 +394,10 @@ export class Peers {
     ) return "replacedDisk";
     noteVoteRequest(peer, sender, message);
     peer.lastContactAt = now;
+    if (isVoteRequest(message)) {
+      const { lastLogIndex: index, lastLogTerm: term } = message;
+      peer.lastEntry = { index, term, at: now };
+    }
     if (
       message.type === "appendEntriesResponse" && !message.reject &&
       message.index > 0

@@ -114,6 +114,19 @@ async function withMembers(
 }
 
 describe("a feature of a new release", () => {
+  it("does not count a member that was last seen before its connection closed", () =>
+    withWorld(3, async (world) => {
+      world.network.idleMs = 2_000;
+      const upgrade = new Upgrade(world);
+      for (const id of [1, 2]) await upgrade.start(id, ["sort"]);
+      await upgrade.start(3, []);
+      assertEquals(await upgrade.active(), [[], [], []]);
+      const leader = await world.leader(upgrade.members);
+      await world.crash(leader.id === 1 ? 2 : 1);
+      await upgrade.start(3, ["sort"]);
+      assertEquals(await upgrade.active(), [[], []]);
+    }));
+
   it("becomes active on all members when the last member knows it", () =>
     withMembers([], async (upgrade) => {
       for (const id of [3, 1]) {

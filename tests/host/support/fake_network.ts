@@ -50,10 +50,14 @@ export class FakeNetwork {
   /** The snapshot transfers. */
   readonly bulk: FakeBulk = new FakeBulk();
 
+  /** The property of new transports. The test reports what a dial finds. */
+  idleMs: number | undefined;
+
   transport(): Transport {
     let own = "";
     let storageId: string | null = null;
     return {
+      idleMs: this.idleMs,
       maxCommandBytes: 16 << 20,
       start: (identity: TransportIdentity, handler: TransportHandler) => {
         own = identity.address;

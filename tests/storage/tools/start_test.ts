@@ -120,6 +120,42 @@ describe("startMember() with restore", () => {
       assertEquals((await inspect(site.path("data"))).storageId, storageId);
     }));
 
+  it("restores the servers, and lets their witness join", () =>
+    withSite(async (site) => {
+      const backup = await makeBackup(site);
+      const members = [
+        { address: addressOf(4), role: "witness" },
+        addressOf(5),
+        addressOf(6),
+      ] as const;
+      const startAt = (host: number, options: Options) =>
+        start(site, {
+          id: undefined,
+          address: addressOf(host),
+          members,
+          directory: site.path(`data-${host}`),
+          ...options,
+        });
+      await assertRejects(() => startAt(4, backup), RangeError, "witness");
+      await assertRejects(
+        () => startAt(5, { ...backup, id: 2 }),
+        RangeError,
+        "witness",
+      );
+      const groups = await Promise.all([
+        startAt(4, { machine: undefined }),
+        startAt(5, backup),
+        startAt(6, backup),
+      ]);
+      try {
+        const [witness, server] = groups;
+        assertEquals((await contents(server)).size, 3);
+        assertEquals(server.status().conf.witnesses, [witness.id]);
+      } finally {
+        await Promise.all(groups.map((group) => group.stop()));
+      }
+    }));
+
   it("starts a cluster of several members", () =>
     withSite(async (site) => {
       const options = await makeBackup(site);

@@ -19,6 +19,7 @@ import { LOGS } from "./logs.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership.ts";
 import { REPLICATION_MUTANTS } from "./replication.ts";
 import { RUNNER_MUTANTS } from "./runner.ts";
+import { WITNESS_MUTANTS } from "./witnesses.ts";
 import { SERVICES } from "./services.ts";
 import { SESSIONS } from "./sessions.ts";
 import { TABLES } from "./tables.ts";
@@ -37,6 +38,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...SESSIONS,
   ...TIME,
   ...RUNNER_MUTANTS,
+  ...WITNESS_MUTANTS,
   ...EFFECTS,
   ...FEED_BUGS,
   ...TABLES,
