@@ -7,6 +7,9 @@
 import { Buffer } from "node:buffer";
 import { connect } from "node:http2";
 import { connect as connectTls, type ConnectionOptions } from "node:tls";
+// @ts-types="@types/ws"
+import { WebSocket } from "ws";
+import { WebSocketChannel } from "../../../transports/websocket/channel.ts";
 import type { Message } from "../../../src/core/message.ts";
 import { parseAddress } from "../../../transports/link/channel.ts";
 import type { Envelope } from "../../../src/contracts/transport.ts";
@@ -23,11 +26,13 @@ import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
 import type { Draw } from "../../support/random.ts";
 import { sleep } from "../../support/waiting.ts";
 import { RawListener, RawSocket } from "../../support/raw_sockets.ts";
+import type { TransportName } from "../chaos/cluster.ts";
+import { upgradeRequest } from "./websocket_attacks.ts";
 
 /** The member under attack, and what the attackers know about its cluster. */
 export interface Target {
-  readonly transport: "tcp" | "http";
-  /** Address of the Raft port. */
+  readonly transport: TransportName;
+  /** Address of the Raft port, or the URL for WebSockets. */
   readonly address: string;
   /** Address of another member. */
   readonly member: string;
@@ -106,6 +111,9 @@ export async function attack(target: Target, draw: Draw): Promise<Sent> {
   if (target.transport === "http" && draw(8) === 0) {
     return await (draw(2) === 0 ? sendRequest : breakSession)(target, draw);
   }
+  if (target.transport === "websocket" && draw(8) === 0) {
+    return await breakUpgrade(target, draw);
+  }
   const connection = await openConnection(target);
   const frames = await hostileFrames(connection, target, draw).catch(() =>
     null
@@ -124,7 +132,9 @@ export async function attack(target: Target, draw: Draw): Promise<Sent> {
 
 /** Sends a valid handshake slowly, until the member disconnects. */
 export async function sendSlowly(target: Target): Promise<void> {
-  const socket = await RawSocket.open(target.address);
+  const socket = target.transport === "websocket"
+    ? openWebSocket(target.address)
+    : await RawSocket.open(target.address);
   let isOpen = true;
   const closed = socket.closed().then(() => {
     isOpen = false;
@@ -165,8 +175,8 @@ export async function startElection(target: Target): Promise<void> {
 }
 
 /** Connects, sends nothing, and waits until the member disconnects. */
-export async function stayIdle({ address }: Target): Promise<void> {
-  const socket = await RawSocket.open(address);
+export async function stayIdle(target: Target): Promise<void> {
+  const socket = await openSilent(target);
   // If the operating system has dropped the connection because too many were
   // waiting for the member, the attacker does not notice it.
   await Promise.race([socket.closed(), sleep(IDLE_MS)]);
@@ -174,9 +184,17 @@ export async function stayIdle({ address }: Target): Promise<void> {
 }
 
 /** Connects and disconnects immediately. */
-export async function leaveQuickly({ address }: Target): Promise<void> {
-  const socket = await RawSocket.open(address);
+export async function leaveQuickly(target: Target): Promise<void> {
+  const socket = await openSilent(target);
   await socket.destroy();
+}
+
+/** Opens a connection that reaches the transport. */
+async function openSilent({ address, transport }: Target): Promise<RawSocket> {
+  if (transport !== "websocket") return await RawSocket.open(address);
+  const socket = await RawSocket.open(new URL(address).host);
+  socket.write(upgradeRequest(address));
+  return socket;
 }
 
 /** Returns the next frames of a connection. At least the last one is refused. */
@@ -239,11 +257,12 @@ function firstFrame(
 
 /** Returns the valid hello of a host that is not a member. */
 function helloOfUnknownPeer(
-  { address, deployment }: Target,
+  { address, deployment, transport }: Target,
   draw: Draw,
 ): Uint8Array {
   // No process listens on these ports.
-  const from = `127.0.0.1:${1 + draw(1_000)}`;
+  const scheme = transport === "websocket" ? "ws://" : "";
+  const from = `${scheme}127.0.0.1:${1 + draw(1_000)}`;
   return helloOf({ target: address, from, deployment });
 }
 
@@ -333,6 +352,7 @@ async function proveSecret(
 function openConnection(
   { address, tls, transport }: Target,
 ): Connection | Promise<Connection> {
+  if (transport === "websocket") return openWebSocket(address);
   if (transport === "tcp") return RawSocket.open(address, tls?.credentials);
   const { session, stream, closed } = openStream(address, tls?.credentials);
   let received = Buffer.alloc(0);
@@ -356,6 +376,44 @@ function openConnection(
       return received.subarray(0, count);
     },
   };
+}
+
+/** Obeys the flow control, so that the member reads the hostile frames. */
+function openWebSocket(url: string): Connection {
+  const channel = new WebSocketChannel(new WebSocket(url), url);
+  let received = Buffer.alloc(0);
+  let reading = Promise.resolve();
+  let writing = Promise.resolve();
+  const readUpTo = (count: number) =>
+    reading = reading.then(async () => {
+      while (received.length < count) {
+        const bytes = await channel.read();
+        if (bytes === null) return;
+        received = Buffer.concat([received, bytes]);
+      }
+    }).catch(() => {});
+  return {
+    closed: () => readUpTo(Infinity),
+    read: (count) => readUpTo(count).then(() => received.subarray(0, count)),
+    write(bytes) {
+      writing = writing.then(() => channel.write(bytes)).catch(() => {});
+    },
+  };
+}
+
+/** Sends a request for a WebSocket with random damage, or behind another one. */
+async function breakUpgrade({ address }: Target, draw: Draw): Promise<Sent> {
+  const socket = await RawSocket.open(new URL(address).host);
+  const before = draw(4) === 0 ? "GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n" : "";
+  const request = damage(draw, new Uint8Array(upgradeRequest(address)));
+  await writeInChunks(
+    socket,
+    draw,
+    Buffer.concat([Buffer.from(before), request]),
+  );
+  await Promise.race([socket.closed(), sleep(20)]);
+  await socket.destroy();
+  return { total: 1, damaged: 1 };
 }
 
 /** Sends a request that is not a frame stream. */

@@ -14,6 +14,7 @@ import {
   type Target,
 } from "./attackers.ts";
 import { sleep } from "../../support/waiting.ts";
+import { breakWebSockets } from "./websocket_attacks.ts";
 
 /** What to send. */
 export interface FrameOptions {
@@ -28,6 +29,7 @@ export interface FrameOptions {
 export interface Attackers {
   sendFrames(targets: readonly Target[], options: FrameOptions): Promise<Sent>;
   openConnections(targets: readonly Target[], count: number): Promise<void>;
+  breakWebSockets(urls: readonly string[], seed: number): Promise<number>;
 }
 
 /**
@@ -37,7 +39,11 @@ export interface Attackers {
 const ATTACKERS = 24;
 
 /** Runs the attackers in this thread. */
-export const crowd: Attackers = { sendFrames, openConnections };
+export const crowd: Attackers = {
+  breakWebSockets,
+  sendFrames,
+  openConnections,
+};
 
 /** Sends hostile frames to all targets, until enough of them were damaged. */
 async function sendFrames(

@@ -7,7 +7,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { ProcessCluster } from "../chaos/cluster.ts";
+import { ProcessCluster, type TransportName } from "../chaos/cluster.ts";
 import type { Program } from "../chaos/program.ts";
 import { CLIENT_FLAGS, RegisterClients } from "../chaos/register_clients.ts";
 import {
@@ -23,10 +23,22 @@ import { seededRandom } from "../../support/random.ts";
 import { HOSTS } from "../../support/certificates.ts";
 import { sleep } from "../../support/waiting.ts";
 
+/** A member that is not a key-value server. */
+export interface Witness {
+  readonly address: string;
+  /** Returns its metrics in the format of Prometheus. */
+  metrics(): Promise<string>;
+  stop(): Promise<void>;
+}
+
 /** Options of a run. */
 export interface HostileOptions {
   readonly program: Program;
-  readonly transport: "tcp" | "http";
+  readonly transport: TransportName;
+  /** Starts the third member, which is then the only target. Default: `program`. */
+  readonly startWitness?:
+    | ((id: number, secret: string) => Promise<Witness>)
+    | undefined;
   readonly seed: number;
   /** True for mutual TLS between the members. */
   readonly hasTls: boolean;
@@ -69,6 +81,7 @@ export interface HostileReport {
  * of the runtime are part of it.
  */
 const MAX_GROWTH_BYTES = 256 << 20;
+const WITNESS_ID = 3;
 const CLIENTS = 4;
 const SAMPLE_MS = 250;
 
@@ -83,7 +96,7 @@ export async function runHostile(
   const { electionMs = 500, hasTls, program, seed, transport } = options;
   const cluster = await ProcessCluster.create({
     program,
-    size: 3,
+    size: options.startWitness === undefined ? 3 : 2,
     transport,
     hasTls,
     flags: [
@@ -93,13 +106,16 @@ export async function runHostile(
     ],
   });
   const clients = new RegisterClients(cluster, seededRandom(seed));
+  let witness: Witness | undefined;
   try {
+    witness = await options.startWitness?.(WITNESS_ID, secret);
     const tls = hasTls ? await attackerOfTls() : undefined;
-    const scene = { cluster, clients, options, secret, tls };
+    const scene = { cluster, clients, options, secret, tls, witness };
     await cluster.startAll();
     // Do not wait for the election timeout, which can be long.
     await startElection(targetOf(scene, 1, 2));
     await cluster.caughtUp();
+    if (witness !== undefined) await addWitness(cluster, witness);
     clients.start(CLIENTS);
     return await play(scene);
   } catch (error) {
@@ -107,6 +123,7 @@ export async function runHostile(
     throw error;
   } finally {
     await cluster.remove();
+    await witness?.stop();
     await clients.stop();
     rmSync(directory, { recursive: true, force: true });
   }
@@ -118,6 +135,21 @@ interface Scene {
   readonly options: HostileOptions;
   readonly secret: string;
   readonly tls: TlsTarget | undefined;
+  readonly witness: Witness | undefined;
+}
+
+async function addWitness(
+  cluster: ProcessCluster,
+  { address }: Witness,
+): Promise<void> {
+  const response = await fetch(`${cluster.url(1)}/members`, {
+    method: "POST",
+    body: JSON.stringify({
+      add: [{ id: WITNESS_ID, address, role: "witness" }],
+    }),
+  });
+  const text = await response.text();
+  if (!response.ok) throw new Error(`Cannot add the witness: ${text}`);
 }
 
 /** Returns an attacker with a certificate that the members accept. */
@@ -133,7 +165,7 @@ async function play(scene: Scene): Promise<HostileReport> {
   while (latenciesMs.length < options.calmWrites) await sleep(SAMPLE_MS);
   const term = await cluster.term();
   const calm = describeLatencies(latenciesMs.splice(0));
-  const watch = new Watch(cluster);
+  const watch = new Watch(scene);
   await watch.start();
 
   const startMs = performance.now();
@@ -148,6 +180,11 @@ async function play(scene: Scene): Promise<HostileReport> {
   );
   await attackers.openConnections(await targetsOf(scene), options.connections);
   report(`opened ${options.connections} useless connections`);
+  if (options.transport === "websocket") {
+    const urls = targets.map(({ address }) => address);
+    const count = await attackers.breakWebSockets(urls, seed);
+    report(`abused the WebSocket protocol on ${count} connections`);
+  }
 
   const { refused, ignored, lines, growthBytes } = await watch.stop();
   for (const line of lines) report(line);
@@ -160,6 +197,13 @@ async function play(scene: Scene): Promise<HostileReport> {
   const lastTerm = await cluster.term();
   await cluster.caughtUp();
   const violations = [...await clients.verify()];
+  if (scene.witness !== undefined) {
+    // Without the follower, every write needs the witness.
+    const leader = await cluster.leader();
+    await cluster.signal(cluster.ids.filter((id) => id !== leader), "SIGKILL");
+    const ms = await clients.untilServed([leader], { limitMs: 30_000 });
+    if (ms === undefined) violations.push("the witness acknowledges no writes");
+  }
   if (growthBytes > MAX_GROWTH_BYTES) {
     violations.push(`the memory of a member grew by ${growthBytes} bytes`);
   }
@@ -176,11 +220,17 @@ async function play(scene: Scene): Promise<HostileReport> {
   };
 }
 
-/** Returns the leader and a follower. */
+/** Returns the witness, or else the leader and a follower. */
 async function targetsOf(scene: Scene): Promise<Target[]> {
   const { cluster } = scene;
   const leader = await cluster.leader();
   const follower = cluster.ids.find((id) => id !== leader) ?? 0;
+  if (scene.witness !== undefined) {
+    return [{
+      ...targetOf(scene, follower, leader),
+      address: scene.witness.address,
+    }];
+  }
   return [
     targetOf(scene, leader, follower),
     targetOf(scene, follower, leader),
@@ -211,18 +261,18 @@ interface Sample {
 
 /** Watches the memory and the counters of all members. */
 class Watch {
-  readonly #cluster: ProcessCluster;
+  readonly #scene: Scene;
   readonly #first = new Map<number, Sample>();
   readonly #peakBytes = new Map<number, number>();
   #isStopped = false;
   #running: Promise<void> = Promise.resolve();
 
-  constructor(cluster: ProcessCluster) {
-    this.#cluster = cluster;
+  constructor(scene: Scene) {
+    this.#scene = scene;
   }
 
   async start(): Promise<void> {
-    for (const id of this.#cluster.ids) {
+    for (const id of [1, 2, 3]) {
       this.#first.set(id, await this.#sample(id));
     }
     this.#running = this.#watch();
@@ -261,14 +311,16 @@ class Watch {
 
   async #watch(): Promise<void> {
     while (!this.#isStopped) {
-      for (const id of this.#cluster.ids) await this.#sample(id);
+      for (const id of this.#first.keys()) await this.#sample(id);
       await sleep(SAMPLE_MS);
     }
   }
 
   async #sample(id: number): Promise<Sample> {
-    const response = await fetch(`${this.#cluster.url(id)}/metrics`);
-    const text = await response.text();
+    const { cluster, witness } = this.#scene;
+    const text = witness !== undefined && id === WITNESS_ID
+      ? await witness.metrics()
+      : await (await fetch(`${cluster.url(id)}/metrics`)).text();
     /** Returns the sum of all series whose lines begin with `start`. */
     const read = (start: string) =>
       text.split("\n").filter((line) => line.startsWith(start))

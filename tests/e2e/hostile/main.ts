@@ -9,13 +9,18 @@ import { once } from "node:events";
 import process from "node:process";
 import { parseArgs } from "node:util";
 import { Worker } from "node:worker_threads";
+import { isTransport } from "../chaos/cluster.ts";
 import { buildProgram, isForm } from "../chaos/program.ts";
 import { runHostile } from "./hostile.ts";
+import { startObject } from "./object_member.ts";
 import type { Work } from "./thread.ts";
 
-const USAGE = `deno task hostile [--runtime deno|bun|node|exe]
-  [--transport tcp|http] [--tls] [--frames N] [--rate FRAMES_PER_SECOND]
-  [--connections N] [--seed N]`;
+const USAGE = `deno task hostile [--runtime deno|bun|node|exe|workerd]
+  [--transport tcp|http|websocket] [--tls] [--frames N] [--rate FRAMES_PER_SECOND]
+  [--connections N] [--seed N]
+
+--runtime workerd needs --transport websocket. It attacks a witness in a Durable
+Object beside two servers on Deno. --tls is only for tcp and http.`;
 
 async function inThread<T>(work: Work): Promise<T> {
   const url = new URL("./thread.ts", import.meta.url);
@@ -49,8 +54,11 @@ async function main(): Promise<number> {
     values.connections,
     values.seed,
   ].map(Number);
-  const isValid = isForm(runtime) &&
-    (transport === "tcp" || transport === "http") && rate > 0 &&
+  const hasObject = runtime === "workerd";
+  const form = hasObject ? "deno" : runtime;
+  const isValid = isForm(form) &&
+    isTransport(transport) &&
+    (transport === "websocket" ? !values.tls : !hasObject) && rate > 0 &&
     [frames, rate, connections, seed].every(Number.isSafeInteger);
   if (values.help || !isValid) {
     console.error(USAGE);
@@ -61,7 +69,8 @@ async function main(): Promise<number> {
     `runtime ${runtime}, transport ${transport}${security}, seed ${seed}`,
   );
   const { violations, ...counts } = await runHostile({
-    program: buildProgram(runtime),
+    program: buildProgram(form),
+    startWitness: hasObject ? startObject : undefined,
     transport,
     hasTls: values.tls,
     seed,
@@ -71,6 +80,7 @@ async function main(): Promise<number> {
     calmWrites: 2_000,
     // In the thread of the clients, attackers would delay the measured writes.
     attackers: {
+      breakWebSockets: (...args) => inThread(["breakWebSockets", ...args]),
       sendFrames: (...args) => inThread(["sendFrames", ...args]),
       openConnections: (...args) => inThread(["openConnections", ...args]),
     },

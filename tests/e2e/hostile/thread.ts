@@ -14,5 +14,7 @@ export type Work = {
 const work: Work = workerData;
 const result = work[0] === "sendFrames"
   ? await crowd.sendFrames(work[1], work[2])
+  : work[0] === "breakWebSockets"
+  ? await crowd.breakWebSockets(work[1], work[2])
   : await crowd.openConnections(work[1], work[2]);
 parentPort?.postMessage(result);
