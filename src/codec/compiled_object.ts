@@ -22,13 +22,13 @@ const CompiledObject = $constructor<z.ZodMiniObject>(
 );
 
 /** Like `z.object`, but faster. */
-export const object: typeof z.object = (shape, params) =>
-  compiled(z.object(shape, params));
+export const object: typeof z.object = compiling(z.object);
 
 /** Like `z.strictObject`, but faster. */
-export const strictObject: typeof z.strictObject = (shape, params) =>
-  compiled(z.strictObject(shape, params));
+export const strictObject: typeof z.strictObject = compiling(z.strictObject);
 
-function compiled<Schema extends z.ZodMiniObject>(schema: Schema): Schema {
-  return new CompiledObject(schema.def) as Schema;
+function compiling<Create extends (...args: never[]) => z.ZodMiniObject>(
+  create: Create,
+): Create {
+  return ((...args) => new CompiledObject(create(...args).def)) as Create;
 }

@@ -6,7 +6,6 @@
  */
 import type { Clock, WakeUp } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
-import { Ticker } from "../util/timers.ts";
 import type { AlarmStorage } from "./platform.ts";
 
 /**
@@ -25,7 +24,7 @@ export class Alarm {
   #at: number;
   /** The latest plan of the member. */
   #wakeUp: WakeUp | undefined;
-  #holdCount = 0;
+  #staysAwake = false;
 
   constructor(storage: AlarmStorage, clock: Clock, storedAt: number | null) {
     this.#storage = storage;
@@ -38,7 +37,7 @@ export class Alarm {
     this.#wakeUp = wakeUp;
     const { delayMs, isPersistent, isProvisional } = wakeUp;
     const sleepMs = delayMs - HEAD_START_MS;
-    const mayHibernate = this.#holdCount === 0 &&
+    const mayHibernate = !this.#staysAwake &&
       (delayMs === Infinity || isPersistent && sleepMs > WATCHDOG_MS);
     const at = this.#clock.wallNow() + (mayHibernate ? sleepMs : WATCHDOG_MS);
     // Each change is a billed write, so keep an alarm that is nearly right.
@@ -57,23 +56,10 @@ export class Alarm {
     this.#wakeUp?.check();
   }
 
-  /** Keeps the object awake until `work` has settled. */
-  async hold(work: () => unknown): Promise<void> {
-    // Only a timer prevents hibernation; the work may be waiting without one.
-    const ticker = new Ticker({
-      clock: this.#clock,
-      tickMs: WATCHDOG_MS,
-      onTick: noop,
-    }).start();
-    this.#holdCount++;
+  /** From now on, restarts the object after a crash even if its machine is idle. */
+  stayAwake(): void {
+    this.#staysAwake = true;
     this.ring();
-    try {
-      await work();
-    } finally {
-      ticker.stop();
-      this.#holdCount--;
-      this.#wakeUp?.check();
-    }
   }
 
   /** For a member that will never run again. */

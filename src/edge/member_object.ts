@@ -214,20 +214,18 @@ export class MemberObject<Group> {
   async #lead(member: AnyGroup): Promise<void> {
     const { whileLeading } = this.#settings;
     if (whileLeading === undefined) return;
-    const alarm = await this.#alarm;
-    await member.whileLeading((signal, term) =>
-      alarm.hold(async () => {
-        while (!signal.aborted) {
-          try {
-            return await whileLeading(member, signal, term);
-          } catch (cause) {
-            if (signal.aborted) return;
-            const message = `whileLeading has failed: ${messageOf(cause)}`;
-            this.#log.write("error", "whileLeading", message, { cause });
-            await sleep(RETRY_MS, { clock: this.#clock, signal });
-          }
+    (await this.#alarm).stayAwake();
+    await member.whileLeading(async (signal, term) => {
+      while (!signal.aborted) {
+        try {
+          return await whileLeading(member, signal, term);
+        } catch (cause) {
+          if (signal.aborted) return;
+          const message = `whileLeading has failed: ${messageOf(cause)}`;
+          this.#log.write("error", "whileLeading", message, { cause });
+          await sleep(RETRY_MS, { clock: this.#clock, signal });
         }
-      })
-    );
+      }
+    });
   }
 }

@@ -59,8 +59,8 @@ export interface DurableGroupOptions<C, R, Q, A, E = C> extends DurableOptions {
    */
   readonly url?: string | undefined;
   /**
-   * Runs in the object that leads, like `whileLeading` of a member. The object
-   * stays awake until the function ends, and is restarted after a crash. If the
+   * Runs in the object that leads, like `whileLeading` of a member. With this
+   * option, the objects never hibernate, so the work fails over without a call. If the
    * function throws, the error is logged and it runs again after a second.
    */
   readonly whileLeading?:

@@ -29,6 +29,8 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
     except: ["openDenoKv", "openSqliteKv"],
   },
   "@balsa/raft/transports/websocket": { maxKb: 46 },
+  "@balsa/raft/transports/link": { maxKb: 46 },
+  "@balsa/raft/durable-object": { maxKb: 162 },
   "@balsa/raft/metrics": { maxKb: 14 },
   "@balsa/raft/testing": { maxKb: 236 },
   "@balsa/raft/internal": { maxKb: 39 },
@@ -111,6 +113,15 @@ describe("A bundle for the browser", () => {
       );
     });
   }
+
+  it("of the example with Durable Objects has no node: import", () => {
+    const path = "examples/durable_objects/worker.ts";
+    assertFits(
+      path,
+      bundle(`export { default, Member } from "../../${path}";`),
+      192,
+    );
+  });
 
   it("shows every form of a node: import, and the classic API of zod", () => {
     const code = bundle(`

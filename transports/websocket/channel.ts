@@ -78,7 +78,7 @@ export class WebSocketChannel implements ByteChannel {
   /** True if `read` rejects instead of returning the remaining data. */
   #isDestroyed = false;
   /** True for an inbound socket until its handshake has succeeded. */
-  #isStranger = true;
+  #isUnknownPeer = true;
   /** {@linkcode QUICK_ACK} or 0. */
   #flags = 0;
   #peerNeedsQuickAck = false;
@@ -103,14 +103,14 @@ export class WebSocketChannel implements ByteChannel {
 
   /** Resolves when an outbound socket is open. Rejects if it closes before. */
   async opened(): Promise<void> {
-    this.#isStranger = false;
+    this.#isUnknownPeer = false;
     if (usesNagle(this.#socket)) this.#flags = QUICK_ACK;
     while (this.#mustWait()) await this.#writable();
     if (this.#ended !== undefined) throw this.#ended;
   }
 
   authenticated(): void {
-    this.#isStranger = false;
+    this.#isUnknownPeer = false;
     this.#owed += FULL_WINDOW - this.#window;
     this.#window = FULL_WINDOW;
   }
@@ -155,8 +155,8 @@ export class WebSocketChannel implements ByteChannel {
     this.#unread = [];
     if (this.#ended !== undefined) return;
     this.#end();
-    // A stranger could keep its socket by ignoring the close frame.
-    if (this.#isStranger) this.#socket.terminate?.();
+    // An unknown peer could keep its socket by ignoring the close frame.
+    if (this.#isUnknownPeer) this.#socket.terminate?.();
   }
 
   #mustWait(): boolean {

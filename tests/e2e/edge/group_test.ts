@@ -229,7 +229,7 @@ const waitingCases: Record<string, () => Promise<void>> = {
     await using edge = new Workerd(script, { MODE: "job" });
     await add(edge);
     await untilNotes(edge, 2);
-    await until(async () => (await edge.counts()).alarms >= 3, {
+    await until(async () => (await edge.counts()).alarms >= 9, {
       everyMs: 500,
     });
     assertStringIncludes(edge.output, "Cannot work the first time");

@@ -114,6 +114,7 @@ function newMember(clock: ManualClock): Member<string, number, null, string[]> {
     serial: 1,
   });
   return new Member({
+    hasMachine: true,
     engine: new HostEngine({
       log: new Log(undefined, "host"),
       address,

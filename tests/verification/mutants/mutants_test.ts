@@ -38,7 +38,7 @@ describe("the catalogue of mutants (H140)", () => {
 
   it("patches only production code that has tests", () => {
     const parts =
-      /^(src\/(catalog|core|edge|host|machines|member|rsm|contracts|codec|util)|storage\/(common|wal)|transports\/link)[/.]/;
+      /^(src\/(catalog|core|edge|host|machines|member|rsm|contracts|codec|util)|storage\/(common|wal)|transports\/(link|websocket))[/.]/;
     for (const mutant of MUTANTS) {
       for (const { file } of mutant.patches) {
         assertMatch(file, parts, mutant.id);
