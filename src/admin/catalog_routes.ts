@@ -8,11 +8,14 @@ import * as z from "zod";
 import type { Catalog } from "../catalog/types.ts";
 import { isRaftError } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
-import { NAME } from "../host/settings.ts";
+import { NAME as HOST_NAME } from "../host/settings.ts";
 import type { HostView } from "./host_view.ts";
 import type { Parts } from "./member_routes.ts";
 import { json, NO_PARAMETERS, returns, route } from "./middleware.ts";
 import { Problem } from "./problem.ts";
+
+/** The OpenAPI generator cannot describe a schema of `zod/mini`. */
+const NAME = z.string().clone(HOST_NAME.def);
 
 const named = z.object({ name: z.string() });
 
