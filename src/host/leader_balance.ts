@@ -21,7 +21,7 @@ const MAX_SHARE = 1 / 8;
  * many milliseconds. The returned host may need some time before it can lead,
  * for example to restore its snapshots.
  */
-const RETURN_MS = 600_000;
+export const RETURN_MS = 600_000;
 /**
  * If a host returns again within `RETURN_MS`, it must stay connected for this
  * many milliseconds before it gets groups. Otherwise, an unstable connection

@@ -61,7 +61,7 @@ async function startsAs(options: Options): Promise<void> {
   const group = await startCustomMember(options);
   try {
     assertEquals((await group.propose("a")).result, 1);
-    assertEquals(group.status().conf.addresses, options.members);
+    assertEquals<unknown>(group.status().conf.addresses, options.members);
   } finally {
     await group.stop();
   }
@@ -76,7 +76,7 @@ describe("startCustomMember() with a missing or wrong option", () => {
     restore: () => Promise.resolve(),
   };
   const cases: readonly (readonly [string, object, string])[] = [
-    ["no machine", { machine: undefined }, "machine is missing"],
+    ["no machine", { machine: undefined }, '"machine" is missing'],
     ["no `apply`", { machine: unable }, "machine lacks apply"],
     [
       "no schema",

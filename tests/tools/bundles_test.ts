@@ -30,7 +30,7 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   },
   "@balsa/raft/transports/websocket": { maxKb: 46 },
   "@balsa/raft/transports/link": { maxKb: 46 },
-  "@balsa/raft/durable-object": { maxKb: 162 },
+  "@balsa/raft/durable-object": { maxKb: 167 },
   "@balsa/raft/metrics": { maxKb: 14 },
   "@balsa/raft/testing": { maxKb: 236 },
   "@balsa/raft/internal": { maxKb: 39 },

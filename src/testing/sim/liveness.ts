@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { RETURN_MS } from "../../host/leader_balance.ts";
 import { resolveConfig } from "../../core/config.ts";
 import type { MemberId } from "../../core/types.ts";
 import { MOST_FACTOR } from "../../host/member/machine_watch.ts";
@@ -672,6 +673,10 @@ async function serveAfterHibernation(
       awake().length === 0 ||
       mayStayAwake && round * world.electionMs > 3 * STATE_CHECK_MS,
     {
+      // Each late duplicate wakes its receiver, and hosts with several groups watch
+      // a returned host in order to balance their leaders.
+      limitMs: patienceMs(world) + world.options.network.replayMs +
+        (groups.length > 1 ? RETURN_MS : 0),
       describe: () =>
         `hosts ${awake().map(({ id }) => id).join(", ")} do not hibernate: ${
           groups.map(describe).join("; ")

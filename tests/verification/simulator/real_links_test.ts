@@ -18,9 +18,9 @@ import { REAL_PARTS } from "./real_links.ts";
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "3b9a8ccea6c840b7"],
-  [11, "c368f6312606813a"],
-  [23, "25d70d2b99408e8e"],
+  [5, "3ee6211feb2395e3"],
+  [11, "762afb2f41324449"],
+  [23, "1f13401f3923c3cc"],
 ];
 
 function run(seed: number, realParts = true): Promise<SimResult> {

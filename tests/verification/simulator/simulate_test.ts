@@ -23,7 +23,7 @@ const TICKS = 200;
 const RECORDED: [seed: number, hash: string][] = [
   [2, "6dc3f3979f4f3923"],
   [4, "7deb7a699f48f99e"],
-  [5, "26914947263bd212"],
+  [5, "5ecec5a73e31a74f"],
   [239, "c0d7bdde92620c7d"], // The bank, with a migration.
 ];
 

@@ -205,7 +205,10 @@ export class SimMember implements CheckedMember {
       this.#ticked(core, before);
     });
     around(core, "step", (step, message) => {
-      this.#heardAt.set(message.from, this.host.process.now());
+      // The host can hold back a forwarded proposal long after its arrival.
+      if (message.type !== "propose") {
+        this.#heardAt.set(message.from, this.host.process.now());
+      }
       const before = core.commitIndex;
       this.#check(() => {
         // The core ignores a late vote of an earlier campaign.
