@@ -4,8 +4,11 @@
  * @module
  */
 
-/** URL parsers turn the other spellings, such as `0`, into these. */
-const WILDCARDS: readonly string[] = ["0.0.0.0", "[::]", "[::ffff:0:0]"];
+/**
+ * Host names that mean all addresses of a server, so peers cannot dial them. URL
+ * parsers turn the other spellings, such as `0`, into these.
+ */
+export const WILDCARDS: readonly string[] = ["0.0.0.0", "[::]", "[::ffff:0:0]"];
 
 /** Returns true for a `ws:` or `wss:` URL without credentials that peers can dial. */
 export function isWebSocketUrl(text: string): boolean {

@@ -6,6 +6,7 @@
  */
 import type { CredentialStatus } from "../../src/contracts/transport.ts";
 import { isUtf8Text } from "../../src/util/utf8_text.ts";
+import { WILDCARDS } from "../../src/util/websocket_url.ts";
 
 /** A host and a port. */
 export interface HostPort {
@@ -192,21 +193,6 @@ export function parseAddress(address: string): HostPort {
 }
 
 /**
- * Host names that mean all addresses of a server, in the form that `URL`
- * returns. Other hosts cannot dial these names.
- */
-const WILDCARDS: ReadonlySet<string> = new Set([
-  "0.0.0.0",
-  "[::]",
-  "[::ffff:0:0]",
-]);
-
-/** Returns true if the `hostname` of a URL means all addresses of a server. */
-export function isWildcard(hostname: string): boolean {
-  return WILDCARDS.has(hostname);
-}
-
-/**
  * Checks that other hosts can dial an address.
  *
  * @throws {RangeError} If the address is not valid.
@@ -216,7 +202,7 @@ export function checkPeerAddress(address: string): void {
   const url = `http://${address}`;
   // `URL.parse` does not exist in the first releases of Node 20.
   const host = URL.canParse(url) ? new URL(url).hostname : "";
-  if (port > 0 && isUtf8Text(address) && !isWildcard(host)) return;
+  if (port > 0 && isUtf8Text(address) && !WILDCARDS.includes(host)) return;
   throw new RangeError(
     `Cannot reach a host at "${address}", expected a "host:port" that other hosts can reach`,
   );

@@ -25,6 +25,12 @@ const FIRST_WINDOW = 16 << 10;
 /** Allows 20 MB/s with a round trip of 100 ms. */
 const FULL_WINDOW = 2 << 20;
 const QUICK_ACK = 2 ** 31;
+/**
+ * Deno's client delays a message of more than about 1 KiB even if no other one is
+ * in flight. So each write starts with a smaller message, which the peer gets and
+ * acknowledges at once.
+ */
+const UNDELAYED_BYTES = 1_000;
 
 const CONNECTING = 0;
 const OPEN = 1;
@@ -135,7 +141,10 @@ export class WebSocketChannel implements ByteChannel {
     for (let at = 0; at < bytes.length;) {
       while (this.#mustWait()) await this.#writable();
       if (this.#ended !== undefined) break;
-      const most = Math.min(MAX_DATA_BYTES, this.#credit - MESSAGE_COST);
+      const limit = at === 0 && this.#flags === QUICK_ACK
+        ? UNDELAYED_BYTES
+        : MAX_DATA_BYTES;
+      const most = Math.min(limit, this.#credit - MESSAGE_COST);
       const data = bytes.subarray(at, at + most);
       at += data.length;
       this.#credit -= data.length + MESSAGE_COST;

@@ -6,11 +6,11 @@
  */
 import { unlessAborted } from "../../src/util/aborts.ts";
 import { isUtf8Text } from "../../src/util/utf8_text.ts";
-import {
-  isWildcard,
-  type ListenEvents,
-  type Listening,
-  type SocketFactory,
+import { isWebSocketUrl } from "../../src/util/websocket_url.ts";
+import type {
+  ListenEvents,
+  Listening,
+  SocketFactory,
 } from "../link/channel.ts";
 import { WebSocketChannel, type WebSocketLike } from "./channel.ts";
 
@@ -39,19 +39,11 @@ export class WebSockets implements SocketFactory {
   }
 
   checkAddress(address: string): void {
-    const isUrl = /^wss?:\/\/[^\s#]+$/.test(address) && isUtf8Text(address) &&
-      URL.canParse(address);
-    const url = isUrl ? new URL(address) : undefined;
-    if (url !== undefined && url.username + url.password !== "") {
-      throw new RangeError(
-        `Cannot use a URL of ${url.host} as an address: it has a user name or a password, which logs and clients would see`,
-      );
-    }
-    if (url === undefined || url.port === "0" || isWildcard(url.hostname)) {
-      throw new RangeError(
-        `Cannot reach a host at "${address}", expected a ws:// or wss:// URL that other hosts can reach`,
-      );
-    }
+    if (isWebSocketUrl(address) && isUtf8Text(address)) return;
+    const shown = address.replace(/\/\/.*@/, "//…@");
+    throw new RangeError(
+      `Cannot reach a host at "${shown}", expected a ws:// or wss:// URL that other hosts can reach, without a user name or a password`,
+    );
   }
 
   async dial(address: string, signal: AbortSignal): Promise<WebSocketChannel> {
