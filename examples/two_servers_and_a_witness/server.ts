@@ -8,6 +8,7 @@ import {
   WebSocketTransport,
 } from "@balsa/raft/transports/websocket";
 import { Hono } from "hono";
+import { HTTPException } from "hono/http-exception";
 import * as z from "zod";
 import { clusterOf } from "./cluster.ts";
 
@@ -41,6 +42,7 @@ app.post("/", async (c) => c.json(await (await counter).commands.add(1)));
 app.get("/explain", async (c) => c.json((await counter).explain()));
 app.get("/status", async (c) => c.json((await counter).status()));
 app.onError((error, c) => {
+  if (error instanceof HTTPException) return error.getResponse();
   const { message } = error;
   if (!isRaftError(error)) return c.json({ message }, 500);
   return c.json({ message, outcome: error.outcome }, error.httpStatus);

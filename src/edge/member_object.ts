@@ -7,6 +7,7 @@
 import { useDurableObjectKv } from "../../storage/kv/durable_object.ts";
 import { KvStorage } from "../../storage/kv/kv_storage.ts";
 import { WebSocketTransport } from "../../transports/websocket/mod.ts";
+import { withoutToken } from "../../transports/websocket/token.ts";
 import { decodeOwnCbor } from "../codec/cbor.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
@@ -135,7 +136,7 @@ export class MemberObject<Group> {
     const transport = new WebSocketTransport({
       ...this.#settings.transport,
       connect: async (url) => {
-        const object = this.#settings.objectAt(url);
+        const object = this.#settings.objectAt(withoutToken(url));
         return object === undefined
           ? new WebSocket(url)
           : await socketOf(await requestUpgrade(object.stub()));

@@ -12,6 +12,10 @@ import {
 } from "../codec/options.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { MEMBER_OPTIONS, type MemberOptions } from "../member/start_member.ts";
+import {
+  type LinkConfig,
+  resolveLinkOptions,
+} from "../../transports/link/options.ts";
 import type { WebSocketTransportOptions } from "../../transports/websocket/mod.ts";
 import type {
   DurableGroupOptions,
@@ -27,8 +31,8 @@ type AnyMemberOptions = MemberOptions<unknown, unknown, unknown, unknown>;
 export interface Settings {
   /** The addresses in `members` that belong to objects of this Worker. */
   readonly objects: readonly string[];
-  /** False if only the Worker may reach the objects. */
-  readonly isPublic: boolean;
+  /** Returns the current secrets. `undefined` if only the Worker reaches the objects. */
+  readonly secrets: LinkConfig["secrets"];
   readonly member: Omit<AnyMemberOptions, "machine" | "storage" | "transport">;
   readonly transport: WebSocketTransportOptions;
   /** See `registry.ts`. A witness needs none, as it cannot bootstrap alone. */
@@ -158,19 +162,19 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
   const prefix = `${url ?? PRIVATE_URL}/`;
   const addressOf = (entry: string) =>
     SOCKET_URL.test(entry) ? entry : prefix + entry;
-  const isPublic = url !== undefined;
   // Objects are often on different continents, and each message is billed.
-  const tuning = { electionTicks: 14, heartbeatTicks: 2, ...options.tuning };
+  const tuning = {
+    electionTicks: 14,
+    heartbeatTicks: 2,
+    ...withoutUndefined(options.tuning),
+  };
   return {
     objects: members.filter((it) => OBJECT_NAME.test(it)).map(addressOf),
-    isPublic,
     member: {
       ...withDefaults({ ...options, tuning }, action),
       members: members.map(addressOf),
     },
-    transport: isPublic
-      ? publicTransport(options, action)
-      : { ...TRANSPORT, insecure: true },
+    ...url === undefined ? PRIVATE_ACCESS : publicAccess(options, action),
     registry: objectIn(namespace, "registry", undefined),
     machine,
     whileLeading,
@@ -214,9 +218,8 @@ export function witnessSettings(
   );
   return {
     objects: [own.address],
-    isPublic: true,
     member: { ...withDefaults(options, action), members, id: own.id },
-    transport: publicTransport(options, action),
+    ...publicAccess(options, action),
     addressOf: (entry) => entry,
     objectAt: (address) => address === own.address ? object : undefined,
   };
@@ -233,11 +236,18 @@ const TRANSPORT: WebSocketTransportOptions = {
   maxInbound: 128,
 };
 
-function publicTransport(
-  { secret }: DurableOptions,
-  action: string,
-): WebSocketTransportOptions {
-  if (secret !== undefined) return { ...TRANSPORT, secret };
+type Access = Pick<Settings, "secrets" | "transport">;
+
+const PRIVATE_ACCESS: Access = {
+  secrets: undefined,
+  transport: { ...TRANSPORT, insecure: true },
+};
+
+function publicAccess({ secret }: DurableOptions, action: string): Access {
+  if (secret !== undefined) {
+    const { secrets } = resolveLinkOptions({ secret });
+    return { secrets, transport: { ...TRANSPORT, secret } };
+  }
   throw new TypeError(
     `${action}: secret is missing, so anyone could change the data. Store it with \`wrangler secret put\`, and pass the options as a function of env`,
   );
@@ -274,24 +284,37 @@ function withDefaults(
       maxPendingBytes: 4 * MIB,
       maxPendingReads: 4_096,
       maxFeedBytes: MIB,
-      ...limits,
+      ...withoutUndefined(limits),
     },
     sessions: {
       maxRetiredClients: 10_000,
       maxResults: 16_384,
       maxResultBytes: 4 * MIB,
-      ...sessions,
+      ...withoutUndefined(sessions),
     },
     // After each hibernation, a member replays the log since its snapshot.
-    snapshots: { entries: 1_000, bytes: 4 * MIB, trailing: 500, ...snapshots },
+    snapshots: {
+      entries: 1_000,
+      bytes: 4 * MIB,
+      trailing: 500,
+      ...withoutUndefined(snapshots),
+    },
     tuning: {
       maxInflightBytes: 2 * MIB,
       maxUncommittedBytes: 4 * MIB,
       maxCommittedBytes: MIB,
       maxTailBytes: 2 * MIB,
-      ...tuning,
+      ...withoutUndefined(tuning),
     },
   };
+}
+
+/** An explicit `undefined` must not bring back the default for servers. */
+function withoutUndefined<T extends object>(options: T | undefined): T {
+  const given = Object.entries(options ?? {}).filter(([, it]) =>
+    it !== undefined
+  );
+  return Object.fromEntries(given) as T;
 }
 
 function namespaceIn(env: object, binding: string, action: string): Namespace {

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { hasToken } from "../../transports/websocket/token.ts";
 import type { AnyGroup, RaftGroup } from "../host/raft_group.ts";
 import { systemClock } from "../util/clock.ts";
 import { describeFound } from "../util/option_checks.ts";
@@ -37,8 +38,8 @@ export interface DurableMembers<Env, Group = AnyGroup> {
   readonly Member: new (state: ObjectState, env: Env) => DurableMember<Group>;
   /**
    * Passes the WebSocket of a server to the object whose address has the path of
-   * the request. Responds with 404 for other paths, and with 426 to a request
-   * without an upgrade; neither wakes an object.
+   * the request. Responds with 404 for other paths, 426 without an upgrade, and
+   * 403 to a peer without the secret. None of these wakes an object.
    */
   readonly fetch: (request: Request, env: Env) => Promise<Response>;
 }
@@ -129,17 +130,24 @@ function membersOf<Env, Group>(
       }
     },
     fetch: async (request, env) => {
-      const { isPublic, objectAt, objects } = settingsOf(env);
+      const { objectAt, objects, secrets } = settingsOf(env);
       const { pathname } = new URL(request.url);
-      const address = objects.find((it) => new URL(it).pathname === pathname);
-      const object = isPublic && address !== undefined
-        ? objectAt(address)
-        : undefined;
-      if (object === undefined) {
+      // An object that is no longer listed may still be a member.
+      const [origin = ""] = objects[0]?.match(/^wss?:\/\/[^/]+/) ?? [];
+      const object = objectAt(
+        objects.find((it) => new URL(it).pathname === pathname) ??
+          origin + pathname,
+      );
+      if (secrets === undefined || object === undefined) {
         return new Response("No member has this address\n", { status: 404 });
       }
-      if (isUpgrade(request)) return await requestUpgrade(object.stub());
-      return new Response("Expected a WebSocket\n", { status: 426 });
+      if (!isUpgrade(request)) {
+        return new Response("Expected a WebSocket\n", { status: 426 });
+      }
+      if (!hasToken(request.url, secrets())) {
+        return new Response("Wrong secret\n", { status: 403 });
+      }
+      return await requestUpgrade(object.stub());
     },
   };
 }

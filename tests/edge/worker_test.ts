@@ -4,6 +4,7 @@ import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, RaftError } from "../../mod.ts";
 import { durableGroup, durableWitness } from "../../src/edge/mod.ts";
+import { withToken } from "../../transports/websocket/token.ts";
 import { assertMentions } from "../support/messages.ts";
 
 const machine = defineMachine({
@@ -24,8 +25,8 @@ const env = {
     }),
   },
 };
-const upgrade = (url: string) =>
-  new Request(url, { headers: { upgrade: "websocket" } });
+const upgrade = (url: string, own = secret) =>
+  new Request(withToken(url, own), { headers: { upgrade: "websocket" } });
 
 describe("durableGroup", () => {
   const mistakes: [string, object, string][] = [
@@ -63,7 +64,7 @@ describe("durableGroup", () => {
     assertEquals([code, outcome], ["invalidCommand", "notAppended"]);
   });
 
-  it("passes on only the sockets for listed objects", async () => {
+  it("passes on only the sockets of peers with the secret", async () => {
     const { fetch } = durableGroup({
       ...GROUP,
       members: ["weur-2", ...SERVERS],
@@ -75,10 +76,19 @@ describe("durableGroup", () => {
       name: "weur-2",
       locationHint: "weur",
     });
-    assertEquals(
-      (await fetch(upgrade("https://w.example/raft/weur-3"), env)).status,
-      404,
-    );
+    for (
+      const [name, own, status] of [["weur-3", secret, 200], [
+        "registry",
+        secret,
+        404,
+      ], ["weur-2", "wrong", 403]] as const
+    ) {
+      assertEquals(
+        (await fetch(upgrade(`https://w.example/raft/${name}`, own), env))
+          .status,
+        status,
+      );
+    }
     assertEquals(
       (await fetch(new Request("https://w.example/raft/weur-2"), env)).status,
       426,

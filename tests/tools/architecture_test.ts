@@ -71,6 +71,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "host",
       "member",
       "storage/kv",
+      "transports/link",
       "transports/websocket",
       "npm:zod",
     ],
@@ -142,7 +143,9 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
   },
   "transports/memory": { code: [...common, "npm:zod"], types: ["core"] },
-  "transports/websocket": { code: [...common, "transports/link", "npm:zod"] },
+  "transports/websocket": {
+    code: ["npm:hono", ...common, "transports/link", "npm:zod"],
+  },
   "transports/link": {
     code: [...common, "npm:@noble/hashes", "npm:zod"],
     types: ["core"],

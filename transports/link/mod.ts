@@ -77,7 +77,13 @@ export function createTransport(
 ): Transport {
   parseOptions(CONFIGURING, SOCKETS, { sockets });
   const parsed = parseOptions(CONFIGURING, OPTIONS, options);
-  const config = resolveLinkOptions(parsed);
+  // Sockets with addresses of their own also interpret `listen`.
+  const config = sockets.checkAddress === undefined
+    ? resolveLinkOptions(parsed)
+    : {
+      ...resolveLinkOptions({ ...parsed, listen: undefined }),
+      listen: parsed.listen,
+    };
   requireSecret(config, parsed.insecure);
   return new LinkTransport(sockets, config);
 }

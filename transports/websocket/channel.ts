@@ -14,7 +14,8 @@
  */
 import { readLength } from "../../src/codec/wire.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
-import { type ByteChannel, DialError } from "../link/channel.ts";
+import { type ByteChannel, DialError, RejectedError } from "../link/channel.ts";
+import { withoutToken } from "./token.ts";
 
 const HEADER_BYTES = 4;
 const MAX_DATA_BYTES = 64 << 10;
@@ -270,9 +271,14 @@ function bytesOf(content: unknown): Uint8Array | undefined {
  * package `ws` show it, but Deno and Workers do not. A status such as 502 does
  * not count, because a proxy also sends it if the peer is alive.
  */
-function failureOf(event: object): DialError {
+function failureOf(event: object): Error {
   const { error, message } = event as { error?: unknown; message?: unknown };
-  const reason = String(message || "the WebSocket failed");
+  const reason = withoutToken(String(message || "the WebSocket failed"));
+  if (/ 403\b/.test(reason)) {
+    return new RejectedError(
+      `Cannot connect: the peer has another secret, or a proxy denies access: ${reason}`,
+    );
+  }
   const refused = Reflect.get(Object(error), "code") === "ECONNREFUSED";
   return new DialError(`Cannot connect: ${reason}`, { refused });
 }

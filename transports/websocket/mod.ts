@@ -10,6 +10,9 @@
  * const secret = crypto.randomUUID(); // the same on all hosts
  * const transport = new WebSocketTransport({ secret });
  * const server = Deno.serve({ port: 0 }, (request) => {
+ *   if (!transport.isAuthorized(request.url)) {
+ *     return new Response(null, { status: 403 });
+ *   }
  *   const { socket, response } = Deno.upgradeWebSocket(request);
  *   transport.accept(socket);
  *   return response;

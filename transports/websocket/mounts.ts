@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { HTTPException } from "hono/http-exception";
 import { MAX_MESSAGE_BYTES, type WebSocketLike } from "./channel.ts";
 import type { AcceptOptions, WebSocketTransport } from "./transport.ts";
 
@@ -62,7 +63,8 @@ export function bunHandler(transport: WebSocketTransport): BunHandler {
 }
 
 /**
- * Returns the argument for Hono's `upgradeWebSocket` on Deno, Bun and Node.
+ * Returns the argument for Hono's `upgradeWebSocket` on Deno, Bun and Node. It
+ * refuses peers without the secret with an `HTTPException` of status 403.
  *
  * @example
  * ```ts
@@ -77,9 +79,15 @@ export function bunHandler(transport: WebSocketTransport): BunHandler {
 export function honoHandler(
   transport: WebSocketTransport,
 ): (
-  context: { readonly req: { header(name: string): string | undefined } },
+  context: {
+    readonly req: {
+      readonly url: string;
+      header(name: string): string | undefined;
+    };
+  },
 ) => HonoEvents {
   return ({ req }) => {
+    if (!transport.isAuthorized(req.url)) throw new HTTPException(403);
     const origin = req.header("origin");
     let adapter: Adapter | undefined;
     return {

@@ -15,7 +15,8 @@ import type {
 import { WebSocketChannel, type WebSocketLike } from "./channel.ts";
 
 /**
- * Opens a WebSocket to `url`. The socket may be connecting or open. `signal` is
+ * Opens a WebSocket to `url`: the address of a peer, with a token in the query if
+ * the transport has a secret. The socket may be connecting or open. `signal` is
  * aborted if the transport gives up the attempt.
  */
 export type ConnectWebSocket = (
@@ -76,13 +77,12 @@ export class WebSockets implements SocketFactory {
     if (this.#early.length > this.#maxEarly) this.#early.shift()?.destroy();
   }
 
-  /** Closes and reports a connection that a web page has opened. */
-  refusePage(channel: WebSocketChannel): void {
-    channel.destroy();
+  /** Reports a peer that was refused before its handshake. */
+  report(remote: string, why: string): void {
     this.#events?.refused(
-      channel.remote,
+      remote,
       "wrongSecret",
-      "Cannot accept a connection: it comes from a web page, and this host has no shared secret",
+      `Cannot accept a connection: ${why}`,
     );
   }
 

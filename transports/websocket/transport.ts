@@ -9,16 +9,19 @@ import {
   type OptionShape,
   parseOptions,
 } from "../../src/codec/options.ts";
+import { messageOf } from "../../src/contracts/errors.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import {
   CONFIGURING,
   LINK_OPTIONS,
+  type LinkConfig,
   type LinkOptions,
   requireSecret,
   resolveLinkOptions,
 } from "../link/options.ts";
 import { WebSocketChannel, type WebSocketLike } from "./channel.ts";
 import { type ConnectWebSocket, WebSockets } from "./sockets.ts";
+import { hasToken, withToken } from "./token.ts";
 
 /**
  * Options of a {@linkcode WebSocketTransport}. It needs `secret` or `insecure`.
@@ -65,7 +68,7 @@ const OPTIONS = z.strictObject(
  */
 export class WebSocketTransport extends LinkTransport {
   readonly #sockets: WebSockets;
-  readonly #hasSecret: boolean;
+  readonly #secrets: LinkConfig["secrets"];
 
   /**
    * Creates a transport.
@@ -80,10 +83,36 @@ export class WebSocketTransport extends LinkTransport {
     const config = resolveLinkOptions(parsed);
     requireSecret(config, parsed.insecure);
     const connect = parsed.connect ?? globalConnect();
-    const sockets = new WebSockets(connect, config.maxHalfOpen);
+    const sockets = new WebSockets(
+      (address, signal) =>
+        connect(withToken(address, config.secrets?.()[0]), signal),
+      config.maxHalfOpen,
+    );
     super(sockets, config);
     this.#sockets = sockets;
-    this.#hasSecret = config.secrets !== undefined;
+    this.#secrets = config.secrets;
+  }
+
+  /**
+   * Checks a request before the upgrade. If this returns `false`, respond with 403,
+   * so that unknown peers cannot make the runtime buffer their messages. The
+   * handshake checks the secret in any case. Always `true` without a secret.
+   *
+   * @param url The URL or the path of the request, including its query.
+   */
+  isAuthorized(url: string): boolean {
+    try {
+      if (this.#secrets === undefined || hasToken(url, this.#secrets())) {
+        return true;
+      }
+      this.#sockets.report(
+        "unknown",
+        "its URL has no token for a known secret",
+      );
+    } catch (error) {
+      this.#sockets.report("unknown", messageOf(error));
+    }
+    return false;
   }
 
   /**
@@ -96,15 +125,19 @@ export class WebSocketTransport extends LinkTransport {
    */
   accept(socket: WebSocketLike, options: AcceptOptions = {}): void {
     const channel = new WebSocketChannel(socket, options.remote ?? "unknown");
-    if (this.#hasSecret) return this.#sockets.accept(channel);
+    if (this.#secrets !== undefined) return this.#sockets.accept(channel);
     if (!("origin" in options)) {
       channel.destroy();
       throw new TypeError(
         "Cannot accept a socket: without a secret, the transport needs the Origin header to refuse web pages. Read it before the upgrade, and call accept(socket, { origin })",
       );
     }
-    if ((options.origin ?? null) === null) this.#sockets.accept(channel);
-    else this.#sockets.refusePage(channel);
+    if ((options.origin ?? null) === null) return this.#sockets.accept(channel);
+    channel.destroy();
+    this.#sockets.report(
+      channel.remote,
+      "it comes from a web page, and this host has no shared secret",
+    );
   }
 
   /** Closes all sockets. Your server keeps running. */

@@ -95,6 +95,7 @@ export function readServeConfig(sources: ConfigSources): ServeConfig {
  */
 export function readClusterConfig(sources: ConfigSources): ClusterConfig {
   const settings = completeShared(readSettings(CLUSTER, sources));
+  checkWebSocketSecret({ ...settings, insecure: true });
   const config = {
     ...settings,
     "raft-port": settings["raft-port"] ?? 9001,
@@ -146,8 +147,16 @@ function checkTransport(settings: z.output<typeof SERVE>): void {
       `Cannot use the address "${address}" with --transport ${transport}: expected ${expected}`,
     );
   }
-  // A loopback address is no protection here, because a proxy may expose it.
-  if (!needsUrls || settings["secret-file"] !== undefined) return;
+  checkWebSocketSecret(settings);
+}
+
+/** A loopback address is no protection here, because a proxy may expose it. */
+function checkWebSocketSecret(
+  settings: z.output<typeof SHARED> & { readonly insecure: boolean },
+): void {
+  if (
+    settings.transport !== "websocket" || settings["secret-file"] !== undefined
+  ) return;
   const tokens = settings["token-file"] ?? settings["admin-token-file"];
   if (settings.insecure && tokens === undefined) return;
   throw usage(

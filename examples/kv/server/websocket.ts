@@ -40,6 +40,8 @@ export function webSocketTransport(
   const server = new WebSocketServer({
     ...SOCKET_OPTIONS,
     noServer: true,
+    verifyClient: ({ req }, done) =>
+      done(transport.isAuthorized(req.url ?? ""), 403),
     clientTracking: false,
   });
   return {

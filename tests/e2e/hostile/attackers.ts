@@ -10,6 +10,7 @@ import { connect as connectTls, type ConnectionOptions } from "node:tls";
 // @ts-types="@types/ws"
 import { WebSocket } from "ws";
 import { WebSocketChannel } from "../../../transports/websocket/channel.ts";
+import { withToken } from "../../../transports/websocket/token.ts";
 import type { Message } from "../../../src/core/message.ts";
 import { parseAddress } from "../../../transports/link/channel.ts";
 import type { Envelope } from "../../../src/contracts/transport.ts";
@@ -133,7 +134,7 @@ export async function attack(target: Target, draw: Draw): Promise<Sent> {
 /** Sends a valid handshake slowly, until the member disconnects. */
 export async function sendSlowly(target: Target): Promise<void> {
   const socket = target.transport === "websocket"
-    ? openWebSocket(target.address)
+    ? openWebSocket(withToken(target.address, target.secret))
     : await RawSocket.open(target.address);
   let isOpen = true;
   const closed = socket.closed().then(() => {
@@ -190,10 +191,12 @@ export async function leaveQuickly(target: Target): Promise<void> {
 }
 
 /** Opens a connection that reaches the transport. */
-async function openSilent({ address, transport }: Target): Promise<RawSocket> {
+async function openSilent(
+  { address, secret, transport }: Target,
+): Promise<RawSocket> {
   if (transport !== "websocket") return await RawSocket.open(address);
   const socket = await RawSocket.open(new URL(address).host);
-  socket.write(upgradeRequest(address));
+  socket.write(upgradeRequest(withToken(address, secret)));
   return socket;
 }
 
@@ -350,9 +353,11 @@ async function proveSecret(
 }
 
 function openConnection(
-  { address, tls, transport }: Target,
+  { address, secret, tls, transport }: Target,
 ): Connection | Promise<Connection> {
-  if (transport === "websocket") return openWebSocket(address);
+  if (transport === "websocket") {
+    return openWebSocket(withToken(address, secret));
+  }
   if (transport === "tcp") return RawSocket.open(address, tls?.credentials);
   const { session, stream, closed } = openStream(address, tls?.credentials);
   let received = Buffer.alloc(0);

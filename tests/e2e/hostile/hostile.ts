@@ -7,6 +7,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { withToken } from "../../../transports/websocket/token.ts";
 import { ProcessCluster, type TransportName } from "../chaos/cluster.ts";
 import type { Program } from "../chaos/program.ts";
 import { CLIENT_FLAGS, RegisterClients } from "../chaos/register_clients.ts";
@@ -181,7 +182,13 @@ async function play(scene: Scene): Promise<HostileReport> {
   await attackers.openConnections(await targetsOf(scene), options.connections);
   report(`opened ${options.connections} useless connections`);
   if (options.transport === "websocket") {
-    const urls = targets.map(({ address }) => address);
+    // workerd cannot drop an open socket, so only the token protects it. The
+    // servers must also withstand attackers who have found the token in a log.
+    const urls = targets.flatMap(({ address, secret }) =>
+      scene.witness === undefined
+        ? [address, withToken(address, secret)]
+        : [address]
+    );
     const count = await attackers.breakWebSockets(urls, seed);
     report(`abused the WebSocket protocol on ${count} connections`);
   }

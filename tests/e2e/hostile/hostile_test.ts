@@ -7,11 +7,11 @@ describe("Cluster whose Raft ports are attacked under load", () => {
   // Sessions of HTTP/2 take more time than TCP connections. On all three runtimes
   // together, the members get more than 50,000 damaged frames and 10,000 useless
   // connections.
-  const runs = [["tcp", false, 13_000], ["http", true, 4_000], [
-    "websocket",
-    false,
-    4_000,
-  ]] as const;
+  const runs = [
+    ["tcp", false, 13_000],
+    ["http", true, 4_000],
+    ["websocket", false, 4_000],
+  ] as const;
   for (const [transport, hasTls, frames] of runs) {
     const how = hasTls ? `${transport} with TLS` : transport;
     it(`keeps its leader and all writes during ${frames} damaged frames over ${how}, with limited memory (H131-H136)`, async () => {

@@ -46,6 +46,9 @@ export class Member {
     if (request.headers.get("upgrade") !== "websocket") {
       return new Response(this.#metrics.text());
     }
+    if (!this.#transport.isAuthorized(request.url)) {
+      return new Response(null, { status: 403 });
+    }
     const { 0: webSocket, 1: own } = new WebSocketPair();
     own.accept();
     this.#transport.accept(own);

@@ -6,6 +6,7 @@
 import { Buffer } from "node:buffer";
 import { connect } from "node:net";
 import { MAX_MESSAGE_BYTES } from "../../../transports/websocket/mod.ts";
+import { withoutToken } from "../../../transports/websocket/token.ts";
 import { type Draw, drawFrom } from "../../support/random.ts";
 import { sleep, until } from "../../support/waiting.ts";
 
@@ -73,9 +74,9 @@ const ATTACKS: Readonly<Record<string, (draw: Draw) => Iterable<Buffer>>> = {
 
 /** Returns a valid request for a WebSocket. */
 export function upgradeRequest(address: string): Buffer {
-  const { host, pathname } = new URL(address);
+  const { host, pathname, search } = new URL(address);
   return Buffer.from(
-    `GET ${pathname} HTTP/1.1\r\nHost: ${host}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n` +
+    `GET ${pathname}${search} HTTP/1.1\r\nHost: ${host}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n` +
       `Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${
         "A".repeat(22)
       }==\r\n\r\n`,
@@ -120,8 +121,9 @@ async function send(
   };
   try {
     socket.write(upgradeRequest(address));
-    await until(() => response.startsWith("HTTP/1.1 101 "), {
-      what: `open a WebSocket to ${address}`,
+    const status = address === withoutToken(address) ? 403 : 101;
+    await until(() => response.startsWith(`HTTP/1.1 ${status} `), {
+      what: `get the status ${status} from ${address}`,
     });
     void pour();
     await until(() => socket.destroyed, {

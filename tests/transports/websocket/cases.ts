@@ -15,6 +15,7 @@ import type {
   WebSocketTransport,
   WebSocketTransportOptions,
 } from "../../../transports/websocket/mod.ts";
+import { withToken } from "../../../transports/websocket/token.ts";
 import { WebSockets } from "../../../transports/websocket/sockets.ts";
 import { actRawOver } from "../link/raw_peer.ts";
 
@@ -42,7 +43,14 @@ export function webSocketCases(
   const suite: TransportSuiteOptions = {
     ...platform,
     create: (setup) => platform.create({ ...COMMON, ...options, ...setup }),
-    actRaw: actRawOver(new WebSockets(platform.connect, 0), COMMON),
+    actRaw: actRawOver(
+      new WebSockets(
+        (url, signal) =>
+          platform.connect(withToken(url, COMMON.secret), signal),
+        0,
+      ),
+      COMMON,
+    ),
   };
   const own = Object.entries(ownCases(platform)).map(([name, body]) => ({
     name,
@@ -94,12 +102,15 @@ function ownCases({ connect }: Platform): TransportCases {
       );
     },
 
-    async "a stranger's text or large message only closes its own socket"(
+    async "an unknown peer's text or large message only closes its own socket"(
       bench,
     ) {
       const [a, b] = await bench.pair();
       for (const message of ["hello", new Uint8Array(20_000)]) {
-        const socket = await connect(b.address, new AbortController().signal);
+        const socket = await connect(
+          withToken(b.address, COMMON.secret),
+          new AbortController().signal,
+        );
         socket.addEventListener("error", () => {});
         socket.addEventListener(
           "open",

@@ -42,7 +42,12 @@ const OPTIONS: SessionOptions = {
   maxResults: 3,
 };
 
-const AMPLE = { maxClients: 20, maxResultsPerClient: 100, maxResults: 1_000 };
+/** Each session that a client opens again counts as another client. */
+const AMPLE = {
+  maxClients: 1_000,
+  maxResultsPerClient: 100,
+  maxResults: 1_000,
+};
 
 const SNAPSHOTS = {
   everyCount: 5,

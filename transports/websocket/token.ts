@@ -1,0 +1,39 @@
+/**
+ * Lets a server refuse unknown peers before it upgrades their requests. Once a
+ * socket is open, `Deno.serve` and Workers neither limit its messages nor drop a
+ * peer that ignores the close frame, and each socket keeps a Durable Object awake.
+ *
+ * The dialler adds a MAC of the secret to the URL, since a standard `WebSocket`
+ * cannot send headers. The token can be replayed and may appear in logs, so it
+ * only gives access to the handshake.
+ *
+ * @module
+ */
+import { toHex } from "../../src/util/bytes.ts";
+import { isSameMac, mac } from "../link/hmac.ts";
+
+const PARAMETER = /[?&]balsa-token=([0-9a-f]{64})/;
+
+function tokenOf(secret: string): string {
+  return toHex(mac(secret, "balsa/1 upgrade"));
+}
+
+/** Returns the URL that a host with this secret dials. */
+export function withToken(address: string, secret: string | undefined): string {
+  if (secret === undefined) return address;
+  return `${address}${address.includes("?") ? "&" : "?"}balsa-token=${
+    tokenOf(secret)
+  }`;
+}
+
+/** Removes the token from a URL, or from a message that quotes one. */
+export function withoutToken(text: string): string {
+  return text.replace(PARAMETER, "");
+}
+
+/** Returns true if a URL or a path has the token for one of the secrets. */
+export function hasToken(url: string, secrets: readonly string[]): boolean {
+  const encoder = new TextEncoder();
+  const found = encoder.encode(PARAMETER.exec(url)?.[1]);
+  return secrets.some((it) => isSameMac(found, encoder.encode(tokenOf(it))));
+}
