@@ -84,7 +84,6 @@ export interface ClientContext {
   readonly timeoutMs: number;
   /** The members that take calls. */
   readonly addresses: readonly string[];
-  readonly addressOf: (member: string) => string;
   /** Delivers an encoded call, and returns its encoded result. */
   readonly send: (address: string, call: Uint8Array) => Promise<Uint8Array>;
 }
@@ -183,8 +182,9 @@ export class FailoverClient<C, R, Q, A> implements DurableClient<C, R, Q, A> {
       wait,
       "notAppended",
     );
-    const address = this.#context.addressOf(member);
-    const found = members.find((it) => it.address === address);
+    const found = members.find(({ address }) =>
+      address === member || address.endsWith(`/${member}`)
+    );
     if (found === undefined) {
       throw new RaftError(
         "unknownMember",

@@ -32,7 +32,12 @@ import {
   socketOf,
   upgrade,
 } from "./platform.ts";
-import { REGISTRY_URL, serveRegistry, startRegistered } from "./registry.ts";
+import {
+  registeredAddress,
+  REGISTRY_URL,
+  serveRegistry,
+  startRegistered,
+} from "./registry.ts";
 import type { Settings } from "./settings.ts";
 
 /** Milliseconds before a failed member or a failed `whileLeading` runs again. */
@@ -159,16 +164,24 @@ export class MemberObject<Group> {
     const start = (changes: Settings["member"] = {}) =>
       startCustomMember({
         ...member,
-        ...changes,
         address,
+        ...changes,
         machine: machine?.(),
         storage: new KvStorage({ open: () => useDurableObjectKv(storage) }),
         transport,
         clock: this.#clock,
       });
-    // An object that is no longer listed keeps its stored address and its vote.
-    if (address === undefined) return await start({ members: undefined });
-    if (registry === undefined) return await start();
+    const stored = await registeredAddress(this.#state);
+    if (stored !== undefined && stored !== address) {
+      // The object is no longer listed, or `url` has changed. It remains a member.
+      return await start({ address: stored, members: undefined });
+    }
+    if (address === undefined) {
+      throw new RangeError(
+        "Cannot start a member: the name of this object is not in `members`",
+      );
+    }
+    if (stored !== undefined || registry === undefined) return await start();
     return await startRegistered(
       registry.stub(),
       this.#state,

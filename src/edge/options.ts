@@ -52,8 +52,8 @@ export interface DurableGroupOptions<C, R, Q, A, E = C> extends DurableOptions {
   readonly machine: () => StateMachine<C, R, Q, A, E>;
   /**
    * The `wss://` URL at which the Worker passes requests to `fetch` of the group.
-   * Servers list an object as this URL, a slash and the object's name. It is part
-   * of the members' addresses, so set it from the first deployment on.
+   * Servers list an object as this URL, a slash and the object's name. An object
+   * keeps the address with which it has joined, even if this option changes.
    *
    * @default {none: only the Worker can reach the objects}
    */

@@ -27,10 +27,17 @@ export async function serveRegistry(
   return Response.json([...addresses]);
 }
 
+/** Returns the address with which an object's member has first started, if any. */
+export function registeredAddress(
+  { storage }: ObjectState,
+): Promise<string | undefined> {
+  return storage.get(REGISTERED_KEY);
+}
+
 /**
- * Starts a member, and registers it before it can acknowledge a call.
+ * Starts a new member, and registers it before it can acknowledge a call.
  *
- * @param start Gets the registered addresses, or none if this member is among them.
+ * @param start Gets the addresses of all earlier members.
  */
 export async function startRegistered<Member extends { stop(): Promise<void> }>(
   registry: Stub,
@@ -38,13 +45,12 @@ export async function startRegistered<Member extends { stop(): Promise<void> }>(
   address: string,
   start: (registered: readonly string[]) => Promise<Member>,
 ): Promise<Member> {
-  if (await storage.get(REGISTERED_KEY)) return await start([]);
   const send = async (body: string): Promise<string[]> =>
     await (await registry.fetch(REGISTRY_URL, { method: "POST", body })).json();
   const member = await start(await send(""));
   try {
     await send(address);
-    await storage.put(REGISTERED_KEY, true);
+    await storage.put(REGISTERED_KEY, address);
     return member;
   } catch (error) {
     await member.stop();

@@ -41,8 +41,6 @@ export interface Settings {
   readonly whileLeading?:
     | ((member: AnyGroup, signal: AbortSignal, term: number) => unknown)
     | undefined;
-  /** Returns the address for an entry of `members`. */
-  addressOf(entry: string): string;
   /** Returns the object at an address, or `undefined` for a server. */
   objectAt(address: string): ObjectRef | undefined;
 }
@@ -178,11 +176,10 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
     registry: objectIn(namespace, "registry", undefined),
     machine,
     whileLeading,
-    addressOf,
     objectAt(address) {
-      const name = address.startsWith(prefix)
-        ? address.slice(prefix.length)
-        : "";
+      if (members.includes(address)) return undefined;
+      // Only the name counts, because older members may have an earlier `url`.
+      const name = address.slice(address.lastIndexOf("/") + 1);
       const hint = OBJECT_NAME.exec(name)?.[1];
       return hint === undefined ? undefined : objectIn(namespace, name, hint);
     },
@@ -220,7 +217,6 @@ export function witnessSettings(
     objects: [own.address],
     member: { ...withDefaults(options, action), members, id: own.id },
     ...publicAccess(options, action),
-    addressOf: (entry) => entry,
     objectAt: (address) => address === own.address ? object : undefined,
   };
 }

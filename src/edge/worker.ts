@@ -20,7 +20,9 @@ import {
 import { groupSettings, type Settings, witnessSettings } from "./settings.ts";
 
 /** A Durable Object with one member. Its alarm belongs to the member. */
-export interface DurableMember<Group> {
+export interface DurableMember<Env, Group> {
+  /** The bindings of the Worker. */
+  readonly env: Env;
   /**
    * Starts the member if necessary. A subclass can use it for everything that the
    * client lacks, such as `watch()`, `backup()` and `explain()`.
@@ -35,7 +37,10 @@ export interface DurableMember<Group> {
 /** The members that a Worker runs. */
 export interface DurableMembers<Env, Group = AnyGroup> {
   /** Export a subclass, and bind it as a Durable Object with SQLite storage. */
-  readonly Member: new (state: ObjectState, env: Env) => DurableMember<Group>;
+  readonly Member: new (
+    state: ObjectState,
+    env: Env,
+  ) => DurableMember<Env, Group>;
   /**
    * Passes the WebSocket of a server to the object whose address has the path of
    * the request. Responds with 404 for other paths, 426 without an upgrade, and
@@ -125,18 +130,20 @@ function membersOf<Env, Group>(
 ): DurableMembers<Env, Group> {
   return {
     Member: class extends MemberObject<Group> {
+      readonly env: Env;
+
       constructor(state: ObjectState, env: Env) {
         super(state, settingsOf(env));
+        this.env = env;
       }
     },
     fetch: async (request, env) => {
       const { objectAt, objects, secrets } = settingsOf(env);
       const { pathname } = new URL(request.url);
       // An object that is no longer listed may still be a member.
-      const [origin = ""] = objects[0]?.match(/^wss?:\/\/[^/]+/) ?? [];
       const object = objectAt(
         objects.find((it) => new URL(it).pathname === pathname) ??
-          origin + pathname,
+          pathname,
       );
       if (secrets === undefined || object === undefined) {
         return new Response("No member has this address\n", { status: 404 });
@@ -153,14 +160,13 @@ function membersOf<Env, Group>(
 }
 
 function clientOf<C, R, Q, A>(
-  { addressOf, machine, member, objectAt, objects }: Settings,
+  { machine, member, objectAt, objects }: Settings,
 ): DurableClient<C, R, Q, A> {
   return new FailoverClient({
     clock: systemClock(),
     names: machine?.().names,
     timeoutMs: member.limits?.timeoutMs ?? 10_000,
     addresses: objects,
-    addressOf,
     send: async (address, call) => {
       const response = await objectAt(address)?.stub().fetch(OBJECT_URL, {
         method: "POST",

@@ -183,7 +183,6 @@ async function simulate(seed: number): Promise<(string | undefined)[]> {
     names: undefined,
     timeoutMs: 10_000,
     addresses: ADDRESSES,
-    addressOf: (it) => it,
     send: (address, call) => world.send(address, call),
   });
   const writes = Array.from({ length: 20 }, async (_, input) => {

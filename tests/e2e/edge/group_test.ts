@@ -133,6 +133,17 @@ describe("a group of Durable Objects", () => {
     assertEquals(await add(edge), 2);
   });
 
+  it("continues if a deployment adds a public URL", async () => {
+    await using edge = new Workerd(script);
+    await add(edge);
+    const access = { url: "wss://w.example/raft", secret: crypto.randomUUID() };
+    await edge.restart({ OPTIONS: access });
+    assertEquals(await add(edge), 2);
+    await edge.restart({ OPTIONS: { ...access, members: ["weur-2"] } });
+    assertEquals(await add(edge), 3);
+    await call(edge, "removeMember", "weur", PATIENT);
+  });
+
   it("keeps the fields of errors", async () => {
     await using edge = new Workerd(script);
     await add(edge);
