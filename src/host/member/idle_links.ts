@@ -5,7 +5,10 @@
  *
  * @module
  */
+import type { CoreConfig } from "../../core/config.ts";
 import type { RawNode } from "../../core/raw_node.ts";
+import { jointVote } from "../../core/tracker.ts";
+import type { MemberId } from "../../core/types.ts";
 import type { HostEngine } from "../engine/turns.ts";
 import type { Peers } from "./peers.ts";
 
@@ -15,6 +18,8 @@ export class IdleLinks {
   readonly #engine: HostEngine;
   readonly #peers: Peers;
   #wasQuiesced = false;
+  /** Ticks since this leader woke. `undefined` once a quorum has responded. */
+  #wakingTicks: number | undefined;
   #keeperCount = 0;
   #timer: number | undefined;
 
@@ -39,6 +44,39 @@ export class IdleLinks {
     const wasQuiesced = this.#wasQuiesced;
     this.#wasQuiesced = this.#core.quiesced;
     return wasQuiesced && !this.#wasQuiesced;
+  }
+
+  /**
+   * Slows down the ticks of a waking leader until a quorum has responded. New
+   * connections in both directions take about ten round trips, so between distant
+   * sites it would otherwise step down each time it wakes. Followers still get two
+   * heartbeats per election timeout.
+   */
+  skipsTick(
+    now: number,
+    { electionTicks, heartbeatTicks }: CoreConfig,
+  ): boolean {
+    if (this.#wakingTicks === undefined || this.#core.quiesced) return false;
+    const { conf: { voters, votersOutgoing }, id: self, role } = this.#core;
+    const electionMs = electionTicks * this.#engine.tickMs;
+    const responds = (id: MemberId) =>
+      id === self ||
+      (this.#peers.lastContactMs(id, now) ?? Infinity) < electionMs;
+    if (
+      role !== "leader" || jointVote(voters, votersOutgoing, responds) === "won"
+    ) {
+      this.#wakingTicks = undefined;
+      return false;
+    }
+    const stride = Math.max(1, Math.floor(electionTicks / heartbeatTicks / 2));
+    return this.#wakingTicks++ % stride !== 0;
+  }
+
+  /** Called after each tick of the core, which is when a leader quiesces. */
+  ticked(): void {
+    if (this.#engine.idleMs !== undefined && this.#core.quiesced) {
+      this.#wakingTicks = 0;
+    }
   }
 
   /**

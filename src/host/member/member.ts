@@ -316,9 +316,12 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   tick(now: number): void {
-    const { machineWatch } = this.context;
+    const { idleLinks, machineWatch, settings } = this.context;
     machineWatch.tick();
-    this.core.tick(now, machineWatch.isStalled || this.snapshots.isBlocked);
+    if (!idleLinks.skipsTick(now, settings.core)) {
+      this.core.tick(now, machineWatch.isStalled || this.snapshots.isBlocked);
+      idleLinks.ticked();
+    }
     this.context.upgrades.tick();
     this.#freshness.led(this.core, this.runner.appliedIndex, now);
     this.#calls.tick(now);

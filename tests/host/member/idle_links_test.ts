@@ -101,6 +101,17 @@ describe("A group whose transport has `idleMs` (H107)", () => {
     }
   }
 
+  it("gives a waking leader several election timeouts to reconnect", () =>
+    withIdleGroup(async ({ world, follower, leader }) => {
+      await world.crash(follower.id);
+      await world.crash(3);
+      watch(leader.propose("b"));
+      await world.advance(40 * TICK_MS);
+      assertEquals(leader.status().role, "leader");
+      await world.advance(15 * TICK_MS);
+      assertEquals(leader.status().leader, null);
+    }));
+
   it("forwards a write without waiting for a tick if the leader is alive", () =>
     withIdleGroup(async ({ world, follower, leader }) => {
       const { lastIndex } = leader.status();
