@@ -21,6 +21,8 @@ import { groupSettings, type Settings, witnessSettings } from "./settings.ts";
 
 /** A Durable Object with one member. Its alarm belongs to the member. */
 export interface DurableMember<Env, Group> {
+  /** Only a type: the output of `wrangler types` requires it of a bound class. */
+  readonly __DURABLE_OBJECT_BRAND: never;
   /** The bindings of the Worker. */
   readonly env: Env;
   /**
@@ -130,6 +132,7 @@ function membersOf<Env, Group>(
 ): DurableMembers<Env, Group> {
   return {
     Member: class extends MemberObject<Group> {
+      declare readonly __DURABLE_OBJECT_BRAND: never;
       readonly env: Env;
 
       constructor(state: ObjectState, env: Env) {

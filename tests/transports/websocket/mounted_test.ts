@@ -10,6 +10,8 @@ import {
 } from "../../../transports/websocket/mod.ts";
 import { until } from "../../support/waiting.ts";
 import { SOON_IDLE, webSocketCases } from "./cases.ts";
+import { assertMentions } from "../../support/messages.ts";
+import { present } from "../../support/present.ts";
 import { connect, connectAsPage, freeUrl, Served, SERVERS } from "./servers.ts";
 
 for (const [server, serve] of Object.entries(SERVERS)) {
@@ -49,6 +51,29 @@ for (const [server, serve] of Object.entries(SERVERS)) {
     });
   });
 }
+
+it("Hono refuses a peer with another secret before the upgrade", async () => {
+  const start = async () => {
+    const transport = new Served(present(SERVERS["Hono"]), {
+      secret: crypto.randomUUID(),
+    });
+    const host = new Host(transport, {
+      deployment: "tests",
+      address: await freeUrl(),
+    });
+    await host.start();
+    return host;
+  };
+  const [a, b] = [await start(), await start()];
+  try {
+    a.transport.send(b.address, HELLO);
+    assertMentions((await until(() => b.refusals[0])).reason, "token");
+    const state = JSON.stringify(await until(() => a.states(b.address)[0]));
+    assertEquals(state.includes("balsa-token"), false, state);
+  } finally {
+    for (const host of [a, b]) await host.transport.close();
+  }
+});
 
 it("the status 502 of a proxy does not count as a refused connection", async () => {
   const url = await freeUrl();
