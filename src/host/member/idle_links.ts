@@ -49,8 +49,8 @@ export class IdleLinks {
   /**
    * Slows down the ticks of a waking leader until a quorum has responded. New
    * connections in both directions take about ten round trips, so between distant
-   * sites it would otherwise step down each time it wakes. Followers still get two
-   * heartbeats per election timeout.
+   * sites it would otherwise step down each time it wakes. Its heartbeats still
+   * come within three quarters of an election timeout.
    */
   skipsTick(
     now: number,
@@ -68,7 +68,10 @@ export class IdleLinks {
       this.#wakingTicks = undefined;
       return false;
     }
-    const stride = Math.max(1, Math.floor(electionTicks / heartbeatTicks / 2));
+    const stride = Math.max(
+      1,
+      Math.floor(0.75 * electionTicks / heartbeatTicks),
+    );
     return this.#wakingTicks++ % stride !== 0;
   }
 

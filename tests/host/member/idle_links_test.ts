@@ -106,7 +106,7 @@ describe("A group whose transport has `idleMs` (H107)", () => {
       await world.crash(follower.id);
       await world.crash(3);
       watch(leader.propose("b"));
-      await world.advance(40 * TICK_MS);
+      await world.advance(60 * TICK_MS);
       assertEquals(leader.status().role, "leader");
       await world.advance(15 * TICK_MS);
       assertEquals(leader.status().leader, null);
