@@ -19,10 +19,11 @@
  * });
  * export class Member extends counter.Member {}
  *
- * export default {
+ * const worker = {
  *   fetch: async (_: Request, env: object) =>
  *     Response.json(await counter.connect(env).commands.add(1)),
  * };
+ * export default worker;
  * ```
  *
  * @module
