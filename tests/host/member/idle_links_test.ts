@@ -1,6 +1,11 @@
 /** Tests two servers and a witness on a transport that closes idle connections. */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
+import { Reporter } from "../../../src/admin/dashboard/report.ts";
+import { Traffic } from "../../../src/admin/dashboard/traffic.ts";
+import { HostView } from "../../../src/admin/host_view.ts";
+import { adminApp } from "../../../src/admin/mod.ts";
+import { call, TOKEN } from "../../admin/cluster.ts";
 import { Journal } from "../support/machines.ts";
 import { tell } from "../support/outcomes.ts";
 import {
@@ -145,6 +150,28 @@ describe("A group whose transport has `idleMs` (H107)", () => {
       ending.abort();
       await world.value(waiting);
       assertEquals(world.clock.timerCount, 0);
+    }));
+
+  it("lets /readyz find a dead leader", () =>
+    withIdleGroup(async ({ world, follower, leader }) => {
+      const app = adminApp(follower, { token: TOKEN });
+      await world.crash(leader.id);
+      await world.crash(3);
+      world.network.onSend = () => reportLoss(world, follower.id, leader.id);
+      assertEquals((await call(app, "GET /readyz")).status, 200);
+      await world.advance(25 * TICK_MS);
+      assertEquals((await call(app, "GET /readyz")).status, 503);
+    }));
+
+  it("does not show quiesced members as silent on the dashboard", () =>
+    withIdleGroup(async ({ world, leader }) => {
+      await world.advance(60_000);
+      const reporter = new Reporter(
+        new HostView(leader.host, leader.group),
+        new Traffic(),
+      );
+      const { members } = reporter.report(leader);
+      assertEquals(members.map((it) => it.lastContactMs), [0, 0, 0]);
     }));
 
   it("lets explain() find a dead leader", () =>

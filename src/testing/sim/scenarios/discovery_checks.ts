@@ -37,6 +37,8 @@ export class DiscoveryChecks {
   readonly #owners = new Map<MemberId, Disk>();
   readonly #leaders = new Map<Term, Disk>();
   readonly #committed = new Map<LogIndex, Term>();
+  /** The configurations of each core, and its last index while it used them. */
+  readonly #usedConfs = new WeakMap<RawNode, Map<ConfState, LogIndex>>();
   #clusterId: number | undefined;
 
   constructor(marks: MarkCounter) {
@@ -50,6 +52,18 @@ export class DiscoveryChecks {
   /** Returns the last member that has run on the server's current disk. */
   coreOf(server: Server): RawNode | undefined {
     return this.#disks.get(server)?.core;
+  }
+
+  /**
+   * Returns the configurations that a member can have after a crash. It returns to
+   * an earlier one until a later entry has made its commit index durable.
+   */
+  confsAfterCrash(core: RawNode): ConfState[] {
+    const used = [...this.#usedConfs.get(core) ?? []];
+    return [
+      core.conf,
+      ...used.flatMap(([conf, last]) => core.stableIndex <= last ? [conf] : []),
+    ];
   }
 
   started(server: Server, core: RawNode): void {
@@ -67,6 +81,8 @@ export class DiscoveryChecks {
     const disk = this.#disks.get(server);
     if (disk === undefined) return;
     const { core } = disk;
+    const used = this.#usedConfs.get(core) ?? new Map();
+    this.#usedConfs.set(core, used.set(core.conf, core.lastIndex));
     if (core.role === "leader") this.#checkLeader(disk);
     if (core.commitIndex > 0) this.#checkCommit(disk);
     if (core.commitIndex > 0) this.#checkConf(core.conf);

@@ -74,6 +74,10 @@ export function keepsQuorum(fleet: Fleet, lost: Server): boolean {
     core.stableIndex >= own.lastIndex &&
     core.termAt(own.lastIndex) === own.termAt(own.lastIndex);
   return holds(conf) &&
-    kept.every(({ conf, id }) => !conf.voters.includes(id) || holds(conf)) &&
+    kept.every((core) =>
+      fleet.checks.confsAfterCrash(core).every((conf) =>
+        !conf.voters.includes(core.id) || holds(conf)
+      )
+    ) &&
     (conf.witnesses.length === 0 || kept.some(hasCopy));
 }
