@@ -1,8 +1,9 @@
-/** Checks what a Worker refuses before it contacts any object. */
+/** Checks the code that runs in a Worker, with stubs for its objects. */
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, RaftError } from "../../mod.ts";
+import { encodeFailure } from "../../src/edge/calls.ts";
 import { durableGroup, durableWitness } from "../../src/edge/mod.ts";
 import { withToken } from "../../transports/websocket/token.ts";
 import { assertMentions } from "../support/messages.ts";
@@ -62,6 +63,26 @@ describe("durableGroup", () => {
       RaftError,
     );
     assertEquals([code, outcome], ["invalidCommand", "notAppended"]);
+  });
+
+  it("keeps the outcome unknown if a response is lost and the retry is refused", async () => {
+    const refusal = new RaftError("tooLarge", "Cannot propose", {
+      outcome: "notAppended",
+    });
+    const get = (name: string) => ({
+      fetch: () =>
+        name === "weur"
+          ? Promise.reject(new Error("Network connection lost"))
+          : new Response(new Uint8Array(encodeFailure(refusal))),
+    });
+    const { commands } = durableGroup(GROUP).connect({
+      MEMBER: { ...env.MEMBER, get },
+    });
+    const { code, outcome } = await assertRejects(
+      () => commands.add(1, { client: "c", sequence: 1 }),
+      RaftError,
+    );
+    assertEquals([code, outcome], ["tooLarge", "unknown"]);
   });
 
   it("passes on only the sockets of peers with the secret", async () => {
