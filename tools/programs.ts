@@ -16,6 +16,7 @@ import {
   statSync,
   writeFileSync,
 } from "node:fs";
+import { homedir } from "node:os";
 import { basename, dirname, join, resolve } from "node:path";
 import process from "node:process";
 
@@ -36,6 +37,38 @@ const SOURCES: readonly string[] = [
 export function findBun(): string {
   const script = "console.log(process.execPath)";
   return run("npx", ["-y", "bun@1.4.5", "-e", script]).trim();
+}
+
+/**
+ * Returns the path of Node 24.10 or later, whose `node:sqlite` has an
+ * authorizer. Installs Node 24 if the system's Node is older.
+ */
+export function findNode24(): string {
+  const printPath = ["-p", "process.execPath"];
+  const [major = 0, minor = 0] = run("node", ["-p", "process.versions.node"])
+    .split(".").map(Number);
+  if (major > 24 || (major === 24 && minor >= 10)) {
+    return run("node", printPath).trim();
+  }
+  const cache = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
+  const prefix = join(cache, "balsa", "node-24");
+  const executable = join(prefix, "bin", "node");
+  if (existsSync(executable)) return executable;
+  if (spawnSync("micromamba", ["--version"]).status !== 0) {
+    return run("npx", ["-y", "node@24", ...printPath]).trim();
+  }
+  // Other processes must not start an installation that is only partly written.
+  const temporary = `${prefix}-${randomUUID()}`;
+  try {
+    const source = ["--override-channels", "-c", "conda-forge"];
+    run("micromamba", ["create", "-yp", temporary, ...source, "nodejs=24"]);
+    renameSync(temporary, prefix);
+  } catch (error) {
+    rmSync(temporary, { recursive: true, force: true });
+    // The rename fails if another process has installed Node meanwhile.
+    if (!existsSync(executable)) throw error;
+  }
+  return executable;
 }
 
 /** Runs `deno bundle` with these arguments. */

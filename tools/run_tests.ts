@@ -20,7 +20,7 @@ import { tmpdir } from "node:os";
 import { basename, join, relative } from "node:path";
 import process from "node:process";
 import { chooseConfig } from "./choose_config.ts";
-import { bundle, findBun } from "./programs.ts";
+import { bundle, findBun, findNode24 } from "./programs.ts";
 import { setUpBun } from "./set_up_bun.ts";
 
 /** The folders that have tasks of their own. */
@@ -36,7 +36,11 @@ const DENO_ONLY: readonly RegExp[] = [
   // These long searches find errors in logic that is the same on every runtime.
   /^tests\/verification\/explore\//,
   /^tests\/verification\/simulator\/(?:bugs|kv|protocol_checks)_test/,
+  /^tests\/verification\/simulator\/sqlite/,
 ];
+
+/** The tests that import `node:sqlite`, which Node 20 lacks. */
+const NEEDS_NODE_24 = /^tests\/machines\/sqlite\//;
 
 /**
  * Time limit for a file on Node, and for a test on Bun. Both runners then report
@@ -107,13 +111,18 @@ function bunCommand(
   ];
 }
 
+function needsNode24(path: string): boolean {
+  return NEEDS_NODE_24.test(path);
+}
+
 /** Node 20 cannot load TypeScript, so it runs bundles of the test files. */
 function nodeCommand(
   files: readonly string[],
   flags: readonly string[],
 ): string[] {
-  const folder = `dist/node-tests-${process.pid}`;
-  mkdirSync(folder, { recursive: true });
+  const node = files.some(needsNode24) ? findNode24() : "node";
+  mkdirSync("dist", { recursive: true });
+  const folder = mkdtempSync("dist/node-tests-");
   process.on("exit", () => rmSync(folder, { recursive: true }));
   writeFileSync(`${folder}/package.json`, `{ "type": "module" }\n`);
   bundle(
@@ -124,7 +133,7 @@ function nodeCommand(
   const bundles = readdirSync(folder, { recursive: true, encoding: "utf8" })
     .filter((path) => names.has(basename(path)));
   return [
-    ...["node", "--enable-source-maps", "--test", "--test-reporter=spec"],
+    ...[node, "--enable-source-maps", "--test", "--test-reporter=spec"],
     // After a failed assertion, a test may leave a server open. Without this
     // flag, its file would never end, and the failure would stay hidden.
     "--test-force-exit",
@@ -153,7 +162,9 @@ async function watch([command = "", ...args]: string[]): Promise<number> {
       // All processes have ended.
     }
   };
+  let isInterrupted = false;
   const interrupt = () => {
+    isInterrupted = true;
     signalAll("SIGINT");
     setTimeout(() => process.exit(130), GRACE_MS);
   };
@@ -171,6 +182,8 @@ async function watch([command = "", ...args]: string[]): Promise<number> {
     });
   }
   const [code] = await once(child, "close");
+  clearTimeout(watchdog);
+  if (isInterrupted) process.exit(130);
   return code ?? 1;
 }
 
@@ -193,4 +206,11 @@ const commandFor = commands.get(runtime);
 if (commandFor === undefined || files.length === 0) {
   throw new Error(`Cannot run tests: found none for the runtime "${runtime}"`);
 }
-process.exit(await watch(commandFor(files, flags)));
+const runs = runtime === "node"
+  ? [files.filter(needsNode24), files.filter((path) => !needsNode24(path))]
+  : [files];
+let status = 0;
+for (const some of runs.filter(({ length }) => length > 0)) {
+  status = await watch(commandFor(some, flags)) || status;
+}
+process.exit(status);
