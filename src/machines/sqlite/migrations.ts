@@ -1,0 +1,59 @@
+/**
+ * Applies each migration once, however many members try at the same time.
+ *
+ * @module
+ */
+import { messageOf } from "../../contracts/errors.ts";
+import { describeFound } from "../../util/option_checks.ts";
+import { SqlError } from "./sql_error.ts";
+import { normalize } from "./statements.ts";
+import type { Transaction, WriteOptions } from "./types.ts";
+
+const TABLE = "balsa_migrations";
+/** With foreign keys on, rebuilding a table would delete the rows of its children. */
+const REBUILD = /(?:^|; )(?:DROP TABLE|PRAGMA foreign_keys)\b/i;
+
+/** See `migrate` of `Database`. */
+export async function migrate(
+  db: Transaction,
+  scripts: readonly string[],
+  { foreignKeys, ...wait }: WriteOptions,
+): Promise<void> {
+  if (!Array.isArray(scripts)) {
+    throw new TypeError(
+      `Cannot migrate: found ${describeFound(scripts)}, expected an array`,
+    );
+  }
+  const texts = scripts.map(normalize);
+  const countApplied = async () => {
+    const schema = "SELECT 1 FROM sqlite_schema WHERE name = ?";
+    if (await db.get(schema, [TABLE], wait) === undefined) return 0;
+    const select = `SELECT sql FROM ${TABLE} ORDER BY number`;
+    const rows = await db.all<{ sql: string }>(select, [], wait);
+    const edited = rows.slice(0, texts.length)
+      .findIndex(({ sql }, at) => normalize(sql) !== texts[at]);
+    if (edited === -1) return rows.length;
+    throw new RangeError(
+      `Cannot migrate: migration ${
+        edited + 1
+      } differs from the applied one in the table ${TABLE}. Restore it, and append a new migration`,
+    );
+  };
+  const appliedCount = await countApplied();
+  for (const [at, script] of [...scripts.entries()].slice(appliedCount)) {
+    const isRebuild = REBUILD.test(normalize(script));
+    await db.transaction(async () => {
+      if (await countApplied() > at) return;
+      await db.exec(`CREATE TABLE IF NOT EXISTS ${TABLE} (
+        number INTEGER PRIMARY KEY, sql TEXT NOT NULL, applied_at TEXT NOT NULL
+      )`);
+      await db.exec(script);
+      const insert = `INSERT INTO ${TABLE} VALUES (?, ?, CURRENT_TIMESTAMP)`;
+      await db.run(insert, [at + 1, script]);
+    }, { ...wait, foreignKeys: foreignKeys ?? !isRebuild }).catch((error) => {
+      if (!(error instanceof SqlError)) throw error;
+      const message = `Cannot apply migration ${at + 1}: ${messageOf(error)}`;
+      throw new SqlError(error.errcode, message);
+    });
+  }
+}

@@ -1,0 +1,48 @@
+/**
+ * The errors of SQLite, in one form for all runtimes.
+ *
+ * @module
+ */
+
+/** The primary result codes, in the order of https://sqlite.org/rescode.html. */
+const NAMES = `OK ERROR INTERNAL PERM ABORT BUSY LOCKED NOMEM READONLY INTERRUPT
+  IOERR CORRUPT NOTFOUND FULL CANTOPEN PROTOCOL EMPTY SCHEMA TOOBIG CONSTRAINT
+  MISMATCH MISUSE NOLFS AUTH FORMAT RANGE NOTADB`.split(/\s+/);
+
+/** The result codes that this module reports or handles itself. */
+export const SQLITE = {
+  abort: 4,
+  readOnly: 8,
+  corrupt: 11,
+  misuse: 21,
+  auth: 23,
+  foreignKey: 787,
+} as const;
+
+/**
+ * SQLite has refused a statement. The call has changed nothing.
+ *
+ * @example
+ * ```ts
+ * import { SqlError } from "@balsa/raft/sqlite";
+ *
+ * function isDuplicate(error: unknown): boolean {
+ *   const SQLITE_CONSTRAINT_UNIQUE = 2067;
+ *   return error instanceof SqlError && error.errcode === SQLITE_CONSTRAINT_UNIQUE;
+ * }
+ * ```
+ */
+export class SqlError extends Error {
+  /** Name of the primary result code, such as `SQLITE_CONSTRAINT`. */
+  readonly code: `SQLITE_${string}`;
+  /** The extended result code, see https://sqlite.org/rescode.html. */
+  readonly errcode: number;
+
+  /** Creates an error with an extended result code. */
+  constructor(errcode: number, message: string) {
+    super(message);
+    this.name = "SqlError";
+    this.code = `SQLITE_${NAMES[errcode & 0xff] ?? "ERROR"}`;
+    this.errcode = errcode;
+  }
+}
