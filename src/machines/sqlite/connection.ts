@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { constants, DatabaseSync, type StatementSync } from "node:sqlite";
+import { DatabaseSync, type StatementSync } from "node:sqlite";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import { closedError } from "./files.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
@@ -28,6 +28,33 @@ export interface Rules {
   readonly isForwarded?: boolean;
 }
 
+/** The methods of Node 24 that the type declarations of Deno 2.9 lack. */
+interface NewerMethods {
+  enableDefensive?(isActive: boolean): void;
+  setAuthorizer?(
+    callback: (action: number, ...names: [Name, Name, Name]) => number,
+  ): void;
+}
+type NewerStatement = StatementSync & { setReturnArrays(isOn: boolean): void };
+type Name = string | null;
+
+/** See https://sqlite.org/c3ref/set_authorizer.html. */
+const AUTH = {
+  OK: 0,
+  DENY: 1,
+  DELETE: 9,
+  INSERT: 18,
+  PRAGMA: 19,
+  READ: 20,
+  SELECT: 21,
+  TRANSACTION: 22,
+  UPDATE: 23,
+  ATTACH: 24,
+  DETACH: 25,
+  FUNCTION: 31,
+  SAVEPOINT: 32,
+  RECURSIVE: 33,
+} as const;
 const MAX_PREPARED = 256;
 const WRITER_PRAGMAS = [
   "locking_mode = EXCLUSIVE",
@@ -37,12 +64,12 @@ const WRITER_PRAGMAS = [
   `journal_size_limit = ${16 << 20}`,
 ];
 const PLAIN_ACTIONS: ReadonlySet<number> = new Set([
-  constants.SQLITE_SELECT,
-  constants.SQLITE_READ,
-  constants.SQLITE_FUNCTION,
-  constants.SQLITE_INSERT,
-  constants.SQLITE_UPDATE,
-  constants.SQLITE_DELETE,
+  AUTH.SELECT,
+  AUTH.READ,
+  AUTH.FUNCTION,
+  AUTH.INSERT,
+  AUTH.UPDATE,
+  AUTH.DELETE,
 ]);
 /** These only inspect the database, or change nothing but its file. */
 const PRAGMAS =
@@ -74,7 +101,9 @@ export class Connection {
     setup: DatabaseOptions["setup"],
   ) {
     this.#isReader = mode === "read";
-    const database = new DatabaseSync(path, { readOnly: this.#isReader });
+    const database: DatabaseSync & NewerMethods = new DatabaseSync(path, {
+      readOnly: this.#isReader,
+    });
     this.#database = database;
     try {
       if (typeof database.setAuthorizer !== "function") {
@@ -90,12 +119,12 @@ export class Connection {
       }
       setup?.(this.#functions());
       database.setAuthorizer((action, first, second, schema) => {
-        if (!this.#isRunningUserSql) return constants.SQLITE_OK;
+        if (!this.#isRunningUserSql) return AUTH.OK;
         this.isPlain &&= PLAIN_ACTIONS.has(action);
         const why = this.#refusal(action, first ?? "", second, schema);
-        if (why === undefined) return constants.SQLITE_OK;
+        if (why === undefined) return AUTH.OK;
         this.#thrown ??= { error: new SqlError(SQLITE.auth, why) };
-        return constants.SQLITE_DENY;
+        return AUTH.DENY;
       });
     } catch (error) {
       database.close();
@@ -222,7 +251,7 @@ export class Connection {
   }
 
   #prepare(sql: string): StatementSync {
-    const statement = this.#database.prepare(sql);
+    const statement = this.#database.prepare(sql) as NewerStatement;
     statement.setReadBigInts(true);
     statement.setReturnArrays(true);
     statement.setAllowBareNamedParameters(false);
@@ -235,25 +264,25 @@ export class Connection {
     second: string | null,
     schema: string | null,
   ): string | undefined {
-    if (this.#rules.isForwarded && action === constants.SQLITE_RECURSIVE) {
+    if (this.#rules.isForwarded && action === AUTH.RECURSIVE) {
       return "Cannot run a recursive query for another member";
     }
     switch (action) {
-      case constants.SQLITE_TRANSACTION:
-      case constants.SQLITE_SAVEPOINT:
+      case AUTH.TRANSACTION:
+      case AUTH.SAVEPOINT:
         return "Cannot begin or end a transaction or savepoint in SQL. Use transaction() or batch(); a script is already one transaction";
-      case constants.SQLITE_ATTACH:
-      case constants.SQLITE_DETACH:
+      case AUTH.ATTACH:
+      case AUTH.DETACH:
         return "Cannot use another database file, because it would not be replicated. Use the option importFrom, or a backup";
-      case constants.SQLITE_INSERT:
+      case AUTH.INSERT:
         if (schema !== "temp") return undefined;
         return "Cannot create a temporary object, because it would not be replicated. Use an ordinary one, or a WITH clause";
-      case constants.SQLITE_FUNCTION:
+      case AUTH.FUNCTION:
         if (!this.#isReader) return undefined;
         return /^(?:last_insert_rowid|(?:total_)?changes)$/i.test(second ?? "")
           ? `Cannot call ${second}() in a read. Use the result of run(), or RETURNING`
           : undefined;
-      case constants.SQLITE_PRAGMA:
+      case AUTH.PRAGMA:
         if (PRAGMAS.test(first) && !/^max_/i.test(first)) return undefined;
         if (second === null && READABLE_PRAGMAS.test(first)) return undefined;
         if (first.toLowerCase() !== "foreign_keys") {

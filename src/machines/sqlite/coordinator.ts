@@ -16,6 +16,7 @@ import type { Part } from "./format.ts";
 import type { SqliteMachine } from "./machine.ts";
 import type { Statement } from "./statements.ts";
 import { Turns } from "./turns.ts";
+import type { SqlValue } from "./types.ts";
 
 export type SqliteGroup = RaftGroup<Part, boolean, Statement, Outcome, never>;
 
@@ -34,7 +35,7 @@ export interface Batch {
 /** After this time without a response, a member asks again or helps itself. */
 const PATIENCE_MS = 1_000;
 
-const VALUE = z.custom<null>((value) =>
+const VALUE = z.custom<SqlValue>((value: unknown) =>
   value instanceof Uint8Array || Object(value) !== value
 );
 const REQUEST = z.union([
@@ -96,7 +97,9 @@ export class Coordinator {
   /** Resolves with true when it is this member's turn, or with false to try again. */
   async claimTurn(turnMs: number): Promise<boolean> {
     const member = this.#group.id;
-    if (this.isLeader) return await this.#turns.claim(member, turnMs);
+    if (this.isLeader) {
+      return await this.#turns.claim(member, turnMs) === "granted";
+    }
     return await this.#ask({ member, turnMs }, () => false);
   }
 
@@ -141,7 +144,7 @@ export class Coordinator {
   }
 
   async #grant(member: number, turnMs: number): Promise<number | null> {
-    const isGranted = await this.#turns.claim(member, turnMs);
+    const isGranted = await this.#turns.claim(member, turnMs) === "granted";
     return isGranted ? this.#machine.summary.version : null;
   }
 

@@ -243,7 +243,8 @@ export function readAt(
   length: number,
 ): Uint8Array {
   const bytes = new Uint8Array(length);
-  for (let at = 0, count = 1; at < length && count > 0; at += count) {
+  let count = 1;
+  for (let at = 0; at < length && count > 0; at += count) {
     count = fs.readSync(descriptor, bytes, at, length - at, position + at);
   }
   return bytes;

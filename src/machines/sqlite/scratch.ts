@@ -107,7 +107,7 @@ export class Scratch {
       const { quick_check: verdict } = {
         ...source.prepare("PRAGMA quick_check(1)").get(),
       };
-      if (verdict !== "ok") throw new Error(`it is damaged: ${verdict}`);
+      if (verdict !== "ok") throw new Error(`The file is damaged: ${verdict}`);
       // Unlike a file copy, a backup includes the content of the source's WAL.
       await backup(source, this.#file.path);
       this.isImport = true;

@@ -9,7 +9,7 @@ import type { TimerClock } from "../../util/clock.ts";
 
 interface Claim {
   readonly turnMs: number;
-  readonly resolve: (isGranted: boolean) => void;
+  readonly resolve: (answer: "granted" | "dropped") => void;
 }
 
 export class Turns {
@@ -22,12 +22,12 @@ export class Turns {
   }
 
   /**
-   * Resolves with true when the member's turn begins. A repeated claim takes the
-   * place of the earlier one, which resolves with false.
+   * Resolves when the member's turn begins. A repeated claim takes the
+   * place of the earlier one, which is dropped.
    */
-  claim(member: MemberId, turnMs: number): Promise<boolean> {
+  claim(member: MemberId, turnMs: number): Promise<"granted" | "dropped"> {
     return new Promise((resolve) => {
-      this.#line.get(member)?.resolve(false);
+      this.#line.get(member)?.resolve("dropped");
       this.#line.set(member, { turnMs, resolve });
       if (this.#current === undefined) this.#next();
       else this.end(member);
@@ -46,7 +46,7 @@ export class Turns {
   }
 
   clear(): void {
-    for (const { resolve } of this.#line.values()) resolve(false);
+    for (const { resolve } of this.#line.values()) resolve("dropped");
     this.#line.clear();
     this.#next();
   }
@@ -59,7 +59,7 @@ export class Turns {
     const [member, { resolve, turnMs }] = first;
     this.#line.delete(member);
     this.#begin(member, turnMs);
-    resolve(true);
+    resolve("granted");
   }
 
   #begin(member: MemberId, turnMs: number): void {
