@@ -10,15 +10,15 @@ import { DELAY_MS, type Loss, type Network } from "./network.ts";
 import { sleep } from "../../support/waiting.ts";
 
 /** The cluster at the start of a fault. */
-export interface Stage {
-  readonly cluster: ProcessCluster;
+export interface Stage<Cluster = ProcessCluster> {
+  readonly cluster: Cluster;
   readonly leader: number;
   /** The other two members. */
   readonly followers: readonly [number, number];
 }
 
 /** A {@linkcode Stage} whose members have a network of their own. */
-export interface NetworkStage extends Stage {
+export interface NetworkStage extends Stage<Pick<ProcessCluster, "ids">> {
   readonly network: Network;
 }
 
@@ -31,7 +31,7 @@ export interface Begun {
 }
 
 /** A fault during which the members must continue to serve clients. */
-export interface Fault<S extends Stage = Stage> {
+export interface Fault<S = Stage> {
   readonly name: string;
   readonly begin: (stage: S) => Begun | Promise<Begun>;
   /** How long the fault lasts after the first acknowledged write. */
@@ -68,7 +68,7 @@ function cut(one: number, other: number): Loss[] {
 }
 
 /** Returns the same loss on every link. */
-function everywhere({ cluster: { ids } }: Stage, share: number): Loss[] {
+function everywhere({ cluster: { ids } }: NetworkStage, share: number): Loss[] {
   return ids.flatMap((from) =>
     ids.filter((to) => to !== from).map((to) => ({ from, to, share }))
   );
