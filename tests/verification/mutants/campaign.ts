@@ -13,7 +13,7 @@ import {
   searchBySimulator,
   searchByTests,
 } from "./suites.ts";
-import type { ScenarioName } from "../../../src/testing/sim/simulate_scenario.ts";
+import type { ScenarioName } from "../simulator/scenarios.ts";
 import {
   isOfCore,
   isOfRealParts,

@@ -11,10 +11,7 @@
 import process from "node:process";
 import { addMarks, noMarks } from "../../../src/testing/sim/base/marks.ts";
 import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
-import {
-  SCENARIO_NAMES,
-  simulateScenario,
-} from "../../../src/testing/sim/simulate_scenario.ts";
+import { SCENARIO_NAMES, simulateNamed } from "../simulator/scenarios.ts";
 import { MARKS, simulate } from "../../../src/testing/mod.ts";
 import {
   MARKED_CAMPAIGN_SEEDS,
@@ -66,7 +63,7 @@ async function hunt(words: readonly string[]): Promise<void> {
     const options = { seed, parts: REAL_PARTS };
     const result = scenario === undefined
       ? await simulate(options)
-      : await simulateScenario(scenario, options);
+      : await simulateNamed(scenario, options);
     const { failure } = result;
     if (failure !== undefined) {
       const { check, kind, message, cause } = failure;

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { ScenarioName } from "../../../src/testing/sim/simulate_scenario.ts";
+import type { ScenarioName } from "../simulator/scenarios.ts";
 
 /** Replaces a text in one source file. */
 export interface Patch {
@@ -42,6 +42,7 @@ const TEST_FOLDERS: Readonly<Record<string, string>> = {
   "src/edge/": "tests/edge",
   "src/core/": "tests/core",
   "src/host/": "tests/host",
+  "src/machines/sqlite/": "tests/machines/sqlite",
   "src/member/": "tests/member",
   "src/rsm/": "tests/rsm",
   "storage/": "tests/storage",

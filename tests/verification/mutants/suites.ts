@@ -9,7 +9,7 @@ import { spawn } from "node:child_process";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { chooseConfig, type ConfigName } from "../../../tools/choose_config.ts";
-import type { ScenarioName } from "../../../src/testing/sim/simulate_scenario.ts";
+import type { ScenarioName } from "../simulator/scenarios.ts";
 import type { HuntLine } from "./hunt.ts";
 
 /** How a mutant was found. */

@@ -7,10 +7,7 @@ import { parseArgs } from "node:util";
 import { messageOf } from "../../../src/contracts/errors.ts";
 import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
 import { overridden } from "../../../src/testing/sim/options/overrides.ts";
-import {
-  SCENARIO_NAMES,
-  type ScenarioName,
-} from "../../../src/testing/sim/simulate_scenario.ts";
+import { SCENARIO_NAMES, type ScenarioName } from "./scenarios.ts";
 import type { SimOverrides } from "../../../src/testing/mod.ts";
 
 /** Printed for `--help` and for invalid arguments. */
@@ -30,7 +27,7 @@ export const USAGE: string =
   --scenario S   run only a scenario: ${
     SCENARIO_NAMES.join(", ")
   } (default: every
-                 tenth seed runs the scenarios after its main run)
+                 tenth seed runs all but sqlite after its main run)
   --bug NAME     enable a deliberate bug; --bug list prints all of them
   --shrink       search for a smaller run with the first failure
   --trace FILE   with --seed: record the run as lines of JSON; with --replay

@@ -18,7 +18,7 @@ import { Sessions } from "../../../src/rsm/sessions.ts";
 import { type SimResult, simulate } from "../../../src/testing/mod.ts";
 import type { FailureKind } from "../../../src/testing/sim/base/violation.ts";
 import type { SimHooks } from "../../../src/testing/sim/world/context.ts";
-import { simulateScenario } from "../../../src/testing/sim/simulate_scenario.ts";
+import { simulateNamed } from "./scenarios.ts";
 import type { SimArguments } from "./arguments.ts";
 import { simulateKv } from "./kv/run.ts";
 import { REAL_PARTS } from "./real_links.ts";
@@ -311,7 +311,7 @@ export async function runSeed(
   const { machine, overrides, scenario } = args;
   if (scenario !== undefined) {
     const options = { seed, overrides, parts: REAL_PARTS };
-    return await simulateScenario(scenario, options);
+    return await simulateNamed(scenario, options);
   }
   const { hooks, stop } = startBug(args.bug);
   const options = { seed, overrides, hooks, parts: REAL_PARTS };

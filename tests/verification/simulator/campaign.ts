@@ -15,10 +15,10 @@ import {
 import { MARKS, type SimResult } from "../../../src/testing/mod.ts";
 import type { SimFailure } from "../../../src/testing/sim/simulate.ts";
 import {
-  SCENARIO_NAMES,
+  CAMPAIGN_SCENARIOS,
   type ScenarioName,
-  simulateScenario,
-} from "../../../src/testing/sim/simulate_scenario.ts";
+  simulateNamed,
+} from "./scenarios.ts";
 import type { SimArguments } from "./arguments.ts";
 import { REAL_PARTS } from "./real_links.ts";
 
@@ -57,10 +57,12 @@ const SCENARIO_SEEDS = 10;
 export async function withScenarios(main: SeedReport): Promise<SeedReport> {
   const { seed } = main;
   let report = main;
-  for (const scenario of seed % SCENARIO_SEEDS === 0 ? SCENARIO_NAMES : []) {
+  for (
+    const scenario of seed % SCENARIO_SEEDS === 0 ? CAMPAIGN_SCENARIOS : []
+  ) {
     if (report.failure !== undefined) break;
     const { failure, marks, steps } = reportOf(
-      await simulateScenario(scenario, { seed, parts: REAL_PARTS }),
+      await simulateNamed(scenario, { seed, parts: REAL_PARTS }),
     );
     report = {
       ...report,

@@ -1,16 +1,13 @@
 /** Tests the scenarios, in which the hosts run whole programs. */
 import { assertEquals, assertGreater } from "@std/assert";
 import { it } from "node:test";
-import {
-  SCENARIO_NAMES,
-  simulateScenario,
-} from "../../../src/testing/sim/simulate_scenario.ts";
+import { CAMPAIGN_SCENARIOS, simulateNamed } from "./scenarios.ts";
 import { REAL_PARTS } from "./real_links.ts";
 
-for (const name of SCENARIO_NAMES) {
+for (const name of CAMPAIGN_SCENARIOS) {
   it(`the scenario ${name} passes its checks, and a seed repeats its run`, async () => {
     const run = (seed: number) =>
-      simulateScenario(name, { seed, parts: REAL_PARTS });
+      simulateNamed(name, { seed, parts: REAL_PARTS });
     for (const seed of [1, 2, 3]) {
       const { failure, hash, okCount } = await run(seed);
       assertEquals(failure?.message, undefined);

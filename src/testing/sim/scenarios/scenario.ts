@@ -21,6 +21,8 @@ export interface Scenario {
    * @throws {Violation} If a check fails.
    */
   finish(): Promise<void>;
+  /** Releases real resources, also after a failure. */
+  close?(): void;
 }
 
 /** Begins a fault, and returns a function that ends it. */

@@ -22,6 +22,7 @@ import { RUNNER_MUTANTS } from "./runner.ts";
 import { WITNESS_MUTANTS } from "./witnesses.ts";
 import { SERVICES } from "./services.ts";
 import { SESSIONS } from "./sessions.ts";
+import { SQLITE_BUGS } from "./sqlite.ts";
 import { TABLES } from "./tables.ts";
 import { TIME } from "./time.ts";
 
@@ -45,6 +46,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...CALLS,
   ...HOSTS,
   ...CATALOG_BUGS,
+  ...SQLITE_BUGS,
   ...LINKS,
   ...LOGS,
 ];

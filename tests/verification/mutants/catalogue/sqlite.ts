@@ -1,0 +1,98 @@
+/**
+ * Bugs in the replicated database.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+/** All mutants of this file. */
+export const SQLITE_BUGS: readonly Mutant[] = [
+  {
+    id: "sqlite-ignores-base",
+    hazard: "–",
+    what: "a round is accepted although it ran on an old version",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/machines/sqlite/machine.ts",
+      find: `if (base !== version) return false;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-ignores-order-of-parts",
+    hazard: "–",
+    what: "a part is accepted after a gap, or a second time",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/machines/sqlite/machine.ts",
+      find: ` && position === this.#staged?.parts.length`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-mixes-rounds",
+    hazard: "–",
+    what: "a part continues the staged parts of another round",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/machines/sqlite/machine.ts",
+      find: `round === stagedRound && `,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-snapshot-lacks-parts",
+    hazard: "–",
+    what: "a snapshot omits the staged parts",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/machines/sqlite/machine.ts",
+      find: `for (const read of parts) yield writer.frame(["staged", read()]);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-restore-keeps-scratch",
+    hazard: "–",
+    what: "the scratch copy counts as current after a restore",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/machines/sqlite/machine.ts",
+      find: `this.scratch.invalidateFrom(0);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-keeps-cut-blocks",
+    hazard: "–",
+    what: "the blocks that a refused round has cut off are not repaired",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/machines/sqlite/scratch.ts",
+      find: `this.invalidateFrom(blockCount);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-keeps-refused-blocks",
+    hazard: "–",
+    what: "the changes of a refused round stay in the scratch copy",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/machines/sqlite/scratch.ts",
+      find: `for (const block of touched) this.invalidate(block);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-snapshot-saves-no-blocks",
+    hazard: "–",
+    what: "a snapshot contains blocks of later versions",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/machines/sqlite/files.ts",
+      find: `this.#savers.add(save);`,
+      replace: ``,
+    }],
+  },
+];

@@ -1,0 +1,28 @@
+/**
+ * The scenarios of the simulator, by name.
+ *
+ * @module
+ */
+import { CatalogScenario } from "../../../src/testing/sim/scenarios/catalog.ts";
+import { DiscoveryScenario } from "../../../src/testing/sim/scenarios/discovery.ts";
+import type { SimResult } from "../../../src/testing/sim/simulate.ts";
+import { simulateScenario } from "../../../src/testing/sim/simulate_scenario.ts";
+
+/** The scenarios that give the same run on every runtime. */
+export const CAMPAIGN_SCENARIOS = ["catalog", "discovery"] as const;
+
+export const SCENARIO_NAMES = [...CAMPAIGN_SCENARIOS, "sqlite"] as const;
+
+export type ScenarioName = (typeof SCENARIO_NAMES)[number];
+
+/** Runs one seed of a scenario. */
+export async function simulateNamed(
+  name: ScenarioName,
+  run: Parameters<typeof simulateScenario>[1],
+): Promise<SimResult> {
+  // The rest of the simulator also runs on runtimes without `node:sqlite`.
+  const Scenario = name === "sqlite"
+    ? (await import("./sqlite.ts")).SqliteScenario
+    : { catalog: CatalogScenario, discovery: DiscoveryScenario }[name];
+  return await simulateScenario((...given) => new Scenario(...given), run);
+}

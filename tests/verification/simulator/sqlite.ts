@@ -1,0 +1,292 @@
+/**
+ * Clients use a replicated database through all members. SQLite and its files are
+ * real, so this scenario is not part of `@balsa/raft/testing`.
+ *
+ * @module
+ */
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { DatabaseSync } from "node:sqlite";
+import { isRaftError } from "../../../src/contracts/errors.ts";
+import type { LocalHost } from "../../../src/host/raft_host.ts";
+import { databaseOf } from "../../../src/machines/sqlite/database.ts";
+import { SqliteMachine } from "../../../src/machines/sqlite/machine.ts";
+import { type Database, SqlError } from "../../../src/machines/sqlite/mod.ts";
+import type { SimRandom } from "../../../src/testing/sim/base/prng.ts";
+import { fail } from "../../../src/testing/sim/base/violation.ts";
+import type { SimOptions } from "../../../src/testing/sim/options/options.ts";
+import {
+  Deployment,
+  type Server,
+} from "../../../src/testing/sim/scenarios/deployment.ts";
+import type { Scenario } from "../../../src/testing/sim/scenarios/scenario.ts";
+import type { SimParts } from "../../../src/testing/sim/world/context.ts";
+import {
+  BALANCES,
+  type Call,
+  checkHistory,
+  type Entry,
+  type Kind,
+  KINDS,
+  perform,
+  SCHEMA,
+} from "./sqlite_bank.ts";
+
+const MAX_MEMBERS = 5;
+const CLIENT_COUNT = 6;
+const THINK_MS = 600;
+const CALL_MS = 6_000;
+const RECOVERY_MS = 120_000;
+const BUGS = ["corrupt", "machineFailed", "invariantBroken"];
+/** Only statements that a member has run before are forwarded, so some repeat often. */
+const MIX: readonly Kind[] = [
+  ...KINDS,
+  "batch",
+  "batch",
+  "insert",
+  "insert",
+  "read",
+];
+
+export class SqliteScenario implements Scenario {
+  readonly deployment: Deployment;
+  readonly counts: { ok: number; unknown: number } = { ok: 0, unknown: 0 };
+  /** The situations that have occurred. */
+  readonly reached: Set<string> = new Set();
+  readonly #directory = mkdtempSync(join(tmpdir(), "balsa-sim-"));
+  readonly #settings;
+  readonly #machines = new Map<Server, SqliteMachine>();
+  readonly #databases = new Map<LocalHost | undefined, Database>();
+  /** The checksum of each version. */
+  readonly #checksums: number[] = [];
+  readonly #calls: Call[] = [];
+  /** The calls that have not returned, with their hosts. */
+  readonly #pending = new Map<Call, LocalHost | undefined>();
+  #floor = 0;
+  #hasSchema = false;
+
+  constructor(options: SimOptions, parts: SimParts) {
+    const deployment = this.deployment = new Deployment(
+      options,
+      parts,
+      (server, host) => this.#run(server, host),
+    );
+    const random = deployment.random.fork("sqlite");
+    this.#settings = {
+      turnMs: random.pick([0, 200]),
+      partBytes: random.pick([1, 500, 1 << 20]),
+      snapshots: {
+        entries: random.pick([3, 10, 50]),
+        trailing: random.pick([0, 5]),
+      },
+    };
+    deployment.afterEvent = (server) => this.#compare(server);
+  }
+
+  start(): void {
+    const { deployment } = this;
+    const length = Math.min(deployment.options.members, MAX_MEMBERS);
+    const servers = Array.from({ length }, () => deployment.addServer());
+    for (const server of servers) server.start();
+    for (let count = 0; count < CLIENT_COUNT; count++) {
+      const random = deployment.random.fork("client");
+      deployment.spawnUser(async () => {
+        while (!deployment.isCalm) {
+          await this.#call(random.pick(servers), random.pick(MIX), random);
+          await deployment.sleep(random.below(THINK_MS));
+        }
+      });
+    }
+  }
+
+  async finish(): Promise<void> {
+    const { deployment } = this;
+    const random = deployment.random.fork("recovery");
+    deployment.spawnUser(async () => {
+      for (const server of deployment.servers) {
+        for (const kind of ["once", "insert", "insert", "read"] as const) {
+          while (!await this.#call(server, kind, random)) {
+            await deployment.sleep(THINK_MS);
+          }
+        }
+      }
+    });
+    await deployment.runUntil("progress", RECOVERY_MS, () => this.#lacking());
+    let first: Uint8Array | undefined;
+    for (const [{ number }, machine] of this.#machines) {
+      const content = readFileSync(machine.state.file.path);
+      if (!content.equals(first ??= content)) {
+        fail("stateMachineSafety", `The file of member ${number} differs`);
+      }
+      using file = new DatabaseSync(machine.state.file.path, {
+        readOnly: true,
+      });
+      const verdict = file.prepare("PRAGMA integrity_check").get()
+        ?.integrity_check;
+      if (verdict !== "ok") {
+        fail("invariant", `The file is damaged: ${verdict}`);
+      }
+      const ledger = file.prepare("SELECT * FROM ledger ORDER BY position")
+        .all();
+      checkHistory(this.#calls, ledger as unknown as Entry[]);
+    }
+  }
+
+  close(): void {
+    for (const server of this.deployment.servers) server.process.kill();
+    for (const machine of this.#machines.values()) machine.close();
+    rmSync(this.#directory, { recursive: true });
+  }
+
+  async #run(server: Server, host: LocalHost): Promise<void> {
+    const { options: { core }, servers } = this.deployment;
+    const { electionTicks, heartbeatTicks, maxCommittedBytes } = core;
+    const { number: id, process: clock } = server;
+    const { snapshots, ...settings } = this.#settings;
+    // A simulated crash leaves the real files open.
+    this.#machines.get(server)?.close();
+    const directory = join(this.#directory, `${id}`);
+    const machine = new SqliteMachine({ clock, directory });
+    this.#machines.set(server, machine);
+    const group = await host.startGroup({
+      group: 1,
+      id,
+      members: servers.map(({ address }) => address),
+      machine,
+      snapshots,
+      tuning: { electionTicks, heartbeatTicks, maxCommittedBytes },
+    });
+    const db = databaseOf(group, machine, {
+      ...settings,
+      clock,
+      timeoutMs: CALL_MS,
+    });
+    this.#watch(machine);
+    this.#databases.set(host, db);
+    while (!this.#hasSchema) {
+      try {
+        await db.migrate([SCHEMA]);
+        this.#hasSchema = true;
+      } catch (error) {
+        if (!isRaftError(error)) throw error;
+        await clock.outside(this.deployment.sleep(THINK_MS));
+      }
+    }
+  }
+
+  #watch(machine: SqliteMachine): void {
+    const { onApplied } = machine;
+    machine.onApplied = (part, isAccepted) => {
+      const { reached } = this;
+      if (part === undefined) {
+        reached.add(
+          machine.summary.stagedRound ? "restore between parts" : "restore",
+        );
+      } else if (!isAccepted) {
+        reached.add(
+          part.base === machine.summary.version
+            ? "part out of order"
+            : "stale base",
+        );
+      } else if (part.commit !== undefined) {
+        if (part.position > 1) reached.add("many parts");
+        if (part.commit.receipts.some(([id]) => id !== part.member)) {
+          reached.add("forwarded");
+        }
+      }
+      onApplied?.(part, isAccepted);
+    };
+  }
+
+  /** Compares every version, because a later restore could hide a difference. */
+  #compare(server: Server): void {
+    const machine = this.#machines.get(server);
+    const group = this.#databases.get(server.host)?.group;
+    if (!machine || machine.isApplying || !group || group.status().stopped) {
+      return;
+    }
+    const { version } = machine.summary;
+    const checksum = machine.checksum();
+    if ((this.#checksums[version] ??= checksum) === checksum) return;
+    fail(
+      "stateMachineSafety",
+      `The file of member ${server.number} differs at version ${version}`,
+    );
+  }
+
+  #lacking(): string | null {
+    for (const [{ host, number }, { isApplying, summary }] of this.#machines) {
+      const isCurrent = summary.version === this.#checksums.length - 1;
+      if (!this.#databases.has(host) || isApplying || !isCurrent) {
+        return `member ${number} lags`;
+      }
+      for (const [call, owner] of this.#pending) {
+        if (owner === host) {
+          return `${JSON.stringify(call)} hangs on member ${number}`;
+        }
+      }
+    }
+    return this.deployment.busy("a call still fails");
+  }
+
+  /** Returns true if the call has succeeded. */
+  async #call(server: Server, kind: Kind, random: SimRandom): Promise<boolean> {
+    const { host, process } = server;
+    const db = this.#databases.get(host);
+    if (db === undefined || !this.#hasSchema) return false;
+    const [from = 0, to = 0] = random.shuffle([...BALANCES.keys()]);
+    const id = this.#calls.length + 1;
+    const amount = random.between(1, 80);
+    const call: Call = {
+      id,
+      kind,
+      from,
+      to,
+      amount,
+      floor: this.#floor,
+      outcome: "unknown",
+    };
+    this.#calls.push(call);
+    this.#pending.set(call, host);
+    const sleep = (ms: number) => process.outside(this.deployment.sleep(ms));
+    const shortMs = random.between(1, random.pick([20, 300]));
+    const timeoutMs = random.chance(100) ? shortMs : CALL_MS;
+    const controller = new AbortController();
+    const { signal } = controller;
+    if (random.chance(100)) void sleep(shortMs).then(() => controller.abort());
+    const slowMs = random.pick([0, 0, 0, 10, 10, 300]);
+    const think = () => slowMs > 0 ? sleep(slowMs) : Promise.resolve();
+    // An outcome also counts if it comes after the client has moved on.
+    await server.call(CALL_MS, async () => {
+      try {
+        call.result = await perform(
+          db,
+          call,
+          { signal, timeoutMs },
+          think,
+        ) as Call["result"];
+        call.outcome = "ok";
+        this.#floor = Math.max(this.#floor, call.result?.position ?? 0);
+      } catch (error) {
+        if (isRaftError(error) && !BUGS.includes(error.code)) {
+          if (error.outcome === "notAppended") call.outcome = "notAppended";
+          this.reached.add(`${error.code} ${call.outcome}`);
+        } else if (
+          error instanceof SqlError && error.code === "SQLITE_CONSTRAINT"
+        ) {
+          call.outcome = "overdrawn";
+        } else if (!signal.aborted || error !== signal.reason) {
+          this.deployment.time.fail(error);
+        }
+      }
+      call.newestId = this.#calls.length;
+      this.#pending.delete(call);
+      this.reached.add(`${kind} ${call.outcome}`);
+    });
+    if (call.outcome === "ok" || call.outcome === "unknown") {
+      this.counts[call.outcome]++;
+    }
+    return call.outcome === "ok";
+  }
+}

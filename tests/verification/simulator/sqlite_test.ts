@@ -1,0 +1,41 @@
+/** Tests that the scenario `sqlite` reaches what it is meant to check. */
+import { assertEquals } from "@std/assert";
+import { it } from "node:test";
+import { simulateScenario } from "../../../src/testing/sim/simulate_scenario.ts";
+import { simulateNamed } from "./scenarios.ts";
+import { SqliteScenario } from "./sqlite.ts";
+import { KINDS } from "./sqlite_bank.ts";
+
+it("a seed of the scenario sqlite repeats its run", async () => {
+  for (const seed of [1, 2]) {
+    const run = () => simulateNamed("sqlite", { seed });
+    assertEquals(await run(), await run());
+  }
+});
+
+it("the scenario sqlite reaches forwarding, refusals, parts and restores", async () => {
+  const missing = new Set([
+    ...KINDS.map((kind) => `${kind} ok`),
+    "batch overdrawn",
+    "transaction overdrawn",
+    "conflict notAppended",
+    "timeout notAppended",
+    "timeout unknown",
+    "forwarded",
+    "many parts",
+    "stale base",
+    "part out of order",
+    "restore",
+    "restore between parts",
+  ]);
+  for (let seed = 1; seed <= 40 && missing.size > 0; seed++) {
+    let scenario: SqliteScenario | undefined;
+    const { failure } = await simulateScenario(
+      (options, parts) => scenario = new SqliteScenario(options, parts),
+      { seed },
+    );
+    assertEquals(failure?.message, undefined, `seed ${seed}`);
+    for (const situation of scenario?.reached ?? []) missing.delete(situation);
+  }
+  assertEquals([...missing], []);
+});
