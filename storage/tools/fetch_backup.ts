@@ -3,8 +3,6 @@
  *
  * @module
  */
-import fs from "node:fs";
-import { dirname } from "node:path";
 import * as z from "zod/mini";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import {
@@ -14,12 +12,10 @@ import {
   parseOptions,
   text,
 } from "../../src/codec/options.ts";
-import { errorCode } from "../common/errors.ts";
-import { nodeFileSystem } from "../node/file_system.ts";
 import { writeBackup } from "./backup_directory.ts";
 import type { ProgressListener } from "./copy_group.ts";
+import { createFile } from "./create_file.ts";
 import { fetchWithCa } from "./fetch_with_ca.ts";
-import { ToolError } from "./tool_error.ts";
 import type { CheckedBackup } from "./restore.ts";
 
 /** Options of {@linkcode fetchBackup}. */
@@ -76,33 +72,11 @@ export async function fetchBackup(
   options: FetchBackupOptions,
 ): Promise<CheckedBackup> {
   const { file } = parseOptions("Cannot fetch a backup", OPTIONS, options);
-  if (fs.existsSync(file)) throw isThere(file);
-  const body = await bodyOf(options);
-  // Use a unique name, because another process may fetch the same backup.
-  const part = `${file}.${crypto.randomUUID()}.part`;
-  try {
-    const checked = await writeBackup(chunksOf(body, options), part);
-    // Create an empty file first. Renaming alone would replace a file that
-    // another process has created meanwhile. A hard link would need only one
-    // step, but not every file system supports hard links.
-    fs.closeSync(fs.openSync(file, "wx", 0o600));
-    try {
-      fs.renameSync(part, file);
-    } catch (error) {
-      fs.rmSync(file);
-      throw error;
-    }
-    await nodeFileSystem().syncDirectory(dirname(file));
-    return { file, ...checked };
-  } catch (error) {
-    fs.rmSync(part, { force: true });
-    if (errorCode(error) === "EEXIST") throw isThere(file);
-    throw error;
-  }
-}
-
-function isThere(file: string): ToolError {
-  return new ToolError(`Cannot write "${file}": the file exists already`);
+  const checked = await createFile(
+    file,
+    async (part) => writeBackup(chunksOf(await bodyOf(options), options), part),
+  );
+  return { file, ...checked };
 }
 
 async function bodyOf(

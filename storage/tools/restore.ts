@@ -280,7 +280,8 @@ function confFor(
   };
 }
 
-async function* readFile(
+/** @throws {RangeError} If the file cannot be read. */
+export async function* readFile(
   file: string,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   try {

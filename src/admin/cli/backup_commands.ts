@@ -5,6 +5,7 @@
  */
 import fs from "node:fs";
 import process from "node:process";
+import { exportSqlite } from "../../../storage/tools/export_sqlite.ts";
 import { fetchBackup } from "../../../storage/tools/fetch_backup.ts";
 import {
   type CheckedBackup,
@@ -75,6 +76,30 @@ function* describeBackup(checked: CheckedBackup): Generator<string> {
     formatBytes(bytes)
   } of state, voters ${conf.voters.join(",")}`;
   yield `  sha-256 ${digest}`;
+}
+
+/** `export-sqlite BACKUP FILE` */
+export async function runExportSqlite(call: Call): Promise<ExitCode> {
+  const { args: [backup = "", file = ""], io } = call;
+  if (file === "-") {
+    throw usage(
+      "Cannot export to standard output: expected a file, because the backup must be verified before use",
+    );
+  }
+  const group = call.number("group");
+  const { bytes, manifest } = await untilInterrupted((signal) =>
+    withBar(
+      io,
+      { what: "export", total: sizeOf(backup) },
+      (progress) => exportSqlite({ backup, file, group, progress, signal }),
+    )
+  );
+  call.print({ file, bytes, manifest }, [
+    `wrote ${file}: ${
+      formatBytes(bytes)
+    } of "${manifest.deployment}", up to entry ${manifest.index}`,
+  ]);
+  return EXIT.ok;
 }
 
 /** `restore FILE` */

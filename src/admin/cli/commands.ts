@@ -459,10 +459,26 @@ const DIRECTORY_COMMANDS: Commands = {
   },
 };
 
+const SQLITE_COMMANDS: Commands = {
+  "export-sqlite": {
+    takes: "BACKUP FILE",
+    help: "write the database in a backup to a new SQLite file",
+    flags: [GROUP, JSON_FORM],
+    examples: ["monday.backup monday.db"],
+    notes:
+      `The backup must be from openDatabase(). FILE appears only after all checksums
+of the backup are verified.`,
+    run: tool("exportSqlite"),
+  },
+};
+
 /** The program `balsa`. */
 export const BALSA: Program = {
   name: "balsa",
   version: manifest.version,
   about: "Operates a cluster through its admin app, and works on its data.",
-  sections: adminSections([ENDPOINT, TOKEN_FILE, ...TLS_FILES]),
+  sections: {
+    ...adminSections([ENDPOINT, TOKEN_FILE, ...TLS_FILES]),
+    "Replicated SQLite": SQLITE_COMMANDS,
+  },
 };

@@ -8,6 +8,7 @@ import { ToolError } from "../../../storage/tools/tool_error.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import {
   runBackup,
+  runExportSqlite,
   runRecord,
   runRestore,
   runVerifyBackup,
@@ -21,6 +22,7 @@ import { runForce, runRepair } from "./recovery_commands.ts";
 export type ToolName =
   | "backup"
   | "dump"
+  | "exportSqlite"
   | "force"
   | "inspect"
   | "record"
@@ -32,6 +34,7 @@ export type ToolName =
 const TOOLS: Readonly<Record<ToolName, (call: Call) => Promise<ExitCode>>> = {
   backup: runBackup,
   dump: runDump,
+  exportSqlite: runExportSqlite,
   force: runForce,
   inspect: runInspect,
   record: runRecord,

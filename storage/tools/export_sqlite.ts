@@ -1,0 +1,104 @@
+/**
+ * Extracts the plain SQLite file from the backup of a replicated database. This
+ * needs no `node:sqlite`.
+ *
+ * @module
+ */
+import fs from "node:fs";
+import type {
+  BackupManifest,
+  BackupReader,
+} from "../../src/codec/backup_format.ts";
+import { readBackup } from "../../src/codec/backup_set.ts";
+import { SnapshotFrameReader } from "../../src/codec/snapshot_frames.ts";
+import { isRaftError } from "../../src/contracts/errors.ts";
+import type { GroupId } from "../../src/core/types.ts";
+import { readSnapshot } from "../../src/machines/sqlite/format.ts";
+import { readSessions } from "../../src/rsm/session_snapshot.ts";
+import type { ProgressListener } from "./copy_group.ts";
+import { createFile } from "./create_file.ts";
+import { readFile, verifyBackup } from "./restore.ts";
+import { ToolError } from "./tool_error.ts";
+
+interface ExportOptions {
+  readonly backup: string;
+  readonly file: string;
+  /** By default, the first group of the backup. */
+  readonly group: GroupId | undefined;
+  readonly progress: ProgressListener | undefined;
+  readonly signal: AbortSignal;
+}
+
+interface Exported {
+  readonly manifest: BackupManifest;
+  readonly bytes: number;
+}
+
+/**
+ * If the promise rejects, there is no new file.
+ *
+ * @throws {ToolError} If the file exists, or the backup is of another machine.
+ * @throws {RaftError} `corrupt` or `unsupportedFormat`.
+ */
+export async function exportSqlite(options: ExportOptions): Promise<Exported> {
+  const { backup, file, signal } = options;
+  const journal = [`${file}-wal`, `${file}-journal`].find(fs.existsSync);
+  if (journal !== undefined) {
+    throw new ToolError(
+      `Cannot write "${file}": "${journal}" exists, and SQLite would apply it to the new file`,
+    );
+  }
+  try {
+    return await createFile(file, (part) => extract(part, options));
+  } catch (error) {
+    if (
+      !isRaftError(error, "corrupt") && !isRaftError(error, "unsupportedFormat")
+    ) throw error;
+    // The snapshot of another machine can look like a damaged one.
+    await verifyBackup(backup, () => signal.throwIfAborted());
+    throw new ToolError(
+      `Cannot export "${backup}": the backup is intact, but it is not from openDatabase(), or from a later release`,
+    );
+  }
+}
+
+async function extract(
+  path: string,
+  { backup, group, progress, signal }: ExportOptions,
+): Promise<Exported> {
+  const output = await fs.promises.open(path, "wx", 0o600);
+  try {
+    let bytes = 0;
+    const { groups } = await readBackup(readFile(backup), async (reader) => {
+      group ??= reader.manifest.group;
+      if (reader.manifest.group !== group) {
+        for await (const _ of reader.chunks()) signal.throwIfAborted();
+        return;
+      }
+      for await (const blocks of blocksOf(reader)) {
+        signal.throwIfAborted();
+        await output.writeFile(blocks);
+        bytes += blocks.length;
+        progress?.(bytes);
+      }
+    });
+    const manifest = groups.find((it) => it.group === group);
+    if (manifest === undefined) {
+      throw new RangeError(
+        `Cannot export "${backup}": it has no group ${group}`,
+      );
+    }
+    await output.sync();
+    return { manifest, bytes };
+  } finally {
+    await output.close();
+  }
+}
+
+async function* blocksOf(reader: BackupReader): AsyncGenerator<Uint8Array> {
+  const frames = new SnapshotFrameReader(reader.chunks());
+  await readSessions(frames);
+  for await (const [kind, content] of readSnapshot(frames.rest())) {
+    if (kind === "blocks") yield content;
+  }
+}
