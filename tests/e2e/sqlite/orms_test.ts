@@ -1,0 +1,50 @@
+/** Tests the adapters of examples/sqlite on Deno, Bun and Node. */
+import { assertEquals } from "@std/assert";
+import { describe, it } from "node:test";
+import { IDS, startCluster } from "./cluster.ts";
+import type { Calls } from "./orms_member.ts";
+
+const program = "tests/e2e/sqlite/orms_member.ts";
+
+describe("Drizzle and Kysely", () => {
+  it("count to 90 in concurrent transactions on three members", async () => {
+    // Kysely does not retry, so no turn may expire on a busy host.
+    await using cluster = await startCluster<Calls>({
+      program,
+      turnMs: 10_000,
+    });
+    const one = cluster.member(1);
+    await one.exec("CREATE TABLE t (n); INSERT INTO t VALUES (0)");
+    const numbers = [...Array(90).keys()];
+    for (const count of ["countDrizzle", "countKysely"] as const) {
+      await one.run("UPDATE t SET n = 0");
+      const seen = await Promise.all(
+        numbers.map((n) => cluster.member(1 + n % 3)[count]()),
+      );
+      assertEquals(seen.sort((a, b) => a - b), numbers);
+      assertEquals(await one.all("SELECT n FROM t"), [{ n: 90 }]);
+    }
+    await cluster.assertAgreement();
+  });
+
+  it("migrate, return rows, roll back and report a conflict", async () => {
+    await using cluster = await startCluster<Calls>({ program });
+    const members = IDS.map((id) => cluster.member(id));
+    const applied = await Promise.all(members.map((it) => it.runMigrator()));
+    assertEquals(applied.sort(), [0, 0, 1]);
+    for (const member of members) {
+      await member.checkDrizzle();
+      await member.checkKysely();
+    }
+
+    const [leader, follower] = await cluster.byRole();
+    const [fast, slow] = [cluster.member(leader), cluster.member(follower)];
+    await fast.run("INSERT INTO t VALUES (0)");
+    const overtaken = slow.countKysely(true).catch(({ code }) => code);
+    await slow.untilPaused();
+    await fast.run("UPDATE t SET n = 5");
+    await slow.resume();
+    assertEquals(await overtaken, "conflict");
+    assertEquals(await slow.countKysely(), 5);
+  });
+});
