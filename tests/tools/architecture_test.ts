@@ -14,6 +14,7 @@ import {
   type SourceFile,
   unitOf,
 } from "../../tools/module_graph.ts";
+import { readEntryPoints } from "../../tools/packages.ts";
 
 /** The imports that a part may have. Imports in `types` must be type-only. */
 interface Wall {
@@ -79,6 +80,10 @@ const walls: Readonly<Record<string, Wall>> = {
   },
   workers: { code: [...common, "core", "host", "node:", "npm:zod"] },
   machines: { code: [...common, "npm:zod"], types: ["core"] },
+  "machines/sqlite": {
+    code: [...common, "host", "member", "machines", "node:", "npm:zod"],
+    types: ["core"],
+  },
   catalog: {
     code: [...common, "host", "machines", "npm:zod"],
     types: ["core"],
@@ -408,6 +413,19 @@ describe("A program", () => {
     assert(loaded.includes("src/host/raft_host.ts"));
     const parts = /^node:|^storage\/|^transports\//;
     assertEquals(loaded.filter((name) => parts.test(name)), []);
+  });
+
+  it("loads the replicated database and node:sqlite only if it asks for them", () => {
+    const loading = (matches: (name: string) => boolean) =>
+      [...readEntryPoints()]
+        .filter(([, file]) => [...loadedBy(graph, file)].some(matches))
+        .map(([specifier]) => specifier).sort();
+    assertEquals(loading((name) => unitOf(name) === "machines/sqlite"), [
+      "@balsa/raft/sqlite",
+    ]);
+    assertEquals(loading((name) => name === "node:sqlite"), [
+      "@balsa/raft/sqlite",
+    ]);
   });
 
   it("loads no node: module if it imports storage/kv but opens no file", () => {

@@ -40,6 +40,7 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
 /** The entry points that need Deno, Bun or Node. */
 const NOT_PORTABLE: readonly string[] = [
   "@balsa/raft/member",
+  "@balsa/raft/sqlite",
   "@balsa/raft/storage/wal",
   "@balsa/raft/transports/tcp",
   "@balsa/raft/transports/http",

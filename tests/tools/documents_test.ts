@@ -18,6 +18,7 @@ async function documents(): Promise<string[]> {
     "SECURITY.md",
     "examples/job_queue/README.md",
     "examples/kv/README.md",
+    "examples/sqlite/README.md",
   ];
   for await (const { name } of Deno.readDir("docs")) {
     if (name.endsWith(".md")) paths.push(`docs/${name}`);

@@ -7,7 +7,7 @@ import { gzipSync } from "node:zlib";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { buildNpmPackages } from "../../../tools/build_npm.ts";
 import { readEntryPoints, readPackages } from "../../../tools/packages.ts";
-import { findBun } from "../../../tools/programs.ts";
+import { findBun, findNode24 } from "../../../tools/programs.ts";
 import { makeLog } from "../../storage/tools/logs.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
@@ -26,7 +26,10 @@ addExtension({ tag: 2, decode: () => "own" });
 // Node loads some of its own globals at their first use.
 void [Request, Response];
 const before = new Set(Reflect.ownKeys(globalThis));
-for (const specifier of ${JSON.stringify(IMPORTS)}) await import(specifier);
+for (const specifier of ${JSON.stringify(IMPORTS)}) {
+  const isTooOld = specifier.endsWith("/sqlite") && parseInt(process.versions.node) < 24;
+  if (!isTooOld) await import(specifier);
+}
 const added = Reflect.ownKeys(globalThis).filter((key) => !before.has(key));
 
 const { defineMachine, RaftHost } = await import("@balsa/raft");
@@ -85,9 +88,8 @@ before(async () => {
 });
 
 describe("The npm packages", () => {
-  for (const runtime of ["Node", "Bun"]) {
-    const executable = () => runtime === "Node" ? "node" : findBun();
-
+  const runtimes = { Node: () => "node", "Node 24": findNode24, Bun: findBun };
+  for (const [runtime, executable] of Object.entries(runtimes)) {
     it(`run on ${runtime}, and change neither globals nor cbor-x`, () => {
       assertEquals(JSON.parse(run(executable(), "program.mjs")), {
         result: 42,
@@ -103,6 +105,11 @@ describe("The npm packages", () => {
       }
     });
   }
+
+  it("do not install the ORMs of the examples", () => {
+    const installed = readdirSync(join(project, "node_modules"));
+    assertEquals(installed.filter((name) => /drizzle|kysely/.test(name)), []);
+  });
 
   it("have a command that npx and bunx start", () => {
     const { version } = readPackages()[0] ?? {};
