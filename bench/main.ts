@@ -35,6 +35,8 @@ import {
   measureSlowDisks,
   measureWebSockets,
 } from "./servers.ts";
+import { measureSqlite } from "./sqlite.ts";
+import { measureLargeSqlite } from "./sqlite_large.ts";
 import { formatTable, type Table, tableSchema } from "./stats.ts";
 import { measureVersions } from "./versions.ts";
 import { messageOf } from "../src/contracts/errors.ts";
@@ -45,7 +47,7 @@ const PARTS = [
   ...["machines", "rows", "websocket"] as const,
 ] as const;
 /** Parts that run only if `--only` names them. */
-const MORE = ["slow", "endurance"] as const;
+const MORE = ["slow", "endurance", "sqlite", "sqlite-large"] as const;
 type Part = typeof PARTS[number] | typeof MORE[number];
 
 /** The parts that `--compare etcd` measures by default. */
@@ -75,6 +77,8 @@ const MEASURE: Readonly<Record<Part, Measure>> = {
   websocket: measureWebSockets,
   slow: measureSlowDisks,
   endurance: measureEndurance,
+  sqlite: measureSqlite,
+  "sqlite-large": measureLargeSqlite,
 };
 
 const USAGE = `\

@@ -7,7 +7,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { GroupStatus } from "@balsa/raft";
 import * as z from "zod";
-import { type Child, startBench } from "./processes.ts";
+import { type Child, type Runtime, startBench } from "./processes.ts";
 import type { Context } from "./servers.ts";
 import { freePorts } from "../tests/support/ports.ts";
 import { sleep } from "../tests/support/waiting.ts";
@@ -15,14 +15,22 @@ import { sleep } from "../tests/support/waiting.ts";
 /** The ids of the members. */
 export const IDS: readonly number[] = [1, 2, 3];
 
-type Progress = Pick<GroupStatus, "appliedIndex" | "ready"> & {
-  readonly role: string;
-};
+type Progress =
+  & Pick<
+    GroupStatus,
+    "appliedIndex" | "id" | "ready" | "snapshotIndex" | "term"
+  >
+  & {
+    readonly role: string;
+  };
 
 const STATUS: z.ZodType<Progress> = z.object({
   role: z.string(),
   ready: z.boolean(),
+  id: z.number(),
+  term: z.number(),
   appliedIndex: z.number(),
+  snapshotIndex: z.number(),
 });
 
 const POLL_MS = 50;
@@ -46,13 +54,15 @@ export class MemberCluster {
     context: Context,
     command: string,
     setup: object,
+    runtimes: readonly Runtime[] = [],
   ): Promise<MemberCluster> {
     const data = await mkdtemp(join(context.directory, "members-"));
     const ports = await freePorts(IDS.length);
     const members = ports.map((port) => `127.0.0.1:${port}`);
     const cluster = new MemberCluster(data, (id, setup) => {
       const place = { id, members, directory: join(data, `${id}`) };
-      return startBench(context.runtime, command, { place, ...setup });
+      const runtime = runtimes[id - 1] ?? context.runtime;
+      return startBench(runtime, command, { place, ...setup });
     });
     await Promise.all(IDS.map((id) => cluster.restart(id, setup)));
     return cluster;
@@ -109,6 +119,12 @@ export class MemberCluster {
   async stop(id: number): Promise<void> {
     await this.#children.get(id)?.stop();
     this.#children.delete(id);
+  }
+
+  /** Stops a member and deletes its data. */
+  async wipe(id: number): Promise<void> {
+    await this.stop(id);
+    await rm(join(this.#directory, `${id}`), { recursive: true });
   }
 
   /** Stops all members and deletes their data. */

@@ -9,7 +9,14 @@ import { join } from "node:path";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
-import { bundle, compile, findBun, run } from "../tools/programs.ts";
+import {
+  bundle,
+  bundleOf,
+  compile,
+  findBun,
+  findNode24,
+  run,
+} from "../tools/programs.ts";
 
 /**
  * The runtimes. `exe` is the key-value server as one executable, and Bun for
@@ -81,6 +88,19 @@ export function prefixed(
   const { bench, kv } = runtime.programs;
   const programs = { bench: [...prefix, ...bench], kv: [...prefix, ...kv] };
   return { ...runtime, programs };
+}
+
+/**
+ * Returns a runtime that runs the commands of `sqlite_entry.ts`. In the bundle of
+ * `entry.ts`, `node:sqlite` would keep all benchmarks from starting on Node 20.
+ */
+export function withSqlite(runtime: Runtime): Runtime {
+  const bench = runtime.programs.bench.with(
+    -1,
+    bundleOf("bench/sqlite_entry.ts"),
+  );
+  if (runtime.name === "node") bench[0] = findNode24();
+  return { ...runtime, programs: { ...runtime.programs, bench } };
 }
 
 /** Returns the runtime of this process. */
