@@ -1,6 +1,6 @@
 /**
  * The files of a replicated database. All are caches that each start rebuilds from
- * the snapshot and the log, so nothing is flushed, and a crash cannot damage them.
+ * the snapshot and the log, so nothing waits for a flush, and a crash cannot damage them.
  *
  * File calls are synchronous and small, and long work pauses through the clock.
  * That keeps the member responsive, and lets the simulator run this code.
@@ -17,6 +17,12 @@ import { BLOCK_BYTES } from "./format.ts";
 /** Freeing a gigabyte in one call would block for hundreds of milliseconds. */
 const SHRINK_BYTES = 8 << 20;
 
+/**
+ * A growing file is flushed in steps. Otherwise, the kernel writes gigabytes at
+ * once, and both the log's flushes and our synchronous calls wait behind them.
+ */
+const FLUSH_BYTES = 8 << 20;
+
 /** Lets the event loop run. */
 export function pause(clock: Clock): Promise<void> {
   return new Promise((resolve) => clock.schedule(resolve));
@@ -29,16 +35,19 @@ export class CacheDirectory {
   readonly files: Set<CacheFile> = new Set();
   #lastNumber = 0;
   #isOpen = false;
+  #removals: Promise<void> | undefined;
 
   constructor(path: string, clock: Clock) {
     this.path = path;
     this.clock = clock;
   }
 
-  open(): void {
-    this.close();
-    fs.mkdirSync(this.path, { recursive: true, mode: 0o700 });
-    this.#isOpen = true;
+  open(): void | Promise<void> {
+    const create = () => {
+      fs.mkdirSync(this.path, { recursive: true, mode: 0o700 });
+      this.#isOpen = true;
+    };
+    return this.close()?.then(create) ?? create();
   }
 
   /** Returns a new, empty file. */
@@ -48,10 +57,29 @@ export class CacheDirectory {
     return new CacheFile(join(this.path, name), this);
   }
 
-  close(): void {
+  /** Deletes a closed file, in the background if it is large. */
+  remove(path: string): void {
+    const size = fs.statSync(path, { throwIfNoEntry: false })?.size ?? 0;
+    if (size <= SHRINK_BYTES) {
+      return fs.rmSync(path, { recursive: true, force: true });
+    }
+    // If this fails, the file goes with the directory.
+    const unlink = () => fs.promises.unlink(path).catch(() => {});
+    this.#removals = this.#removals?.then(unlink) ?? unlink();
+  }
+
+  /** Returns a promise only if there were large files. */
+  close(): Promise<void> | undefined {
     this.#isOpen = false;
     for (const file of this.files) file.close();
-    fs.rmSync(this.path, { recursive: true, force: true });
+    for (
+      const name of fs.existsSync(this.path) ? fs.readdirSync(this.path) : []
+    ) {
+      this.remove(join(this.path, name));
+    }
+    const all = { recursive: true, force: true };
+    if (this.#removals === undefined) fs.rmSync(this.path, all);
+    return this.#removals?.then(() => fs.promises.rm(this.path, all));
   }
 }
 
@@ -61,6 +89,8 @@ export class CacheFile {
   readonly #directory: CacheDirectory;
   readonly #descriptor: number;
   #userCount = 1;
+  /** A write beyond this position starts a flush. */
+  #flushAt = FLUSH_BYTES;
 
   constructor(path: string, directory: CacheDirectory) {
     this.path = path;
@@ -83,6 +113,7 @@ export class CacheFile {
       const rest = bytes.length - at;
       at += fs.writeSync(this.#open, bytes, at, rest, position + at);
     }
+    if (position >= this.#flushAt) this.#flush(position);
   }
 
   /** Writes at the end, and returns a function that reads the bytes back. */
@@ -119,13 +150,23 @@ export class CacheFile {
     if (this.#directory.files.delete(this)) fs.closeSync(this.#descriptor);
   }
 
-  #delete(): void {
+  async #flush(position: number): Promise<void> {
+    this.#flushAt = Infinity;
     try {
-      if (!this.shrink(0)) {
-        return this.#directory.clock.schedule(() => this.#delete());
-      }
+      // With its own descriptor, the flush may outlast `close`.
+      const handle = await fs.promises.open(this.path, "r+");
+      await handle.datasync().finally(() => handle.close());
+    } catch {
+      // Nothing depends on the file being durable.
+    }
+    this.#flushAt = position + FLUSH_BYTES;
+  }
+
+  #delete(): void {
+    if (!this.#directory.files.has(this)) return;
+    try {
       this.close();
-      fs.rmSync(this.path);
+      this.#directory.remove(this.path);
     } catch {
       // The file goes with its directory.
     }

@@ -94,16 +94,18 @@ export class SqliteMachine
     return this.#state;
   }
 
-  open(): void {
-    this.#directory.open();
-    this.#state = new StateFile(this.#directory);
+  open(): void | Promise<void> {
+    const create = () => {
+      this.#state = new StateFile(this.#directory);
+    };
+    return this.#directory.open()?.then(create) ?? create();
   }
 
-  close(): void {
+  close(): void | Promise<void> {
     this.#state = undefined;
     this.#closeReader();
     this.scratch.discard();
-    this.#directory.close();
+    return this.#directory.close();
   }
 
   async apply(entries: readonly CommittedCommand<Part>[]): Promise<boolean[]> {
