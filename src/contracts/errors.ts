@@ -74,7 +74,8 @@ export type RaftErrorCode =
   /**
    * The configuration differs from the one that a membership change expected.
    * Read the configuration again, then decide. If a member without entries stops
-   * with this code, start it again.
+   * with this code, start it again. A SQLite transaction with `retry: false` fails
+   * with this code if another write came first. It had no effect; run it again.
    */
   | "conflict"
   /**
