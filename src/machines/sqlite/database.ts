@@ -17,13 +17,13 @@ import { Scope } from "./scope.ts";
 import { scriptOf, type Statement, statementOf } from "./statements.ts";
 import type {
   Database,
+  ExecOptions,
   QueryOptions,
   RunOptions,
   RunResult,
   SqlValues,
   Transaction,
   TransactionOptions,
-  WriteOptions,
 } from "./types.ts";
 import { Writer, type WriterSettings } from "./writer.ts";
 
@@ -114,7 +114,7 @@ class Handle implements Transaction {
     return results.map((result) => present(result, options));
   }
 
-  async exec(script: string, options: WriteOptions = {}): Promise<void> {
+  async exec(script: string, options: ExecOptions = {}): Promise<void> {
     checkOptions("Cannot run the script", options, WRITE);
     await this.#write(scriptOf(script), options);
   }
@@ -161,14 +161,14 @@ class Handle implements Transaction {
     return !this.#own || current?.isWithin(this.#own) ? current : this.#own;
   }
 
-  #scopeFor({ foreignKeys }: WriteOptions): Scope | undefined {
+  #scopeFor({ foreignKeys }: ExecOptions): Scope | undefined {
     if (foreignKeys === undefined || !this.#scope) return this.#scope;
     throw new TypeError(
       "Cannot change foreignKeys inside a transaction. Set it for the outermost one",
     );
   }
 
-  #write(statements: Statement[], options: WriteOptions): Promise<Result[]> {
+  #write(statements: Statement[], options: ExecOptions): Promise<Result[]> {
     return this.#scopeFor(options)?.run(statements) ??
       this.#context.writer.submit(statements, options) as Promise<Result[]>;
   }
@@ -186,7 +186,7 @@ class MemberDatabase extends Handle implements Database {
 
   async migrate(
     scripts: readonly string[],
-    options: WriteOptions = {},
+    options: ExecOptions = {},
   ): Promise<void> {
     checkOptions("Cannot migrate", options, WRITE);
     await migrate(this, scripts, this.#longCall("migrate", options));
@@ -231,7 +231,7 @@ class MemberDatabase extends Handle implements Database {
     return this.close();
   }
 
-  #longCall(name: string, options: WriteOptions): WriteOptions {
+  #longCall(name: string, options: ExecOptions): ExecOptions {
     if (this.#context.scopes.getStore() !== undefined) {
       throw new TypeError(`Cannot ${name} inside a transaction`);
     }

@@ -7,7 +7,7 @@ import { messageOf } from "../../contracts/errors.ts";
 import { describeFound } from "../../util/option_checks.ts";
 import { SqlError } from "./sql_error.ts";
 import { normalize } from "./statements.ts";
-import type { Transaction, WriteOptions } from "./types.ts";
+import type { ExecOptions, Transaction } from "./types.ts";
 
 const TABLE = "balsa_migrations";
 /** With foreign keys on, rebuilding a table would delete the rows of its children. */
@@ -17,7 +17,7 @@ const REBUILD = /(?:^|; )(?:DROP TABLE|PRAGMA foreign_keys)\b/i;
 export async function migrate(
   db: Transaction,
   scripts: readonly string[],
-  { foreignKeys, ...wait }: WriteOptions,
+  { foreignKeys, ...wait }: ExecOptions,
 ): Promise<void> {
   if (!Array.isArray(scripts)) {
     throw new TypeError(

@@ -55,7 +55,7 @@ export interface DatabaseOptions extends
 }
 
 /** Options of a write. Inside a transaction, its timeout and signal apply instead. */
-export interface WriteOptions extends WaitOptions {
+export interface ExecOptions extends WaitOptions {
   /**
    * If `false`, foreign keys do not cascade, and all of them are checked before the
    * commit. Rebuilding a table needs this.
@@ -66,7 +66,7 @@ export interface WriteOptions extends WaitOptions {
 }
 
 /** Options of `run` and `batch`. */
-export interface RunOptions extends WriteOptions {
+export interface RunOptions extends ExecOptions {
   /** Returns each row as an array, in the order of the columns. @default {false} */
   readonly arrays?: boolean | undefined;
 }
@@ -82,7 +82,7 @@ export interface QueryOptions extends Omit<RunOptions, "foreignKeys"> {
 }
 
 /** Options of `transaction`. Its default timeout is half of `limits.timeoutMs`. */
-export interface TransactionOptions extends WriteOptions {
+export interface TransactionOptions extends ExecOptions {
   /**
    * If `false`, the callback runs at most once, and the call rejects with the
    * `RaftError` `conflict` if another member has written meanwhile.
@@ -143,7 +143,7 @@ export interface Transaction {
     options?: RunOptions,
   ): Promise<RunResult<T>[]>;
   /** Runs a script of statements without parameters atomically. */
-  exec(script: string, options?: WriteOptions): Promise<void>;
+  exec(script: string, options?: ExecOptions): Promise<void>;
   /**
    * Runs a serializable transaction, and resolves with the callback's result. It is
    * rolled back if the callback throws or exceeds the timeout (5 s by default).
@@ -170,7 +170,7 @@ export interface Database extends Transaction, AsyncDisposable {
    *
    * @throws {RangeError} If a script differs from the one that was applied.
    */
-  migrate(scripts: readonly string[], options?: WriteOptions): Promise<void>;
+  migrate(scripts: readonly string[], options?: ExecOptions): Promise<void>;
   /**
    * Rebuilds the database without its free pages, which blocks this process and
    * sends most of the file through the log. The default timeout is 10 minutes.
