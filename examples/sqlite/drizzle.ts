@@ -50,8 +50,8 @@ async function execute(
   const isRead = /^\s*select\b/i.test(sql) ||
     /^\s*with\b/i.test(sql) && !/\b(?:into|update|delete)\b/i.test(sql);
   const result = isRead
-    ? { rows: await db.all(sql, values, { arrays: true }) }
-    : await db.run(sql, values, { arrays: true });
+    ? { rows: await db.all<SqlValue[]>(sql, values, { arrays: true }) }
+    : await db.run<SqlValue[]>(sql, values, { arrays: true });
   // Despite its types, Drizzle expects undefined if "get" finds no row.
   return method === "get" ? { rows: result.rows[0] as unknown[] } : result;
 }
