@@ -43,6 +43,8 @@ export type Remote<T> = {
 export interface ClusterOptions extends Partial<DatabaseOptions> {
   /** The source of a program that calls `serve`. */
   readonly program?: string;
+  /** Replaces Deno's `-A`. */
+  readonly hasNarrowPermissions?: boolean;
   readonly network?: Network | undefined;
 }
 
@@ -185,7 +187,13 @@ export class Cluster<More = Calls> implements AsyncDisposable {
   }
 
   #spawn(id: number): void {
-    const { limits, network, program = PROGRAM, ...rest } = this.#options;
+    const {
+      hasNarrowPermissions,
+      limits,
+      network,
+      program = PROGRAM,
+      ...rest
+    } = this.#options;
     const options: DatabaseOptions = {
       id,
       directory: this.directory(id),
@@ -199,6 +207,10 @@ export class Cluster<More = Calls> implements AsyncDisposable {
     const { TZ, command } = present(RUNTIMES[(id - 1) % 3]);
     const args = [bundleOf(program), JSON.stringify(options)];
     const words = [...network?.enter(id) ?? [], ...command, ...args];
+    if (hasNarrowPermissions && words.includes("-A")) {
+      const flags = ["-N", `-R=${this.#root}`, `-W=${this.#root}`];
+      words.splice(words.indexOf("-A"), 1, ...flags, "-S=hostname,statfs");
+    }
     this.processes.set(id, new MemberProcess(words, TZ));
   }
 }
