@@ -7,9 +7,10 @@
 import { DatabaseSync, type StatementSync } from "node:sqlite";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import { closedError } from "./files.ts";
+import { functionsOf, narrow } from "./functions.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
-import type { DatabaseOptions, SqlFunctions, SqlValue } from "./types.ts";
+import type { DatabaseOptions, SqlValue } from "./types.ts";
 
 export type Result = readonly [
   columns: readonly string[],
@@ -32,7 +33,7 @@ export interface Rules {
 interface NewerMethods {
   enableDefensive?(isActive: boolean): void;
   setAuthorizer?(
-    callback: (action: number, ...names: [Name, Name, Name]) => number,
+    callback: (action: number, ...names: [Name, Name, Name, Name]) => number,
   ): void;
 }
 type NewerStatement = StatementSync & { setReturnArrays(isOn: boolean): void };
@@ -74,6 +75,7 @@ const PLAIN_ACTIONS: ReadonlySet<number> = new Set([
 /** These only inspect the database, or change nothing but its file. */
 const PRAGMAS =
   /^(?:\w+_(?:list|x?info|check|count)|user_version|application_id|optimize|incremental_vacuum|defer_foreign_keys)$/i;
+const COUNTERS = /^(?:last_insert_rowid|(?:total_)?changes)$/i;
 const READABLE_PRAGMAS =
   /^(?:page_size|encoding|auto_vacuum|foreign_keys|compile_options|(?:data|schema)_version)$/i;
 
@@ -91,6 +93,8 @@ export class Connection {
   readonly #prepared = new Map<string, [StatementSync, string[]]>();
   readonly #own = new Map<string, StatementSync>();
   #rules: Rules = {};
+  #hasWritten = false;
+  #mustCheckKeys = false;
   #isRunningUserSql = false;
   /** Why the authorizer or a function of the program has failed the statement. */
   #thrown: { readonly error: unknown } | undefined;
@@ -117,11 +121,11 @@ export class Connection {
       if (mode === "write") {
         for (const pragma of WRITER_PRAGMAS) database.exec(`PRAGMA ${pragma}`);
       }
-      setup?.(this.#functions());
-      database.setAuthorizer((action, first, second, schema) => {
+      setup?.(functionsOf(database, (error) => this.#thrown ??= { error }));
+      database.setAuthorizer((action, first, second, schema, trigger) => {
         if (!this.#isRunningUserSql) return AUTH.OK;
         this.isPlain &&= PLAIN_ACTIONS.has(action);
-        const why = this.#refusal(action, first ?? "", second, schema);
+        const why = this.#refusal(action, first ?? "", second, schema, trigger);
         if (why === undefined) return AUTH.OK;
         this.#thrown ??= { error: new SqlError(SQLITE.auth, why) };
         return AUTH.DENY;
@@ -146,6 +150,7 @@ export class Connection {
     const counters = "SELECT total_changes(), changes(), last_insert_rowid()";
     const [before] = this.control(counters);
     const table = this.#rowsOf(statement);
+    this.#hasWritten ||= !/^select\b/i.test(statement[0]);
     const [after, changes, rowid] = this.control(counters);
     // After a statement of another kind, `changes` is that of an earlier caller.
     const count = after === before ? 0 : Number(changes);
@@ -172,13 +177,15 @@ export class Connection {
   /** Begins a transaction. {@linkcode end} must follow. */
   begin(rules: Rules): void {
     this.#rules = rules;
+    this.#hasWritten = false;
+    this.#mustCheckKeys = rules.foreignKeys === false;
     this.isPlain = rules.foreignKeys !== false;
     if (!this.isPlain) this.#database.exec("PRAGMA foreign_keys = OFF");
     this.control("BEGIN");
   }
 
   commit(): void {
-    if (this.#rules.foreignKeys === false) {
+    if (this.#mustCheckKeys) {
       const [table, , parent] = this.control(
         "SELECT * FROM pragma_foreign_key_check LIMIT 1",
       );
@@ -263,6 +270,7 @@ export class Connection {
     first: string,
     second: string | null,
     schema: string | null,
+    trigger: string | null,
   ): string | undefined {
     if (this.#rules.isForwarded && action === AUTH.RECURSIVE) {
       return "Cannot run a recursive query for another member";
@@ -278,11 +286,13 @@ export class Connection {
         if (schema !== "temp") return undefined;
         return "Cannot create a temporary object, because it would not be replicated. Use an ordinary one, or a WITH clause";
       case AUTH.FUNCTION:
-        if (!this.#isReader) return undefined;
-        return /^(?:last_insert_rowid|(?:total_)?changes)$/i.test(second ?? "")
-          ? `Cannot call ${second}() in a read. Use the result of run(), or RETURNING`
-          : undefined;
+        if (trigger !== null || !COUNTERS.test(second ?? "")) return undefined;
+        this.isPlain = false;
+        if (this.#hasWritten) return undefined;
+        return `Cannot call ${second}() before the same transaction has written, because it would describe another caller's write. Use the result of run(), or RETURNING`;
       case AUTH.PRAGMA:
+        // Switching this PRAGMA off makes SQLite forget the deferred violations.
+        this.#mustCheckKeys ||= /^defer_/i.test(first);
         if (PRAGMAS.test(first) && !/^max_/i.test(first)) return undefined;
         if (second === null && READABLE_PRAGMAS.test(first)) return undefined;
         if (first.toLowerCase() !== "foreign_keys") {
@@ -310,39 +320,4 @@ export class Connection {
     }
     return error;
   }
-
-  /**
-   * On Deno 2.9, `all()` loops forever if a function throws. So SQLite gets a value
-   * that it cannot convert instead, which fails the statement on every runtime.
-   */
-  #functions(): SqlFunctions {
-    const guard = (value: unknown): unknown => {
-      if (typeof value !== "function") {
-        if (value?.constructor !== Object) return value;
-        const entries = Object.entries(value);
-        return Object.fromEntries(entries.map(([key, it]) => [key, guard(it)]));
-      }
-      const guarded = (...values: unknown[]) => {
-        try {
-          return value(...values);
-        } catch (error) {
-          this.#thrown ??= { error };
-          return {};
-        }
-      };
-      // The length is the number of arguments in SQL.
-      return Object.defineProperty(guarded, "length", { value: value.length });
-    };
-    const database = this.#database;
-    const define = (kind: keyof SqlFunctions) => (...given: unknown[]) =>
-      Reflect.apply(database[kind], database, given.map(guard));
-    return { function: define("function"), aggregate: define("aggregate") };
-  }
-}
-
-/** Turns a bigint into a number if that loses nothing. */
-function narrow<T>(value: T): T | number {
-  const isSafe = typeof value === "bigint" &&
-    Number.isSafeInteger(Number(value));
-  return isSafe ? Number(value) : value;
 }

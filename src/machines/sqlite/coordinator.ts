@@ -110,7 +110,7 @@ export class Coordinator {
   }
 
   /** Waits until `isMet`, but not for long, and only while the leader stays. */
-  async until(isMet: () => boolean): Promise<boolean> {
+  async #until(isMet: () => boolean): Promise<boolean> {
     const leader = this.#leader;
     let isLate = false;
     const timer = this.#clock.setTimer(() => {
@@ -138,7 +138,7 @@ export class Coordinator {
         this.#wake();
       }, noop);
     }
-    return this.until(() =>
+    return this.#until(() =>
       isDone() || this.#machine.summary.version >= version
     );
   }

@@ -14,7 +14,12 @@ import type { SqliteGroup } from "./coordinator.ts";
 import type { SqliteMachine } from "./machine.ts";
 import { migrate } from "./migrations.ts";
 import { Scope } from "./scope.ts";
-import { scriptOf, type Statement, statementOf } from "./statements.ts";
+import {
+  dropsTable,
+  scriptOf,
+  type Statement,
+  statementOf,
+} from "./statements.ts";
 import type {
   Database,
   ExecOptions,
@@ -115,6 +120,11 @@ class Handle implements Transaction {
   }
 
   async exec(script: string, options: ExecOptions = {}): Promise<void> {
+    if (Array.isArray(options)) {
+      throw new TypeError(
+        "Cannot run a script with values. Use run() or batch()",
+      );
+    }
     checkOptions("Cannot run the script", options, WRITE);
     await this.#write(scriptOf(script), options);
   }
@@ -169,8 +179,14 @@ class Handle implements Transaction {
   }
 
   #write(statements: Statement[], options: ExecOptions): Promise<Result[]> {
-    return this.#scopeFor(options)?.run(statements) ??
-      this.#context.writer.submit(statements, options) as Promise<Result[]>;
+    const scope = this.#scopeFor(options);
+    if (scope !== undefined) return scope.run(statements);
+    // With foreign keys on, rebuilding a table would delete the rows of its children.
+    const { foreignKeys = !statements.some(dropsTable) } = options;
+    return this.#context.writer.submit(statements, {
+      ...options,
+      foreignKeys,
+    }) as Promise<Result[]>;
   }
 }
 

@@ -132,6 +132,8 @@ export class SqliteMachine
   }
 
   query(statement: Statement): Outcome {
+    // FTS5 would check the file against its outdated cache, and report damage.
+    if (/(?:integrity|quick)_check/i.test(statement[0])) this.#closeReader();
     try {
       this.#reader ??= new Connection(
         this.state.file.path,

@@ -41,6 +41,10 @@ export function scriptOf(sql: string): Statement[] {
   return Array.from(split(sql), (statement) => bind(...statement, []));
 }
 
+export function dropsTable([sql]: Statement): boolean {
+  return /^drop\b/i.test(sql) && /^drop table\b/i.test(normalize(sql));
+}
+
 /** Returns a script without its comments and layout. */
 export function normalize(sql: string): string {
   return Array.from(split(sql), ([, tokens]) => tokens.join(" ")).join("; ");

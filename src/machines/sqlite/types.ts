@@ -60,7 +60,7 @@ export interface ExecOptions extends WaitOptions {
    * If `false`, foreign keys do not cascade, and all of them are checked before the
    * commit. Rebuilding a table needs this.
    *
-   * @default {true}
+   * @default {true, unless a call other than `transaction` drops a table}
    */
   readonly foreignKeys?: boolean | undefined;
 }

@@ -52,7 +52,11 @@ describe("SQL whose result depends on the process", () => {
     }
     await cluster.kill([3]);
     await cluster.start([3]);
-    await store("last_insert_rowid()");
+    // The first statement inserts nothing, so this is the rowid of the member's connection.
+    for (const id of [1, 2, 3]) {
+      await cluster.member(id).exec(`CREATE TABLE IF NOT EXISTS rowids (id);
+        INSERT INTO rowids VALUES (last_insert_rowid())`);
+    }
     await cluster.assertAgreement();
   });
 });
