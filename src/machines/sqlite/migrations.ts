@@ -5,7 +5,7 @@
  */
 import { messageOf } from "../../contracts/errors.ts";
 import { describeFound } from "../../util/option_checks.ts";
-import { SqlError } from "./sql_error.ts";
+import { SqlError, SQLITE } from "./sql_error.ts";
 import { normalize } from "./statements.ts";
 import type { ExecOptions, Transaction } from "./types.ts";
 
@@ -48,6 +48,7 @@ export async function migrate(
         number INTEGER PRIMARY KEY, sql TEXT NOT NULL, applied_at TEXT NOT NULL
       )`);
       await db.exec(script);
+      if (isRebuild) await checkParents(db);
       const insert = `INSERT INTO ${TABLE} VALUES (?, ?, CURRENT_TIMESTAMP)`;
       await db.run(insert, [at + 1, script]);
     }, { ...wait, foreignKeys: foreignKeys ?? !isRebuild }).catch((error) => {
@@ -56,4 +57,17 @@ export async function migrate(
       throw new SqlError(error.errcode, message);
     });
   }
+}
+
+/** SQLite's own check overlooks a missing parent table while the child is empty. */
+async function checkParents(db: Transaction): Promise<void> {
+  const broken = await db.get<{ child: string; parent: string }>(`
+    SELECT name AS child, "table" AS parent
+    FROM sqlite_schema, pragma_foreign_key_list(name)
+    WHERE "table" COLLATE NOCASE NOT IN (SELECT name FROM sqlite_schema)`);
+  if (broken === undefined) return;
+  throw new SqlError(
+    SQLITE.foreignKey,
+    `FOREIGN KEY constraint failed: ${broken.child} refers to the missing table ${broken.parent}. To rebuild a table, create a new one, copy the rows, drop the old one, and then rename the new one`,
+  );
 }

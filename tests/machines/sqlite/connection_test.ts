@@ -61,6 +61,18 @@ describe("The shared connections of a database", () => {
     assertEquals(await db.all("SELECT id FROM b"), [{ id: 1 }]);
   });
 
+  it("refuse a migration that leaves a key without its table", async () => {
+    const migrations = [
+      "CREATE TABLE u (id PRIMARY KEY); CREATE TABLE o (id REFERENCES u)",
+      "ALTER TABLE u RENAME TO old; CREATE TABLE u (id); DROP TABLE old",
+    ];
+    await assertRejects(
+      () => db.migrate(migrations),
+      SqlError,
+      "missing table old",
+    );
+  });
+
   it("find a full-text index intact after it has changed", async () => {
     await db.run("CREATE VIRTUAL TABLE words USING fts5 (body)");
     for (const word of ["one", "two", "three"]) {
