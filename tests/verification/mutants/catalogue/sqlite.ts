@@ -22,7 +22,8 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-ignores-order-of-parts",
     hazard: "–",
     what: "a part is accepted after a gap, or a second time",
-    scenario: "sqlite",
+    // No simulated writer does this: it awaits each part, and its session drops duplicates.
+    tests: ["tests/machines/sqlite/machine_test.ts"],
     patches: [{
       file: "src/machines/sqlite/machine.ts",
       find: ` && position === this.#staged?.parts.length`,
@@ -93,6 +94,50 @@ export const SQLITE_BUGS: readonly Mutant[] = [
       file: "src/machines/sqlite/files.ts",
       find: `this.#savers.add(save);`,
       replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-ignores-fence",
+    hazard: "–",
+    what: "the leader runs a batch although its sender has a later receipt",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/machines/sqlite/writer.ts",
+      find: `(summary.receipts.get(member)?.version ?? 0) > after`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "sqlite-reruns-despite-receipt",
+    hazard: "–",
+    what: "a member runs calls whose receipt came while it waited for a turn",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/machines/sqlite/writer.ts",
+      find: `    this.#takeReceipt();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-denies-forwarded-call",
+    hazard: "–",
+    what: "a forwarded call that times out is reported as not appended",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/machines/sqlite/writer.ts",
+      find: `this.#forwarded?.calls.includes(call)`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "sqlite-denies-proposed-call",
+    hazard: "–",
+    what: "a proposed call that times out is reported as not appended",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/machines/sqlite/writer.ts",
+      find: `isInDoubt = this.#outcomes.has(call)`,
+      replace: `isInDoubt = false`,
     }],
   },
 ];
