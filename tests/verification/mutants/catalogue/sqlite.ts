@@ -67,7 +67,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-keeps-cut-blocks",
     hazard: "–",
     what: "the blocks that a refused round has cut off are not repaired",
-    scenario: "sqlite",
+    tests: ["tests/machines/sqlite/machine_test.ts"],
     patches: [{
       file: "src/machines/sqlite/scratch.ts",
       find: `this.invalidateFrom(blockCount);`,
