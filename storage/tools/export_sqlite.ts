@@ -57,7 +57,7 @@ export async function exportSqlite(options: ExportOptions): Promise<Exported> {
     // The snapshot of another machine can look like a damaged one.
     await verifyBackup(backup, () => signal.throwIfAborted());
     throw new ToolError(
-      `Cannot export "${backup}": the backup is intact, but it is not from openDatabase(), or from a later release`,
+      `Cannot export "${backup}": the backup is intact, but it is not from openDatabase(), or it needs a newer release`,
     );
   }
 }

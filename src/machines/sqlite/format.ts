@@ -108,7 +108,7 @@ export async function* readSnapshot(
     if ((await reader.next())[0] !== SNAPSHOT_FORMAT) {
       throw new RaftError(
         "unsupportedFormat",
-        "Cannot read the snapshot: it is not from openDatabase(), or from a later release",
+        "Cannot read the snapshot: it is not from openDatabase(), or it needs a newer release",
       );
     }
     let item: SnapshotItem;

@@ -130,7 +130,7 @@ export class Scratch {
     let blockCount = oldCount;
     if (touched.size > 0 || this.isImport) {
       blockCount = Math.ceil(this.#file.size / BLOCK_BYTES);
-      // With small pages, SQLite can cut off a part of the last block.
+      // With small pages, SQLite can truncate the file inside a block.
       touched.add(0).add(blockCount - 1);
       for (let at = oldCount; at < blockCount; at++) touched.add(at);
     }
