@@ -11,7 +11,7 @@ import {
 } from "kysely";
 
 /** Returns the dialect for `db`. Kysely's `destroy()` leaves `db` open. */
-export function dialectOf(db: Database): Dialect {
+export function dialectOf(db: Database | Transaction): Dialect {
   const nothing = () => Promise.resolve();
   return {
     createAdapter: () => new Adapter(),
@@ -41,13 +41,13 @@ class Adapter extends SqliteAdapter {
 }
 
 class Connection implements DatabaseConnection {
-  readonly #db: Database;
+  readonly #db: Transaction;
   #tx: Transaction | undefined;
   /** The callback of the transaction returns this promise. */
   #decision = Promise.withResolvers<void>();
   #outcome = Promise.resolve();
 
-  constructor(db: Database) {
+  constructor(db: Transaction) {
     this.#db = db;
   }
 

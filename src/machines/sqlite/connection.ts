@@ -157,6 +157,21 @@ export class Connection {
     return [...table, count, narrow(rowid as bigint)];
   }
 
+  /** If there are several statements, an error names the one that has failed. */
+  runEach(statements: readonly Statement[]): Result[] {
+    return statements.map((statement, at) => {
+      try {
+        return this.run(statement);
+      } catch (error) {
+        if (!(error instanceof SqlError) || statements.length === 1) {
+          throw error;
+        }
+        const place = `statement ${at + 1} of ${statements.length}`;
+        throw new SqlError(error.errcode, `${error.message} (${place})`);
+      }
+    });
+  }
+
   /** Runs statements in a transaction of their own. */
   runAll(
     statements: readonly Statement[],
@@ -165,7 +180,7 @@ export class Connection {
   ): Result[] {
     try {
       this.begin(rules);
-      const results = statements.map((statement) => this.run(statement));
+      const results = this.runEach(statements);
       beforeCommit(results);
       this.commit();
       return results;

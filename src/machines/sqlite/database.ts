@@ -141,8 +141,8 @@ class Handle implements Transaction {
     const enter = AsyncLocalStorage.bind((scope: Scope) =>
       context.scopes.run(scope, callback, new Handle(context, scope))
     );
-    const outer = this.#scopeFor(options);
-    if (outer !== undefined) return await outer.nest(enter);
+    const outer = this.#enclosing;
+    if (outer !== undefined) return await outer.nest(enter, options);
     const {
       // The writes behind a callback that hangs still meet their deadlines.
       timeoutMs = context.timeoutMs / 2,
@@ -165,23 +165,28 @@ class Handle implements Transaction {
     }, { ...options, timeoutMs, turnMs }) as T;
   }
 
-  /** In a callback, the outer handles join its transaction instead of awaiting it. */
-  get #scope(): Scope | undefined {
+  /** The transaction or savepoint inside which this handle is being used. */
+  get #enclosing(): Scope | undefined {
     const current = this.#context.scopes.getStore();
-    return !this.#own || current?.isWithin(this.#own) ? current : this.#own;
+    if (!this.#own) return current?.root.isOpen ? current : undefined;
+    return current?.isWithin(this.#own) ? current : this.#own;
   }
 
-  #scopeFor({ foreignKeys }: ExecOptions): Scope | undefined {
-    if (foreignKeys === undefined || !this.#scope) return this.#scope;
+  /**
+   * A statement on `db` can neither wait for the enclosing transaction, which would
+   * deadlock, nor join it: it may be another request's, and would be rolled back.
+   */
+  get #scope(): Scope | undefined {
+    const scope = this.#enclosing;
+    if (this.#own || !scope) return scope;
     throw new TypeError(
-      "Cannot change foreignKeys inside a transaction. Set it for the outermost one",
+      "Cannot use the database inside its own transaction. Use the callback's argument, or start independent work outside the callback",
     );
   }
 
   #write(statements: Statement[], options: ExecOptions): Promise<Result[]> {
-    const scope = this.#scopeFor(options);
-    if (scope !== undefined) return scope.run(statements);
-    // With foreign keys on, rebuilding a table would delete the rows of its children.
+    const scope = this.#scope;
+    if (scope !== undefined) return scope.run(statements, options);
     const { foreignKeys = !statements.some(dropsTable) } = options;
     return this.#context.writer.submit(statements, {
       ...options,
@@ -248,7 +253,7 @@ class MemberDatabase extends Handle implements Database {
   }
 
   #longCall(name: string, options: ExecOptions): ExecOptions {
-    if (this.#context.scopes.getStore() !== undefined) {
+    if (this.#context.scopes.getStore()?.root.isOpen) {
       throw new TypeError(`Cannot ${name} inside a transaction`);
     }
     return { ...options, timeoutMs: options.timeoutMs ?? LONG_TIMEOUT_MS };

@@ -51,10 +51,10 @@ export class CacheDirectory {
   }
 
   /** Returns a new, empty file. */
-  create(kind: string): CacheFile {
+  create(kind: string, mode = 0o600): CacheFile {
     if (!this.#isOpen) throw closedError();
     const name = `${kind}-${++this.#lastNumber}.db`;
-    return new CacheFile(join(this.path, name), this);
+    return new CacheFile(join(this.path, name), this, mode);
   }
 
   /** Deletes a closed file, in the background if it is large. */
@@ -92,10 +92,10 @@ export class CacheFile {
   /** A write beyond this position starts a flush. */
   #flushAt = FLUSH_BYTES;
 
-  constructor(path: string, directory: CacheDirectory) {
+  constructor(path: string, directory: CacheDirectory, mode: number) {
     this.path = path;
     this.#directory = directory;
-    this.#descriptor = fs.openSync(path, "wx+");
+    this.#descriptor = fs.openSync(path, "wx+", mode);
     directory.files.add(this);
   }
 
@@ -154,7 +154,7 @@ export class CacheFile {
     this.#flushAt = Infinity;
     try {
       // With its own descriptor, the flush may outlast `close`.
-      const handle = await fs.promises.open(this.path, "r+");
+      const handle = await fs.promises.open(this.path, "r");
       await handle.datasync().finally(() => handle.close());
     } catch {
       // Nothing depends on the file being durable.
@@ -202,7 +202,8 @@ export class StateFile {
 
   constructor(directory: CacheDirectory) {
     this.#directory = directory;
-    this.file = directory.create("state");
+    // Only our descriptor can write, so a database tool opens the file read-only.
+    this.file = directory.create("state", 0o400);
   }
 
   get blockCount(): number {

@@ -6,12 +6,12 @@
 import { messageOf } from "../../contracts/errors.ts";
 import { describeFound } from "../../util/option_checks.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
-import { normalize } from "./statements.ts";
+import { dropsTable, normalize, scriptOf } from "./statements.ts";
 import type { ExecOptions, Transaction } from "./types.ts";
 
 const TABLE = "balsa_migrations";
-/** With foreign keys on, rebuilding a table would delete the rows of its children. */
-const REBUILD = /(?:^|; )(?:DROP TABLE|PRAGMA foreign_keys)\b/i;
+/** Generated migrations switch the keys off themselves. */
+const SETS_KEYS = /^PRAGMA\s+foreign_keys\b/i;
 
 /** See `migrate` of `Database`. */
 export async function migrate(
@@ -25,11 +25,11 @@ export async function migrate(
     );
   }
   const texts = scripts.map(normalize);
-  const countApplied = async () => {
+  const countApplied = async (view: Transaction) => {
     const schema = "SELECT 1 FROM sqlite_schema WHERE name = ?";
-    if (await db.get(schema, [TABLE], wait) === undefined) return 0;
+    if (await view.get(schema, [TABLE], wait) === undefined) return 0;
     const select = `SELECT sql FROM ${TABLE} ORDER BY number`;
-    const rows = await db.all<{ sql: string }>(select, [], wait);
+    const rows = await view.all<{ sql: string }>(select, [], wait);
     const edited = rows.slice(0, texts.length)
       .findIndex(({ sql }, at) => normalize(sql) !== texts[at]);
     if (edited === -1) return rows.length;
@@ -39,18 +39,20 @@ export async function migrate(
       } differs from the applied one in the table ${TABLE}. Restore it, and append a new migration`,
     );
   };
-  const appliedCount = await countApplied();
+  const appliedCount = await countApplied(db);
   for (const [at, script] of [...scripts.entries()].slice(appliedCount)) {
-    const isRebuild = REBUILD.test(normalize(script));
-    await db.transaction(async () => {
-      if (await countApplied() > at) return;
-      await db.exec(`CREATE TABLE IF NOT EXISTS ${TABLE} (
+    const isRebuild = scriptOf(script).some((it) =>
+      dropsTable(it) || SETS_KEYS.test(it[0])
+    );
+    await db.transaction(async (tx) => {
+      if (await countApplied(tx) > at) return;
+      await tx.exec(`CREATE TABLE IF NOT EXISTS ${TABLE} (
         number INTEGER PRIMARY KEY, sql TEXT NOT NULL, applied_at TEXT NOT NULL
       )`);
-      await db.exec(script);
-      if (isRebuild) await checkParents(db);
+      await tx.exec(script);
+      if (isRebuild) await checkParents(tx);
       const insert = `INSERT INTO ${TABLE} VALUES (?, ?, CURRENT_TIMESTAMP)`;
-      await db.run(insert, [at + 1, script]);
+      await tx.run(insert, [at + 1, script]);
     }, { ...wait, foreignKeys: foreignKeys ?? !isRebuild }).catch((error) => {
       if (!(error instanceof SqlError)) throw error;
       const message = `Cannot apply migration ${at + 1}: ${messageOf(error)}`;
@@ -60,8 +62,8 @@ export async function migrate(
 }
 
 /** SQLite's own check overlooks a missing parent table while the child is empty. */
-async function checkParents(db: Transaction): Promise<void> {
-  const broken = await db.get<{ child: string; parent: string }>(`
+async function checkParents(tx: Transaction): Promise<void> {
+  const broken = await tx.get<{ child: string; parent: string }>(`
     SELECT name AS child, "table" AS parent
     FROM sqlite_schema, pragma_foreign_key_list(name)
     WHERE "table" COLLATE NOCASE NOT IN (SELECT name FROM sqlite_schema)`);

@@ -43,6 +43,7 @@ const MAX_PART_BYTES = 512 << 10;
 // `startMember` checks all other options.
 const OPTIONS = z.object({
   directory: text(),
+  machine: z.optional(z.never("no machine, because the database has its own")),
   importFrom: z.optional(text()),
   setup: z.optional(callback()),
   turnMs: z.optional(wholeNumber(0)),

@@ -4,7 +4,7 @@
  * @module
  */
 import { noop } from "../../util/tasks.ts";
-import type { Connection, Result } from "./connection.ts";
+import type { Connection, Result, Rules } from "./connection.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { Caller } from "./writer.ts";
@@ -22,6 +22,14 @@ export class Scope {
     this.#connection = connection;
     this.#caller = caller;
     this.#parent = parent;
+  }
+
+  get root(): Scope {
+    return this.#parent?.root ?? this;
+  }
+
+  get isOpen(): boolean {
+    return !this.#hasEnded && (this.#parent?.isOpen ?? true);
   }
 
   isWithin(other: Scope): boolean {
@@ -44,12 +52,13 @@ export class Scope {
   }
 
   /** Runs all statements or none, even with `OR FAIL`. */
-  run(statements: readonly Statement[]): Promise<Result[]> {
+  run(statements: readonly Statement[], rules: Rules): Promise<Result[]> {
+    checkNested(rules);
     return this.#enqueue(() => {
       const connection = this.#connection;
       connection.control("SAVEPOINT statements");
       try {
-        const results = statements.map((it) => connection.run(it));
+        const results = connection.runEach(statements);
         connection.control("RELEASE statements");
         return results;
       } catch (error) {
@@ -59,7 +68,11 @@ export class Scope {
     });
   }
 
-  nest<T>(callback: (scope: Scope) => T | Promise<T>): Promise<T> {
+  nest<T>(
+    callback: (scope: Scope) => T | Promise<T>,
+    rules: Rules,
+  ): Promise<T> {
+    checkNested(rules);
     return this.#enqueue(async () => {
       const name = `depth${this.#depth}`;
       this.#connection.control(`SAVEPOINT ${name}`);
@@ -80,10 +93,6 @@ export class Scope {
     return this.#parent === undefined ? 0 : this.#parent.#depth + 1;
   }
 
-  get #isOpen(): boolean {
-    return !this.#hasEnded && (!this.#parent || this.#parent.#isOpen);
-  }
-
   #enqueue<T>(step: () => T | Promise<T>): Promise<T> {
     const result = this.#queue.then(() => {
       this.#check();
@@ -95,16 +104,16 @@ export class Scope {
   }
 
   #rollBack(savepoint: string): void {
-    if (!this.#isOpen || !this.#connection.isInTransaction) return;
+    if (!this.isOpen || !this.#connection.isInTransaction) return;
     this.#connection.control(`ROLLBACK TO ${savepoint}`);
     this.#connection.control(`RELEASE ${savepoint}`);
   }
 
   #check(): void {
-    if (!this.#isOpen) {
+    if (!this.isOpen) {
       throw new SqlError(
         SQLITE.misuse,
-        "Cannot run the statement: its transaction has ended. Await all work in the callback of transaction(), and start background work outside it",
+        "Cannot run the statement: its transaction has ended. Await all work in the callback of transaction()",
       );
     }
     this.#caller.check();
@@ -114,4 +123,11 @@ export class Scope {
       "Cannot continue the transaction: SQLite has rolled it back after an earlier error",
     );
   }
+}
+
+function checkNested({ foreignKeys }: Rules): void {
+  if (foreignKeys === undefined) return;
+  throw new TypeError(
+    "Cannot change foreignKeys inside a transaction. Set it for the outermost one",
+  );
 }

@@ -41,6 +41,7 @@ export function scriptOf(sql: string): Statement[] {
   return Array.from(split(sql), (statement) => bind(...statement, []));
 }
 
+/** With foreign keys on, rebuilding a table would delete the rows of its children. */
 export function dropsTable([sql]: Statement): boolean {
   return /^drop\b/i.test(sql) && /^drop table\b/i.test(normalize(sql));
 }

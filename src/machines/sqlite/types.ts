@@ -67,7 +67,12 @@ export interface ExecOptions extends WaitOptions {
 
 /** Options of `run` and `batch`. */
 export interface RunOptions extends ExecOptions {
-  /** Returns each row as an array, in the order of the columns. @default {false} */
+  /**
+   * Returns each row as an array, in the order of the columns. Name its type as in
+   * `all<[number, string]>(…)`.
+   *
+   * @default {false}
+   */
   readonly arrays?: boolean | undefined;
 }
 
@@ -149,8 +154,8 @@ export interface Transaction {
    * rolled back if the callback throws or exceeds the timeout (5 s by default).
    *
    * The callback may run more than once, and its reads are confirmed only when the
-   * call resolves, so act on them afterwards. Inside the callback, the methods of
-   * the database join the transaction, and a nested transaction is a savepoint.
+   * call resolves, so act on them afterwards. Inside the callback, statements must
+   * run on `tx`, and a nested transaction is a savepoint.
    */
   transaction<T>(
     callback: (tx: Transaction) => T | Promise<T>,

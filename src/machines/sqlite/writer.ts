@@ -161,6 +161,11 @@ export class Writer {
   }
 
   async #step(): Promise<void> {
+    const { conf, id } = this.#group.status();
+    if (conf.witnesses.includes(id)) {
+      const why = `member ${id} is a witness and keeps no data`;
+      this.#fail(this.#calls, notWritten("unsupported", why));
+    }
     const isStopped = this.#isStopped();
     if (isStopped || !this.#coordinator.isLeader) {
       this.#respond([...this.#batches.keys()]);

@@ -26,9 +26,10 @@ function callsOf(db: Database) {
   return {
     /** Returns the number of migrations that this member has applied. */
     runMigrator: () =>
-      db.transaction(async () => {
+      db.transaction(async (tx) => {
         const provider = { getMigrations: () => Promise.resolve({ first }) };
-        const migrator = new Migrator({ db: kysely, provider });
+        const inner = new Kysely({ dialect: dialectOf(tx) });
+        const migrator = new Migrator({ db: inner, provider });
         const { error, results } = await migrator.migrateToLatest();
         if (error !== undefined) throw error;
         return results?.length;

@@ -1,5 +1,6 @@
 /** The mistakes that a shared, replicated connection invites. */
 import { assertEquals, assertRejects } from "@std/assert";
+import { chmodSync, statSync } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
 import { describe, it } from "node:test";
 import { RaftError } from "@balsa/raft";
@@ -7,7 +8,9 @@ import {
   type DatabaseOptions,
   openDatabase,
   SqlError,
+  type Transaction,
 } from "@balsa/raft/sqlite";
+import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
 import { alone, assertValues, openThree } from "./members.ts";
@@ -34,12 +37,15 @@ describe("The files of a database", () => {
     await assertValues(db, [1]);
   });
 
-  it("are rebuilt by a restart after another program has written", async () => {
+  it("are read-only, and rebuilt by a restart if a program writes anyway", async () => {
     const directory = temporaryDirectory();
     {
       await using db = await open({ directory });
       await db.run(INSERT, [1]);
-      const other = new DatabaseSync(`${directory}/sqlite-cache/state-1.db`);
+      const path = `${directory}/sqlite-cache/state-1.db`;
+      assertEquals(statSync(path).mode & 0o222, 0);
+      chmodSync(path, 0o600);
+      const other = new DatabaseSync(path);
       other.exec("UPDATE t SET a = 9");
       other.close();
       await assertRejects(
@@ -87,7 +93,21 @@ describe("A statement", () => {
       () => db.run("INSERT OR FAIL INTO t VALUES (1), (1)"),
     ].map((call) => assertRejects(call, SqlError)));
     assertEquals(errors.map((it) => it.errcode), [8, 1, 2067]);
+    await assertRejects(
+      () => db.batch([[INSERT, [1]], [INSERT, [1]], [INSERT, [2]]]),
+      SqlError,
+      "statement 2 of 3",
+    );
     await assertValues(db, []);
+  });
+
+  it("is refused on a witness", async () => {
+    await using three = await openThree({
+      members: ["m:1", "m:2", { address: "m:3", role: "witness" }],
+    });
+    const call = () => present(three.all[2]).exec(TABLE);
+    assertEquals((await assertRejects(call, RaftError)).code, "unsupported");
+    await three.leader.exec(TABLE);
   });
 
   it("binds values alike on the leader and when it is forwarded", async () => {
@@ -231,7 +251,7 @@ describe("A transaction", () => {
     const late = Promise.withResolvers();
     const ended = await db.transaction((tx) => {
       setTimeout(() =>
-        late.resolve(next.promise.then(() => db.run(INSERT, [1])))
+        late.resolve(next.promise.then(() => tx.run(INSERT, [1])))
       );
       return tx;
     });
@@ -243,13 +263,29 @@ describe("A transaction", () => {
     await assertValues(db, []);
   });
 
+  it("never rolls back a statement that was sent to the database", async () => {
+    await using db = await open();
+    const ended = Promise.withResolvers<void>();
+    const later = Promise.withResolvers();
+    await assertRejects(() =>
+      db.transaction(async () => {
+        await assertRejects(() => db.run(INSERT, [1]), TypeError, "argument");
+        await assertRejects(() => db.get("SELECT 1"), TypeError, "argument");
+        later.resolve(ended.promise.then(() => db.run(INSERT, [2])));
+        throw new URIError();
+      }), URIError);
+    ended.resolve();
+    await later.promise;
+    await assertValues(db, [2]);
+  });
+
   it("is a savepoint inside another one", async () => {
     await using db = await open();
     await db.transaction(async () => {
-      await db.transaction(() => db.run(INSERT, [1]));
+      await db.transaction((tx) => tx.run(INSERT, [1]));
       await assertRejects(() =>
-        db.transaction(async () => {
-          await db.run(INSERT, [2]);
+        db.transaction(async (tx) => {
+          await tx.run(INSERT, [2]);
           throw new URIError();
         }), URIError);
     });
@@ -258,7 +294,8 @@ describe("A transaction", () => {
 
   it("is rolled back at its deadline", async () => {
     await using db = await open();
-    const hang = () => db.run(INSERT, [1]).then(() => new Promise(() => {}));
+    const hang = (tx: Transaction) =>
+      tx.run(INSERT, [1]).then(() => new Promise(() => {}));
     const { code, outcome } = await assertRejects(
       () => db.transaction(hang, { timeoutMs: 200 }),
       RaftError,
