@@ -165,9 +165,17 @@ export class Cluster<More = Calls> implements AsyncDisposable {
 
   /** Asserts that all state files are intact and equal. No call may be running. */
   async assertAgreement(): Promise<void> {
-    const hashes = await Promise.all(this.ids.map(async (id) => {
+    await Promise.all(this.ids.map(async (id) => {
       const verdict = await this.member(id).all("PRAGMA integrity_check");
       assertEquals(verdict, [{ integrity_check: "ok" }]);
+    }));
+    await this.assertEqualFiles();
+  }
+
+  /** Compares only the bytes, so a member need not understand the schema. */
+  async assertEqualFiles(): Promise<void> {
+    const hashes = await Promise.all(this.ids.map(async (id) => {
+      await this.member(id).all("SELECT 1"); // Waits for all earlier writes.
       assertEquals((await this.member(id).status()).stateProblem, null);
       // A replaced file stays until its last reader has released it.
       const name = await until(async () => {

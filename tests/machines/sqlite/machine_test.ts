@@ -117,6 +117,29 @@ describe("SqliteMachine", () => {
     assert(sizes.size >= blockCount / RUN_BLOCKS);
   });
 
+  it("lets the event loop run between the staged parts of a round", async () => {
+    const clock = systemClock();
+    const sizes: number[] = [];
+    await using machine = create({
+      ...clock,
+      schedule: (task) =>
+        clock.schedule(() => {
+          sizes.push(machine.state.blockCount);
+          task();
+        }),
+    });
+    await machine.open();
+    const [first, last] = roundOf(
+      machine,
+      "CREATE TABLE t AS SELECT randomblob(14000)",
+    );
+    const parts = [...first.patches, ...last.patches]
+      .map((patch, position) => ({ ...first, position, patches: [patch] }));
+    await apply(machine, parts);
+    await apply(machine, [{ ...last, position: parts.length, patches: [] }]);
+    assertEquals(sizes, [1, 2, 3, 4, 5]);
+  });
+
   it("puts no damaged block in a snapshot", async () => {
     await using machine = create();
     await machine.open();

@@ -10,6 +10,7 @@ import {
   openDatabase,
 } from "@balsa/raft/sqlite";
 import { MemoryNetwork } from "@balsa/raft/testing";
+import type { Transport } from "../../../src/contracts/transport.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
@@ -33,6 +34,7 @@ export function alone(options: Partial<DatabaseOptions> = {}): DatabaseOptions {
 interface Three extends AsyncDisposable {
   readonly all: Database[];
   readonly network: MemoryNetwork;
+  readonly transports: Transport[];
   readonly leader: Database;
   readonly follower: Database;
 }
@@ -42,10 +44,11 @@ export async function openThree(
 ): Promise<Three> {
   const network = new MemoryNetwork();
   const members = ["m:1", "m:2", "m:3"];
+  const transports = members.map(() => network.transport());
   const all = await Promise.all(
-    [1, 2, 3].map((id) =>
+    transports.map((transport, at) =>
       openDatabase(
-        alone({ id, members, transport: network.transport(), ...options }),
+        alone({ id: at + 1, members, transport, ...options }),
       )
     ),
   );
@@ -53,6 +56,7 @@ export async function openThree(
   return {
     all,
     network,
+    transports,
     leader: present(all[id - 1]),
     follower: present(all[id % 3]),
     async [Symbol.asyncDispose]() {
