@@ -12,7 +12,7 @@ import { join } from "node:path";
 import { crc32 } from "../../codec/checksum.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { Clock } from "../../util/clock.ts";
-import { BLOCK_BYTES } from "./format.ts";
+import { BLOCK_BYTES, RUN_BLOCKS } from "./format.ts";
 
 /** Freeing a gigabyte in one call would block for hundreds of milliseconds. */
 const SHRINK_BYTES = 8 << 20;
@@ -22,6 +22,8 @@ const SHRINK_BYTES = 8 << 20;
  * once, and both the log's flushes and our synchronous calls wait behind them.
  */
 const FLUSH_BYTES = 8 << 20;
+
+export const PREFETCH_BLOCKS: number = 16 * RUN_BLOCKS;
 
 /** Lets the event loop run. */
 export function pause(clock: Clock): Promise<void> {
@@ -108,6 +110,17 @@ export class CacheFile {
     return readAt(this.#open, position, length);
   }
 
+  /**
+   * Pauses before a range is read. A large file may have left the page cache, so
+   * another thread loads the range meanwhile.
+   */
+  prefetch(position: number, length: number): Promise<void> {
+    if (this.size <= FLUSH_BYTES) return pause(this.#directory.clock);
+    return this.#inBackground((handle) =>
+      handle.read(new Uint8Array(length), 0, length, position)
+    );
+  }
+
   write(position: number, bytes: Uint8Array): void {
     for (let at = 0; at < bytes.length;) {
       const rest = bytes.length - at;
@@ -152,14 +165,20 @@ export class CacheFile {
 
   async #flush(position: number): Promise<void> {
     this.#flushAt = Infinity;
-    try {
-      // With its own descriptor, the flush may outlast `close`.
-      const handle = await fs.promises.open(this.path, "r");
-      await handle.datasync().finally(() => handle.close());
-    } catch {
-      // Nothing depends on the file being durable.
-    }
+    await this.#inBackground((handle) => handle.datasync());
     this.#flushAt = position + FLUSH_BYTES;
+  }
+
+  /** With its own descriptor, the work may outlast `close`. */
+  async #inBackground(
+    work: (handle: fs.promises.FileHandle) => Promise<unknown>,
+  ): Promise<void> {
+    try {
+      const handle = await fs.promises.open(this.path, "r");
+      await work(handle).finally(() => handle.close());
+    } catch {
+      // Such work only spares later calls a wait.
+    }
   }
 
   #delete(): void {
@@ -220,6 +239,14 @@ export class StateFile {
       }
     }
     return bytes;
+  }
+
+  /** Prefetches {@linkcode PREFETCH_BLOCKS} blocks. */
+  prefetch(first: number): Promise<void> {
+    return this.file.prefetch(
+      first * BLOCK_BYTES,
+      PREFETCH_BLOCKS * BLOCK_BYTES,
+    );
   }
 
   /** Writes whole blocks. `first` is at most `blockCount`. */

@@ -29,6 +29,7 @@ import {
   type CacheFile,
   closedError,
   pause,
+  PREFETCH_BLOCKS,
   StateFile,
 } from "./files.ts";
 import {
@@ -152,15 +153,17 @@ export class SqliteMachine
 
   snapshot(): SnapshotSource {
     const { clock } = this.#directory;
-    const capture = this.state.capture();
+    const { state } = this;
+    const capture = state.capture();
     const summary = structuredClone(this.summary);
     const stagedFile = this.#staged?.file;
     const parts = [...this.#staged?.parts ?? []];
     stagedFile?.retain();
-    function* frames(): Generator<Uint8Array> {
+    async function* frames(): AsyncGenerator<Uint8Array> {
       const writer = new SnapshotFrameWriter();
       yield writer.frame([SNAPSHOT_FORMAT]);
       for (let at = 0; at < capture.blockCount; at += RUN_BLOCKS) {
+        if (at % PREFETCH_BLOCKS === 0) await state.prefetch(at);
         yield writer.frame(["blocks", capture.next(RUN_BLOCKS)]);
       }
       for (const read of parts) yield writer.frame(["staged", read()]);
@@ -168,7 +171,7 @@ export class SqliteMachine
     }
     return {
       async *chunks(): AsyncGenerator<Uint8Array> {
-        for (const frame of frames()) {
+        for await (const frame of frames()) {
           yield* frameChunks([frame]);
           await pause(clock);
         }

@@ -13,6 +13,7 @@ import { Connection } from "./connection.ts";
 import {
   type CacheDirectory,
   type CacheFile,
+  PREFETCH_BLOCKS,
   readAt,
   type StateFile,
 } from "./files.ts";
@@ -82,7 +83,7 @@ export class Scratch {
     const { blockCount } = this.#source.state;
     const size = blockCount * BLOCK_BYTES;
     this.isImport = false;
-    let budget = 16 * RUN_BLOCKS;
+    let budget = PREFETCH_BLOCKS;
     for (; this.#copiedCount < blockCount; budget -= RUN_BLOCKS) {
       if (budget <= 0) return false;
       const count = Math.min(RUN_BLOCKS, blockCount - this.#copiedCount);
@@ -97,6 +98,11 @@ export class Scratch {
     if (this.#file.size <= size) return true;
     this.#disconnect();
     return this.#file.shrink(size);
+  }
+
+  /** Pauses before the next {@linkcode refresh}. */
+  prefetch(): Promise<void> {
+    return this.#source.state.prefetch(this.#copiedCount);
   }
 
   /** Fills the copy of an empty database from an SQLite file. */

@@ -172,7 +172,7 @@ export class Writer {
       if (this.#calls.size === 0 || await this.#forward()) return;
     }
     // The first copy of a large database takes far longer than a turn.
-    if (!this.#refresh()) return;
+    if (!this.#refresh()) return await this.#machine.scratch.prefetch();
     const [first] = this.#calls;
     const turnMs = first === undefined
       ? this.#settings.turnMs
