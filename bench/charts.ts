@@ -65,7 +65,6 @@ const COLORS: Readonly<Record<string, string>> = {
   "Balsa, gRPC": "#7fb0f5",
   "etcd": "#e0821a",
   "etcd, gRPC": "#e0821a",
-  "etcd, HTTP": "#f2bd78",
   "null server": "#8b949e",
   "null server with data": "#c3c9d0",
 };

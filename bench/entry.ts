@@ -18,7 +18,6 @@ const stored = z.object({ directory: z.string(), seconds });
 const following = z.object({ directory: z.string(), keepsData: z.boolean() });
 const leading = following.extend({ followers: z.array(count) });
 const load = z.object({
-  api: z.enum(["kv", "grpc", "json"]),
   work: z.enum(["write", "read", "stale", "mixed"]),
   port: count,
   inFlight: count.min(1).max(9_999),
@@ -101,9 +100,11 @@ async function main(command: string, options: unknown): Promise<void> {
       const { medium, port } = sending.parse(options);
       return await sendFrames(medium, port);
     }
-    case "echo": {
-      const { startEcho } = await import("./echo.ts");
-      return tell("ready", await startEcho());
+    case "library": {
+      const { FORMS, serveLibrary } = await import("./library_cluster.ts");
+      const setup = z.object({ directory: z.string(), form: z.enum(FORMS) })
+        .parse(options);
+      return await serveLibrary(setup, (figures) => tell("reply", figures));
     }
     case "nullFollower": {
       const { startNullFollower } = await import("./null_replicated.ts");

@@ -1,13 +1,12 @@
 /**
- * The load generator. It keeps a number of requests in flight and needs little
- * processor time itself. It runs in a separate process.
+ * The load generator for HTTP. It keeps a number of requests in flight and needs
+ * little processor time itself. It runs in a separate process.
  *
  * @module
  */
 import { sleep } from "../src/util/timers.ts";
 import { processorMs } from "../tests/support/processes.ts";
 import {
-  type Api,
   type Connection,
   KEY_LENGTH,
   type Kind,
@@ -28,7 +27,6 @@ const KINDS: Readonly<Record<Work, readonly Kind[]>> = {
 
 /** Options of the load generator. */
 export interface LoadOptions {
-  readonly api: Api;
   readonly work: Work;
   /** Port of the server on this host. */
   readonly port: number;
@@ -65,17 +63,14 @@ interface Run {
   readonly took: number[];
 }
 
-/** Maximum number of connections for gRPC. Each has several calls in flight. */
-const GRPC_CONNECTIONS = 16;
 /** Number of keys that all clients together read. */
 const READ_KEYS = 1_024;
 
 /** Sends load to a server and measures the responses. */
 export async function measureLoad(options: LoadOptions): Promise<LoadFigures> {
-  const { api, inFlight, pids, port, valueBytes } = options;
-  const size = api === "grpc" ? Math.min(inFlight, GRPC_CONNECTIONS) : inFlight;
+  const { inFlight, pids, port, valueBytes } = options;
   const connections = await Promise.all(
-    Array.from({ length: size }, () => openConnection(api, port, valueBytes)),
+    Array.from({ length: inFlight }, () => openConnection(port, valueBytes)),
   );
   const run: Run = {
     isMeasuring: false,
@@ -84,10 +79,9 @@ export async function measureLoad(options: LoadOptions): Promise<LoadFigures> {
     failures: 0,
     took: [],
   };
-  const clients = Array.from({ length: inFlight }, (_, at) => {
-    const connection = connections[at % size] ?? fail("no connection");
-    return new Client(connection, at, options, run);
-  });
+  const clients = connections.map((connection, at) =>
+    new Client(connection, at, options, run)
+  );
   await Promise.all(clients.map((client) => client.createKeys()));
   const finished = Promise.all(clients.map((client) => client.work()));
   await sleep(1_000 * options.warmupSeconds);
@@ -101,7 +95,7 @@ export async function measureLoad(options: LoadOptions): Promise<LoadFigures> {
   run.isOver = true;
   await finished;
   const isKnown = before !== null && after !== null;
-  return summarize(run, seconds, isKnown ? after - before : null);
+  return figuresOf(run, seconds, isKnown ? after - before : null);
 }
 
 function fail(problem: string): never {
@@ -161,8 +155,9 @@ class Client {
   }
 }
 
-function summarize(
-  { failures, took }: Run,
+/** Returns the results of a run from the durations of its requests. */
+export function figuresOf(
+  { failures, took }: Pick<Run, "failures" | "took">,
   seconds: number,
   serverMs: number | null,
 ): LoadFigures {

@@ -5,7 +5,6 @@
  *
  * @module
  */
-import { spawnSync } from "node:child_process";
 import { rmSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -16,6 +15,8 @@ import * as z from "zod";
 import { measureClient } from "./client.ts";
 import { saveFigures } from "./figures.ts";
 import { measureFrames } from "./frames.ts";
+import { preparePeers } from "./go.ts";
+import { measureLibrary } from "./library.ts";
 import { describeMachine } from "./machine.ts";
 import { measureMachines } from "./machines.ts";
 import { measureEndurance, measureFailover, measureMemory } from "./members.ts";
@@ -43,7 +44,7 @@ import { messageOf } from "../src/contracts/errors.ts";
 
 const PARTS = [
   ...["core", "hosts", "storage", "frames"] as const,
-  ...["http", "client", "memory", "failover", "runtimes"] as const,
+  ...["http", "library", "client", "memory", "failover", "runtimes"] as const,
   ...["machines", "rows", "websocket"] as const,
 ] as const;
 /** Parts that run only if `--only` names them. */
@@ -51,7 +52,7 @@ const MORE = ["slow", "endurance", "sqlite", "sqlite-large"] as const;
 type Part = typeof PARTS[number] | typeof MORE[number];
 
 /** The parts that `--compare etcd` measures by default. */
-const COMPARED: readonly Part[] = ["http", "memory", "failover"];
+const COMPARED: readonly Part[] = ["http", "library", "memory", "failover"];
 
 type Measure = (context: Context) => Promise<Table[]>;
 
@@ -68,6 +69,7 @@ const MEASURE: Readonly<Record<Part, Measure>> = {
   },
   frames: async (context) => [await measureFrames(context)],
   http: measureServers,
+  library: measureLibrary,
   client: async (context) => [await measureClient(context)],
   memory: (context) => measureMemory(context),
   failover: (context) => measureFailover(context),
@@ -151,12 +153,11 @@ async function main(): Promise<void> {
   const { compare, data, earlier, help, json, only, quick } = given;
   if (help) return console.log(USAGE);
   const withEtcd = compare !== undefined;
-  const etcd = withEtcd ? spawnSync("etcd", ["--version"]) : undefined;
-  if (etcd !== undefined && etcd.status !== 0) {
-    console.error(
-      "Cannot compare with etcd: the program is not installed. On Debian, it " +
-        "is in the package etcd-server.",
-    );
+  let peers = "";
+  try {
+    if (withEtcd) peers = ` ${preparePeers()}`;
+  } catch (error) {
+    console.error(messageOf(error));
     process.exitCode = 1;
     return;
   }
@@ -189,7 +190,7 @@ async function main(): Promise<void> {
     }
     for (const [part, measure] of parts) {
       const machine = await describeMachine(runtime, directory) +
-        (etcd === undefined ? "" : ` ${`${etcd.stdout}`.split("\n")[0]}.`);
+        peers;
       console.log(`\n${machine}`);
       const tables = await measure(context);
       for (const table of tables) {

@@ -4,8 +4,7 @@
  *
  * @module
  */
-import { readFile, rm } from "node:fs/promises";
-import { join } from "node:path";
+import { readFile } from "node:fs/promises";
 import process from "node:process";
 import { KEY_LENGTH } from "./requests.ts";
 import {
@@ -14,6 +13,7 @@ import {
   sendLoad,
   type Target,
   VALUE_BYTES,
+  withServer,
 } from "./servers.ts";
 import {
   type Cell,
@@ -27,7 +27,7 @@ import { sleep } from "../tests/support/waiting.ts";
 
 const WRITERS = 256;
 const MIB = 1 << 20;
-const MANY_WRITES = 1_000_000;
+const MANY_WRITES = 500_000;
 /** Duration of the endurance run, as a multiple of a normal measurement. */
 const ENDURANCE = 600;
 
@@ -42,7 +42,7 @@ export async function measureMemory(
   writes: number = context.isQuick ? MANY_WRITES / 50 : MANY_WRITES,
 ): Promise<Table[]> {
   if (process.platform !== "linux") return [];
-  const idleSeconds = context.isQuick ? 2 : 60;
+  const idleSeconds = context.isQuick ? 2 : 10;
   const rows: Cell[][] = [];
   for (const { api, name, start } of targets) {
     await withServer(context, start, async (subject) => {
@@ -202,7 +202,7 @@ async function write(
   const value = "v".repeat(VALUE_BYTES);
   const signal = AbortSignal.timeout(PATIENCE_MS);
   const [url, request] = ports.kv === undefined
-    ? [`http://127.0.0.1:${ports.json?.[member]}/v3/kv/put`, {
+    ? [`http://127.0.0.1:${ports.grpc?.[member]}/v3/kv/put`, {
       method: "POST",
       body: JSON.stringify({ key: btoa(key), value: btoa(value) }),
     }]
@@ -219,28 +219,9 @@ async function write(
   }
 }
 
-/** Returns each server once, with its most efficient protocol. */
+/** Returns each server once. If there are two, both get the same client. */
 function distinctServers(context: Context): Target[] {
-  const targets = replicatedServers(context);
-  return targets
-    .filter(({ start }, at) =>
-      targets.findIndex((target) => target.start === start) === at
-    )
+  return replicatedServers(context)
+    .filter(({ api }) => api === "grpc" || !context.withEtcd)
     .map((target) => ({ ...target, name: target.name.replace(/,.*/, "") }));
-}
-
-/** Starts a server, and stops it after `work`. */
-async function withServer(
-  context: Context,
-  start: Target["start"],
-  work: (subject: Subject) => Promise<void>,
-): Promise<void> {
-  const directory = join(context.directory, "members");
-  const subject = await start(directory);
-  try {
-    await work(subject);
-  } finally {
-    await subject.stop();
-    await rm(directory, { recursive: true, force: true });
-  }
 }

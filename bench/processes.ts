@@ -174,9 +174,16 @@ export class Child {
     return JSON.parse(await this.line("reply"));
   }
 
-  /** Stops the process with SIGTERM, and after 5 s with SIGKILL. */
-  async stop(): Promise<void> {
-    signal(this.#process, "SIGTERM");
+  /** Waits for the result of the process, and stops it. */
+  async result(): Promise<unknown> {
+    const result = await this.line("result");
+    await this.stop();
+    return JSON.parse(result);
+  }
+
+  /** Stops the process with a signal, and after 5 s with SIGKILL. */
+  async stop(first: NodeJS.Signals = "SIGTERM"): Promise<void> {
+    signal(this.#process, first);
     // A paused process does not handle signals.
     signal(this.#process, "SIGCONT");
     const timer = setTimeout(() => signal(this.#process, "SIGKILL"), 5_000);
@@ -211,15 +218,12 @@ function signal({ pid }: ChildProcess, name: NodeJS.Signals): void {
 }
 
 /** Runs a benchmark command and returns its result. */
-export async function runBench(
+export function runBench(
   runtime: Runtime,
   command: string,
   options: unknown,
 ): Promise<unknown> {
-  const child = startBench(runtime, command, options);
-  const result = await child.line("result");
-  await child.stop();
-  return JSON.parse(result);
+  return startBench(runtime, command, options).result();
 }
 
 /** Starts a benchmark command. */

@@ -203,7 +203,8 @@ class Queue implements StateMachine<QueueCommand, QueueResult, null, number> {
   }
 }
 
-function jsonSnapshot(state: unknown): SnapshotSource {
+/** Returns a snapshot with one chunk of JSON. */
+export function jsonSnapshot(state: unknown): SnapshotSource {
   const bytes = new TextEncoder().encode(JSON.stringify(state));
   return {
     async *chunks() {
@@ -212,7 +213,10 @@ function jsonSnapshot(state: unknown): SnapshotSource {
   };
 }
 
-async function textOf(chunks: AsyncIterable<Uint8Array>): Promise<string> {
+/** Returns the text of a snapshot. */
+export async function textOf(
+  chunks: AsyncIterable<Uint8Array>,
+): Promise<string> {
   const decoder = new TextDecoder();
   let text = "";
   for await (const chunk of chunks) {

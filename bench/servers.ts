@@ -9,16 +9,16 @@ import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import process from "node:process";
 import * as z from "zod";
+import { startGo } from "./go.ts";
 import type { LoadFigures, LoadOptions } from "./load.ts";
 import {
   denoRuntime,
   prefixed,
-  runBench,
   type Runtime,
   slowFlush,
+  startBench,
 } from "./processes.ts";
 import type { NullOptions } from "./null_replicated.ts";
-import type { Api } from "./requests.ts";
 import {
   type Cell,
   formatRatio,
@@ -28,7 +28,7 @@ import {
   type Table,
 } from "./stats.ts";
 import {
-  startEchoServer,
+  type Api,
   startEtcd,
   startKvServer,
   startNullServer,
@@ -41,7 +41,7 @@ export interface Context {
   readonly runtime: Runtime;
   /** Directory for the data of the servers, on the disk to measure. */
   readonly directory: string;
-  /** True if the results are also compared with etcd. */
+  /** True if the results are also compared with etcd and hashicorp/raft. */
   readonly withEtcd: boolean;
   readonly isQuick: boolean;
   /** Numbers of writes in flight. */
@@ -60,7 +60,7 @@ export interface Target {
 
 type Load = Pick<LoadOptions, "work" | "inFlight" | "valueBytes">;
 /** A load without the part that depends on the server. */
-type ServerLoad = Omit<LoadOptions, "api" | "pids" | "port">;
+type ServerLoad = Omit<LoadOptions, "pids" | "port">;
 
 /** The medians of all rounds. */
 interface Figures {
@@ -88,8 +88,11 @@ const WARMUP = {
 } as const;
 /** Duration of this load, as a multiple of a normal measurement. */
 const WARMUP_LENGTH = 3;
+/** Duration of the load before each measurement, in which clients connect. */
+const RAMP_SECONDS = 0.5;
 
-const loadFigures: z.ZodType<LoadFigures> = z.object({
+/** Checks the results that another process reports. */
+export const loadFigures: z.ZodType<LoadFigures> = z.object({
   perSecond: z.number(),
   failures: z.number(),
   p50Ms: z.number(),
@@ -100,36 +103,96 @@ const loadFigures: z.ZodType<LoadFigures> = z.object({
 /** Measures writes, reads and other loads. */
 export async function measureServers(context: Context): Promise<Table[]> {
   const { clients, runtime } = context;
-  const echo: Target = {
-    name: "echo server",
-    api: "kv",
-    start: () => startEchoServer(runtime),
-  };
   const bare = nullServer(runtime);
   const keeping = nullServer(runtime, { keepsData: true });
   const real = replicatedServers(context);
-  const writes: Row[] = [];
-  for (const inFlight of clients) {
-    const load: Load = { work: "write", inFlight, valueBytes: VALUE_BYTES };
-    const targets = [echo, bare, keeping, ...real];
-    writes.push(...await measure(context, targets, { [`${inFlight}`]: load }));
-  }
   const common = { inFlight: READERS, valueBytes: VALUE_BYTES };
-  const reads = await measure(context, [echo, ...real], {
-    linearizable: { ...common, work: "read" },
+  const writeLoads = Object.fromEntries(
+    clients.map((
+      inFlight,
+    ): [string, Load] => [`${inFlight}`, {
+      ...common,
+      work: "write",
+      inFlight,
+    }]),
+  );
+  const linearizable: Load = { ...common, work: "read" };
+  const writes = await measure(context, [bare, keeping, ...real], writeLoads);
+  const reads = await measure(context, real, {
+    linearizable,
     stale: { ...common, work: "stale" },
-    "half writes": { ...common, work: "mixed" },
-  });
-  const sizes = await measure(context, [echo, bare, ...real.slice(0, 1)], {
-    "16 B": { ...common, work: "write", valueBytes: 16 },
-    "1 KiB": { ...common, work: "write", valueBytes: 1 << 10 },
+  }, linearizable);
+  const sizes = await measure(context, [bare, ...real.slice(0, 1)], {
     "64 KiB": { ...common, work: "write", valueBytes: 64 << 10 },
   });
-  return [
+  const tables = [
     comparison("Writes", "in flight", writes),
     comparison("Reads", "read", reads),
     comparison("Writes of other sizes", "value", sizes),
   ];
+  if (!context.withEtcd) return tables;
+  const loads = { ...writeLoads, linearizable };
+  return [...tables, await compareGrpc(context, loads, [...writes, ...reads])];
+}
+
+/** Measures gRPC on new clusters, and shows it beside the results of warm ones. */
+async function compareGrpc(
+  context: Context,
+  loads: Readonly<Record<string, Load>>,
+  warm: readonly Row[],
+): Promise<Table> {
+  const { rounds, seconds } = context;
+  const targets = replicatedServers(context).filter(({ api }) =>
+    api === "grpc"
+  );
+  const rows: Row[] = [];
+  for (const [label, load] of Object.entries(loads)) {
+    const title = `${load.work}s, ${load.inFlight} in flight`;
+    for (const row of warm) {
+      if (
+        row.label === label && targets.some(({ name }) => name === row.name)
+      ) {
+        rows.push({ ...row, label: `${title}, warm` });
+      }
+    }
+    const options = { ...load, run: 0, seconds, warmupSeconds: RAMP_SECONDS };
+    const results = withoutFigures(targets);
+    for (let round = 0; round < rounds; round++) {
+      for (const { api, figures, start } of results) {
+        await withServer(context, start, async (subject) => {
+          figures.push(await sendLoad(subject, api, options));
+        });
+      }
+    }
+    for (const { figures, name } of results) {
+      rows.push({ label: `${title}, cold`, name, figures: summarize(figures) });
+    }
+  }
+  return requestTable("gRPC", "load", rows, {
+    "of etcd's rate": rateBeside(rows, "etcd, gRPC"),
+  });
+}
+
+function withoutFigures(
+  targets: readonly Target[],
+): (Target & { readonly figures: LoadFigures[] })[] {
+  return targets.map((target) => ({ ...target, figures: [] }));
+}
+
+/** Starts a server, and stops it after `work`. */
+export async function withServer(
+  context: Context,
+  start: Target["start"],
+  work: (subject: Subject) => Promise<void>,
+): Promise<void> {
+  const directory = join(context.directory, "members");
+  const subject = await start(directory);
+  try {
+    await work(subject);
+  } finally {
+    await subject.stop();
+    await rm(directory, { recursive: true, force: true });
+  }
 }
 
 /**
@@ -168,12 +231,7 @@ export async function measureWebSockets(context: Context): Promise<Table[]> {
   ]);
   const rows = await measure(context, targets, Object.fromEntries(loads));
   return [requestTable("WebSocket", "in flight", rows, {
-    "of TCP's rate": ({ figures, label }) => {
-      const tcp = rows.find((row) => row.label === label && row.name === "tcp");
-      return tcp
-        ? formatRatio(figures.perSecond.median, tcp.figures.perSecond.median)
-        : null;
-    },
+    "of TCP's rate": rateBeside(rows, "tcp"),
   })];
 }
 
@@ -197,7 +255,6 @@ export function replicatedServers({ runtime, withEtcd }: Context): Target[] {
     balsa,
     { name: "Balsa, gRPC", api: "grpc", start },
     { name: "etcd, gRPC", api: "grpc", start: startEtcd },
-    { name: "etcd, HTTP", api: "json", start: startEtcd },
   ];
 }
 
@@ -222,12 +279,8 @@ export async function measure(
 ): Promise<Row[]> {
   const data = join(directory, "servers");
   const running = new Map<StartSubject, Subject>();
-  const results = Object.entries(loads).flatMap(([label, load]) =>
-    targets.map((target) => ({
-      ...{ label, load, target },
-      figures: new Array<LoadFigures>(),
-    }))
-  );
+  const rows: Row[] = [];
+  let count = 0;
   try {
     for (const { api, start } of targets) {
       const subject = running.get(start) ??
@@ -237,23 +290,31 @@ export async function measure(
       const warmup = { ...WARMUP, seconds: WARMUP_LENGTH * seconds, ...first };
       await sendAlone(subject, api, warmup);
     }
-    for (let round = 0; round < rounds; round++) {
-      for (const [at, { figures, load, target }] of results.entries()) {
-        const subject = running.get(target.start);
-        if (subject === undefined) continue;
-        const run = (round * results.length + at) % WARMUP.run;
-        const options = { ...load, run, seconds, warmupSeconds: 1 };
-        figures.push(await sendAlone(subject, target.api, options));
+    for (const [label, load] of Object.entries(loads)) {
+      const results = withoutFigures(targets);
+      for (let round = 0; round < rounds; round++) {
+        for (const { api, figures, start } of results) {
+          const subject = running.get(start);
+          if (subject === undefined) continue;
+          const run = count++ % WARMUP.run;
+          const options = {
+            ...load,
+            run,
+            seconds,
+            warmupSeconds: RAMP_SECONDS,
+          };
+          figures.push(await sendAlone(subject, api, options));
+        }
+      }
+      for (const { figures, name } of results) {
+        rows.push({ label, name, figures: summarize(figures) });
       }
     }
   } finally {
     for (const subject of running.values()) await subject.stop();
     await rm(data, { recursive: true, force: true });
   }
-  return results.map(({ figures, label, target: { name } }) => ({
-    ...{ label, name },
-    figures: summarize(figures),
-  }));
+  return rows;
 }
 
 /**
@@ -275,8 +336,8 @@ function signal({ pids }: Subject, name: "SIGCONT" | "SIGSTOP"): void {
 }
 
 /**
- * Sends load to the leader. The load generator always uses Deno, so that all
- * runtimes get the same load.
+ * Sends load to the leader. The load generator for HTTP always uses Deno, so
+ * that all runtimes get the same load. That for gRPC uses etcd's own client.
  */
 export async function sendLoad(
   { leader, pids, ports }: Subject,
@@ -284,11 +345,15 @@ export async function sendLoad(
   load: ServerLoad,
 ): Promise<LoadFigures> {
   const port = ports[api]?.[(await leader()).position];
-  const options = { ...load, api, pids, port };
-  return loadFigures.parse(await runBench(denoRuntime(), "load", options));
+  const options = { ...load, pids, port };
+  const child = api === "grpc"
+    ? startGo("load", options)
+    : startBench(denoRuntime(), "load", options);
+  return loadFigures.parse(await child.result());
 }
 
-function summarize(rounds: readonly LoadFigures[]): Figures {
+/** Returns the medians of all rounds. */
+export function summarize(rounds: readonly LoadFigures[]): Figures {
   return {
     perSecond: spread(rounds.map((round) => round.perSecond)),
     p50Ms: spread(rounds.map((round) => round.p50Ms)),
@@ -321,6 +386,19 @@ export function requestTable(
     title,
     head: Object.keys(columns),
     rows: rows.map((row) => Object.values(columns).map((cell) => cell(row))),
+  };
+}
+
+/** Returns a column with each rate divided by that of `name` with the same load. */
+export function rateBeside(
+  rows: readonly Row[],
+  name: string,
+): (row: Row) => Cell {
+  return ({ figures, label }) => {
+    const other = rows.find((row) => row.label === label && row.name === name);
+    return other
+      ? formatRatio(figures.perSecond.median, other.figures.perSecond.median)
+      : null;
   };
 }
 

@@ -8,9 +8,11 @@ import { join } from "node:path";
 import * as z from "zod";
 import { Child, type Runtime, startBench } from "./processes.ts";
 import type { NullOptions } from "./null_replicated.ts";
-import type { Api } from "./requests.ts";
 import { freePorts } from "../tests/support/ports.ts";
 import { sleep } from "../tests/support/waiting.ts";
+
+/** The protocols: `/kv/{key}` of the key-value server, and the API of etcd. */
+export type Api = "kv" | "grpc";
 
 /** A server under load. */
 export interface Subject {
@@ -32,13 +34,6 @@ export interface Leader {
 
 /** Starts a server that stores its data in `directory`. */
 export type StartSubject = (directory: string) => Promise<Subject>;
-
-/** Starts the plain HTTP server. */
-export async function startEchoServer(runtime: Runtime): Promise<Subject> {
-  const child = startBench(runtime, "echo", {});
-  const port = Number(await child.line("ready"));
-  return singleSubject(port, [child]);
-}
 
 /**
  * Starts the null replicated server of `RESULTS.md`: a leader and two followers
@@ -79,7 +74,8 @@ function singleSubject(port: number, children: readonly Child[]): Subject {
 }
 
 async function stopAll(children: readonly Child[]): Promise<void> {
-  await Promise.all(children.map((child) => child.stop()));
+  // A leader would wait for seconds to hand over to members that also stop.
+  await Promise.all(children.map((child) => child.stop("SIGKILL")));
 }
 
 const IDS = [1, 2, 3];
@@ -150,7 +146,7 @@ export async function startEtcd(
     ])
   );
   return await clusterSubject(
-    { grpc: clients, json: clients },
+    { grpc: clients },
     clients,
     children,
   );
