@@ -5,7 +5,7 @@
  * @module
  */
 import { Problem, unavailable } from "@balsa/raft/internal";
-import { nextTask } from "../util/pause.ts";
+import { Readable } from "node:stream";
 import type { RequestEnv } from "./listen.ts";
 import { MAX_VALUE_BYTES } from "./schemas.ts";
 
@@ -29,6 +29,8 @@ interface Reading {
   readonly abort: (problem: Problem) => void;
   /** Maximum length of the body. */
   readonly mostBytes: number;
+  /** True if the request declares `mostBytes` as its length. */
+  readonly hasLength: boolean;
   /** The received bytes, followed by free space. All of it uses the budget. */
   buffer: Uint8Array<ArrayBuffer>;
   /** Number of received bytes, at most `buffer.length`. */
@@ -63,7 +65,7 @@ const ENVELOPE = /^\s*multipart\/(form-data|byteranges)\b/i;
 export class BodyReader {
   readonly #budgetBytes: number;
   readonly #timeoutMs: number;
-  /** Size of the buffers in `#waiting`; at most `#budgetBytes`. */
+  /** Size of the buffers in `#waiting`. */
   #heldBytes = 0;
   /** Unfinished bodies in the order in which they started. */
   readonly #waiting = new Set<Reading>();
@@ -90,7 +92,7 @@ export class BodyReader {
   async read(
     request: Request,
     limit: number = MAX_VALUE_BYTES,
-    { bufferedBytes }: RequestEnv = {},
+    { incoming }: RequestEnv = {},
   ): Promise<Uint8Array<ArrayBuffer>> {
     checkBodyHeaders(request.headers);
     const header = request.headers.get("content-length");
@@ -99,50 +101,36 @@ export class BodyReader {
       throw unreadable(`Content-Length is "${header}", expected one number`);
     }
     if (mostBytes > limit) throw tooLarge(limit);
-    // A small body usually arrives with the headers, and the server parses it
-    // next. It needs no limits, and a stream would cost more than the request.
-    if (header !== null && mostBytes <= SMALL_BYTES && bufferedBytes) {
-      if (bufferedBytes() < mostBytes) await nextTask();
-      if (bufferedBytes() === mostBytes) {
-        return new Uint8Array(await request.arrayBuffer());
-      }
-    }
+    const body = incoming ?? Readable.from(request.body ?? []);
+    if (body.destroyed) throw unreadable("the connection is closed");
     return await new Promise((resolve, abort) => {
       const timeOut = () => this.#giveUp(reading, bodyTimeout(this.#timeoutMs));
       const reading: Reading = {
         abort,
         mostBytes,
+        hasLength: header !== null,
         buffer: NO_BYTES,
         length: 0,
         receivedAt: performance.now(),
         timer: setTimeout(timeOut, this.#timeoutMs),
       };
       this.#waiting.add(reading);
-      this.#receive(reading, request.body).then(resolve, abort);
+      // After a failure, the rest of the body is read and dropped. Destroying the
+      // stream would close the connection before the client has its response.
+      body.on("data", (chunk: Uint8Array) => {
+        if (this.#waiting.has(reading)) this.#add(reading, chunk);
+      });
+      body.on("end", () => {
+        const { buffer, length } = reading;
+        this.#end(reading);
+        resolve(length === buffer.length ? buffer : buffer.slice(0, length));
+      });
+      const fail = (reason: unknown = "the connection is closed") => {
+        if (!this.#waiting.has(reading)) return;
+        this.#giveUp(reading, unreadable(String(reason)));
+      };
+      body.on("error", fail).on("close", fail);
     });
-  }
-
-  /**
-   * After a failure, the rest of the body is read and dropped. Cancelling the
-   * stream would close the connection before the client has its response.
-   */
-  async #receive(
-    reading: Reading,
-    body: Request["body"],
-  ): Promise<Uint8Array<ArrayBuffer>> {
-    try {
-      for (const reader = body?.getReader(); reader !== undefined;) {
-        const { done, value } = await reader.read();
-        if (done) break;
-        if (this.#waiting.has(reading)) this.#add(reading, value);
-      }
-      const { buffer, length } = reading;
-      return length === buffer.length ? buffer : buffer.slice(0, length);
-    } catch (error) {
-      throw unreadable(String(error));
-    } finally {
-      this.#end(reading);
-    }
   }
 
   /**
@@ -151,12 +139,18 @@ export class BodyReader {
    */
   #add(reading: Reading, chunk: Uint8Array): void {
     reading.receivedAt = performance.now();
-    const { buffer, length, mostBytes } = reading;
+    const { buffer, hasLength, length, mostBytes } = reading;
     const wanted = length + chunk.length;
     if (wanted > mostBytes) return this.#giveUp(reading, tooLarge(mostBytes));
     if (wanted > buffer.length) {
-      const room = Math.min(mostBytes, Math.max(wanted, 2 * buffer.length));
-      if (!this.#hold(reading, room)) return;
+      const room = hasLength && mostBytes <= 2 * wanted
+        ? mostBytes
+        : Math.min(mostBytes, Math.max(wanted, 2 * buffer.length));
+      // A small body that is complete frees its memory at once, so slow clients
+      // must not keep it out.
+      if (hasLength && wanted === mostBytes && wanted <= SMALL_BYTES) {
+        this.#heldBytes += room - buffer.length;
+      } else if (!this.#hold(reading, room)) return;
       reading.buffer = new Uint8Array(room);
       reading.buffer.set(buffer);
     }

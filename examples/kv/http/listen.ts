@@ -12,6 +12,7 @@ import {
   type ServerResponse,
 } from "node:http";
 import { createServer as createTcpServer, type Socket } from "node:net";
+import type { Readable } from "node:stream";
 import { finished } from "node:stream/promises";
 import { setImmediate } from "node:timers/promises";
 import {
@@ -43,8 +44,8 @@ export interface RequestEnv {
    * too many responses unread. The response must not be sent then.
    */
   readonly reserve?: ((bytes: number) => boolean) | undefined;
-  /** Returns how many bytes of the body have arrived and are not read yet. */
-  readonly bufferedBytes?: (() => number) | undefined;
+  /** The body. The web stream of the `Request` costs more than a small write. */
+  readonly incoming?: Readable | undefined;
   /** Closes the connection immediately. */
   readonly disconnect?: (() => void) | undefined;
 }
@@ -262,7 +263,7 @@ function createHttpServer(
         : await fetch(request, {
           target: targets.get(incoming) ?? incoming.url,
           reserve: (bytes) => connections.reserve(outgoing, bytes),
-          bufferedBytes: () => incoming.readableLength,
+          incoming,
           disconnect: () => incoming.socket.destroy(),
         });
       // On Bun, the adapter sends `Content-Length` only if `Headers` exist.

@@ -18,6 +18,7 @@ import {
   type FetchHandler,
   type HttpServer,
   listen,
+  type RequestEnv,
 } from "../../../../examples/kv/http/listen.ts";
 import { Problem } from "@balsa/raft/internal";
 import { respondToError } from "@balsa/raft/internal/admin";
@@ -42,8 +43,11 @@ function put(server: HttpServer, length?: number, start = ""): RawClient {
 
 /** Responds with the body of the request. */
 function echo(bodies: BodyReader): FetchHandler {
-  return new Hono()
-    .put("*", async (c) => c.body(await bodies.read(c.req.raw)))
+  return new Hono<{ Bindings: RequestEnv }>()
+    .put(
+      "*",
+      async (c) => c.body(await bodies.read(c.req.raw, undefined, c.env)),
+    )
     .onError(respondToError).fetch;
 }
 
@@ -177,9 +181,26 @@ describe("BodyReader behind a server", () => {
     await client.end();
     await full.close(0);
   });
+
+  it("accepts a small body that arrives whole, even if the memory is used up", async () => {
+    const none = new BodyReader({ bodyBudgetBytes: 2 });
+    const full = await listen({ host: "127.0.0.1", port: 0 }, echo(none));
+    const client = put(full, 3, "abc");
+    assertMatch(await client.answer, /\r\n\r\nabc$/);
+    assertEquals(none.heldBytes, 0);
+    await client.end();
+    await full.close(0);
+  });
 });
 
 describe("BodyReader", () => {
+  it("fails if the client has disconnected before the body is read", async () => {
+    const incoming = new Readable().destroy();
+    const request = new Request("http://x/", { method: "PUT" });
+    const read = () => new BodyReader().read(request, 10, { incoming });
+    await assertRejects(read, Problem, "closed");
+  });
+
   it("holds at most twice the received bytes, even if a body arrives byte by byte", async () => {
     const bodies = new BodyReader({ bodyTimeoutMs: MINUTE_MS });
     const incoming = new Readable({ read() {} });
