@@ -256,6 +256,12 @@ class Page {
     return [readKey(page.#view, 0), page];
   }
 
+  /** Gives up the free space, unless there is too little to pay for the copy. */
+  shrink(): void {
+    const freeBytes = this.#bytes.length - this.#usedBytes;
+    if (freeBytes > this.#usedBytes / 16) this.#move(this.#usedBytes);
+  }
+
   /** See {@linkcode RecordTree.check}. */
   *check(): Generator<string, void> {
     let usedBytes = 0;
@@ -473,13 +479,25 @@ class Branch {
     }
   }
 
-  /** Moves the upper half of the children to a new branch. */
-  split(): [low: string, branch: Branch] {
+  /**
+   * Moves the upper half of the children to a new branch.
+   *
+   * Concurrent clients write ascending keys slightly out of order, which leaves a
+   * trail of pages with free space that no key will use. So if the latest key,
+   * `sortKey`, is far above the lower half, the pages of that half shrink.
+   */
+  split(sortKey: string): [low: string, branch: Branch] {
     const from = this.#children.length >>> 1;
+    const isAscending = this.#indexOf(sortKey) > from * 1.5;
     const lows = this.#lows.splice(from);
     const children = this.#children.splice(from);
     const branch = new Branch(this.generation, lows, children);
     this.#size -= branch.size;
+    for (const child of isAscending ? this.#children : []) {
+      // A capture or a fork may use the pages of earlier generations.
+      const isOwn = child.generation === this.generation;
+      if (isOwn && child instanceof Page) child.shrink();
+    }
     return [lows[0] ?? "", branch];
   }
 
@@ -552,7 +570,7 @@ export class RecordTree {
     this.#root = this.#root.own(this.#generation);
     const written = this.#root.put(sortKey, value, next);
     if (this.#root.isLong) {
-      const [low, upper] = this.#root.split();
+      const [low, upper] = this.#root.split(sortKey);
       this.#root = new Branch(this.#generation, ["", low], [this.#root, upper]);
     }
     return written;

@@ -223,6 +223,33 @@ describe("RecordTree", () => {
     assertLess(sum, 1.2 * 10_000 * value.length);
   });
 
+  it("leaves little free space behind ascending keys that arrive out of order", () => {
+    const random = seededRandom(1);
+    const tree = new RecordTree();
+    const item = plain(1, new Uint8Array(250));
+    const inFlight: string[] = [];
+    for (let at = 0; at < 40_000; at++) {
+      if (inFlight.push(`${at}`.padStart(8, "0")) < 64) continue;
+      const [key = ""] = inFlight.splice(below(random, inFlight.length), 1);
+      tree.put(key, item.value, () => item);
+    }
+    tree.check();
+    const pages = new Set(
+      Array.from(tree.from(""), ([, stored]) => stored.value.buffer),
+    );
+    const bytes = [...pages].reduce((sum, page) => sum + page.byteLength, 0);
+    assertLess(bytes, 1.2 * tree.size * item.value.length);
+  });
+
+  it("includes the key and the end of a long value in its hash", () => {
+    const hashOf = (key: string, last: number) => {
+      const item = plain(1, new Uint8Array(1_000).fill(last, -1));
+      return new RecordTree().put(key, item.value, () => item).after.hash;
+    };
+    const hashes = [hashOf("a", 0), hashOf("a", 1), hashOf("b", 0)];
+    assertEquals(new Set(hashes).size, 3);
+  });
+
   it("frees the memory of replaced and removed values", () => {
     const bytesOf = (tree: RecordTree, key: string) =>
       tree.get(key)?.value.buffer.byteLength ?? 0;
