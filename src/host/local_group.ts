@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { GroupId, LogIndex, MemberId } from "../core/types.ts";
+import type { GroupId, LogIndex, MemberId, Term } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import {
   checkCount,
@@ -133,6 +133,10 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 
   get id(): MemberId {
     return this.#member.id;
+  }
+
+  get term(): Term {
+    return this.#member.core.term;
   }
 
   get host(): GroupHost {

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { GroupId, LogIndex, MemberId } from "../core/types.ts";
+import type { GroupId, LogIndex, MemberId, Term } from "../core/types.ts";
 import type { HostMetrics } from "../contracts/host_metrics.ts";
 import type {
   Explanation,
@@ -55,6 +55,9 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
 
   /** Id of this member. */
   readonly id: MemberId;
+
+  /** The same as `status().term`, but cheap enough to read for every request. */
+  readonly term: Term;
 
   /**
    * The host of this member.

@@ -4,7 +4,13 @@
  * @module
  */
 import { unlessAborted } from "../util/aborts.ts";
-import type { EntryId, GroupId, LogIndex, MemberId } from "../core/types.ts";
+import type {
+  EntryId,
+  GroupId,
+  LogIndex,
+  MemberId,
+  Term,
+} from "../core/types.ts";
 import {
   isRaftError,
   type ProposalOutcome,
@@ -131,6 +137,10 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 
   get id(): MemberId {
     return this.#view.status.id;
+  }
+
+  get term(): Term {
+    return this.#view.status.term;
   }
 
   get ready(): Promise<void> {

@@ -188,6 +188,7 @@ describe("WorkerHost", () => {
     const { conf } = await first.changeMembership({ demote: [3] }, options);
     assertEquals(conf.learners, [3]);
     assertEquals(first.pendingCount, 0);
+    assertEquals(first.term, first.status().term);
   }
 
   it("offers all calls of a group", async () => {

@@ -201,7 +201,7 @@ async function respondOnce(
     await method.respond(
       limitedTo(api.maxRequestBytes),
       request,
-      c.req.raw.signal,
+      c.req.raw,
     ),
   );
   if (c.env.reserve?.(text.length) === false) {

@@ -17,6 +17,7 @@ import {
   encodeHeaders,
   ERROR,
   type Headers,
+  type HeldData,
   type Http2Call,
   Http2Connection,
 } from "@balsa/raft/internal";
@@ -25,6 +26,7 @@ import { checkRequestBytes } from "./limits.ts";
 import type { CountCall } from "./metrics.ts";
 import { malformed, PREFIX_BYTES, PROTOBUF } from "./protobuf.ts";
 import {
+  type Caller,
   type Receiver,
   type StreamMethod,
   Turns,
@@ -70,8 +72,6 @@ interface Client {
   readonly beginCall: () => () => void;
 }
 
-type CountedClient = Client & { readonly count: CountCall };
-
 /** Handles the calls of a connection. */
 export function serveGrpc(socket: Duplex, client: Client): Http2Connection {
   const { api, budgets } = client;
@@ -90,7 +90,7 @@ export function serveGrpc(socket: Duplex, client: Client): Http2Connection {
       const needsLeader = headers.has("hasleader");
       if (needsLeader) api.requireLeader();
       return method.type === "unary"
-        ? respondOnce(call, method, { ...client, count })
+        ? new UnaryCall(call, method, client, count)
         : openStream(call, method, {
           ...client,
           count,
@@ -130,79 +130,115 @@ function checkHeaders(headers: Headers): void {
   }
 }
 
-function respondOnce(
-  call: Http2Call,
-  method: UnaryMethod,
-  { api, beginCall, budgets, count }: CountedClient,
-): CallHandler {
-  const { isOpen = false } = method;
-  const budget = isOpen ? budgets.strangers : budgets.unfinished;
-  const maxBytes = isOpen ? MAX_OPEN_REQUEST_BYTES : api.maxRequestBytes;
-  const frames = new Frames(maxBytes);
-  const refuse = (error: unknown) => {
-    count(error);
-    fail(call, error);
-  };
-  const stop = () => {
-    refuse(new EtcdError(8, "the request did not arrive completely"));
-    // The error may have to wait behind a response that the client does not read.
-    call.cancel(ERROR.calm);
-  };
-  budget.add(call, REQUEST_BYTES, stop);
-  let request: Frame | undefined;
-  const closing = new AbortController();
-  let finish = () => {};
-  return {
-    data(chunk) {
-      budget.add(call, chunk.length, stop);
-      try {
-        // Copy the request. The chunk can be a small part of a large buffer,
-        // which would otherwise stay in memory.
-        const [message] = frames.split(chunk);
-        request ??= message &&
-          { ...message, bytes: new Uint8Array(message.bytes) };
-        // The result lets the client continue a request that is longer than
-        // the window of its call.
-        if (request === undefined) return Promise.resolve();
-      } catch (error) {
-        refuse(error);
-      }
-    },
-    end() {
-      // A stranger's call counts until its response is sent.
-      if (!isOpen) budget.remove(call);
-      if (request === undefined) {
-        return refuse(new EtcdError(3, "the request is incomplete"));
-      }
-      if (!isOpen) finish = beginCall();
-      const respond = (bytes: Uint8Array) =>
-        method.respond(PROTOBUF, bytes, closing.signal);
-      const responded = request.isCompressed
-        ? inflate(request.bytes, maxBytes).then(respond)
-        : respond(request.bytes);
-      responded.then((response) => {
-        count();
-        call.sendHeaders(HEADERS, false);
-        void call.sendData(response);
-        call.sendHeaders(SUCCESS, true);
-      }, refuse);
-    },
-    close() {
-      budget.remove(call);
-      finish();
-      count(CANCELED);
-      // Without a reason, each call would create an error with a stack trace.
-      closing.abort(CANCELED);
-    },
-  };
+/** Receives the request of a unary method, and sends its response. */
+class UnaryCall implements CallHandler, Caller {
+  readonly #call: Http2Call;
+  readonly #method: UnaryMethod;
+  readonly #client: Client;
+  readonly #count: CountCall;
+  readonly #budget: HeldData;
+  readonly #maxBytes: number;
+  readonly #frames: Frames;
+  #request: Frame | undefined;
+  #finish: (() => void) | undefined;
+  #closing: AbortController | undefined;
+  #isClosed = false;
+
+  constructor(
+    call: Http2Call,
+    method: UnaryMethod,
+    client: Client,
+    count: CountCall,
+  ) {
+    const { api, budgets } = client;
+    const { isOpen } = method;
+    this.#call = call;
+    this.#method = method;
+    this.#client = client;
+    this.#count = count;
+    this.#budget = isOpen ? budgets.strangers : budgets.unfinished;
+    this.#maxBytes = isOpen ? MAX_OPEN_REQUEST_BYTES : api.maxRequestBytes;
+    this.#frames = new Frames(this.#maxBytes);
+    this.#hold(REQUEST_BYTES);
+  }
+
+  get signal(): AbortSignal {
+    this.#closing ??= new AbortController();
+    if (this.#isClosed) this.#closing.abort(CANCELED);
+    return this.#closing.signal;
+  }
+
+  data(chunk: Uint8Array): Promise<void> | void {
+    this.#hold(chunk.length);
+    try {
+      // Copy the request. The chunk can be a small part of a large buffer,
+      // which would otherwise stay in memory.
+      const [message] = this.#frames.split(chunk);
+      this.#request ??= message &&
+        { ...message, bytes: new Uint8Array(message.bytes) };
+      // The result lets the client continue a request that is longer than
+      // the window of its call.
+      if (this.#request === undefined) return Promise.resolve();
+    } catch (error) {
+      this.#refuse(error);
+    }
+  }
+
+  end(): void {
+    const { isOpen } = this.#method;
+    // A stranger's call counts until its response is sent.
+    if (!isOpen) this.#budget.remove(this.#call);
+    if (this.#request === undefined) {
+      return this.#refuse(new EtcdError(3, "the request is incomplete"));
+    }
+    if (!isOpen) this.#finish = this.#client.beginCall();
+    void this.#respond(this.#request);
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#budget.remove(this.#call);
+    this.#finish?.();
+    this.#count(CANCELED);
+    this.#closing?.abort(CANCELED);
+  }
+
+  async #respond({ bytes, isCompressed }: Frame): Promise<void> {
+    try {
+      const request = isCompressed
+        ? await inflate(bytes, this.#maxBytes)
+        : bytes;
+      const response = await this.#method.respond(PROTOBUF, request, this);
+      this.#count();
+      this.#call.sendHeaders(HEADERS, false);
+      void this.#call.sendData(response);
+      this.#call.sendHeaders(SUCCESS, true);
+    } catch (error) {
+      this.#refuse(error);
+    }
+  }
+
+  #hold(bytes: number): void {
+    this.#budget.add(this.#call, bytes, () => {
+      this.#refuse(new EtcdError(8, "the request did not arrive completely"));
+      // The error may have to wait behind a response that the client does not read.
+      this.#call.cancel(ERROR.calm);
+    });
+  }
+
+  #refuse(error: unknown): void {
+    this.#count(error);
+    fail(this.#call, error);
+  }
 }
 
 function openStream(
   call: Http2Call,
   method: StreamMethod,
   { api, beginCall, budgets: { held }, count, ...needs }:
-    & CountedClient
-    & OpenStream,
+    & Client
+    & OpenStream
+    & { readonly count: CountCall },
 ): CallHandler {
   const frames = new Frames(api.maxRequestBytes);
   const finish = beginCall();
@@ -335,7 +371,7 @@ class Frames {
       });
       at = end;
     }
-    this.#rest.add(bytes.subarray(at));
+    if (at < bytes.length) this.#rest.add(bytes.subarray(at));
     return messages;
   }
 }

@@ -36,10 +36,10 @@ export function kvMethods(store: EtcdStore): Readonly<Record<string, Method>> {
   return {
     Range: {
       type: "unary",
-      respond: (format, data, closed) =>
+      respond: (format, data, caller) =>
         range(store, format, data, async () => {
           await turns.take(KEYS_PER_TURN);
-          closed.throwIfAborted();
+          caller.signal.throwIfAborted();
         }),
     },
     Put: unary("PutRequest", "PutResponse", (request) => put(store, request)),
@@ -69,15 +69,16 @@ async function range<D>(
 ): Promise<D> {
   const request = format.decode("RangeRequest", data);
   const answer = await readRange(store, request, pause);
-  const found = withHeader(store, itemsOf(request, answer));
-  const { header, items, ...rest } = found;
+  const { count, revision } = answer;
+  const { items, more } = itemsOf(request, answer);
+  const header = store.header(revision);
   const encode = (message: Reply<"RangeResponse">) =>
     format.encode("RangeResponse", message);
   const kvsFrom = (start: number) =>
     items.slice(start, start + KEYS_PER_TURN)
       .map((item) => keyValue(item, request.keysOnly));
   if (items.length <= KEYS_PER_TURN) {
-    return encode({ header, kvs: kvsFrom(0), ...rest });
+    return encode({ header, kvs: kvsFrom(0), more, count });
   }
   const parts = [encode({ header })];
   for (let at = 0; at < items.length; at += KEYS_PER_TURN) {
@@ -85,7 +86,7 @@ async function range<D>(
     parts.push(encode({ kvs: kvsFrom(at) }));
   }
   await pause();
-  return format.join([...parts, encode(rest)]);
+  return format.join([...parts, encode({ more, count })]);
 }
 
 async function readRange(
@@ -218,30 +219,26 @@ function rangeResponse(
   request: Message<"RangeRequest">,
   answer: KvRangeAnswer,
 ): Reply<"RangeResponse"> {
-  const { items, ...rest } = itemsOf(request, answer);
+  const { items, more } = itemsOf(request, answer);
   return {
-    ...rest,
+    header: { revision: answer.revision },
     kvs: items.map((item) => keyValue(item, request.keysOnly)),
+    more,
+    count: answer.count,
   };
 }
 
-/** Returns the response to a range, with items that are not converted yet. */
+/** Returns the items of a response, and whether the limit left some out. */
 function itemsOf(
   request: Message<"RangeRequest">,
-  { count, items, revision }: KvRangeAnswer,
-): Omit<Reply<"RangeResponse">, "kvs"> & { readonly items: readonly KvItem[] } {
+  { count, items }: KvRangeAnswer,
+): { readonly items: readonly KvItem[]; readonly more: boolean } {
   const { countOnly, limit } = request;
-  const header = { revision };
-  if (countOnly) return { header, count, items: [] };
+  if (countOnly) return { items: [], more: false };
   const found = isSelective(request) ? select(request, items) : items;
   const most = limit > 0 ? limit : Infinity;
   const isCut = isSelective(request) ? found.length > most : count > most;
-  return {
-    header,
-    items: found.slice(0, most),
-    more: isCut,
-    count,
-  };
+  return { items: found.slice(0, most), more: isCut };
 }
 
 /** Filters and sorts items. Items with equal fields stay in their order. */

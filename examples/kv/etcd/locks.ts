@@ -39,14 +39,18 @@ export function lockServices(
 ): Readonly<Record<string, Readonly<Record<string, Method>>>> {
   return {
     "v3lockpb.Lock": {
-      Lock: unary("LockRequest", "LockResponse", async (request, closed) => {
-        const item = await acquire(
-          store,
-          { ...request, value: NO_VALUE },
-          closed,
-        );
-        return { header: store.header(), key: keyToBytes(item.key) };
-      }),
+      Lock: unary(
+        "LockRequest",
+        "LockResponse",
+        async (request, { signal }) => {
+          const item = await acquire(
+            store,
+            { ...request, value: NO_VALUE },
+            signal,
+          );
+          return { header: store.header(), key: keyToBytes(item.key) };
+        },
+      ),
       Unlock: unary("UnlockRequest", "UnlockResponse", async ({ key }) => {
         await store.propose({ type: "delete", key: keyOf(key) });
         return { header: store.header() };
@@ -56,8 +60,8 @@ export function lockServices(
       Campaign: unary(
         "CampaignRequest",
         "CampaignResponse",
-        async (request, closed) => {
-          const item = await acquire(store, request, closed);
+        async (request, { signal }) => {
+          const item = await acquire(store, request, signal);
           const { created: rev, key, lease } = item;
           const leader = {
             name: request.name,

@@ -70,13 +70,13 @@ export function maintenanceMethods(
     // The store is in memory, so removed keys leave no unused space behind.
     Defragment: forAdmins(unary("Empty", "Empty", () => ({}))),
     Hash: forAdmins(
-      unary("Empty", "HashResponse", (_, closed) => hash(0, closed)),
+      unary("Empty", "HashResponse", (_, { signal }) => hash(0, signal)),
     ),
     HashKV: forAdmins(
       unary(
         "HashKVRequest",
         "HashKVResponse",
-        ({ revision }, closed) => hash(revision, closed),
+        ({ revision }, { signal }) => hash(revision, signal),
       ),
     ),
     MoveLeader: forAdmins(

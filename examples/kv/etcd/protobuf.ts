@@ -193,13 +193,16 @@ export function malformed(what: string): EtcdError {
   return new EtcdError(3, `malformed request: ${what}`);
 }
 
+/** Every message begins in this buffer, because a new one is expensive. */
+const SCRATCH = new Uint8Array(16_384);
+
 /**
  * Writes from the end of the buffer to its start. So the length of a message is
  * known when the bytes before it are written.
  */
 class Writer {
-  #bytes = new Uint8Array(256);
-  #at = 256;
+  #bytes = SCRATCH;
+  #at = SCRATCH.length;
 
   message(fields: readonly Field[], message: object): void {
     for (let at = fields.length - 1; at >= 0; at--) {
@@ -219,7 +222,9 @@ class Writer {
     this.#reserve(5);
     new DataView(this.#bytes.buffer).setUint32(this.#at + 1, length);
     this.#bytes[this.#at] = 0;
-    return this.#bytes.subarray(this.#at);
+    return this.#bytes === SCRATCH
+      ? SCRATCH.slice(this.#at)
+      : this.#bytes.subarray(this.#at);
   }
 
   #field({ fields, number, values }: Field, value: unknown): void {

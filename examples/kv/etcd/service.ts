@@ -14,6 +14,15 @@ export interface Format<D> {
   join(parts: readonly D[]): D;
 }
 
+/** The client of a unary call. */
+export interface Caller {
+  /**
+   * Aborts when the client no longer waits. Read it only if the call takes long,
+   * because creating a signal costs more than a short call.
+   */
+  readonly signal: AbortSignal;
+}
+
 /** A method with one request and one response. */
 export interface UnaryMethod {
   readonly type: "unary";
@@ -21,8 +30,7 @@ export interface UnaryMethod {
   readonly isOpen?: boolean | undefined;
   /** Whether the method needs the administrator's token, if there is one. */
   readonly needsAdmin?: boolean | undefined;
-  /** `closed` aborts when the client no longer waits. */
-  respond<D>(format: Format<D>, request: D, closed: AbortSignal): Promise<D>;
+  respond<D>(format: Format<D>, request: D, caller: Caller): Promise<D>;
 }
 
 /** A method with any number of requests and responses. */
@@ -109,14 +117,14 @@ export function unary<Q extends MessageName, A extends MessageName>(
   response: A,
   handle: (
     request: Message<Q>,
-    closed: AbortSignal,
+    caller: Caller,
   ) => Promise<Reply<A>> | Reply<A>,
 ): UnaryMethod {
   return {
     type: "unary",
-    async respond(format, data, closed) {
+    async respond(format, data, caller) {
       const message = format.decode(request, data);
-      return format.encode(response, await handle(message, closed));
+      return format.encode(response, await handle(message, caller));
     },
   };
 }

@@ -52,8 +52,7 @@ export class EtcdStore {
 
   /** Returns the header of a response. Default: the revision of this member. */
   header(revision: number = this.machine.revision): Reply<"ResponseHeader"> {
-    const { id: memberId } = this.group;
-    const { term } = this.group.status();
+    const { id: memberId, term } = this.group;
     return { clusterId: this.machine.id, memberId, revision, raftTerm: term };
   }
 

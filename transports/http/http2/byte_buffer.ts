@@ -1,10 +1,12 @@
+const NOTHING = new Uint8Array();
+
 /**
  * Collects bytes that arrive in chunks. The size of the buffer depends on the
  * received bytes, not on the length that the sender declares. The buffer grows
  * by doubling, so many small chunks need little time.
  */
 export class ByteBuffer {
-  #bytes = new Uint8Array();
+  #bytes = NOTHING;
   #length = 0;
 
   /** Number of bytes in the buffer. */
@@ -27,7 +29,7 @@ export class ByteBuffer {
   /** Returns all bytes, and empties the buffer. */
   take(): Uint8Array {
     const bytes = this.#bytes.subarray(0, this.#length);
-    this.#bytes = new Uint8Array();
+    this.#bytes = NOTHING;
     this.#length = 0;
     return bytes;
   }

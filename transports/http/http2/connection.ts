@@ -308,7 +308,9 @@ export class Http2Connection {
         return;
       }
       const length = Math.min(left, room, MAX_FRAME_BYTES);
-      let chunk = bytes.subarray(part.at, part.at + length);
+      let chunk = length === bytes.length
+        ? bytes
+        : bytes.subarray(part.at, part.at + length);
       if (type === FRAME.headers && this.#hasNewTableSize) {
         // The next headers must begin with the new size (RFC 9113, section
         // 4.3.1). This side never uses the table.

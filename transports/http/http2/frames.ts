@@ -4,6 +4,7 @@
  * @module
  */
 import type { Duplex } from "node:stream";
+import { Slab } from "../../../src/codec/slab.ts";
 import { viewOf } from "../../../src/util/bytes.ts";
 import { scheduler } from "../../../src/util/scheduler.ts";
 import { ByteBuffer } from "./byte_buffer.ts";
@@ -62,6 +63,9 @@ const MAX_WORK = 500;
 const HEADERS_WORK = 10;
 /** Time for the peer to read why the connection ends. */
 const LINGER_MS = 1_000;
+/** Short writes of a connection share buffers, because a new one is expensive. */
+const SLAB_SIZES = { maxBytes: 8_192, maxShared: 2_048 } as const;
+const NOTHING = new Uint8Array();
 
 /** The reason why a connection ends. */
 export class Http2Error extends Error {
@@ -103,9 +107,10 @@ export class FrameSocket {
   readonly #socket: Duplex;
   readonly #handler: FrameHandler;
   readonly #waiting: Budget | undefined;
+  readonly #slab = new Slab(SLAB_SIZES);
   readonly #schedule = scheduler();
   /** Received bytes that were not handled yet. */
-  #rest: Uint8Array = new Uint8Array();
+  #rest: Uint8Array = NOTHING;
   #hasPreface: boolean;
   #hasSettings = false;
   /** Size of the incomplete frame and headers that `#waiting` contains. */
@@ -166,10 +171,9 @@ export class FrameSocket {
     sent?: () => void,
   ): void {
     const head = new Uint8Array(FRAME_HEAD_BYTES);
-    const view = new DataView(head.buffer);
-    view.setUint32(0, content.length << 8 | type);
-    view.setUint8(4, flags);
-    view.setUint32(5, id);
+    setUint32(head, 0, content.length << 8 | type);
+    head[4] = flags;
+    setUint32(head, 5, id);
     this.#put(head);
     this.#put(content);
     if (sent !== undefined) this.#sent.push(sent);
@@ -190,7 +194,7 @@ export class FrameSocket {
   flush(): void {
     this.#isScheduled = false;
     if (this.#outputBytes === 0) return;
-    const bytes = new Uint8Array(this.#outputBytes);
+    const bytes = this.#slab.allocate(this.#outputBytes);
     let at = 0;
     for (const part of this.#output) {
       bytes.set(part, at);
@@ -216,7 +220,8 @@ export class FrameSocket {
 
   #receive(chunk: Uint8Array): void {
     if (!this.#socket.writable) return;
-    let bytes = chunk;
+    // Views of a plain array are much cheaper than those of a `Buffer`.
+    let bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
     if (this.#rest.length > 0) {
       bytes = new Uint8Array(this.#rest.length + chunk.length);
       bytes.set(this.#rest);
@@ -301,9 +306,8 @@ export class FrameSocket {
       });
       at = end;
     }
-    // Copy the rest, so that the whole chunk does not stay in memory. `slice` of
-    // a `Buffer` would return a view.
-    this.#rest = new Uint8Array(bytes.subarray(at));
+    // Copy the rest, so that the whole chunk does not stay in memory.
+    this.#rest = at < bytes.length ? bytes.slice(at) : NOTHING;
     return true;
   }
 
@@ -369,4 +373,14 @@ function withoutPadding(flags: number, content: Uint8Array): Uint8Array {
     throw new Http2Error(ERROR.protocol, "The padding is too long");
   }
   return content.subarray(1, content.length - padding);
+}
+
+/**
+ * Writes a big-endian integer. For a short new array, this is much faster than a
+ * `DataView`, for which V8 must first move the bytes out of its heap.
+ */
+function setUint32(bytes: Uint8Array, at: number, value: number): void {
+  for (let byte = 0; byte < 4; byte++) {
+    bytes[at + byte] = value >>> (24 - 8 * byte);
+  }
 }

@@ -36,7 +36,7 @@ async function nextHolder(store: EtcdStore): Promise<() => Promise<unknown>> {
   const acquire = async (lease: number) => {
     await group.propose({ type: "grant", ttlMs: 60_000, lease });
     const request = { name: btoa("a"), lease: `${lease}` };
-    return method.respond(JSON_FORMAT, request, signal);
+    return method.respond(JSON_FORMAT, request, { signal });
   };
   await acquire(1);
   const second = acquire(2);
@@ -129,7 +129,9 @@ describe("locks of EtcdServer", () => {
       assert(method?.type === "unary");
       await group.propose({ type: "grant", ttlMs: 60_000, lease: 7 });
       const acquire = (name: string, { signal }: AbortController) =>
-        method.respond(JSON_FORMAT, { name: btoa(name), lease: "7" }, signal);
+        method.respond(JSON_FORMAT, { name: btoa(name), lease: "7" }, {
+          signal,
+        });
       await acquire("held", new AbortController());
       for (const name of ["held", "new"]) {
         const closing = new AbortController();

@@ -32,7 +32,7 @@ describe("the list of members for etcd clients", () => {
       const counts: number[] = [];
       for (const linearizable of [false, true]) {
         const request = { linearizable };
-        const response = await method.respond(JSON_FORMAT, request, signal);
+        const response = await method.respond(JSON_FORMAT, request, { signal });
         counts.push(JSON.stringify(response).split("member-").length - 1);
       }
       assertEquals(counts, [1, 2]);

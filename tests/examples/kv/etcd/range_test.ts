@@ -61,7 +61,7 @@ describe("a long range of EtcdServer", () => {
         });
         const { signal } = new AbortController();
         assertEquals(
-          await range.respond({ ...format, encode }, request, signal),
+          await range.respond({ ...format, encode }, request, { signal }),
           format.encode("RangeResponse", response),
         );
       };

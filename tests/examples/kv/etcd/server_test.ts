@@ -73,6 +73,14 @@ describe("EtcdServer", () => {
   );
 
   it(
+    "reports the term of the member in each response",
+    onOneMember(async ({ client, group }) => {
+      const { header } = await client.call(put, { key: bytes("a") });
+      assertEquals(header?.raftTerm, group.status().term);
+    }),
+  );
+
+  it(
     "refuses new data like etcd while the store is full",
     onOneMember(async ({ client }) => {
       const value = new Uint8Array(1_000);
