@@ -36,6 +36,12 @@ const SETTING = {
 } as const;
 /** Begins a block of headers, and sets the size of the header table to 0. */
 const NO_TABLE = 0x20;
+/**
+ * Time between the responses to consecutive pings. To estimate the bandwidth,
+ * gRPC for Go pings whenever it receives data, unless its last ping is still
+ * unanswered. Immediate responses would double the system calls of short calls.
+ */
+const PING_INTERVAL_MS = 50;
 
 /** Receives what the peer sends in a call. */
 export interface CallHandler {
@@ -207,6 +213,10 @@ export class Http2Connection {
   #isClosing = false;
   /** True if the peer has set the size of the header table since the last headers. */
   #hasNewTableSize = false;
+  /** Runs for `PING_INTERVAL_MS` after the response to a ping. */
+  #pingTimer: ReturnType<typeof setTimeout> | undefined;
+  /** The content of the ping that waits for this timer. */
+  #ping: Uint8Array | undefined;
 
   /** Takes over a connected socket. The caller handles its errors. */
   constructor(socket: Duplex, options: Http2Options) {
@@ -228,7 +238,10 @@ export class Http2Connection {
         },
       },
     });
-    socket.once("close", () => this.#closeCalls());
+    socket.once("close", () => {
+      clearTimeout(this.#pingTimer);
+      this.#closeCalls();
+    });
     const settings = new Uint8Array(12);
     const view = new DataView(settings.buffer);
     view.setUint16(0, isServer ? SETTING.maxCalls : SETTING.push);
@@ -408,11 +421,7 @@ export class Http2Connection {
         });
       case FRAME.ping:
         if ((flags & FLAG.ack) !== 0) return;
-        return this.#frames.write({
-          type: FRAME.ping,
-          flags: FLAG.ack,
-          content: new Uint8Array(content),
-        });
+        return this.#receivePing(new Uint8Array(content));
       case FRAME.window:
         return this.#receiveWindow(id, content);
       case FRAME.push:
@@ -509,6 +518,24 @@ export class Http2Connection {
       });
     }
     if ((flags & FLAG.endStream) !== 0) this.#receivedAll(call);
+  }
+
+  #receivePing(content: Uint8Array): void {
+    // Only one ping waits, so that a peer cannot fill the memory with them.
+    this.#answerPing();
+    this.#ping = content;
+    if (this.#pingTimer === undefined) this.#answerPing();
+  }
+
+  #answerPing(): void {
+    const content = this.#ping;
+    if (content === undefined) return;
+    this.#ping = undefined;
+    this.#frames.write({ type: FRAME.ping, flags: FLAG.ack, content });
+    this.#pingTimer ??= setTimeout(() => {
+      this.#pingTimer = undefined;
+      this.#answerPing();
+    }, PING_INTERVAL_MS);
   }
 
   #receiveSettings(content: Uint8Array): void {

@@ -244,6 +244,29 @@ describe("An HTTP/2 connection", () => {
     assertEquals(second, HEADERS);
   });
 
+  it("answers all pings in order, but delays one that follows a response", async () => {
+    const [client, server] = wirePair();
+    const { connection } = connect(server, { open: () => IGNORED });
+    const chunks: Uint8Array[] = [];
+    client.on("data", (chunk: Uint8Array) => chunks.push(chunk));
+    client.write(START);
+    await turn();
+    connection.flush();
+    const before = server.sent;
+    const pings = (flags: number) =>
+      [1, 2, 3].map((n) =>
+        frame(6, new Uint8Array(8).fill(n), { id: 0, flags })
+      );
+    // No timer can run between these calls.
+    server.emit("data", joinBytes(pings(0)));
+    connection.flush();
+    assertEquals(server.sent - before, joinBytes(pings(1).slice(0, 2)).length);
+    const expected = joinBytes(pings(1));
+    while (joinBytes(chunks).length < before + expected.length) await turn();
+    assertEquals(joinBytes(chunks).subarray(before), expected);
+    server.destroy();
+  });
+
   it("ends if the client does not read the responses to a single chunk", async () => {
     const [client, server] = wirePair();
     const { failed } = connect(server, { open: () => IGNORED });
