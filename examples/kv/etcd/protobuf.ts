@@ -251,28 +251,26 @@ class Writer {
   }
 
   #varint(value: number | bigint): void {
-    if (typeof value === "number" && value >= 0 && value < 0x80) {
-      this.#reserve(1);
-      this.#bytes[this.#at] = value;
-      return;
-    }
-    const bytes: number[] = [];
     if (typeof value === "bigint" || value < 0) {
       // Negative numbers take ten bytes.
-      let rest = BigInt.asUintN(64, BigInt(value));
-      for (; rest >= 0x80n; rest >>= 7n) {
-        bytes.push(Number(rest & 0x7fn) | 0x80);
-      }
-      bytes.push(Number(rest));
-    } else {
-      let rest = value;
-      for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) {
-        bytes.push(rest % 0x80 | 0x80);
-      }
-      bytes.push(rest);
+      return this.#longVarint(BigInt.asUintN(64, BigInt(value)));
     }
-    this.#reserve(bytes.length);
-    this.#bytes.set(bytes, this.#at);
+    let length = 1;
+    for (let limit = 0x80; value >= limit; limit *= 0x80) length++;
+    this.#reserve(length);
+    let at = this.#at;
+    let rest = value;
+    for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) {
+      this.#bytes[at++] = rest & 0x7f | 0x80;
+    }
+    this.#bytes[at] = rest;
+  }
+
+  #longVarint(value: bigint): void {
+    const bytes: number[] = [];
+    let rest = value;
+    for (; rest >= 0x80n; rest >>= 7n) bytes.push(Number(rest & 0x7fn) | 0x80);
+    this.#copy(Uint8Array.of(...bytes, Number(rest)));
   }
 
   /** Moves the start by `length` bytes, and enlarges the buffer if necessary. */

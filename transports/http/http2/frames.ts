@@ -92,6 +92,14 @@ export interface Http2Frame {
   readonly length: number;
 }
 
+/** A frame to send. */
+interface OutgoingFrame {
+  readonly type: number;
+  readonly flags?: number;
+  readonly id?: number;
+  readonly content: Uint8Array;
+}
+
 /** The callbacks of a {@linkcode FrameSocket}. */
 export interface FrameHandler {
   /** Handles a frame. An exception ends the connection. */
@@ -117,8 +125,8 @@ export class FrameSocket {
   #incompleteBytes = 0;
   /** Headers whose block continues in the next frame. */
   #unfinished: { first: Http2Frame; block: ByteBuffer } | undefined;
-  /** Bytes for the next write. */
-  #output: Uint8Array[] = [];
+  /** Frames for the next write. */
+  #output: OutgoingFrame[] = [];
   #outputBytes = 0;
   /** Callbacks of the frames in `#output`, see `write`. */
   #sent: (() => void)[] = [];
@@ -145,7 +153,7 @@ export class FrameSocket {
       waiting?.remove(socket);
       waiting?.remove(this);
     });
-    if (!isServer) this.#put(new TextEncoder().encode(PREFACE));
+    if (!isServer) socket.write(new TextEncoder().encode(PREFACE));
   }
 
   /** True while the socket holds too much data to accept more. */
@@ -161,27 +169,10 @@ export class FrameSocket {
    * Adds a frame to the next write. Calls `sent` when the socket has a copy of
    * the content.
    */
-  write(
-    { content, flags = 0, id = 0, type }: {
-      readonly type: number;
-      readonly flags?: number;
-      readonly id?: number;
-      readonly content: Uint8Array;
-    },
-    sent?: () => void,
-  ): void {
-    const head = new Uint8Array(FRAME_HEAD_BYTES);
-    setUint32(head, 0, content.length << 8 | type);
-    head[4] = flags;
-    setUint32(head, 5, id);
-    this.#put(head);
-    this.#put(content);
+  write(frame: OutgoingFrame, sent?: () => void): void {
+    this.#output.push(frame);
+    this.#outputBytes += FRAME_HEAD_BYTES + frame.content.length;
     if (sent !== undefined) this.#sent.push(sent);
-  }
-
-  #put(bytes: Uint8Array): void {
-    this.#output.push(bytes);
-    this.#outputBytes += bytes.length;
     if (this.#isScheduled) return;
     this.#isScheduled = true;
     this.#schedule(() => this.flush());
@@ -196,9 +187,13 @@ export class FrameSocket {
     if (this.#outputBytes === 0) return;
     const bytes = this.#slab.allocate(this.#outputBytes);
     let at = 0;
-    for (const part of this.#output) {
-      bytes.set(part, at);
-      at += part.length;
+    const view = viewOf(bytes);
+    for (const { content, flags = 0, id = 0, type } of this.#output) {
+      view.setUint32(at, content.length << 8 | type);
+      view.setUint8(at + 4, flags);
+      view.setUint32(at + 5, id);
+      bytes.set(content, at + FRAME_HEAD_BYTES);
+      at += FRAME_HEAD_BYTES + content.length;
     }
     this.#output = [];
     this.#outputBytes = 0;
@@ -373,14 +368,4 @@ function withoutPadding(flags: number, content: Uint8Array): Uint8Array {
     throw new Http2Error(ERROR.protocol, "The padding is too long");
   }
   return content.subarray(1, content.length - padding);
-}
-
-/**
- * Writes a big-endian integer. For a short new array, this is much faster than a
- * `DataView`, for which V8 must first move the bytes out of its heap.
- */
-function setUint32(bytes: Uint8Array, at: number, value: number): void {
-  for (let byte = 0; byte < 4; byte++) {
-    bytes[at + byte] = value >>> (24 - 8 * byte);
-  }
 }

@@ -141,7 +141,7 @@ export function encodeHeaders(
 
 /** Decodes the headers of one connection. */
 export class HeaderDecoder {
-  /** The entries that the client has added, the newest first. */
+  /** The entries that the client has added, the oldest first. */
   readonly #table: (readonly [string, string])[] = [];
   #tableBytes = 0;
   #maxTableBytes = TABLE_BYTES;
@@ -184,7 +184,7 @@ export class HeaderDecoder {
     const name = index === 0 ? this.#text() : this.#entry(index)[0];
     const entry = [name, this.#text()] as const;
     if (isAdded) {
-      this.#table.unshift(entry);
+      this.#table.push(entry);
       this.#tableBytes += sizeOf(entry);
       this.#evict();
     }
@@ -192,8 +192,9 @@ export class HeaderDecoder {
   }
 
   #entry(index: number): readonly [string, string] {
-    const entry = STATIC_TABLE[index - 1] ??
-      this.#table[index - 1 - STATIC_TABLE.length];
+    const entry = index <= STATIC_TABLE.length
+      ? STATIC_TABLE[index - 1]
+      : this.#table.at(STATIC_TABLE.length - index);
     if (entry === undefined) {
       throw new Error(`The header table has no entry ${index}`);
     }
@@ -208,7 +209,7 @@ export class HeaderDecoder {
 
   #evict(): void {
     while (this.#tableBytes > this.#maxTableBytes) {
-      const oldest = this.#table.pop();
+      const oldest = this.#table.shift();
       if (oldest === undefined) return;
       this.#tableBytes -= sizeOf(oldest);
     }
