@@ -124,7 +124,11 @@ export class Content {
     const isPast = revision !== undefined && revision !== store.latest;
     const items: KvItem[] = [];
     let count = 0;
-    for (const [sortKey, stored] of this.entries(range, revision)) {
+    // A lookup takes a fraction of the time of an iterator over the tree.
+    const entries = query.end === undefined && !isPast
+      ? this.#lookUp(range.from)
+      : this.entries(range, revision);
+    for (const [sortKey, stored] of entries) {
       if (count < limit) {
         const item = toItem(fromSortKey(sortKey), stored, isShared || keysOnly);
         items.push(keysOnly ? { ...item, value: NO_VALUE } : item);
@@ -136,5 +140,10 @@ export class Content {
       count += 1;
     }
     return { type: "range", items, count, revision: store.latest };
+  }
+
+  #lookUp(sortKey: string): [string, StoredValue][] {
+    const stored = this.store.get(sortKey);
+    return stored === undefined ? [] : [[sortKey, stored]];
   }
 }
