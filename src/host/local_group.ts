@@ -5,6 +5,7 @@
  */
 import type { GroupId, LogIndex, MemberId, Term } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
+import type { MeasuredWrite } from "../contracts/host_metrics.ts";
 import {
   checkCount,
   checkOptions,
@@ -161,7 +162,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     try {
       this.#assertRunning("notAppended");
       checkProposeOptions(options);
-      return this.#proposeEntry(this.#encode(command), options);
+      return this.#proposeEntry(this.#encode(command), this.#wait(options));
     } catch (error) {
       return Promise.reject(error);
     }
@@ -184,7 +185,8 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
         );
       }
       const data = commands.map((command) => runner.encode(command));
-      return this.#submit(options, (wait) => proposals.addAll(data, wait));
+      const wait = this.#wait(options);
+      return this.#submit((measured) => proposals.addAll(data, wait, measured));
     } catch (error) {
       return Promise.reject(error);
     }
@@ -234,13 +236,16 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     assertClientId(client);
     await this.#proposeEntry(
       encodeControlEntry({ type: "clear", client }),
-      options,
+      this.#wait(options),
     );
   }
 
   /** Commits a `FenceEntry`, for the catalog. */
   async fence(): Promise<void> {
-    await this.#proposeEntry(encodeControlEntry({ type: "fence" }), {});
+    await this.#proposeEntry(
+      encodeControlEntry({ type: "fence" }),
+      this.#wait({}),
+    );
   }
 
   /**
@@ -511,9 +516,9 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       status: () => member.progress(),
       encode: (command) => this.#encode(command),
       hold: (bytes, prepare) => member.proposals.hold(bytes, prepare),
-      propose: (data, options) => {
+      propose: (data, wait) => {
         try {
-          return this.#proposeEntry(data, options, { isRetryable: true });
+          return this.#proposeEntry(data, wait);
         } catch (error) {
           return Promise.reject(error);
         }
@@ -529,17 +534,10 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   }
 
   /** Proposes encoded data: a command or a control entry. */
-  #proposeEntry(
-    data: Uint8Array,
-    options: ProposeOptions,
-    kind: Pick<ProposalWait, "isRetryable"> = {},
-  ): Promise<Committed<R>> {
+  #proposeEntry(data: Uint8Array, wait: ProposalWait): Promise<Committed<R>> {
     this.#assertRunning("notAppended");
     const { proposals } = this.#member;
-    return this.#submit(
-      options,
-      (wait) => proposals.add(data, { ...wait, ...kind }),
-    );
+    return this.#submit((measured) => proposals.add(data, wait, measured));
   }
 
   /**
@@ -547,19 +545,11 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
    *
    * @param add Queues the proposal.
    */
-  #submit<T>(
-    options: ProposeOptions,
-    add: (wait: ProposalWait) => Promise<T>,
-  ): Promise<T> {
+  #submit<T>(add: (measured: MeasuredWrite | null) => Promise<T>): Promise<T> {
     const { metrics } = this.#options.engine;
-    const wait = this.#wait(options);
     // Most proposals are not measured.
     const measured = metrics?.startWrite(this.group) ?? null;
-    const committed = add({
-      ...wait,
-      onAppended: options.onAppended,
-      measured,
-    });
+    const committed = add(measured);
     this.#member.context.wake();
     if (measured !== null) {
       committed.then(() => measured.ended(), (error) => measured.ended(error));
@@ -570,10 +560,10 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   /**
    * Resolves when this member has applied all previously acknowledged writes.
    */
-  async #catchUp(options: ProposeOptions): Promise<void> {
+  async #catchUp(wait: ForwardableWait): Promise<void> {
     this.#assertRunning("notAppended");
     this.#assertKeepsData("propose", "notAppended");
-    await this.#member.reads.barrier(this.#wait(options));
+    await this.#member.reads.barrier(wait);
   }
 
   /** @throws {RaftError} If this member is a witness or is outdated. */
@@ -599,11 +589,13 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   }
 
   /** @throws {TypeError | RangeError} If an option is wrong. */
-  #wait({ forward, signal, timeoutMs }: ProposeOptions): ForwardableWait {
+  #wait(
+    { forward, onAppended, signal, timeoutMs }: ProposeOptions,
+  ): ProposalWait {
     checkSignal(signal);
     const { engine: { clock }, settings } = this.#options;
     const deadline = deadlineOf(clock.now(), timeoutMs, settings.timeoutMs);
-    return { deadline, forward: forward ?? true, signal };
+    return { deadline, forward: forward ?? true, signal, onAppended };
   }
 
   /** @throws {RaftError} If the member is stopping, stopped or suspect. */

@@ -17,8 +17,6 @@ export const NO_BYTES: Uint8Array<ArrayBuffer> = new Uint8Array(0);
 export interface ProposalWait extends ForwardableWait {
   /** See {@linkcode ProposeOptions.onAppended}. */
   readonly onAppended?: ProposeOptions["onAppended"];
-  /** Receives the progress of the proposal. `null` if nobody measures it. */
-  readonly measured?: MeasuredWrite | null;
   /**
    * True if the limits on waiting proposals do not apply. Default: false.
    */

@@ -19,6 +19,7 @@ import type {
   Term,
 } from "../../core/types.ts";
 import type { RaftError } from "../../contracts/errors.ts";
+import type { MeasuredWrite } from "../../contracts/host_metrics.ts";
 import type { ApplyOutcome } from "../../rsm/machine_runner.ts";
 import type { Committed } from "../options.ts";
 import { PendingCalls, type StopError } from "./pending_call.ts";
@@ -142,14 +143,18 @@ export class Proposals<R> {
   }
 
   /** Queues an encoded command, unless a limit is exceeded. */
-  add(data: Uint8Array, options: ProposalWait): Promise<Committed<R>> {
+  add(
+    data: Uint8Array,
+    options: ProposalWait,
+    measured: MeasuredWrite | null = null,
+  ): Promise<Committed<R>> {
     const refusal = this.#refusal(1, data.length, options);
     if (refusal !== null) return this.#calls.refuse(refusal);
     const notices = noticesOf(options);
     const committed = new Promise<Committed<R>>((resolve, reject) => {
       const proposal = new Proposal<R>(data, options, resolve, reject);
       proposal.notices = notices;
-      proposal.measured = options.measured ?? null;
+      proposal.measured = measured;
       this.#enqueue(proposal);
     });
     return notices === null ? committed : notices.settle(committed);
@@ -162,6 +167,7 @@ export class Proposals<R> {
   addAll(
     commands: readonly Uint8Array[],
     options: ProposalWait,
+    measured: MeasuredWrite | null = null,
   ): Promise<Committed<R>[]> {
     if (commands.length === 0) return Promise.resolve([]);
     let bytes = 0;
@@ -178,7 +184,7 @@ export class Proposals<R> {
       );
       // All commands of a batch reach each stage together.
       const [first] = batch;
-      if (first !== undefined) first.measured = options.measured ?? null;
+      if (first !== undefined) first.measured = measured;
       for (const proposal of batch) {
         proposal.atomicBatch = batch;
         proposal.notices = notices;

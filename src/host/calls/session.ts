@@ -9,7 +9,10 @@ import { noop } from "../../util/tasks.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import { describeFound, type OptionTable } from "../../util/option_checks.ts";
-import { encodeControlEntry } from "../../rsm/control_entries.ts";
+import {
+  type ControlEntry,
+  encodeControlEntry,
+} from "../../rsm/control_entries.ts";
 import type { SessionRef } from "../../rsm/session_ref.ts";
 import type { SessionLimits } from "../../rsm/limits.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
@@ -23,6 +26,7 @@ import {
   deadlineOf,
   PROPOSE_OPTIONS,
 } from "./pending_call.ts";
+import type { ProposalWait } from "./proposal.ts";
 import { withOutcome } from "./proposal_errors.ts";
 import type { Proposals } from "./proposals.ts";
 
@@ -160,18 +164,15 @@ export interface SessionContext<C, R> {
   readonly encode: (command: C) => Uint8Array;
   /** Counts a command toward the member's limits before it is proposed. */
   readonly hold: Proposals<R>["hold"];
-  /**
-   * Proposes an encoded command or an encoded control entry about sessions.
-   * Sends it again if its result does not arrive.
-   */
+  /** Proposes an encoded command or an encoded control entry about sessions. */
   readonly propose: (
     data: Uint8Array,
-    options: ProposeOptions,
+    wait: ProposalWait,
   ) => Promise<Committed<R>>;
   /**
    * Resolves when this member has applied all previously acknowledged writes.
    */
-  readonly catchUp: (options: ProposeOptions) => Promise<void>;
+  readonly catchUp: (wait: ProposalWait) => Promise<void>;
 }
 
 /** Returns a random name for a new client. */
@@ -226,47 +227,41 @@ export class MemberSession<C, R> implements Session<C, R> {
     checkSessionOptions(options);
     const { clock, encode, hold, status, timeoutMs } = this.#context;
     const deadline = deadlineOf(clock.now(), options.timeoutMs, timeoutMs);
+    const { forward = true, onAppended, signal } = options;
+    const wait = { deadline, forward, signal, onAppended, isRetryable: true };
     // Later changes to the command object have no effect.
     const encoded = encode(command);
     const { client } = this;
     if (options.sequence !== undefined) {
       const { sequence, afterIndex = null } = options;
       const session = { client, nonce: 0, sequence, afterIndex };
-      const committed = await this.#send(encoded, session, options, deadline);
+      const committed = await this.#send(encoded, session, wait);
       // Only the caller's own sequences can be retried after a restart.
-      await this.#keepResult(session, this.#wait(options, deadline));
+      await this.#keepResult(session, wait);
       return committed;
     }
     const { commitIndex, ready } = status();
     const free = ready ? this.#takeSequence() : undefined;
     const sequence = free ??
-      await hold(encoded.length, () => this.#prepare(options, deadline));
+      await hold(encoded.length, () => this.#prepare(wait));
     try {
       const afterIndex = free === undefined
         ? status().commitIndex
         : commitIndex;
       const session = { client, nonce: this.#nonce, sequence, afterIndex };
-      return await this.#send(encoded, session, options, deadline);
+      return await this.#send(encoded, session, wait);
     } finally {
       this.#settled(sequence);
     }
   }
 
   /** Waits until a command can be sent, and returns its sequence. */
-  async #prepare(
-    options: SessionProposeOptions,
-    deadline: number,
-  ): Promise<number> {
+  async #prepare(wait: ProposalWait): Promise<number> {
     const { catchUp, status } = this.#context;
     // The commit index of a member that is behind may be too old to prove that
     // the command is new.
-    if (!status().ready) {
-      await beforeProposal(
-        catchUp(this.#wait(options, deadline)),
-        options.signal,
-      );
-    }
-    return this.#takeSequence() ?? await this.#untilFree(options, deadline);
+    if (!status().ready) await beforeProposal(catchUp(wait), wait.signal);
+    return this.#takeSequence() ?? await this.#untilFree(wait);
   }
 
   /**
@@ -293,10 +288,7 @@ export class MemberSession<C, R> implements Session<C, R> {
   }
 
   /** Returns a sequence as soon as enough earlier commands are settled. */
-  #untilFree(
-    { signal }: SessionProposeOptions,
-    deadline: number,
-  ): Promise<number> {
+  #untilFree({ deadline, signal }: ProposalWait): Promise<number> {
     const { clock } = this.#context;
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
@@ -336,34 +328,25 @@ export class MemberSession<C, R> implements Session<C, R> {
   #send(
     command: Uint8Array,
     session: SessionRef,
-    options: SessionProposeOptions,
-    deadline: number,
+    wait: ProposalWait,
   ): Promise<Committed<R>> {
     const { isAnnounced, limits, propose, runner } = this.#context;
     const entry = runner.withSession(command, session);
-    // Each proposal may use only the time that is left.
-    const wait = () => this.#wait(options, deadline);
     // Do not wait until the limits are committed. The log gets the limits
     // before the command anyway, and later commands could overtake this command
     // during the wait.
-    if (limits !== undefined && !isAnnounced) this.#announce(limits, wait());
-    const { forward, signal, timeoutMs } = wait();
-    const { onAppended } = options;
-    return propose(entry, { forward, signal, timeoutMs, onAppended });
+    if (limits !== undefined && !isAnnounced) this.#announce(limits, wait);
+    return propose(entry, wait);
   }
 
   /**
    * Writes the result of an applied command to the log if a restart would lose
    * it. If that fails, the caller still gets the result.
    */
-  async #keepResult(
-    session: SessionRef,
-    options: ProposeOptions,
-  ): Promise<void> {
-    const { propose, runner } = this.#context;
-    const control = runner.resultEntry(session);
+  async #keepResult(session: SessionRef, wait: ProposalWait): Promise<void> {
+    const control = this.#context.runner.resultEntry(session);
     if (control === undefined) return;
-    await propose(encodeControlEntry(control), options).catch(noop);
+    await this.#proposeControl(control, wait).catch(noop);
   }
 
   /**
@@ -371,22 +354,18 @@ export class MemberSession<C, R> implements Session<C, R> {
    * first session command after each start of the member, and again if the
    * write failed.
    */
-  #announce(limits: SessionLimits, options: ProposeOptions): void {
+  #announce(limits: SessionLimits, wait: ProposalWait): void {
     const context = this.#context;
     context.isAnnounced = true;
-    const entry = encodeControlEntry({ type: "limits", limits });
-    context.propose(entry, options).catch(() => {
+    this.#proposeControl({ type: "limits", limits }, wait).catch(() => {
       context.isAnnounced = false;
     });
   }
 
-  /** Returns options with the time that is left. */
-  #wait(
-    { forward, signal }: SessionProposeOptions,
-    deadline: number,
-  ): ProposeOptions {
-    const timeoutMs = Math.max(1, deadline - this.#context.clock.now());
-    return { forward, signal, timeoutMs };
+  /** Shares the command's deadline, but `onAppended` reports only the command. */
+  #proposeControl(control: ControlEntry, wait: ProposalWait): Promise<unknown> {
+    const entry = encodeControlEntry(control);
+    return this.#context.propose(entry, { ...wait, onAppended: undefined });
   }
 }
 

@@ -40,7 +40,7 @@ describe("MemberSession.propose()", () => {
   it("uses one deadline for all log entries that a command needs", async () => {
     let now = 0;
     const limits = parseLimits({});
-    const timeouts: (number | undefined)[] = [];
+    const timeouts: number[] = [];
     const context = contextWith({
       clock: { ...systemClock(), now: () => now },
       limits,
@@ -53,8 +53,8 @@ describe("MemberSession.propose()", () => {
           result: new Uint8Array(1),
         }),
       },
-      propose: (_, { timeoutMs }) => {
-        timeouts.push(timeoutMs);
+      propose: (_, { deadline }) => {
+        timeouts.push(deadline - now);
         now += 400;
         return Promise.resolve({ index: 1, term: 1, result: null });
       },
