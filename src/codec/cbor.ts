@@ -78,6 +78,13 @@ const MAX_KEPT_BYTES = 4 << 20;
 let scratch = new CborWriter(8_192);
 
 /**
+ * Short data is decoded from a copy in this buffer, through one view per length.
+ * cbor-x needs longer to prepare an unknown array than to decode a small command.
+ */
+const input = new Uint8Array(1_024);
+const inputViews = new Array<Uint8Array | undefined>(input.length + 1);
+
+/**
  * Encodes plain data as CBOR. See {@linkcode CborWriter.value} for what plain
  * data is. The result has its own buffer.
  *
@@ -139,7 +146,17 @@ export function decodeCbor(bytes: Uint8Array): unknown {
  * buffer.
  */
 export function decodeOwnCbor(bytes: Uint8Array): unknown {
-  return getDecoders().copying.decode(bytes);
+  return getDecoders().copying.decode(asInput(bytes));
+}
+
+/** Returns a plain `Uint8Array`, because the parts of a `Buffer` are `Buffer`s. */
+function asInput(bytes: Uint8Array): Uint8Array {
+  const { length } = bytes;
+  if (length > input.length) {
+    return new Uint8Array(bytes.buffer, bytes.byteOffset, length);
+  }
+  input.set(bytes);
+  return inputViews[length] ??= input.subarray(0, length);
 }
 
 /**

@@ -34,6 +34,7 @@ import {
   withoutRequestHeader,
   withRequestHeader,
 } from "../codec/request_header.ts";
+import { deepCopy, lendCopy } from "../codec/lent_copy.ts";
 import { Slab, type SlabSizes } from "../codec/slab.ts";
 import {
   type ControlEntry,
@@ -140,7 +141,7 @@ export class CommandCodec<C> {
       );
     }
     // In the log, this command would stop every member.
-    const refusal = this.refusalOf(data);
+    const refusal = this.#refusalIn(data);
     if (refusal !== undefined) {
       throw invalidCommand(
         `the schema refuses its own output (${refusal}), expected a schema that accepts it, because members check the log with the same schema. Transform the input before you propose it, or set \`checksCommands\` of the machine`,
@@ -172,19 +173,25 @@ export class CommandCodec<C> {
   }
 
   /**
-   * Returns why the schema refuses the command in an entry. Returns `undefined`
-   * if the machine may apply the entry.
+   * Returns why the schema refuses a decoded command, or `undefined` if the machine
+   * may apply it.
    */
-  refusalOf(data: Uint8Array): string | undefined {
+  refusalOf(command: unknown): string | undefined {
     if (!this.#checksLog) return undefined;
-    // The schema gets a copy of its own, because it may change its input.
-    const { command, control } = this.decode(data);
     try {
-      if (control === undefined) this.#parse(command);
+      // The schema may change its input.
+      if (this.#isSharing) this.#parse(deepCopy(command, (bytes) => bytes));
+      else lendCopy(command, this.#parse);
       return undefined;
     } catch (cause) {
       return describeRefusal(cause);
     }
+  }
+
+  #refusalIn(data: Uint8Array): string | undefined {
+    if (!this.#checksLog) return undefined;
+    const { command, control } = partsOf(decodeCbor(contentOf(data)));
+    return control === undefined ? this.refusalOf(command) : undefined;
   }
 
   /**
@@ -193,7 +200,7 @@ export class CommandCodec<C> {
    * because they may belong to the same batch.
    */
   screen(entries: readonly Uint8Array[]): readonly Uint8Array[] {
-    const refusals = entries.map((data) => this.refusalOf(data));
+    const refusals = entries.map((data) => this.#refusalIn(data));
     if (refusals.every((refusal) => refusal === undefined)) return entries;
     return entries.map((data, at) => {
       if (decodeEntry(data).control !== undefined) return data;
@@ -242,7 +249,7 @@ export class CommandCodec<C> {
 
   /** Like {@linkcode decode}, but never shares memory with `data`. */
   decodeOwn(data: Uint8Array): DecodedEntry {
-    return partsOf(decodeOwnCbor(contentOf(data)));
+    return partsOf(decodeOwnCbor(withoutRequestHeader(data)));
   }
 }
 

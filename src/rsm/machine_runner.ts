@@ -568,7 +568,7 @@ export class MachineRunner<C, R, Q, A> {
       this.#assertForm(decoded, step);
       if (step.type !== "apply") return step;
       this.#changedIndex = entry.index;
-      if (!held) this.#assertAccepted(entry.data);
+      if (!held) this.#assertAccepted(decoded.command);
       // The schema has checked the command, at least before the proposal.
       const command = decoded.command as C;
       // This comes before `apply`, which may change the command.
@@ -796,8 +796,8 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /** Keeps a command of another release from being applied as a known one. */
-  #assertAccepted(data: Uint8Array): void {
-    const refusal = this.#codec.refusalOf(data);
+  #assertAccepted(command: unknown): void {
+    const refusal = this.#codec.refusalOf(command);
     if (refusal === undefined) return;
     throw new RaftError(
       "unsupportedFormat",

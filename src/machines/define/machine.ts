@@ -103,7 +103,7 @@ export class TableMachine
       const [reply, writes] = effectOf(command);
       for (const write of writes) own.store.write(write);
       own.lastIndex = index;
-      return containsBytes(reply)
+      return containsBytes(reply.value)
         ? { value: copyValue(reply.value, "the result") }
         : reply;
     });

@@ -278,8 +278,8 @@ const SESSION_MUTANTS: readonly Mutant[] = [
     tests: ["tests/host/calls/sessions_test.ts"],
     patches: [{
       file: SESSION,
-      find: `if (!status().ready) {`,
-      replace: `if (status().commitIndex < 0) {`,
+      find: `if (!status().ready) await`,
+      replace: `if (status().commitIndex < 0) await`,
     }],
   },
 ];

@@ -202,7 +202,7 @@ export class Proposals`,
     tests: ["tests/host/member/unknown_commands_test.ts"],
     patches: [{
       file: "src/rsm/machine_runner.ts",
-      find: `if (!held) this.#assertAccepted(entry.data);`,
+      find: `if (!held) this.#assertAccepted(decoded.command);`,
       replace: ``,
     }],
   },

@@ -80,7 +80,7 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/rsm/command_codec_test.ts"],
     patches: [{
       file: CODEC,
-      find: `decodeOwnCbor(contentOf(data))`,
+      find: `decodeOwnCbor(withoutRequestHeader(data))`,
       replace: `decodeCbor(contentOf(data))`,
     }],
   },

@@ -1,0 +1,51 @@
+/**
+ * Short-lived deep copies of decoded data.
+ *
+ * @module
+ */
+
+/** The spare arrays take at most 0.5 MiB together. */
+const MAX_SPARE_BYTES = 1_024;
+
+/**
+ * At most one unused array of each length. Allocating a buffer costs more than
+ * decoding a small command, and a view of a shared one would mislead code that
+ * reads its `buffer`.
+ */
+const spares = new Array<Uint8Array | undefined>(MAX_SPARE_BYTES + 1);
+
+/** Lends `use` a deep copy, whose byte arrays are reused when `use` returns. */
+export function lendCopy(value: unknown, use: (copy: unknown) => void): void {
+  const lent: Uint8Array[] = [];
+  use(deepCopy(value, (bytes) => copyOfBytes(bytes, lent)));
+  for (const bytes of lent) spares[bytes.length] = bytes;
+}
+
+/** Copies plain data, with `mapBytes` for its byte arrays. */
+export function deepCopy(
+  value: unknown,
+  mapBytes: (bytes: Uint8Array) => Uint8Array,
+): unknown {
+  if (typeof value !== "object" || value === null) return value;
+  if (value instanceof Uint8Array) return mapBytes(value);
+  const copy = (item: unknown) => deepCopy(item, mapBytes);
+  if (Array.isArray(value)) return value.map(copy);
+  if (value instanceof Date) return new Date(value);
+  if (value instanceof Set) return new Set(Array.from(value, copy));
+  if (value instanceof Map) {
+    return new Map(Array.from(value, ([key, item]) => [copy(key), copy(item)]));
+  }
+  const record: Record<string, unknown> = { ...value };
+  for (const key of Object.keys(record)) record[key] = copy(record[key]);
+  return record;
+}
+
+function copyOfBytes(bytes: Uint8Array, lent: Uint8Array[]): Uint8Array {
+  const { length } = bytes;
+  if (length === 0 || length > MAX_SPARE_BYTES) return new Uint8Array(bytes);
+  const copy = spares[length] ?? new Uint8Array(length);
+  spares[length] = undefined;
+  copy.set(bytes);
+  lent.push(copy);
+  return copy;
+}
