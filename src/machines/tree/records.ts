@@ -21,8 +21,8 @@
  *
  * @module
  */
-import { crc32 } from "../../codec/checksum.ts";
 import {
+  hashBytes,
   hashInteger,
   hashInteger64,
   hashPart,
@@ -202,9 +202,8 @@ export function writeRecord(
     ),
   );
   const seed = hashText(sortKey, numbers);
-  // The native CRC is many times faster, but a call costs more than a short value.
   const hash = isLong(value)
-    ? hashInteger(crc32(value), seed)
+    ? hashBytes(value, seed)
     : hashPart(view, valueAt, value.length, seed);
   view.setInt32(at + HASH, hash, LITTLE_ENDIAN);
 }
