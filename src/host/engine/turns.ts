@@ -52,8 +52,20 @@ const APPLY_BUDGET_MS = 5;
  * turn, the program handles the results, for example by writing responses to
  * sockets. Handling the results can take much longer than applying the entries.
  * With this limit, the host can process new requests in between.
+ *
+ * A turn in which more members than this have worked may settle one call for each
+ * of them. Otherwise, one call to each of N awake groups would need N / 64 turns,
+ * and the heartbeats in each of these turns grow with N too.
  */
 export const MAX_SETTLED_PER_TURN = 64;
+/**
+ * A tick of more members than this is spread over several turns. A write takes
+ * several steps of network and disk I/O, and the event loop completes one step
+ * between two turns. Each step would otherwise wait for all groups' heartbeats.
+ */
+const MIN_TICK_SLICE = 128;
+/** Limits how much other work can delay the heartbeats of the last slice. */
+const MAX_TICK_SLICES = 16;
 /** Milliseconds between two checks for absent members of quiesced groups. */
 const LOOKOUT_MS = 5_000;
 /**
@@ -214,6 +226,8 @@ export class HostEngine implements TransportHandler {
   readonly waiting: Map<GroupId, Waiting> = new Map();
   readonly refusals: Refusals = new Refusals();
   #tickDue = false;
+  /** Members that the current tick has not reached yet. */
+  #unticked: Participant[] = [];
   /** When the next tick is due if none is late. */
   #nextTickAt = -Infinity;
   #turnScheduled = false;
@@ -466,11 +480,12 @@ export class HostEngine implements TransportHandler {
     const now = this.clock.now();
     this.#deliver(now);
     this.#tick(now);
+    const maxSettled = Math.max(MAX_SETTLED_PER_TURN, this.#marked.length);
     this.#collect(now);
     this.outbox.flush();
     this.connections.relay.flush();
     this.pipeline.flush();
-    this.#apply(now);
+    this.#apply(now, maxSettled);
   }
 
   #deliver(now: number): void {
@@ -521,18 +536,29 @@ export class HostEngine implements TransportHandler {
    * unread messages for silence (H116).
    */
   #tick(now: number): void {
-    if (!this.#tickDue) return;
+    if (this.#tickDue && this.#unticked.length === 0) this.#beginTick(now);
+    if (this.#unticked.length === 0) return;
+    // For the members of a later slice, the tick happens only now (H95).
+    this.#nextTickAt = Math.max(this.#nextTickAt, now + this.tickMs);
+    this.clocksAgree();
+    const count = Math.ceil(this.#awake.size / MAX_TICK_SLICES);
+    const slice = this.#unticked.splice(0, Math.max(MIN_TICK_SLICE, count));
+    for (const member of slice) {
+      if (!this.#awake.has(member)) continue;
+      this.#guard(member, () => member.tick(now));
+      this.#mark(member);
+    }
+    if (this.#unticked.length > 0 || this.#tickDue) this.#requestTurn();
+  }
+
+  #beginTick(now: number): void {
     this.#tickDue = false;
     // After a pause of the process, two ticks can follow each other immediately.
     // Skip a third one. Otherwise, a follower would break its promise to ignore
     // candidates (H95).
     if (now < this.#nextTickAt - this.tickMs) return;
     this.#nextTickAt = Math.max(this.#nextTickAt, now) + this.tickMs;
-    this.clocksAgree();
-    for (const member of this.#awake) {
-      this.#guard(member, () => member.tick(now));
-      this.#mark(member);
-    }
+    this.#unticked = [...this.#awake];
   }
 
   /** Wakes a member. The current or the next turn then calls its `collect`. */
@@ -601,7 +627,7 @@ export class HostEngine implements TransportHandler {
    * are settled. Each member applies one slice of its entries, and then the
    * next member continues (H110).
    */
-  #apply(now: number): void {
+  #apply(now: number, maxSettled: number): void {
     if (this.#applying.length === 0) return;
     const startedAt = this.clock.now();
     const endsAt = startedAt + Math.max(APPLY_BUDGET_MS, startedAt - now);
@@ -617,7 +643,7 @@ export class HostEngine implements TransportHandler {
       settled += pendingCount - member.pendingCount;
       this.#maybeApplyLater(member);
       if (next === this.#applying.length) break;
-      if (settled >= MAX_SETTLED_PER_TURN) break;
+      if (settled >= maxSettled) break;
       if (this.clock.now() >= endsAt) break;
     }
     this.#applying = this.#applying.slice(next);

@@ -139,6 +139,83 @@ describe("HostEngine with many groups", () => {
     engine.close();
   });
 
+  for (const [groups, turns] of [[128, 1], [300, 3], [4_000, 16]] as const) {
+    it(`spreads a tick of ${groups} groups over ${turns} turns`, () => {
+      const clock = new ManualClock();
+      clock.random = () => 0;
+      const engine = newEngine(clock);
+      const all = Array.from({ length: groups }, (_, at) => at + 1);
+      const ticked: number[] = [];
+      for (const group of all) {
+        engine.add(participant(group, { tick: () => ticked.push(group) }));
+      }
+      clock.fireNext(TICK_MS);
+      while (clock.runScheduled());
+      assertEquals(ticked, all);
+      assertEquals(engine.counters.turnCount, turns);
+      engine.close();
+    });
+  }
+
+  it("does not tick a member that has stopped before its slice", () => {
+    const clock = new ManualClock();
+    clock.random = () => 0;
+    const engine = newEngine(clock);
+    let ticks = 0;
+    const last = participant(200, { tick: () => ticks++ });
+    for (let id = 1; id < 200; id++) engine.add(participant(id, {}));
+    engine.add(last);
+    clock.fireNext(TICK_MS);
+    clock.runScheduled();
+    engine.stopped(last, { code: "stopped", message: "" });
+    while (clock.runScheduled());
+    assertEquals(ticks, 0);
+    engine.close();
+  });
+
+  it("handles at most two ticks at once after a pause between two slices (H95)", () => {
+    const clock = new ManualClock();
+    clock.random = () => 0;
+    const engine = newEngine(clock);
+    const ticks: number[] = [];
+    for (let id = 1; id < 200; id++) engine.add(participant(id, {}));
+    engine.add(participant(200, { tick: (now) => ticks.push(now) }));
+    clock.fireNext(TICK_MS);
+    clock.runScheduled();
+    clock.skip(2 * TICK_MS - 4);
+    while (clock.now() < 5 * TICK_MS) {
+      clock.fireNext(5 * TICK_MS);
+      while (clock.runScheduled());
+    }
+    assertEquals(ticks, [146, 146, 200, 250]);
+    engine.close();
+  });
+
+  it("settles a call for each member that works in a turn, and otherwise 64", () => {
+    const clock = new ManualClock();
+    const engine = newEngine(clock);
+    const settledByTurn = new Map<number, number>();
+    for (let group = 1; group <= 100; group++) {
+      let pendingCount = 2;
+      engine.add(participant(group, {
+        get pendingCount() {
+          return pendingCount;
+        },
+        get hasApplies() {
+          return pendingCount > 0;
+        },
+        applySlice: () => {
+          pendingCount--;
+          const { turnCount } = engine.counters;
+          settledByTurn.set(turnCount, (settledByTurn.get(turnCount) ?? 0) + 1);
+        },
+      }));
+    }
+    for (let turn = 0; turn < 4; turn++) clock.runScheduled();
+    assertEquals([...settledByTurn.values()], [100, 64, 36]);
+    engine.close();
+  });
+
   it("writes a small batch of one group together with a part of another group's large batch", () =>
     withWorld(1, async (world) => {
       const members = [memberAt(1)];
