@@ -15,6 +15,12 @@ const count = z.int().min(0);
 const seconds = z.number().positive();
 const timed = z.object({ seconds });
 const stored = z.object({ directory: z.string(), seconds });
+const repeated = stored.extend({ rounds: count });
+const group = repeated.extend({ members: count, roundTripMs: count });
+const groups = repeated.extend({
+  counts: z.array(count),
+  quiesces: z.boolean(),
+});
 const following = z.object({ directory: z.string(), keepsData: z.boolean() });
 const leading = following.extend({ followers: z.array(count) });
 const load = z.object({
@@ -72,6 +78,14 @@ async function main(command: string, options: unknown): Promise<void> {
       const { measureAppends } = await import("./appends.ts");
       const { directory, seconds } = stored.parse(options);
       return finish(await measureAppends(directory, seconds));
+    }
+    case "group": {
+      const { measureGroup } = await import("./one_group.ts");
+      return finish(await measureGroup(group.parse(options)));
+    }
+    case "groups": {
+      const { measureGroups } = await import("./many_groups.ts");
+      return finish(await measureGroups(groups.parse(options)));
     }
     case "fillLog": {
       const { fillLog } = await import("./openings.ts");

@@ -84,7 +84,7 @@ async function startHosts(): Promise<Hosts> {
 }
 
 /** Waits until the group has a leader and returns it. */
-async function leaderOf<C, R, Q, A>(
+export async function leaderOf<C, R, Q, A>(
   groups: readonly RaftGroup<C, R, Q, A>[],
 ): Promise<RaftGroup<C, R, Q, A>> {
   for (;;) {
@@ -95,7 +95,7 @@ async function leaderOf<C, R, Q, A>(
 }
 
 /** A state machine that only counts commands, so that it costs little. */
-class CountingMachine
+export class CountingMachine
   implements StateMachine<Uint8Array, number, null, number> {
   readonly command = { parse: parseBytes };
   #count = 0;

@@ -35,11 +35,14 @@ export async function describeMachine(
 const FLUSHES = 500;
 
 /** Returns the median time for a write of 4 KiB with a flush. */
-async function measureFlush(directory: string): Promise<number> {
+export async function measureFlush(
+  directory: string,
+  flushes = FLUSHES,
+): Promise<number> {
   const path = join(directory, "flushes");
   const journal = new Journal(path, "reused");
   const took: number[] = [];
-  for (let count = 0; count < FLUSHES; count++) {
+  for (let count = 0; count < flushes; count++) {
     const startedAt = performance.now();
     journal.write(new Uint8Array(4_096));
     await new Promise<void>((resolve) => journal.flush(resolve));

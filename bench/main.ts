@@ -30,6 +30,7 @@ import {
 } from "./processes.ts";
 import { measureRows } from "./rows.ts";
 import { measureRuntimes } from "./runtimes.ts";
+import { measureScaling } from "./scaling.ts";
 import {
   type Context,
   measureServers,
@@ -48,7 +49,13 @@ const PARTS = [
   ...["machines", "rows", "websocket"] as const,
 ] as const;
 /** Parts that run only if `--only` names them. */
-const MORE = ["slow", "endurance", "sqlite", "sqlite-large"] as const;
+const MORE = [
+  "slow",
+  "scaling",
+  "endurance",
+  "sqlite",
+  "sqlite-large",
+] as const;
 type Part = typeof PARTS[number] | typeof MORE[number];
 
 /** The parts that `--compare etcd` measures by default. */
@@ -78,6 +85,7 @@ const MEASURE: Readonly<Record<Part, Measure>> = {
   rows: measureRows,
   websocket: measureWebSockets,
   slow: measureSlowDisks,
+  scaling: measureScaling,
   endurance: measureEndurance,
   sqlite: measureSqlite,
   "sqlite-large": measureLargeSqlite,
