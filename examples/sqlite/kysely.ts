@@ -1,5 +1,5 @@
 /** Kysely on a replicated database. Copy this file into your program. */
-import type { Database, SqlValue, Transaction } from "@balsa/raft/sqlite";
+import type { SqlValue, Transaction } from "@balsa/raft/sqlite";
 import {
   type CompiledQuery,
   type DatabaseConnection,
@@ -10,8 +10,8 @@ import {
   SqliteQueryCompiler,
 } from "kysely";
 
-/** Returns the dialect for `db`. Kysely's `destroy()` leaves `db` open. */
-export function dialectOf(db: Database | Transaction): Dialect {
+/** Returns the dialect for a database or a transaction. `destroy()` leaves it open. */
+export function dialectOf(db: Transaction): Dialect {
   const nothing = () => Promise.resolve();
   return {
     createAdapter: () => new Adapter(),

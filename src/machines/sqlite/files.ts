@@ -115,7 +115,10 @@ export class CacheFile {
    * another thread loads the range meanwhile.
    */
   prefetch(position: number, length: number): Promise<void> {
-    if (this.size <= FLUSH_BYTES) return pause(this.#directory.clock);
+    const { size } = this;
+    if (size <= FLUSH_BYTES || position >= size) {
+      return pause(this.#directory.clock);
+    }
     return this.#inBackground((handle) =>
       handle.read(new Uint8Array(length), 0, length, position)
     );

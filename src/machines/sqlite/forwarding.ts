@@ -9,7 +9,6 @@
  * @module
  */
 import { decodeOwnCbor, encodeCbor } from "../../codec/cbor.ts";
-import { copyBytes } from "../../util/bytes.ts";
 import type { Connection, Outcome, Result } from "./connection.ts";
 import type { Batch } from "./coordinator.ts";
 import { SqlError } from "./sql_error.ts";
@@ -82,7 +81,7 @@ export function runBatch(
 
 /** Decodes what {@linkcode runBatch} has returned. */
 export function outcomesIn(results: Uint8Array): Outcome[] {
-  return (decodeOwnCbor(copyBytes(results)) as Reply[]).map((reply) =>
+  return (decodeOwnCbor(results) as Reply[]).map((reply) =>
     "errcode" in reply
       ? { error: new SqlError(reply.errcode, reply.message) }
       : { value: reply }

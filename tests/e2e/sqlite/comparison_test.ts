@@ -140,7 +140,10 @@ describe("A cluster equals a plain database", () => {
       refused = refused.filter(({ after, message, sql }) => {
         if (after > at) return true;
         plain.exec("BEGIN");
-        const isRight = equal(outcomeOf(plain, sql), message);
+        const isRight = equal(
+          outcomeOf(plain, sql),
+          message.replace(" (statement 1 of 2)", ""),
+        );
         plain.exec("ROLLBACK");
         return !isRight;
       });
