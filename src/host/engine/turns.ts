@@ -64,8 +64,12 @@ export const MAX_SETTLED_PER_TURN = 64;
  * between two turns. Each step would otherwise wait for all groups' heartbeats.
  */
 const MIN_TICK_SLICE = 128;
-/** Limits how much other work can delay the heartbeats of the last slice. */
 const MAX_TICK_SLICES = 16;
+/**
+ * After this many tick intervals, the rest of a tick runs at once. Otherwise, slow
+ * work between the slices would delay heartbeats beyond the election timeout.
+ */
+const MAX_TICK_SPAN = 3;
 /** Milliseconds between two checks for absent members of quiesced groups. */
 const LOOKOUT_MS = 5_000;
 /**
@@ -228,6 +232,7 @@ export class HostEngine implements TransportHandler {
   #tickDue = false;
   /** Members that the current tick has not reached yet. */
   #unticked: Participant[] = [];
+  #tickBeganAt = 0;
   /** When the next tick is due if none is late. */
   #nextTickAt = -Infinity;
   #turnScheduled = false;
@@ -541,7 +546,10 @@ export class HostEngine implements TransportHandler {
     // For the members of a later slice, the tick happens only now (H95).
     this.#nextTickAt = Math.max(this.#nextTickAt, now + this.tickMs);
     this.clocksAgree();
-    const count = Math.ceil(this.#awake.size / MAX_TICK_SLICES);
+    const isOverdue = now - this.#tickBeganAt >= MAX_TICK_SPAN * this.tickMs;
+    const count = isOverdue
+      ? Infinity
+      : Math.ceil(this.#awake.size / MAX_TICK_SLICES);
     const slice = this.#unticked.splice(0, Math.max(MIN_TICK_SLICE, count));
     for (const member of slice) {
       if (!this.#awake.has(member)) continue;
@@ -558,6 +566,7 @@ export class HostEngine implements TransportHandler {
     // candidates (H95).
     if (now < this.#nextTickAt - this.tickMs) return;
     this.#nextTickAt = Math.max(this.#nextTickAt, now) + this.tickMs;
+    this.#tickBeganAt = now;
     this.#unticked = [...this.#awake];
   }
 

@@ -157,6 +157,19 @@ describe("HostEngine with many groups", () => {
     });
   }
 
+  it("finishes a tick at once if slow work runs between its slices", () => {
+    const clock = new ManualClock();
+    clock.random = () => 0;
+    const engine = newEngine(clock);
+    const ticks: number[] = [];
+    for (let id = 1; id < 4_000; id++) engine.add(participant(id, {}));
+    engine.add(participant(4_000, { tick: (now) => ticks.push(now) }));
+    clock.fireNext(TICK_MS);
+    while (clock.runScheduled()) clock.skip(TICK_MS);
+    assertEquals(ticks, [4 * TICK_MS]);
+    engine.close();
+  });
+
   it("does not tick a member that has stopped before its slice", () => {
     const clock = new ManualClock();
     clock.random = () => 0;
