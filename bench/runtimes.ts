@@ -20,7 +20,7 @@ import { formatRatio, type Table } from "./stats.ts";
 import { startKvServer } from "./subjects.ts";
 
 /** Number of writes before the memory is measured. */
-const WRITES = 300_000;
+const WRITES = 100_000;
 
 /** Measures requests, memory and failover on each runtime. */
 export async function measureRuntimes(context: Context): Promise<Table[]> {
