@@ -83,8 +83,8 @@ export async function perform(
           ]);
           await think();
         }
-        // `db` joins the transaction.
-        return (await db.run(APPEND, [id])).rows[0];
+        // Inside the callback, a transaction on `db` is a savepoint.
+        return (await db.transaction((it) => it.run(APPEND, [id]))).rows[0];
       }, { ...wait, retry: kind === "transaction" });
     case "insert":
       return (await db.run(APPEND, [id], wait)).rows[0];
