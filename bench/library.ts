@@ -42,7 +42,7 @@ export async function measureLibrary(context: Context): Promise<Table[]> {
       const results = [...clusters].map(([name, child]) => (
         { name, child, figures: new Array<LoadFigures>() }
       ));
-      // The runtimes compile the code of a member while it runs.
+      // The JIT compiler needs a warm-up.
       for (const { child } of results) {
         await child.ask({ ...load, seconds: 2 * seconds });
       }

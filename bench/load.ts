@@ -1,6 +1,6 @@
 /**
  * The load generator for HTTP. It keeps a number of requests in flight and needs
- * little processor time itself. It runs in a separate process.
+ * little CPU time itself. It runs in a separate process.
  *
  * @module
  */

@@ -50,7 +50,7 @@ async function compare(
       const cluster = await MemberCluster.start(context, "sampleMember", setup);
       subjects.push({ cluster, form, results: new Array<Round>() });
       await cluster.ask(await cluster.leader(), "prepare");
-      // The runtimes compile the code of a member while it runs.
+      // The JIT compiler needs a warm-up.
       await measureRound(cluster, 2 * seconds);
     }
     for (let round = 0; round < rounds; round++) {

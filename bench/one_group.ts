@@ -29,7 +29,7 @@ export async function measureGroup(
   const hosts = await startHosts(directory, members, roundTripMs);
   const leader = await leaderOf(await startGroup(hosts, 1));
   const write = () => leader.propose(COMMAND);
-  // The runtimes compile the code of a member while it runs.
+  // The JIT compiler needs a warm-up.
   await rate(write, CALLERS, seconds);
   await rate(write, 1, seconds / 2);
   const latencies: number[] = [];

@@ -72,7 +72,7 @@ export async function measureSqlite(context: Context): Promise<Table[]> {
       formatRatio(spread(rates).median, baseline),
     ]);
   };
-  // The runtimes compile the code of a member while it runs.
+  // The JIT compiler needs a warm-up.
   await insert(
     { keys: "random", inFlight: IN_FLIGHT, seconds: 2 * seconds },
     () => IDS,

@@ -4,7 +4,7 @@ import { assertEquals, assertRejects } from "@std/assert";
 import { present } from "../../support/present.ts";
 import { IDS, startCluster } from "./cluster.ts";
 
-describe("The files on Deno, Bun and Node", () => {
+describe("Database files in a cluster of Deno, Bun and Node", () => {
   it("stay equal with indexes that depend on the build of SQLite", async () => {
     await using cluster = await startCluster();
     await cluster.member(2).exec(`

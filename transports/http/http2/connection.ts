@@ -37,7 +37,7 @@ const SETTING = {
 /** Begins a block of headers, and sets the size of the header table to 0. */
 const NO_TABLE = 0x20;
 /**
- * Time between the responses to consecutive pings. To estimate the bandwidth,
+ * Delay between consecutive PING acknowledgements. To estimate the bandwidth,
  * gRPC for Go pings whenever it receives data, unless its last ping is still
  * unanswered. Immediate responses would double the system calls of short calls.
  */

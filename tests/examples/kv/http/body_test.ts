@@ -182,7 +182,7 @@ describe("BodyReader behind a server", () => {
     await full.close(0);
   });
 
-  it("accepts a small body that arrives whole, even if the memory is used up", async () => {
+  it("accepts a small, complete body even if the memory budget is exhausted", async () => {
     const none = new BodyReader({ bodyBudgetBytes: 2 });
     const full = await listen({ host: "127.0.0.1", port: 0 }, echo(none));
     const client = put(full, 3, "abc");
