@@ -1,6 +1,6 @@
 /**
- * Writes the reference in `docs/cli.md` from the table of commands, and
- * `docs/kv-settings.md` from the settings of the key-value server. With `--check`,
+ * Writes the reference in `docs/reference/cli.md` from the table of commands, and
+ * `docs/server/settings.md` from the settings of the key-value server. With `--check`,
  * writes nothing and fails if a page is out of date.
  *
  * @module
@@ -23,7 +23,7 @@ import {
 import { sectionsOf, termOf } from "../src/admin/cli/program.ts";
 import { writePage } from "./generated_page.ts";
 
-const PAGE = "docs/cli.md";
+const PAGE = "docs/reference/cli.md";
 const MARK =
   "<!-- `deno task doc:cli` writes the rest of this page from src/admin/cli/commands.ts. -->";
 /** The page explains these flags once. */
@@ -58,7 +58,7 @@ const common = [
 ];
 writePage(PAGE, [introduction, MARK, ...common, ...sections].join("\n\n"));
 
-const SETTINGS_PAGE = "docs/kv-settings.md";
+const SETTINGS_PAGE = "docs/server/settings.md";
 const SETTINGS_MARK =
   "<!-- `deno task doc:cli` writes the rest of this page from examples/kv/config/settings.ts. -->";
 

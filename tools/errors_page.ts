@@ -1,5 +1,5 @@
 /**
- * Writes the tables of `docs/errors.md` from the comments of `RaftErrorCode`.
+ * Writes the tables of `docs/reference/errors.md` from the comments of `RaftErrorCode`.
  * Each `//` comment in the type starts the next table. With `--check`, writes
  * nothing and fails if the page is out of date.
  *
@@ -8,7 +8,7 @@
 import { writePage } from "./generated_page.ts";
 import { RaftError, type RaftErrorCode } from "../src/contracts/errors.ts";
 
-const PAGE = "docs/errors.md";
+const PAGE = "docs/reference/errors.md";
 const SOURCE = "src/contracts/errors.ts";
 
 function tableOf(section: string): string {

@@ -144,7 +144,7 @@ function isSorted(conf: ConfState): boolean {
   return lists.every((ids) => ids.every((id, i) => id > (ids[i - 1] ?? 0)));
 }
 
-/** Returns true if no quorum consists of witnesses only (docs/protocol.md). */
+/** Returns true if no quorum consists of witnesses only (docs/internals/protocol.md). */
 function hasDataQuorums({ voters, votersOutgoing, witnesses }: ConfState) {
   return [voters, votersOutgoing].every((half) =>
     half.length === 0 ||

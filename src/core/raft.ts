@@ -5,7 +5,7 @@
  * `state/`, in files of the same names.
  *
  * Numbers such as H02 refer to known errors of Raft implementations, which
- * `docs/hazards.md` lists. Sections such as §6.4 refer to Ongaro's thesis about
+ * `docs/internals/hazards.md` lists. Sections such as §6.4 refer to Ongaro's thesis about
  * Raft.
  *
  * @module

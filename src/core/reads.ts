@@ -9,7 +9,7 @@
  *   asking the followers.
  *
  * From the same responses, each member also learns how old its state can be.
- * `docs/protocol.md` explains why these methods are safe.
+ * `docs/internals/protocol.md` explains why these methods are safe.
  *
  * @module
  */

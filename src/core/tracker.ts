@@ -32,7 +32,7 @@ export function isVoter(conf: ConfState, id: MemberId): boolean {
 /**
  * Returns true if a member is a witness: a voter that stores the terms of
  * entries but not their payloads, and never leads (thesis §11.7.2).
- * `docs/protocol.md` proves that no committed payload gets lost.
+ * `docs/internals/protocol.md` proves that no committed payload gets lost.
  */
 export function isWitness(conf: ConfState, id: MemberId): boolean {
   return conf.witnesses.includes(id);

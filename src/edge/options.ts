@@ -12,7 +12,7 @@ import type { LinkOptions } from "../../transports/websocket/mod.ts";
 
 /**
  * The options that groups and witnesses share. Those of `startMember` have smaller
- * defaults here, which fit the 128 MB of an object (see `docs/edge.md`).
+ * defaults here, which fit the 128 MB of an object (see `docs/deployment/edge.md`).
  */
 export interface DurableOptions extends
   Pick<

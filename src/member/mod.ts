@@ -87,7 +87,7 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
    * starts only with `secret`, `tcp.tls` or `tcp.insecure`.
    *
    * To replace the secret without downtime, pass a list of two, or a function
-   * that is called for every connection (see `docs/security.md`). `undefined` is
+   * that is called for every connection (see `docs/deployment/security.md`). `undefined` is
    * refused without `tcp.insecure`, because it is the value of a missing
    * environment variable.
    */
@@ -125,7 +125,7 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
       /**
        * Creates a new cluster from the data of one member, after a quorum was
        * lost forever. **Acknowledged writes can be lost.** Read the section
-       * "Lost quorum" of `docs/operations.md` first, and use this option for
+       * "Lost quorum" of `docs/runbooks/index.md` first, and use this option for
        * one member only.
        *
        * `id` and `deployment` must be new. The old directory is renamed and

@@ -33,7 +33,7 @@ export interface SessionLimitOptions {
    * Maximum number of retired clients, at least 0. The group stores the highest
    * sequence number of each, which takes about 200 bytes. Beyond this limit it
    * forgets the client that retired first. It then refuses every command that
-   * could be a retry by this client, see `docs/sessions.md`.
+   * could be a retry by this client, see `docs/guides/sessions.md`.
    *
    * The limit applies twice: to the clients that choose their sequences and
    * pass no `afterIndex`, and to all others.

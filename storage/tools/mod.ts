@@ -2,7 +2,7 @@
  * Tools for the data directories of `storage/wal` and for backups. They
  * inspect, verify and recover data. Each tool is a function with a typed
  * result. The command line `@balsa/raft/cli` runs the same tools; see
- * `docs/operations.md`.
+ * `docs/runbooks/index.md`.
  * ```ts
  * import { assertEquals } from "@std/assert";
  * import { mkdtempSync, rmSync } from "node:fs";

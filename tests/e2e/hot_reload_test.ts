@@ -65,7 +65,7 @@ describe("bun --hot", () => {
     }
   });
 
-  it("reloads the program in docs/service.md, which keeps its data", async () => {
+  it("reloads the program in docs/getting-started/service.md, which keeps its data", async () => {
     const cwd = temporaryDirectory();
     // One bundle, so that the entry points share their classes.
     const library = ["mod.ts", "src/member/mod.ts"]
@@ -78,7 +78,7 @@ describe("bun --hot", () => {
     );
     bundle("-o", `${cwd}/node_modules/balsa/index.js`, `${cwd}/library.ts`);
     await Deno.writeTextFile(`${cwd}/secret`, "x".repeat(40));
-    const text = await Deno.readTextFile("docs/service.md");
+    const text = await Deno.readTextFile("docs/getting-started/service.md");
     const program = (/```ts ignore\n(.*?)```/s.exec(text)?.[1] ?? "")
       .replaceAll(/@balsa\/raft[^"]*/g, "balsa")
       .replace('* as z from "zod"', '{ z } from "balsa"');

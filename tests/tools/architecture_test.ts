@@ -1,6 +1,6 @@
 /**
  * Checks that each part of the project imports only the parts that it may use.
- * The imports come from the compiler's module graph. docs/architecture.md shows
+ * The imports come from the compiler's module graph. docs/internals/architecture.md shows
  * the same rules.
  */
 import { before, describe, it } from "node:test";

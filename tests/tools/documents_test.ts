@@ -1,3 +1,4 @@
+import { readdir } from "node:fs/promises";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertExists } from "@std/assert";
 
@@ -11,19 +12,12 @@ async function readConfig(path: string): Promise<Config> {
 
 /** Returns the paths of all Markdown files that describe the project. */
 async function documents(): Promise<string[]> {
-  const paths = [
-    "README.md",
-    "CHANGELOG.md",
-    "CONTRIBUTING.md",
-    "SECURITY.md",
-    "examples/job_queue/README.md",
-    "examples/kv/README.md",
-    "examples/sqlite/README.md",
-  ];
-  for await (const { name } of Deno.readDir("docs")) {
-    if (name.endsWith(".md")) paths.push(`docs/${name}`);
+  const paths = await readdir(".");
+  for (const folder of ["docs", "examples", "bench"]) {
+    const names = await readdir(folder, { recursive: true });
+    paths.push(...names.map((name) => `${folder}/${name}`));
   }
-  return paths;
+  return paths.filter((path) => path.endsWith(".md"));
 }
 
 /** Returns the links in a Markdown text that do not lead to another site. */
@@ -107,7 +101,12 @@ describe("the documents", () => {
     // The documents of the blocks with `ignore`. examples_test.ts,
     // groups_document_test.ts and service_test.ts run the code of these blocks.
     const runElsewhere = [
-      ...["README.md", "docs/groups.md", "docs/groups.md", "docs/service.md"],
+      ...[
+        "README.md",
+        "docs/guides/multi-raft.md",
+        "docs/guides/multi-raft.md",
+        "docs/getting-started/service.md",
+      ],
     ];
     const ignored: string[] = [];
     for (const path of await documents()) {
@@ -119,18 +118,18 @@ describe("the documents", () => {
   });
 });
 
-describe("docs/guide.md", () => {
-  it("contains a copy of docs/cluster.ts", async () => {
-    const guide = await Deno.readTextFile("docs/guide.md");
-    const code = await Deno.readTextFile("docs/cluster.ts");
+describe("docs/guides/hosts.md", () => {
+  it("contains a copy of docs/guides/cluster.ts", async () => {
+    const guide = await Deno.readTextFile("docs/guides/hosts.md");
+    const code = await Deno.readTextFile("docs/guides/cluster.ts");
     assert(guide.includes(`\`\`\`ts\n${code}\`\`\``));
   });
 });
 
-describe("docs/kv_machine.md", () => {
-  it("contains a copy of docs/store.ts", async () => {
-    const page = await Deno.readTextFile("docs/kv_machine.md");
-    const code = await Deno.readTextFile("docs/store.ts");
+describe("docs/guides/kv-machine.md", () => {
+  it("contains a copy of docs/guides/store.ts", async () => {
+    const page = await Deno.readTextFile("docs/guides/kv-machine.md");
+    const code = await Deno.readTextFile("docs/guides/store.ts");
     assert(page.includes(`\`\`\`ts\n${code}\`\`\``));
   });
 });

@@ -1,12 +1,12 @@
 /**
- * Checks docs/hazards.md, which explains the hazard numbers in the code, for
+ * Checks docs/internals/hazards.md, which explains the hazard numbers in the code, for
  * example (H80).
  */
 import { before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { readSources, type SourceFile } from "../../tools/module_graph.ts";
 
-const page = "docs/hazards.md";
+const page = "docs/internals/hazards.md";
 
 /** The start of a table row, with the anchor and the number of a hazard. */
 const row = /^\| <a id="h(\d+)"><\/a>H\1 +\|/gm;

@@ -1,7 +1,7 @@
 /**
  * Builds a transport from your own sockets. You provide ordered byte streams.
  * The link layer adds the handshake, the shared secret, bounded queues, pings,
- * reconnects and resumable snapshots. `docs/transports.md` has an example with
+ * reconnects and resumable snapshots. `docs/guides/transports.md` has an example with
  * Unix sockets.
  *
  * @module

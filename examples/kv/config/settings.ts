@@ -1,7 +1,7 @@
 /**
  * The settings of the servers. Each name is a flag, a key in the configuration
  * file and, as `BALSA_<NAME>`, an environment variable. The help, the completion,
- * the types and `docs/kv-settings.md` come from these schemas too.
+ * the types and `docs/server/settings.md` come from these schemas too.
  *
  * @module
  */

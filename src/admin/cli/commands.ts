@@ -1,6 +1,6 @@
 /**
  * The table of the commands of `balsa`. The help, the checks of the arguments,
- * the completion in shells and `docs/cli.md` come from this table.
+ * the completion in shells and `docs/reference/cli.md` come from this table.
  *
  * The code for data directories is loaded only by the commands that need it.
  * Otherwise it would take longer to start the other commands than to run them.

@@ -1,6 +1,6 @@
 /**
  * The command line `balsa`. It operates any program that mounts the admin app,
- * and works on data directories and backups. `docs/cli.md` lists its commands.
+ * and works on data directories and backups. `docs/reference/cli.md` lists its commands.
  *
  * ```sh
  * deno run -A jsr:@balsa/raft/cli status --endpoint http://127.0.0.1:8001/admin

@@ -1,5 +1,5 @@
 /**
- * Metrics for Prometheus, and traces for OpenTelemetry. `docs/monitoring.md` lists
+ * Metrics for Prometheus, and traces for OpenTelemetry. `docs/deployment/monitoring.md` lists
  * the metrics.
  *
  * @example A member with metrics

@@ -259,7 +259,7 @@ interface TrackedGroup {
  * `metrics`, and return {@linkcode text} to Prometheus. Each host needs its own
  * object.
  *
- * `docs/monitoring.md` lists all metrics. Only the 100 groups with the lowest
+ * `docs/deployment/monitoring.md` lists all metrics. Only the 100 groups with the lowest
  * numbers have time series of their own.
  */
 export class RaftMetrics implements HostMetrics {

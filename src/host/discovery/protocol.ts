@@ -1,6 +1,6 @@
 /**
  * The two requests with which a host without data bootstraps or joins a group.
- * docs/protocol.md explains why they are safe.
+ * docs/internals/protocol.md explains why they are safe.
  *
  * @module
  */

@@ -1,4 +1,4 @@
-/** Runs the program with worker threads in docs/groups.md. */
+/** Runs the program with worker threads in docs/guides/multi-raft.md. */
 import { describe, it } from "node:test";
 import { assertEquals, assertExists } from "@std/assert";
 import { freePorts } from "../../support/ports.ts";
@@ -9,7 +9,7 @@ const CONFIG = Deno.realPathSync("deno.json");
 
 /** Writes both files of the program into a directory. */
 async function writeProgram(directory: string): Promise<void> {
-  const text = await Deno.readTextFile("docs/groups.md");
+  const text = await Deno.readTextFile("docs/guides/multi-raft.md");
   const [worker, main, ...others] = [
     ...text.matchAll(/```ts ignore\n(.*?)```/gs),
   ].map(([, code]) => code);
@@ -24,7 +24,7 @@ async function writeProgram(directory: string): Promise<void> {
   );
 }
 
-describe("the program with worker threads in docs/groups.md", () => {
+describe("the program with worker threads in docs/guides/multi-raft.md", () => {
   it("prints the output that its comment describes, in the first and in the second run", async () => {
     const directory = temporaryDirectory();
     await writeProgram(directory);

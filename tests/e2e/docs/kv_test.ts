@@ -1,4 +1,4 @@
-/** Runs the console examples of docs/kv.md on a cluster of three processes. */
+/** Runs the console examples of docs/server/index.md on a cluster of three processes. */
 import { spawnSync } from "node:child_process";
 import process from "node:process";
 import { after, before, describe, it } from "node:test";
@@ -40,7 +40,7 @@ function patternOf(output: string): RegExp {
   return new RegExp(`^${parts.join(".*")}$`, "s");
 }
 
-describe("docs/kv.md", () => {
+describe("docs/server/index.md", () => {
   let cluster: ProcessCluster;
 
   before(async () => {
@@ -73,7 +73,9 @@ describe("docs/kv.md", () => {
   }
 
   it("shows what the commands print", async () => {
-    const examples = examplesOf(await Deno.readTextFile("docs/kv.md"));
+    const examples = examplesOf(
+      await Deno.readTextFile("docs/server/index.md"),
+    );
     assert(examples.length > 0);
     for (const { command, output } of examples) {
       const pattern = patternOf(output);
@@ -93,7 +95,7 @@ describe("docs/kv.md", () => {
 
   it("contains the console example of the README", async () => {
     const readme = await Deno.readTextFile("README.md");
-    const text = await Deno.readTextFile("docs/kv.md");
+    const text = await Deno.readTextFile("docs/server/index.md");
     const missing = blocksOf(readme, "console")
       .filter((block) => !text.includes(block));
     assertEquals(missing, []);

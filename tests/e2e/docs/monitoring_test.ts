@@ -1,5 +1,5 @@
 /**
- * Compares docs/monitoring.md and the files in examples/kv/deploy/monitoring with the
+ * Compares docs/deployment/monitoring.md and the files in examples/kv/deploy/monitoring with the
  * metrics that a server returns.
  */
 import { assert, assertEquals } from "@std/assert";
@@ -21,7 +21,7 @@ interface Row {
 
 /** Reads the table of metrics. */
 async function documentedRows(): Promise<Row[]> {
-  const text = await Deno.readTextFile("docs/monitoring.md");
+  const text = await Deno.readTextFile("docs/deployment/monitoring.md");
   const row = /^\| `(\w+)` +\| (\w+) +\| ([\w, ]*?) *\| (.*?) *\|$/gm;
   return [...text.matchAll(row)].map(([, name = "", type = "", ...rest]) => {
     const [labels = "", help = ""] = rest;
@@ -54,7 +54,7 @@ function metricsIn(expression: string): string[] {
   return (names ?? []).map((name) => name.replace(/_(bucket|sum|count)$/, ""));
 }
 
-describe("docs/monitoring.md", () => {
+describe("docs/deployment/monitoring.md", () => {
   let directory: string;
   let server: ServerProcess;
   let text: string;

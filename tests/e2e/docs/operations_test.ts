@@ -1,5 +1,5 @@
 /**
- * Runs the commands of docs/operations.md on real members, and compares their
+ * Runs the commands of docs/runbooks/index.md on real members, and compares their
  * output with the output on the page. operator.sh has the shell functions.
  *
  * `BALSA_UPDATE=1 deno task test tests/e2e/docs/operations_test.ts` writes the
@@ -106,7 +106,7 @@ const SHARED: readonly string[] = [
   "Find the problem",
 ];
 
-const PAGE = "docs/operations.md";
+const PAGE = "docs/runbooks/index.md";
 const ROOT = Deno.cwd();
 const DENO = `${Deno.execPath()} run -A --config ${ROOT}/deno.json`;
 

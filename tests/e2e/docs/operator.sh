@@ -1,4 +1,4 @@
-# Shell functions for the commands in docs/operations.md. All machines share the
+# Shell functions for the commands in docs/runbooks/index.md. All machines share the
 # current directory. operations_test.ts sets the variables with the
 # real programs: KV, BALSA, SIMULATOR and DENO.
 

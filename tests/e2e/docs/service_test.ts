@@ -1,4 +1,4 @@
-/** Runs the program in docs/service.md as three processes. */
+/** Runs the program in docs/getting-started/service.md as three processes. */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { after, before, describe, it } from "node:test";
@@ -23,7 +23,7 @@ async function repeat(
   await until(attempt, { what: goal, limitMs: PATIENCE_MS, everyMs: 50 });
 }
 
-describe("the program in docs/service.md", () => {
+describe("the program in docs/getting-started/service.md", () => {
   let directory = "";
   let ports: readonly number[] = [];
   const running = new Map<number, ChildProcess>();
@@ -83,7 +83,7 @@ describe("the program in docs/service.md", () => {
   }
 
   before(async () => {
-    const text = await Deno.readTextFile("docs/service.md");
+    const text = await Deno.readTextFile("docs/getting-started/service.md");
     const block = /```ts ignore\n(?<code>.*?)```/s.exec(text);
     const code = block?.groups?.["code"];
     assertExists(code);

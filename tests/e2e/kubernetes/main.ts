@@ -1,7 +1,7 @@
 /**
  * The command `deno task kubernetes`. Runs a real API server and controller
  * manager on three members, kills the leader again and again, and reports what
- * the members have cost. `docs/kubernetes.md` describes the checks.
+ * the members have cost. `docs/server/kubernetes.md` describes the checks.
  *
  *     --store balsa|etcd           default: balsa
  *     --runtime deno|bun|node|exe  default: deno

@@ -1,5 +1,5 @@
 /**
- * The assumption of docs/clustering.md: which disks a group can lose without
+ * The assumption of docs/deployment/clustering.md: which disks a group can lose without
  * splitting or stopping for good.
  *
  * @module
