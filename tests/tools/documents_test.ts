@@ -52,18 +52,19 @@ async function leadsSomewhere(
     anchorsOf(await Deno.readTextFile(target)).has(anchor);
 }
 
-describe("README.md", () => {
-  it("contains a copy of examples/counter.ts", async () => {
-    const readme = await Deno.readTextFile("README.md");
-    const block = /```ts ignore\n(?<code>.*?)```/s.exec(readme)?.groups
-      ?.["code"];
+for (const path of ["README.md", "docs/getting-started/quick-start.md"]) {
+  it(`${path} contains a copy of examples/counter.ts`, async () => {
+    const page = await Deno.readTextFile(path);
+    const block = /```ts ignore\n(?<code>.*?)```/s.exec(page)?.groups?.["code"];
     assertExists(block);
     assertEquals(block, await Deno.readTextFile("examples/counter.ts"));
   });
+}
 
+describe("docs/reference/entry-points.md", () => {
   it("lists exactly the exports of the package", async () => {
-    const readme = await Deno.readTextFile("README.md");
-    const named = [...readme.matchAll(/^\| `(@balsa\/raft[^`]*)`/gm)]
+    const page = await Deno.readTextFile("docs/reference/entry-points.md");
+    const named = [...page.matchAll(/^\| `(@balsa\/raft[^`]*)`/gm)]
       .map((match) => match[1] ?? "");
     const { exports } = await readConfig("deno.json");
     const wanted = Object.keys(exports ?? {})
@@ -103,6 +104,7 @@ describe("the documents", () => {
     const runElsewhere = [
       ...[
         "README.md",
+        "docs/getting-started/quick-start.md",
         "docs/guides/multi-raft.md",
         "docs/guides/multi-raft.md",
         "docs/getting-started/service.md",
@@ -114,7 +116,7 @@ describe("the documents", () => {
       const blocks = text.match(/^```(?:ts|js|typescript|javascript) ignore/gm);
       for (const _ of blocks ?? []) ignored.push(path);
     }
-    assertEquals(ignored.sort(), runElsewhere);
+    assertEquals(ignored.sort(), runElsewhere.sort());
   });
 });
 
