@@ -1,4 +1,4 @@
-// A replicated key-value store. `deno task mini` starts its three members:
+// A replicated key-value store. `deno task example:mini_kv` starts three members:
 //
 //   curl -X PUT 127.0.0.1:8031/kv/greeting -d hello
 //   curl 127.0.0.1:8032/kv/greeting
@@ -15,8 +15,8 @@ import * as z from "zod";
 
 const key = z.string().max(256);
 
-// Every member runs the same commands in the same order, so all have the same
-// state. The schemas check the input before it is written to the log.
+// The leader validates the input of a command, runs its handler, and replicates
+// the changes to the other members.
 const newStore = defineMachine({
   state: { values: new Table<string, string>() },
   commands: {

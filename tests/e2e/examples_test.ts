@@ -1,6 +1,6 @@
 /** Runs the example programs. */
 import { describe, it } from "node:test";
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { freePorts } from "../support/ports.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 
@@ -31,6 +31,15 @@ async function runs(
   }
 }
 
+/** Runs a task that must succeed, and returns its output. */
+async function outputOf(...task: readonly string[]): Promise<string> {
+  const { success, stdout, stderr } = await new Deno.Command(Deno.execPath(), {
+    args: ["task", ...task],
+  }).output();
+  assert(success, new TextDecoder().decode(stderr));
+  return new TextDecoder().decode(stdout);
+}
+
 describe("examples/counter.ts", () => {
   it("counts to 42, and to 84 when it runs again", () =>
     runs("examples/counter.ts", ["42\n", "84\n"], (code, ports) =>
@@ -51,6 +60,24 @@ describe("examples/groups.ts", () => {
           "`127.0.0.1:${7010 + server}`",
           `\`127.0.0.1:\${[${ports}][server - 1]}\``,
         ),
+    );
+  });
+});
+
+describe("examples/leader_job.ts", () => {
+  it("fences off the write of a deposed leader", async () => {
+    assertMatch(
+      await outputOf("example:leader_job"),
+      /accepted 120 from term \d+\n.*rejected 100 from term \d+\n.*shows 120\n$/s,
+    );
+  });
+});
+
+describe("examples/simulation.ts", () => {
+  it("passes the correct machine and finds the bug in the other", async () => {
+    assertMatch(
+      await outputOf("example:simulation", "3"),
+      /passes 3 seeds\.\nThe buggy machine fails: .*tickets instead of 10/,
     );
   });
 });

@@ -1,3 +1,4 @@
+/** Runs examples/kv as real processes. */
 import {
   assert,
   assertEquals,

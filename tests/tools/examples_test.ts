@@ -1,0 +1,69 @@
+/** Checks that every example has a row in its index, a task and a test. */
+import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import config from "../../deno.json" with { type: "json" };
+
+/** The test that runs each example as a program. */
+const TESTS: Readonly<Record<string, string>> = {
+  "counter.ts": "tests/e2e/examples_test.ts",
+  "durable_objects": "tests/e2e/edge/group_test.ts",
+  "etcd_copy.ts": "tests/e2e/etcd/clients_test.ts",
+  "groups.ts": "tests/e2e/examples_test.ts",
+  "job_queue": "tests/e2e/job_queue/life_test.ts",
+  "kv": "tests/e2e/kv/process_test.ts",
+  "leader_job.ts": "tests/e2e/examples_test.ts",
+  "mini_kv.ts": "tests/e2e/mini_kv_test.ts",
+  "simulation.ts": "tests/e2e/examples_test.ts",
+  "sqlite": "tests/e2e/sqlite/example_test.ts",
+  "two_servers_and_a_witness": "tests/e2e/edge/witness_test.ts",
+};
+
+// Running an example from this folder leaves its data directory here.
+const examples = readdirSync("examples")
+  .filter((name) => !/^\.|^README\.md$|data$/.test(name))
+  .sort();
+const tasks = new Map(Object.entries(config.tasks));
+
+function taskOf(example: string): string {
+  return example === "kv" ? "kv" : `example:${example.replace(/\.ts$/, "")}`;
+}
+
+describe("every example", () => {
+  it("has a row with its task in examples/README.md", () => {
+    const rows = readFileSync("examples/README.md", "utf8")
+      .matchAll(/^\| \[.*?\]\(([^/)]+).*`deno task ([\w:]+)/gm);
+    assertEquals(
+      [...rows].map(([, example, task]) => [example, task]).sort(),
+      examples.map((example) => [example, taskOf(example)]),
+    );
+  });
+
+  it("has one task that runs it", () => {
+    assertEquals(
+      [...tasks.keys()].filter((it) => /^(?:kv|example:\w+)$/.test(it)).sort(),
+      examples.map(taskOf).sort(),
+    );
+    for (const example of examples) {
+      // The task of a cluster may start each process with a subtask.
+      const name = taskOf(example);
+      const task = tasks.get(`${name}:member`) ?? tasks.get(name);
+      assertStringIncludes(task?.command ?? "", `examples/${example}`);
+    }
+  });
+
+  it("has a test", () => {
+    assertEquals(Object.keys(TESTS), examples);
+    for (const [example, test] of Object.entries(TESTS)) {
+      const path = `examples/${example}`;
+      assert(readFileSync(test, "utf8").includes(path), `${test}: no ${path}`);
+    }
+  });
+
+  it("has a README if it is a folder", () => {
+    const folders = examples.filter((name) => !name.endsWith(".ts"));
+    const hasReadme = (name: string) =>
+      existsSync(`examples/${name}/README.md`);
+    assertEquals(folders.filter(hasReadme), folders);
+  });
+});
