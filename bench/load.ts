@@ -39,7 +39,7 @@ export interface LoadOptions {
   readonly requests?: number | undefined;
   /** Number of this run, below 1000. It makes the keys of each run unique. */
   readonly run: number;
-  /** Process ids of the server, for measuring its processor time. */
+  /** Process ids of the server, for measuring its CPU time. */
   readonly pids: readonly number[];
 }
 
@@ -50,7 +50,7 @@ export interface LoadFigures {
   readonly failures: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
-  /** Processor time of the servers per request. `null` if it is unknown. */
+  /** CPU time of the servers per request. `null` if it is unknown. */
   readonly serverCpuUs: number | null;
 }
 

@@ -57,7 +57,7 @@ export async function startGroup(
   }));
 }
 
-/** Returns how long `work` takes, and the processor time of all threads. */
+/** Returns how long `work` takes, and the CPU time of all threads. */
 export async function timed<T>(
   work: () => Promise<T>,
 ): Promise<{ result: T; ms: number; cpuMs: number }> {

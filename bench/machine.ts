@@ -12,14 +12,14 @@ import type { Runtime } from "./processes.ts";
 import { spread } from "./stats.ts";
 
 /**
- * Returns two lines about processors, memory, kernel, file system and runtime.
+ * Returns two lines about CPUs, memory, kernel, file system and runtime.
  */
 export async function describeMachine(
   runtime: Runtime,
   directory: string,
 ): Promise<string> {
   const cpus = os.cpus();
-  const model = cpus[0]?.model.trim() ?? "unknown processor";
+  const model = cpus[0]?.model.trim() ?? "unknown CPU";
   const gib = Math.round(os.totalmem() / 2 ** 30);
   return [
     `${cpus.length} cores (${model}), ${gib} GiB, ${os.type()} ` +

@@ -17,7 +17,7 @@ import {
   type Table,
 } from "./stats.ts";
 
-/** The result of one measurement. Only Linux provides the processor times. */
+/** The result of one measurement. Only Linux provides the CPU times. */
 interface Round {
   readonly perSecond: number;
   readonly cpuUs: number | null;
@@ -93,7 +93,7 @@ async function measureRound(
   };
 }
 
-/** Returns a function that tells the processor time from now on. */
+/** Returns a function that tells the CPU time from now on. */
 function stopwatch(pids: readonly number[]): () => number | null {
   const before = processorMs(pids);
   return () => {

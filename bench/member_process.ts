@@ -59,7 +59,7 @@ export async function serveMember(
   process.exit(0);
 }
 
-/** Short enough to measure a pause, and too long to cost processor time. */
+/** Short enough to measure a pause, and too long to cost CPU time. */
 const PROBE_MS = 5;
 
 /**

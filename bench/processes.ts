@@ -152,7 +152,7 @@ export class Child {
     });
   }
 
-  /** Process id, for measuring processor time. */
+  /** Process id, for measuring CPU time. */
   get pid(): number {
     return this.#process.pid ?? this.#fail("it has no process id");
   }

@@ -71,9 +71,9 @@ func measure(o options, call func(caller, at int) error) figures {
 		}
 	})
 	time.Sleep(time.Until(start))
-	before := processorUs(o.Pids)
+	before := cpuTimeUs(o.Pids)
 	wait()
-	seconds, used := time.Since(start).Seconds(), processorUs(o.Pids)-before
+	seconds, used := time.Since(start).Seconds(), cpuTimeUs(o.Pids)-before
 	var all []float64
 	for _, own := range took {
 		all = append(all, own...)
@@ -100,8 +100,8 @@ func inParallel(count int, work func(int)) func() {
 	return group.Wait
 }
 
-// processorUs returns the user and system time of the processes.
-func processorUs(pids []int) (sum float64) {
+// cpuTimeUs returns the user and system time of the processes.
+func cpuTimeUs(pids []int) (sum float64) {
 	const tickUs = 10_000
 	for _, pid := range pids {
 		stat := string(must(os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))))
