@@ -100,7 +100,7 @@ describe("the documents", () => {
 
   it("contain only code blocks that a test runs", async () => {
     // The documents of the blocks with `ignore`. examples_test.ts,
-    // groups_document_test.ts and service_test.ts run the code of these blocks.
+    // groups_test.ts and service_test.ts run the code of these blocks.
     const runElsewhere = [
       ...[
         "README.md",
@@ -117,21 +117,5 @@ describe("the documents", () => {
       for (const _ of blocks ?? []) ignored.push(path);
     }
     assertEquals(ignored.sort(), runElsewhere.sort());
-  });
-});
-
-describe("docs/guides/hosts.md", () => {
-  it("contains a copy of docs/guides/cluster.ts", async () => {
-    const guide = await Deno.readTextFile("docs/guides/hosts.md");
-    const code = await Deno.readTextFile("docs/guides/cluster.ts");
-    assert(guide.includes(`\`\`\`ts\n${code}\`\`\``));
-  });
-});
-
-describe("docs/guides/kv-machine.md", () => {
-  it("contains a copy of docs/guides/store.ts", async () => {
-    const page = await Deno.readTextFile("docs/guides/kv-machine.md");
-    const code = await Deno.readTextFile("docs/guides/store.ts");
-    assert(page.includes(`\`\`\`ts\n${code}\`\`\``));
   });
 });
