@@ -1,4 +1,4 @@
-/** Runs the console examples of docs/server/index.md on a cluster of three processes. */
+/** Runs the console examples of docs/server on a cluster of three processes. */
 import { spawnSync } from "node:child_process";
 import process from "node:process";
 import { after, before, describe, it } from "node:test";
@@ -40,7 +40,7 @@ function patternOf(output: string): RegExp {
   return new RegExp(`^${parts.join(".*")}$`, "s");
 }
 
-describe("docs/server/index.md", () => {
+describe("docs/server", () => {
   let cluster: ProcessCluster;
 
   before(async () => {
@@ -73,14 +73,16 @@ describe("docs/server/index.md", () => {
   }
 
   it("shows what the commands print", async () => {
-    const examples = examplesOf(
-      await Deno.readTextFile("docs/server/index.md"),
-    );
-    assert(examples.length > 0);
-    for (const { command, output } of examples) {
+    const read = (page: string) => Deno.readTextFile(`docs/server/${page}.md`);
+    // The other pages need all three members, so the kill comes last.
+    const [start = "", kill = ""] = (await read("index")).split("## Kill");
+    const parts = [start, await read("keys"), await read("http-api"), kill]
+      .map(examplesOf);
+    assert(parts.every((examples) => examples.length > 0));
+    for (const { command, output } of parts.flat()) {
       const pattern = patternOf(output);
       let found = await run(command);
-      // Some commands stop after a time limit. If the machine pauses, such a
+      // Some commands stop after a time limit. If the computer pauses, such a
       // command can stop before it has printed everything. Commands that only
       // read have no side effects, so run them again.
       const isRead = /^curl(?!.* -[Xd] )/.test(command);
