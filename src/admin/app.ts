@@ -89,7 +89,7 @@ function addHostRoutes(app: OpenAPIHono, parts: Parts): void {
   const { guard, operations, settings, view } = parts;
   app.openapi({
     ...route("get", "/livez", guard, "open"),
-    summary: "Succeeds while the process responds",
+    summary: "Succeeds as long as the process is alive",
     request: NO_PARAMETERS,
     responses: returns(z.object({ alive: z.boolean() })),
   }, (c) => c.json({ alive: true }, 200));
@@ -102,7 +102,7 @@ function addHostRoutes(app: OpenAPIHono, parts: Parts): void {
   const plan = restartPlanner(view, settings.timeoutMs);
   app.openapi({
     ...route("get", "/restart-plan", guard, "inspect"),
-    summary: "Says which members may stop now without an interruption",
+    summary: "Reports which members can be stopped now without downtime",
     request: NO_PARAMETERS,
     responses: returns(restartPlanSchema),
   }, async (c) => {
@@ -168,7 +168,8 @@ function addDashboard(app: OpenAPIHono, parts: Parts, use: AppUse): void {
   const dashboard = new Dashboard(view, reporter, { ...settings, hasLinks });
   app.openapi({
     ...route("get", "/", guard, "open"),
-    summary: "Returns the page of the dashboard, which contains no data",
+    summary:
+      "Returns the dashboard page, which needs read access to load its data",
     responses: streams("text/html"),
   }, page);
   app.openapi({
@@ -202,7 +203,7 @@ function addDocument(app: OpenAPIHono, { guard, settings }: Parts): void {
   let document: object | undefined;
   app.openapi({
     ...route("get", "/openapi.json", guard, "open"),
-    summary: "Returns this document",
+    summary: "Returns the OpenAPI document",
     responses: streams("application/json"),
   }, (c) => {
     document ??= describeRoutes(app, `${settings.title}: administration`);

@@ -25,7 +25,7 @@ export function addCatalogRoutes(app: OpenAPIHono, parts: Parts): void {
   const { 200: created, ...errors } = returns(named.extend({ group: z.int() }));
   app.openapi({
     ...route("post", "/groups", guard, "operate"),
-    summary: "Creates a group in the catalog of the program",
+    summary: "Creates a group in the catalog",
     request: { ...NO_PARAMETERS, body: json(body, "The name of the group") },
     responses: { 201: created, ...errors },
   }, async (c) => {
@@ -48,7 +48,8 @@ export function addCatalogRoutes(app: OpenAPIHono, parts: Parts): void {
   });
   app.openapi({
     ...route("delete", "/groups/{name}", guard, "operate"),
-    summary: "Deletes a group of the catalog, and its data",
+    summary:
+      "Deletes a group and its data. Use `force=yes` if it has lost its quorum",
     request: {
       query: z.strictObject({ force: z.enum(["yes", "no"]).optional() }),
       params: z.object({ name: NAME }),

@@ -74,7 +74,8 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
   const { guard, operations, view } = parts;
   app.openapi({
     ...route("get", "/readyz", guard, "open"),
-    summary: "Succeeds if this member has caught up and is not shutting down",
+    summary:
+      "Succeeds if this member has caught up and is not shutting down. `groups=all` checks every group",
     request: {
       query: z.strictObject({ groups: z.enum(["first", "all"]).optional() }),
     },
@@ -91,7 +92,7 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
   }, (c) => c.json(describeStatus(view.get(groupOf(c, view)).status()), 200));
   app.openapi({
     ...route("get", "/explain", guard, "inspect"),
-    summary: "Explains why reads and writes do not succeed",
+    summary: "Explains why reads and writes are failing",
     request: NO_PARAMETERS,
     responses: returns(explanationSchema),
   }, (c) => c.json(explain(parts, groupOf(c, view)), 200));
@@ -107,7 +108,7 @@ function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
   const { guard, operations, view } = parts;
   app.openapi({
     ...route("post", "/members", guard, "operate"),
-    summary: "Changes the members",
+    summary: "Changes the membership",
     request: { ...NO_PARAMETERS, body: json(changeSchema, "The change") },
     responses: returns(changedSchema),
   }, async (c) => {
@@ -120,7 +121,8 @@ function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
   const successor = z.strictObject({ to: z.int().min(1).optional() });
   app.openapi({
     ...route("post", "/leader", guard, "operate"),
-    summary: "Transfers the leadership",
+    summary:
+      "Transfers leadership. Without `to`, the leader chooses its successor",
     request: {
       ...NO_PARAMETERS,
       body: json(
@@ -161,7 +163,8 @@ function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...route("get", "/backup", guard, "operate"),
     responses,
-    summary: "Streams a backup. That of the first group contains all groups",
+    summary:
+      "Streams a backup, by default of all groups. `consistency=stale` works without a quorum",
     request: {
       query: z.strictObject({
         consistency: z.enum(["linearizable", "stale"]).optional(),
@@ -188,7 +191,7 @@ function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...route("get", "/record", guard, "operate"),
     responses,
-    summary: "Returns the latest inputs of this member, for a replay",
+    summary: "Returns this member's latest inputs from the flight recorder",
     request: NO_PARAMETERS,
   }, async (c) => {
     const recording = await view.get(groupOf(c, view)).recording();
@@ -200,7 +203,8 @@ function addClientRoute(app: OpenAPIHono, parts: Parts): void {
   const { guard, settings: { timeoutMs }, view } = parts;
   app.openapi({
     ...route("delete", "/clients/{client}", guard, "operate"),
-    summary: "Refuses all further writes of a client's session",
+    summary:
+      "Closes a client's session, so that its further writes are rejected",
     request: { ...NO_PARAMETERS, params: z.object({ client: z.string() }) },
     responses: returns(z.object({ client: z.string(), cleared: z.boolean() })),
   }, async (c) => {

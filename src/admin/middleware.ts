@@ -66,11 +66,13 @@ export function route<const Method extends string, const Path extends string>(
   path: Path;
   middleware: MiddlewareHandler;
   security: Record<string, string[]>[];
+  "x-access": Access;
 } {
   return {
     method,
     path,
     security: access === "open" ? [] : [{ token: [] }],
+    "x-access": access,
     async middleware(context, next) {
       guard.check(context.req, access);
       if (context.req.method === "POST") await readAsJson(context);

@@ -17,7 +17,7 @@ const METRICS: readonly (readonly [
     "Time when the process started.",
     () => Math.round(performance.timeOrigin) / 1_000,
   ],
-  ["cpu_seconds_total", "Processor time used.", () => {
+  ["cpu_seconds_total", "CPU time used.", () => {
     const { system, user } = process.cpuUsage();
     return (user + system) / 1e6;
   }],

@@ -11,8 +11,8 @@ export type RaftErrorCode =
   // Errors of proposals, reads and membership changes.
   /**
    * Another member is the leader, and this member did not forward the call.
-   * Either this kind of call is never forwarded, or its option `forward` is
-   * `false`. Retry the call on the member that `leader` names.
+   * Either this kind of call is never forwarded, or its `forward` option is
+   * `false`. Retry on the member named in `leader`.
    */
   | "notLeader"
   /** No leader was known before the deadline. Wait, then try again. */
@@ -23,8 +23,8 @@ export type RaftErrorCode =
    */
   | "notMember"
   /**
-   * A leadership transfer is in progress. It takes one election timeout at
-   * most. Try again.
+   * A leadership transfer is in progress. It takes at most one election
+   * timeout. Try again.
    */
   | "transferring"
   /**
@@ -38,11 +38,11 @@ export type RaftErrorCode =
    */
   | "tooLarge"
   /**
-   * Too many calls or too much data are waiting on this member, or the leader
-   * has too much uncommitted data. Send less, and try again later.
+   * This member has too many pending calls or bytes, or the leader has too much
+   * uncommitted data. Back off and retry.
    */
   | "overloaded"
-  /** The state machine refuses a command or query. Correct the input. */
+  /** The state machine rejected a command or query. Correct the input. */
   | "invalidCommand"
   /**
    * The leader runs a release that lacks the command. Nothing has changed. Try
@@ -73,14 +73,15 @@ export type RaftErrorCode =
   | "changePending"
   /**
    * The configuration differs from the one that a membership change expected.
-   * Read the configuration again, then decide. If a member without entries stops
-   * with this code, start it again. A SQLite transaction with `retry: false` fails
-   * with this code if another write came first. It had no effect; run it again.
+   * Read the configuration again before you retry. If a member with an empty
+   * log stops with this code, restart it. A SQLite transaction with `retry:
+   * false` fails with this code if another write came first. It had no effect;
+   * run it again.
    */
   | "conflict"
   /**
-   * A membership change would give an invalid configuration or would change
-   * nothing. Correct the change.
+   * A membership change would produce an invalid configuration or have no
+   * effect. Correct the change.
    */
   | "invalidChange"
   /**
@@ -89,13 +90,13 @@ export type RaftErrorCode =
    */
   | "addressInUse"
   /**
-   * The leader does not hear from a quorum of the new configuration. Repair the
+   * The leader cannot reach a quorum of the new configuration. Repair the
    * members first, or use `force`.
    */
   | "quorumAtRisk"
   /**
    * A membership change names the id of a removed member, or a destroyed member
-   * is started again on its host. An id can never be used again. Use a new one.
+   * is started again on its host. Ids cannot be reused, so choose a new one.
    */
   | "removedMember"
   /**
@@ -131,14 +132,14 @@ export type RaftErrorCode =
    */
   | "removed"
   /**
-   * The group expects another data directory for this member, so the member has
-   * stopped. Restore the old directory, or remove the member and add a member
-   * with a new id.
+   * The group expects a different data directory for this member, so the member
+   * has stopped. Restore the old directory, or remove the member and add a
+   * member with a new id.
    */
   | "replacedDisk"
   /**
-   * The state machine threw an error. Correct the machine, and start the member
-   * again if it has stopped.
+   * The state machine threw an error. Fix the machine, and restart the member
+   * if it has stopped.
    */
   | "machineFailed"
   /**
@@ -149,8 +150,8 @@ export type RaftErrorCode =
   // Storage.
   /**
    * A write to the storage failed, so the content of the disk is uncertain. All
-   * members of the host have stopped. Repair the disk. Then call `stop()` or end
-   * the process, and start the host again.
+   * members of the host have stopped. Repair the disk, call `stop()` or exit
+   * the process, and restart the host.
    */
   | "storageFailed"
   /**
@@ -160,9 +161,9 @@ export type RaftErrorCode =
   | "snapshotFailed"
   /**
    * The state of this member differs from that of the majority, or there is no
-   * majority. The storage remembers this. Check whether the state machine is
-   * deterministic. Then start the member with the option `recovery.recheck`,
-   * or replace it if a majority has outvoted it.
+   * majority. The error persists across restarts. Check whether the state
+   * machine is deterministic. Then start the member with `recovery.recheck`, or
+   * replace it if a majority agrees on a different state.
    */
   | "diverged"
   /**
@@ -172,7 +173,7 @@ export type RaftErrorCode =
    */
   | "corrupt"
   /**
-   * Another process uses the data directory. Stop that process, or choose
+   * Another process is using the data directory. Stop that process, or choose
    * another directory.
    */
   | "locked"
@@ -182,15 +183,15 @@ export type RaftErrorCode =
    */
   | "identityMismatch"
   /**
-   * Another version of the software has written the data or the command. Use a
-   * version that supports it. If the message names a feature, add this name to
-   * the option `features`.
+   * The data or command was written by an incompatible version. Use a version
+   * that supports it. If the message names a feature, add it to the `features`
+   * option.
    */
   | "unsupportedFormat"
   /**
-   * The member no longer has the events that `watch` needs next. Read the current
-   * state together with its index, and watch after that index. From a storage:
-   * a snapshot has replaced the requested entries.
+   * The member no longer has the events that `watch` needs next. Read the
+   * current state together with its index, and watch after that index. When a
+   * storage throws this code, a snapshot has replaced the requested entries.
    */
   | "compacted"
   /**
@@ -211,7 +212,7 @@ export type RaftErrorCode =
    */
   | "frameTooLarge"
   /**
-   * The other host refuses the connection. The message contains the reason.
+   * The other host refused the connection for the reason given in the message.
    * Correct the address, deployment, secret or version.
    */
   | "handshakeRefused"

@@ -29,9 +29,9 @@ export interface CoreConfig {
    */
   readonly preVote: boolean;
   /**
-   * `true`: a leader steps down if it does not hear from a quorum for an
-   * election timeout. A follower ignores candidates while it is in contact with
-   * its leader (thesis §4.2.3).
+   * Whether a leader steps down if it does not hear from a quorum for an
+   * election timeout. If set, a follower also ignores candidates while it is in
+   * contact with its leader (thesis §4.2.3).
    *
    * @default {true}
    */
@@ -72,8 +72,8 @@ export interface CoreConfig {
    */
   readonly maxEntryBytes: number;
   /**
-   * Maximum bytes of committed entries in one Ready. A single entry may be
-   * larger.
+   * Maximum bytes of committed entries that are applied in one batch. A single
+   * entry may be larger.
    *
    * @default {4 MiB}
    */
@@ -142,8 +142,8 @@ export interface CoreConfig {
    */
   readonly priority: number;
   /**
-   * Ticks for which a member of higher priority must be able to lead before the
-   * leader transfers leadership to it.
+   * How many ticks a member of higher priority must stay eligible before
+   * leadership is transferred to it.
    *
    * @default {40}
    */

@@ -52,10 +52,9 @@ export interface RaftHostOptions {
    */
   readonly transport: Transport;
   /**
-   * Receives the log messages of this host and its members: `console`, a logger
-   * of pino, winston or LogTape, or any other {@linkcode Logger}. `false` turns
-   * the messages off. At most 20 lines of one kind are logged in 10 seconds, and
-   * control characters are escaped.
+   * Where log messages go: `console`, a pino, winston or LogTape logger, or any
+   * other {@linkcode Logger}. `false` turns the messages off. At most 20 lines
+   * of one kind are logged in 10 seconds, and control characters are escaped.
    *
    * By default, warnings and errors go to standard error, or to the console if the
    * runtime has no standard error. If its reader is too slow, the host drops lines
@@ -63,17 +62,17 @@ export interface RaftHostOptions {
    */
   readonly log?: Logger | false | undefined;
   /**
-   * Receives measurements of this host, for example a `RaftMetrics` of
+   * A collector for this host's metrics, such as `RaftMetrics` from
    * `@balsa/raft/metrics`.
    *
    * @default {none}
    */
   readonly metrics?: HostMetrics | undefined;
   /**
-   * Names of new features of a state machine without `fork`, such as a new
-   * command. Machines from `defineMachine` do not need them. When the
-   * hosts of all members except witnesses have a name in this list, the group
-   * activates the feature: the name appears in `features` of
+   * Names of the features, such as new commands, that this release adds to a
+   * state machine without `fork`. Machines from `defineMachine` do not need
+   * them. When the hosts of all members except witnesses have a name in this
+   * list, the group activates the feature: the name appears in `features` of
    * {@linkcode GroupStatus} on every member. Use the new command only if its
    * name is there.
    *
@@ -254,8 +253,9 @@ export interface GroupOptions<C, R, Q, A, E = C> {
    */
   readonly join?: boolean | undefined;
   /**
-   * Ends the wait of a host that has neither data nor an `id`. The start then
-   * rejects with the signal's reason. It has no effect on a running member.
+   * Aborts the start while a new member without an `id` waits to bootstrap or
+   * join. The start then rejects with the signal's reason. It has no effect on
+   * a running member.
    */
   readonly signal?: AbortSignal | undefined;
   /**
@@ -280,28 +280,26 @@ export interface GroupOptions<C, R, Q, A, E = C> {
      */
     readonly maxEntryBytes?: number | undefined;
     /**
-     * Largest number of proposals that can wait for their results at the same
-     * time.
+     * Maximum number of pending proposals.
      *
      * @default {65_536}
      */
     readonly maxPendingCount?: number | undefined;
     /**
-     * Largest total size in bytes of the commands that can wait at the same
-     * time.
+     * Maximum total size of the pending commands in bytes.
      *
-     * @default {33_554_432}
+     * @default {32 MiB}
      */
     readonly maxPendingBytes?: number | undefined;
     /**
-     * Largest number of reads that can wait at the same time.
+     * Maximum number of pending reads.
      *
      * @default {65_536}
      */
     readonly maxPendingReads?: number | undefined;
     /**
-     * Largest number of entries in the history of the change feed. It determines
-     * how far a reader of `watch` can fall behind, and from how far back it can
+     * Maximum number of entries that the change feed retains. It determines how
+     * far a reader of `watch` can fall behind, and from how far back it can
      * resume. Only entries with events count. With 0, the member keeps no
      * history, and only a reader that never falls behind gets all events.
      *
@@ -309,14 +307,14 @@ export interface GroupOptions<C, R, Q, A, E = C> {
      */
     readonly maxFeedEntries?: number | undefined;
     /**
-     * Largest total size in bytes of the entries in the history of the change
-     * feed, from 0 to 1 GiB. The history is in memory, and grows as needed.
+     * Maximum number of bytes that the change feed retains, from 0 to 1 GiB.
+     * The history is in memory, and grows as needed.
      *
      * While a reader has not yet received them, the history may exceed both
      * limits by the entries that the member has applied in one go. So a single
      * large entry or batch causes no gap.
      *
-     * @default {4_194_304}
+     * @default {4 MiB}
      */
     readonly maxFeedBytes?: number | undefined;
   } | undefined;
@@ -336,16 +334,16 @@ export interface GroupOptions<C, R, Q, A, E = C> {
     readonly entries?: number | undefined;
     /**
      * The member also takes a snapshot when the entries applied since the last
-     * snapshot have this total size in bytes.
+     * snapshot reach this total size in bytes.
      *
-     * @default {67_108_864}
+     * @default {64 MiB}
      */
     readonly bytes?: number | undefined;
     /**
-     * Maximum number of entries that stay in the log after a snapshot, although
-     * the snapshot contains them; 0 or more. A follower that lacks only these
-     * entries needs no snapshot. Their total size is at most `bytes` or
-     * the size of the snapshot, whichever is larger.
+     * Maximum number of entries that compaction keeps for slow followers, 0 or
+     * more. A follower that lacks only these entries needs no snapshot. Their
+     * total size is at most `bytes` or the size of the snapshot, whichever is
+     * larger.
      *
      * @default {10_000}
      */
@@ -364,18 +362,18 @@ export interface GroupOptions<C, R, Q, A, E = C> {
   readonly tuning?:
     | CoreOptions & {
       /**
-       * Lets the leader answer reads of consistency `lease` without asking the
-       * followers, as long as no other member can have become leader (thesis
-       * §6.4.1). All members of a group must use the same value. Requires
-       * `checkQuorum`. With leases, a fast failover has to wait until the old
-       * leader's lease has expired.
+       * Lets the leader answer `lease` reads without asking the followers, as
+       * long as no other member can have become leader (thesis §6.4.1). All
+       * members of a group must use the same value. Requires `checkQuorum`.
+       * With leases, a fast failover has to wait until the old leader's lease
+       * has expired.
        *
        * @default {false}
        */
       readonly leaseReads?: boolean | undefined;
       /**
        * The members compare their states this many milliseconds after a write,
-       * if the machine has the method `checksum`. A member whose state differs
+       * if the machine has a `checksum` method. A member whose state differs
        * from that of the majority stops with `diverged`. If all voters have
        * reported and there is no majority, they all stop. A state from another
        * member's snapshot counts as a separate vote only after a comparison has
@@ -404,7 +402,7 @@ export interface GroupOptions<C, R, Q, A, E = C> {
      * the machine returns no checksum, nothing can confirm the state, and calls
      * reject with `diverged`.
      *
-     * @default {0, which names no verdict}
+     * @default {0}
      */
     readonly recheck?: number | undefined;
   } | undefined;

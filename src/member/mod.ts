@@ -93,14 +93,14 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
    */
   readonly secret?: TcpTransportOptions["secret"];
   /**
-   * Options of the connections to the other members. Set `listen` if they reach
-   * this member at another address, for example in a container.
+   * Options for the connections to the other members. Set `listen` if they
+   * reach this member at another address, for example in a container.
    */
   readonly tcp?: Omit<TcpTransportOptions, "secret"> | undefined;
   /**
-   * Serves the dashboard, the health checks, the metrics and the other routes of
-   * `@balsa/raft/admin` over HTTP, from before the member has its id until it is
-   * stopped. If your program has its own server, mount `adminApp` there instead.
+   * Serves the dashboard, health checks, metrics and admin API over HTTP. The
+   * server runs from before the member has its id until the member stops. If
+   * your program has its own server, mount `adminApp` there instead.
    */
   readonly admin?: AdminServerOptions | undefined;
   /** Storage to use instead of the write-ahead log in `directory`. */
@@ -111,10 +111,10 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
   readonly recovery?:
     | MemberOptions<C, R, Q, A, E>["recovery"] & {
       /**
-       * Creates the data of this member from a backup, as the command `balsa
-       * restore` does. This happens only if `directory` is missing or empty.
-       * Otherwise, the member continues from its data and ignores the backup.
-       * So you can use the same options for every start.
+       * Restores this member's data from a backup, like `balsa restore`. This
+       * happens only if `directory` is missing or empty. Otherwise, the member
+       * continues from its data and ignores the backup. So you can use the same
+       * options for every start.
        *
        * The backup becomes a new cluster with the name `deployment`, which must
        * differ from the old name. Start all of its `members` with the same
@@ -123,10 +123,10 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
        */
       readonly restore?: RestoreAtStart | undefined;
       /**
-       * Creates a new cluster from the data of one member, after a quorum was
-       * lost forever. **Acknowledged writes can be lost.** Read the section
-       * "Lost quorum" of `docs/runbooks/index.md` first, and use this option for
-       * one member only.
+       * Creates a new cluster from one member's data after quorum is
+       * permanently lost, which **can lose acknowledged writes**. Read the
+       * section "Lost quorum" of `docs/runbooks/index.md` first, and use this
+       * option for one member only.
        *
        * `id` and `deployment` must be new. The old directory is renamed and
        * kept. The start fails if another process uses it.

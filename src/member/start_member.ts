@@ -44,7 +44,10 @@ export interface MemberOptions<C, R, Q, A, E = C>
       GroupOptions<C, R, Q, A, E>,
       "group" | "recovery" | "tuning"
     > {
-  /** Number of the group. It is the same on all its members. @default {1} */
+  /**
+   * Number of the group, which is the same on all its members.
+   * @default {1}
+   */
   readonly group?: number | undefined;
   /**
    * Name of the deployment. Members of other deployments are refused.

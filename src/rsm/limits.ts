@@ -30,10 +30,11 @@ export interface SessionLimitOptions {
    */
   readonly maxClients?: number | undefined;
   /**
-   * Maximum number of retired clients, at least 0. The group stores the highest
-   * sequence number of each, which takes about 200 bytes. Beyond this limit it
-   * forgets the client that retired first. It then refuses every command that
-   * could be a retry by this client, see `docs/guides/sessions.md`.
+   * Maximum number of retired clients, whose results have been dropped; at
+   * least 0. The group stores the highest sequence number of each, which takes
+   * about 200 bytes. Beyond this limit it forgets the client that retired
+   * first. It then refuses every command that could be a retry by this client,
+   * see `docs/guides/sessions.md`.
    *
    * The limit applies twice: to the clients that choose their sequences and
    * pass no `afterIndex`, and to all others.
@@ -65,7 +66,7 @@ export interface SessionLimitOptions {
    * If a command is retried and its result is not stored, the group refuses
    * the command. New commands of the client are still applied.
    *
-   * @default {67_108_864}
+   * @default {64 MiB}
    */
   readonly maxResultBytes?: number | undefined;
 }

@@ -164,7 +164,7 @@ const SECTIONS: Program["sections"] = {
     },
     put: {
       takes: "KEY VALUE",
-      help: "set a key; the value - reads standard input",
+      help: "set a key; a VALUE of '-' reads standard input",
       flags: [
         {
           name: "lease",
@@ -235,7 +235,7 @@ ${ESCAPES}`,
     },
     watch: {
       takes: "[PREFIX]",
-      help: "print each change of a key when it happens",
+      help: "print changes to keys as they happen",
       flags: [
         { name: "key", value: "KEY", help: "watch only this key" },
         { name: "lock", value: "NAME", help: "watch who holds this lock" },
@@ -256,7 +256,7 @@ ${ESCAPES}`,
   "Leases and locks": {
     "lease grant": {
       takes: "[TIME]",
-      help: "create a lease: its keys disappear when it ends",
+      help: "create a lease, whose keys are deleted when it expires",
       flags: [TTL, ...USUAL],
       examples: ["30s"],
       run: withClient(grantLease),

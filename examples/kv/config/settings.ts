@@ -15,34 +15,34 @@ export const CLUSTER_SIZE = 3;
 /** Files with certificates, tokens and secrets. */
 export const CREDENTIAL_FILES = z.object({
   "token-file": form.file.optional().describe(
-    "file with the token that clients must send; must be equal on all members",
+    "file with the token that clients must send; must be the same on all members",
   ),
   "admin-token-file": form.file.optional().describe(
-    "file with the token that operators must send; must be equal on all members",
+    "file with the token that operators must send; must be the same on all members",
   ),
   "http-tls-cert": form.file.optional().describe(
-    "certificate for clients, in PEM; turns on HTTPS",
+    "certificate presented to clients, in PEM; enables HTTPS",
   ),
   "http-tls-key": form.file.optional().describe(
     "private key of --http-tls-cert, in PEM",
   ),
   "client-ca": form.file.optional().describe(
-    "authorities of client certificates, in PEM; the ports for HTTP and etcd then demand one",
+    "CA for client certificates, in PEM; makes them mandatory on the HTTP and etcd ports",
   ),
   "ca": form.file.optional().describe(
-    "authorities of the members' --http-tls-cert and wss:// URLs, in PEM (--tls-ca, or those of the system)",
+    "CA that verifies the members' --http-tls-cert and wss:// URLs, in PEM (--tls-ca, or the system's CAs)",
   ),
   "secret-file": form.file.optional().describe(
-    "file with the secret of the members, at least 32 bytes; must be equal on all members",
+    "file with the members' shared secret, at least 32 bytes; must be the same on all members",
   ),
   "tls-cert": form.file.optional().describe(
-    "certificate of this member for other members, in PEM; turns on TLS between members",
+    "certificate presented to other members, in PEM; enables TLS between members",
   ),
   "tls-key": form.file.optional().describe(
     "private key of --tls-cert, in PEM",
   ),
   "tls-ca": form.file.optional().describe(
-    "authorities of the members' --tls-cert, in PEM",
+    "CA that verifies the members' --tls-cert, in PEM",
   ),
 });
 
@@ -55,40 +55,40 @@ export const SHARED = z.object({
     "how long a request waits for a leader and a quorum (5s, or three times --election-timeout)",
   ),
   "election-timeout": form.time("100ms", "5s").prefault("500ms").describe(
-    "shortest time without a leader after which a member starts an election",
+    "minimum time without a leader before a member starts an election",
   ),
   "deployment": form.name.default("kv").describe(
     "name of the cluster; members of other clusters are refused",
   ),
   "lease-reads": form.onOff().describe(
-    "serve lease reads without a message round; must be equal on all members",
+    "serve lease reads without contacting the followers; must be the same on all members",
   ),
   "snapshot-entries": form.count(1).default(100_000).describe(
     "number of entries between snapshots",
   ),
   "snapshot-trailing": form.count(0).default(10_000).describe(
-    "entries to keep below a snapshot for slow followers",
+    "log entries to keep after a snapshot for slow followers",
   ),
   ...CREDENTIAL_FILES.shape,
   "history": form.history.default(10_000).describe(
-    "changes to keep for watches and reads of the past; manual needs --etcd, and keeps all changes of group 1 until a client of etcd compacts; the value of the leader counts",
+    "changes to keep for watches and historical reads; manual needs --etcd, and keeps all changes of group 1 until an etcd client compacts them; the leader's setting applies",
   ),
   "history-bytes": form.bytes("1MiB").prefault("256MiB").describe(
-    "limit for the size of the old values in --history; above it, a group keeps fewer changes; the value of the leader counts",
+    "maximum total size of the old values in --history; the leader's setting applies",
   ),
   "max-store-bytes": form.bytes("1MiB").prefault("2GiB").describe(
-    "memory for keys and values at which a group refuses new data; must be equal on all members",
+    "memory quota for the keys and values of each group; must be the same on all members",
   ),
   "etcd-max-request-bytes": form.bytes("1KiB", "10MiB").prefault("1.5MiB")
-    .describe("largest request from a client of etcd"),
+    .describe("largest request from an etcd client"),
   "etcd-progress-ms": form.time("100ms", "1440m").prefault("5s").describe(
-    "time between progress notifications for idle watches of etcd clients",
+    "time between progress notifications for idle etcd watches",
   ),
   "log-format": form.choice("text", "json").default("text").describe(
-    "form of the log lines on standard error",
+    "format of the log lines on standard error",
   ),
   "log-level": form.choice(...LOG_LEVELS).default("info").describe(
-    "write only log lines of this level or a more important one",
+    "minimum severity to log",
   ),
   "segment-bytes": form.bytes("4KiB", "1GiB").prefault("64MiB").describe(
     "size of a log segment",
@@ -104,7 +104,7 @@ export const SERVE = z.object({
     "address at which other members reach this member (with --id, its address in --members)",
   ),
   "members": form.members.optional().describe(
-    "Raft addresses of the members, with ids only for --id; a server without data bootstraps a cluster with them, joins theirs, or replaces its old member",
+    "Raft addresses of the members, with ids if you use --id; a server without data contacts them to bootstrap or join the cluster",
   ),
   "expect": form.count(1, form.MAX_MEMBERS).optional().describe(
     "number of servers that bootstrap a cluster, if --members is one DNS name for all of them",
@@ -116,7 +116,7 @@ export const SERVE = z.object({
     "address for clients; port 0 selects a free port (127.0.0.1:8001, or 8000 + --id)",
   ),
   "etcd": form.hostPort.optional().describe(
-    "address for clients of etcd; port 0 selects a free port (none)",
+    "address for etcd clients; port 0 selects a free port (none)",
   ),
   "etcd-advertise": form.reachableAddress.optional().describe(
     "address of this member in `etcdctl member list` (host of --advertise, port of --etcd)",
@@ -140,10 +140,10 @@ export const SERVE = z.object({
     "never bootstrap a cluster; with --id, wait until an operator adds this member with `kv add`",
   ),
   "moved": form.onOff().describe(
-    "use the new addresses in --raft and --members after this member, or all members, moved",
+    "use the new addresses in --raft and --members after moving this member or the whole cluster",
   ),
   "recheck": form.groupIndexes.optional().describe(
-    "start a member that stopped with `diverged` at this index of this group (INDEX alone: group 1); it serves when a new comparison confirms its state",
+    "start a member that stopped with `diverged` at this index of this group (INDEX alone: group 1); it serves requests once a new comparison confirms its state",
   ),
   ...SHARED.shape,
   "autopilot": form.count(3).optional().describe(
@@ -173,7 +173,7 @@ export const CLUSTER = z.object({
     "HTTP port of member 1; members 2 and 3 use the next ports",
   ),
   "etcd-port": form.firstPort(CLUSTER_SIZE).optional().describe(
-    "port of member 1 for clients of etcd; members 2 and 3 use the next ports (--http-port plus 100)",
+    "port of member 1 for etcd clients; members 2 and 3 use the next ports (--http-port plus 100)",
   ),
   "raft-port": form.firstPort(CLUSTER_SIZE).optional().describe(
     "Raft port of member 1; members 2 and 3 use the next ports (9001)",

@@ -23,14 +23,13 @@ export class CallMetrics {
   readonly #registry = new Registry();
   readonly #calls = new Counter({
     name: "balsa_kv_etcd_calls_total",
-    help: "Calls and streams of etcd clients that have ended.",
+    help: "Completed etcd calls and streams.",
     labelNames: ["method", "code"],
     registers: [this.#registry],
   });
   readonly #durations = new Histogram({
     name: "balsa_kv_etcd_call_duration_seconds",
-    help:
-      "Time until the response. Streams and calls that wait for a lock are not included.",
+    help: "Call latency, excluding streams and calls that wait for a lock.",
     labelNames: ["method"],
     buckets: BUCKETS,
     registers: [this.#registry],
@@ -45,7 +44,7 @@ export class CallMetrics {
     this.#methods = methods;
     new Gauge({
       name: "balsa_kv_etcd_watches",
-      help: "Open watches of etcd clients.",
+      help: "Open etcd watches.",
       registers: [this.#registry],
       collect() {
         this.set(countWatches());

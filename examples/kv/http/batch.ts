@@ -62,7 +62,7 @@ export const batches = new Routes(withStore, withoutTags);
 batches.define({
   method: "post",
   path: "/batch",
-  summary: "Runs many reads or many writes for `KvClient`",
+  summary: "Runs a CBOR batch of reads or writes for `KvClient`",
   limits: { maxBytes: MAX_BATCH_BYTES },
   request: {
     query: readQuery.omit({ forward: true }),

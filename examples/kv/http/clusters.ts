@@ -84,7 +84,7 @@ clusterKeys.define({
 clusterKeys.define({
   method: "put",
   path: "/cluster/{id}",
-  summary: "Writes a text",
+  summary: "Writes a text value",
   request: {
     params,
     query: z.strictObject({

@@ -54,7 +54,7 @@ export const keys: Routes = new Routes(withStore);
 keys.define({
   method: "get",
   path: "/kv",
-  summary: "Lists keys in the order of their bytes",
+  summary: "Lists keys in byte order",
   request: {
     query: readQuery.extend({
       prefix: prefix.optional(),

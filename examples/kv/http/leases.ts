@@ -99,7 +99,7 @@ leases.define({
 leases.define({
   method: "post",
   path: "/leases/{id}/keepalive",
-  summary: "Gives a lease its full time again",
+  summary: "Renews a lease",
   request: {
     params,
     query: writeQuery,
@@ -117,7 +117,7 @@ leases.define({
 leases.define({
   method: "delete",
   path: "/leases/{id}",
-  summary: "Ends a lease, and deletes its keys",
+  summary: "Revokes a lease and deletes its keys",
   request: { params, query: writeQuery, headers: writeHeaders },
   responses: returns(
     z.object({ revision: z.int(), deleted: keys, deletedBase64: binaryKeys }),

@@ -42,7 +42,7 @@ export const locks = new Routes(withStore, withoutTags);
 locks.define({
   method: "get",
   path: "/locks",
-  summary: "Lists the locks that have a holder",
+  summary: "Lists the locks that are currently held",
   request: {
     query: readQuery.extend({
       after: name.optional().describe("The `next` of the previous page"),
@@ -86,7 +86,7 @@ locks.define({
   method: "post",
   path: "/locks/{name}",
   pattern: NAME,
-  summary: "Takes a lock, and waits for it for up to `waitMs`",
+  summary: "Acquires a lock, waiting up to `waitMs`",
   request: {
     params,
     query: writeQuery,
@@ -128,7 +128,7 @@ locks.define({
   method: "post",
   path: "/locks/{name}/keepalive",
   pattern: ".+",
-  summary: "Gives the holder of a lock its full time again",
+  summary: "Renews a lock",
   request: {
     params,
     query: writeQuery,

@@ -55,7 +55,7 @@ export class Metrics {
     const responses = [...this.#responses.values(), this.#others];
     new Counter({
       name: "balsa_kv_http_requests_total",
-      help: "Responses to HTTP requests, without health checks.",
+      help: "HTTP responses, excluding health checks.",
       labelNames: ["method", "status"],
       registers,
       collect() {
@@ -69,14 +69,13 @@ export class Metrics {
     });
     this.#errors = new Counter({
       name: "balsa_kv_http_errors_total",
-      help: "Error responses to HTTP requests, without health checks.",
+      help: "HTTP error responses, excluding health checks.",
       labelNames: ["code"],
       registers,
     });
     this.#durations = new Histogram({
       name: "balsa_kv_http_request_duration_seconds",
-      help:
-        "Time until the response. Requests that wait for a lock are not included.",
+      help: "Request latency, excluding requests that wait for a lock.",
       labelNames: ["method"],
       buckets: BUCKETS,
       registers,

@@ -29,7 +29,7 @@ export const transactions = new Routes(withStore, withoutTags);
 transactions.define({
   method: "post",
   path: "/txn",
-  summary: "Checks conditions, and reads and writes several keys in one step",
+  summary: "Runs an atomic transaction",
   // Enough for four values of the maximum length. The member does no other work
   // while it parses the JSON.
   limits: { maxBytes: 6 << 20 },

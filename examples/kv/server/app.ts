@@ -127,17 +127,17 @@ export class KvApp {
     this.metrics.add({
       name: "balsa_kv_watches",
       type: "gauge",
-      help: "Clients that watch for changes.",
+      help: "Clients watching for changes.",
       read: () => watches.count,
     }, {
       name: "balsa_kv_lock_waiters",
       type: "gauge",
-      help: "Clients that wait for a lock.",
+      help: "Clients waiting for a lock.",
       read: () => watches.lockCount,
     }, {
       name: "balsa_kv_store_bytes",
       type: "gauge",
-      help: "Memory for the keys and values of the largest group.",
+      help: "Memory used by the keys and values of the largest group.",
       read: () => most("bytes"),
     }, {
       name: "balsa_kv_store_limit_bytes",
@@ -229,7 +229,7 @@ export class KvApp {
       own.define({
         method: "get",
         path,
-        summary: "Succeeds while the process responds",
+        summary: "Succeeds as long as the process is alive",
         security: [],
         responses: returns(z.object({ alive: z.boolean() })),
       }, (c) => c.json({ alive: true }, 200));
@@ -246,14 +246,14 @@ export class KvApp {
     own.define({
       method: "get",
       path: ETCD_PATH,
-      summary: "Returns the URL of this member for clients of etcd",
+      summary: "Returns this member's URL for etcd clients",
       responses: returns(z.object({ url: z.string().nullable() })),
     }, (c) => c.json({ url: this.etcdUrl }, 200));
     let document: object | undefined;
     own.define({
       method: "get",
       path: "/openapi.json",
-      summary: "Returns this document",
+      summary: "Returns the OpenAPI document",
       security: [],
       responses: streams("application/json"),
     }, (c) => {

@@ -178,7 +178,7 @@ export async function serve(
   }, {
     name: "balsa_kv_http_connections",
     type: "gauge",
-    help: "Connections of clients.",
+    help: "Open client connections.",
     read: () => connections.open,
   }, {
     name: "balsa_kv_http_connections_closed_for_room_total",

@@ -44,7 +44,7 @@ export const TLS_FILES: readonly FlagSpec[] = [{
   name: "ca",
   value: "FILE",
   help:
-    "certificates of the authorities to trust for https://, in PEM (BALSA_CA, or those of the system)",
+    "CA certificates to trust for https://, in PEM (BALSA_CA, or the system's CAs)",
 }, {
   name: "cert",
   value: "FILE",
@@ -56,7 +56,7 @@ export const TLS_FILES: readonly FlagSpec[] = [{
 }];
 export const JSON_FORM: FlagSpec = {
   name: "json",
-  help: "print JSON, for programs",
+  help: "print the result as JSON",
 };
 export const GROUP: FlagSpec = {
   name: "group",
@@ -76,12 +76,12 @@ export const WAIT: FlagSpec = {
 const EXPECT: FlagSpec = {
   name: "expect",
   value: "VERSION",
-  help: "fail if the list of members has another version",
+  help: "fail unless the configuration has this version",
 };
 const DEPLOYMENT: FlagSpec = {
   name: "deployment",
   value: "NAME",
-  help: "name of the new cluster, which no cluster has had before",
+  help: "name of the new cluster, which must never have been used",
 };
 const SKIP_REVISIONS: FlagSpec = {
   name: "skip-revisions",
@@ -151,7 +151,7 @@ function stateCommands(
     },
     ready: {
       takes: "",
-      help: "exit with 0 if a member is ready, else with 1",
+      help: "exit with 0 if a member is ready, and with 1 otherwise",
       flags: [
         { ...WAIT, help: "how long to wait until a member is ready (0)" },
         JSON_FORM,
@@ -178,7 +178,7 @@ function stateCommands(
     },
     record: {
       takes: "FILE",
-      help: "write the latest inputs of a member, to replay them",
+      help: "save a member's latest inputs for replay",
       flags: ofGroup,
       examples: ["fault.recording --endpoint 127.0.0.1:8002"],
       run: tool("record"),
@@ -191,14 +191,14 @@ function memberCommands(ofGroup: readonly FlagSpec[]): Commands {
   return {
     members: {
       takes: "",
-      help: "print the members and the version of their list",
+      help: "print the members and the configuration version",
       flags: ofGroup,
       examples: ["", "--json"],
       run: listMembers,
     },
     add: {
       takes: "[ID=]HOST:PORT…",
-      help: "add members, or let a removed address return",
+      help: "add members, or readmit an address that was removed",
       flags: [
         {
           name: "role",
@@ -209,9 +209,9 @@ function memberCommands(ofGroup: readonly FlagSpec[]): Commands {
       ],
       examples: ["10.0.0.4:9001", "4=10.0.0.4:9001 --role learner"],
       notes:
-        `Without an ID, the group chooses one. The host at the address then joins by itself
-and becomes a voter when it has caught up. With an ID, the host must have been
-started with this id, as a member that joins.`,
+        `If you omit the ID, the group chooses one. The server then joins automatically
+and becomes a voter once it has caught up. If you give an ID, first start the
+server with that ID and the join option.`,
       run: addMembers,
     },
     move: {
@@ -256,7 +256,7 @@ function restartCommands(
   return {
     transfer: {
       takes: "[MEMBER]",
-      help: "transfer the leadership to this or another member",
+      help: "transfer leadership, optionally to a given member",
       flags: ofGroup,
       examples: ["", "2"],
       notes: MEMBER_NOTE,
@@ -295,7 +295,7 @@ function groupCommands(flags: readonly FlagSpec[]): Commands {
       flags: [{
         name: "force",
         help:
-          "the group has lost its quorum, and all removed servers are shut down",
+          "delete a group that has lost its quorum; shut down all removed servers first",
       }, ...flags],
       examples: ["7", "7 --force"],
       run: deleteGroup,
@@ -310,7 +310,7 @@ function dataCommands(
   return {
     snapshot: {
       takes: "",
-      help: "store a snapshot on one member, and shorten its log",
+      help: "take a snapshot on one member and compact its log",
       flags: ofGroup,
       examples: ["", "--endpoint 127.0.0.1:8002"],
       run: takeSnapshot,
@@ -337,7 +337,7 @@ function dataCommands(
     restore: RESTORE,
     "clear-client": {
       takes: "CLIENT",
-      help: "refuse all further writes of one client",
+      help: "reject all further writes from one client",
       flags: ofGroup,
       examples: ["till-4"],
       notes: "CLIENT is the name of the client's session.",
@@ -361,12 +361,12 @@ const RESTORE: Command = {
     {
       name: "address",
       value: "HOST:PORT",
-      help: "Raft address of this member (that of --id in --members)",
+      help: "Raft address of this member (looked up in --members by --id)",
     },
     {
       name: "id",
       value: "N",
-      help: "id of this member (that of --address in --members)",
+      help: "id of this member (looked up in --members by --address)",
     },
     AS_GROUP,
     {
@@ -435,7 +435,7 @@ const DIRECTORY_COMMANDS: Commands = {
       {
         name: "id",
         value: "N",
-        help: "new id of the member, which no member has had before",
+        help: "new id of the member, which must never have been used",
       },
       DEPLOYMENT,
       {

@@ -79,16 +79,14 @@ const STATES = ["probe", "replicate", "snapshot"] as const;
 
 /** The counters and their descriptions. */
 const COUNTERS = {
-  failed_calls_total:
-    "Writes and reads that have failed, by error code. Combined writes count once.",
-  refused_total:
-    "Connections that were refused, and messages that were ignored.",
-  elections_total: "Elections that members of this host have started.",
-  leader_changes_total: "New leaders that members of this host have noticed.",
+  failed_calls_total: "Failed reads and writes. A batch of writes counts once.",
+  refused_total: "Refused connections and ignored messages.",
+  elections_total: "Elections started by members on this host.",
+  leader_changes_total: "Leader changes seen by members on this host.",
   snapshots_total: "Snapshots that were taken, or installed from a leader.",
   snapshot_problems_total: "Snapshots that could not be taken, stored or read.",
   snapshot_transfer_bytes_total:
-    "Bytes of snapshots sent or received. A continued transfer may count again.",
+    "Snapshot bytes sent or received. A resumed transfer may count some bytes twice.",
   stopped_total: "Members of this host that have stopped, by error code.",
 } as const;
 
@@ -119,7 +117,11 @@ type Gauge = readonly [
 ];
 
 const GAUGES: readonly Gauge[] = [
-  ["role", "1 for the member's role.", ({ role }) => oneOf({ role }, ROLES)],
+  [
+    "role",
+    "1 for the member's current role, otherwise 0.",
+    ({ role }) => oneOf({ role }, ROLES),
+  ],
   ["term", "Current term.", ({ term }) => term],
   [
     "leader_id",
@@ -138,7 +140,7 @@ const GAUGES: readonly Gauge[] = [
   ],
   [
     "pending_calls",
-    "Calls that wait for their results.",
+    "Calls waiting for a result.",
     (_, { pendingCount }) => pendingCount,
   ],
   ["first_index", "First entry in the log.", ({ firstIndex }) => firstIndex],
@@ -208,7 +210,7 @@ const GAUGES: readonly Gauge[] = [
   ],
   [
     "member_state",
-    "On a leader: 1 for the state of the replication to the other member.",
+    "On a leader: 1 for the other member's current replication state.",
     (status) =>
       status.members.flatMap(({ id: member, state }) =>
         state === null || member === status.id
@@ -259,8 +261,8 @@ interface TrackedGroup {
  * `metrics`, and return {@linkcode text} to Prometheus. Each host needs its own
  * object.
  *
- * `docs/deployment/monitoring.md` lists all metrics. Only the 100 groups with the lowest
- * numbers have time series of their own.
+ * `docs/reference/metrics.md` lists all metrics. Only the 100 groups with the
+ * lowest numbers have time series of their own.
  */
 export class RaftMetrics implements HostMetrics {
   readonly #tracer: WriteTracer | undefined;
@@ -450,7 +452,7 @@ export class RaftMetrics implements HostMetrics {
     text.begin(
       "balsa_raft_write_stage_seconds",
       "histogram",
-      "Duration of each stage of a write on the leader. Only some writes are measured.",
+      "Duration of each stage of a sampled write on the leader.",
     );
     for (const [stage, histogram] of Object.entries(this.#stages)) {
       histogram.write(text, { stage });
@@ -458,13 +460,13 @@ export class RaftMetrics implements HostMetrics {
     text.begin(
       "balsa_raft_disk_write_seconds",
       "histogram",
-      "How long the disk of this host needs to store data durably.",
+      "Latency of durable disk writes.",
     );
     this.#diskWrites.write(text);
     text.begin(
       "balsa_raft_event_loop_delay_seconds",
       "histogram",
-      "How late the timer of the host fires.",
+      "How late the host's timer fires.",
     );
     this.#delays.write(text);
     for (const [name, help] of Object.entries(COUNTERS)) {
@@ -483,7 +485,7 @@ export class RaftMetrics implements HostMetrics {
     text.begin(
       "balsa_raft_groups_without_leader",
       "gauge",
-      "Groups whose member knows no leader.",
+      "Groups with no known leader.",
     );
     text.sample("", lost);
   }

@@ -1,45 +1,18 @@
 /**
- * Compares docs/deployment/monitoring.md and the files in examples/kv/deploy/monitoring with the
- * metrics that a server returns.
+ * Checks the alerts and the Grafana dashboard against the metrics reference, which
+ * `deno task doc:reference` generates from a running server.
  */
 import { assert, assertEquals } from "@std/assert";
-import { after, before, describe, it } from "node:test";
-import { ServerProcess } from "../kv/server_process.ts";
-import { Trio } from "../../examples/kv/support/trio.ts";
-import { freePorts } from "../../support/ports.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { describe, it } from "node:test";
 
 const FOLDER = "examples/kv/deploy/monitoring";
+const PAGES = ["docs/reference/metrics.md", "docs/server/metrics.md"];
 
-/** A row of the table in the document. */
-interface Row {
-  readonly name: string;
-  readonly type: string;
-  readonly labels: string;
-  readonly help: string;
-}
-
-/** Reads the table of metrics. */
-async function documentedRows(): Promise<Row[]> {
-  const text = await Deno.readTextFile("docs/deployment/monitoring.md");
-  const row = /^\| `(\w+)` +\| (\w+) +\| ([\w, ]*?) *\| (.*?) *\|$/gm;
-  return [...text.matchAll(row)].map(([, name = "", type = "", ...rest]) => {
-    const [labels = "", help = ""] = rest;
-    return { name, type, labels, help };
-  });
-}
-
-/** Returns the labels of each metric that has samples. */
-function labelsIn(text: string): Map<string, string> {
-  const found = new Map<string, string>();
-  for (
-    const [, name = "", list = ""] of text.matchAll(/^(\w+)(?:\{(.*)\})? /gm)
-  ) {
-    const labels = [...list.matchAll(/(\w+)="/g)].map(([, label]) => label)
-      .filter((label) => label !== "le");
-    found.set(name.replace(/_(bucket|sum|count)$/, ""), labels.join(", "));
-  }
-  return found;
+/** Reads the tables of metrics. */
+async function documentedRows(): Promise<{ name: string; type: string }[]> {
+  const texts = await Promise.all(PAGES.map((page) => Deno.readTextFile(page)));
+  return [...texts.join("").matchAll(/^\| `(\w+)` +\| (\w+) /gm)]
+    .map(([, name = "", type = ""]) => ({ name, type }));
 }
 
 /** Returns the metrics that an expression of Prometheus reads. */
@@ -54,51 +27,8 @@ function metricsIn(expression: string): string[] {
   return (names ?? []).map((name) => name.replace(/_(bucket|sum|count)$/, ""));
 }
 
-describe("docs/deployment/monitoring.md", () => {
-  let directory: string;
-  let server: ServerProcess;
-  let text: string;
-  before(async () => {
-    directory = temporaryDirectory();
-    const [http, raft] = await freePorts(2);
-    server = new ServerProcess([
-      "serve",
-      ...["--id", "1", "--members", `1=127.0.0.1:${raft}`],
-      ...["--http", `127.0.0.1:${http}`, "--data", `${directory}/data`],
-      ...["--etcd", "127.0.0.1:0"],
-    ]);
-    await server.line(/^ready/);
-    text = await (await fetch(`http://127.0.0.1:${http}/metrics`)).text();
-  });
-  after(async () => {
-    await server.signal("SIGKILL");
-  });
-
-  it("lists exactly the metrics of a server, with type and meaning", async () => {
-    const header = /^# HELP (\w+) (.*)\n# TYPE \w+ (\w+)$/gm;
-    const printed = [...text.matchAll(header)]
-      .map(([, name, help, type]) => `${name} ${type} ${help}`);
-    const documented = (await documentedRows())
-      .map(({ help, name, type }) => `${name} ${type} ${help}`);
-    assertEquals(documented.sort(), printed.sort());
-  });
-
-  it("names the labels of the metrics", async () => {
-    const trio = await Trio.start({ timeoutMs: 10_000 });
-    const member = trio.leader;
-    await trio.call("/kv/a", { method: "PUT", body: "x", member });
-    await trio.call("/snapshot", { method: "POST", member });
-    const found = labelsIn((await trio.call("/metrics", { member })).text);
-    await trio.stop();
-    const rows = await documentedRows();
-    const shown = rows.filter(({ name }) => found.has(name));
-    assert(shown.length > 30, `only ${shown.length} metrics have values`);
-    for (const { labels, name } of shown) {
-      assertEquals(labels, found.get(name), name);
-    }
-  });
-
-  it("comes with a dashboard that does not show old values as current ones", async () => {
+describe(FOLDER, () => {
+  it("has a dashboard that does not show old values as current ones", async () => {
     const dashboard = await Deno.readTextFile(`${FOLDER}/dashboard.json`);
     const { panels }: {
       panels: { type: string; title: string; targets: { instant?: true }[] }[];
@@ -110,7 +40,7 @@ describe("docs/deployment/monitoring.md", () => {
     }
   });
 
-  it("lists all metrics that the alerts and the dashboard read", async () => {
+  it("reads only metrics that the server exports", async () => {
     const rules = await Deno.readTextFile(`${FOLDER}/alerts.yml`);
     const rule = /^ +expr: (?:\|\n((?: {10}.*\n)+)|(.*)\n)/gm;
     const alerts = [...rules.matchAll(rule)]

@@ -1,0 +1,83 @@
+/**
+ * The commands and flags of `balsa` and `kv`, from the tables behind `--help`.
+ *
+ * @module
+ */
+import { KV } from "../../examples/kv/cli/commands.ts";
+import { CLUSTER, SERVE, SHARED } from "../../examples/kv/config/settings.ts";
+import { flagsOf, type Settings } from "../../examples/kv/config/sources.ts";
+import type { Command, FlagSpec } from "../../src/admin/cli/command.ts";
+import {
+  ANY_GROUP,
+  BALSA,
+  ENDPOINT,
+  JSON_FORM,
+  TLS_FILES,
+  TOKEN_FILE,
+} from "../../src/admin/cli/commands.ts";
+import { sectionsOf, termOf } from "../../src/admin/cli/program.ts";
+import { code, table } from "./markdown.ts";
+
+/** The page explains these flags once, not for each command. */
+const COMMON = [ENDPOINT, TOKEN_FILE, ...TLS_FILES, ANY_GROUP, JSON_FORM];
+
+export function commonFlags(): string {
+  return listOf(COMMON);
+}
+
+export function commands(): string {
+  return Object.entries(sectionsOf(BALSA)).flatMap(([title, section]) => [
+    `## ${title}`,
+    ...Object.entries(section).flatMap(describe),
+  ]).join("\n\n");
+}
+
+/** Lists the commands that `kv` adds to those of `balsa`. */
+export function serverCommands(): string {
+  const inherited = Object.values(BALSA.sections).flatMap(Object.keys);
+  const rows = Object.values(KV.sections)
+    .flatMap((section) => Object.entries(section))
+    .filter(([name]) => !inherited.includes(name))
+    .map(([name, { help, takes }]) => [
+      code(`kv ${name} ${takes}`),
+      sentence(help),
+    ]);
+  return table(["Command", "Description"], rows);
+}
+
+/** Lists the settings of `kv serve`, of `kv cluster`, and of both. */
+export function settings(): string[] {
+  const own = (schema: Settings) =>
+    flagsOf(schema).filter(({ name }) => !(name in SHARED.shape));
+  return [own(SERVE), own(CLUSTER), flagsOf(SHARED)].map(listOf);
+}
+
+function describe([name, command]: [string, Command]): string[] {
+  const { examples, flags, help, notes = "", takes } = command;
+  const lines = examples.filter((example) => example !== "")
+    .map((example) => `balsa ${name} ${example}`);
+  return [
+    `### ${code(`${name} ${takes}`)}`,
+    `${sentence(help)} ${markUp(notes)}`,
+    listOf(flags.filter((flag) => !COMMON.includes(flag))),
+    lines.length === 0 ? "" : ["```sh", ...lines, "```"].join("\n"),
+  ];
+}
+
+function listOf(
+  flags: readonly (FlagSpec & { readonly range?: string | undefined })[],
+): string {
+  return flags.map((flag) => {
+    const range = flag.range === undefined ? "" : `; ${flag.range}`;
+    return `- ${code(termOf(flag))}: ${markUp(flag.help)}${range}`;
+  }).join("\n");
+}
+
+function sentence(help: string): string {
+  return `${markUp(help).replace(/^./, (first) => first.toUpperCase())}.`;
+}
+
+/** Formats the flags, variables and URLs in a help text as code. */
+function markUp(help: string): string {
+  return help.replace(/(?<!`)(--[a-z-]+|BALSA_\w+|\b\w+:\/\/[\w:/]*)/g, code);
+}

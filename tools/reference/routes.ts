@@ -1,0 +1,82 @@
+/**
+ * The HTTP routes, from the OpenAPI documents.
+ *
+ * @module
+ */
+import * as z from "zod";
+import { GROUP_PARAMETER } from "../../src/admin/member_routes.ts";
+import { code, codeList, table } from "./markdown.ts";
+
+const BODY = z.object({
+  content: z.record(
+    z.string(),
+    z.object({
+      schema: z.object({ properties: z.looseObject({}).optional() }).optional(),
+    }),
+  ).optional(),
+});
+
+const OPERATION = z.object({
+  summary: z.string(),
+  /** Only the routes of the admin app have an access level. */
+  "x-access": z.string().optional(),
+  parameters: z.array(z.object({ name: z.string(), in: z.string() }))
+    .default([]),
+  requestBody: BODY.optional(),
+  responses: z.record(z.string(), BODY),
+});
+
+const DOCUMENT = z.object({ paths: z.record(z.string(), z.looseObject({})) });
+const GROUP_PREFIX = `/groups/{${GROUP_PARAMETER}}`;
+
+type Route = z.output<typeof OPERATION> & { readonly title: string };
+
+export function adminRoutes(document: unknown): string {
+  const rows = routesOf(document).map((route) => [
+    route.title,
+    route["x-access"] ?? "",
+    describe(route),
+  ]);
+  return table(["Route", "Access", "Description"], rows);
+}
+
+/** Lists the routes that the key-value server adds to the admin app. */
+export function serverRoutes(document: unknown): string {
+  const rows = routesOf(document)
+    .filter((route) => route["x-access"] === undefined)
+    // The routes of a store come before health checks and the like.
+    .sort((a, b) => Number(b.isPerGroup) - Number(a.isPerGroup))
+    .map((route) => [route.title, describe(route)]);
+  return table(["Route", "Description"], rows);
+}
+
+function routesOf(document: unknown): (Route & { isPerGroup: boolean })[] {
+  const { paths } = DOCUMENT.parse(document);
+  return Object.entries(paths)
+    .filter(([path]) => !path.startsWith(GROUP_PREFIX))
+    .flatMap(([path, { parameters: _, ...methods }]) =>
+      Object.entries(methods).map(([method, operation]) => {
+        const isPerGroup = GROUP_PREFIX + path in paths;
+        const title = code(`${method.toUpperCase()} ${path}`) +
+          (isPerGroup ? "†" : "");
+        return { ...OPERATION.parse(operation), isPerGroup, title };
+      })
+    );
+}
+
+function describe(route: Route): string {
+  const { parameters, requestBody, responses, summary } = route;
+  const parts = {
+    Query: parameters.filter((it) => it.in === "query").map((it) => it.name),
+    Body: fieldsOf(requestBody),
+    Response: fieldsOf(responses[200] ?? responses[201]),
+  };
+  const lines = Object.entries(parts).filter(([, names]) => names.length > 0)
+    .map(([part, names]) => `${part}: ${codeList(names)}`);
+  return [`${summary}.`, ...lines].join("<br>");
+}
+
+function fieldsOf(body: z.output<typeof BODY> | undefined): string[] {
+  const schema = body?.content?.["application/json"]?.schema;
+  return Object.keys(schema?.properties ?? {});
+}
