@@ -1,0 +1,122 @@
+/**
+ * The API reference: the output of `deno doc --html`, adapted to the site.
+ *
+ * @module
+ */
+import { execFileSync } from "node:child_process";
+import { cpSync, readFileSync, rmSync } from "node:fs";
+import { join, relative } from "node:path/posix";
+import { pathToFileURL } from "node:url";
+import { readModuleDoc } from "../module_doc.ts";
+import { readEntryPoints } from "../packages.ts";
+import { filesIn, write } from "./files.ts";
+import type { Hosting } from "./pages.ts";
+
+const SCOPE = "@balsa/";
+const WORK = "dist/deno-doc";
+
+/** Lists the public entry points. A name is the specifier without its scope. */
+function publicModules() {
+  return [...readEntryPoints()].map(([specifier, file]) => ({
+    name: specifier.slice(SCOPE.length),
+    file,
+    doc: readModuleDoc(file),
+  })).filter(({ doc }) => !/^@ignore$/m.test(doc));
+}
+
+/** Returns the Markdown of the page that lists the modules. */
+export function apiIndex(base: string): string {
+  const link = (text: string, path: string) =>
+    `<a href="${base}api/${path}" target="_self">${text}</a>`;
+  const rows = publicModules().map(({ doc, name }) => {
+    const [summary] = doc.replaceAll("\n", " ").split(/(?<=\.) /);
+    return `| ${link(SCOPE + name, `${name}/`)} | ${summary} |`;
+  });
+  return [
+    "# API reference\n",
+    "These pages are generated from the doc comments. Choose a module, or",
+    `search ${link("all symbols", "all_symbols.html")}.\n`,
+    "| Module | Description |",
+    "| --- | --- |",
+    ...rows,
+  ].join("\n");
+}
+
+/** Adds the pages of all modules and symbols to the folder of the index. */
+export function buildApiPages(folder: string, hosting: Hosting): void {
+  const output = runDenoDoc();
+  for (const path of filesIn(output).filter((path) => path !== "index.html")) {
+    const text = readFileSync(join(output, path), "utf8");
+    write(join(folder, path), adapt(path, text, hosting));
+  }
+  cpSync("tools/site/api.css", join(folder, "site.css"));
+  rmSync(WORK, { recursive: true });
+}
+
+/**
+ * Returns the folder of the output. `deno doc` names modules after the exports of
+ * the current package, so it runs in one that exports the modules of both.
+ */
+function runDenoDoc(): string {
+  const modules = publicModules()
+    .map(({ file, name }) =>
+      [`./${name}`, `./${relative(WORK, file)}`] as const
+    );
+  const { imports } = JSON.parse(readFileSync("deno.json", "utf8"));
+  for (const [specifier, file] of readEntryPoints()) {
+    imports[specifier] = relative(WORK, file);
+  }
+  const exports = Object.fromEntries(modules);
+  const manifest = { exports, imports, workspace: [] };
+  rmSync(WORK, { recursive: true, force: true });
+  write(join(WORK, "deno.json"), JSON.stringify(manifest));
+  cpSync("deno.lock", join(WORK, "deno.lock"));
+  execFileSync(Deno.execPath(), [
+    ...["doc", "--html", "--name=Balsa API", "--output=html"],
+    ...modules.map(([, file]) => file),
+  ], { cwd: WORK, stdio: "pipe" });
+  return join(WORK, "html");
+}
+
+function adapt(path: string, text: string, hosting: Hosting): string {
+  if (path === "search.js") {
+    // The script miscalculates the root on the page of a module.
+    return text.replace("${pathToRoot}", `${hosting.base}api/`);
+  }
+  if (path === "darkmode_toggle.js") {
+    // Share the reader's choice with VitePress, whose default is "auto".
+    return text.replaceAll('"theme"', '"vitepress-theme-appearance"')
+      .replace(/getItem\(.*?\)/g, '$&?.replace("auto", "")');
+  }
+  return path.endsWith(".html") ? addSite(repairPage(text), hosting) : text;
+}
+
+/** Restores the scope in import statements, and normalizes the links. */
+function repairPage(html: string): string {
+  return html.replaceAll("&#x2F;", "/")
+    .replace(/(?<= from &quot;)(?=(?:raft|kv)[/&])/g, SCOPE)
+    // The key of a mapped type has no anchor.
+    .replace(
+      /<a href="#(type_param_\w+)"[^>]*>(\w+)<\/a>/g,
+      (link, id, text) => html.includes(`id="${id}"`) ? link : text,
+    );
+}
+
+/** Adds the site's style and links, and removes the links to local files. */
+function addSite(html: string, { base, repository }: Hosting): string {
+  const head = `<link rel="icon" href="${base}logo.svg">` +
+    `<link rel="stylesheet" href="${base}api/site.css">`;
+  const home = `<a class="site-home" href="${base}">Docs</a>`;
+  const root = pathToFileURL("./").href;
+  return html.replace("</head>", `${head}$&`)
+    .replace('<ul class="breadcrumbs">', `${home}$&`)
+    .replace(
+      /<a\s+class="sourceButton".*?<\/a>/gs,
+      (link) =>
+        repository ? link.replace(root, `${repository}/blob/HEAD/`) : "",
+    )
+    .replace(
+      /<code>docs\/([\w/-]+)\.md<\/code>/g,
+      `<a href="${base}$1.html">$&</a>`,
+    );
+}
