@@ -1,19 +1,36 @@
 /**
- * Runs `deno doc --lint` on the entry points of all packages, so that new
- * exports are checked automatically.
+ * Checks the entry points of all packages: every export is documented, and every
+ * module doc has an example that `deno task test:doc` runs.
  *
  * @module
  */
+import { readModuleDoc } from "./module_doc.ts";
 import { readEntryPoints } from "./packages.ts";
 
-const entries = [...readEntryPoints().values()];
-const { code } = await new Deno.Command(Deno.execPath(), {
-  args: ["doc", "--lint", ...entries],
+/** A block that is marked `ts ignore` does not match. */
+const TESTED_BLOCK = /^```ts\n.*?^```$/gms;
+
+const { tasks } = JSON.parse(await Deno.readTextFile("deno.json"));
+const testedPaths: readonly string[] = tasks["test:doc"].command.split(" ");
+
+function* problemsOf(specifier: string, file: string): Iterable<string> {
+  const examples: string[] = readModuleDoc(file).match(TESTED_BLOCK) ?? [];
+  if (!examples.some((code) => code.includes(`"${specifier}"`))) {
+    yield `${file} needs a module doc with a runnable example of "${specifier}"`;
+  }
+  if (!testedPaths.some((path) => `${file}/`.startsWith(`${path}/`))) {
+    yield `${file} is missing from the task test:doc`;
+  }
+}
+
+const entries = readEntryPoints();
+const problems = [...entries].flatMap((entry) => [...problemsOf(...entry)]);
+for (const problem of problems) console.error(problem);
+const { success } = await new Deno.Command(Deno.execPath(), {
+  args: ["doc", "--lint", ...entries.values()],
   stdin: "null",
   stdout: "null",
-}).output().then((output) => {
-  Deno.stderr.writeSync(output.stderr);
-  return output;
-});
-if (code === 0) console.log(`${entries.length} exports documented`);
-Deno.exit(code);
+  stderr: "inherit",
+}).output();
+if (!success || problems.length > 0) Deno.exit(1);
+console.log(`${entries.size} entry points documented`);

@@ -1,5 +1,17 @@
 /**
- * The program. It finds the command in the arguments, checks them and runs it.
+ * The `kv` program: a replicated key-value server and its command-line client.
+ * Without arguments, it starts a local three-member cluster. See
+ * `docs/server/index.md`.
+ *
+ * @example Run a command from a script
+ * ```ts
+ * import { execFileSync } from "node:child_process";
+ * import { assertStringIncludes } from "@std/assert";
+ *
+ * const args = ["run", "-A", import.meta.resolve("@balsa/kv"), "help", "serve"];
+ * const help = execFileSync(Deno.execPath(), args, { encoding: "utf8" });
+ * assertStringIncludes(help, "Usage: kv serve");
+ * ```
  *
  * @module
  */

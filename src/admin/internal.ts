@@ -2,6 +2,18 @@
  * The parts of the admin app from which `@balsa/kv` builds its own routes. They
  * are not part of the public API, and any release may change them.
  *
+ * @example
+ * ```ts
+ * import { refuseOtherMethods, respondToError } from "@balsa/raft/internal/admin";
+ * import { assertEquals } from "@std/assert";
+ * import { Hono } from "hono";
+ *
+ * const app = new Hono().onError(respondToError);
+ * app.get("/ping", (context) => context.text("pong"));
+ * refuseOtherMethods(app);
+ * assertEquals((await app.request("/ping", { method: "PUT" })).status, 405);
+ * ```
+ *
  * @ignore
  * @module
  */

@@ -72,33 +72,6 @@ const DELETE_OPTIONS = { ...CHANGE_OPTIONS, force: SWITCH };
  * Resolves like `host.startGroup`. `catalog.ready` resolves when the host runs
  * the current groups.
  *
- * @example
- * ```ts
- * import { defineMachine, RaftHost } from "@balsa/raft";
- * import { startCatalog } from "@balsa/raft/catalog";
- * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
- * import { assertEquals } from "@std/assert";
- *
- * const newCounter = defineMachine({
- *   state: { total: 0 },
- *   commands: { increment: { run: (state) => ++state.total } },
- * });
- * const host = await RaftHost.start({
- *   deployment: "shop",
- *   address: "host-1:1",
- *   storage: new MemoryStorage(),
- *   transport: new MemoryNetwork().transport(),
- * });
- * const catalog = await startCatalog(host, {
- *   members: [host.address], // in production: three or five
- *   newMachine: () => newCounter(),
- * });
- * const orders = await catalog.create("orders");
- * assertEquals(await orders.commands.increment(), 1);
- * assertEquals(catalog.get("orders"), orders);
- * await host.stop();
- * ```
- *
  * @throws {TypeError | RangeError} If an option is wrong, or if `RaftHost.start`
  * has not returned the host.
  * @throws {RaftError} `corrupt` if the storage has groups of a catalog, but has

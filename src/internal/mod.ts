@@ -5,6 +5,14 @@
  * The client of `@balsa/kv` runs in browsers, so nothing here may load a `node:`
  * module.
  *
+ * @example
+ * ```ts
+ * import { decodeCbor, encodeCbor } from "@balsa/raft/internal";
+ * import { assertEquals } from "@std/assert";
+ *
+ * assertEquals(decodeCbor(encodeCbor(["a", 1])), ["a", 1]);
+ * ```
+ *
  * @ignore
  * @module
  */

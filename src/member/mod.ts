@@ -1,34 +1,29 @@
 /**
- * Starts a member with one call: its log on disk, its connections over TCP.
+ * Starts a member with one call, with its log on disk and connections over TCP.
+ * Members on different servers also need a shared `secret` or TLS.
  *
- * @example Three members of a replicated counter
- * ```ts ignore
- * import { readFileSync } from "node:fs";
+ * The write-ahead log and TCP are loaded on demand, but a bundle without code
+ * splitting contains both. If you bring your own storage and transport,
+ * `startCustomMember` from `@balsa/raft` keeps them out of the bundle.
+ *
+ * @example A group of one member; list three to survive the loss of a server
+ * ```ts
  * import { defineMachine } from "@balsa/raft";
  * import { startMember } from "@balsa/raft/member";
- * import * as z from "zod";
+ * import { assertEquals } from "@std/assert";
  *
  * const newCounter = defineMachine({
  *   state: { total: 0 },
- *   commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
- *   queries: { total: (state) => state.total },
+ *   commands: { increment: { run: (state) => ++state.total } },
  * });
- * const members = ["10.0.0.1:9000", "10.0.0.2:9000", "10.0.0.3:9000"];
- * const group = await startMember({
- *   // The only option that differs between the servers.
- *   address: "10.0.0.1:9000",
- *   members,
- *   directory: "/var/lib/counter",
+ * await using member = await startMember({
+ *   address: "127.0.0.1:7181", // different on each server
+ *   members: ["127.0.0.1:7181"],
+ *   directory: await Deno.makeTempDir(),
  *   machine: newCounter(),
- *   // The same random text on all servers: openssl rand -hex 32
- *   secret: readFileSync("/etc/counter/secret", "utf8").trim(),
  * });
- * const total = await group.commands.add(20);
+ * assertEquals(await member.commands.increment(), 1);
  * ```
- *
- * The write-ahead log and TCP are loaded only if the options need them. But a
- * bundle without code splitting contains both. If you bring a storage and a
- * transport, use `startCustomMember` of `@balsa/raft`, which knows neither.
  *
  * @module
  */

@@ -14,6 +14,24 @@
  *   every step. At the end, the faults stop, and the cluster must recover within
  *   a limit.
  *
+ * @example The state survives a failover
+ * ```ts
+ * import { defineMachine } from "@balsa/raft";
+ * import { startTestCluster } from "@balsa/raft/testing";
+ * import { assertEquals } from "@std/assert";
+ *
+ * const newCounter = defineMachine({
+ *   state: { total: 0 },
+ *   commands: { increment: { run: (state) => ++state.total } },
+ * });
+ * await using cluster = await startTestCluster(newCounter);
+ * const first = await cluster.leader();
+ * await first.commands.increment();
+ * await cluster.crash(first.id);
+ * const second = await cluster.leader();
+ * assertEquals(await second.commands.increment(), 2);
+ * ```
+ *
  * @module
  */
 

@@ -1,8 +1,31 @@
 /**
- * Builds a transport from your own sockets. You provide ordered byte streams.
- * The link layer adds the handshake, the shared secret, bounded queues, pings,
- * reconnects and resumable snapshots. `docs/guides/transports.md` has an example with
- * Unix sockets.
+ * Builds a transport from your own sockets. You provide ordered byte streams,
+ * and the link layer adds the handshake, authentication, bounded queues, pings,
+ * reconnects and resumable snapshots. See `docs/guides/transports.md`.
+ *
+ * @example A transport over Unix sockets
+ * ```ts
+ * import { once } from "node:events";
+ * import { connect, createServer } from "node:net";
+ * import { channelOfStream, createTransport } from "@balsa/raft/transports/link";
+ *
+ * const secret = crypto.randomUUID(); // the same on all hosts
+ * const transport = createTransport({
+ *   checkAddress(path) {
+ *     if (!path.startsWith("/")) throw new RangeError(`${path} is not absolute`);
+ *   },
+ *   async dial(path, signal) {
+ *     const socket = connect({ path, signal });
+ *     await once(socket, "connect");
+ *     return channelOfStream(socket, path);
+ *   },
+ *   async listen(path, { accept }) {
+ *     const server = createServer((peer) => accept(channelOfStream(peer, path)));
+ *     await once(server.listen(path), "listening");
+ *     return { close: async () => void await once(server.close(), "close") };
+ *   },
+ * }, { secret });
+ * ```
  *
  * @module
  */

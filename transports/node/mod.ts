@@ -3,6 +3,15 @@
  * They are not in `@balsa/raft/internal`, because they load `node:crypto`. They
  * may change in any release.
  *
+ * @example
+ * ```ts
+ * import { createServer } from "node:net";
+ * import { listenOn } from "@balsa/raft/internal/node";
+ *
+ * await using server = createServer();
+ * await listenOn(server, { host: "127.0.0.1", port: 0 });
+ * ```
+ *
  * @ignore
  * @module
  */

@@ -1,15 +1,27 @@
 /**
- * A client of the key-value server, for Deno, Bun, Node and browsers.
+ * A client for the key-value server that runs on Deno, Bun, Node and in browsers.
  *
- * @example
- * ```ts ignore
+ * @example Start a server, then write and read a key
+ * ```ts
  * import { KvClient } from "@balsa/kv/client";
+ * import { assertEquals } from "@std/assert";
  *
+ * await using server = new Deno.Command(Deno.execPath(), {
+ *   args: [
+ *     "run", "-A", import.meta.resolve("@balsa/kv"), "serve",
+ *     "--raft=127.0.0.1:7182", "--members=127.0.0.1:7182",
+ *     "--http=127.0.0.1:8182", `--data=${await Deno.makeTempDir()}`,
+ *   ],
+ * }).spawn();
+ *
+ * // The client retries until the server is up.
  * const kv = new KvClient({
- *   endpoints: ["http://127.0.0.1:8001", "http://127.0.0.1:8002"],
+ *   endpoints: ["http://127.0.0.1:8182"], // in production: all members
+ *   timeoutMs: 60_000,
  * });
  * await kv.put("greeting", "hello");
  * const item = await kv.get("greeting");
+ * assertEquals(new TextDecoder().decode(item?.value), "hello");
  * ```
  *
  * @module

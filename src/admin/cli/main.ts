@@ -1,12 +1,21 @@
 /**
- * The command line `balsa`. It operates any program that mounts the admin app,
- * and works on data directories and backups. `docs/reference/cli.md` lists its commands.
+ * The `balsa` command-line tool. It operates any service that mounts the admin
+ * app, and works on data directories and backups. The npm package installs it as
+ * a command; see `docs/reference/cli.md`.
  *
  * ```sh
- * deno run -A jsr:@balsa/raft/cli status --endpoint http://127.0.0.1:8001/admin
+ * balsa status --endpoint http://127.0.0.1:8001/admin
  * ```
  *
- * The npm package installs this module as the command `balsa`.
+ * @example Run a command from a script
+ * ```ts
+ * import { execFileSync } from "node:child_process";
+ * import { assertStringIncludes } from "@std/assert";
+ *
+ * const args = ["run", "-A", import.meta.resolve("@balsa/raft/cli"), "help", "backup"];
+ * const help = execFileSync(Deno.execPath(), args, { encoding: "utf8" });
+ * assertStringIncludes(help, "Usage: balsa backup");
+ * ```
  *
  * @module
  */

@@ -2,6 +2,14 @@
  * The parts of `balsa` from which the package `@balsa/kv` builds its own command
  * line. They are not part of the public API, and any release may change them.
  *
+ * @example
+ * ```ts
+ * import { formatMs } from "@balsa/raft/internal/cli";
+ * import { assertEquals } from "@std/assert";
+ *
+ * assertEquals(formatMs(1_500), "1.5 s");
+ * ```
+ *
  * @ignore
  * @module
  */
