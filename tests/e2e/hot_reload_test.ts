@@ -8,6 +8,7 @@ import { bundle, findBun } from "../../tools/programs.ts";
 import { freeAddress, freePorts } from "../support/ports.ts";
 import { until } from "../support/waiting.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
+import { tutorialFile } from "./docs/tutorial.ts";
 
 /** Returns a program that adds 1 to a counter, and starts its member again. */
 function programOf(version: string, address: string): string {
@@ -68,28 +69,38 @@ describe("bun --hot", () => {
   it("reloads the program in docs/getting-started/service.md, which keeps its data", async () => {
     const cwd = temporaryDirectory();
     // One bundle, so that the entry points share their classes.
-    const library = ["mod.ts", "src/member/mod.ts"]
-      .map((path) => JSON.stringify(Deno.realPathSync(path)));
     await Deno.writeTextFile(
       `${cwd}/library.ts`,
-      `export * from ${library[0]};
-      export * from ${library[1]};
+      `export * from "@balsa/raft";
+      export * from "@balsa/raft/admin";
+      export * from "@balsa/raft/member";
+      export { serve } from "@hono/node-server";
+      export { Hono } from "hono";
+      export { bodyLimit } from "hono/body-limit";
+      export { HTTPException } from "hono/http-exception";
       export * as z from "zod";`,
     );
     bundle("-o", `${cwd}/node_modules/balsa/index.js`, `${cwd}/library.ts`);
-    await Deno.writeTextFile(`${cwd}/secret`, "x".repeat(40));
-    const text = await Deno.readTextFile("docs/getting-started/service.md");
-    const program = (/```ts ignore\n(.*?)```/s.exec(text)?.[1] ?? "")
-      .replaceAll(/@balsa\/raft[^"]*/g, "balsa")
-      .replace('* as z from "zod"', '{ z } from "balsa"');
+    const sourceOf = (name: string) =>
+      tutorialFile(name)
+        .replace("* as z", "{ z }")
+        .replaceAll(/from "(?!node:|\.)[^"]+"/g, 'from "balsa"');
     const save = (version: string) =>
       Deno.writeTextFile(
         `${cwd}/service.ts`,
-        program.replace("200, value)", `200, value ?? "${version}")`),
+        sourceOf("service.ts").replace("notFound()", `text("${version}", 404)`),
       );
-    const [port, adminPort, peerPort] = await freePorts(3);
+    const [port, raftPort] = await freePorts(2);
+    await Deno.writeTextFile(`${cwd}/machine.ts`, sourceOf("machine.ts"));
+    await Deno.writeTextFile(
+      `${cwd}/.env`,
+      tutorialFile(".env").replace(/:7001.*/, `:${raftPort}`),
+    );
     const ask = async (path: string, init: RequestInit = {}) => {
-      const response = await fetch(`http://127.0.0.1:${port}${path}`, init);
+      const response = await fetch(
+        `http://127.0.0.1:${port}/links${path}`,
+        init,
+      );
       return `${response.status} ${await response.text()}`;
     };
     const load = async (version: string) => {
@@ -99,20 +110,20 @@ describe("bun --hot", () => {
       );
     };
     await save("first");
-    const [admin, own] = [`127.0.0.1:${adminPort}`, `127.0.0.1:${peerPort}`];
-    const args = ["service.ts", `${port}`, admin, own, own];
+    const args = ["service.ts", "127.0.0.1", `${raftPort}`, `${port}`];
     const child = spawn(findBun(), ["--hot", "--no-clear-screen", ...args], {
       cwd,
-      stdio: ["ignore", "inherit", "inherit"],
+      stdio: ["ignore", "ignore", "inherit"],
     });
     const exited = once(child, "exit");
     try {
       await load("first");
-      assertEquals(await ask("/a", { method: "PUT", body: "kept" }), "204 ");
+      const url = "https://example.com";
+      assertEquals(await ask("/a", { method: "POST", body: url }), "201 ");
       for (const version of ["second", "third"]) {
         await save(version);
         await load(version);
-        assertEquals(await ask("/a"), "200 kept");
+        assertEquals(await ask("/a"), `200 {"url":"${url}"}`);
       }
     } finally {
       child.kill("SIGKILL");

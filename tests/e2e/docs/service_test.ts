@@ -1,17 +1,25 @@
-/** Runs the program in docs/getting-started/service.md as three processes. */
+/** Follows the tutorial and the upgrade guide with three processes. */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { after, before, describe, it } from "node:test";
-import { assert, assertEquals, assertExists } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertExists,
+  assertStringIncludes,
+} from "@std/assert";
 import { freePorts } from "../../support/ports.ts";
 import { sendSignal } from "../../support/processes.ts";
 import { until, withTimeout } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { tutorialFile } from "./tutorial.ts";
 
 const PATIENCE_MS = 60_000;
-/** Added to the number of a process, this selects the port of its admin app. */
-const ADMIN = 3;
-const SECRET = "the secret of all members of the service";
+const OPERATOR = { authorization: "Bearer local-token" };
+const LINK = { url: "https://raft.github.io" };
+const MIGRATED_LINK = { ...LINK, host: "raft.github.io" };
+const FIRST_RELEASE = tutorialFile("machine.ts");
+const SECOND_RELEASE = tutorialFile("machine.ts", "docs/guides/upgrades.md");
 /** With this configuration, the program imports the library's sources. */
 const CONFIG = Deno.realPathSync("deno.json");
 
@@ -28,16 +36,16 @@ describe("the program in docs/getting-started/service.md", () => {
   let ports: readonly number[] = [];
   const running = new Map<number, ChildProcess>();
 
-  const raftAddresses = () => ports.slice(6).map((port) => `127.0.0.1:${port}`);
+  const raftPort = (id: number) => `${ports[3 + id - 1]}`;
+  const save = (name: string, text: string) =>
+    Deno.writeTextFile(`${directory}/${name}`, text);
 
   function start(id: number): void {
-    const admin = `127.0.0.1:${ports[ADMIN + id - 1]}`;
-    const own = [`${ports[id - 1]}`, admin, `${raftAddresses()[id - 1]}`];
-    const args = ["run", "-A", "--config", CONFIG, "service.ts"];
+    const args = ["run", "-A", "--config", CONFIG, "--env-file=.env"];
     const child = spawn(
       Deno.execPath(),
-      [...args, ...own, ...raftAddresses()],
-      { cwd: directory, stdio: ["ignore", "inherit", "ignore"] },
+      [...args, "service.ts", "127.0.0.1", raftPort(id), `${ports[id - 1]}`],
+      { cwd: directory, stdio: "ignore" },
     );
     running.set(id, child);
   }
@@ -62,20 +70,31 @@ describe("the program in docs/getting-started/service.md", () => {
     return [response.status, await response.text()];
   }
 
-  /** Writes a value. Retries the request while the response is 503. */
-  function write(id: number, path: string, body: string): Promise<void> {
-    return repeat(`write ${path}`, async () => {
-      const [status, text] = await ask(id, path, { method: "PUT", body });
-      if (status !== 503) assertEquals(status, 204, text);
-      return status === 204;
-    });
+  function create(id: number, slug: string, body: string) {
+    return ask(id, `/links/${slug}`, { method: "POST", body });
+  }
+
+  async function assertServes(id: number, link: object): Promise<void> {
+    assertEquals(await ask(id, "/links/raft"), [200, JSON.stringify(link)]);
+  }
+
+  async function statusOf(id: number) {
+    const [, text] = await ask(id, "/admin/status", { headers: OPERATOR });
+    return JSON.parse(text);
+  }
+
+  async function deploy(id: number, release: string): Promise<void> {
+    await save("machine.ts", release);
+    assertEquals(await stop(id, "SIGTERM"), 0);
+    start(id);
+    await ready(id);
   }
 
   function ready(id: number): Promise<void> {
     return repeat(
       `see member ${id} ready`,
       () =>
-        ask(ADMIN + id, "/readyz").then(
+        ask(id, "/admin/readyz").then(
           ([status]) => status === 200,
           () => false,
         ),
@@ -83,18 +102,18 @@ describe("the program in docs/getting-started/service.md", () => {
   }
 
   before(async () => {
-    const text = await Deno.readTextFile("docs/getting-started/service.md");
-    const block = /```ts ignore\n(?<code>.*?)```/s.exec(text);
-    const code = block?.groups?.["code"];
-    assertExists(code);
     directory = temporaryDirectory();
-    await Deno.writeTextFile(`${directory}/service.ts`, code);
-    await Deno.writeTextFile(`${directory}/secret`, `${SECRET}\n`);
+    await save("service.ts", tutorialFile("service.ts"));
+    await save("machine.ts", FIRST_RELEASE);
     const check = await new Deno.Command(Deno.execPath(), {
       args: ["check", "--config", CONFIG, `${directory}/service.ts`],
     }).output();
     assert(check.success, new TextDecoder().decode(check.stderr));
-    ports = await freePorts(9);
+    ports = await freePorts(6);
+    await save(
+      ".env",
+      tutorialFile(".env").replace(/700(\d)/g, (_, id) => raftPort(Number(id))),
+    );
     for (const id of [1, 2, 3]) start(id);
     for (const id of [1, 2, 3]) await ready(id);
   });
@@ -104,49 +123,69 @@ describe("the program in docs/getting-started/service.md", () => {
   });
 
   it("responds through every member and reports errors", async () => {
-    await write(2, "/greeting", "hello");
-    assertEquals(await ask(3, "/greeting"), [200, "hello"]);
-    assertEquals((await ask(1, "/missing"))[0], 404);
-    const [status, text] = await ask(1, `/${"long".repeat(300)}`, {
-      method: "PUT",
-      body: "x",
-    });
-    assertEquals(status, 400);
-    assertEquals(JSON.parse(text).outcome, "notAppended");
-    const huge = { method: "PUT", body: new Uint8Array(5 << 20) };
-    assertEquals(await ask(1, "/huge", huge), [413, ""]);
+    assertEquals(await create(1, "raft", LINK.url), [201, ""]);
+    await assertServes(2, LINK);
+    assertEquals(await create(3, "raft", LINK.url), [409, '{"code":"taken"}']);
+    assertEquals((await ask(1, "/links/missing"))[0], 404);
+    const [status, text] = await create(1, "invalid", "not a URL");
+    assertEquals([status, JSON.parse(text).outcome], [400, "notAppended"]);
+    assertEquals((await create(1, "huge", "x".repeat(5_000)))[0], 413);
   });
 
-  it("exits with 0 on SIGTERM, survives the loss of a member, and keeps its data", async () => {
-    await write(1, "/a", "kept");
-    for (const [id, signal] of [[1, "SIGTERM"], [2, "SIGKILL"]] as const) {
-      assertEquals(await stop(id, signal), signal === "SIGTERM" ? 0 : null);
-      await ready(3);
-      assertEquals(await ask(3, "/a"), [200, "kept"]);
-      start(id);
-      await ready(id);
-      assertEquals(await ask(id, "/a"), [200, "kept"]);
-    }
+  it("serves the dashboard, and protects its data with the token", async () => {
+    assertStringIncludes((await ask(1, "/admin"))[1], "<html");
+    assertEquals((await ask(1, "/admin/status"))[0], 401);
+  });
+
+  it("survives a crash, and replaces a member that has lost its disk", async () => {
+    await stop(3, "SIGKILL");
+    await assertServes(1, LINK);
+    await Deno.remove(`${directory}/data/${raftPort(3)}`, { recursive: true });
+    start(3);
+    await ready(3);
+    assertEquals((await statusOf(3)).id, 4);
+    await assertServes(3, LINK);
+  });
+
+  it("rolls back an upgrade of one member", async () => {
+    await deploy(2, SECOND_RELEASE);
+    await assertServes(2, MIGRATED_LINK);
+    await deploy(2, FIRST_RELEASE);
+    await assertServes(2, LINK);
+  });
+
+  it("migrates its data in a rolling upgrade", async () => {
+    for (const id of [1, 2, 3]) await deploy(id, SECOND_RELEASE);
+    await repeat(
+      "finish the migration",
+      async () => (await statusOf(1)).versions.oldest === 2,
+    );
+    for (const id of [1, 2, 3]) await assertServes(id, MIGRATED_LINK);
+    assertEquals(await create(1, "new", LINK.url), [201, ""]);
   });
 
   it("responds with 503 with the outcome of a write if there is no quorum", async () => {
     for (const id of [1, 2]) await stop(id, "SIGKILL");
-    const [status, text] = await ask(3, "/a", { method: "PUT", body: "x" });
+    const [status, text] = await create(3, "late", LINK.url);
     assertEquals(status, 503);
     assert(["notAppended", "unknown"].includes(JSON.parse(text).outcome));
     assertEquals(await stop(3, "SIGTERM"), 0);
   });
 
-  it("exits with 3 when its member was removed", async () => {
+  it("keeps its data across a full restart, and exits with 3 when its member was removed", async () => {
     for (const id of [1, 2, 3]) start(id);
     for (const id of [1, 2, 3]) await ready(id);
+    await assertServes(1, MIGRATED_LINK);
     const removed = running.get(3);
     assertExists(removed);
     const ended = once(removed, "exit");
-    const [, status] = await ask(ADMIN + 3, "/status");
-    const body = JSON.stringify({ remove: [JSON.parse(status).id] });
+    const body = JSON.stringify({ remove: [(await statusOf(3)).id] });
     await repeat("remove the member", async () => {
-      const [code] = await ask(ADMIN + 1, "/members", { method: "POST", body });
+      const [code] = await ask(1, "/admin/members", {
+        method: "POST",
+        headers: OPERATOR,
+        body,
+      });
       return code === 200;
     });
     const [code] = await withTimeout(ended, PATIENCE_MS, "see the process end");
