@@ -156,12 +156,24 @@ describe("the program in docs/getting-started/service.md", () => {
 
   it("migrates its data in a rolling upgrade", async () => {
     for (const id of [1, 2, 3]) await deploy(id, SECOND_RELEASE);
-    await repeat(
-      "finish the migration",
-      async () => (await statusOf(1)).versions.oldest === 2,
-    );
     for (const id of [1, 2, 3]) await assertServes(id, MIGRATED_LINK);
     assertEquals(await create(1, "new", LINK.url), [201, ""]);
+  });
+
+  it("refuses a rollback after the upgrade is complete", async () => {
+    await save("machine.ts", FIRST_RELEASE);
+    await stop(2, "SIGKILL");
+    start(2);
+    await repeat(
+      "see the old release refuse a read",
+      () =>
+        ask(2, "/links/raft").then(
+          ([, text]) => text.includes('"outdated"'),
+          () => false,
+        ),
+    );
+    await deploy(2, SECOND_RELEASE);
+    await assertServes(2, MIGRATED_LINK);
   });
 
   it("responds with 503 with the outcome of a write if there is no quorum", async () => {
