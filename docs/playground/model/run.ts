@@ -47,9 +47,9 @@ export class Run {
       const due = this.#script.actions[this.#performed];
       const next = Math.min(this.#cluster.nextTime, due?.at ?? Infinity);
       if (next > end) break;
-      this.#frames.push(await this.#cluster.runUntil(next));
+      this.#keep(await this.#cluster.runUntil(next));
       if (due?.at !== next) continue;
-      this.#frames.push(await this.#cluster.act(due.action));
+      this.#keep(await this.#cluster.act(due.action));
       this.#performed++;
     }
     this.#end = Math.max(this.#end, end);
@@ -89,5 +89,11 @@ export class Run {
     let time = from;
     while (time < limit && await inFlight(time) === before) time++;
     return time;
+  }
+
+  /** Keeps only the last frame of each millisecond. */
+  #keep(frame: Frame): void {
+    if (this.#frames.at(-1)?.time === frame.time) this.#frames.pop();
+    this.#frames.push(frame);
   }
 }

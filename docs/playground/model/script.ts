@@ -7,7 +7,7 @@
 import * as z from "zod/mini";
 
 // These limits bound the work that a link from a stranger can cause.
-export const MAX_TIME_MS = 120_000;
+export const MAX_TIME_MS = 60_000;
 export const MAX_ACTIONS = 300;
 export const MAX_MEMBERS = 7;
 

@@ -2,7 +2,7 @@
 /** @jsxImportSource hono/jsx/dom */
 import type { JSX } from "hono/jsx/dom/jsx-runtime";
 import { memo, useLayoutEffect, useState } from "hono/jsx/dom";
-import { leaderOf } from "../model/frame.ts";
+import { type Frame, leaderOf } from "../model/frame.ts";
 import type { Player } from "../model/player.ts";
 import { MAX_MEMBERS } from "../model/script.ts";
 import { Inspector } from "./inspector.tsx";
@@ -45,8 +45,8 @@ export function App({ player }: { player: Player }): JSX.Element {
         <div class="panels">
           <Stage player={player} />
           <Inspector player={player} />
-          <CachedRequests requests={player.frame.requests} />
           <CachedLogs members={player.frame.members} />
+          <CachedRequests requests={player.frame.requests} />
         </div>
         <Playback player={player} />
       </main>
@@ -79,6 +79,12 @@ function Stage({ player }: { player: Player }) {
         </div>
       </div>
       <Ring player={player} />
+      {isBootstrapBlocked(player.frame) && (
+        <p class="hint">
+          A new Balsa cluster needs every member for its first election. After
+          that, a majority is enough.
+        </p>
+      )}
       <ul class="legend">
         <li>
           <i class="dot vote" />vote
@@ -98,4 +104,9 @@ function Stage({ player }: { player: Player }) {
       </ul>
     </section>
   );
+}
+
+function isBootstrapBlocked({ members, cuts }: Frame): boolean {
+  return members.every(({ log }) => log.length === 0) &&
+    (cuts.length > 0 || members.some(({ role }) => role === "crashed"));
 }

@@ -100,7 +100,7 @@ export function Requests(
           <li key={at}>
             <code>{label}</code> via S{via} <b class={outcome}>{outcome}</b>
             {" "}
-            <span class="hint">{detail}</span>
+            <span class="hint">{detail && `(${detail})`}</span>
           </li>
         )).reverse()}
       </ul>

@@ -76,7 +76,6 @@ function Member({ player, member }: { player: Player; member: MemberFrame }) {
     <g
       class={`member ${role} ${termClass(term)}`}
       transform={`translate(${x} ${y})`}
-      aria-label={`S${id} term ${term} ${roleName(member)}`}
       aria-pressed={String(player.selectedMember === id)}
       {...asButton(select)}
     >
@@ -90,7 +89,7 @@ function Member({ player, member }: { player: Player; member: MemberFrame }) {
       />
       <text class="name" y="0">S{id}</text>
       <text class="term" y="17">term {term}</text>
-      <text class="role" y={y < 0 ? -53 : 62}>{roleName(member)}</text>
+      <text class="role" y={y < -1 ? -53 : 62}>{roleName(member)}</text>
     </g>
   );
 }

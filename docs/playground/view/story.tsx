@@ -28,6 +28,10 @@ export function Narration({ player }: { player: Player }): JSX.Element {
   const current = chapters.findLastIndex((it) => it.time <= time);
   const previous = chapters.findLast((it) => it.time < time);
   const next = chapters[current + 1];
+  const takeOver = async () => {
+    await player.act();
+    await player.set({ isPlaying: true });
+  };
   return (
     <section class="card story">
       <div aria-live="polite">
@@ -38,7 +42,7 @@ export function Narration({ player }: { player: Player }): JSX.Element {
         <p>{chapters[current]?.text}</p>
       </div>
       <div class="row">
-        <button type="button" onClick={() => player.act()}>Take over</button>
+        <button type="button" onClick={takeOver}>Take over</button>
         <button
           type="button"
           disabled={!previous}
