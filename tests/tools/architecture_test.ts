@@ -257,6 +257,7 @@ const simulatorOrder: readonly string[] = [
 /** Programs and tests, which no other part may import. */
 const outside: readonly string[] = [
   "bench",
+  "docs",
   "examples",
   "tests",
   "tools",
