@@ -49,7 +49,7 @@ spec:
   # No member becomes ready alone, so all of them must start together.
   podManagementPolicy: Parallel
   # With the default strategy, Kubernetes could replace a healthy pod while another pod is down. See
-  # "Kubernetes" in the operations guide for updates.
+  # "Kubernetes" in docs/server/deployment.md for updates.
   updateStrategy:
     type: OnDelete
   selector:

@@ -1,5 +1,5 @@
-# Runs a command on the volume of a stopped member. See "Kubernetes" in the
-# operations guide.
+# Runs a command on the volume of a stopped member. See "Kubernetes" in
+# docs/server/deployment.md.
 apiVersion: v1
 kind: Pod
 metadata:

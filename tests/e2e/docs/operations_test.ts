@@ -1,12 +1,14 @@
 /**
- * Runs the commands of docs/runbooks/index.md on real members, and compares their
- * output with the output on the page. operator.sh has the shell functions.
+ * Runs the commands of the runbooks and deployment pages on real members, and
+ * compares their output with the pages. operator.sh has the shell functions, and
+ * orders.ts is the service that they operate.
  *
  * `BALSA_UPDATE=1 deno task test tests/e2e/docs/operations_test.ts` writes the
- * real output into the page where it differs.
+ * real output into the pages where it differs.
  */
 import { after, before, describe, it } from "node:test";
 import { assertEquals, fail } from "@std/assert";
+import { bundleOf } from "../../../tools/programs.ts";
 import { ownProgram } from "../chaos/program.ts";
 import { freeRange } from "../kv/server_process.ts";
 import { sleep } from "../../support/waiting.ts";
@@ -18,76 +20,69 @@ import { temporaryDirectory } from "../../support/temporary_directory.ts";
  */
 const SITUATIONS: Readonly<Record<string, string>> = {
   "Record a fault": "cluster",
-  "Prepare for failures": "",
+  "The balsa command": "",
+  "Backups": "",
   "Graceful shutdown and rolling restarts": "choose_leader 2",
-  "Moving a data directory": "mkdir new-disk",
+  "Move a data directory": "mkdir new-disk",
   // Member 1 has just restarted. The page shows how long ago it heard from the
   // others, so it must hear from one of them before they are lost.
   "Find the problem": "catch_up 1; lose 2 3",
   "Disk full": `
     full_disk 64
-    dd if=/dev/zero of=value bs=1k count=500
+    openssl rand -hex 256000 >value
     until grep -q ENOSPC "$(cat units/1)"; do
-      curl --silent --upload-file value 127.0.0.1:8002/kv/large
+      curl --silent --data-binary @value 127.0.0.1:8002/orders
       sleep 1
     done`,
   "The state machine failed": `
-    replace_apply 'for (const { command } of entries) {
-      if (command.key === "report") throw new TypeError("there is no printer");
-    }
-    return apply.call(this, entries);'
+    export BUG=throw
     cluster
-    curl --silent --request PUT --data 1 127.0.0.1:8001/kv/report || true`,
-  "The states of the members differ": `
+    curl --silent --data poison 127.0.0.1:8001/orders || true`,
+  "A member has diverged": `
+    echo BUG=diverge >server-2.env
     cluster
-    ssh member-2 systemctl stop kv
-    replace_apply 'for (const { command } of entries) {
-      if (command.key === "jobs/7") command.value = new Uint8Array(1);
-    }
-    return apply.call(this, entries);'
-    ssh member-2 systemctl start kv
-    call kv/jobs%2F7 --request PUT --data done`,
-  "No new snapshot": `
-    export BALSA_SNAPSHOT_ENTRIES=1
+    order poison`,
+  "Snapshots fail": `
+    export SNAPSHOT_ENTRIES=1
     full_disk 700
-    dd if=/dev/zero of=value bs=1k count=500
-    call kv/large --upload-file value
+    openssl rand -hex 256000 >value
+    order @value
     until grep 'cannot take a snapshot' "$(cat units/1)"; do sleep 0.5; done
     rm -r data/*.before-*`,
-  "Corruption found": `
+  "Data corruption": `
     cluster
     for value in 1 2 3; do
-      call kv/key --request PUT --data $value
+      order $value
       catch_up 2
     done
-    ssh member-2 systemctl stop kv
-    LC_ALL=C sed -i 0,/hello/s//jelly/ data/member-2/0000000000000001.wal
-    ssh member-2 systemctl start kv`,
+    ssh server-2 systemctl stop orders
+    LC_ALL=C sed -i 0,/coffee/s//toffee/ data/server-2/0000000000000001.wal
+    ssh server-2 systemctl start orders`,
   "Lost quorum": "cluster; lose 1 2",
-  "Restore": `
+  "Restore a backup": `
     cluster
-    kv backup kv.backup
+    balsa backup orders.backup
     lose 1 2 3`,
-  "Replacing a member": "cluster",
-  "Adding and removing servers": "cluster",
+  "Replace a member": "cluster",
+  "Add or remove a server": "cluster",
   "Replace members automatically": `
-    export BALSA_AUTOPILOT=3 BALSA_AUTOPILOT_AFTER=10s BALSA_AUTOPILOT_DRY_RUN=true
+    export AUTOPILOT=true
     cluster
-    kv serve --join --id 4 --members 4=127.0.0.1:9004 \\
-      --http 127.0.0.1:8004 --data data/member-4
-    kv add 4=127.0.0.1:9004 --role learner
+    echo JOIN_AS=4 >server-4.env
+    ssh server-4 systemctl start orders
+    balsa add 4=127.0.0.1:9004 --role learner
     lose 3`,
-  "One member moves": "cluster",
-  "All members move": `
+  "Change one address": "cluster",
+  "Change all addresses": `
     cluster
-    for id in 1 2 3; do ssh member-$id systemctl stop kv; done`,
-  // Not every machine has Docker, Kubernetes and systemd. operator.sh replaces
+    for id in 1 2 3; do ssh server-$id systemctl stop orders; done`,
+  // Not every host has Docker, Kubernetes and systemd. operator.sh replaces
   // them: it starts the members with the flags in the files, and skips the
   // commands that build, push or install something.
   "Containers": "cp -r $ROOT/examples/kv/deploy/* .",
   "Kubernetes": `
     cluster
-    kv backup kv.backup
+    balsa backup kv.backup
     lose 1 2 3
     rm logs/*
     cp -r $ROOT/examples/kv/deploy/* .`,
@@ -100,13 +95,22 @@ const SITUATIONS: Readonly<Record<string, string>> = {
 /** Sections that use the same members, one section after the other. */
 const SHARED: readonly string[] = [
   "Record a fault",
-  "Prepare for failures",
+  "The balsa command",
+  "Backups",
   "Graceful shutdown and rolling restarts",
-  "Moving a data directory",
+  "Move a data directory",
   "Find the problem",
 ];
 
-const PAGE = "docs/runbooks/index.md";
+const PAGES = [
+  ...[...Deno.readDirSync("docs/runbooks")].map(({ name }) =>
+    `docs/runbooks/${name}`
+  ),
+  "docs/deployment/admin.md",
+  "docs/deployment/production.md",
+  "docs/server/deployment.md",
+  "docs/server/operations.md",
+];
 const ROOT = Deno.cwd();
 const DENO = `${Deno.execPath()} run -A --config ${ROOT}/deno.json`;
 
@@ -121,10 +125,14 @@ const PATIENCE_MS = 300_000;
 const CHANGE_MS = 30_000;
 
 /**
- * The beginnings of all addresses on the page, without the last digit. Each
- * site replaces them by free ports.
+ * The addresses of server N. The pages spread the servers over a network, while
+ * operator.sh appends N to a loopback prefix. Each site maps both to free ports.
  */
-const ADDRESSES = ["127.0.0.1:800", "127.0.0.1:900", "127.0.0.1:910"] as const;
+const ADDRESSES = [
+  { subnet: "10.0.0.", port: 8000, loopback: "127.0.0.1:800" },
+  { subnet: "10.0.0.", port: 9000, loopback: "127.0.0.1:900" },
+  { subnet: "10.0.1.", port: 9000, loopback: "127.0.0.1:910" },
+] as const;
 const PORT_COUNT = 10 * ADDRESSES.length;
 
 /** Commands that only read, so that the test can repeat them. */
@@ -145,8 +153,9 @@ const VARYING: readonly RegExp[] = [
   /(?<=\bvote )none/g,
 ];
 
-/** A code block of the page. */
+/** A code block of a page. */
 interface Block {
+  readonly page: string;
   /**
    * `sh` for commands, `text` for the output of the preceding commands, or
    * `log` for lines in the log of a member.
@@ -164,15 +173,18 @@ interface Block {
 function sectionsOf(page: string): Map<string, Block[]> {
   const sections = new Map<string, Block[]>();
   let title = "";
-  const part = /^##+ ([^\n]*)$|^( *)```(\w*)\n(.*?)^ *```$/gms;
-  for (const match of page.matchAll(part)) {
+  const part = /^##? ([^\n]*)$|^( *)```(\w*)\n(.*?)^ *```$/gms;
+  for (const match of Deno.readTextFileSync(page).matchAll(part)) {
     const [whole, heading, indent = "", language = "", code = ""] = match;
     if (heading !== undefined) {
       title = heading;
       continue;
     }
+    // `deno task test:doc` runs these.
+    if (language === "ts") continue;
     const end = match.index + whole.lastIndexOf("\n") + 1;
     sections.set(title, [...sections.get(title) ?? [], {
+      page,
       language,
       code: code.replaceAll(new RegExp(`^${indent}`, "gm"), "").trimEnd(),
       indent,
@@ -199,7 +211,7 @@ function isShown(shown: string, output: string, flags: "m" | "s"): boolean {
   return new RegExp(`^${parts.join(".*")}$`, flags).test(settle(output));
 }
 
-/** The machines and the members of one or several sections. */
+/** The servers and the members of one or several sections. */
 class Site {
   readonly #directory = temporaryDirectory();
   readonly #alive: Deno.FsFile;
@@ -218,15 +230,19 @@ class Site {
   async run(commands: string): Promise<readonly [number, string]> {
     const operator = await Deno.readTextFile("tests/e2e/docs/operator.sh");
     let code = `${operator}\n${commands}`;
-    for (const [at, address] of ADDRESSES.entries()) {
-      code = code.replaceAll(address, this.#local[at] ?? "");
+    for (const [at, { loopback, port, subnet }] of ADDRESSES.entries()) {
+      const shown = new RegExp(`${subnet}(\\d|\\$n):${port}`, "g");
+      code = code.replace(shown, `${loopback}$1`).replaceAll(
+        loopback,
+        this.#local[at] ?? "",
+      );
     }
     const ended = await new Deno.Command("sh", {
       args: ["-ec", code],
       cwd: this.#directory,
       env: {
         ROOT,
-        DENO,
+        ORDERS: `${DENO} ${bundleOf("tests/e2e/docs/orders.ts")}`,
         KV: `${DENO} ${ownProgram().args.at(-1)}`,
         BALSA: `${DENO} ${ROOT}/src/admin/cli/main.ts`,
         SIMULATOR: `${DENO} ${ROOT}/tests/verification/simulator/main.ts`,
@@ -239,15 +255,17 @@ class Site {
     // Write addresses and paths as the page does.
     let output = new TextDecoder().decode(ended.stdout).trimEnd()
       .replaceAll(`${this.#directory}/`, "");
-    for (const [at, address] of ADDRESSES.entries()) {
-      output = output.replaceAll(this.#local[at] ?? "", address);
+    for (const [at, { port, subnet }] of ADDRESSES.entries()) {
+      const real = new RegExp(`${this.#local[at]}(\\d)`, "g");
+      output = output.replace(real, `${subnet}$1:${port}`);
     }
     return [ended.code, output];
   }
 
-  /** Returns the logs of all members. */
+  /** Returns the logs of all members, without timestamps and levels. */
   async logs(): Promise<string> {
-    return (await this.run("tail -n +1 logs/*"))[1];
+    const [, logs] = await this.run("tail -n +1 logs/*");
+    return logs.replace(/^\S+ balsa \w+: /gm, "");
   }
 
   /** Kills all members and removes their data. */
@@ -258,9 +276,9 @@ class Site {
   }
 }
 
-describe(PAGE, () => {
-  const page = Deno.readTextFileSync(PAGE);
-  const sections = sectionsOf(page);
+describe("the runbooks and deployment pages", () => {
+  const found = PAGES.flatMap((page) => [...sectionsOf(page)]);
+  const sections = new Map(found);
   const isUpdate = Deno.env.get("BALSA_UPDATE") === "1";
   const updates: { readonly block: Block; readonly output: string }[] = [];
   /** The sections of each site. */
@@ -356,18 +374,20 @@ describe(PAGE, () => {
   });
 
   after(async () => {
-    let text = page;
     updates.sort((a, b) => b.block.start - a.block.start);
-    for (const { block: { end, indent, start }, output } of updates) {
+    for (const { block: { end, indent, page, start }, output } of updates) {
       const lines = output.replaceAll(/^(?=.)/gm, indent);
-      text = `${text.slice(0, start)}${lines}\n${text.slice(end)}`;
+      const text = await Deno.readTextFile(page);
+      await Deno.writeTextFile(
+        page,
+        `${text.slice(0, start)}${lines}\n${text.slice(end)}`,
+      );
     }
-    if (text !== page) await Deno.writeTextFile(PAGE, text);
   });
 
   it("has no commands without a test", () => {
     const known = Object.keys(SITUATIONS);
-    assertEquals([...sections.keys()].sort(), known.sort());
+    assertEquals(found.map(([title]) => title).sort(), known.sort());
   });
 
   for (const [at, titles] of sites.entries()) {

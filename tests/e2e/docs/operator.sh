@@ -1,31 +1,33 @@
-# Shell functions for the commands in docs/runbooks/index.md. All machines share the
-# current directory. operations_test.ts sets the variables with the
-# real programs: KV, BALSA, SIMULATOR and DENO.
+# Shell functions for the commands in the runbooks and deployment pages. All
+# servers share the current directory. operations_test.ts sets the variables with
+# the real programs: ORDERS, KV, BALSA and SIMULATOR.
 
 exec 2>&1 </dev/null
 mkdir -p data logs pids units
 
-balsa() { BALSA_ENDPOINT=127.0.0.1:8001 $BALSA "$@"; }
+export ADMIN_TOKEN=token-of-the-operator
+echo "$ADMIN_TOKEN" >admin-token
+
+balsa() {
+  BALSA_ENDPOINT=${BALSA_ENDPOINT:-http://127.0.0.1:8001/admin} \
+    BALSA_TOKEN_FILE=${BALSA_TOKEN_FILE:-admin-token} $BALSA "$@"
+}
 
 deno() {
   if [ "$2" = sim ]; then shift 2; $SIMULATOR "$@"; fi
 }
 
-# `kv serve` continues in the background when the server is ready. All servers
-# end when the test closes the pipe `alive`, even if the test crashes.
 kv() {
-  command=$1; shift
-  case " $command $* " in
-    " serve "*) ;;
-    " verify-backup "*) $KV "$command" "$@"; return ;;
-    *" --endpoint "*) $KV "$command" "$@"; return ;;
-    *) $KV "$command" --endpoint 127.0.0.1:8001 "$@"; return ;;
-  esac
+  if [ "$1" = serve ]; then launch $KV "$@" --exit-with-stdin; else $KV "$@"; fi
+}
+
+# Starts a server, which continues in the background once it is ready. All servers
+# end when the test closes the pipe `alive`, even if the test crashes.
+launch() {
   log=$(mktemp logs/XXXXXX)
   {
     code=0
-    sh -c 'echo $$ >"$0"; exec "$@"' "pids/${log#*/}" \
-      $KV serve "$@" --exit-with-stdin <alive || code=$?
+    sh -c 'echo $$ >"$0"; exec "$@"' "pids/${log#*/}" "$@" <alive || code=$?
     echo "exit code $code"
   } >"$log" 2>&1 &
   until grep -q '^ready\|^exit code' "$log"; do sleep 0.1; done
@@ -35,39 +37,40 @@ kv() {
 # Sends a signal to the server with the log $2, and waits for its end.
 end() {
   if grep -q '^exit code' "$2"; then return; fi
-  kill -s "$1" "$(cat "pids/${2#*/}")"
+  # A failed server may exit by itself at this moment.
+  kill -s "$1" "$(cat "pids/${2#*/}")" || true
   until grep -q '^exit code' "$2"; do sleep 0.1; done
 }
 
-ssh() { machine=${1#member-}; shift; eval "$*"; }
+ssh() { server=${1#server-}; shift; eval "$*"; }
 
-# Starts, stops or restarts the service `kv` of the current machine.
+# Starts, stops or restarts the service `orders` of the current server.
 systemctl() {
-  unit=units/$machine
+  unit=units/$server
   if [ "$1" != start ]; then end TERM "$(cat "$unit")"; fi
   if [ "$1" = stop ]; then return; fi
   # As with systemd, the command does not tell whether the service fails.
   (
-    export BALSA_HTTP="127.0.0.1:800$machine" BALSA_RAFT="127.0.0.1:900$machine" \
-      BALSA_MEMBERS=127.0.0.1:9001,127.0.0.1:9002,127.0.0.1:9003 \
-      BALSA_DATA="data/member-$machine"
-    if [ -e "member-$machine.env" ]; then export $(cat "member-$machine.env"); fi
-    kv serve || true
+    export HTTP_URL="http://127.0.0.1:800$server" RAFT_ADDRESS="127.0.0.1:900$server" \
+      MEMBERS=127.0.0.1:9001,127.0.0.1:9002,127.0.0.1:9003 \
+      DATA_DIRECTORY="data/server-$server"
+    if [ -e "server-$server.env" ]; then export $(cat "server-$server.env"); fi
+    launch $ORDERS || true
     echo "$log" >"$unit"
   )
 }
 
-# Sends a request to the first member until it succeeds.
-call() {
-  path=$1; shift
-  until curl --silent --fail-with-body "127.0.0.1:8001/$path" "$@"; do
+# Places an order through the first member, and retries until it succeeds.
+order() {
+  until curl --silent --fail-with-body 127.0.0.1:8001/orders --data-binary "$1"; do
     sleep 0.1
   done
 }
 
 # Sends one request to make member $1 the leader. The request may fail.
 offer_leadership() {
-  curl --silent --fail --max-time 5 127.0.0.1:8001/leader --json "{\"to\":$1}"
+  curl --silent --fail --max-time 5 127.0.0.1:8001/admin/leader \
+    --oauth2-bearer "$ADMIN_TOKEN" --json "{\"to\":$1}"
 }
 
 choose_leader() { until offer_leadership "$1"; do sleep 0.1; done; }
@@ -77,15 +80,15 @@ choose_leader() { until offer_leadership "$1"; do sleep 0.1; done; }
 # not enough: a member can print it before it has reached any other member.
 catch_up() {
   for id in "$@"; do
-    until curl --silent --fail "127.0.0.1:800$id/kv/greeting"; do sleep 0.1; done
+    until curl --silent --fail "127.0.0.1:800$id/orders/1"; do sleep 0.1; done
   done
 }
 
-# Starts three members, writes a key, makes member 1 the leader, and waits until
-# all members have the key.
+# Starts three members, places an order, makes member 1 the leader, and waits until
+# all members have the order.
 cluster() {
-  (for machine in 1 2 3; do systemctl start kv & done; wait)
-  call kv/greeting --request PUT --data hello
+  (for server in 1 2 3; do systemctl start orders & done; wait)
+  order coffee
   choose_leader 1
   catch_up 1 2 3
 }
@@ -93,13 +96,13 @@ cluster() {
 # Loses members with their disks, all at once.
 lose() {
   (for id in "$@"; do end KILL "$(cat "units/$id")" & done; wait)
-  for id in "$@"; do rm -r "data/member-$id"; done
+  for id in "$@"; do rm -r "data/server-$id"; done
 }
 
 # Starts three members. The disk of the first one is full except for $1 KiB. It
 # disappears when the test closes the pipe `alive`.
 full_disk() {
-  mkdir disk large large/member-2 large/member-3
+  mkdir disk large large/server-2 large/server-3
   unshare --user --map-root-user --mount sh -c '
     mount -t tmpfs -o size=32m tmpfs disk && touch disk/mounted && exec cat
   ' <alive >disk.log 2>&1 &
@@ -108,23 +111,11 @@ full_disk() {
   until [ -e data/mounted ]; do kill -0 $!; sleep 0.1; done
   ln -s "$PWD"/large/* data
   cluster
-  old=data/member-1.before-repair-20261121T115102417
+  old=data/server-1.before-repair-20261121T115102417
   mkdir "$old"
   dd if=/dev/zero of=data/reserve bs=1k count="$1"
   dd if=/dev/zero of="$old/1.wal" bs=64k || true
   rm data/reserve
-}
-
-# Runs the body $1 instead of `apply(entries)` of the state machine, on all
-# members that start next. The body can call the original method.
-replace_apply() {
-  cat >replaced.js <<END
-import { KvMachine } from "$ROOT/src/machines/kv/mod.ts";
-const { apply } = KvMachine.prototype;
-KvMachine.prototype.apply = function (entries) { $1 };
-await import("$ROOT/examples/kv/main.ts");
-END
-  KV="$DENO $PWD/replaced.js"
 }
 
 # Replaces the addresses and paths in the files of examples/kv/deploy by those of
@@ -135,7 +126,7 @@ localize() {
     -e "s/\$(POD)\|%H/kv-$1/g" -e "s/0\.0\.0\.0\|localhost/kv-$1/g" \
     -e 's/kv-\([1-3]\)[a-z.-]*:8000/127.0.0.1:800\1/g' \
     -e 's/kv-\([1-3]\)[a-z.-]*:9001/127.0.0.1:900\1/g' \
-    -e "s:/data/member\|/var/lib/kv/member:data/member-$1:g" \
+    -e "s:/data/member\|/var/lib/kv/member:data/server-$1:g" \
     -e 's:/secrets/\|/etc/kv/:secrets/member/:g'
 }
 
@@ -178,7 +169,7 @@ kubectl() {
   esac
 }
 
-# Installs nothing. Starts all three machines of the service at once.
+# Installs nothing. Starts all three servers of the service at once.
 sudo() {
   case $1 in
     tee) localize 1 >member.env ;;

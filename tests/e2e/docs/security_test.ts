@@ -1,14 +1,15 @@
-/** Runs the commands of docs/deployment/security.md. */
+/** Runs the commands of the two pages about security. */
 import { it } from "node:test";
 import { assert, assertStringIncludes } from "@std/assert";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
-it("docs/deployment/security.md creates the files for a member and its clients", async () => {
+it("the security pages create the files for a member and its clients", async () => {
   const root = Deno.cwd();
   const [raft, http] = await freePorts(2);
   const run = `"${Deno.execPath()}" run -A --config ${root}/deno.json`;
-  const text = await Deno.readTextFile("docs/deployment/security.md");
+  const text = await Deno.readTextFile("docs/deployment/security.md") +
+    await Deno.readTextFile("docs/server/security.md");
   const blocks = [...text.matchAll(/^```sh\n(.*?)^```/gms)].map(([, code]) =>
     `${code}`
       .replaceAll("deno task kv", `${run} ${root}/examples/kv/main.ts`)

@@ -22,7 +22,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Half or more of the members do not respond, so writes fail
-          action: Start the processes. If their data is lost, see "Lost quorum" in the operations guide.
+          action: Start the processes. If their data is lost, see docs/runbooks/lost-quorum.md.
 
       - alert: BalsaNoLeader
         # The followers know the leader even if Prometheus cannot reach it. Learners

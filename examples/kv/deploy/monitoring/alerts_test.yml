@@ -66,7 +66,7 @@ tests:
           - exp_labels: { severity: critical, job: balsa, cluster: voters }
             exp_annotations:
               summary: Half or more of the members do not respond, so writes fail
-              action: Start the processes. If their data is lost, see "Lost quorum" in the operations guide.
+              action: Start the processes. If their data is lost, see docs/runbooks/lost-quorum.md.
 
   - name: a slow disk, an almost full one, and an almost full store
     interval: 1m
