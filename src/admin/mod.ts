@@ -1,7 +1,7 @@
 /**
  * The HTTP interface for operators: a dashboard, health checks, metrics,
  * membership changes, snapshots, backups and a restart plan. The command line
- * `balsa` uses it. `docs/deployment/admin.md` describes the routes.
+ * `balsa` uses it. `docs/reference/admin-api.md` describes the routes.
  *
  * @example Mount the app in a service
  * ```ts

@@ -1,5 +1,5 @@
 /**
- * Metrics for Prometheus, and traces for OpenTelemetry. `docs/deployment/monitoring.md` lists
+ * Metrics for Prometheus, and traces for OpenTelemetry. `docs/reference/metrics.md` lists
  * the metrics.
  *
  * @example A member with metrics
