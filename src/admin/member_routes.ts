@@ -227,6 +227,7 @@ function describeStatus(status: GroupStatus): StatusBody {
     lastIndex,
     firstIndex,
     logBytes: status.logBytes,
+    versions: status.versions ?? undefined,
     members: status.members.map((member) => ({
       ...describeMember(member),
       state: member.state,

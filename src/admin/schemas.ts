@@ -6,6 +6,7 @@
  * @module
  */
 import * as z from "zod";
+import type { MachineVersions } from "../contracts/state_machine.ts";
 import { isWebSocketUrl } from "../util/websocket_url.ts";
 
 /** The role of a member in the configuration of its group. */
@@ -33,6 +34,8 @@ export interface StatusBody {
   readonly lastIndex: number;
   readonly firstIndex: number;
   readonly logBytes: number;
+  /** The progress of an upgrade. Absent if the machine has no versions. */
+  readonly versions?: MachineVersions | undefined;
   readonly members: readonly (MemberBody & { readonly state: string | null })[];
 }
 
@@ -169,6 +172,12 @@ export const statusSchema: z.ZodType<StatusBody> = z.object({
   lastIndex: z.int(),
   firstIndex: z.int(),
   logBytes: z.number(),
+  versions: z.object({
+    own: z.int(),
+    stored: z.int(),
+    oldest: z.int(),
+    problem: z.string().optional(),
+  }).optional(),
   members: z.array(member.extend({ state: z.string().nullable() })),
 });
 

@@ -264,7 +264,7 @@ export async function showStatus(call: Call): Promise<ExitCode> {
 
 const status = inWords(
   statusSchema,
-  (status) =>
+  ({ versions, ...status }) =>
     tableOf([
       ["member", `${status.id}`],
       ["role", status.role],
@@ -274,6 +274,11 @@ const status = inWords(
       ["log size", formatBytes(status.logBytes)],
       ["committed", `up to entry ${status.commit}`],
       ["applied", `up to entry ${status.applied}`],
+      ...versions === undefined ? [] : [
+        ["code", `version ${versions.own}`],
+        ["data", `version ${versions.stored}`],
+        ["oldest row", `version ${versions.oldest}`],
+      ],
     ]),
 );
 

@@ -158,6 +158,8 @@ describe("the program in docs/getting-started/service.md", () => {
     for (const id of [1, 2, 3]) await deploy(id, SECOND_RELEASE);
     for (const id of [1, 2, 3]) await assertServes(id, MIGRATED_LINK);
     assertEquals(await create(1, "new", LINK.url), [201, ""]);
+    const { own, stored } = (await statusOf(1)).versions;
+    assertEquals([own, stored], [2, 2]);
   });
 
   it("refuses a rollback after the upgrade is complete", async () => {
