@@ -93,6 +93,7 @@ export class CacheFile {
   #userCount = 1;
   /** A write beyond this position starts a flush. */
   #flushAt = FLUSH_BYTES;
+  #isFlushing = false;
 
   constructor(path: string, directory: CacheDirectory, mode: number) {
     this.path = path;
@@ -119,9 +120,7 @@ export class CacheFile {
     if (size <= FLUSH_BYTES || position >= size) {
       return pause(this.#directory.clock);
     }
-    return this.#inBackground((handle) =>
-      handle.read(new Uint8Array(length), 0, length, position)
-    );
+    return this.#load(position, length);
   }
 
   write(position: number, bytes: Uint8Array): void {
@@ -129,7 +128,7 @@ export class CacheFile {
       const rest = bytes.length - at;
       at += fs.writeSync(this.#open, bytes, at, rest, position + at);
     }
-    if (position >= this.#flushAt) this.#flush(position);
+    if (position >= this.#flushAt && !this.#isFlushing) this.#flush(position);
   }
 
   /** Writes at the end, and returns a function that reads the bytes back. */
@@ -163,24 +162,35 @@ export class CacheFile {
   }
 
   close(): void {
-    if (this.#directory.files.delete(this)) fs.closeSync(this.#descriptor);
+    if (this.#directory.files.delete(this) && !this.#isFlushing) {
+      fs.closeSync(this.#descriptor);
+    }
   }
 
-  async #flush(position: number): Promise<void> {
-    this.#flushAt = Infinity;
-    await this.#inBackground((handle) => handle.datasync());
+  /**
+   * Windows flushes only writable descriptors, and a read-only file cannot be
+   * reopened for writing. The flush therefore keeps our own descriptor open.
+   */
+  #flush(position: number): void {
+    this.#isFlushing = true;
     this.#flushAt = position + FLUSH_BYTES;
+    // A failure is harmless, because the flush only spares later calls a wait.
+    fs.fdatasync(this.#descriptor, () => {
+      this.#isFlushing = false;
+      if (!this.#directory.files.has(this)) {
+        fs.close(this.#descriptor, () => {});
+      }
+    });
   }
 
-  /** With its own descriptor, the work may outlast `close`. */
-  async #inBackground(
-    work: (handle: fs.promises.FileHandle) => Promise<unknown>,
-  ): Promise<void> {
+  /** With its own descriptor, the read may outlast `close`. */
+  async #load(position: number, length: number): Promise<void> {
     try {
       const handle = await fs.promises.open(this.path, "r");
-      await work(handle).finally(() => handle.close());
+      await handle.read(new Uint8Array(length), 0, length, position)
+        .finally(() => handle.close());
     } catch {
-      // Such work only spares later calls a wait.
+      // The read only spares later calls a wait.
     }
   }
 
