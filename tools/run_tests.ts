@@ -40,7 +40,7 @@ const DENO_ONLY: readonly RegExp[] = [
 ];
 
 /** The tests that import `node:sqlite`, which Node 20 lacks. */
-const NEEDS_NODE_24 = /^tests\/machines\/sqlite\//;
+const NEEDS_NODE_24 = /^tests\/(?:machines\/sqlite\/|golden\/sqlite_test)/;
 
 /**
  * Time limit for a file on Node, and for a test on Bun. Both runners then report

@@ -126,6 +126,7 @@ describe("CommandCodec.encode()", () => {
       ],
       [{ type: "clear", client: "c" }, "8206" + "6163"],
       [{ type: "deferred" }, "820b" + "f6"],
+      [{ type: "fence" }, "820d" + "f6"],
       [
         { type: "declined", code: "tooLarge", message: "m" },
         "820c" + "82" + "68746f6f4c61726765" + "616d",

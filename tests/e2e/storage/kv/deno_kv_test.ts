@@ -80,6 +80,14 @@ describe("openDenoKv", () => {
 });
 
 describe("KvStorage in an existing instance of Deno KV", () => {
+  it("finds the rows where 0.1.0 stored them", async () => {
+    using kv = await Deno.openKv(":memory:");
+    await kv.set(["balsa", Uint8Array.of(1)], Uint8Array.of(2));
+    const engine = await useDenoKv(kv);
+    assertEquals(await engine.get(Uint8Array.of(1)), Uint8Array.of(2));
+    await engine.close();
+  });
+
   it("changes no rows of other users and leaves the instance open", async () => {
     const kv = await Deno.openKv(":memory:");
     await kv.set(["mine"], 1);

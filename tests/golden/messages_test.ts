@@ -1,0 +1,80 @@
+/**
+ * The requests and records of 0.1.0 that no data directory covers. Names and
+ * fields are spelled out here, so that renaming them in the library fails a test.
+ */
+import { describe, it } from "node:test";
+import { assertEquals } from "@std/assert";
+import { startCatalog } from "@balsa/raft/catalog";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import {
+  parseHostRecord,
+  storageSetEntry,
+  tombstoneEntry,
+  verdictEntry,
+} from "../../src/codec/host_records.ts";
+import { toHex } from "../../src/util/bytes.ts";
+import { withPeer } from "./peer.ts";
+import { MEMBER } from "./sample.ts";
+
+describe("A host responds to the requests of 0.1.0", () => {
+  it("for a bootstrap", () =>
+    withPeer(async (host, ask) => {
+      assertEquals(await ask("balsa.probe", 1), { type: "absent" });
+      const members = [{ id: 1, address: "a:1" }, { id: 2, address: "b:1" }];
+      await host.startGroup({
+        group: 1,
+        id: 1,
+        members,
+        machine: new KvMachine(),
+      });
+      assertEquals(await ask("balsa.probe", 1), { type: "empty", members });
+    }));
+
+  it("for a join", () =>
+    withPeer(async (host, ask) => {
+      const machine = new KvMachine();
+      const group = await host.startGroup({ ...MEMBER, group: 1, machine });
+      await group.propose({ type: "delete", key: "a" });
+      const { clusterId, version } = group.status().conf;
+      assertEquals(await ask("balsa.probe", 1), {
+        type: "member",
+        clusterId,
+        term: group.term,
+        isLeader: true,
+        hasCommitted: true,
+        version,
+        members: [{ id: 1, address: "a:1" }],
+        removed: [],
+      });
+      const request = { group: 1, version, storageId: "ab".repeat(16) };
+      assertEquals(await ask("balsa.join", request), { id: 2 });
+    }));
+
+  it("for a catalog", () =>
+    withPeer(async (host, ask) => {
+      const newMachine = () => new KvMachine();
+      const catalog = await startCatalog(host, { ...MEMBER, newMachine });
+      const { group } = await catalog.create("orders");
+      assertEquals(await ask("balsa.catalog.overview"), {
+        groups: [{ name: "orders", group }],
+        members: [{ id: 1, address: "a:1", role: "voter" }],
+        removed: [],
+      });
+      assertEquals(typeof await ask("balsa.catalog.followed"), "number");
+    }));
+});
+
+it("encodes the records of a host as the golden bytes, and decodes them", () => {
+  const member = { group: 7, id: 2 };
+  const verdict = { index: 9, message: "m" };
+  const set = { own: "a", all: ["a", "b"] };
+  const records = [
+    [tombstoneEntry(1, member), "820702", member],
+    [verdictEntry(1, 7, verdict), "830709616d", { group: 7, verdict }],
+    [storageSetEntry(1, set), "8261618261616162", set],
+  ] as const;
+  for (const [entry, golden, record] of records) {
+    assertEquals(entry.type === "command" && toHex(entry.data), golden);
+    assertEquals(parseHostRecord(entry), record);
+  }
+});

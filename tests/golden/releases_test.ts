@@ -1,0 +1,4 @@
+import { describeSample } from "./sample.ts";
+import { SAMPLES } from "./samples.ts";
+
+SAMPLES.forEach(describeSample);
