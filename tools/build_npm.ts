@@ -8,6 +8,7 @@
  */
 import { execFileSync } from "node:child_process";
 import {
+  copyFileSync,
   mkdirSync,
   mkdtempSync,
   readdirSync,
@@ -16,9 +17,14 @@ import {
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
+import { join, posix, resolve } from "node:path";
 import process from "node:process";
 import { type Package, readPackages } from "./packages.ts";
+
+const DESCRIPTIONS: Readonly<Record<string, string>> = {
+  "@balsa/raft": "Raft consensus for Deno, Bun and Node",
+  "@balsa/kv": "A replicated key-value server with an etcd API, and its client",
+};
 
 /** The command that each package installs, and the entry point that it runs. */
 const PROGRAMS: Readonly<Record<string, { command: string; entry: string }>> = {
@@ -53,12 +59,29 @@ function build(source: Package, fields: object, target: string): string {
     runIn(work, "tar", ["-xzf", packed]);
     const folder = join(work, "package");
     inlineVersion(folder, source);
-    completeManifest(folder, fields);
+    copyFileSync("LICENSE", join(folder, "LICENSE"));
+    completeManifest(folder, { ...metadataOf(source), ...fields });
     const args = ["pack", "--silent", "--pack-destination", resolve(target)];
     return join(target, runIn(folder, "npm", args).trim());
   } finally {
     rmSync(work, { recursive: true });
   }
+}
+
+/**
+ * npm needs `repository` to verify the provenance of a package, and to resolve the
+ * README's links to the documentation.
+ */
+function metadataOf({ folder, name }: Package): object {
+  const { GITHUB_REPOSITORY: path, GITHUB_SERVER_URL: server } = process.env;
+  const url = `git+${server}/${path}.git`;
+  const directory = folder === "." ? undefined : posix.normalize(folder);
+  return {
+    description: DESCRIPTIONS[name],
+    keywords: ["raft", "consensus", "replication", "distributed-systems"],
+    engines: { node: ">=20" },
+    repository: server && path ? { type: "git", url, directory } : undefined,
+  };
 }
 
 function inlineVersion(folder: string, { version }: Package): void {

@@ -1,6 +1,7 @@
 /** Builds the npm form of the packages, installs it in a project and uses it. */
 import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
@@ -9,6 +10,8 @@ import { buildNpmPackages } from "../../../tools/build_npm.ts";
 import { readEntryPoints, readPackages } from "../../../tools/packages.ts";
 import { findBun, findNode24 } from "../../../tools/programs.ts";
 import { makeLog } from "../../storage/tools/logs.ts";
+import { freePorts } from "../../support/ports.ts";
+import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const PROGRAMS = ["@balsa/raft/cli", "@balsa/kv"];
@@ -59,10 +62,15 @@ console.log(JSON.stringify({ result, own, added: added.map(String) }));
 `;
 
 let project: string;
+let tarballs: string[];
 
 function run(command: string, ...args: string[]): string {
+  return runIn(project, command, ...args);
+}
+
+function runIn(cwd: string, command: string, ...args: string[]): string {
   const { status, stderr, stdout } = spawnSync(command, args, {
-    cwd: project,
+    cwd,
     encoding: "utf8",
   });
   assertEquals(status, 0, `${command} ${args.join(" ")}: ${stdout}${stderr}`);
@@ -84,7 +92,41 @@ before(async () => {
   writeFileSync(join(project, "program.mjs"), PROGRAM);
   const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
   const others = ["zod@4", "typescript@5", "@types/node@20", "esbuild@0.25"];
-  run("npm", "install", ...flags, ...buildNpmPackages(project), ...others);
+  tarballs = buildNpmPackages(project);
+  run("npm", "install", ...flags, ...tarballs, ...others);
+});
+
+describe("The example in the README", () => {
+  /** Saves the example in an empty project, and returns a runner for commands. */
+  async function newProject(file: string): Promise<typeof run> {
+    const ports = await freePorts(3);
+    const readme = await readFile("README.md", "utf8");
+    const code = present(/```ts ignore\n(.*?)```/s.exec(readme)?.[1])
+      .replace(/:700([123])/g, (_, id) => `:${ports[id - 1]}`);
+    const folder = temporaryDirectory();
+    await writeFile(join(folder, "package.json"), "{}");
+    await writeFile(join(folder, file), code);
+    return (...command) => runIn(folder, ...command);
+  }
+
+  it("runs in an empty Bun project", async () => {
+    const run = await newProject("counter.ts");
+    const bun = findBun();
+    run(bun, "add", present(tarballs[0]), "zod");
+    assertEquals(run(bun, "counter.ts"), "42\n");
+  });
+
+  it("runs in an empty Node project, directly and after tsc", async () => {
+    const run = await newProject("counter.mts");
+    const install = ["install", "--no-audit", "--prefer-offline"];
+    run("npm", ...install, present(tarballs[0]), "zod");
+    assertEquals(run(findNode24(), "counter.mts"), "42\n");
+
+    const page = await readFile("docs/getting-started/quick-start.md", "utf8");
+    run("npm", ...install, "--save-dev", "typescript", "@types/node");
+    run("sh", "-c", present(/^npx tsc .*/m.exec(page)?.[0]));
+    assertEquals(run("node", "counter.mjs"), "84\n");
+  });
 });
 
 describe("The npm packages", () => {
