@@ -31,12 +31,13 @@ const SOURCES: readonly string[] = [
 ];
 
 /**
- * Returns the path of the Bun executable. If npx started Bun, killing npx would
- * not kill Bun.
+ * Returns the path of the Bun executable: `TEST_BUN`, or the pinned version. If
+ * npx started Bun, killing npx would not kill Bun.
  */
 export function findBun(): string {
   const script = "console.log(process.execPath)";
-  return run("npx", ["-y", "bun@1.4.5", "-e", script]).trim();
+  return process.env["TEST_BUN"] ||
+    run("npx", ["-y", "bun@1.4.5", "-e", script]).trim();
 }
 
 /**

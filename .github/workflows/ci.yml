@@ -1,0 +1,70 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  full:
+    name: All checks on the pinned runtimes
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          node: "20"
+      - name: Prepare the fault injection, which needs namespaces and a proxy
+        run: |
+          sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+          sudo apt-get update
+          sudo apt-get install -y nginx vde-switch vde-wirefilter
+      - run: .ci/run
+      - if: failure()
+        uses: actions/upload-artifact@v6
+        with:
+          name: logs
+          path: dist/ci
+
+  runtimes:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        # Keep the oldest versions in step with docs/reference/compatibility.md.
+        include:
+          - { task: test, deno: 2.9.5 }
+          - { task: test, deno: latest }
+          - { task: "test:bun", bun: 1.4.0 }
+          - { task: "test:bun", bun: latest }
+          - { task: "test:node", node: 20.20.2 }
+          - { task: "test:node", node: latest }
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          deno: ${{ matrix.deno }}
+          node: ${{ matrix.node }}
+      - if: matrix.bun
+        id: bun
+        uses: oven-sh/setup-bun@v2
+        with:
+          bun-version: ${{ matrix.bun }}
+      - run: deno task ${{ matrix.task }}
+        env:
+          # Without this variable, the tests install their pinned version of Bun.
+          TEST_BUN: ${{ steps.bun.outputs.bun-path }}

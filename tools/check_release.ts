@@ -1,0 +1,30 @@
+/**
+ * `deno task release:check TAG`: checks that the repository is ready for the tag,
+ * and prints the release notes.
+ *
+ * @module
+ */
+import { existsSync, readFileSync } from "node:fs";
+import process from "node:process";
+import { readPackages } from "./packages.ts";
+
+const [tag = ""] = process.argv.slice(2);
+const version = tag.slice(1);
+
+function refuse(reason: string): never {
+  console.error(`Cannot release "${tag}": ${reason}`);
+  process.exit(1);
+}
+
+if (!/^v\d+\.\d+\.\d+$/.test(tag)) refuse("expected a tag such as v1.2.3");
+for (const { name, version: found } of readPackages()) {
+  if (found !== version) refuse(`${name} has the version ${found}`);
+}
+if (!existsSync(`tests/golden/releases/${version}`)) {
+  refuse("it has no golden files. Run `deno task release:freeze`");
+}
+const heading = `${version}\n`;
+const section = readFileSync("CHANGELOG.md", "utf8").split(/^## /m)
+  .find((section) => section.startsWith(heading));
+if (section === undefined) refuse(`CHANGELOG.md lacks "## ${version}"`);
+console.log(section.slice(heading.length).trim());
