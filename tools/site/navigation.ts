@@ -52,7 +52,8 @@ const LIBRARY: readonly Section[] = [{
 }, {
   text: "Runbooks",
   folder: /^docs\/runbooks\//,
-  order: "index replace-member move disk-full corruption state-machine",
+  order:
+    "index replace-member lost-quorum restore disk-full corruption state-machine",
 }, {
   text: "Reference",
   folder: /^docs\/reference\//,
@@ -75,7 +76,8 @@ const LIBRARY: readonly Section[] = [{
 const SERVER: Section = {
   text: "Key-value server",
   folder: /^docs\/server\//,
-  order: "index running keys client locks deployment etcd kubernetes",
+  order: "index keys client locks etcd kubernetes running deployment " +
+    "security operations http-api settings",
   isOpen: true,
   extra: [API],
 };
