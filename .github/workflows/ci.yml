@@ -66,5 +66,6 @@ jobs:
           bun-version: ${{ matrix.bun }}
       - run: deno task ${{ matrix.task }}
         env:
+          TEST_EFFORT: 1
           # Without this variable, the tests install their pinned version of Bun.
           TEST_BUN: ${{ steps.bun.outputs.bun-path }}
