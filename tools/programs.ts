@@ -137,7 +137,7 @@ function lastChangeMs(paths: readonly string[]): number {
 
 /** Compiles a bundle into an executable, like `deno task build:bun`. */
 export function compile(bundle: string, executable: string): void {
-  // With bytecode, a start needs little more than half of the processor time.
+  // With bytecode, a start needs little more than half of the CPU time.
   const flags = ["--compile", "--minify", "--bytecode", "--format=esm"];
   run(findBun(), ["build", ...flags, bundle, "--outfile", executable]);
 }

@@ -112,7 +112,7 @@ export interface RaftHostOptions {
     /**
      * Whether the members keep their latest inputs in memory, so that
      * `RaftGroup.recording` can return them after a fault. The recorder needs 8
-     * MiB per host. It adds about a third to the processor time of a proposal,
+     * MiB per host. It adds about a third to the CPU time of a proposal,
      * and less if the host uses a disk and a network.
      *
      * @default {false}

@@ -26,7 +26,7 @@ export function sendSignal(
 const CLOCK_TICK_MS = 10;
 
 /**
- * Returns the processor time of all given processes. Only Linux provides it.
+ * Returns the CPU time of all given processes. Only Linux provides it.
  */
 export function processorMs(pids: readonly number[]): number | null {
   if (process.platform !== "linux") return null;

@@ -37,7 +37,7 @@ const FULL_BYTES = 512 << 10;
 const MAX_CALL_BYTES = MAX_BATCH_BYTES - 256;
 /**
  * The client reads a response of up to this size in one step. On Deno, this
- * takes half the processor time.
+ * takes half the CPU time.
  */
 const SMALL_BYTES = 16 << 10;
 /** Limits for the calls without a result. */

@@ -45,7 +45,7 @@ import { checkStep, checkTxn } from "./txn.ts";
 const MAX_RESPONSE_BYTES = 4 << 20;
 /** Approximate size of an item without its key and value. */
 const ITEM_BYTES = 64;
-/** Added to the size of each list, because a list also needs processor time. */
+/** Added to the size of each list, because a list also needs CPU time. */
 const LIST_BYTES = 4 << 10;
 /**
  * Added to the size of each read of the past, because such a read visits all

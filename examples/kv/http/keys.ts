@@ -99,7 +99,7 @@ keys.define({
   const { consistency = "linearizable", revision } = query;
   // A stale or lease read could be answered immediately. Wait until the server
   // has read the other sockets, because writing many responses in a row needs
-  // less processor time.
+  // less CPU time.
   if (consistency !== "linearizable") await nextTask();
   // The store checks a query faster if it has no undefined field.
   const past = revision === undefined ? undefined : { revision };

@@ -46,7 +46,7 @@ interface Write {
 
 /**
  * Proposes commands. Small writes that begin in the same turn of the event loop
- * share one log entry. This saves processor time on all members, so a server
+ * share one log entry. This saves CPU time on all members, so a server
  * with many clients completes 25 % more writes per second.
  *
  * Each command still succeeds or fails on its own and has its own revision, see

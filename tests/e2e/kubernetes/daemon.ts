@@ -35,7 +35,7 @@ export class Daemon {
     return running.has(this.#child);
   }
 
-  /** The processor time of all threads so far, in milliseconds. */
+  /** The CPU time of all threads so far, in milliseconds. */
   get processorMs(): number {
     return processorMs([this.#child.pid ?? NaN]) ?? NaN;
   }

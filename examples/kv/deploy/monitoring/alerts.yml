@@ -150,7 +150,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The process {{ $labels.instance }} responds up to {{ $value | humanizeDuration }} late
-          action: Give the process more processor time, or send it fewer requests.
+          action: Give the process more CPU time, or send it fewer requests.
 
       - alert: BalsaRequestsFail
         expr: |
