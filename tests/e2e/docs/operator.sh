@@ -36,7 +36,7 @@ launch() {
 
 # Sends a signal to the server with the log $2, and waits for its end.
 end() {
-  if grep -q '^exit code' "$2"; then return; fi
+  if [ ! -e "$2" ] || grep -q '^exit code' "$2"; then return; fi
   # A failed server may exit by itself at this moment.
   kill -s "$1" "$(cat "pids/${2#*/}")" || true
   until grep -q '^exit code' "$2"; do sleep 0.1; done
