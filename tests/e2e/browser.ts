@@ -1,4 +1,4 @@
-/** Drives the dashboard in a real browser. */
+/** Starts a real browser, and drives the dashboard in it. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { after, before } from "node:test";
@@ -40,6 +40,10 @@ async function startBrowser(): Promise<Browser> {
 
 /** Returns the path. The libraries of the browser are in `/tmp/al2023/lib`. */
 async function installBrowser(): Promise<string> {
+  // Test files run in parallel, and the package takes a half-written executable
+  // for a finished one. This source file serves as the lock.
+  using lock = await Deno.open(new URL(import.meta.url));
+  await lock.lock(true);
   const { stdout, stderr, success } = await new Deno.Command(Deno.execPath(), {
     args: ["eval", "--no-lock", INSTALL],
     // With this variable, the package also installs the libraries.
