@@ -102,13 +102,11 @@ describe("the documents", () => {
     // The documents of the blocks with `ignore`. examples_test.ts,
     // groups_test.ts and service_test.ts run the code of these blocks.
     const runElsewhere = [
-      ...[
-        "README.md",
-        "docs/getting-started/quick-start.md",
-        "docs/guides/multi-raft.md",
-        "docs/guides/multi-raft.md",
-        "docs/getting-started/service.md",
-      ],
+      "README.md",
+      "docs/getting-started/quick-start.md",
+      "docs/guides/multi-raft.md",
+      "docs/guides/multi-raft.md",
+      "docs/getting-started/service.md",
     ];
     const ignored: string[] = [];
     for (const path of await documents()) {

@@ -85,7 +85,7 @@ async function run(store: Store): Promise<boolean> {
   const { peakBytes, processorMs, startMs } = store.usage;
   const slowest = scenario.slowestMs.toSorted((a, b) => a - b).map(seconds);
   console.log(`
-CPU time of the members: ${seconds(processorMs)}
+CPU time of the members:       ${seconds(processorMs)}
   without their starts:        ${seconds(processorMs - startMs)}
 Peak memory of the members:    ${Math.round(peakBytes / 2 ** 20)} MiB
 Slowest update around a kill:  ${slowest[0]} to ${slowest.at(-1)}`);
