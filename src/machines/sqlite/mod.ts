@@ -17,7 +17,7 @@
  * assertEquals(await db.all("SELECT * FROM users"), [{ id: 1, name: "Ada" }]);
  * ```
  *
- * @experimental The API and the data format may change in any release.
+ * @experimental The API may change in any release.
  * @module
  */
 import * as z from "zod/mini";

@@ -123,7 +123,7 @@ describe("The example in the README", () => {
     assertEquals(run(findNode24(), "counter.mts"), "42\n");
 
     const page = await readFile("docs/getting-started/quick-start.md", "utf8");
-    run("npm", ...install, "--save-dev", "typescript", "@types/node");
+    run("npm", ...install, "--save-dev", "typescript@5", "@types/node@20");
     run("sh", "-c", present(/^npx tsc .*/m.exec(page)?.[0]));
     assertEquals(run("node", "counter.mjs"), "84\n");
   });
