@@ -49,7 +49,7 @@ export function addCatalogRoutes(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...route("delete", "/groups/{name}", guard, "operate"),
     summary:
-      "Deletes a group and its data. Use `force=yes` if it has lost its quorum",
+      "Deletes a group and its data. Use `force=yes` if the group has lost its quorum",
     request: {
       query: z.strictObject({ force: z.enum(["yes", "no"]).optional() }),
       params: z.object({ name: NAME }),

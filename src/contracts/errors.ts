@@ -11,8 +11,8 @@ export type RaftErrorCode =
   // Errors of proposals, reads and membership changes.
   /**
    * Another member is the leader, and this member did not forward the call.
-   * Either this kind of call is never forwarded, or its `forward` option is
-   * `false`. Retry on the member named in `leader`.
+   * This happens if you set `forward` to `false`, or if the call cannot be
+   * forwarded. Retry on the member named in `leader`.
    */
   | "notLeader"
   /** No leader was known before the deadline. Wait, then try again. */
@@ -23,17 +23,17 @@ export type RaftErrorCode =
    */
   | "notMember"
   /**
-   * A leadership transfer is in progress. It takes at most one election
-   * timeout. Try again.
+   * A leadership transfer is in progress. Retry after the transfer, which takes
+   * at most one election timeout.
    */
   | "transferring"
   /**
-   * The member was started with `recovery.recheck`, and no comparison has
-   * confirmed its state yet. Try again, or ask another member.
+   * The member was started with `recovery.recheck`, and its state has not yet
+   * been verified against the other voters. Try again, or ask another member.
    */
   | "rechecking"
   /**
-   * A command, a change or a write exceeds its size limit. Make it smaller, or
+   * A command, a change or a write exceeds its size limit. Send less data, or
    * raise the limit on all members.
    */
   | "tooLarge"
@@ -45,13 +45,14 @@ export type RaftErrorCode =
   /** The state machine rejected a command or query. Correct the input. */
   | "invalidCommand"
   /**
-   * The leader runs a release that lacks the command. Nothing has changed. Try
-   * again when the rolling upgrade has reached the leader.
+   * The leader runs a release that does not know the command, so the call had
+   * no effect. Try again when the rolling upgrade has reached the leader.
    */
   | "unknownCommand"
   /**
-   * The state has a newer `version` than this member's release. The member still
-   * votes and replicates. Ask another member, and upgrade this one.
+   * The state has a newer `version` than this member's release supports. The
+   * member still votes and replicates. Send the call to another member, and
+   * upgrade the outdated member.
    */
   | "outdated"
   /**
@@ -75,8 +76,8 @@ export type RaftErrorCode =
    * The configuration differs from the one that a membership change expected.
    * Read the configuration again before you retry. If a member with an empty
    * log stops with this code, restart it. A SQLite transaction with `retry:
-   * false` fails with this code if another write came first. It had no effect;
-   * run it again.
+   * false` fails with this code if another write came first. The transaction
+   * had no effect, so run it again.
    */
   | "conflict"
   /**
@@ -90,29 +91,31 @@ export type RaftErrorCode =
    */
   | "addressInUse"
   /**
-   * The leader cannot reach a quorum of the new configuration. Repair the
-   * members first, or use `force`.
+   * The leader cannot reach a quorum of the new configuration. Bring the
+   * unreachable members back first, or use `force`.
    */
   | "quorumAtRisk"
   /**
-   * A membership change names the id of a removed member, or a destroyed member
-   * is started again on its host. Ids cannot be reused, so choose a new one.
+   * A membership change uses the ID of a removed member, or you tried to
+   * restart a destroyed member on the same host. IDs cannot be reused, so
+   * choose a new ID.
    */
   | "removedMember"
   /**
-   * A membership change names an id that is not in the group. Correct the id.
+   * A membership change refers to an ID that is not in the group. Correct the
+   * ID.
    */
   | "unknownMember"
   /**
-   * The group no longer knows whether it has applied the command. Check the
-   * state, and open a new session.
+   * The group no longer knows whether it has applied the command. Read the
+   * state to see whether the command took effect, and open a new session.
    */
   | "sessionExpired"
   /**
    * The group has already applied a different command with this sequence
-   * number, so it did not apply this one. The other command may be an earlier
-   * attempt with slightly different values, so read the state first. If the
-   * effect is missing, propose the command with a new sequence number.
+   * number, so your command was not applied. The applied command may be an
+   * earlier attempt with slightly different values, so read the state first. If
+   * your change is not there, propose the command with a new sequence number.
    */
   | "sequenceReused"
   /**
@@ -122,19 +125,19 @@ export type RaftErrorCode =
   | "storeFull"
   // Lifecycle of members and hosts.
   /**
-   * The application has stopped the member or its host. Start it again, or ask
-   * another member.
+   * The application has stopped the member or its host. Restart the member, or
+   * send the call to another member.
    */
   | "stopped"
   /**
-   * The group has removed this member, so it has stopped permanently. Delete
-   * its data. Use a new id to add it again.
+   * The group has removed this member, and the member has stopped permanently.
+   * Delete its data. To add the server again, use a new ID.
    */
   | "removed"
   /**
    * The group expects a different data directory for this member, so the member
    * has stopped. Restore the old directory, or remove the member and add a
-   * member with a new id.
+   * member with a new ID.
    */
   | "replacedDisk"
   /**
@@ -155,15 +158,16 @@ export type RaftErrorCode =
    */
   | "storageFailed"
   /**
-   * A snapshot could not be stored. The member continues with its log and tries
+   * A snapshot could not be stored. The member keeps its log and tries
    * again later. Free some space, or repair the disk.
    */
   | "snapshotFailed"
   /**
-   * The state of this member differs from that of the majority, or there is no
-   * majority. The error persists across restarts. Check whether the state
-   * machine is deterministic. Then start the member with `recovery.recheck`, or
-   * replace it if a majority agrees on a different state.
+   * The state of this member differs from the majority's state, or no majority
+   * agrees on a state. The error persists across restarts. Check whether the
+   * state machine is deterministic. Then start the member with
+   * `recovery.recheck`, or replace it if a majority agrees on a different
+   * state.
    */
   | "diverged"
   /**
@@ -184,14 +188,15 @@ export type RaftErrorCode =
   | "identityMismatch"
   /**
    * The data or command was written by an incompatible version. Use a version
-   * that supports it. If the message names a feature, add it to the `features`
-   * option.
+   * that supports the format. If the message names a feature, add that feature
+   * to the `features` option.
    */
   | "unsupportedFormat"
   /**
    * The member no longer has the events that `watch` needs next. Read the
-   * current state together with its index, and watch after that index. When a
-   * storage throws this code, a snapshot has replaced the requested entries.
+   * current state together with its index, and start a new watch after that
+   * index. When thrown by a storage, this code means that a snapshot has
+   * replaced the requested entries.
    */
   | "compacted"
   /**

@@ -135,8 +135,8 @@ export interface CoreConfig {
    */
   readonly leaseMs: number;
   /**
-   * Priority of this member as leader. Leaders transfer leadership to members
-   * of higher priority.
+   * This member's priority for becoming leader. Leaders transfer leadership to
+   * members of higher priority.
    *
    * @default {0}
    */
@@ -149,18 +149,18 @@ export interface CoreConfig {
    */
   readonly priorityTicks: number;
   /**
-   * Idle ticks after which a leader quiesces its group. 0 turns this off.
-   * Must be at least `electionTicks`, so that the leader has heard from a
+   * Number of idle ticks after which a leader quiesces its group. 0 turns this
+   * off. Must be at least `electionTicks`, so that the leader has heard from a
    * quorum in the meantime. The group can quiesce even if some members do not
    * respond. Requires `checkQuorum`.
    *
-   * @default {0; on a host whose transport has `idleMs`, the ticks of one second or `electionTicks`, whichever is more}
+   * @default {0 (off); if the host's transport has `idleMs`, one second or `electionTicks`, whichever is longer}
    */
   readonly quiesceTicks: number;
   /**
-   * A disk counts as stalled if a flush is pending and none has completed for
-   * this many ticks. The state machine of a host's member counts as stalled if
-   * one call of `apply` takes 5 times as long, or up to 60 times as long if
+   * A disk counts as stalled if a flush is pending and no flush has completed
+   * for this many ticks. The state machine of a host's member counts as stalled
+   * if one call of `apply` takes 5 times as long, or up to 60 times as long if
    * recent calls were slow too. A leader with a stalled disk or state machine
    * gives up its leadership. 0 turns this off.
    *

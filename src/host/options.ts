@@ -207,7 +207,7 @@ export interface GroupOptions<C, R, Q, A, E = C> {
   /** Number of the group, from 1 to 2^53 - 2. It is the same on every host. */
   readonly group: GroupId;
   /**
-   * Id of this member, 1 or more. It never changes.
+   * ID of this member, at least 1. It never changes.
    *
    * Without an id, every host can use the same options. A host that has data
    * continues with its stored id. A host without data asks the hosts in
@@ -224,10 +224,10 @@ export interface GroupOptions<C, R, Q, A, E = C> {
    */
   readonly id?: MemberId | undefined;
   /**
-   * The hosts of the group, including this one: their addresses (`host:port`),
-   * or a DNS name with the number of hosts. With `id`, the first address is that
-   * of member 1, and so on, unless the list states the ids. List a witness as
-   * `{ address, role: "witness" }` on every host.
+   * The addresses (`host:port`) of all hosts in the group, including this host,
+   * or a DNS name together with the expected number of hosts. With `id`, the
+   * first address is that of member 1, and so on, unless the list states the
+   * ids. List a witness as `{ address, role: "witness" }` on every host.
    *
    * A new group elects its first leader only after every host in the list has
    * confirmed that it has no data and the same list. Until then, the log and
@@ -244,18 +244,18 @@ export interface GroupOptions<C, R, Q, A, E = C> {
     | DnsMembers
     | undefined;
   /**
-   * Set this if the member must join a running group, and never bootstrap one.
-   * With `id`, omit `members`: the member waits until `changeMembership` or
-   * `admit` adds it. Like `members`, this option is ignored once the member has
-   * data.
+   * Makes the member join a running group and prevents it from bootstrapping a
+   * new group. With `id`, omit `members`: the member waits until
+   * `changeMembership` or `admit` adds it. Like `members`, this option is
+   * ignored once the member has data.
    *
    * @default {false}
    */
   readonly join?: boolean | undefined;
   /**
-   * Aborts the start while a new member without an `id` waits to bootstrap or
-   * join. The start then rejects with the signal's reason. It has no effect on
-   * a running member.
+   * Cancels startup if a new member without an `id` is still waiting to
+   * bootstrap or join. The start then rejects with the signal's reason. It has
+   * no effect on a running member.
    */
   readonly signal?: AbortSignal | undefined;
   /**
@@ -372,14 +372,15 @@ export interface GroupOptions<C, R, Q, A, E = C> {
        */
       readonly leaseReads?: boolean | undefined;
       /**
-       * The members compare their states this many milliseconds after a write,
-       * if the machine has a `checksum` method. A member whose state differs
-       * from that of the majority stops with `diverged`. If all voters have
-       * reported and there is no majority, they all stop. A state from another
-       * member's snapshot counts as a separate vote only after a comparison has
-       * confirmed it. A member whose machine has its own disk also requests a
-       * comparison when it starts, and retries at this interval until it is
-       * conclusive. 0 disables comparisons. The group uses the leader's value.
+       * How many milliseconds after a write the members compare their states,
+       * provided that the machine has a `checksum` method. A member whose state
+       * differs from that of the majority stops with `diverged`. If all voters
+       * have reported and there is no majority, they all stop. A state from
+       * another member's snapshot counts as a separate vote only after a
+       * comparison has confirmed it. A member whose machine has its own disk
+       * also requests a comparison when it starts, and retries at this interval
+       * until it is conclusive. 0 disables comparisons. The group uses the
+       * leader's value.
        *
        * @default {10_000}
        */

@@ -30,11 +30,11 @@ export interface SessionLimitOptions {
    */
   readonly maxClients?: number | undefined;
   /**
-   * Maximum number of retired clients, whose results have been dropped; at
-   * least 0. The group stores the highest sequence number of each, which takes
-   * about 200 bytes. Beyond this limit it forgets the client that retired
-   * first. It then refuses every command that could be a retry by this client,
-   * see `docs/guides/sessions.md`.
+   * Maximum number of clients that the group remembers after dropping their
+   * results (retired clients), at least 0. The group stores the highest
+   * sequence number of each, which takes about 200 bytes. Beyond this limit it
+   * forgets the client that retired first. It then refuses every command that
+   * could be a retry by this client, see `docs/guides/sessions.md`.
    *
    * The limit applies twice: to the clients that choose their sequences and
    * pass no `afterIndex`, and to all others.

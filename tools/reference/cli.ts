@@ -68,8 +68,10 @@ function listOf(
   flags: readonly (FlagSpec & { readonly range?: string | undefined })[],
 ): string {
   return flags.map((flag) => {
-    const range = flag.range === undefined ? "" : `; ${flag.range}`;
-    return `- ${code(termOf(flag))}: ${markUp(flag.help)}${range}`;
+    // A help text ends with the flag's default in parentheses, if it has one.
+    const help = sentence(flag.help.replace(/ \(([^()]+)\)$/, ". Default: $1"));
+    const range = flag.range === undefined ? "" : ` Must be ${flag.range}.`;
+    return `- ${code(termOf(flag))}: ${help}${range}`;
   }).join("\n");
 }
 

@@ -164,7 +164,7 @@ const SECTIONS: Program["sections"] = {
     },
     put: {
       takes: "KEY VALUE",
-      help: "set a key; a VALUE of '-' reads standard input",
+      help: "set a key; pass '-' to read VALUE from stdin",
       flags: [
         {
           name: "lease",
@@ -256,7 +256,7 @@ ${ESCAPES}`,
   "Leases and locks": {
     "lease grant": {
       takes: "[TIME]",
-      help: "create a lease, whose keys are deleted when it expires",
+      help: "create a lease that limits the lifetime of keys",
       flags: [TTL, ...USUAL],
       examples: ["30s"],
       run: withClient(grantLease),

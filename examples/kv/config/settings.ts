@@ -27,7 +27,7 @@ export const CREDENTIAL_FILES = z.object({
     "private key of --http-tls-cert, in PEM",
   ),
   "client-ca": form.file.optional().describe(
-    "CA for client certificates, in PEM; makes them mandatory on the HTTP and etcd ports",
+    "CA for client certificates, in PEM; requires clients to present a certificate on the HTTP and etcd ports",
   ),
   "ca": form.file.optional().describe(
     "CA that verifies the members' --http-tls-cert and wss:// URLs, in PEM (--tls-ca, or the system's CAs)",
@@ -49,7 +49,7 @@ export const CREDENTIAL_FILES = z.object({
 /** Settings of `serve` that the launcher also has and passes on. */
 export const SHARED = z.object({
   "transport": form.choice("tcp", "http", "websocket").default("tcp").describe(
-    "protocol between members; websocket uses their HTTP ports, and ws:// or wss:// URLs as Raft addresses",
+    "protocol between members; with websocket, members connect to each other's HTTP ports and their Raft addresses are ws:// or wss:// URLs",
   ),
   "timeout": form.time("100ms", "10m").optional().describe(
     "how long a request waits for a leader and a quorum (5s, or three times --election-timeout)",
@@ -71,16 +71,16 @@ export const SHARED = z.object({
   ),
   ...CREDENTIAL_FILES.shape,
   "history": form.history.default(10_000).describe(
-    "changes to keep for watches and historical reads; manual needs --etcd, and keeps all changes of group 1 until an etcd client compacts them; the leader's setting applies",
+    "number of changes to keep for watches and historical reads; the value 'manual' requires --etcd and keeps all changes of group 1 until an etcd client compacts them; if members have different values, the leader's value applies",
   ),
   "history-bytes": form.bytes("1MiB").prefault("256MiB").describe(
-    "maximum total size of the old values in --history; the leader's setting applies",
+    "maximum total size of the old values kept in the history; if members have different values, the leader's value applies",
   ),
   "max-store-bytes": form.bytes("1MiB").prefault("2GiB").describe(
     "memory quota for the keys and values of each group; must be the same on all members",
   ),
   "etcd-max-request-bytes": form.bytes("1KiB", "10MiB").prefault("1.5MiB")
-    .describe("largest request from an etcd client"),
+    .describe("maximum size of a request from an etcd client"),
   "etcd-progress-ms": form.time("100ms", "1440m").prefault("5s").describe(
     "time between progress notifications for idle etcd watches",
   ),
@@ -94,23 +94,23 @@ export const SHARED = z.object({
     "size of a log segment",
   ),
   "config": form.file.optional().describe(
-    "JSON file with settings; its keys are flag names",
+    "JSON settings file that uses the flag names as keys",
   ),
 });
 
 /** Settings of `serve`, which runs one member. */
 export const SERVE = z.object({
   "raft": form.raftAddress.optional().describe(
-    "address at which other members reach this member (with --id, its address in --members)",
+    "address at which other members reach this member (the address that --members lists for --id)",
   ),
   "members": form.members.optional().describe(
-    "Raft addresses of the members, with ids if you use --id; a server without data contacts them to bootstrap or join the cluster",
+    "Raft addresses of the members, including their IDs if you use --id; a server without data contacts these addresses to bootstrap or join the cluster",
   ),
   "expect": form.count(1, form.MAX_MEMBERS).optional().describe(
-    "number of servers that bootstrap a cluster, if --members is one DNS name for all of them",
+    "number of servers that bootstrap the cluster; use this flag when --members is a single DNS name that resolves to all servers",
   ),
   "id": form.count(1).optional().describe(
-    "id of this member (chosen by the cluster)",
+    "ID of this member (chosen by the cluster)",
   ),
   "http": form.hostPort.optional().describe(
     "address for clients; port 0 selects a free port (127.0.0.1:8001, or 8000 + --id)",
@@ -122,16 +122,16 @@ export const SERVE = z.object({
     "address of this member in `etcdctl member list` (host of --advertise, port of --etcd)",
   ),
   "raft-listen": form.fixedAddress.optional().describe(
-    "address to listen on for members, for example behind NAT (same as --raft)",
+    "local address on which to accept connections from other members, which is useful behind NAT (same as --raft)",
   ),
   "insecure": form.onOff().describe(
     "let members on other hosts connect without --tls-cert or --secret-file",
   ),
   "advertise": form.reachableAddress.optional().describe(
-    "address of this member in redirects; required if --http is 0.0.0.0 or [::] (same as --http)",
+    "address to which clients are redirected to reach this member; required if --http is 0.0.0.0 or [::] (same as --http)",
   ),
   "host-names": form.hostNames.optional().describe(
-    "additional host names of this server, for browsers and for backups without tokens",
+    "additional host names to accept in the Host header, which is checked for browser requests and for backups without a token",
   ),
   "data": form.directory.optional().describe(
     "data directory of this member, created if missing (data/member, or data/member-ID with --id)",
@@ -143,14 +143,14 @@ export const SERVE = z.object({
     "use the new addresses in --raft and --members after moving this member or the whole cluster",
   ),
   "recheck": form.groupIndexes.optional().describe(
-    "start a member that stopped with `diverged` at this index of this group (INDEX alone: group 1); it serves requests once a new comparison confirms its state",
+    "restart a member that stopped with `diverged` at the given log index; you can omit GROUP for group 1. The member serves requests once a comparison with the other voters confirms its state",
   ),
   ...SHARED.shape,
   "autopilot": form.count(3).optional().describe(
-    "keep N voters: promote a learner for each lost voter, and remove surplus members; use it on all members (off)",
+    "maintain N voters by promoting a learner for each lost voter and removing surplus members; set this flag on all members (off)",
   ),
   "autopilot-after": form.time("10s").optional().describe(
-    "time without contact after which --autopilot replaces a member (10m)",
+    "how long a member must be unreachable before --autopilot replaces it (10m)",
   ),
   "autopilot-keep": form.memberIds.optional().describe(
     "learners that --autopilot neither promotes nor removes",

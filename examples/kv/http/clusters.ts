@@ -41,7 +41,7 @@ export const clusters = new Routes(
 clusters.define({
   method: "post",
   path: "/clusters",
-  summary: "Creates the group `clusterId`, unless it exists",
+  summary: "Creates the group `clusterId` if it does not exist yet",
   request: {
     headers: writeHeaders,
     body: json(settings, "Only `clusterId` has an effect"),

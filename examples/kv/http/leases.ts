@@ -34,7 +34,7 @@ export const leases = new Routes(withStore, withoutTags);
 leases.define({
   method: "get",
   path: "/leases",
-  summary: "Lists the ids of all leases",
+  summary: "Lists the IDs of all leases",
   request: { query: readQuery },
   responses: returns(z.object({ leases: z.array(id) })),
 }, async (c) => {

@@ -44,7 +44,7 @@ export const watches = new Routes(withStore);
 watches.define({
   method: "get",
   path: "/watch",
-  summary: "Streams the changes of a key, a prefix, all keys or a lock",
+  summary: "Streams changes to a key, a prefix, all keys or a lock",
   request: {
     query: selected.extend({
       from: integer().optional().describe("Begins after this revision"),

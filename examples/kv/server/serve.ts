@@ -168,7 +168,8 @@ export async function serve(
   }, {
     name: "balsa_kv_certificate_expiry_timestamp_seconds",
     type: "gauge",
-    help: "Time when the first certificate expires, or 0 without certificates.",
+    help:
+      "Earliest expiry time of any certificate, or 0 if there are no certificates.",
     read: () => certificateEnd(credentials, transport) / 1000,
   }, {
     name: "balsa_kv_disk_free_bytes",

@@ -33,12 +33,13 @@ export const ENDPOINT: FlagSpec = {
   name: "endpoint",
   value: "URL,…",
   help:
-    "where members serve the admin app, such as http://HOST:PORT/admin; tried in this order (BALSA_ENDPOINT)",
+    "admin app URLs to try in order, such as http://HOST:PORT/admin (BALSA_ENDPOINT)",
 };
 export const TOKEN_FILE: FlagSpec = {
   name: "token-file",
   value: "FILE",
-  help: "file with the token (BALSA_TOKEN_FILE, or the token in BALSA_TOKEN)",
+  help:
+    "file that contains the access token (BALSA_TOKEN_FILE, or the token in BALSA_TOKEN)",
 };
 export const TLS_FILES: readonly FlagSpec[] = [{
   name: "ca",
@@ -61,12 +62,12 @@ export const JSON_FORM: FlagSpec = {
 export const GROUP: FlagSpec = {
   name: "group",
   value: "N",
-  help: "number of the group that the command uses (the first group)",
+  help: "number of the group to use (the first group)",
 };
 export const ANY_GROUP: FlagSpec = {
   name: "group",
   value: "GROUP",
-  help: "number or name of the group that the command uses (the first group)",
+  help: "number or name of the group to use (the first group)",
 };
 export const WAIT: FlagSpec = {
   name: "wait",
@@ -81,24 +82,27 @@ const EXPECT: FlagSpec = {
 const DEPLOYMENT: FlagSpec = {
   name: "deployment",
   value: "NAME",
-  help: "name of the new cluster, which must never have been used",
+  help: "name of the new cluster; choose a name that has never been used",
 };
 const SKIP_REVISIONS: FlagSpec = {
   name: "skip-revisions",
   value: "N",
-  help: "revisions to skip, so that none is used twice (1000000000000)",
+  help:
+    "how far to advance the revision counter, so that no revision is used twice (1000000000000)",
 };
 const AS_GROUP: FlagSpec = {
   name: "as-group",
   value: "N",
-  help: "new number of the group, if there is only one (its old number)",
+  help:
+    "new group number, allowed only if the data contains a single group (the old number)",
 };
 const YES: FlagSpec = {
   name: "yes",
-  help: "apply the plan; without this flag, the command only prints it",
+  help:
+    "make the changes; without this flag, the command only prints what it would do",
 };
 
-const MEMBER_NOTE = "MEMBER is the id of a member, or its Raft address.";
+const MEMBER_NOTE = "MEMBER is a member's ID or Raft address.";
 
 /** Returns a function that loads a command of `tool_commands.ts` and runs it. */
 function tool(name: ToolName): Command["run"] {
@@ -144,7 +148,7 @@ function stateCommands(
     },
     explain: {
       takes: "",
-      help: "print whether a member can serve, or why not",
+      help: "explain whether a member can serve requests",
       flags: ofGroup,
       examples: ["", "--endpoint 127.0.0.1:8002"],
       run: explain,
@@ -164,7 +168,7 @@ function stateCommands(
     },
     events: {
       takes: "",
-      help: "print the latest events, such as new leaders",
+      help: "print recent events, such as leader changes",
       flags: [JSON_FORM, ...connection],
       examples: [""],
       run: showEvents,
@@ -178,7 +182,7 @@ function stateCommands(
     },
     record: {
       takes: "FILE",
-      help: "save a member's latest inputs for replay",
+      help: "save a member's flight recording for replay",
       flags: ofGroup,
       examples: ["fault.recording --endpoint 127.0.0.1:8002"],
       run: tool("record"),
@@ -203,7 +207,7 @@ function memberCommands(ofGroup: readonly FlagSpec[]): Commands {
         {
           name: "role",
           value: "voter|learner|staging|witness",
-          help: "role of new members that have an ID (voter)",
+          help: "role of the new members, if you specify their IDs (voter)",
         },
         ...change,
       ],
@@ -264,10 +268,12 @@ function restartCommands(
     },
     "restart-plan": {
       takes: "[MEMBER]",
-      help: "print which members may stop, or wait until one may",
+      help: "show which members can be stopped safely",
       flags: [WAIT, ...ofHost],
       examples: ["", "2 --wait 5m && ssh host-2 systemctl restart orders"],
-      notes: MEMBER_NOTE,
+      notes:
+        `If you specify MEMBER, the command waits until that member is safe to stop.
+${MEMBER_NOTE}`,
       run: planRestart,
     },
   };
@@ -284,7 +290,7 @@ function groupCommands(flags: readonly FlagSpec[]): Commands {
     },
     "groups create": {
       takes: "NAME",
-      help: "create a group in the program's catalog",
+      help: "create a group in the application's catalog",
       flags,
       examples: ["7"],
       run: createGroup,
@@ -317,12 +323,12 @@ function dataCommands(
     },
     backup: {
       takes: "FILE",
-      help: "write all groups to a new file and verify it",
+      help: "back up all groups and verify the backup",
       flags: [{
         name: "consistency",
         value: "linearizable|stale",
         help:
-          "how recent the data must be; stale needs no quorum (linearizable)",
+          "how recent the data must be; a stale backup works without a quorum (linearizable)",
       }, ...ofHost],
       examples: ["monday.backup", "monday.backup --consistency stale"],
       run: tool("backup"),
@@ -356,23 +362,24 @@ const RESTORE: Command = {
       name: "members",
       value: "[ID=]HOST:PORT,…",
       help:
-        "Raft addresses of all members of the new cluster, the same for each of them (only this member)",
+        "Raft addresses of all members of the new cluster; pass the same list on every member (only this member)",
     },
     {
       name: "address",
       value: "HOST:PORT",
-      help: "Raft address of this member (looked up in --members by --id)",
+      help:
+        "Raft address of this member (the address that --members lists for --id)",
     },
     {
       name: "id",
       value: "N",
-      help: "id of this member (looked up in --members by --address)",
+      help: "ID of this member (the ID that --members gives to --address)",
     },
     AS_GROUP,
     {
       name: "same-deployment",
       help:
-        "allow the name of the old cluster; only if all of its members are destroyed",
+        "allow reusing the old cluster's name; use this flag only if all the old members have been destroyed",
     },
     SKIP_REVISIONS,
     JSON_FORM,
@@ -382,9 +389,9 @@ const RESTORE: Command = {
     "monday.backup --data data --deployment orders-2 --members 4=a:9001,5=b:9001,6=c:9001 --id 4",
   ],
   notes:
-    `Restore the same backup on each member, and then start the members with the new
-deployment. If --members has no ids, they are the positions in the sorted list of
-addresses, from 1.`,
+    `Restore the same backup on each member, and then start the members with the
+new deployment name. If --members contains no IDs, the members are numbered
+from 1 in the sorted order of their addresses.`,
   run: tool("restore"),
 };
 
@@ -401,7 +408,7 @@ const DIRECTORY_COMMANDS: Commands = {
     help: "check all files in a data directory",
     flags: [JSON_FORM],
     examples: ["data/member-1"],
-    notes: "The exit code is 1 if there is damage.",
+    notes: "The exit code is 1 if any file is damaged.",
     run: tool("verify"),
   },
   dump: {
@@ -409,8 +416,16 @@ const DIRECTORY_COMMANDS: Commands = {
     help: "print log entries as lines of JSON",
     flags: [
       { ...GROUP, help: "number of the group (1)" },
-      { name: "from", value: "INDEX", help: "first entry (the oldest one)" },
-      { name: "to", value: "INDEX", help: "last entry (the newest one)" },
+      {
+        name: "from",
+        value: "INDEX",
+        help: "first entry to print (the oldest entry)",
+      },
+      {
+        name: "to",
+        value: "INDEX",
+        help: "last entry to print (the newest entry)",
+      },
       JSON_FORM,
     ],
     examples: ["data/member-1", "data/member-1 --group 2 --from 10 --to 20"],
@@ -418,36 +433,38 @@ const DIRECTORY_COMMANDS: Commands = {
   },
   repair: {
     takes: "DIR",
-    help: "drop damaged data and the log after it",
+    help: "discard damaged data and all later log entries",
     flags: [YES, JSON_FORM],
     examples: ["data/member-1", "data/member-1 --yes"],
     run: tool("repair"),
   },
   "force-new-cluster": {
     takes: "DIR",
-    help: "create a new cluster from the only survivor",
+    help: "create a new cluster from one surviving member",
     flags: [
       {
         ...GROUP,
-        help: "a group in the directory; repeat this flag for each (1)",
+        help:
+          "number of a group in the directory; repeat this flag for each group (1)",
         repeats: true,
       },
       {
         name: "id",
         value: "N",
-        help: "new id of the member, which must never have been used",
+        help: "new ID of the member; choose an ID that has never been used",
       },
       DEPLOYMENT,
       {
         name: "address",
         value: "HOST:PORT",
-        help: "new Raft address of the member (the old one)",
+        help: "new Raft address of the member (the old address)",
       },
       AS_GROUP,
       {
         name: "other",
         value: "DIR",
-        help: "data directory of another surviving member; repeat for each",
+        help:
+          "data directory of another surviving member; repeat this flag for each survivor",
         repeats: true,
       },
       SKIP_REVISIONS,
@@ -466,8 +483,8 @@ const SQLITE_COMMANDS: Commands = {
     flags: [GROUP, JSON_FORM],
     examples: ["monday.backup monday.db"],
     notes:
-      `The backup must be from openDatabase(). FILE appears only after all checksums
-of the backup are verified.`,
+      `The backup must come from a database opened with openDatabase(). FILE is
+created only after all checksums in the backup have been verified.`,
     run: tool("exportSqlite"),
   },
 };

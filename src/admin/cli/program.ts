@@ -25,7 +25,7 @@ import type { CommandIo } from "./process_io.ts";
 const BUILT_IN: Commands = {
   help: {
     takes: "[COMMAND…]",
-    help: "print the flags of a command, and examples",
+    help: "print a command's flags and usage examples",
     flags: [],
     examples: ["", "restore", "groups create"],
     run: ({ args, io, program }) => {
@@ -39,11 +39,12 @@ const BUILT_IN: Commands = {
   },
   completion: {
     takes: "bash|zsh|fish",
-    help: "print a script that completes commands in a shell",
+    help: "print a shell completion script",
     flags: [],
     examples: ["bash >> ~/.bashrc", "zsh >> ~/.zshrc"],
     notes:
-      "The program must be in your PATH. In bash, the script needs the package\nbash-completion. In zsh, it must come after compinit.",
+      `The program must be in your PATH. For bash, also install the bash-completion
+package. For zsh, put the script after the call to compinit in your .zshrc.`,
     run: async ({ args: [shell = ""], io, program }) => {
       const { completionScript } = await import("./completion.ts");
       io.out(completionScript(program.name, shell));

@@ -125,7 +125,7 @@ const GAUGES: readonly Gauge[] = [
   ["term", "Current term.", ({ term }) => term],
   [
     "leader_id",
-    "Id of the leader, or 0 if none is known.",
+    "ID of the leader, or 0 if none is known.",
     ({ leader }) => leader ?? 0,
   ],
   [
@@ -135,7 +135,7 @@ const GAUGES: readonly Gauge[] = [
   ],
   [
     "stale_seconds",
-    "Maximum age of the member's state.",
+    "Upper bound on how stale the member's state is.",
     ({ staleMs }) => secondsOf(staleMs),
   ],
   [
@@ -173,7 +173,7 @@ const GAUGES: readonly Gauge[] = [
   ],
   [
     "member_lag_entries",
-    "On a leader: entries that the other member does not have yet.",
+    "Number of entries that the given member is missing. Reported by the leader.",
     (status) =>
       ofOthers(
         status,
@@ -186,7 +186,7 @@ const GAUGES: readonly Gauge[] = [
   ],
   [
     "member_last_contact_seconds",
-    "Time since the last message from the other member, if one of the two is the leader.",
+    "Time since the last message from the given member. Reported only between a leader and its followers.",
     // Two followers exchange messages only during elections, and the members of
     // a quiesced group exchange none.
     (status) =>
@@ -201,7 +201,7 @@ const GAUGES: readonly Gauge[] = [
   ],
   [
     "member_lost_log",
-    "On a leader: 1 if the other member has lost its log and must be replaced.",
+    "1 if the given member has lost its log and must be replaced. Reported by the leader.",
     (status) =>
       ofOthers(
         status,
@@ -210,7 +210,7 @@ const GAUGES: readonly Gauge[] = [
   ],
   [
     "member_state",
-    "On a leader: 1 for the other member's current replication state.",
+    "1 for the given member's current replication state. Reported by the leader.",
     (status) =>
       status.members.flatMap(({ id: member, state }) =>
         state === null || member === status.id
@@ -476,7 +476,11 @@ export class RaftMetrics implements HostMetrics {
       }
     }
     const groups = [...this.#groups.values()];
-    text.begin("balsa_raft_groups", "gauge", "Groups, by the member's role.");
+    text.begin(
+      "balsa_raft_groups",
+      "gauge",
+      "Number of groups, by this host's role in the group.",
+    );
     for (const role of ROLES) {
       const count = groups.filter((group) => group.role === role).length;
       text.sample(formatLabels({ role }), count);
