@@ -169,7 +169,7 @@ function addDashboard(app: OpenAPIHono, parts: Parts, use: AppUse): void {
   app.openapi({
     ...route("get", "/", guard, "open"),
     summary:
-      "Returns the dashboard page, which needs read access to load its data",
+      "Returns the dashboard page. Loading its data requires read access",
     responses: streams("text/html"),
   }, page);
   app.openapi({
