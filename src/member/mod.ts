@@ -118,10 +118,10 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
        */
       readonly restore?: RestoreAtStart | undefined;
       /**
-       * Creates a new cluster from the data of one member, after a quorum was
-       * lost forever. **Acknowledged writes can be lost.** Read
-       * `docs/runbooks/lost-quorum.md` first, and use this option for
-       * one member only.
+       * Creates a new cluster from one member's data after quorum is
+       * permanently lost, which **can lose acknowledged writes**. Read
+       * `docs/runbooks/lost-quorum.md` first, and use this option for one
+       * member only.
        *
        * `id` and `deployment` must be new. The old directory is renamed and
        * kept. The start fails if another process uses it.
