@@ -4,7 +4,7 @@
  * @module
  */
 import { execFileSync } from "node:child_process";
-import { cpSync, readFileSync, rmSync } from "node:fs";
+import { cpSync, existsSync, readFileSync, rmSync } from "node:fs";
 import { join, relative } from "node:path/posix";
 import { pathToFileURL } from "node:url";
 import { readModuleDoc } from "../module_doc.ts";
@@ -14,6 +14,7 @@ import type { Hosting } from "./pages.ts";
 
 const SCOPE = "@balsa/";
 const WORK = "dist/deno-doc";
+const OUTPUT = join(WORK, "html");
 
 /** Lists the public entry points. A name is the specifier without its scope. */
 function publicModules() {
@@ -44,20 +45,21 @@ export function apiIndex(base: string): string {
 
 /** Adds the pages of all modules and symbols to the folder of the index. */
 export function buildApiPages(folder: string, hosting: Hosting): void {
-  const output = runDenoDoc();
-  for (const path of filesIn(output).filter((path) => path !== "index.html")) {
-    const text = readFileSync(join(output, path), "utf8");
+  runDenoDoc();
+  for (const path of filesIn(OUTPUT).filter((path) => path !== "index.html")) {
+    const text = readFileSync(join(OUTPUT, path), "utf8");
     write(join(folder, path), adapt(path, text, hosting));
   }
   cpSync("tools/site/api.css", join(folder, "site.css"));
+  cpSync("tools/site/api_theme.js", join(folder, "darkmode_toggle.js"));
   rmSync(WORK, { recursive: true });
 }
 
 /**
- * Returns the folder of the output. `deno doc` names modules after the exports of
- * the current package, so it runs in one that exports the modules of both.
+ * `deno doc` names modules after the exports of the current package, so it runs in
+ * one that exports the modules of both.
  */
-function runDenoDoc(): string {
+function runDenoDoc(): void {
   const modules = publicModules()
     .map(({ file, name }) =>
       [`./${name}`, `./${relative(WORK, file)}`] as const
@@ -75,7 +77,6 @@ function runDenoDoc(): string {
     ...["doc", "--html", "--name=Balsa API", "--output=html"],
     ...modules.map(([, file]) => file),
   ], { cwd: WORK, stdio: "pipe" });
-  return join(WORK, "html");
 }
 
 function adapt(path: string, text: string, hosting: Hosting): string {
@@ -83,12 +84,18 @@ function adapt(path: string, text: string, hosting: Hosting): string {
     // The script miscalculates the root on the page of a module.
     return text.replace("${pathToRoot}", `${hosting.base}api/`);
   }
-  if (path === "darkmode_toggle.js") {
-    // Share the reader's choice with VitePress, whose default is "auto".
-    return text.replaceAll('"theme"', '"vitepress-theme-appearance"')
-      .replace(/getItem\(.*?\)/g, '$&?.replace("auto", "")');
-  }
+  if (path === "search_index.js") return dropMissingPages(text);
   return path.endsWith(".html") ? addSite(repairPage(text), hosting) : text;
+}
+
+/** The search index also lists nested properties, which have no page. */
+function dropMissingPages(script: string): string {
+  return script.replace(/(?<="nodes":)\[.*\]/s, (json) => {
+    const nodes: { url: string }[] = JSON.parse(json);
+    return JSON.stringify(
+      nodes.filter(({ url }) => existsSync(join(OUTPUT, url))),
+    );
+  });
 }
 
 /** Restores the scope in import statements, and normalizes the links. */

@@ -1,4 +1,5 @@
 /** Builds the documentation site, which checks its links, and reads it. */
+import { existsSync } from "node:fs";
 import { after, before, describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import type { Page } from "playwright-core";
@@ -68,6 +69,34 @@ describe("The documentation site", () => {
         .waitFor();
       await follow(page, "Docs");
       await page.getByText("const newCounter = defineMachine").waitFor();
+    }));
+
+  it("fits API pages on a phone, and finds only symbols with a page", () =>
+    visit(async (page) => {
+      const api = `${page.url()}api/`;
+      await page.setViewportSize({ width: 375, height: 800 });
+      for (const path of ["raft/", "raft/member/~/startMember.html"]) {
+        await page.goto(api + path);
+        assertEquals(await page.evaluate("document.body.scrollWidth"), 375);
+      }
+      const urls = await page.evaluate<string[]>(
+        "DENO_DOC_SEARCH_INDEX.nodes.map(({ url }) => url)",
+      );
+      assertEquals(
+        urls.filter((url) => !existsSync(`${FOLDER}/api/${url}`)),
+        [],
+      );
+    }));
+
+  it("follows the system's theme until the reader chooses one", () =>
+    visit(async (page) => {
+      await page.goto(`${page.url()}api/raft/member/`);
+      await page.emulateMedia({ colorScheme: "dark" });
+      await page.reload();
+      assertEquals(await page.locator("html.dark").count(), 1);
+      await page.getByLabel("Toggle dark mode").click();
+      await follow(page, "Docs");
+      await page.locator("html:not(.dark) .VPHero").waitFor();
     }));
 
   it("leads to the playground", () =>
