@@ -39,7 +39,7 @@ describe("A run of the playground", () => {
       const run = await playAtRandom(seed);
       const link = formatLink({ source: run.script, time: run.end });
       const { source, time } = parseLink(link);
-      assert("actions" in source);
+      assert("actions" in source && time !== undefined);
       const replay = new Run(source);
       await replay.seek(time);
       // Disks get random ids, which the page never shows.

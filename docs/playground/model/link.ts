@@ -19,12 +19,13 @@ import {
 
 export interface Link {
   readonly source: Scenario | Script;
-  readonly time: number;
+  /** Defaults to the first chapter, or to the start of a script. */
+  readonly time?: number | undefined;
 }
 
 const A_TIME = `a time from 0 to ${MAX_TIME_MS} ms`;
 
-export function formatLink({ source, time }: Link): string {
+export function formatLink({ source, time }: Link & { time: number }): string {
   if ("id" in source) return `scenario=${source.id}&t=${time}`;
   const { seed, size, rules, actions } = source;
   const list = actions.map(({ at, action }) => [at, ...action].join("."));
@@ -35,7 +36,9 @@ export function formatLink({ source, time }: Link): string {
 /** @throws {RangeError} If the link is damaged or exceeds a limit. */
 export function parseLink(fragment: string): Link {
   const fields = new URLSearchParams(fragment);
-  const time = parse(TIME, fields.get("t") ?? "0", A_TIME);
+  const time = fields.has("t")
+    ? parse(TIME, fields.get("t"), A_TIME)
+    : undefined;
   const name = fields.get("scenario");
   if (name !== null) {
     const source = SCENARIOS.find(({ id }) => id === name);

@@ -44,14 +44,14 @@ export class Player {
   /** Opens the sandbox if `fragment` is empty or invalid. */
   open(fragment: string): Promise<void> {
     return this.#enqueue(async () => {
-      await this.#load({ source: SANDBOX, time: 0 });
+      await this.#load({ source: SANDBOX });
       if (fragment !== "") await this.#load(parseLink(fragment));
     });
   }
 
   start(source: Scenario | Script): Promise<void> {
     return this.#enqueue(async () => {
-      await this.#load({ source, time: 0 });
+      await this.#load({ source });
       this.isPlaying = this.scenario === undefined;
     });
   }
@@ -116,7 +116,7 @@ export class Player {
     this.isPlaying = false;
     this.selectedFlight = undefined;
     this.error = "";
-    await this.#show(time || (chapters[0]?.time ?? 0));
+    await this.#show(time ?? chapters[0]?.time ?? 0);
   }
 
   async #show(time: number): Promise<void> {

@@ -2,8 +2,8 @@
 /** @jsxImportSource hono/jsx/dom */
 import type { JSX } from "hono/jsx/dom/jsx-runtime";
 import { type Player, SANDBOX } from "../model/player.ts";
-import { SCENARIOS } from "../model/scenarios.ts";
-import { SETUP } from "../model/script.ts";
+import { type Scenario, SCENARIOS } from "../model/scenarios.ts";
+import { type Script, SETUP } from "../model/script.ts";
 
 /** Switches between the sandbox and the guided scenarios. */
 export function Tabs({ player }: { player: Player }): JSX.Element {
@@ -14,7 +14,7 @@ export function Tabs({ player }: { player: Player }): JSX.Element {
           key={it?.id ?? "sandbox"}
           type="button"
           aria-current={player.scenario === it ? "true" : "false"}
-          onClick={() => player.start(it ?? SANDBOX)}
+          onClick={() => startRun(player, it ?? SANDBOX)}
         >
           {it?.name ?? "Sandbox"}
         </button>
@@ -28,6 +28,8 @@ export function Narration({ player }: { player: Player }): JSX.Element {
   const current = chapters.findLastIndex((it) => it.time <= time);
   const previous = chapters.findLast((it) => it.time < time);
   const next = chapters[current + 1];
+  // A chapter describes one moment, and the cluster may have moved on since.
+  const age = Math.floor(time - (chapters[current]?.time ?? time));
   const takeOver = async () => {
     await player.act();
     await player.set({ isPlaying: true });
@@ -38,6 +40,9 @@ export function Narration({ player }: { player: Player }): JSX.Element {
         <h2>
           {chapters[current]?.title ?? "The cluster is starting"}{" "}
           <span class="hint">{current + 1} of {chapters.length}</span>
+          {age > 0 && (
+            <span class="hint" aria-hidden="true">({age} ms ago)</span>
+          )}
         </h2>
         <p>{chapters[current]?.text}</p>
       </div>
@@ -54,10 +59,9 @@ export function Narration({ player }: { player: Player }): JSX.Element {
           type="button"
           class="primary"
           disabled={!next}
-          onClick={() =>
-            isPlaying && next
-              ? player.seek(next.time)
-              : player.set({ isPlaying: true })}
+          onClick={() => isPlaying && next
+            ? player.seek(next.time)
+            : player.set({ isPlaying: true })}
         >
           {isPlaying ? "Skip" : "Next"}
         </button>
@@ -76,7 +80,7 @@ export function Introduction({ player }: { player: Player }): JSX.Element {
       size: Number(form.get("size")),
       rules: form.get("rules"),
     });
-    player.start({ ...setup, actions: [] });
+    startRun(player, { ...setup, actions: [] });
   };
   return (
     <section class="card story">
@@ -105,4 +109,10 @@ export function Introduction({ player }: { player: Player }): JSX.Element {
       </form>
     </section>
   );
+}
+
+/** Also clears the address bar's link, which would reopen the previous run. */
+function startRun(player: Player, source: Scenario | Script): Promise<void> {
+  history.replaceState(null, "", location.pathname);
+  return player.start(source);
 }

@@ -119,6 +119,13 @@ describe("The playground", () => {
     await page.getByLabel("x=1, term 2, committed").nth(2).waitFor();
   });
 
+  it("opens a scenario at its very start, and drops the link on leaving", async () => {
+    await using page = await open("scenario=election&t=0");
+    await page.getByText("0.000 s").waitFor();
+    await button(page, "Sandbox").click();
+    await page.waitForURL(({ hash }) => hash === "");
+  });
+
   it("explains a damaged link and opens the sandbox", async () => {
     await using page = await open("seed=<b>");
     await page.getByRole("alert").getByText('found "<b>"').waitFor();
