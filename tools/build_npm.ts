@@ -59,6 +59,7 @@ function build(source: Package, fields: object, target: string): string {
     runIn(work, "tar", ["-xzf", packed]);
     const folder = join(work, "package");
     inlineVersion(folder, source);
+    repairDeclarations(folder);
     copyFileSync("LICENSE", join(folder, "LICENSE"));
     completeManifest(folder, { ...metadataOf(source), ...fields });
     const args = ["pack", "--silent", "--pack-destination", resolve(target)];
@@ -85,12 +86,28 @@ function metadataOf({ folder, name }: Package): object {
 }
 
 function inlineVersion(folder: string, { version }: Package): void {
+  const constant = `const $1 = ${JSON.stringify({ version })};`;
+  editFiles(folder, ".js", (code) => code.replace(MANIFEST_IMPORT, constant));
+}
+
+/**
+ * In an `as const` object, `deno pack` puts `readonly` before the doc comment. If
+ * the comment has several lines, tsc takes the modifier for a property.
+ */
+function repairDeclarations(folder: string): void {
+  const misplaced = /\breadonly (\/\*\*.*?\*\/)/gs;
+  editFiles(folder, ".d.ts", (code) => code.replace(misplaced, "$1 readonly"));
+}
+
+function editFiles(
+  folder: string,
+  suffix: string,
+  edit: (code: string) => string,
+): void {
   const paths = readdirSync(folder, { encoding: "utf8", recursive: true });
-  for (const path of paths.filter((path) => path.endsWith(".js"))) {
+  for (const path of paths.filter((path) => path.endsWith(suffix))) {
     const file = join(folder, path);
-    const code = readFileSync(file, "utf8")
-      .replace(MANIFEST_IMPORT, `const $1 = ${JSON.stringify({ version })};`);
-    writeFileSync(file, code);
+    writeFileSync(file, edit(readFileSync(file, "utf8")));
   }
 }
 
@@ -112,7 +129,7 @@ function completeManifest(folder: string, fields: object): void {
     ...manifest,
     main: exports["."]?.default,
     types: exports["."]?.types,
-    exports,
+    exports: { ...exports, "./package.json": "./package.json" },
     bin: { [program.command]: script },
     sideEffects: false,
     ...fields,

@@ -170,7 +170,19 @@ describe("The npm packages", () => {
       `import * as _${at} from "${name}";\n`
     );
     const counter = readFileSync("examples/counter.ts", "utf8");
-    compile("counter.mts", imports.join("") + counter, "--noEmit");
+    const constants = `
+      import { KV_LIMITS } from "@balsa/raft/machines/kv";
+      // @ts-expect-error The modifier has not turned into a property.
+      KV_LIMITS.readonly;
+    `;
+    compile("counter.mts", imports.join("") + counter + constants, "--noEmit");
+  });
+
+  it("let tools read their manifests", () => {
+    for (const { name, version } of readPackages()) {
+      const code = `require("${name}/package.json").version`;
+      assertEquals(run("node", "--print", code), `${version}\n`);
+    }
   });
 
   it("export the types that the declarations of a program must name", () => {
