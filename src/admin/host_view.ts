@@ -193,3 +193,18 @@ function settledRole(member: AnyGroup): string | undefined {
 export function isWitness(member: AnyGroup): boolean {
   return member.status().conf.witnesses.includes(member.id);
 }
+
+/**
+ * Says why a member's release cannot use the state, or returns `null`. The text
+ * is public, so it omits `versions.problem`, which can quote stored data.
+ */
+export function releaseProblem(member: AnyGroup): string | null {
+  const { versions } = member.status();
+  if (versions === null) return null;
+  if (versions.own < versions.stored) {
+    return "the member's release is older than the stored data";
+  }
+  return versions.problem === undefined
+    ? null
+    : "the member's release cannot migrate the stored data";
+}

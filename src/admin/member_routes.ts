@@ -11,7 +11,12 @@ import type { BackupOptions } from "../host/options.ts";
 import { BACKUP_HEADERS, Backups } from "./backups.ts";
 import { backUpGroups } from "./group_backup.ts";
 import type { Guard } from "./guard.ts";
-import { type HostView, isWitness, NUMBER } from "./host_view.ts";
+import {
+  type HostView,
+  isWitness,
+  NUMBER,
+  releaseProblem,
+} from "./host_view.ts";
 import {
   json,
   NO_PARAMETERS,
@@ -249,6 +254,13 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
     .status();
   if (stopped !== null) {
     throw refuse("notReady", `the member has stopped: ${stopped.code}`);
+  }
+  const problem = releaseProblem(member);
+  if (problem !== null) {
+    throw refuse(
+      "notReady",
+      `${problem}; run "balsa explain" on this member for details`,
+    );
   }
   if (!ready) {
     throw refuse(

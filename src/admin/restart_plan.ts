@@ -32,9 +32,10 @@ const ADVICE = "add a voter first";
 
 const readinessSchema = z.object({
   ready: z.boolean(),
+  version: z.int().optional(),
   groups: z.array(z.object({
     group: z.int(),
-    voters: z.array(z.union([z.int(), z.string()])),
+    voters: z.array(z.union([z.int(), z.string()])).readonly(),
   })),
 });
 
@@ -52,7 +53,8 @@ export function restartPlanner(
     output: readinessSchema,
     run(first) {
       const ready = view.unready().length === 0;
-      return { ready, groups: ready ? sampleGroups(view, first) : [] };
+      const version = first.status().versions?.own;
+      return { ready, version, groups: ready ? sampleGroups(view, first) : [] };
     },
   });
   return async ({ members }) => {
@@ -61,6 +63,7 @@ export function restartPlanner(
       throw unavailable("notMember", message);
     }
     const groups = new Map<string, GroupState>();
+    const versions = new Map<number, number>();
     const states = await Promise.all(
       members.map(async ({ address, id, leader, role }) => {
         try {
@@ -69,6 +72,9 @@ export function restartPlanner(
             null,
           );
           for (const one of found.groups) groups.set(JSON.stringify(one), one);
+          if (role === "voter" && found.ready && found.version !== undefined) {
+            versions.set(id, found.version);
+          }
           return { id, role, leader, ready: found.ready };
         } catch (error) {
           if (
@@ -81,8 +87,32 @@ export function restartPlanner(
         }
       }),
     );
-    return { members: planRestart(states, [...groups.values()]) };
+    const plan = planRestart(states, [...groups.values()]);
+    return {
+      members: plan.map((one) => ({
+        ...one,
+        note: noteUpgrade(one.id, versions),
+      })),
+    };
   };
+}
+
+/**
+ * Returns a note if only this member keeps a newer release from leading.
+ *
+ * @param versions The machine versions of the ready voters, by their ids.
+ */
+function noteUpgrade(
+  id: number,
+  versions: ReadonlyMap<number, number>,
+): string | undefined {
+  const own = versions.get(id);
+  if (own === undefined || versions.size < 2) return undefined;
+  return [...versions].every(([other, version]) =>
+      other === id || version > own
+    )
+    ? `member ${id} is the last ready voter on version ${own}; stopping it makes the upgrade irreversible`
+    : undefined;
 }
 
 /**

@@ -122,6 +122,8 @@ export interface PlannedMember {
   readonly reason: string | null;
   /** True if waiting does not help, because the cluster needs another voter. */
   readonly permanent: boolean;
+  /** A consequence of stopping the member. It does not forbid the stop. */
+  readonly note?: string | undefined;
 }
 
 /**
@@ -252,6 +254,7 @@ export const restartPlanSchema: z.ZodType<RestartPlanBody> = z.object({
     problem: z.string().optional(),
     reason: z.string().nullable(),
     permanent: z.boolean(),
+    note: z.string().optional(),
   })),
 });
 

@@ -64,7 +64,7 @@ const memberTable = inWords(
             : `${formatMs(member.lastContactMs)} ago`,
         ]),
       ])
-    }\nversion ${version}`,
+    }\nconfiguration version ${version}`,
 );
 
 /** `add [ID=]HOST:PORT…` */

@@ -85,7 +85,7 @@ async function readVerdict(call: Call): Promise<Verdict> {
 }
 
 function describePlan(members: readonly PlannedMember[]): string {
-  return tableOf([
+  const table = tableOf([
     ["MEMBER", "ROLE", "READY", "MAY STOP"],
     ...members.map(({ id, leader, problem, ready, reason, role }) => [
       `${id}`,
@@ -94,4 +94,8 @@ function describePlan(members: readonly PlannedMember[]): string {
       reason === null ? "yes" : `no: ${escapeControls(reason)}`,
     ]),
   ]);
+  const notes = members.flatMap(({ note }) =>
+    note === undefined ? [] : `note: ${escapeControls(note)}`
+  );
+  return [table, ...notes].join("\n");
 }

@@ -58,6 +58,8 @@ const MAX_FOREIGN_LENGTH = 200;
 const ADVICE: Advice = {
   unauthorized: "use --token-file or BALSA_TOKEN, or --cert",
   noSuchGroup: "the command groups lists the groups",
+  unknownRoute:
+    "check the mount path in --endpoint (the built-in admin server has none)",
 };
 
 /** What Deno, Bun and Node say if they do not trust the server's authority. */
@@ -310,7 +312,7 @@ function adviceFor(reason: string, isPlain: boolean): string {
   }
   const advice = "check that a member runs there";
   return isPlain && NO_HTTP.test(reason)
-    ? `${advice}; if it uses HTTPS, write https://`
+    ? `${advice} and that this is its HTTP port, not its Raft port; if it uses HTTPS, write https://`
     : advice;
 }
 

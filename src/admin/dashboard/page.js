@@ -205,12 +205,16 @@ function showMember(card, member) {
   write($(".state span", card), state + silence);
   // Show all rows always, so that nothing moves when a value is unknown.
   const show = (value, text) => value === null ? "–" : text(value);
+  const versions = new Set(cluster.members.flatMap((one) => one.version ?? []));
   writeRows($(".facts", card), [
     ["Log position", show(position, format)],
     ["Writes to catch up", show(behind, format)],
     ["Term", show(member.term, format)],
     ["Snapshot", show(snapshotBytes, size)],
     ["Address", member.address],
+    ...versions.size > 1
+      ? [["Code version", show(member.version, format)]]
+      : [],
   ]);
   const transfers = $(".transfers", card);
   writeRows(

@@ -12,7 +12,7 @@ import type {
 } from "../../contracts/status.ts";
 import { LocalGroup } from "../../host/local_group.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
-import type { HostView } from "../host_view.ts";
+import { type HostView, releaseProblem } from "../host_view.ts";
 import { type Slot, SLOTS, type Traffic } from "./traffic.ts";
 
 /** Number of events that a member remembers, and that a dashboard shows. */
@@ -58,6 +58,10 @@ export interface Report extends
   readonly stopped: string | null;
   /** Why the last snapshot of a group failed, or `null`. */
   readonly snapshotProblem: string | null;
+  /** The version of the member's machine, if it has one. */
+  readonly version?: number | undefined;
+  /** True if the member's release cannot use the state of the `unready` group. */
+  readonly isUnfit?: boolean | undefined;
   /** The first group in which the member is not ready, and the reasons. */
   readonly unready:
     | { readonly group: number; readonly reasons: readonly string[] }
@@ -101,6 +105,8 @@ export const reportSchema: z.ZodType<Report> = z.object({
     role: z.enum(["voter", "learner", "staging", "witness"]),
     state: z.enum(["probe", "replicate", "snapshot"]).nullable(),
   })),
+  version: number.optional(),
+  isUnfit: z.boolean().optional(),
   unready: z.object({ group: number, reasons: z.array(text) }).nullable(),
   transfers: z.array(z.object({
     kind: z.enum(["taking", "sending", "receiving", "restoring"]),
@@ -163,6 +169,10 @@ export class Reporter {
       transfers: [...this.#transfers.values()]
         .filter(({ at }) => now - at < STALLED_MS),
       events: this.#events,
+      version: status.versions?.own,
+      isUnfit: unready?.member
+        ? releaseProblem(unready.member) !== null
+        : false,
       unready: unready === undefined ? null : {
         group: unready.group,
         reasons: unready.member?.explain().reasons.map(withoutFolders) ?? [],

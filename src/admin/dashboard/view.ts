@@ -41,6 +41,7 @@ type MemberState =
   | "Running"
   | "Catching up"
   | "Not ready"
+  | "Wrong release"
   | "Unknown"
   | "Cut off"
   | "Lost data"
@@ -174,7 +175,12 @@ function describeMember(
     : null;
   const responds = report !== undefined;
   const state = stopped === null
-    ? stateOf(member, judge, { behind, responds, isUnready: unready !== null })
+    ? stateOf(member, judge, {
+      behind,
+      responds,
+      isUnready: unready !== null,
+      isUnfit: report?.isUnfit === true,
+    })
     : "Down";
   const isSilent = state === "Down" || state === "Unreachable";
   return {
@@ -191,6 +197,7 @@ function describeMember(
     silentMs: isSilent ? lastContactMs : null,
     /** The leader that this member follows, if it responds. */
     leader: report?.leader ?? null,
+    version: report?.version ?? null,
     term: report?.term ?? null,
     snapshotBytes: report?.snapshotBytes || null,
     snapshotProblem: report?.snapshotProblem ?? null,
@@ -202,10 +209,11 @@ function stateOf(
   { id, lagging, lastContactMs, lostLog, role, state }:
     Report["members"][number],
   judge: Report,
-  { responds, behind, isUnready }: {
+  { responds, behind, isUnready, isUnfit }: {
     readonly responds: boolean;
     readonly behind: number | null;
     readonly isUnready: boolean;
+    readonly isUnfit: boolean;
   },
 ): MemberState {
   // Say this also after the member has stopped. A restart would not help.
@@ -225,6 +233,7 @@ function stateOf(
     judge.leader === null && lastContactMs !== null && isVoter(role) &&
       judge.members.some((own) => own.id === judge.id && isVoter(own.role));
   if (isCutOff && !isHeard) return "Cut off";
+  if (isUnfit) return "Wrong release";
   return role === "staging" || state === "snapshot" ||
       (behind ?? 0) > MOST_BEHIND
     ? "Catching up"
@@ -237,13 +246,8 @@ function isVoter(role: Report["members"][number]["role"]): boolean {
   return role === "voter" || role === "witness";
 }
 
-function judgeCluster(
-  members: readonly MemberView[],
-  judge: Report,
-  groups: readonly GroupView[],
-  areWritesFailing: boolean,
-): Verdict {
-  if (members.length === 0) return describeNewcomer(judge);
+/** Describes the members that do not count for the quorum. */
+function findOutages(members: readonly MemberView[]): Findings {
   const found: string[] = [];
   const advice = members.flatMap(({ id, stopped }) =>
     stopped === null
@@ -256,6 +260,18 @@ function judgeCluster(
     found.push(`${nameOf(ids)} ${ids.length === 1 ? "is" : "are"} ${what}`);
     advice.push(todo.replaceAll("$", nameOf(ids)));
   }
+  return { found, advice };
+}
+
+function judgeCluster(
+  members: readonly MemberView[],
+  judge: Report,
+  groups: readonly GroupView[],
+  areWritesFailing: boolean,
+): Verdict {
+  if (members.length === 0) return describeNewcomer(judge);
+  const { advice, found } = findOutages(members);
+  judgeReleases(members, { found, advice });
   const voters = members.filter(({ kind }) => isVoter(kind));
   const needed = Math.floor(voters.length / 2) + 1;
   const lost = PROBLEMS.flatMap(([state]) => idsIn(voters, state));
@@ -361,6 +377,12 @@ function judgeElection(
   { reasons }: Report,
   advice: readonly string[],
 ): Verdict {
+  if (
+    members.some(({ isLeader, state }) => isLeader && state === "Wrong release")
+  ) {
+    const title = "Writes may fail: the leader cannot use the stored data.";
+    return { health: "bad", title, advice, pages: [], reasons };
+  }
   const title = members.some(({ isLeader }) => isLeader)
     ? "Writes wait: the leader is not ready yet."
     : "Writes wait: the members are choosing a new leader.";
@@ -368,6 +390,20 @@ function judgeElection(
     "Wait a few seconds. If this does not end, check the network between the members.";
   const all = [wait, ...advice];
   return { health: "bad", title, advice: all, pages: [], reasons };
+}
+
+/** Adds the members that vote, but will not serve until their code changes. */
+function judgeReleases(
+  members: readonly MemberView[],
+  { advice, found }: Findings,
+): void {
+  const ids = idsIn(members, "Wrong release");
+  if (ids.length === 0) return;
+  const names = nameOf(ids);
+  found.push(`${names} cannot use the stored data`);
+  advice.push(
+    `Deploy a compatible release on ${names}. Run "balsa explain" there for details.`,
+  );
 }
 
 /** Adds the members that run, but cannot replace another member yet. */

@@ -41,6 +41,24 @@ describe("balsa restart-plan", () => {
     assertEquals([code, err], [1, "no member may stop now: no leader"]);
   });
 
+  it("prints a note without refusing the stop", async () => {
+    const member = { id: 1, role: "voter", leader: true, ready: true };
+    const members = [{
+      ...member,
+      reason: null,
+      permanent: false,
+      note: "last",
+    }];
+    const { code, out } = await run("restart-plan 1", [200, { members }]);
+    assertEquals([code, out.split("\n").at(-1)], [0, "note: last"]);
+  });
+
+  it("points to the mount path if the route does not exist", async () => {
+    const error = { code: "unknownRoute", message: "no such route" };
+    const { err } = await run("restart-plan", [404, { error }]);
+    assertMentions(err, "mount path", "--endpoint");
+  });
+
   it("waits until there is a plan that lets the member stop, and prints each reason once", async () => {
     const error = { code: "notReady", message: "not joined" };
     const late = planWith("member 3 is not ready");

@@ -74,6 +74,12 @@ describe("the verdict of the dashboard", () => {
       [/^Nothing/],
     ],
     [
+      "a leader whose release cannot use the state",
+      [leading({ isUnfit: true, serving: false })],
+      ["may fail", "stored data"],
+      ["release on member 1"],
+    ],
+    [
       "a member that is down",
       [
         leading({ members: [member(1), member(2), member(3, silent)] }),

@@ -242,6 +242,7 @@ describe("changeMembership()", () => {
       assertStringIncludes(
         `${stopped?.message}`,
         "empty directory",
+        "balsa add ADDRESS",
       );
     }));
 

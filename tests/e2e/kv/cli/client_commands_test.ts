@@ -274,7 +274,7 @@ describe("the client commands", () => {
     assertMatch(await succeed("groups"), /^GROUP .*\n1 +\d +1, 2, 3$/);
     assertMatch(
       await succeed("members"),
-      /^MEMBER .*(\n\d .*){3}\nversion \d+$/,
+      /^MEMBER .*(\n\d .*){3}\nconfiguration version \d+$/,
     );
     assertMatch(await succeed("events"), /is the leader of term \d+$/m);
   });

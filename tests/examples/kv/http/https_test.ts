@@ -172,7 +172,7 @@ describe("Servers", () => {
         () => get(`127.0.0.1:${port}`),
         Error,
       );
-      assertMatch(message, /; if it uses HTTPS, write https:\/\/$/);
+      assertMatch(message, /Raft port; if it uses HTTPS, write https:\/\/$/);
       assert(!message.includes("verbose"), message);
     }
     silent.close();
