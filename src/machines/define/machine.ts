@@ -55,10 +55,11 @@ export class TableMachine
   /** What queries read while the group still has an older version. */
   #upgraded: Store | undefined;
   /**
-   * True if the latest attempt to upgrade the state has succeeded. The upgrade is
-   * then not tried again after each effect, because it may take long.
+   * The tables that have passed a trial upgrade since the last failure. A trial
+   * may take long, so an effect causes another one only if it adds a table.
    */
-  #canUpgrade = false;
+  readonly #triedTables = new Set<string>();
+  #hasCheckedDeclared = false;
   /** No migration is proposed before this time on the wall clock. */
   #migrateAt = 0;
   /** See `whenApplied` of {@linkcode ForkSource}. */
@@ -79,7 +80,7 @@ export class TableMachine
       whenApplied: (index, work) => this.#waiting = { index, work },
       migrationFailed: (error) => {
         this.#migrateAt = Date.now() + MIGRATION_RETRY_MS;
-        this.#canUpgrade = false;
+        this.#triedTables.clear();
         warnings.migrationFailed(error);
       },
     };
@@ -207,9 +208,12 @@ export class TableMachine
 
   /** Finds a broken migration at the start, while a rollback costs nothing. */
   #findProblem(): string | undefined {
+    const { release, store } = this.#own;
     try {
-      assertReadable(this.#own.store, this.#own.release);
-      if (this.#canUpgrade) return undefined;
+      assertReadable(store, release);
+      const isTried = store.versions[0] === release.version ||
+        store.names.every((name) => this.#triedTables.has(name));
+      if (isTried) return undefined;
       this.#readableStore();
       // A query runs the migration again, with the clock of its own time.
       this.#upgraded = undefined;
@@ -222,7 +226,11 @@ export class TableMachine
   #beginRead(): Transaction {
     const { migrations, version } = this.#own.release;
     const options = { migrations, version, isReadOnly: true };
-    return new Transaction(this.#readableStore(), options);
+    const store = this.#readableStore();
+    // The leader checks too, but is usually the last member to be upgraded.
+    if (!this.#hasCheckedDeclared) this.#own.warnings.checkDeclared(store);
+    this.#hasCheckedDeclared = store.versions[0] > 0;
+    return new Transaction(store, options);
   }
 
   /** @throws {RaftError} If the release cannot interpret the state. */
@@ -231,9 +239,13 @@ export class TableMachine
     assertReadable(store, release);
     const [stored] = store.versions;
     if (stored === 0 || stored === release.version) return store;
-    this.#canUpgrade = false;
-    this.#upgraded ??= upgrade(store, release, view).store;
-    this.#canUpgrade = true;
+    try {
+      this.#upgraded ??= upgrade(store, release, view).store;
+    } catch (error) {
+      this.#triedTables.clear();
+      throw error;
+    }
+    for (const name of store.names) this.#triedTables.add(name);
     return this.#upgraded;
   }
 }

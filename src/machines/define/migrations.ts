@@ -74,7 +74,32 @@ export function upgrade(
     meta.set(VERSIONS_KEY, [version, hasOldRows ? oldest : version]);
     meta.delete(CURSOR_KEY);
   });
+  if (stored < version) tryRowMigrations(store, release);
   return { store, writes };
+}
+
+/**
+ * Refuses a migration that fails at both ends of its table, because it is then
+ * probably wrong for every row. One bad row among others must not stop the group.
+ */
+function tryRowMigrations(store: Store, release: Release): void {
+  const { migrations, version } = release;
+  const options = { migrations, version, isReadOnly: true };
+  const reader = new Transaction(store, options);
+  for (const table of tablesToRewrite(store, release)) {
+    const rows = reader.rows(table);
+    let cause: unknown;
+    const works = [rows.last(ALL), rows.first(ALL)].some((key) => {
+      try {
+        if (key !== undefined) rows.get(key);
+        return true;
+      } catch (error) {
+        cause = error;
+        return false;
+      }
+    });
+    if (!works) throw migrationFailed(version, messageOf(cause), cause);
+  }
 }
 
 /** Returns true if the release declares a field that the store lacks. */

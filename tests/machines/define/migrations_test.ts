@@ -278,10 +278,11 @@ describe("a release that cannot migrate the state", () => {
   });
 
   it("hands over even if it has the group's version", async () => {
-    const failing = { 2: { jobs: () => undefined } };
+    const jobs = (job: Fields, id: number) => id === 1 ? undefined : job;
+    const failing = { 2: { jobs } };
     const cluster = await startTestCluster(release());
     try {
-      await cluster.member(2).commands.fill(["jobs", 1]);
+      await cluster.member(2).commands.fill(["jobs", 2]);
       // The rewrite fails, so the group keeps a row of version 1.
       const stuck = release({ version: 2, migrations: failing });
       for (const id of [1, 2, 3]) await cluster.restart(id, stuck);
@@ -401,6 +402,10 @@ describe("a migration that fails", () => {
       { version: 2, migrations: { 2: { $fields: fail } } },
       "Oops",
     ],
+    "throws for every row": [
+      { version: 2, migrations: { 2: { jobs: fail } } },
+      "state.jobs[0]",
+    ],
     "returns no fields": [
       { version: 2, migrations: { 2: { $fields: () => undefined as never } } },
       "$fields returned undefined",
@@ -428,6 +433,48 @@ describe("a migration that fails", () => {
         assertThrows(() => leader.runDue());
       }));
   }
+
+  it("makes a follower unready once the table has rows", async () => {
+    await using cluster = await startTestCluster(release());
+    const leader = await cluster.leader();
+    await leader.commands.assign({});
+    const follower = await cluster.restart(
+      leader.id % 3 + 1,
+      release({ version: 2, migrations: { 2: { jobs: fail } } }),
+    );
+    assertEquals(await follower.queries.jobs(), []);
+    await follower.commands.fill(["jobs", 3]);
+    const { ready, versions } = follower.status();
+    assertEquals([ready, versions?.stored], [false, 1]);
+    assertMentions(present(versions?.problem), "state.jobs[0]", "Oops");
+  });
+
+  for (const badId of [0, 2]) {
+    it(`does not block the upgrade if only row ${badId} of 3 is bad`, async () => {
+      const leader = leaderWith(3);
+      const jobs = (job: Fields, id: number) => id === badId ? fail() : job;
+      await leader.restart(
+        release({ version: 2, migrations: { 2: { jobs } } }),
+      );
+      assertEquals(leader.call("change", [1, {}]), { body: 1 });
+    });
+  }
+
+  it("is reported by the first query if it forgets a renamed field", async () => {
+    const leader = leaderWith(1, { done: 89 });
+    const warnings = new WarningLog();
+    await leader.restart(
+      release({
+        version: 2,
+        migrations: { 2: TO_2 },
+        fields: { completed: 0 },
+        warnings,
+      }),
+    );
+    leader.ask("fields");
+    assertEachMentions(warnings.texts, ["undeclaredData", "field done"]);
+    assertEquals(versionsOf(leader), [1, 1]);
+  });
 
   const badRows = { "throws": fail, "returns nothing": () => {} };
   for (const [name, bad] of Object.entries(badRows)) {
