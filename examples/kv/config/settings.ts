@@ -21,28 +21,28 @@ export const CREDENTIAL_FILES = z.object({
     "file with the token that operators must send; must be the same on all members",
   ),
   "http-tls-cert": form.file.optional().describe(
-    "certificate presented to clients, in PEM; enables HTTPS",
+    "PEM-encoded certificate presented to clients; enables HTTPS",
   ),
   "http-tls-key": form.file.optional().describe(
-    "private key of --http-tls-cert, in PEM",
+    "PEM-encoded private key for --http-tls-cert",
   ),
   "client-ca": form.file.optional().describe(
-    "CA for client certificates, in PEM; requires clients to present a certificate on the HTTP and etcd ports",
+    "PEM-encoded CA certificate for verifying clients; requires clients to present a certificate on the HTTP and etcd ports",
   ),
   "ca": form.file.optional().describe(
-    "CA that verifies the members' --http-tls-cert and wss:// URLs, in PEM (--tls-ca, or the system's CAs)",
+    "PEM-encoded CA certificate for verifying HTTPS and wss:// connections to members (--tls-ca, or the system's CAs)",
   ),
   "secret-file": form.file.optional().describe(
     "file with the members' shared secret, at least 32 bytes; must be the same on all members",
   ),
   "tls-cert": form.file.optional().describe(
-    "certificate presented to other members, in PEM; enables TLS between members",
+    "PEM-encoded certificate presented to other members; enables TLS between members",
   ),
   "tls-key": form.file.optional().describe(
-    "private key of --tls-cert, in PEM",
+    "PEM-encoded private key for --tls-cert",
   ),
   "tls-ca": form.file.optional().describe(
-    "CA that verifies the members' --tls-cert, in PEM",
+    "PEM-encoded CA certificate for verifying each member's --tls-cert",
   ),
 });
 
@@ -52,7 +52,7 @@ export const SHARED = z.object({
     "protocol between members; with websocket, members connect to each other's HTTP ports and their Raft addresses are ws:// or wss:// URLs",
   ),
   "timeout": form.time("100ms", "10m").optional().describe(
-    "how long a request waits for a leader and a quorum (5s, or three times --election-timeout)",
+    "how long a request waits for a leader and a quorum (5s or three times --election-timeout, whichever is longer)",
   ),
   "election-timeout": form.time("100ms", "5s").prefault("500ms").describe(
     "minimum time without a leader before a member starts an election",
@@ -67,11 +67,11 @@ export const SHARED = z.object({
     "number of entries between snapshots",
   ),
   "snapshot-trailing": form.count(0).default(10_000).describe(
-    "log entries to keep after a snapshot for slow followers",
+    "number of log entries to keep after a snapshot so that slow followers can catch up",
   ),
   ...CREDENTIAL_FILES.shape,
   "history": form.history.default(10_000).describe(
-    "number of changes to keep for watches and historical reads; the value 'manual' requires --etcd and keeps all changes of group 1 until an etcd client compacts them; if members have different values, the leader's value applies",
+    "number of changes to keep for watches and historical reads. With 'manual', which requires --etcd, group 1 keeps all changes until an etcd client compacts them. If members have different values, the leader's value applies",
   ),
   "history-bytes": form.bytes("1MiB").prefault("256MiB").describe(
     "maximum total size of the old values kept in the history; if members have different values, the leader's value applies",
@@ -104,7 +104,7 @@ export const SERVE = z.object({
     "address at which other members reach this member (the address that --members lists for --id)",
   ),
   "members": form.members.optional().describe(
-    "Raft addresses of the members, including their IDs if you use --id; a server without data contacts these addresses to bootstrap or join the cluster",
+    "Raft addresses of the members, including their IDs if you use --id. A server without data contacts these addresses to bootstrap or join the cluster",
   ),
   "expect": form.count(1, form.MAX_MEMBERS).optional().describe(
     "number of servers that bootstrap the cluster; use this flag when --members is a single DNS name that resolves to all servers",
@@ -113,16 +113,16 @@ export const SERVE = z.object({
     "ID of this member (chosen by the cluster)",
   ),
   "http": form.hostPort.optional().describe(
-    "address for clients; port 0 selects a free port (127.0.0.1:8001, or 8000 + --id)",
+    "address for clients; port 0 selects a free port (127.0.0.1:8001, or port 8000 + ID with --id)",
   ),
   "etcd": form.hostPort.optional().describe(
     "address for etcd clients; port 0 selects a free port (none)",
   ),
   "etcd-advertise": form.reachableAddress.optional().describe(
-    "address of this member in `etcdctl member list` (host of --advertise, port of --etcd)",
+    "address of this member in `etcdctl member list` (the --advertise host with the --etcd port)",
   ),
   "raft-listen": form.fixedAddress.optional().describe(
-    "local address on which to accept connections from other members, which is useful behind NAT (same as --raft)",
+    "local address on which to accept connections from other members; useful behind NAT (same as --raft)",
   ),
   "insecure": form.onOff().describe(
     "let members on other hosts connect without --tls-cert or --secret-file",
@@ -131,7 +131,7 @@ export const SERVE = z.object({
     "address to which clients are redirected to reach this member; required if --http is 0.0.0.0 or [::] (same as --http)",
   ),
   "host-names": form.hostNames.optional().describe(
-    "additional host names to accept in the Host header, which is checked for browser requests and for backups without a token",
+    "additional host names to accept in the Host header, which is checked for browser requests and for backup requests on a server without tokens",
   ),
   "data": form.directory.optional().describe(
     "data directory of this member, created if missing (data/member, or data/member-ID with --id)",
@@ -143,11 +143,11 @@ export const SERVE = z.object({
     "use the new addresses in --raft and --members after moving this member or the whole cluster",
   ),
   "recheck": form.groupIndexes.optional().describe(
-    "restart a member that stopped with `diverged` at the given log index; you can omit GROUP for group 1. The member serves requests once a comparison with the other voters confirms its state",
+    "restart a member that stopped with `diverged` at the given log index; you can omit GROUP for group 1. The member serves requests once its state has been verified against the other voters",
   ),
   ...SHARED.shape,
   "autopilot": form.count(3).optional().describe(
-    "maintain N voters by promoting a learner for each lost voter and removing surplus members; set this flag on all members (off)",
+    "number of voters to maintain. Autopilot replaces each lost voter with a learner and removes surplus members. Set this flag on all members (off)",
   ),
   "autopilot-after": form.time("10s").optional().describe(
     "how long a member must be unreachable before --autopilot replaces it (10m)",
@@ -159,7 +159,7 @@ export const SERVE = z.object({
     "only log what --autopilot would do",
   ),
   "drain": form.time("0", "10m").prefault("1s").describe(
-    "how long a stopping member still serves requests while /readyz responds with 503",
+    "how long a member keeps serving requests during shutdown, while /readyz responds with 503",
   ),
   "exit-with-stdin": form.onOff().describe("stop when standard input ends"),
 });
@@ -173,7 +173,7 @@ export const CLUSTER = z.object({
     "HTTP port of member 1; members 2 and 3 use the next ports",
   ),
   "etcd-port": form.firstPort(CLUSTER_SIZE).optional().describe(
-    "port of member 1 for etcd clients; members 2 and 3 use the next ports (--http-port plus 100)",
+    "client port for member 1's etcd API; members 2 and 3 use the next ports (--http-port plus 100)",
   ),
   "raft-port": form.firstPort(CLUSTER_SIZE).optional().describe(
     "Raft port of member 1; members 2 and 3 use the next ports (9001)",

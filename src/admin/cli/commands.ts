@@ -175,7 +175,7 @@ function stateCommands(
     },
     metrics: {
       takes: "",
-      help: "print the metrics of one member for Prometheus",
+      help: "print one member's metrics in Prometheus format",
       flags: connection,
       examples: ["", "| grep leader"],
       run: showMetrics,
@@ -373,7 +373,7 @@ const RESTORE: Command = {
     {
       name: "id",
       value: "N",
-      help: "ID of this member (the ID that --members gives to --address)",
+      help: "ID of this member (the ID that --members assigns to --address)",
     },
     AS_GROUP,
     {
@@ -413,7 +413,7 @@ const DIRECTORY_COMMANDS: Commands = {
   },
   dump: {
     takes: "DIR",
-    help: "print log entries as lines of JSON",
+    help: "print log entries as JSON Lines",
     flags: [
       { ...GROUP, help: "number of the group (1)" },
       {
@@ -479,7 +479,7 @@ const DIRECTORY_COMMANDS: Commands = {
 const SQLITE_COMMANDS: Commands = {
   "export-sqlite": {
     takes: "BACKUP FILE",
-    help: "write the database in a backup to a new SQLite file",
+    help: "write a backup's database to a new SQLite file",
     flags: [GROUP, JSON_FORM],
     examples: ["monday.backup monday.db"],
     notes:
