@@ -435,18 +435,22 @@ describe("a migration that fails", () => {
   }
 
   it("makes a follower unready once the table has rows", async () => {
-    await using cluster = await startTestCluster(release());
-    const leader = await cluster.leader();
-    await leader.commands.assign({});
-    const follower = await cluster.restart(
-      leader.id % 3 + 1,
-      release({ version: 2, migrations: { 2: { jobs: fail } } }),
-    );
-    assertEquals(await follower.queries.jobs(), []);
-    await follower.commands.fill(["jobs", 3]);
-    const { ready, versions } = follower.status();
-    assertEquals([ready, versions?.stored], [false, 1]);
-    assertMentions(present(versions?.problem), "state.jobs[0]", "Oops");
+    const cluster = await startTestCluster(release());
+    try {
+      const leader = await cluster.leader();
+      await leader.commands.assign({});
+      const follower = await cluster.restart(
+        leader.id % 3 + 1,
+        release({ version: 2, migrations: { 2: { jobs: fail } } }),
+      );
+      assertEquals(await follower.queries.jobs(), []);
+      await follower.commands.fill(["jobs", 3]);
+      const { ready, versions } = follower.status();
+      assertEquals([ready, versions?.stored], [false, 1]);
+      assertMentions(present(versions?.problem), "state.jobs[0]", "Oops");
+    } finally {
+      await cluster.stop();
+    }
   });
 
   for (const badId of [0, 2]) {
