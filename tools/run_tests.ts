@@ -36,6 +36,8 @@ const DENO_ONLY: readonly RegExp[] = [
   // These long searches find errors in logic that is the same on every runtime.
   /^tests\/verification\/explore\//,
   /^tests\/verification\/simulator\/(?:bugs|kv|protocol_checks)_test/,
+  /^tests\/verification\/simulator\/(?:bank|hosts|lost_disks)_test/,
+  /^tests\/verification\/simulator\/(?:machines|scenarios|sessions)_test/,
   /^tests\/verification\/simulator\/sqlite/,
 ];
 
