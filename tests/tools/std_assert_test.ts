@@ -104,6 +104,11 @@ const cases: readonly Case[] = [
     fails: () => assertObjectMatch({ a: { c: 2 } }, { a: { b: 1 } }),
   },
   {
+    name: "assertObjectMatch on objects in arrays",
+    holds: () => assertObjectMatch({ a: [{ b: 1, c: 2 }] }, { a: [{ b: 1 }] }),
+    fails: () => assertObjectMatch({ a: [{ c: 2 }] }, { a: [{ b: 1 }] }),
+  },
+  {
     name: "assertStringIncludes",
     holds: () => assertStringIncludes("balsa", "als"),
     fails: () => assertStringIncludes("balsa", "sal"),

@@ -200,6 +200,9 @@ function difference(actual: unknown, expected: unknown): string {
 
 /** Returns the part of `actual` whose properties exist in `expected`. */
 function project(actual: unknown, expected: unknown): unknown {
+  if (Array.isArray(actual) && Array.isArray(expected)) {
+    return actual.map((element, index) => project(element, expected[index]));
+  }
   if (!isPlain(actual) || !isPlain(expected)) return actual;
   const part: Record<PropertyKey, unknown> = {};
   for (const key of Reflect.ownKeys(expected)) {
