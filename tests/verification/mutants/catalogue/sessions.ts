@@ -152,8 +152,10 @@ const FORGETTING_MUTANTS: readonly Mutant[] = [
     what: "a forgotten client's old commands are applied again once it is back",
     patches: [{
       file: TABLE,
-      find: `afterIndex < this.#forgotten.index ||`,
-      replace: `active === undefined && afterIndex < this.#forgotten.index ||`,
+      find: `if (refusal !== undefined) return refusal;`,
+      replace: `const isBack = active !== undefined &&
+        refusal?.type === "unanchored" && Number(ref.afterIndex) < index;
+      if (refusal !== undefined && !isBack) return refusal;`,
     }],
   },
   {
