@@ -19,7 +19,7 @@ import {
 import { tmpdir } from "node:os";
 import { basename, join, relative } from "node:path";
 import process from "node:process";
-import { chooseConfig } from "./choose_config.ts";
+import { chooseConfig, writeOfflineConfig } from "./choose_config.ts";
 import { bundle, findBun, findNode24 } from "./programs.ts";
 import { setUpBun } from "./set_up_bun.ts";
 
@@ -127,8 +127,10 @@ function nodeCommand(
   const folder = mkdtempSync("dist/node-tests-");
   process.on("exit", () => rmSync(folder, { recursive: true }));
   writeFileSync(`${folder}/package.json`, `{ "type": "module" }\n`);
+  // The real @std/assert calls methods of `Set` that Node 20 lacks.
+  writeOfflineConfig(".");
   bundle(
-    ...[`--config=${chooseConfig()}`, "--code-splitting", "--sourcemap=inline"],
+    ...["--config=deno.offline.json", "--code-splitting", "--sourcemap=inline"],
     ...[`--outdir=${folder}`, ...files],
   );
   const names = new Set(files.map((path) => `${basename(path, ".ts")}.js`));
