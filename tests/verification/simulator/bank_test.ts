@@ -28,29 +28,37 @@ describe("The simulated bank", () => {
   });
 
   it("has correct effects if one leader makes thousands of writes", async () => {
-    const { failure, committedCount } = await simulate({
-      seed: 1,
-      overrides: {
-        ...busyBank(1),
-        ticks: 160,
-        clock: { jitterMs: 0 },
-        limits: { maxPendingCount: 1_000, maxPendingBytes: 1 << 20 },
-        core: {
-          maxUncommittedBytes: 1 << 20,
-          maxInflightCount: 256,
-          maxTailBytes: 1 << 20,
+    // A run rebases the fork only a few times, so one seed can miss a lost effect.
+    for (let seed = 1; seed <= 4; seed++) {
+      const { failure, committedCount } = await simulate({
+        seed,
+        overrides: {
+          ...busyBank(1),
+          ticks: 160,
+          clock: { jitterMs: 0 },
+          limits: { maxPendingCount: 1_000, maxPendingBytes: 1 << 20 },
+          core: {
+            maxUncommittedBytes: 1 << 20,
+            maxInflightCount: 256,
+            maxTailBytes: 1 << 20,
+          },
+          clients: { count: 8, thinkMs: 20, batchCount: 8 },
+          host: {
+            definedMachine: true,
+            releaseCount: 1,
+            applyMs: 0,
+            turnMs: 1,
+          },
+          disk: { minFlushMs: 1, spreadMs: 5, loadMs: 0 },
+          network: CALM_NETWORK,
+          sessions: { clientPermille: 0 },
+          faults: { kinds: [] },
+          protocol: { kinds: [] },
         },
-        clients: { count: 8, thinkMs: 20, batchCount: 8 },
-        host: { definedMachine: true, releaseCount: 1, applyMs: 0, turnMs: 1 },
-        disk: { minFlushMs: 1, spreadMs: 5, loadMs: 0 },
-        network: CALM_NETWORK,
-        sessions: { clientPermille: 0 },
-        faults: { kinds: [] },
-        protocol: { kinds: [] },
-      },
-    });
-    assertEquals(failure, undefined);
-    assert(committedCount > 500, `${committedCount} entries`);
+      });
+      assertEquals(failure, undefined, `seed ${seed}`);
+      assert(committedCount > 500, `seed ${seed}: ${committedCount} entries`);
+    }
   });
 
   it("has equal snapshots after an upgrade and after a rollback", async () => {
