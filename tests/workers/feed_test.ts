@@ -62,11 +62,22 @@ describe("watch() of a group in a worker", () => {
       assertEquals(error.code, "compacted");
     }));
 
-  it("gives a waiting reader a batch that is larger than the history", () =>
+  // A large batch is applied in slices whose size depends on the clock, so only a
+  // single entry is certain to be one burst.
+  it("gives a waiting reader an entry that is larger than the history", () =>
+    withWorkerGroup(new Lengths(), { maxFeedBytes: 100 }, async (scene) => {
+      const reader = await waitingReader(scene);
+      await scene.group.propose("b".repeat(100_000));
+      await until(() => reader.items.length === 2 || reader.state !== "open");
+      assertEquals([reader.state, reader.events], ["open", [1, 100_000]]);
+    }));
+
+  it("sends a batch that fills the history in several pages", () =>
     withWorker(async (scene) => {
       const reader = await waitingReader(scene);
-      await scene.group.proposeAll(lines("line", 150, 2_000));
-      await until(() => reader.items.length === 151);
+      await scene.group.proposeAll(Array(100).fill("b".repeat(2_000)));
+      await until(() => reader.items.length === 101 || reader.state !== "open");
+      assertEquals([reader.state, reader.items.length], ["open", 101]);
     }));
 
   it("ends at an abort or a return while the worker is blocked", () =>
