@@ -1,6 +1,6 @@
 /**
- * The requests between the admin apps of 0.1.0, on which the restart plan of a
- * rolling upgrade depends. A response may gain fields, which 0.1.0 ignores.
+ * The requests that 0.1.0 admin apps send each other. Rolling upgrades need them
+ * for the restart plan. A response may gain fields, which 0.1.0 ignores.
  */
 import { describe, it } from "node:test";
 import { assertEquals, assertObjectMatch } from "@std/assert";
@@ -82,7 +82,7 @@ describe("An admin app responds to the requests of 0.1.0", () => {
       assertObjectMatch(response, { value: { index, bytes } });
     }));
 
-  it("for a leadership transfer in an earlier term", () =>
+  it("for a leadership transfer with a stale term", () =>
     withAdmin(async (ask) => {
       assertObjectMatch(await ask("stepDown", 0), {
         failure: { status: 503, body: { error: { code: "notLeader" } } },

@@ -72,7 +72,7 @@ describe("watch() of a group in a worker", () => {
       assertEquals([reader.state, reader.events], ["open", [1, 100_000]]);
     }));
 
-  it("sends a batch that fills the history in several pages", () =>
+  it("paginates a batch that fills the history", () =>
     withWorker(async (scene) => {
       const reader = await waitingReader(scene);
       await scene.group.proposeAll(Array(100).fill("b".repeat(2_000)));

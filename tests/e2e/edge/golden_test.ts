@@ -29,7 +29,7 @@ async function call(
   return decodeOwnCbor(await response.bytes()) as Fields;
 }
 
-it("serves the calls of a Worker of 0.1.0", async () => {
+it("serves calls from a 0.1.0 Worker", async () => {
   await using edge = new Workerd(script);
   const send = (operation: Fields) => call(edge, "weur", operation);
   const { value: afterIndex } = await send({ type: "commitIndex" });
