@@ -1,0 +1,86 @@
+/**
+ * Everything that a check may need besides Node and npm.
+ *
+ * @module
+ */
+import { spawnSync } from "node:child_process";
+import { existsSync } from "node:fs";
+import process from "node:process";
+
+/** Arguments of `unshare` that create a network and a mount namespace. */
+export const NEW_SANDBOX: readonly string[] = [
+  ...["--net", "--mount"],
+  // Users without privileges may create namespaces inside a user namespace.
+  ...(process.getuid?.() === 0 ? [] : ["--user", "--map-root-user"]),
+];
+
+function succeeds(command: string, ...args: string[]): boolean {
+  return spawnSync(command, args, { stdio: "ignore" }).status === 0;
+}
+
+function onPath(...programs: string[]): boolean {
+  return programs.every((name) => succeeds("sh", "-c", `command -v ${name}`));
+}
+
+function hasQdisc(name: string): boolean {
+  const script =
+    `ip link add name probe type bridge && tc qdisc add dev probe root ${name}`;
+  return succeeds("unshare", ...NEW_SANDBOX, "sh", "-c", script);
+}
+
+function fromCondaForge(name: string, version: string): string {
+  const prefix = `~/.cache/balsa/${name}`;
+  return `micromamba create -yp ${prefix} -c conda-forge ${name}=${version} && export PATH=$PATH:${prefix}/bin`;
+}
+
+const PREREQUISITES = {
+  linux: {
+    isMet: () => existsSync("/proc/self/fd") && existsSync("/dev/full"),
+    remedy: "run this check on Linux",
+  },
+  namespaces: {
+    isMet: () => hasQdisc("htb"),
+    remedy:
+      "sudo apt-get install iproute2 util-linux, and run as root or allow unprivileged user namespaces",
+  },
+  "packet delay": {
+    isMet: () => hasQdisc("netem") || onPath("vde_switch", "wirefilter"),
+    remedy: "sudo apt-get install vde-switch vde-wirefilter",
+  },
+  nginx: {
+    isMet: () => onPath("nginx"),
+    remedy: "sudo apt-get install nginx",
+  },
+  "python clients": {
+    isMet: () => succeeds("/usr/bin/python3", "-c", "import etcd3, etcd3gw"),
+    remedy: "sudo apt-get install python3-etcd3 python3-etcd3gw",
+  },
+  etcd: {
+    isMet: () => onPath("etcd", "etcdctl", "etcdutl"),
+    remedy: fromCondaForge("etcd", "3.5"),
+  },
+  kubernetes: {
+    isMet: () => onPath("kube-apiserver", "kube-controller-manager", "kubeadm"),
+    remedy: fromCondaForge("kubernetes-server", "1.34"),
+  },
+};
+
+/** A program or a capability of the operating system. */
+export type Prerequisite = keyof typeof PREREQUISITES;
+
+/**
+ * Returns test options that skip the test if a prerequisite is missing, as in
+ * `it("…", requires("nginx"), …)`. `skip` then says how to install it.
+ * `deno task verify` treats a skipped test as a failure.
+ */
+export function requires(
+  ...names: readonly Prerequisite[]
+): { readonly skip: string | false } {
+  const missing = names.filter((name) => !PREREQUISITES[name].isMet())
+    .map((name) => `Missing ${name}: ${PREREQUISITES[name].remedy}`);
+  if (missing.length === 0) return { skip: false };
+  const skip = missing.join("\n");
+  // Deno and Bun do not report why a test was skipped.
+  console.warn(skip);
+  return { skip };
+}
