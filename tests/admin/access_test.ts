@@ -29,8 +29,6 @@ const OPERATE = [
 const ALL = [...OPEN, ...READ, ...INSPECT, ...OPERATE];
 
 const cluster = new Cluster();
-before(() => cluster.start(1));
-after(() => cluster.stop());
 
 const appWith = (options: AdminOptions) =>
   adminApp(cluster.at(1).member, options);
@@ -51,6 +49,9 @@ async function acceptedBy(
 }
 
 describe("The admin app", () => {
+  before(() => cluster.start(1));
+  after(() => cluster.stop());
+
   const both = { token: TOKEN, readToken: READER };
   const missing = () => ["", undefined as unknown as string];
   const reading = [...OPEN, ...READ];

@@ -147,7 +147,9 @@ describe("Backups", () => {
     };
     const group = { backup: () => Promise.resolve(endless) };
     const address = { host: "127.0.0.1", port: 0 };
-    const server = await listen(address, () => backups.respond(group, {}));
+    const server = await listen(address, () => backups.respond(group, {}), {
+      overrideGlobalObjects: false,
+    });
     const socket = connect(server.address.port, "127.0.0.1");
     socket.on("error", () => {});
     const closed = new Promise((resolve) => socket.on("close", resolve));

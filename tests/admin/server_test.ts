@@ -51,7 +51,7 @@ async function serveNatively({ fetch }: Hono, port: number) {
     const server = Deno.serve({ ...options, onListen() {} }, (it) => fetch(it));
     return () => server.shutdown();
   }
-  const server = serve(options);
+  const server = serve({ ...options, overrideGlobalObjects: false });
   await new Promise((resolve) => server.once("listening", resolve));
   return () => new Promise((resolve) => server.close(resolve));
 }

@@ -266,9 +266,10 @@ const outside: readonly string[] = [
 let graph: ModuleGraph;
 let sources: readonly SourceFile[];
 
-before(async () => {
-  [graph, sources] = await Promise.all([readModuleGraph(), readSources()]);
-});
+async function load(): Promise<void> {
+  graph ??= await readModuleGraph();
+  sources ??= await readSources();
+}
 
 function describeImport({ from, to }: Import): string {
   return `${from} -> ${to}`;
@@ -322,6 +323,8 @@ function findCycles(
 }
 
 describe("Module graph", () => {
+  before(load);
+
   it("resolves every import", () => {
     assertEquals(graph.errors, []);
   });
@@ -378,6 +381,8 @@ describe("Module graph", () => {
 });
 
 describe("A program", () => {
+  before(load);
+
   it("does not load hono, a node: module, a storage or a transport if it imports only the root module", () => {
     const loaded = [...loadedBy(graph, "mod.ts")];
     assert(loaded.length > 10, "the root module loads too few modules");
@@ -438,6 +443,8 @@ describe("A program", () => {
 });
 
 describe("Imports of third-party packages", () => {
+  before(load);
+
   it("include cbor-x only in src/codec/cbor.ts", () => {
     const doors = graph.imports
       .filter(({ from, to }) => to.startsWith("npm:cbor-x") && isPublic(from))
@@ -467,6 +474,8 @@ function isPublic(path: string): boolean {
 }
 
 describe("Examples", () => {
+  before(load);
+
   it("import the library only by its public name", () => {
     const wrong = graph.imports.filter(({ from, to, isLocal, specifier }) =>
       unitOf(from) === "examples" && isLocal && unitOf(to) !== "examples" &&

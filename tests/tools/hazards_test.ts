@@ -14,13 +14,13 @@ const row = /^\| <a id="h(\d+)"><\/a>H\1 +\|/gm;
 let text: string;
 let sources: readonly SourceFile[];
 
-before(async () => {
-  const files = await readSources();
-  text = files.find(({ path }) => path === page)?.text ?? "";
-  sources = files.filter(({ path }) => path !== page);
-});
-
 describe(page, () => {
+  before(async () => {
+    const files = await readSources();
+    text = files.find(({ path }) => path === page)?.text ?? "";
+    sources = files.filter(({ path }) => path !== page);
+  });
+
   it("explains every hazard that a file of the project mentions", () => {
     const explained = new Set(
       [...text.matchAll(row)].map(([, number]) => `H${number}`),

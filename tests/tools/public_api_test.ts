@@ -22,28 +22,30 @@ interface DocSymbol {
 
 const symbolsOf = new Map<string, readonly DocSymbol[]>();
 
-before(() => {
-  const entries = readEntryPoints();
-  const args = ["doc", "--json", ...entries.values()];
-  const { nodes } = JSON.parse(
-    execFileSync(Deno.execPath(), args, {
-      encoding: "utf8",
-      maxBuffer: Infinity,
-    }),
-  );
-  for (const [specifier, file] of entries) {
-    const symbols: readonly DocSymbol[] =
-      nodes[pathToFileURL(file).href]?.symbols ?? [];
-    symbolsOf.set(
-      specifier,
-      symbols.filter(({ declarations }) =>
-        declarations.some(({ declarationKind }) => declarationKind === "export")
-      ),
-    );
-  }
-});
-
 describe("The entry points", () => {
+  before(() => {
+    const entries = readEntryPoints();
+    const args = ["doc", "--json", ...entries.values()];
+    const { nodes } = JSON.parse(
+      execFileSync(Deno.execPath(), args, {
+        encoding: "utf8",
+        maxBuffer: Infinity,
+      }),
+    );
+    for (const [specifier, file] of entries) {
+      const symbols: readonly DocSymbol[] =
+        nodes[pathToFileURL(file).href]?.symbols ?? [];
+      symbolsOf.set(
+        specifier,
+        symbols.filter(({ declarations }) =>
+          declarations.some(({ declarationKind }) =>
+            declarationKind === "export"
+          )
+        ),
+      );
+    }
+  });
+
   it("export the names in public_api.json", () => {
     const found = [...symbolsOf].map((
       [specifier, symbols],

@@ -18,7 +18,7 @@ import { sleep } from "../../support/waiting.ts";
 import { assertMentions } from "../../support/messages.ts";
 
 let host: RaftHost;
-const machine = new KvMachine();
+let machine: KvMachine;
 let group: Awaited<ReturnType<typeof start>>;
 
 async function start() {
@@ -31,14 +31,16 @@ async function start() {
     transport: new MemoryNetwork().transport(),
   });
   const members = [{ id: 1, address }];
+  machine = new KvMachine();
   return await host.startGroup({ group: 1, id: 1, members, machine });
 }
 
-before(async () => {
-  group = await start();
-});
-
-after(() => host.stop());
+function useGroup(): void {
+  before(async () => {
+    group = await start();
+  });
+  after(() => host.stop());
+}
 
 /**
  * Calls `run` with a function that simulates a sleeping computer: it advances
@@ -71,6 +73,8 @@ async function withSleep(
 }
 
 describe("KeptLease", () => {
+  useGroup();
+
   it("renews a lease of several months only when necessary", async () => {
     const ttlMs = 100 * 24 * 3_600_000;
     const { result } = await group.propose({ type: "grant", ttlMs });
@@ -197,6 +201,8 @@ describe("KeptLease", () => {
 });
 
 describe("withLock()", () => {
+  useGroup();
+
   it("runs one function at a time, in the order of the calls, with growing tokens", async () => {
     const tokens: number[] = [];
     let running = 0;

@@ -19,13 +19,16 @@ const TOKEN = "client-token";
 const MIB = 1 << 20;
 
 let trio: Trio;
-before(async () => {
-  trio = await Trio.start({
-    timeoutMs: 20_000,
-    tokens: { client: () => [TOKEN] },
+
+function useTrio(): void {
+  before(async () => {
+    trio = await Trio.start({
+      timeoutMs: 20_000,
+      tokens: { client: () => [TOKEN] },
+    });
   });
-});
-after(() => trio.stop());
+  after(() => trio.stop());
+}
 
 /** Passes a request to the app of the member that the URL names. */
 const deliver: Send = async (url, { body, headers, method, signal }) => {
@@ -72,6 +75,8 @@ async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
 }
 
 describe("KvClient", () => {
+  useTrio();
+
   it("yields the current holder of a lock and each new one, and hides them from other watches", async () => {
     const kv = connect();
     const all = kv.watch({ from: await kv.put("before", "") });
@@ -500,6 +505,8 @@ describe("KvClient", () => {
 });
 
 describe("KvClient.watch()", () => {
+  useTrio();
+
   it("yields every change once, even if connections break", async () => {
     let count = 0;
     const kv = connect(async (url, request) => {
@@ -570,6 +577,8 @@ function breaking(count: number): TransformStream<Uint8Array, Uint8Array> {
 }
 
 describe("KvClient.withLock()", () => {
+  useTrio();
+
   it("ends the wait when its signal aborts, even if no member responds", async () => {
     const kv = connect((_, request) => hang(request), { timeoutMs: 3_000 });
     const ending = new AbortController();

@@ -10,10 +10,6 @@ import { Trio } from "../support/trio.ts";
 import { withoutPauses } from "../../../support/pauses.ts";
 
 let trio: Trio;
-before(async () => {
-  trio = await Trio.start({ timeoutMs: 20_000 });
-});
-after(() => trio.stop());
 
 /** Returns a client. While `isCut` returns true, no request gets a response. */
 function connect(isCut: () => boolean = () => false): KvClient {
@@ -41,6 +37,11 @@ async function textAt(kv: KvClient, key: string): Promise<string | undefined> {
 }
 
 describe("KvClient.lease()", () => {
+  before(async () => {
+    trio = await Trio.start({ timeoutMs: 20_000 });
+  });
+  after(() => trio.stop());
+
   it("keeps a lease until it is revoked", () =>
     withoutPauses(async () => {
       const kv = connect();

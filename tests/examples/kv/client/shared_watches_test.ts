@@ -18,10 +18,6 @@ const HISTORY = 1_000;
 type Changes = AsyncGenerator<KvWatchEvent, void>;
 
 let trio: Trio;
-before(async () => {
-  trio = await Trio.start({ timeoutMs: 30_000, history: HISTORY });
-});
-after(() => trio.stop());
 
 async function deliver(url: string, request: KvRequest): Promise<Response> {
   const init = { ...request, body: request.body ?? null };
@@ -112,6 +108,11 @@ function stalling(mostBytes: number) {
 }
 
 describe("The watches of a KvClient", () => {
+  before(async () => {
+    trio = await Trio.start({ timeoutMs: 30_000, history: HISTORY });
+  });
+  after(() => trio.stop());
+
   it("use one stream, which ends with the last watch", async () => {
     const kv = connect();
     const from = await kv.put("one/start", "");

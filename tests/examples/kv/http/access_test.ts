@@ -7,7 +7,7 @@ import {
 } from "@std/assert";
 import { rmSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { before, describe, it, mock } from "node:test";
+import { describe, it, mock } from "node:test";
 import { ExitError } from "@balsa/raft/internal/cli";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
@@ -78,10 +78,7 @@ describe("KvApp", () => {
   });
 });
 
-let directory = "";
-before(() => {
-  directory = temporaryDirectory();
-});
+const directory = temporaryDirectory();
 
 function write(name: string, text: string): string {
   const path = join(directory, name);

@@ -16,13 +16,14 @@ import { assertError, Trio } from "../support/trio.ts";
 
 let trio: Trio;
 
-before(async () => {
-  trio = await Trio.start({ timeoutMs: 20_000 });
-});
-
-after(async () => {
-  await trio.stop();
-});
+function useTrio(): void {
+  before(async () => {
+    trio = await Trio.start({ timeoutMs: 20_000 });
+  });
+  after(async () => {
+    await trio.stop();
+  });
+}
 
 async function* whole(
   bytes: Uint8Array,
@@ -32,6 +33,8 @@ async function* whole(
 }
 
 describe("GET /backup", () => {
+  useTrio();
+
   it("streams a backup of all acknowledged writes from any member", async () => {
     for (let i = 0; i < 20; i++) {
       const path = `/kv/key${i}`;
@@ -67,6 +70,8 @@ describe("GET /backup", () => {
 });
 
 describe("the dashboard", () => {
+  useTrio();
+
   it("counts requests for keys, but not those of operators", async () => {
     const own = await Trio.start({ timeoutMs: 20_000 });
     const paths = ["/status", "/healthz", "/kvs"];
@@ -95,6 +100,8 @@ describe("the dashboard", () => {
 });
 
 describe("DELETE /clients/{client}", () => {
+  useTrio();
+
   it("makes the store refuse further writes of this client only", async () => {
     const put = (key: string, body: string) =>
       trio.call("/kv/cleared", {
@@ -118,6 +125,8 @@ describe("DELETE /clients/{client}", () => {
 });
 
 describe("POST /leader", () => {
+  useTrio();
+
   it("says why a member cannot become the leader", async () => {
     const lead = (to: number, member: number) =>
       trio.call("/leader", { method: "POST", body: `{"to":${to}}`, member });
@@ -155,6 +164,8 @@ describe("POST /leader", () => {
 });
 
 describe("POST /members", () => {
+  useTrio();
+
   const post = (body: string, member: number) =>
     trio.call("/members", { method: "POST", body, member });
   const change = (body: string) => post(body, trio.leader);

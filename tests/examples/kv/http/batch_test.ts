@@ -23,10 +23,6 @@ import {
 } from "../support/trio.ts";
 
 let trio: Trio;
-before(async () => {
-  trio = await Trio.start({ timeoutMs: 20_000 });
-});
-after(() => trio.stop());
 
 function post(body: Call["body"], path = "/batch"): Promise<TestResponse> {
   return trio.call(path, { method: "POST", body });
@@ -74,6 +70,11 @@ async function countPauses<T>(
 const value = new Uint8Array([1]);
 
 describe("POST /batch", () => {
+  before(async () => {
+    trio = await Trio.start({ timeoutMs: 20_000 });
+  });
+  after(() => trio.stop());
+
   it("carries out the valid commands although others are malformed or not allowed", async () => {
     const put = { type: "put", value } as const;
     const key = reservedKey("revisions/7");

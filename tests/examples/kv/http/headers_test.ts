@@ -22,20 +22,21 @@ let trio: Trio;
 let app: KvApp;
 let server: HttpServer;
 
-before(async () => {
-  trio = await Trio.start({ timeoutMs: 20_000 });
-  app = new KvApp({ timeoutMs: 20_000, hostNames: ["KV.example"] });
-  for (const { catalog, machine } of trio.members.slice(0, 1)) {
-    app.attach(catalog, machine);
-  }
-  server = await listen({ host: "127.0.0.1", port: 0 }, app.fetch);
-});
-
-after(async () => {
-  app.close();
-  await server.close(0);
-  await trio.stop();
-});
+function useServer(): void {
+  before(async () => {
+    trio = await Trio.start({ timeoutMs: 20_000 });
+    app = new KvApp({ timeoutMs: 20_000, hostNames: ["KV.example"] });
+    for (const { catalog, machine } of trio.members.slice(0, 1)) {
+      app.attach(catalog, machine);
+    }
+    server = await listen({ host: "127.0.0.1", port: 0 }, app.fetch);
+  });
+  after(async () => {
+    app.close();
+    await server.close(0);
+    await trio.stop();
+  });
+}
 
 /** Sends a request. Each line after the first is a header. */
 function send(lines: readonly string[], body?: string): Promise<string> {
@@ -48,6 +49,8 @@ function send(lines: readonly string[], body?: string): Promise<string> {
 }
 
 describe("a request body", () => {
+  useServer();
+
   const refused: readonly [string, string][] = [
     ["Content-Range: bytes 3-5/6", "400"],
     ["Content-Encoding: gzip", "415"],
@@ -81,6 +84,8 @@ describe("a request body", () => {
 });
 
 describe("Host", () => {
+  useServer();
+
   const hosts = [
     "NODE-1:8001",
     "[0:0:0:0:0:0:0:1]:8001",
@@ -98,6 +103,8 @@ describe("Host", () => {
 });
 
 describe("Cache-Control", () => {
+  useServer();
+
   const noStore: readonly [string, string][] = [
     ["GET /kv?prefix=a", "200"],
     ["GET /kv/missing", "404"],
@@ -151,6 +158,8 @@ const costly = [
 ];
 
 describe("a web page", () => {
+  useServer();
+
   it("cannot load a value as a script", async () => {
     await send(["PUT /kv/script HTTP/1.1"], "password=1234");
     const response = await send(["GET /kv/script HTTP/1.1"]);
@@ -266,6 +275,8 @@ describe("a web page", () => {
 });
 
 describe("a program that sends costly reads", () => {
+  useServer();
+
   it("gets an error if its Host header contains an unknown name", async () => {
     const response = await send(["GET /explain HTTP/1.1", "Host: kv:8001"]);
     assertStringIncludes(response, `"code":"foreignPage"`);
@@ -292,6 +303,8 @@ describe("a program that sends costly reads", () => {
 });
 
 describe("serve --host-names", () => {
+  useServer();
+
   it("sets the host names that browsers may use", async () => {
     const directory = temporaryDirectory();
     const [raft = 0] = await freePorts(1);
@@ -320,6 +333,8 @@ describe("serve --host-names", () => {
 });
 
 describe("OPTIONS", () => {
+  useServer();
+
   const routes: readonly [string, string][] = [
     ["/kv/a", "GET, HEAD, PUT, DELETE"],
     ["/kv", "GET, HEAD"],

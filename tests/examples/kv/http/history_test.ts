@@ -15,10 +15,13 @@ import {
 } from "../support/trio.ts";
 
 let trio: Trio;
-before(async () => {
-  trio = await Trio.start({ timeoutMs: 20_000 });
-});
-after(() => trio.stop());
+
+function useTrio(): void {
+  before(async () => {
+    trio = await Trio.start({ timeoutMs: 20_000 });
+  });
+  after(() => trio.stop());
+}
 
 /** Removes a key and returns the revision of the store. */
 async function remove(key: string): Promise<number> {
@@ -35,6 +38,8 @@ function oldestOf({ json }: TestResponse): unknown {
 }
 
 describe("GET /kv/{key}?revision=", () => {
+  useTrio();
+
   it("returns the value as it was at that revision, from any member", async () => {
     const first = await trio.put("/kv/past", "1");
     const other = await trio.put("/kv/other", "x");
@@ -133,6 +138,8 @@ describe("GET /kv/{key}?revision=", () => {
 });
 
 describe("GET /kv?revision=", () => {
+  useTrio();
+
   it("returns the same keys on all pages, although writes continue", async () => {
     const items: unknown[] = [];
     for (const name of ["a", "b", "c", "d", "e", "é"]) {
@@ -173,6 +180,8 @@ describe("GET /kv?revision=", () => {
 });
 
 describe("a read above the store's revision", () => {
+  useTrio();
+
   it("gets 400 futureRevision from any member", async () => {
     const next = await trio.put("/kv/future", "1") + 1;
     const revisions = [next, 2 ** 53, "9".repeat(100)];
@@ -215,6 +224,8 @@ describe("a read above the store's revision", () => {
 });
 
 describe("a read before the history", () => {
+  useTrio();
+
   it("gets 410 compacted with the oldest revision that can be read", async () => {
     await trio.put("/kv/history", "1");
     const oldest = await trio.put("/kv/history", "2");
@@ -292,6 +303,8 @@ describe("a read before the history", () => {
 });
 
 describe("reads of the past without a quorum", () => {
+  useTrio();
+
   it("get 503, except stale reads of a revision that the member has", async () => {
     const small = await Trio.start({ timeoutMs: 300 });
     const member = small.follower;

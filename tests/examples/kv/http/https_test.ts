@@ -48,15 +48,17 @@ async function answer(request: Request): Promise<Response> {
   );
 }
 
-before(async () => {
-  const tls = () => {
-    connections++;
-    return certificate;
-  };
-  server = await listen(LOCAL, answer, { tls });
-  url = `https://127.0.0.1:${server.address.port}`;
-});
-after(() => server.close(0));
+function useServer(): void {
+  before(async () => {
+    const tls = () => {
+      connections++;
+      return certificate;
+    };
+    server = await listen(LOCAL, answer, { tls });
+    url = `https://127.0.0.1:${server.address.port}`;
+  });
+  after(() => server.close(0));
+}
 
 /** Returns the name in the certificate that the server shows now. */
 function shownName(): Promise<string> {
@@ -70,6 +72,8 @@ function shownName(): Promise<string> {
 }
 
 describe("fetchWithCa()", () => {
+  useServer();
+
   it("sends a method, a body and headers, and returns the response", async () => {
     const body = "x".repeat(1 << 20);
     const response = await fetchWithCa(url, { ca, method: "PUT", body });
@@ -150,6 +154,8 @@ describe("fetchWithCa()", () => {
 });
 
 describe("Servers", () => {
+  useServer();
+
   const get = (endpoints: string, ca?: string) =>
     new Servers({ endpoints, tls: () => ({ ca }) }).call("/");
 
@@ -180,6 +186,8 @@ describe("Servers", () => {
 });
 
 describe("the HTTP server with TLS", () => {
+  useServer();
+
   it("uses a new certificate for new connections", async () => {
     assertEquals(await shownName(), "host");
     certificate = HOSTS.renewed;

@@ -1,7 +1,7 @@
 /** Tests the recordings of members: the route, the command and the files. */
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { before, describe, it } from "node:test";
+import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { replayRecording } from "@balsa/raft/testing";
 import { listen } from "../../../../examples/kv/http/listen.ts";
@@ -13,11 +13,7 @@ import { ServerProcess } from "../../../e2e/kv/server_process.ts";
 import { assertError, Trio } from "../support/trio.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
-let directory = "";
-
-before(() => {
-  directory = temporaryDirectory();
-});
+const directory = temporaryDirectory();
 
 /** Runs a test with three members. */
 async function withTrio(test: (trio: Trio) => Promise<void>): Promise<void> {

@@ -18,10 +18,13 @@ type Step = Readonly<Record<string, unknown>>;
 const MIB = 1 << 20;
 
 let trio: Trio;
-before(async () => {
-  trio = await Trio.start({ timeoutMs: 20_000 });
-});
-after(() => trio.stop());
+
+function useTrio(): void {
+  before(async () => {
+    trio = await Trio.start({ timeoutMs: 20_000 });
+  });
+  after(() => trio.stop());
+}
 
 function post(body: Call["body"], call: Call = {}): Promise<TestResponse> {
   return trio.call("/txn", { method: "POST", body, ...call });
@@ -49,6 +52,8 @@ function repeat(step: Step, count: number): Step[] {
 }
 
 describe("POST /txn", () => {
+  useTrio();
+
   it("responds to the example of the documentation", async () => {
     const fresh = await Trio.start({ timeoutMs: 20_000 });
     for (const key of ["x", "x", "a", "c", "x", "x", "x", "x"]) {
@@ -149,6 +154,8 @@ describe("POST /txn", () => {
 });
 
 describe("a condition of a transaction", () => {
+  useTrio();
+
   // The tests of the machine have all combinations. These rows show that each
   // field reaches it, also if it is 0, false or empty. "now" stands for the
   // revision of the key "present".
@@ -179,6 +186,8 @@ describe("a condition of a transaction", () => {
 });
 
 describe("a put of a transaction", () => {
+  useTrio();
+
   it("adds the key to a lease", async () => {
     const granted = await trio.call("/leases", {
       method: "POST",
@@ -210,6 +219,8 @@ describe("a put of a transaction", () => {
 });
 
 describe("a malformed transaction", () => {
+  useTrio();
+
   /** Each body with a part of the error message. */
   const bodies: readonly [string, string][] = [
     ["", "JSON"],
@@ -335,6 +346,8 @@ describe("a malformed transaction", () => {
 });
 
 describe("the size of a transaction", () => {
+  useTrio();
+
   const keys = ["big/1", "big/2", "big/3", "big/4"];
 
   it("is sufficient to write, compare and read four values of 1 MiB", async () => {
@@ -411,6 +424,8 @@ describe("the size of a transaction", () => {
 });
 
 describe("Idempotency-Key of a transaction", () => {
+  useTrio();
+
   it("returns the first response to a retried request, through any member", async () => {
     const old = await trio.put("/kv/once", "old");
     const lists = {
@@ -469,6 +484,8 @@ describe("Idempotency-Key of a transaction", () => {
 });
 
 describe("the route /txn", () => {
+  useTrio();
+
   it("responds with 405 with Allow to all methods but POST", async () => {
     for (const method of ["GET", "HEAD", "PUT", "DELETE", "PATCH"]) {
       const response = await trio.call("/txn", { method });
