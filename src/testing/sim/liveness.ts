@@ -282,20 +282,28 @@ function areQuorate(
  *
  * @param isDone Gets the number of earlier calls.
  * @param describe Describes the problem if the time limit is reached.
+ * @param backlog The time limit starts again whenever this count reaches a new
+ * minimum.
  * @throws {Violation} If the time limit is reached.
  */
 async function until(
   world: Simulation,
   isDone: (round: number) => boolean,
-  { check = "progress", describe, limitMs = patienceMs(world) }: {
+  { backlog, check = "progress", describe, limitMs = patienceMs(world) }: {
+    readonly backlog?: () => number;
     readonly check?: CheckName;
     readonly describe: () => string;
     readonly limitMs?: number;
   },
 ): Promise<void> {
   const { time } = world;
-  const deadline = time.now + limitMs;
+  let deadline = time.now + limitMs;
+  let lowest = Infinity;
   for (let round = 0; !isDone(round); round++) {
+    if (backlog !== undefined && backlog() < lowest) {
+      lowest = backlog();
+      deadline = time.now + limitMs;
+    }
     if (time.now >= deadline) fail(check, `After ${limitMs} ms, ${describe()}`);
     await time.runUntil(time.now + world.electionMs);
   }
@@ -521,8 +529,7 @@ async function awaitPreferred(world: Simulation): Promise<void> {
   const { groups, options: { clock, core, flags } } = world;
   if (flags.flat().every(({ priority = 0 }) => priority === 0)) return;
   const { priorityTicks } = resolveConfig(core);
-  const slowest = Math.min(1000, ...clock.ratePermille) / 1000;
-  const waitMs = MAX_WAIT_FACTOR * priorityTicks * clock.tickMs / slowest;
+  const waitMs = MAX_WAIT_FACTOR * priorityTicks * clock.tickMs;
   const isLedByPreferred = (group: SimGroup) => {
     const leader = group.leader();
     return leader !== undefined &&
@@ -530,7 +537,7 @@ async function awaitPreferred(world: Simulation): Promise<void> {
   };
   await until(world, () => groups.every(isLedByPreferred), {
     check: "preference",
-    limitMs: Math.ceil(waitMs) + patienceMs(world),
+    limitMs: onSlowestClock(world, waitMs) + patienceMs(world),
     describe: () => {
       const wrong = groups.filter((group) => !isLedByPreferred(group));
       return `the member with the highest priority does not lead: ${
@@ -666,6 +673,11 @@ async function serveAfterHibernation(
       group.members.some((one) => !one.isRetired && !members.includes(one))
     );
   const awake = () => hosts.filter(({ id }) => !links.isHibernating(id));
+  // A host with several groups stays awake after a peer has returned, in order to
+  // balance their leaders. If the link is idle, the host notices the return only
+  // with its next message, which can be long after the faults.
+  const balancing = groups.length > 1 ? hosts : [];
+  const balanceMs = groups.length > 1 ? onSlowestClock(world, RETURN_MS) : 0;
   world.mayHibernate = true;
   await until(
     world,
@@ -673,10 +685,10 @@ async function serveAfterHibernation(
       awake().length === 0 ||
       mayStayAwake && round * world.electionMs > 3 * STATE_CHECK_MS,
     {
-      // Each late duplicate wakes its receiver, and hosts with several groups watch
-      // a returned host in order to balance their leaders.
+      // Each late duplicate wakes its receiver.
       limitMs: patienceMs(world) + world.options.network.replayMs +
-        (groups.length > 1 ? RETURN_MS : 0),
+        balanceMs,
+      backlog: () => balancing.flatMap((one) => [...one.lostPeers]).length,
       describe: () =>
         `hosts ${awake().map(({ id }) => id).join(", ")} do not hibernate: ${
           groups.map(describe).join("; ")
@@ -745,6 +757,11 @@ async function awaitDefinedMachines(world: Simulation): Promise<void> {
   }
 }
 
+/** Returns the virtual time in which `ms` pass on the slowest clock. */
+function onSlowestClock({ options }: Simulation, ms: number): number {
+  return Math.ceil(1000 * ms / Math.min(1000, ...options.clock.ratePermille));
+}
+
 function patienceMs(world: Simulation): number {
   const lengths = world.groups.flatMap(({ members }) =>
     members.map(({ disk }) => disk.durable.lastIndex)
@@ -754,10 +771,10 @@ function patienceMs(world: Simulation): number {
       Math.max(...lengths, 1);
 }
 
-function describe({ group, members }: SimGroup): string {
+function describe({ group, members, world }: SimGroup): string {
   const states = members.map(({ id, core }) =>
     core === undefined
-      ? `${id} is down`
+      ? `${id} ${world.links.isHibernating(id) ? "hibernates" : "is down"}`
       : `${id} is ${core.role} of term ${core.term} with leader ${core.leader}, committed ${core.commitIndex}, applied ${core.appliedIndex}, last ${core.lastIndex}`
   );
   return `in group ${group} ${states.join(", ")}`;

@@ -92,6 +92,8 @@ export class SimHost {
   address: string;
   /** Whether the host stays down because its disk is damaged for good (H62). */
   isDownForGood = false;
+  /** The addresses that the latest process considers unreachable. */
+  lostPeers: ReadonlySet<string> = new Set();
   readonly #world: Cluster;
   readonly #random: SimRandom;
   /** Members that the current process has started. */
@@ -366,11 +368,15 @@ export class SimHost {
     });
   }
 
-  async #markEvents(raft: RaftHost): Promise<void> {
+  async #watchEvents(raft: RaftHost): Promise<void> {
     const { marks } = this.#world;
+    const lost = this.lostPeers = new Set<string>();
     for await (const event of raft.events()) {
       if (event.type === "repaired") marks.hit("tornTailCut");
       if (event.type === "ignored") marks.hitBy(IGNORED_MARK, event.reason);
+      if (event.type !== "peer") continue;
+      if (event.state.type === "connected") lost.delete(event.address);
+      else lost.add(event.address);
     }
   }
 
@@ -406,7 +412,7 @@ export class SimHost {
     });
     if (process.isOver) return;
     this.#raft = raft;
-    this.#markEvents(raft);
+    this.#watchEvents(raft);
     for (const member of this.members.values()) {
       await this.#startMember(member, raft, process);
     }
