@@ -12,11 +12,10 @@ import type { SimOverrides } from "../../../src/testing/mod.ts";
 
 /** Printed for `--help` and for invalid arguments. */
 export const USAGE: string =
-  `deno task sim --seed N | --seeds A..B | --list FILE | --replay FILE
+  `deno task sim --seed N | --seeds A..B | --replay FILE
 
   --seed N       run one seed and print the options it drew
   --seeds A..B   run a range of seeds and print a summary
-  --list FILE    run the seeds in FILE, one per line; # starts a comment
   --replay FILE  replay a recorded trace and compare all events, or replay the
                  recording of a member (kv record) and compare its states
   --ticks N      length of the phase with faults (default: the seed's)
@@ -59,7 +58,6 @@ export interface SimArguments {
 export type SeedChoice =
   | { readonly type: "one"; readonly seed: number }
   | { readonly type: "range"; readonly from: number; readonly through: number }
-  | { readonly type: "file"; readonly path: string }
   | { readonly type: "trace"; readonly path: string }
   | { readonly type: "help" }
   | { readonly type: "bugs" };
@@ -67,7 +65,6 @@ export type SeedChoice =
 const OPTIONS = {
   seed: { type: "string" },
   seeds: { type: "string" },
-  list: { type: "string" },
   replay: { type: "string" },
   ticks: { type: "string" },
   options: { type: "string" },
@@ -109,15 +106,14 @@ export function parseArguments(words: readonly string[]): SimArguments {
 function chooseSeeds(values: Values): SeedChoice {
   if (values.help) return { type: "help" };
   if (values.bug === "list") return { type: "bugs" };
-  const { seed, seeds, list, replay: trace } = values;
-  const given = [seed, seeds, list, trace].filter((one) => one !== undefined);
+  const { seed, seeds, replay: trace } = values;
+  const given = [seed, seeds, trace].filter((one) => one !== undefined);
   if (given.length !== 1) {
     throw new TypeError(
-      `Cannot choose seeds: found ${given.length} of --seed, --seeds, --list and --replay, expected one`,
+      `Cannot choose seeds: found ${given.length} of --seed, --seeds and --replay, expected one`,
     );
   }
   if (seed !== undefined) return { type: "one", seed: parseSeed(seed) };
-  if (list !== undefined) return { type: "file", path: list };
   if (trace !== undefined) return { type: "trace", path: trace };
   const [from = "", through = "", ...more] = (seeds ?? "").split("..");
   if (more.length > 0) {
@@ -137,7 +133,7 @@ function chooseSeeds(values: Values): SeedChoice {
  *
  * @throws {TypeError} If `text` is not a seed.
  */
-export function parseSeed(text: string): number {
+function parseSeed(text: string): number {
   const seed = Number(text);
   if (/^\d+$/.test(text) && Number.isSafeInteger(seed)) return seed;
   throw new TypeError(

@@ -16,10 +16,6 @@ describe("parseArguments()", () => {
       from: 1,
       through: 20,
     });
-    assertEquals(parseArguments(["--list", "x.txt"]).seeds, {
-      type: "file",
-      path: "x.txt",
-    });
     assertEquals(parseArguments(["--replay", "x.jsonl"]).seeds, {
       type: "trace",
       path: "x.jsonl",

@@ -20,12 +20,7 @@ import {
 } from "../../../src/testing/mod.ts";
 import { overridden } from "../../../src/testing/sim/options/overrides.ts";
 import { isRecording } from "../../../src/testing/sim/recording.ts";
-import {
-  parseArguments,
-  parseSeed,
-  type SimArguments,
-  USAGE,
-} from "./arguments.ts";
+import { parseArguments, type SimArguments, USAGE } from "./arguments.ts";
 import { BUGS, runSeed, startBug } from "./bugs.ts";
 import {
   type CampaignSummary,
@@ -77,8 +72,7 @@ async function main(words: readonly string[]): Promise<number> {
     case "trace":
       return await replay(args.seeds.path, args);
     case "range":
-    case "file":
-      return await runMany(words, args);
+      return await runMany(args.seeds, words, args);
   }
 }
 
@@ -218,10 +212,11 @@ function commandFor(
 }
 
 async function runMany(
+  { from, through }: { readonly from: number; readonly through: number },
   words: readonly string[],
   args: SimArguments,
 ): Promise<number> {
-  const seeds = [...seedsOf(args)];
+  const seeds = Array.from({ length: through - from + 1 }, (_, i) => from + i);
   if (args.share !== undefined) {
     const { of, number } = args.share;
     for (let i = number - 1; i < seeds.length; i += of) {
@@ -248,23 +243,6 @@ async function runMany(
     await printShrunk(worst.seed, argumentsOf(worst, args));
   }
   return printSummary(summary);
-}
-
-function seedsOf(args: SimArguments): number[] {
-  const { seeds } = args;
-  switch (seeds.type) {
-    case "range": {
-      const { from, through } = seeds;
-      return Array.from({ length: through - from + 1 }, (_, i) => from + i);
-    }
-    case "file":
-      return readFileSync(seeds.path, "utf8").split("\n")
-        .map((line) => line.replace(/#.*/, "").trim())
-        .filter((line) => line !== "")
-        .map(parseSeed);
-    default:
-      return [];
-  }
 }
 
 /** Returns the arguments that repeat the failed run of a seed. */
