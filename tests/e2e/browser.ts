@@ -1,6 +1,4 @@
 /** Starts a real browser, and drives the dashboard in it. */
-import { existsSync } from "node:fs";
-import { join } from "node:path";
 import { after, before } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import {
@@ -9,7 +7,12 @@ import {
   type Locator,
   type Page,
 } from "playwright-core";
+import { present } from "../support/present.ts";
+import { findBrowser, requires } from "../support/requires.ts";
 import { sleep } from "../support/waiting.ts";
+
+/** The options of every test that opens a page. */
+export const NEEDS_BROWSER = requires("browser");
 
 const PATIENCE_MS = 60_000;
 /** Installs Chromium from the npm registry, and prints its path. */
@@ -24,11 +27,7 @@ console.log(await chromium.executablePath());`;
  * @throws {Error} If this is impossible, so that the tests fail.
  */
 async function startBrowser(): Promise<Browser> {
-  const names = ["chromium", "chromium-browser", "google-chrome", "chrome"];
-  const folders = (Deno.env.get("PATH") ?? "").split(":");
-  const found = Deno.env.get("TEST_BROWSER") ??
-    folders.flatMap((folder) => names.map((name) => join(folder, name)))
-      .find((path) => existsSync(path));
+  const found = findBrowser();
   const args = ["--no-sandbox"];
   if (found !== undefined) {
     return await chromium.launch({ executablePath: found, args });
@@ -66,19 +65,19 @@ export interface TestBrowser {
 
 /** Starts a browser before the tests of the file, and closes it after them. */
 export function useBrowser(): TestBrowser {
-  let browser: Browser;
+  let browser: Browser | undefined;
   const errors: string[] = [];
   before(async () => {
-    browser = await startBrowser();
+    if (!NEEDS_BROWSER.skip) browser = await startBrowser();
   });
   after(async () => {
-    await browser.close();
+    await browser?.close();
     assertEquals(errors, []);
   });
   return {
-    browser: () => browser,
+    browser: () => present(browser),
     async open(url) {
-      const page = await browser.newPage();
+      const page = await present(browser).newPage();
       page.setDefaultTimeout(PATIENCE_MS);
       page.on("pageerror", (error) => errors.push(error.message));
       await page.goto(url);

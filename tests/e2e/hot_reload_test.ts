@@ -1,14 +1,15 @@
 /** Edits a program while `bun --hot` runs it. */
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { createInterface } from "node:readline";
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { bundle, findBun } from "../../tools/programs.ts";
+import { bundle } from "../../tools/programs.ts";
 import { freeAddress, freePorts } from "../support/ports.ts";
 import { until } from "../support/waiting.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 import { tutorialFile } from "./docs/tutorial.ts";
+import { TestProcess } from "./support/process.ts";
+import { commandFor } from "./support/runtimes.ts";
+
+const HOT = commandFor("bun", "--hot", "--no-clear-screen");
 
 /** Returns a program that adds 1 to a counter, and starts its member again. */
 function programOf(version: string, address: string): string {
@@ -34,7 +35,7 @@ function programOf(version: string, address: string): string {
       const second = await start().then(() => "started", ({ code }) => code);
       console.log(await group.read(), second);
     } catch (error) {
-      console.log(error.message);
+      console.log("${version}", error.message);
     }
   `;
 }
@@ -47,23 +48,18 @@ describe("bun --hot", () => {
     const save = (version: string) =>
       Deno.writeTextFile(`${cwd}/main.js`, programOf(version, address));
     await save("first");
-    const args = ["--hot", "--no-clear-screen", "main.js"];
-    const child = spawn(findBun(), args, {
-      cwd,
-      stdio: ["ignore", "pipe", "inherit"],
-    });
-    const exited = once(child, "exit");
-    const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
-    try {
-      assertEquals((await lines.next()).value, "first 1 locked");
-      await save("second");
-      assertEquals((await lines.next()).value, "second 2 locked");
-      await save("third");
-      assertEquals((await lines.next()).value, "third 3 locked");
-    } finally {
-      child.kill("SIGKILL");
-      await exited;
+    await using bun = new TestProcess([...HOT, "main.js"], { cwd });
+    await bun.line(/^first /);
+    for (const version of ["second", "third"]) {
+      await save(version);
+      await bun.line(new RegExp(`^${version} `));
     }
+    const { err, out } = await bun.signal("SIGKILL");
+    assertEquals(
+      out.split("\n").slice(0, 3),
+      ["first 1 locked", "second 2 locked", "third 3 locked"],
+      err,
+    );
   });
 
   it("reloads the program in docs/getting-started/service.md, which keeps its data", async () => {
@@ -111,23 +107,15 @@ describe("bun --hot", () => {
     };
     await save("first");
     const args = ["service.ts", "127.0.0.1", `${raftPort}`, `${port}`];
-    const child = spawn(findBun(), ["--hot", "--no-clear-screen", ...args], {
-      cwd,
-      stdio: ["ignore", "ignore", "inherit"],
-    });
-    const exited = once(child, "exit");
-    try {
-      await load("first");
-      const url = "https://example.com";
-      assertEquals(await ask("/a", { method: "POST", body: url }), "201 ");
-      for (const version of ["second", "third"]) {
-        await save(version);
-        await load(version);
-        assertEquals(await ask("/a"), `200 {"url":"${url}"}`);
-      }
-    } finally {
-      child.kill("SIGKILL");
-      await exited;
+    await using bun = new TestProcess([...HOT, ...args], { cwd });
+    bun.onLine("err", console.error);
+    await load("first");
+    const url = "https://example.com";
+    assertEquals(await ask("/a", { method: "POST", body: url }), "201 ");
+    for (const version of ["second", "third"]) {
+      await save(version);
+      await load(version);
+      assertEquals(await ask("/a"), `200 {"url":"${url}"}`);
     }
   });
 });

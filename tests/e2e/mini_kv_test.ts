@@ -2,13 +2,14 @@
 import { assertEquals } from "@std/assert";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import process from "node:process";
 import { after, before, describe, it } from "node:test";
-import { bundle, findBun } from "../../tools/programs.ts";
+import { bundle } from "../../tools/programs.ts";
 import { freePorts } from "../support/ports.ts";
+import { present } from "../support/present.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 import { until } from "../support/waiting.ts";
-import { ServerProcess } from "./kv/server_process.ts";
+import { TestProcess } from "./support/process.ts";
+import { commandFor, RUNTIMES } from "./support/runtimes.ts";
 
 const MEMBERS = [1, 2, 3] as const;
 type Member = typeof MEMBERS[number];
@@ -25,21 +26,13 @@ async function freePrefix(): Promise<number> {
 }
 
 describe("examples/mini_kv.ts", () => {
-  const running = new Map<Member, ServerProcess>();
+  const running = new Map<Member, TestProcess>();
   let directory = "";
   let http = 0;
 
   function start(n: Member): void {
-    const program = {
-      1: () => ({ executable: process.execPath, args: ["run", "-A"] }),
-      2: () => ({ executable: findBun(), args: [] }),
-      3: () => ({ executable: "node", args: [] }),
-    }[n]();
-    const script = `cd "${directory}" && exec "$@"`;
-    running.set(
-      n,
-      new ServerProcess(["mini.mjs", `${n}`], {}, script, program),
-    );
+    const command = commandFor(present(RUNTIMES[n - 1]), "mini.mjs", `${n}`);
+    running.set(n, new TestProcess(command, { cwd: directory }));
   }
 
   /** Returns the status and the body. Repeats the request while it gets 503. */

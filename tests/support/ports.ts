@@ -76,3 +76,22 @@ export function isPortFree(port: number): Promise<boolean> {
     });
   });
 }
+
+/** Returns the first port of a range of `count` free ports. */
+export async function freeRange(count: number): Promise<number> {
+  for (;;) {
+    const [first = 0, ...others] = await freePorts(count);
+    if (others.every((port, at) => port === first + at + 1)) return first;
+  }
+}
+
+/** Occupies a port until the returned function is called. */
+export function occupy(port: number): Promise<() => Promise<void>> {
+  return new Promise((resolve, reject) => {
+    const server = createServer();
+    server.once("error", reject);
+    server.listen(port, "127.0.0.1", () => {
+      resolve(() => new Promise((done) => server.close(() => done())));
+    });
+  });
+}

@@ -1,7 +1,6 @@
-import { assert } from "@std/assert";
-
 /** Returns a value that the test expects to exist. */
 export function present<T>(value: T | undefined): T {
-  assert(value !== undefined, "Expected a value, but found undefined");
+  // Bundled programs use this function too, so it avoids @std/assert.
+  if (value === undefined) throw new Error("Expected a value, found undefined");
   return value;
 }

@@ -1,7 +1,6 @@
 import { assertEquals, assertGreater } from "@std/assert";
 import { describe, it } from "node:test";
 import { runFaults } from "./fault_run.ts";
-import { ownProgram } from "./program.ts";
 
 describe("Cluster whose members are killed under load", () => {
   for (const transport of ["tcp", "http"] as const) {
@@ -10,7 +9,6 @@ describe("Cluster whose members are killed under load", () => {
     it(`does not lose, duplicate or invent writes over ${transport}${how} (H54, H102, H104)`, async () => {
       const lines: string[] = [];
       const report = await runFaults({
-        program: ownProgram(),
         transport,
         hasTls: !hasSmallLogs,
         seed: hasSmallLogs ? 8 : 7,

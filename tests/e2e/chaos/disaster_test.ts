@@ -110,8 +110,9 @@ describe("Disaster recovery", () => {
     // The new cluster rejects an old member that uses the old deployment name.
     site.copy("saved", "saved-2");
     const stale = site.launch({ ...old, data: "saved-2", deployment: "kv" });
-    await stale.errorLine(
+    await stale.line(
       /is rejected: .*wrongDeployment: .* belongs to "kv", .* to "kv-2"/,
+      "err",
     );
     await stale.signal("SIGKILL");
     // An old member with the new deployment name cannot open its directory.

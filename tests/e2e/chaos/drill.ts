@@ -5,12 +5,13 @@
  * @module
  */
 import { Buffer } from "node:buffer";
-import { cpSync, mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { cpSync, rmSync } from "node:fs";
 import { basename, join } from "node:path";
-import { ServerProcess } from "../kv/server_process.ts";
 import { freePorts } from "../../support/ports.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { sleep } from "../../support/waiting.ts";
+import { startKv } from "../kv/program.ts";
+import type { TestProcess } from "../support/process.ts";
 
 /** Options for starting a member. */
 export interface ServeOptions {
@@ -68,9 +69,9 @@ const REQUEST_MS = 30_000;
 
 /** The directories, ports and server processes of one disaster test. */
 export class Drill {
-  readonly directory: string = mkdtempSync(join(tmpdir(), "balsa-drill-"));
+  readonly directory: string = temporaryDirectory();
   readonly #ports: readonly number[];
-  readonly #processes: ServerProcess[] = [];
+  readonly #processes: TestProcess[] = [];
 
   private constructor(ports: readonly number[]) {
     this.#ports = ports;
@@ -111,13 +112,13 @@ export class Drill {
   }
 
   /** Starts a member without waiting for it. */
-  launch(options: ServeOptions): ServerProcess {
+  launch(options: ServeOptions): TestProcess {
     const { at = {}, data, deployment, flags = [], id, members, join } =
       options;
     const addresses = members.map((member) =>
       `${member}=${this.raft(at[member] ?? member)}`
     );
-    const server = new ServerProcess([
+    const server = startKv([
       "serve",
       ...["--id", `${id}`, "--http", this.http(id)],
       ...["--data", this.path(data), "--deployment", deployment],
@@ -131,7 +132,7 @@ export class Drill {
   }
 
   /** Starts a member. Resolves when the member is ready. */
-  async serve(options: ServeOptions): Promise<ServerProcess> {
+  async serve(options: ServeOptions): Promise<TestProcess> {
     const server = this.launch(options);
     await server.line(/^ready /);
     return server;
@@ -183,16 +184,15 @@ export class Drill {
     }
   }
 
-  /** Kills all processes and removes all directories. */
+  /** Kills all processes. */
   async end(): Promise<void> {
     for (const server of this.#processes) await server.signal("SIGKILL");
-    rmSync(this.directory, { recursive: true, force: true, maxRetries: 3 });
   }
 }
 
 /**
- * Calls `drill` with a new {@linkcode Drill}. Always ends its processes and
- * removes its directories afterwards.
+ * Calls `drill` with a new {@linkcode Drill}. Always ends its processes
+ * afterwards.
  */
 export async function withDrill(
   count: number,

@@ -6,8 +6,8 @@
  * @module
  */
 import { spawnSync } from "node:child_process";
-import { mkdirSync } from "node:fs";
-import { type MemberOptions, ProcessCluster } from "./cluster.ts";
+import { mkdirSync, readdirSync } from "node:fs";
+import { KvCluster, type MemberOptions } from "../kv/cluster.ts";
 import {
   DELAY_FAULT,
   DISK_FAULT,
@@ -40,7 +40,7 @@ export interface FaultRunOptions extends MemberOptions {
   readonly isBusy: boolean;
   /** Called after each step. */
   readonly report: (line: string) => void;
-  /** Aborts the run early and removes the cluster. */
+  /** Aborts the run early and closes the cluster. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -70,7 +70,7 @@ const SMALL_LOG = ["--snapshot-entries", "50", "--snapshot-trailing", "10"];
 const DISK = "64m";
 
 interface Run {
-  readonly cluster: ProcessCluster;
+  readonly cluster: KvCluster;
   readonly clients: RegisterClients;
   readonly network: Network | undefined;
   readonly options: FaultRunOptions;
@@ -79,15 +79,14 @@ interface Run {
 
 /**
  * Injects the faults. Outside of a sandbox, injects no network faults and no
- * disk faults. Always removes the cluster.
+ * disk faults. Always closes the cluster.
  */
 export async function runFaults(
   options: FaultRunOptions,
 ): Promise<FaultRunReport> {
   const network = isSandboxed ? await Network.create(3) : undefined;
-  const cluster = await ProcessCluster.create({
+  const cluster = await KvCluster.create({
     ...options,
-    size: 3,
     flags: [
       ...CLIENT_FLAGS,
       ...["--timeout", "2s", "--segment-bytes", "4096"],
@@ -109,7 +108,7 @@ export async function runFaults(
       options.report(`last output of the members:\n${log}`);
     }
     if (isSandboxed) unmountDisks(cluster);
-    await cluster.remove();
+    await cluster.close();
     await clients.stop();
     network?.close();
   }
@@ -123,7 +122,7 @@ async function play(run: Run): Promise<FaultRunReport> {
   clients.start(options.clients);
   for (const fault of faults) await inject(fault, run);
   const countCut = () =>
-    cluster.ids.filter((id) => cluster.oldestSegment(id) > 1).length;
+    cluster.ids.filter((id) => hasCutLog(cluster.memberDirectory(id))).length;
   // The clients still write, so a slow member soon compacts its log too.
   const deadline = performance.now() + PATIENCE_MS;
   while (
@@ -132,6 +131,12 @@ async function play(run: Run): Promise<FaultRunReport> {
   ) await sleep(100);
   const violations = await clients.verify();
   return { violations, missed, cutLogs: countCut(), ...clients.history.counts };
+}
+
+/** Returns true if the first segment of the log has been removed. */
+function hasCutLog(directory: string): boolean {
+  return readdirSync(directory).filter((name) => name.endsWith(".wal"))
+    .every((name) => Number.parseInt(name, 10) > 1);
 }
 
 /** Returns true if the members take snapshots all the time. */
@@ -155,7 +160,7 @@ async function orAborted<T>(
   });
 }
 
-/** Returns the faults that are possible on this system. */
+/** Returns the requested faults. Throws if this run cannot inject one of them. */
 async function chooseFaults(
   { cluster, network, options }: Run,
 ): Promise<Fault[]> {
@@ -168,17 +173,15 @@ async function chooseFaults(
       faults.push({ ...fault, begin });
     }
   }
-  const chosen = options.faults.flatMap((word) =>
-    faults.filter(({ name }) => name.includes(word))
-  );
-  const others = chosen.filter(({ name }) => name !== DELAY_FAULT.name);
-  if (others.length === chosen.length || await network?.canDelay()) {
-    return chosen;
+  const chosen = options.faults.flatMap((word) => {
+    const matches = faults.filter(({ name }) => name.includes(word));
+    if (matches.length > 0) return matches;
+    throw new Error(`Cannot inject "${word}": this run has no such fault`);
+  });
+  if (chosen.some(({ name }) => name === DELAY_FAULT.name)) {
+    await network?.prepareDelay();
   }
-  options.report(
-    `skipped: ${DELAY_FAULT.name}, because the kernel lacks netem and wirefilter is not installed`,
-  );
-  return others;
+  return chosen;
 }
 
 /** Injects a fault, ends it, and checks the limits. */
@@ -240,7 +243,7 @@ function describe(ms: number | undefined): string {
 }
 
 /** Gives each member a small file system, which disappears with the sandbox. */
-function mountDisks(cluster: ProcessCluster): void {
+function mountDisks(cluster: KvCluster): void {
   for (const id of cluster.ids) {
     const directory = cluster.memberDirectory(id);
     mkdirSync(directory);
@@ -250,7 +253,7 @@ function mountDisks(cluster: ProcessCluster): void {
   }
 }
 
-function unmountDisks(cluster: ProcessCluster): void {
+function unmountDisks(cluster: KvCluster): void {
   for (const id of cluster.ids) {
     spawnSync("umount", ["--lazy", cluster.memberDirectory(id)]);
   }

@@ -5,12 +5,12 @@
  */
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { ProcessCluster } from "./cluster.ts";
+import type { KvCluster } from "../kv/cluster.ts";
 import { DELAY_MS, type Loss, type Network } from "./network.ts";
 import { sleep } from "../../support/waiting.ts";
 
 /** The cluster at the start of a fault. */
-export interface Stage<Cluster = ProcessCluster> {
+export interface Stage<Cluster = KvCluster> {
   readonly cluster: Cluster;
   readonly leader: number;
   /** The other two members. */
@@ -18,7 +18,7 @@ export interface Stage<Cluster = ProcessCluster> {
 }
 
 /** A {@linkcode Stage} whose members have a network of their own. */
-export interface NetworkStage extends Stage<Pick<ProcessCluster, "ids">> {
+export interface NetworkStage extends Stage<Pick<KvCluster, "ids">> {
   readonly network: Network;
 }
 
@@ -177,7 +177,7 @@ function killing(
     async begin(stage) {
       const { cluster } = stage;
       let sinceMs = performance.now();
-      await cluster.signal(victims(stage), "SIGKILL");
+      await cluster.kill(victims(stage));
       if (cluster.live.length === 0) {
         await cluster.startAll();
         sinceMs = performance.now();
@@ -202,9 +202,9 @@ export const PROCESS_FAULTS: readonly Fault[] = [
     holdMs: HOLD_MS,
     keepsLeader: false,
     begin({ cluster, leader }) {
-      cluster.pause(leader);
+      cluster.process(leader).send("SIGSTOP");
       const sinceMs = performance.now();
-      return { sinceMs, end: () => cluster.resume(leader) };
+      return { sinceMs, end: () => cluster.process(leader).send("SIGCONT") };
     },
   },
 ];
@@ -227,9 +227,8 @@ export const DISK_FAULT: Fault = {
   keepsLeader: false,
   async begin({ cluster, leader }) {
     const file = join(cluster.memberDirectory(leader), "ballast");
-    fill(file);
     // The member stops when it has used up the segment that it created before.
-    await cluster.ended(leader);
+    await cluster.end(leader, () => fill(file));
     const end = async () => {
       rmSync(file);
       await cluster.start(leader);

@@ -7,11 +7,13 @@
  */
 import { parseArgs } from "node:util";
 import process from "node:process";
-import { isTransport } from "./cluster.ts";
+import { requires } from "../../support/requires.ts";
+import { isTransport } from "../kv/cluster.ts";
+import { buildProgram, isForm } from "../kv/program.ts";
+import { RUNTIMES } from "../support/runtimes.ts";
 import { runFaults } from "./fault_run.ts";
-import { isSandboxed, runInSandbox, sandboxProblem } from "./network.ts";
-import { hasNginx } from "./nginx.ts";
-import { buildProgram, isForm } from "./program.ts";
+import { DELAY_FAULT } from "./faults.ts";
+import { isSandboxed, runInSandbox } from "./network.ts";
 
 const USAGE = `deno task chaos [--network] [--faults WORDS,WORDS]
   [--runtime deno|bun|node|exe|mixed]
@@ -23,9 +25,6 @@ TLS between the members. With websocket, it puts nginx with TLS between them
 instead, and cannot be combined with --network.
 --busy is for a machine that also runs other programs:
 elections and slow writes do not fail the run.`;
-
-/** The runtimes of members 1 to 3 with `--runtime mixed`. */
-const MIXED = ["deno", "bun", "node"] as const;
 
 async function main(): Promise<number> {
   const { values } = parseArgs({
@@ -51,17 +50,16 @@ async function main(): Promise<number> {
     console.error(USAGE);
     return values.help ? 0 : 2;
   }
-  if (hasProxy && !hasNginx()) {
-    console.log("skipped: WebSockets through a proxy: nginx is not installed");
-    return 0;
-  }
-  // Also build the program before the sandbox starts. In the sandbox, `npx` cannot
-  // download Bun.
-  const program = runtime === "mixed"
-    ? MIXED.map((form) => buildProgram(form))
-    : buildProgram(runtime);
-  const problem = values.network && !isSandboxed ? sandboxProblem() : undefined;
-  if (values.network && !isSandboxed && problem === undefined) {
+  if (hasProxy && requires("nginx").skip) return 1;
+  // The sandbox cannot download what the build needs.
+  const programs = (runtime === "mixed" ? RUNTIMES : [runtime]).map(
+    buildProgram,
+  );
+  const faults = values.faults.split(",");
+  if (values.network && !isSandboxed) {
+    if (requires("namespaces").skip) return 1;
+    const hasDelay = faults.some((word) => DELAY_FAULT.name.includes(word));
+    if (hasDelay && requires("packet delay").skip) return 1;
     const args = [
       "run",
       "-A",
@@ -80,16 +78,13 @@ async function main(): Promise<number> {
   console.log(
     `runtime ${runtime}, transport ${transport}${security}, seed ${seed}`,
   );
-  if (problem !== undefined) {
-    console.log(`skipped: faults of the network and of disks: ${problem}`);
-  }
   const { cutLogs, missed, operations, unknown, violations } = await runFaults({
-    program,
+    programs,
     transport,
     hasTls: values.tls,
     seed,
     clients: count(values.clients, "clients"),
-    faults: values.faults.split(","),
+    faults,
     isBusy: values.busy,
     report: (line) => console.log(line),
     signal: endOfRun(count(values.seconds, "seconds")),

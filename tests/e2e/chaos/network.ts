@@ -13,6 +13,7 @@ import { once } from "node:events";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
+import { NEW_SANDBOX } from "../../support/requires.ts";
 
 /** Packets that a link loses in one direction. */
 export interface Loss {
@@ -35,23 +36,6 @@ const JITTER_MS = 20;
 
 /** True if this process runs in a sandbox. */
 export const isSandboxed: boolean = process.env[SANDBOX_VARIABLE] !== undefined;
-
-/** The start of a command that runs in a new sandbox. */
-export const NEW_SANDBOX: readonly string[] = [
-  ...["--net", "--mount"],
-  // Users without privileges may create namespaces inside a user namespace.
-  ...(process.getuid?.() === 0 ? [] : ["--user", "--map-root-user"]),
-];
-/** Fails if the system permits no sandbox, or lacks a tool or a module. */
-const PROBE =
-  "ip link add name members type bridge && tc qdisc add dev members root htb";
-
-/** Returns why sandboxes are impossible here; `undefined` if they work. */
-export function sandboxProblem(): string | undefined {
-  const attempt = spawnSync("unshare", [...NEW_SANDBOX, "sh", "-c", PROBE]);
-  if (attempt.status === 0) return undefined;
-  return attempt.error?.message ?? `${attempt.stderr}`.trim();
-}
 
 /** Runs this runtime with other arguments in a sandbox. Returns its code. */
 export async function runInSandbox(args: readonly string[]): Promise<number> {
@@ -143,27 +127,19 @@ export class Network {
     this.lose([]);
   }
 
-  /**
-   * Prepares {@linkcode delay}. Returns false if the kernel lacks the module
-   * netem, and wirefilter is not installed.
-   */
-  async canDelay(): Promise<boolean> {
+  /** Falls back to wirefilter if the kernel lacks the module netem. */
+  async prepareDelay(): Promise<void> {
     try {
       this.delay(true);
       this.delay(false);
-      return true;
     } catch {
-      const find = ["-c", "command -v vde_switch && command -v wirefilter"];
-      if (spawnSync("sh", find).status !== 0) return false;
       this.#wires = await addWires(this.#holders.length);
-      return true;
     }
   }
 
   /**
-   * Starts or stops delaying all packets between members.
-   *
-   * @throws {Error} If {@linkcode canDelay} returned false.
+   * Starts or stops delaying all packets between members. Call
+   * {@linkcode prepareDelay} first.
    */
   delay(isSlow: boolean): void {
     const ids = this.#holders.map((_, at) => at + 1);

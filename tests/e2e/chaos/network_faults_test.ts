@@ -2,22 +2,24 @@
 import { spawnSync } from "node:child_process";
 import { describe, it } from "node:test";
 import { assert, assertMatch } from "@std/assert";
-import { sandboxProblem } from "./network.ts";
+import { requires } from "../../support/requires.ts";
 
 describe("Members in separate network namespaces", () => {
-  const problem = sandboxProblem();
-  const skip = problem === undefined ? false : `not permitted: ${problem}`;
-  it("give linearizable results while the leader is cut off", { skip }, () => {
-    const args = ["run", "-A", "tests/e2e/chaos/main.ts", "--network"];
-    const { stdout, stderr } = spawnSync(
-      Deno.execPath(),
-      [...args, "--faults", "the leader is cut off"],
-      { encoding: "utf8" },
-    );
-    // The exit code also depends on time limits, which a busy machine can miss.
-    assertMatch(stdout, /; 0 violations/, stdout + stderr);
-    assertMatch(stdout, /the leader is cut off: writes after \d+ ms/, stdout);
-    const [, operations] = /(\d+) operations/.exec(stdout) ?? [];
-    assert(Number(operations) > 100, stdout);
-  });
+  it(
+    "give linearizable results while the leader is cut off",
+    requires("namespaces"),
+    () => {
+      const args = ["run", "-A", "tests/e2e/chaos/main.ts", "--network"];
+      const { stdout, stderr } = spawnSync(
+        Deno.execPath(),
+        [...args, "--faults", "the leader is cut off"],
+        { encoding: "utf8" },
+      );
+      // The exit code also depends on time limits, which a busy machine can miss.
+      assertMatch(stdout, /; 0 violations/, stdout + stderr);
+      assertMatch(stdout, /the leader is cut off: writes after \d+ ms/, stdout);
+      const [, operations] = /(\d+) operations/.exec(stdout) ?? [];
+      assert(Number(operations) > 100, stdout);
+    },
+  );
 });

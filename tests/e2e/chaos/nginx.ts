@@ -3,29 +3,22 @@
  *
  * @module
  */
-import { spawn, spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { RawSocket } from "../../support/raw_sockets.ts";
-import { sendSignal } from "../../support/processes.ts";
 import { until } from "../../support/waiting.ts";
-
-/** Returns true if nginx is installed. */
-export function hasNginx(): boolean {
-  return spawnSync("nginx", ["-v"]).status === 0;
-}
+import { TestProcess } from "../support/process.ts";
 
 /**
  * Starts nginx, which passes `/1/raft` to the first URL, and so on.
  *
  * @param directory Contains the files `cert` and `key`.
- * @returns A function that kills nginx.
  */
 export async function startNginx(
   directory: string,
   address: string,
   urls: readonly string[],
-): Promise<() => Promise<void>> {
+): Promise<TestProcess> {
   const file = join(directory, "nginx.conf");
   const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
     .map((name) => `${name}_temp_path nginx-${name};`);
@@ -53,20 +46,14 @@ export async function startNginx(
       }
     }`,
   );
-  const child = spawn("nginx", ["-p", directory, "-c", file], {
-    stdio: ["ignore", "ignore", "inherit"],
-  });
-  const ended = new Promise((resolve) => child.once("close", resolve));
-  const kill = async () => {
-    sendSignal(child, "SIGKILL");
-    await ended;
-  };
+  const nginx = new TestProcess(["nginx", "-p", directory, "-c", file]);
+  nginx.onLine("err", console.error);
   try {
     const open = () => RawSocket.open(address).catch(() => undefined);
     await (await until(open, { what: "start nginx" })).destroy();
   } catch (error) {
-    await kill();
+    await nginx.signal("SIGKILL");
     throw error;
   }
-  return kill;
+  return nginx;
 }

@@ -1,7 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { ProcessCluster } from "./cluster.ts";
-import { ownProgram } from "./program.ts";
+import { KvCluster } from "../kv/cluster.ts";
 
 /** Number of writes while a member is paused. */
 const WRITES = 40;
@@ -37,14 +36,14 @@ async function readStale(url: string): Promise<TestResponse> {
  * member. Then checks the ages that this member reports in stale reads.
  */
 async function checkAges(
-  cluster: ProcessCluster,
+  cluster: KvCluster,
   paused: number,
   writer: number,
 ): Promise<void> {
   const [old, recent] = [`before ${paused}`, `after ${paused}`];
   await put(`${cluster.url(writer)}/kv/key`, old);
   await cluster.quiet();
-  cluster.pause(paused);
+  cluster.process(paused).send("SIGSTOP");
   await put(`${cluster.url(writer)}/kv/key`, recent);
   const overwrittenAt = performance.now();
   for (let i = 0; i < WRITES; i++) {
@@ -53,7 +52,7 @@ async function checkAges(
   const url = `${cluster.url(paused)}/kv/key`;
   const waiting = Array.from({ length: WAITING }, () => readStale(url));
   let askedAt = performance.now();
-  cluster.resume(paused);
+  cluster.process(paused).send("SIGCONT");
   let responses = await Promise.all(waiting);
   for (;;) {
     const outdated = responses.filter(({ value }) => value === old);
@@ -71,9 +70,7 @@ async function checkAges(
 
 describe("Member that resumes after a pause", () => {
   it("never reports an age below the true age of its state", async () => {
-    const program = ownProgram();
-    const options = { program, size: 3, transport: "tcp" } as const;
-    const cluster = await ProcessCluster.create(options);
+    const cluster = await KvCluster.create();
     try {
       await cluster.startAll();
       const first = await cluster.leader();
@@ -83,7 +80,7 @@ describe("Member that resumes after a pause", () => {
       const other = cluster.ids.find((id) => id !== leader) ?? 0;
       await checkAges(cluster, other, leader);
     } finally {
-      await cluster.remove();
+      await cluster.close();
     }
   });
 });

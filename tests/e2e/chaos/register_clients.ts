@@ -6,7 +6,7 @@
  */
 import { Buffer } from "node:buffer";
 import * as z from "zod";
-import type { ProcessCluster } from "./cluster.ts";
+import type { KvCluster } from "../kv/cluster.ts";
 import {
   RegisterHistory,
   type RegisterInput,
@@ -53,7 +53,7 @@ export class RegisterClients {
   readonly history: RegisterHistory = new RegisterHistory();
   /** How long each acknowledged write took, in milliseconds. */
   readonly latenciesMs: number[] = [];
-  readonly #cluster: ProcessCluster;
+  readonly #cluster: KvCluster;
   readonly #random: () => number;
   /** Responses that the server must never give. */
   readonly #violations: string[] = [];
@@ -63,7 +63,7 @@ export class RegisterClients {
   #serial = 0;
   #stopped = false;
 
-  constructor(cluster: ProcessCluster, random: () => number) {
+  constructor(cluster: KvCluster, random: () => number) {
     this.#cluster = cluster;
     this.#random = random;
   }

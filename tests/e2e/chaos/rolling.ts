@@ -6,9 +6,9 @@
  */
 import { run } from "../../examples/kv/support/run_client.ts";
 import { Connection, NotSeen } from "../kv/balancer.ts";
-import { ProcessCluster, type TransportName } from "./cluster.ts";
-import type { Program } from "./program.ts";
 import { sleep } from "../../support/waiting.ts";
+import { KvCluster, type TransportName } from "../kv/cluster.ts";
+import type { Command } from "../support/process.ts";
 
 /** Time limit for a member to become ready after its restart. */
 const PATIENCE_MS = 60_000;
@@ -16,9 +16,9 @@ const PATIENCE_MS = 60_000;
 /** Options of a run. */
 export interface RollingOptions {
   /** What the members run after their restart. */
-  readonly program: Program;
+  readonly program: Command;
   /** What the members run before their restart. Default: the same. */
-  readonly before?: Program | undefined;
+  readonly before?: Command | undefined;
   readonly transport: TransportName;
   /** Additional flags for `serve`. */
   readonly flags?: readonly string[] | undefined;
@@ -118,13 +118,12 @@ export async function runRolling(
   options: RollingOptions,
 ): Promise<RollingReport> {
   const { before = options.program, program, report = () => {} } = options;
-  const cluster = await ProcessCluster.create({
-    program: before,
-    size: 3,
+  const cluster = await KvCluster.create({
+    programs: [before],
     transport: options.transport,
     flags: options.flags,
   });
-  const ports = cluster.ids.map((id) => Number(new URL(cluster.url(id)).port));
+  const ports = cluster.ids.map((id) => cluster.port(id, "http"));
   const failures: string[] = [];
   const times: number[] = [];
   let isOver = false;
@@ -174,8 +173,8 @@ export async function runRolling(
       const from = times.length;
       const start = performance.now();
       phase = `while member ${id} stops`;
-      const [ending] = await cluster.signal([id], "SIGTERM");
-      if (ending?.code !== 0) {
+      const ending = await cluster.end(id, "SIGTERM");
+      if (ending.code !== 0) {
         failures.push(`member ${id} ended with ${JSON.stringify(ending)}`);
       }
       phase = `while member ${id} starts`;
@@ -197,7 +196,7 @@ export async function runRolling(
   } finally {
     isOver = true;
     for (const client of clients) client.end();
-    await cluster.remove();
+    await cluster.close();
   }
   const retriedCount = clients.reduce(
     (sum, one) => sum + one.retriedCount,

@@ -7,9 +7,9 @@
  * @module
  */
 import { parseArgs } from "node:util";
-import { isTransport } from "./cluster.ts";
 import process from "node:process";
-import { buildProgram, buildRelease, isForm } from "./program.ts";
+import { isTransport } from "../kv/cluster.ts";
+import { buildProgram, buildRelease, isForm } from "../kv/program.ts";
 import { describeTimes, percentile, runRolling } from "./rolling.ts";
 
 /** Limit for the 99th percentile of the response times. */

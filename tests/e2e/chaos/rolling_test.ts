@@ -1,11 +1,11 @@
 import { assert, assertEquals } from "@std/assert";
 import { it } from "node:test";
-import { ownProgram } from "./program.ts";
+import { buildProgram } from "../kv/program.ts";
 import { runRolling } from "./rolling.ts";
 
 it("no request of 40 clients fails while kv restart-plan guides a rolling restart", async () => {
   const { failures, times } = await runRolling({
-    program: ownProgram(),
+    program: buildProgram(),
     transport: "tcp",
     // A pause of the machine must not cause an election, and must not prevent a
     // transfer of the leadership.

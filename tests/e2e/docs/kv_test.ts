@@ -3,9 +3,9 @@ import { spawnSync } from "node:child_process";
 import process from "node:process";
 import { after, before, describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { ProcessCluster } from "../chaos/cluster.ts";
-import { ownProgram } from "../chaos/program.ts";
+import { requires } from "../../support/requires.ts";
 import { sleep } from "../../support/waiting.ts";
+import { KvCluster } from "../kv/cluster.ts";
 
 /** How long to retry a read command until its output is as expected. */
 const READ_MS = 20_000;
@@ -41,24 +41,20 @@ function patternOf(output: string): RegExp {
 }
 
 describe("docs/server", () => {
-  let cluster: ProcessCluster;
+  let cluster: KvCluster;
 
   before(async () => {
-    cluster = await ProcessCluster.create({
-      program: ownProgram(),
-      size: 3,
-      transport: "tcp",
-    });
+    cluster = await KvCluster.create();
     await cluster.startAll();
     await cluster.caughtUp();
   });
 
-  after(() => cluster.remove());
+  after(() => cluster.close());
 
   async function run(command: string): Promise<string> {
     const killed = /^kill -9 PID_OF_MEMBER_(\d)$/.exec(command);
     if (killed !== null) {
-      await cluster.signal([Number(killed[1])], "SIGKILL");
+      await cluster.kill([Number(killed[1])]);
       return "";
     }
     const local = command.replace(
@@ -72,7 +68,7 @@ describe("docs/server", () => {
     return stdout.replaceAll("\r", "").trimEnd();
   }
 
-  it("shows what the commands print", async () => {
+  it("shows what the commands print", requires("curl"), async () => {
     const read = (page: string) => Deno.readTextFile(`docs/server/${page}.md`);
     // The other pages need all three members, so the kill comes last.
     const [start = "", kill = ""] = (await read("index")).split("## Kill");

@@ -9,8 +9,8 @@
 import { after, before, describe, it } from "node:test";
 import { assertEquals, fail } from "@std/assert";
 import { bundleOf } from "../../../tools/programs.ts";
-import { ownProgram } from "../chaos/program.ts";
-import { freeRange } from "../kv/server_process.ts";
+import { freeRange } from "../../support/ports.ts";
+import { requires } from "../../support/requires.ts";
 import { sleep } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
@@ -113,6 +113,12 @@ const PAGES = [
 ];
 const ROOT = Deno.cwd();
 const DENO = `${Deno.execPath()} run -A --config ${ROOT}/deno.json`;
+const PROGRAMS = {
+  ORDERS: `${DENO} ${bundleOf("tests/e2e/docs/orders.ts")}`,
+  KV: `${DENO} ${bundleOf("examples/kv/main.ts")}`,
+  BALSA: `${DENO} ${bundleOf("src/admin/cli/main.ts")}`,
+  SIMULATOR: `${DENO} ${ROOT}/tests/verification/simulator/main.ts`,
+};
 
 /** Number of sites that run at the same time. */
 const PARALLEL_COUNT = 4;
@@ -242,10 +248,7 @@ class Site {
       cwd: this.#directory,
       env: {
         ROOT,
-        ORDERS: `${DENO} ${bundleOf("tests/e2e/docs/orders.ts")}`,
-        KV: `${DENO} ${ownProgram().args.at(-1)}`,
-        BALSA: `${DENO} ${ROOT}/src/admin/cli/main.ts`,
-        SIMULATOR: `${DENO} ${ROOT}/tests/verification/simulator/main.ts`,
+        ...PROGRAMS,
         BALSA_DRAIN: "0",
         NO_COLOR: "1",
         no_proxy: "127.0.0.1",
@@ -287,6 +290,12 @@ describe("the runbooks and deployment pages", () => {
     ...Object.keys(SITUATIONS).filter((title) => !SHARED.includes(title))
       .map((title) => [title]),
   ];
+  // The scripts rely on GNU sed and grep, and `full_disk` mounts a file system.
+  const prerequisites = sites.map((titles) =>
+    titles.some((title) => SITUATIONS[title]?.includes("full_disk"))
+      ? requires("linux", "curl", "openssl", "user namespaces")
+      : requires("linux", "curl", "openssl")
+  );
   /**
    * One promise for each site. Each promise resolves with the error of a
    * section, or with `undefined` if all sections succeeded.
@@ -366,10 +375,9 @@ describe("the runbooks and deployment pages", () => {
     for (const [at, titles] of sites.entries()) {
       const port = Math.ceil(first / 10) * 10 + at * PORT_COUNT;
       const earlier = results[at - PARALLEL_COUNT] ?? Promise.resolve();
-      results.push(
-        earlier.then(() => runSite(titles, port))
-          .then(() => undefined, (error) => error),
-      );
+      results[at] = prerequisites[at]?.skip ? earlier : earlier
+        .then(() => runSite(titles, port))
+        .then(() => undefined, (error) => error);
     }
   });
 
@@ -391,9 +399,13 @@ describe("the runbooks and deployment pages", () => {
   });
 
   for (const [at, titles] of sites.entries()) {
-    it(`shows what the commands print: ${titles.join(", ")}`, async () => {
-      const error = await results[at];
-      if (error !== undefined) throw error;
-    });
+    it(
+      `shows what the commands print: ${titles.join(", ")}`,
+      prerequisites[at],
+      async () => {
+        const error = await results[at];
+        if (error !== undefined) throw error;
+      },
+    );
   }
 });

@@ -1,17 +1,12 @@
 /** Follows the tutorial and the upgrade guide with three processes. */
-import { type ChildProcess, spawn } from "node:child_process";
-import { once } from "node:events";
 import { after, before, describe, it } from "node:test";
-import {
-  assert,
-  assertEquals,
-  assertExists,
-  assertStringIncludes,
-} from "@std/assert";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { freePorts } from "../../support/ports.ts";
-import { sendSignal } from "../../support/processes.ts";
-import { until, withTimeout } from "../../support/waiting.ts";
+import { present } from "../../support/present.ts";
+import { until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { TestProcess } from "../support/process.ts";
+import { commandFor } from "../support/runtimes.ts";
 import { tutorialFile } from "./tutorial.ts";
 
 const PATIENCE_MS = 60_000;
@@ -34,30 +29,24 @@ async function repeat(
 describe("the program in docs/getting-started/service.md", () => {
   let directory = "";
   let ports: readonly number[] = [];
-  const running = new Map<number, ChildProcess>();
+  const running = new Map<number, TestProcess>();
 
   const raftPort = (id: number) => `${ports[3 + id - 1]}`;
   const save = (name: string, text: string) =>
     Deno.writeTextFile(`${directory}/${name}`, text);
 
   function start(id: number): void {
-    const args = ["run", "-A", "--config", CONFIG, "--env-file=.env"];
-    const child = spawn(
-      Deno.execPath(),
-      [...args, "service.ts", "127.0.0.1", raftPort(id), `${ports[id - 1]}`],
-      { cwd: directory, stdio: "ignore" },
-    );
-    running.set(id, child);
+    const command = [
+      ...commandFor("deno", "--config", CONFIG, "--env-file=.env"),
+      ...["service.ts", "127.0.0.1", raftPort(id), `${ports[id - 1]}`],
+    ];
+    running.set(id, new TestProcess(command, { cwd: directory }));
   }
 
   async function stop(id: number, signal: "SIGTERM" | "SIGKILL") {
-    const child = running.get(id);
-    assertExists(child);
+    const child = present(running.get(id));
     running.delete(id);
-    const ended = once(child, "exit");
-    sendSignal(child, signal);
-    const [code] = await withTimeout(ended, PATIENCE_MS, "see the process end");
-    return code;
+    return (await child.signal(signal)).code;
   }
 
   async function ask(
@@ -190,9 +179,7 @@ describe("the program in docs/getting-started/service.md", () => {
     for (const id of [1, 2, 3]) start(id);
     for (const id of [1, 2, 3]) await ready(id);
     await assertServes(1, MIGRATED_LINK);
-    const removed = running.get(3);
-    assertExists(removed);
-    const ended = once(removed, "exit");
+    const removed = present(running.get(3));
     const body = JSON.stringify({ remove: [(await statusOf(3)).id] });
     await repeat("remove the member", async () => {
       const [code] = await ask(1, "/admin/members", {
@@ -202,8 +189,6 @@ describe("the program in docs/getting-started/service.md", () => {
       });
       return code === 200;
     });
-    const [code] = await withTimeout(ended, PATIENCE_MS, "see the process end");
-    running.delete(3);
-    assertEquals(code, 3);
+    assertEquals((await removed.end()).code, 3);
   });
 });

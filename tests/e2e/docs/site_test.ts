@@ -5,7 +5,7 @@ import { assertEquals } from "@std/assert";
 import type { Page } from "playwright-core";
 import { buildSite } from "../../../tools/site/build.ts";
 import { serveSite } from "../../../tools/site/serve.ts";
-import { useBrowser } from "../browser.ts";
+import { NEEDS_BROWSER, useBrowser } from "../browser.ts";
 
 const FOLDER = "dist/site-test";
 /** Unlike `/`, this base reveals links that ignore it. */
@@ -46,7 +46,7 @@ describe("The documentation site", () => {
     page.getByRole("link", { name, exact: true }).first().click();
 
   for (const term of ["linearizable", "split brain"]) {
-    it(`finds "${term}"`, () =>
+    it(`finds "${term}"`, NEEDS_BROWSER, () =>
       visit(async (page) => {
         await page.getByRole("button", { name: "Search" }).click();
         await page.getByRole("searchbox").fill(term);
@@ -55,51 +55,63 @@ describe("The documentation site", () => {
       }));
   }
 
-  it("leads to the API of both packages, and back", () =>
-    visit(async (page) => {
-      await follow(page, "API");
-      await follow(page, "@balsa/kv/client");
-      await page.waitForURL("**/api/kv/client/");
-      await page.locator("#searchbar").fill("startMember");
-      await page.locator("#searchResults").getByText("startMember", {
-        exact: true,
-      }).click();
-      await page.locator(".usageContent")
-        .getByText('import { startMember } from "@balsa/raft/member"')
-        .waitFor();
-      await follow(page, "Docs");
-      await page.getByText("const newCounter = defineMachine").waitFor();
-    }));
+  it(
+    "leads to the API of both packages, and back",
+    NEEDS_BROWSER,
+    () =>
+      visit(async (page) => {
+        await follow(page, "API");
+        await follow(page, "@balsa/kv/client");
+        await page.waitForURL("**/api/kv/client/");
+        await page.locator("#searchbar").fill("startMember");
+        await page.locator("#searchResults").getByText("startMember", {
+          exact: true,
+        }).click();
+        await page.locator(".usageContent")
+          .getByText('import { startMember } from "@balsa/raft/member"')
+          .waitFor();
+        await follow(page, "Docs");
+        await page.getByText("const newCounter = defineMachine").waitFor();
+      }),
+  );
 
-  it("fits API pages on a phone, and finds only symbols with a page", () =>
-    visit(async (page) => {
-      const api = `${page.url()}api/`;
-      await page.setViewportSize({ width: 375, height: 800 });
-      for (const path of ["raft/", "raft/member/~/startMember.html"]) {
-        await page.goto(api + path);
-        assertEquals(await page.evaluate("document.body.scrollWidth"), 375);
-      }
-      const urls = await page.evaluate<string[]>(
-        "DENO_DOC_SEARCH_INDEX.nodes.map(({ url }) => url)",
-      );
-      assertEquals(
-        urls.filter((url) => !existsSync(`${FOLDER}/api/${url}`)),
-        [],
-      );
-    }));
+  it(
+    "fits API pages on a phone, and finds only symbols with a page",
+    NEEDS_BROWSER,
+    () =>
+      visit(async (page) => {
+        const api = `${page.url()}api/`;
+        await page.setViewportSize({ width: 375, height: 800 });
+        for (const path of ["raft/", "raft/member/~/startMember.html"]) {
+          await page.goto(api + path);
+          assertEquals(await page.evaluate("document.body.scrollWidth"), 375);
+        }
+        const urls = await page.evaluate<string[]>(
+          "DENO_DOC_SEARCH_INDEX.nodes.map(({ url }) => url)",
+        );
+        assertEquals(
+          urls.filter((url) => !existsSync(`${FOLDER}/api/${url}`)),
+          [],
+        );
+      }),
+  );
 
-  it("follows the system's theme until the reader chooses one", () =>
-    visit(async (page) => {
-      await page.goto(`${page.url()}api/raft/member/`);
-      await page.emulateMedia({ colorScheme: "dark" });
-      await page.reload();
-      assertEquals(await page.locator("html.dark").count(), 1);
-      await page.getByLabel("Toggle dark mode").click();
-      await follow(page, "Docs");
-      await page.locator("html:not(.dark) .VPHero").waitFor();
-    }));
+  it(
+    "follows the system's theme until the reader chooses one",
+    NEEDS_BROWSER,
+    () =>
+      visit(async (page) => {
+        await page.goto(`${page.url()}api/raft/member/`);
+        await page.emulateMedia({ colorScheme: "dark" });
+        await page.reload();
+        assertEquals(await page.locator("html.dark").count(), 1);
+        await page.getByLabel("Toggle dark mode").click();
+        await follow(page, "Docs");
+        await page.locator("html:not(.dark) .VPHero").waitFor();
+      }),
+  );
 
-  it("leads to the playground", () =>
+  it("leads to the playground", NEEDS_BROWSER, () =>
     visit(async (page) => {
       await follow(page, "Playground");
       await page.waitForURL(/\/playground\//);

@@ -1,16 +1,14 @@
 /** Runs the example with one server on Deno, one on Bun, and its witness in workerd. */
-import { type ChildProcess, spawn } from "node:child_process";
-import { once } from "node:events";
-import process from "node:process";
 import { after, before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { Explanation, GroupStatus } from "../../../mod.ts";
-import { bundleOf, findBun } from "../../../tools/programs.ts";
+import { bundleOf } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
-import { sendSignal } from "../../support/processes.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
 import { bundleWorker } from "../bundle_worker.ts";
+import { type Command, TestProcess } from "../support/process.ts";
+import { commandFor, type Runtime } from "../support/runtimes.ts";
 import { Workerd } from "./workerd.ts";
 
 const [denoPort = 0, bunPort = 0, witnessPort = 0] = await freePorts(3);
@@ -25,34 +23,26 @@ const PROGRAM = bundleOf("examples/two_servers_and_a_witness/server.ts");
 class Server {
   directory = temporaryDirectory();
   readonly #port: number;
-  readonly #command: readonly [string, ...string[]];
-  #child: ChildProcess | undefined;
+  readonly #command: Command;
+  #child: TestProcess | undefined;
 
-  constructor(port: number, ...command: [string, ...string[]]) {
+  constructor(port: number, runtime: Runtime) {
     this.#port = port;
-    this.#command = command;
+    this.#command = commandFor(runtime, PROGRAM);
   }
 
   start(): void {
-    const [program, ...flags] = this.#command;
     const env = {
-      ...process.env,
       ...CLUSTER,
       PORT: `${this.#port}`,
       DATA_DIRECTORY: this.directory,
     };
-    this.#child = spawn(program, [...flags, PROGRAM], {
-      env,
-      stdio: ["ignore", "ignore", "inherit"],
-    });
+    this.#child = new TestProcess(this.#command, { env });
+    this.#child.onLine("err", console.error);
   }
 
   async kill(): Promise<void> {
-    const child = this.#child;
-    this.#child = undefined;
-    if (child === undefined || child.exitCode !== null) return;
-    sendSignal(child, "SIGKILL");
-    await once(child, "exit");
+    await this.#child?.signal("SIGKILL");
   }
 
   /** Returns `undefined` if the request fails. */
@@ -75,8 +65,8 @@ class Server {
   }
 }
 
-const deno = new Server(denoPort, process.execPath, "run", "-A");
-const bun = new Server(bunPort, findBun());
+const deno = new Server(denoPort, "deno");
+const bun = new Server(bunPort, "bun");
 let witness: Workerd;
 let total = 0;
 

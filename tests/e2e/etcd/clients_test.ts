@@ -1,7 +1,7 @@
 /** Runs programs that use the API of etcd. */
 import type { KvLeaseId } from "../../../src/machines/kv/mod.ts";
 import { assert, assertEquals } from "@std/assert";
-import { execFile, spawnSync } from "node:child_process";
+import { execFile } from "node:child_process";
 import { describe, it } from "node:test";
 import { promisify } from "node:util";
 import {
@@ -15,7 +15,9 @@ import {
   onOneMember,
   withMembers,
 } from "../../examples/kv/etcd/cluster.ts";
+import { requires } from "../../support/requires.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { TestProcess } from "../support/process.ts";
 
 /**
  * A program with the npm package `etcd3`. It runs on Node, because Deno 2.9 can
@@ -71,24 +73,12 @@ describe("the client etcd3 from npm", () => {
       const [first] = members;
       assert(first !== undefined);
       const hosts = members.map(({ server }) => `127.0.0.1:${server.port}`);
-      const program = new Deno.Command("node", {
-        args: [file, ...hosts],
-        stdin: "piped",
-        stdout: "piped",
-      }).spawn();
-      let output = "";
-      const text = program.stdout.pipeThrough(new TextDecoderStream());
-      for await (const part of text) {
-        output += part;
-        if (output !== "half\n") continue;
-        await first.server.close();
-        const writer = program.stdin.getWriter();
-        await writer.write(new Uint8Array(1));
-        writer.releaseLock();
-      }
-      await program.stdin.close().catch(() => {});
-      await program.status;
-      assertEquals(JSON.parse(output.slice("half\n".length)), [
+      await using program = new TestProcess(["node", file, ...hosts]);
+      await program.line(/^half$/);
+      await first.server.close();
+      program.write("\n");
+      const [result] = await program.line(/^\[.*/);
+      assertEquals(JSON.parse(result), [
         { "config/a": "1", "config/b": "2" },
         ...[true, false, "locked"],
         Array.from({ length: 20 }, (_, at) => at),
@@ -112,14 +102,10 @@ for client in (etcd3.client(port=port), etcd3gw.client(port=port)):
 describe("the clients etcd3 and etcd3gw for Python", () => {
   const run = promisify(execFile);
   // The packages of Debian are only for the Python of the system.
-  const python =
-    ["python3", "/usr/bin/python3"].find((name) =>
-      spawnSync(name, ["-c", "import etcd3, etcd3gw"]).status === 0
-    ) ?? "";
-  const skip = python === "" && "needs python3-etcd3 and python3-etcd3gw";
+  const python = "/usr/bin/python3";
   it(
     "take and release locks",
-    { skip },
+    requires("python clients"),
     onOneMember(async ({ server }) => {
       const { stdout } = await run(python, ["-c", PYTHON, `${server.port}`]);
       assertEquals(stdout, "True True False\nTrue False True\n".repeat(2));

@@ -10,20 +10,16 @@
  * @module
  */
 import { assert, assertEquals } from "@std/assert";
-import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { join } from "node:path";
 import process from "node:process";
 import { parseArgs } from "node:util";
-import { VERSION } from "../../../examples/kv/etcd/maintenance.ts";
 import { leaseGrant, put } from "../../examples/kv/etcd/client.ts";
 import { withMembers } from "../../examples/kv/etcd/cluster.ts";
+import { requires } from "../../support/requires.ts";
+import { KvCluster } from "../kv/cluster.ts";
+import { TestProcess } from "../support/process.ts";
+import { connect } from "./connect.ts";
 import { operations, watchAll } from "./operations.ts";
-import {
-  connect,
-  newMembers,
-  type Running,
-  withProcesses,
-} from "./processes.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
@@ -103,80 +99,64 @@ const { values } = parseArgs({
   },
 });
 
-const missing = ["etcd", "etcdctl", "etcdutl"].filter((name) => {
-  const { stdout } = spawnSync(name, [
-    name === "etcd" ? "--version" : "version",
-  ]);
-  return !`${stdout}`.includes(VERSION);
-});
-if (missing.length > 0) {
-  console.log(
-    `skipped: ${
-      missing.join(", ")
-    } ${VERSION} not on PATH; see https://etcd.io`,
-  );
-} else {
-  const isEqual = await compare(Number(values.seed), Number(values.operations));
-  const isRight = await runCommands();
-  process.exitCode = isEqual && isRight ? 0 : 1;
-}
+if (requires("etcd").skip) process.exit(1);
+const results = [
+  await compare(Number(values.seed), Number(values.operations)),
+  await runCommands(),
+];
+process.exitCode = results.every(Boolean) ? 0 : 1;
 
 /** Returns true if both servers give the same responses. */
 async function compare(seed: number, count: number): Promise<boolean> {
   console.log(`Comparing ${count} operations with etcd, seed ${seed}`);
   const directory = temporaryDirectory();
   const [client = 0, peer = 0] = await freePorts(2);
-  const etcd = startEtcd(directory, client, peer);
-  const other = await connect(client);
+  await using _etcd = startEtcd(directory, client, peer);
+  using other = await connect(client);
   let isEqual = true;
-  try {
-    await withMembers(1, async (member) => {
-      if (member === undefined) return;
-      const clients = [member.client, other];
-      const watches = await Promise.all(clients.map(watchAll));
-      const next = operations(seed, () => member.machine.revision);
-      for (let at = 0; at < count && isEqual; at++) {
-        const operation = next.next().value;
-        const [ours, theirs] = await Promise.all([
-          operation.run(member.client),
-          operation.run(other),
-        ]);
-        if (ours === theirs) continue;
-        isEqual = false;
-        console.error(`Operation ${at} has different answers:`);
-        console.error(`${operation.text}\nBalsa: ${ours}\netcd:  ${theirs}`);
+  await withMembers(1, async (member) => {
+    assert(member !== undefined);
+    const clients = [member.client, other];
+    const watches = await Promise.all(clients.map(watchAll));
+    const next = operations(seed, () => member.machine.revision);
+    for (let at = 0; at < count && isEqual; at++) {
+      const operation = next.next().value;
+      const [ours, theirs] = await Promise.all([
+        operation.run(member.client),
+        operation.run(other),
+      ]);
+      if (ours === theirs) continue;
+      isEqual = false;
+      console.error(`Operation ${at} has different answers:`);
+      console.error(`${operation.text}\nBalsa: ${ours}\netcd:  ${theirs}`);
+    }
+    if (!isEqual) return;
+    const [ours, theirs] = await Promise.all(watches.map((end) => end()));
+    for (const [id, events] of theirs?.entries() ?? []) {
+      for (const [at, event] of [...events, undefined].entries()) {
+        assertEquals(ours?.[id]?.[at], event, `event ${at} of watch ${id}`);
       }
-      if (!isEqual) return;
-      const [ours, theirs] = await Promise.all(watches.map((end) => end()));
-      for (const [id, events] of theirs?.entries() ?? []) {
-        for (const [at, event] of [...events, undefined].entries()) {
-          assertEquals(ours?.[id]?.[at], event, `event ${at} of watch ${id}`);
-        }
-      }
-      console.log(`${ours?.flat().length} events of watches are equal`);
-      isEqual = await comparePaths(member.server.port, client);
-    });
-  } finally {
-    other.close();
-    etcd.kill("SIGKILL");
-    await new Promise((resolve) => etcd.once("close", resolve));
-  }
+    }
+    console.log(`${ours?.flat().length} events of watches are equal`);
+    isEqual = await comparePaths(member.server.port, client);
+  });
   if (isEqual) console.log("All answers are equal");
   return isEqual;
 }
 
-function startEtcd(data: string, client: number, peer: number): ChildProcess {
+function startEtcd(data: string, client: number, peer: number): TestProcess {
   const [clients, peers] = [client, peer].map((port) =>
     `http://127.0.0.1:${port}`
   );
-  return spawn("etcd", [
+  return new TestProcess([
+    "etcd",
     `--data-dir=${data}`,
     `--listen-client-urls=${clients}`,
     `--advertise-client-urls=${clients}`,
     `--listen-peer-urls=${peers}`,
     `--initial-advertise-peer-urls=${peers}`,
     `--initial-cluster=default=${peers}`,
-  ], { stdio: "ignore" });
+  ]);
 }
 
 /** Returns true if both servers respond in the same way to the same paths. */
@@ -212,35 +192,35 @@ function report(name: string, isRight: boolean, output = ""): boolean {
 
 /** Returns true if all commands of etcdctl work with three members. */
 async function runCommands(): Promise<boolean> {
-  const data = temporaryDirectory();
-  return await withProcesses(await newMembers(), { data }, async (members) => {
-    const endpoints = members.map(({ etcd }) => `127.0.0.1:${etcd}`);
-    let isRight = true;
-    let lease = "";
-    for (const [command, expected] of COMMANDS) {
-      const args = command.replace("LEASE", lease).split(" ");
-      const output = await run(endpoints.join(), args);
-      lease = /^lease (\w+) granted/.exec(output)?.[1] ?? lease;
-      const isExpected = expected.test(output);
-      isRight = report(`etcdctl ${command}`, isExpected, output) && isRight;
-    }
-    const [first] = members;
-    assert(first !== undefined);
-    await addUnusualKeys(first);
-    const isEqual = await moveToEtcd(`127.0.0.1:${first.etcd}`);
-    return report("etcdctl snapshot", isEqual) && isRight;
-  });
+  const flags = ["--timeout=60s"];
+  await using cluster = await KvCluster.create({ flags, hasEtcd: true });
+  await cluster.startAll();
+  await cluster.caughtUp();
+  const endpoints = cluster.ids.map((id) => cluster.address(id, "etcd"));
+  let isRight = true;
+  let lease = "";
+  for (const [command, expected] of COMMANDS) {
+    const args = command.replace("LEASE", lease).split(" ");
+    const output = await run(endpoints.join(), args);
+    lease = /^lease (\w+) granted/.exec(output)?.[1] ?? lease;
+    const isExpected = expected.test(output);
+    isRight = report(`etcdctl ${command}`, isExpected, output) && isRight;
+  }
+  await addUnusualKeys(cluster);
+  const isEqual = await moveToEtcd(cluster.address(1, "etcd"));
+  return report("etcdctl snapshot", isEqual) && isRight;
 }
 
 /** Adds binary and long keys and values, 64-bit leases and reserved keys. */
-async function addUnusualKeys({ client, http }: Running): Promise<void> {
+async function addUnusualKeys(cluster: KvCluster): Promise<void> {
+  using client = await connect(cluster.port(1, "etcd"));
   for (const [at, id] of [-1, 2n ** 63n - 1n, -(2n ** 63n), 5].entries()) {
     await client.call(leaseGrant, { id, ttl: 600 });
     const key = new Uint8Array(1 + at * 10_000).fill(0xff);
     const value = new Uint8Array(at * 500_000).fill(at);
     await client.call(put, { key, value, lease: id });
   }
-  const url = `http://127.0.0.1:${http}/groups`;
+  const url = `${cluster.url(1)}/groups`;
   const response = await fetch(url, { method: "POST", body: '{"group":7}' });
   assert(response.ok, await response.text());
 }
@@ -257,7 +237,7 @@ async function moveToEtcd(endpoint: string): Promise<boolean> {
     `--initial-advertise-peer-urls=${url}`,
     `--initial-cluster=default=${url}`,
   ], "etcdutl");
-  const etcd = startEtcd(data, client, peer);
+  await using _etcd = startEtcd(data, client, peer);
   try {
     (await connect(client)).close();
     const read = async (server: string) => {
@@ -273,27 +253,17 @@ async function moveToEtcd(endpoint: string): Promise<boolean> {
   } catch (error) {
     console.error(error);
     return false;
-  } finally {
-    etcd.kill("SIGKILL");
-    await new Promise((resolve) => etcd.once("close", resolve));
   }
 }
 
-function run(
+async function run(
   endpoints: string,
   args: readonly string[],
   program = "etcdctl",
 ): Promise<string> {
-  const env = {
-    ...process.env,
-    ETCDCTL_ENDPOINTS: endpoints,
-  };
-  const child = spawn(program, args, { env });
-  let output = "";
-  const add = (text: string) => output += text;
-  child.stdout.setEncoding("utf8").on("data", add);
-  child.stderr.setEncoding("utf8").on("data", add);
-  return new Promise((resolve) => {
-    child.once("close", () => resolve(output.trim()));
-  });
+  const { out } = await new TestProcess([program, ...args], {
+    env: { ETCDCTL_ENDPOINTS: endpoints },
+    script: `exec "$@" 2>&1`,
+  }).ended;
+  return out.trim();
 }

@@ -27,7 +27,7 @@ import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
 import type { Draw } from "../../support/random.ts";
 import { sleep } from "../../support/waiting.ts";
 import { RawListener, RawSocket } from "../../support/raw_sockets.ts";
-import type { TransportName } from "../chaos/cluster.ts";
+import type { TransportName } from "../kv/cluster.ts";
 import { upgradeRequest } from "./websocket_attacks.ts";
 
 /** The member under attack, and what the attackers know about its cluster. */

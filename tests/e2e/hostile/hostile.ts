@@ -8,9 +8,9 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { withToken } from "../../../transports/websocket/token.ts";
-import { ProcessCluster, type TransportName } from "../chaos/cluster.ts";
-import type { Program } from "../chaos/program.ts";
 import { CLIENT_FLAGS, RegisterClients } from "../chaos/register_clients.ts";
+import { KvCluster, type TransportName } from "../kv/cluster.ts";
+import type { Command } from "../support/process.ts";
 import {
   HOSTILE_TERM,
   recordClientHello,
@@ -34,7 +34,7 @@ export interface Witness {
 
 /** Options of a run. */
 export interface HostileOptions {
-  readonly program: Program;
+  readonly program: Command;
   readonly transport: TransportName;
   /** Starts the third member, which is then the only target. Default: `program`. */
   readonly startWitness?:
@@ -95,8 +95,8 @@ export async function runHostile(
   const secretFile = join(directory, "secret");
   writeFileSync(secretFile, secret);
   const { electionMs = 500, hasTls, program, seed, transport } = options;
-  const cluster = await ProcessCluster.create({
-    program,
+  const cluster = await KvCluster.create({
+    programs: [program],
     size: options.startWitness === undefined ? 3 : 2,
     transport,
     hasTls,
@@ -120,10 +120,11 @@ export async function runHostile(
     clients.start(CLIENTS);
     return await play(scene);
   } catch (error) {
-    options.report(`last output of the members:\n${cluster.log.join("\n")}`);
+    const log = cluster.log.slice(-200).join("\n");
+    options.report(`last output of the members:\n${log}`);
     throw error;
   } finally {
-    await cluster.remove();
+    await cluster.close();
     await witness?.stop();
     await clients.stop();
     rmSync(directory, { recursive: true, force: true });
@@ -131,7 +132,7 @@ export async function runHostile(
 }
 
 interface Scene {
-  readonly cluster: ProcessCluster;
+  readonly cluster: KvCluster;
   readonly clients: RegisterClients;
   readonly options: HostileOptions;
   readonly secret: string;
@@ -140,7 +141,7 @@ interface Scene {
 }
 
 async function addWitness(
-  cluster: ProcessCluster,
+  cluster: KvCluster,
   { address }: Witness,
 ): Promise<void> {
   const response = await fetch(`${cluster.url(1)}/members`, {
@@ -207,7 +208,7 @@ async function play(scene: Scene): Promise<HostileReport> {
   if (scene.witness !== undefined) {
     // Without the follower, every write needs the witness.
     const leader = await cluster.leader();
-    await cluster.signal(cluster.ids.filter((id) => id !== leader), "SIGKILL");
+    await cluster.kill(cluster.ids.filter((id) => id !== leader));
     const ms = await clients.untilServed([leader], { limitMs: 30_000 });
     if (ms === undefined) violations.push("the witness acknowledges no writes");
   }

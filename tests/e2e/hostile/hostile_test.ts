@@ -1,6 +1,6 @@
 import { assert, assertEquals, assertGreater } from "@std/assert";
 import { describe, it } from "node:test";
-import { ownProgram } from "../chaos/program.ts";
+import { buildProgram } from "../kv/program.ts";
 import { runHostile } from "./hostile.ts";
 
 describe("Cluster whose Raft ports are attacked under load", () => {
@@ -17,7 +17,7 @@ describe("Cluster whose Raft ports are attacked under load", () => {
     it(`keeps its leader and all writes during ${frames} damaged frames over ${how}, with limited memory (H131-H136)`, async () => {
       const lines: string[] = [];
       const report = await runHostile({
-        program: ownProgram(),
+        program: buildProgram(),
         transport,
         hasTls,
         // Other programs can keep a busy processor from the members. That must

@@ -9,8 +9,9 @@ import { once } from "node:events";
 import process from "node:process";
 import { parseArgs } from "node:util";
 import { Worker } from "node:worker_threads";
-import { isTransport } from "../chaos/cluster.ts";
-import { buildProgram, isForm } from "../chaos/program.ts";
+import { requires } from "../../support/requires.ts";
+import { isTransport } from "../kv/cluster.ts";
+import { buildProgram, isForm } from "../kv/program.ts";
 import { runHostile } from "./hostile.ts";
 import { startObject } from "./object_member.ts";
 import type { Work } from "./thread.ts";
@@ -64,6 +65,7 @@ async function main(): Promise<number> {
     console.error(USAGE);
     return values.help ? 0 : 2;
   }
+  if (hasObject && requires("procps").skip) return 1;
   const security = values.tls ? " with TLS" : "";
   console.log(
     `runtime ${runtime}, transport ${transport}${security}, seed ${seed}`,

@@ -148,7 +148,7 @@ export class Clients {
     const server = await this.#choose();
     if (server === undefined) return undefined;
     const begun = call && this.history.begin(call);
-    const what = `${path} on ${server.name}`;
+    const what = `${path} on server ${server.id}`;
     try {
       const { body: text, status } = await this.#exchange(server, path, body);
       if (status < 300 || status === 409 && call?.type === "ack") {
@@ -213,7 +213,7 @@ export class Clients {
       `${head}\r\nContent-Length: ${text.length}\r\n\r\n${text}`,
     );
     const timer = setTimeout(() => {
-      this.violations.push(`${path} on ${server.name} has no response`);
+      this.violations.push(`${path} on server ${server.id} has no response`);
       connection.end();
     }, RESPONSE_MS);
     const response = await sent.finally(() => clearTimeout(timer));

@@ -1,20 +1,18 @@
 /** Operates real processes of the compiled job queue. */
 import { cpSync, renameSync, rmSync } from "node:fs";
-import process from "node:process";
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import type { Stats } from "../../../examples/job_queue/machine.ts";
 import { bundleOf } from "../../../tools/programs.ts";
 import { present } from "../../support/present.ts";
-import { ServerProcess } from "../kv/server_process.ts";
+import { TestProcess } from "../support/process.ts";
+import { commandFor } from "../support/runtimes.ts";
 import { withCluster } from "./operator.ts";
 import type { Balsa } from "./servers.ts";
 
+const CLI = bundleOf("src/admin/cli/main.ts");
 const balsa: Balsa = (args) =>
-  new ServerProcess(args, {}, undefined, {
-    executable: process.execPath,
-    args: ["run", "-A", bundleOf("src/admin/cli/main.ts")],
-  }).ended;
+  new TestProcess(commandFor("deno", CLI, ...args)).ended;
 
 describe("a cluster of the compiled job queue", () => {
   it("grows from 1 to 3 to 5 members, replaces a disk, restarts without a failed request, and is restored", () =>
@@ -55,7 +53,7 @@ describe("the check of the clients' history", () => {
     withCluster({}, async ({ clients, operator, servers }) => {
       const server = present(servers.all[0]);
       const whileDown = async (change: () => void) => {
-        await servers.end(server, "SIGTERM");
+        await servers.end(server.id, "SIGTERM");
         change();
         servers.start(server);
         await operator.settle();

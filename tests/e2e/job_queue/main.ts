@@ -10,10 +10,11 @@ import { join, resolve } from "node:path";
 import process from "node:process";
 import { parseArgs } from "node:util";
 import { messageOf } from "../../../src/contracts/errors.ts";
+import { executableOf } from "../../../tools/programs.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { Clients } from "./clients.ts";
 import { Sequence } from "./sequence.ts";
-import { Servers } from "./servers.ts";
+import { Servers, SOURCE } from "./servers.ts";
 
 const USAGE = `deno task operator --seeds A..B [--parallel N]
 
@@ -28,7 +29,7 @@ async function runSeed(seed: number): Promise<boolean> {
   const began = performance.now();
   const directory = resolve(`dist/operator/${seed}`);
   rmSync(directory, { recursive: true, force: true });
-  const programs = [{ executable, args: [] }];
+  const programs = [[executable]];
   const servers = await Servers.create({ directory, programs });
   // The processes live for seconds, so optimizing their code only costs time.
   servers.env.BUN_JSC_useDFGJIT = "0";
@@ -50,7 +51,10 @@ async function runSeed(seed: number): Promise<boolean> {
   const calls = clients.history.calls.map((call) => JSON.stringify(call));
   writeFileSync(join(directory, "history.jsonl"), calls.join("\n"));
   writeFileSync(join(directory, "requests.log"), clients.failures.join("\n"));
-  writeFileSync(join(directory, "servers.log"), `${servers.log}\n${failure}\n`);
+  writeFileSync(
+    join(directory, "servers.log"),
+    `${servers.log.join("\n")}\n${failure}\n`,
+  );
   const [reason] = failure.split("\n");
   console.log(`seed ${seed} FAILED, ${summary}: ${reason} (see ${directory})`);
   return false;
@@ -75,7 +79,7 @@ for (const signal of ["SIGINT", "SIGTERM"] as const) {
     process.exit(130);
   });
 }
-copyFileSync("dist/queue", executable);
+copyFileSync(executableOf(SOURCE), executable);
 let [next, passed] = [Number(first), 0];
 await Promise.all(Array.from({ length: Number(values.parallel) }, async () => {
   while (next <= Number(last)) if (await runSeed(next++)) passed++;

@@ -52,7 +52,7 @@ export class Operator {
   /** Removes a member, which has to stop by itself, and empties its disk. */
   async remove(server: Server): Promise<void> {
     const servers = this.#servers;
-    const code = await servers.end(server, () => {
+    const { code } = await servers.end(server.id, () => {
       servers.members = servers.members.filter((it) => it !== server);
       return this.#change(["remove", server.address], server, false);
     });
@@ -64,7 +64,7 @@ export class Operator {
 
   /** Kills a member, and starts it again with an empty disk. */
   async wipe(server: Server): Promise<void> {
-    await this.#servers.kill([server]);
+    await this.#servers.kill([server.id]);
     rmSync(server.data, { recursive: true });
     this.#servers.start(server);
     await this.disturb([server]);
@@ -81,7 +81,7 @@ export class Operator {
     );
     for (const { id, server } of order) {
       await this.#must(["restart-plan", `${id}`, "--wait", "1m"]);
-      const code = await servers.end(server, "SIGTERM");
+      const { code } = await servers.end(server.id, "SIGTERM");
       if (code !== 0) throw new Error(`Member ${id} has stopped with ${code}`);
       servers.start(server);
     }
@@ -142,7 +142,7 @@ export class Operator {
     const servers = this.#servers;
     for (const server of servers.members) {
       await servers.until(
-        `see that ${server.name} is ready`,
+        `see that server ${server.id} is ready`,
         async () => (await servers.poll(["ready"], [server])).code === 0,
       );
     }
@@ -217,6 +217,6 @@ export async function withCluster(
     await test({ servers, clients, operator })
       .finally(() => Promise.all([clients.stop(), servers.close()]));
   } catch (cause) {
-    throw new Error(`${cause}\n${servers.log}`, { cause });
+    throw new Error(`${cause}\n${servers.log.join("\n")}`, { cause });
   }
 }

@@ -1,19 +1,15 @@
 /** Tests the routes and the settings of the job queue on all runtimes. */
-import process from "node:process";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { bundleOf, findBun } from "../../../tools/programs.ts";
+import { bundleOf } from "../../../tools/programs.ts";
 import { present } from "../../support/present.ts";
-import { ServerProcess } from "../kv/server_process.ts";
+import { TestProcess } from "../support/process.ts";
+import { commandFor, RUNTIMES } from "../support/runtimes.ts";
 import { withCluster } from "./operator.ts";
 import { SOURCE } from "./servers.ts";
 
 const file = bundleOf(SOURCE);
-const programs = [
-  { executable: process.execPath, args: ["run", "-A", file] },
-  { executable: findBun(), args: [file] },
-  { executable: "node", args: [file] },
-];
+const programs = RUNTIMES.map((runtime) => commandFor(runtime, file));
 
 /** Sends a GET request, or a POST request if there is a body. */
 async function ask(url: string, body?: object | string) {
@@ -51,7 +47,7 @@ describe("the program of the job queue", () => {
         assertEquals(await status("/admin/members"), 401);
       }
       for (const server of servers.members) {
-        assertEquals(await servers.end(server, "SIGTERM"), 0);
+        assertEquals((await servers.end(server.id, "SIGTERM")).code, 0);
       }
     }));
 
@@ -68,12 +64,7 @@ describe("the program of the job queue", () => {
     }));
 
   it("names all missing settings, and exits with 2", async () => {
-    const { code, err } = await new ServerProcess(
-      [],
-      {},
-      undefined,
-      programs[0],
-    ).end();
+    const { code, err } = await new TestProcess(commandFor("deno", file)).end();
     assertEquals(code, 2);
     assertMatch(err, /RAFT_ADDRESS[^]*ADMIN_TOKEN/);
   });

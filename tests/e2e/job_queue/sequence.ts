@@ -108,8 +108,8 @@ export class Sequence {
     const newcomer = this.#pick(empty);
     const victims = this.#pick([[newcomer], [this.#pick(members)], members]);
     const delayMs = Math.floor(JOIN_MS * this.#random.next() ** 2);
-    const names = victims.map(({ name }) => name).join("");
-    this.#note(`(kill ${names} after ${delayMs} ms)`);
+    const ids = victims.map(({ id }) => id).join("+");
+    this.#note(`(kill ${ids} after ${delayMs} ms)`);
     // The start of a process can take long, so count from its first file.
     const hasBegun = () => empty.every(({ data }) => existsSync(data));
     await this.#servers.until("see the new directories", hasBegun, 10);
@@ -118,7 +118,7 @@ export class Sequence {
   }
 
   async #crash(victims: readonly Server[]): Promise<void> {
-    await this.#servers.kill(victims);
+    await this.#servers.kill(victims.map(({ id }) => id));
     // After a long pause, the others have elected a leader and moved on.
     await sleep(this.#pick([0, 0, 1_200]));
     for (const server of victims) this.#servers.start(server);
@@ -130,7 +130,7 @@ export class Sequence {
     const any = this.#pick(this.#servers.members);
     return this.#random.chance(0.4)
       ? ["the leader", present(placed.find(({ leader }) => leader)).server]
-      : [any.name, any];
+      : [`server ${any.id}`, any];
   }
 
   #pick<T>(items: readonly T[]): T {

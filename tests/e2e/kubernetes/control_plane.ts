@@ -11,8 +11,8 @@ import * as z from "zod";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
-import { Daemon } from "./daemon.ts";
-import { clientWith, type Store } from "./store.ts";
+import { TestProcess } from "../support/process.ts";
+import { clientWith, loggingTo, type Store, untilHealthy } from "./store.ts";
 
 /** The API server keeps the history of one to two such intervals. */
 const COMPACTION_INTERVAL = "20s";
@@ -53,14 +53,15 @@ export interface ClientWatch {
 
 /** An API server and a controller manager. */
 export class ControlPlane {
-  readonly apiServer: Daemon;
-  readonly controllerManager: Daemon;
+  /** The file with the output of the API server. */
+  readonly apiServerLog: string;
+  readonly controllerManager: TestProcess;
   readonly #url: string;
   readonly #client = clientWith();
 
-  private constructor(url: string, apiServer: Daemon, manager: Daemon) {
+  private constructor(url: string, log: string, manager: TestProcess) {
     this.#url = url;
-    this.apiServer = apiServer;
+    this.apiServerLog = log;
     this.controllerManager = manager;
   }
 
@@ -69,7 +70,8 @@ export class ControlPlane {
     const { ca, cert, key } = store.files;
     const [port] = await freePorts(1);
     const url = `https://127.0.0.1:${port}`;
-    const apiServer = new Daemon([
+    const log = join(logs, "kube-apiserver.log");
+    const apiServer = new TestProcess([
       "kube-apiserver",
       `--etcd-servers=${store.urls}`,
       `--etcd-cafile=${ca}`,
@@ -88,9 +90,13 @@ export class ControlPlane {
       `--service-account-issuer=${url}`,
       `--service-account-key-file=${cert}`,
       `--service-account-signing-key-file=${key}`,
-    ], join(logs, "kube-apiserver.log"));
+    ], loggingTo(log));
     const client = clientWith();
-    await apiServer.ready(() => fetch(`${url}/readyz`, { client }));
+    await untilHealthy(
+      apiServer,
+      () => fetch(`${url}/readyz`, { client }),
+      log,
+    );
     const config = JSON.stringify({
       "clusters": [{
         name: "test",
@@ -103,15 +109,15 @@ export class ControlPlane {
       }],
       "current-context": "test",
     });
-    const manager = new Daemon([
+    const manager = new TestProcess([
       "kube-controller-manager",
       `--kubeconfig=${fileWith(config)}`,
       "--secure-port=0",
       // This one would add a ConfigMap that the checks do not expect.
       "--controllers=*,-root-ca-certificate-publisher-controller",
       `--flex-volume-plugin-dir=${temporaryDirectory()}`,
-    ], join(logs, "kube-controller-manager.log"));
-    return new ControlPlane(url, apiServer, manager);
+    ], loggingTo(join(logs, "kube-controller-manager.log")));
+    return new ControlPlane(url, log, manager);
   }
 
   /**

@@ -11,18 +11,17 @@
  *
  * @module
  */
-import { spawnSync } from "node:child_process";
 import { mkdirSync, rmSync } from "node:fs";
 import process from "node:process";
 import { parseArgs } from "node:util";
 import * as z from "zod";
 import { messageOf } from "../../../src/internal/mod.ts";
-import { buildProgram } from "../chaos/program.ts";
+import { requires } from "../../support/requires.ts";
+import { buildProgram } from "../kv/program.ts";
 import { ControlPlane } from "./control_plane.ts";
 import { Scenario } from "./scenario.ts";
 import { Store } from "./store.ts";
 
-const LOGS = "dist/kubernetes";
 /** A failed comparison of thousands of objects is longer than this. */
 const MAX_ERROR_LINES = 30;
 
@@ -40,29 +39,20 @@ const options = z.object({
   }).values,
 );
 
-const missing = [
-  ...["kube-apiserver", "kube-controller-manager", "kubeadm"],
-  ...options.store === "etcd" ? ["etcd"] : [],
-].filter((name) => spawnSync(name, ["--help"]).error);
-if (missing.length > 0) {
-  console.log(
-    `skipped: ${
-      missing.join(", ")
-    } not on PATH; Kubernetes is in the package ` +
-      "kubernetes-server of conda-forge, and etcd at https://etcd.io",
-  );
-} else {
-  // The programs end in the handlers of `exit`.
-  process.once("SIGTERM", () => process.exit(143));
-  process.once("SIGINT", () => process.exit(130));
-  rmSync(LOGS, { recursive: true, force: true });
-  mkdirSync(LOGS, { recursive: true });
-  const store = await Store.create(
-    options.store === "etcd" ? "etcd" : buildProgram(options.runtime),
-    LOGS,
-  );
-  process.exit(await run(store) ? 0 : 1);
-}
+const LOGS = `dist/kubernetes/${options.store}-${options.runtime}`;
+
+if (requires("linux", "kubernetes").skip) process.exit(1);
+if (options.store === "etcd" && requires("etcd").skip) process.exit(1);
+// The programs end in the handlers of `exit`.
+process.once("SIGTERM", () => process.exit(143));
+process.once("SIGINT", () => process.exit(130));
+rmSync(LOGS, { recursive: true, force: true });
+mkdirSync(LOGS, { recursive: true });
+const store = await Store.create(
+  options.store === "etcd" ? "etcd" : buildProgram(options.runtime),
+  LOGS,
+);
+process.exit(await run(store) ? 0 : 1);
 
 /** Returns true if all checks pass. */
 async function run(store: Store): Promise<boolean> {

@@ -332,7 +332,8 @@ export class Scenario {
     assert(this.#cacheFills.length > 0, "The metric is missing");
     assertEquals({
       fills: await this.#plane.cacheFills(),
-      log: this.#plane.apiServer.lines(WATCH_ENDED),
+      log: (await Deno.readTextFile(this.#plane.apiServerLog)).split("\n")
+        .filter((line) => WATCH_ENDED.test(line)),
     }, { fills: this.#cacheFills, log: [] });
   }
 }

@@ -6,16 +6,18 @@
  * @module
  */
 import { Buffer } from "node:buffer";
-import { rmSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import process from "node:process";
 import * as z from "zod";
 import { CA, HOSTS } from "../../support/certificates.ts";
-import { freePorts } from "../../support/ports.ts";
+import { processorMs } from "../../support/processes.ts";
 import { until } from "../../support/waiting.ts";
-import { ProcessCluster } from "../chaos/cluster.ts";
-import type { Program } from "../chaos/program.ts";
-import { Daemon } from "./daemon.ts";
+import { KvCluster } from "../kv/cluster.ts";
+import type {
+  Command,
+  ProcessOptions,
+  TestProcess,
+} from "../support/process.ts";
 
 /**
  * kubeadm sets 5 s, and the API server compacts every 5 minutes. A run is short,
@@ -50,44 +52,50 @@ export function clientWith(
   return Deno.createHttpClient({ caCerts: [CA], ...credentials });
 }
 
+/** Returns options that append the output of a process to a file. */
+export function loggingTo(file: string): ProcessOptions {
+  return { env: { LOG: file }, script: `exec "$@" >>"$LOG" 2>&1` };
+}
+
+/** Waits for a successful response. Rejects if the server ends before. */
+export async function untilHealthy(
+  server: TestProcess,
+  probe: () => Promise<Response>,
+  log: string,
+): Promise<void> {
+  await until(async () => {
+    if (!server.isRunning) throw new Error(`Cannot start: see ${log}`);
+    const response = await probe().catch(() => undefined);
+    await response?.arrayBuffer();
+    return response?.ok;
+  }, { what: `start (see ${log})`, limitMs: 180_000, everyMs: 100 });
+}
+
 /** Three members, of which one at a time can be killed. */
 export class Store {
   /** The files of `HOSTS.host`, which servers and clients use. */
   readonly files: Readonly<Record<"ca" | "cert" | "key", string>>;
-  readonly #cluster: ProcessCluster;
-  readonly #program: Program | "etcd";
-  readonly #ports: readonly number[];
+  readonly #cluster: KvCluster;
+  readonly #isEtcd: boolean;
   readonly #logs: string;
   readonly #client = clientWith(HOSTS.host);
-  readonly #members = new Map<number, Daemon>();
   readonly #peaks = new Map<number, number>();
   #killedMs = 0;
   #startMs = 0;
 
-  private constructor(
-    program: Program | "etcd",
-    ports: readonly number[],
-    logs: string,
-  ) {
-    // The cluster only provides directories, addresses and flags.
-    this.#cluster = new ProcessCluster(
-      { size: 3, program: [], transport: "tcp", hasTls: true },
-      ports,
-    );
-    const { directory } = this.#cluster;
-    process.once("exit", () => {
-      rmSync(directory, { recursive: true, maxRetries: 3 });
-    });
-    const file = (name: string) => join(directory, name);
+  private constructor(cluster: KvCluster, isEtcd: boolean, logs: string) {
+    const file = (name: string) => join(cluster.directory, name);
     this.files = { ca: file("ca"), cert: file("cert"), key: file("key") };
-    this.#program = program;
-    this.#ports = ports.slice(6);
+    this.#cluster = cluster;
+    this.#isEtcd = isEtcd;
     this.#logs = logs;
   }
 
   /** Does not start the members. They write their output to `logs`. */
-  static async create(program: Program | "etcd", logs: string): Promise<Store> {
-    return new Store(program, await freePorts(9), logs);
+  static async create(program: Command | "etcd", logs: string): Promise<Store> {
+    const programs = [[program].flat()];
+    const options = { programs, hasEtcd: true, hasTls: true };
+    return new Store(await KvCluster.create(options), program === "etcd", logs);
   }
 
   get ids(): readonly number[] {
@@ -102,8 +110,8 @@ export class Store {
   get usage(): Usage {
     let processorMs = this.#killedMs;
     let peakBytes = 0;
-    for (const [id, member] of this.#members) {
-      processorMs += member.processorMs;
+    for (const id of this.#cluster.live) {
+      processorMs += this.#processorMs(id);
       peakBytes += this.#peakOf(id);
     }
     return { processorMs, startMs: this.#startMs, peakBytes };
@@ -111,31 +119,26 @@ export class Store {
 
   /** Resolves when the member is healthy. */
   async start(id: number): Promise<void> {
-    const member = new Daemon(
-      this.#program === "etcd"
-        ? this.#etcdCommand(id)
-        : this.#balsaCommand(id, this.#program),
-      join(this.#logs, `member-${id}.log`),
+    const args = this.#isEtcd ? this.#etcdFlags(id) : this.#balsaFlags(id);
+    const log = join(this.#logs, `member-${id}.log`);
+    await untilHealthy(
+      this.#cluster.launch(id, args, loggingTo(log)),
+      () => fetch(`${this.#url(id)}/health`, { client: this.#client }),
+      log,
     );
-    this.#members.set(id, member);
-    await member.ready(() =>
-      fetch(`${this.#url(id)}/health`, { client: this.#client })
-    );
-    this.#startMs += member.processorMs;
+    this.#startMs += this.#processorMs(id);
   }
 
   async kill(id: number): Promise<void> {
-    const member = this.#members.get(id);
-    this.#killedMs += member?.processorMs ?? 0;
+    this.#killedMs += this.#processorMs(id);
     this.#peaks.set(id, this.#peakOf(id));
-    this.#members.delete(id);
-    await member?.kill();
+    await this.#cluster.kill([id]);
   }
 
   /** Waits until a running member is the leader, and returns its id. */
   async leader(): Promise<number> {
     return await until(async () => {
-      for (const id of this.#members.keys()) {
+      for (const id of this.#cluster.live) {
         const response = await this.#post(id, "maintenance/status", {});
         const { header, leader } = statusSchema.parse(await response.json());
         if (header.member_id === leader) return id;
@@ -180,7 +183,7 @@ export class Store {
       const value = /"value":"(.*?)"/.exec(await response.text())?.[1];
       return Buffer.from(value ?? "", "base64").toString();
     });
-    if (this.#program !== "etcd") {
+    if (!this.#isEtcd) {
       attempts.push(...this.ids.map(async (id) => {
         const base = this.#cluster.url(id).replace("http", "https");
         const url = `${base}/kv/${encodeURIComponent(key)}`;
@@ -190,13 +193,19 @@ export class Store {
     return await Promise.all(attempts.map((read) => read.catch(() => "")));
   }
 
+  #processorMs(id: number): number {
+    return processorMs([this.#cluster.process(id).pid]) ?? NaN;
+  }
+
   #peakOf(id: number): number {
-    const now = this.#members.get(id)?.peakBytes ?? 0;
+    const { pid } = this.#cluster.process(id);
+    const status = readFileSync(`/proc/${pid}/status`, "utf8");
+    const now = Number(/^VmHWM:\s*(\d+) kB/m.exec(status)?.[1]) * 1024;
     return Math.max(this.#peaks.get(id) ?? 0, now);
   }
 
   #url(id: number): string {
-    return `https://127.0.0.1:${this.#ports[id - 1]}`;
+    return `https://${this.#cluster.address(id, "etcd")}`;
   }
 
   #post(
@@ -209,13 +218,10 @@ export class Store {
     return fetch(`${this.#url(id)}/v3/${method}`, init);
   }
 
-  #balsaCommand(id: number, { executable, args }: Program): string[] {
+  #balsaFlags(id: number): string[] {
     const { ca, cert, key } = this.files;
     return [
-      executable,
-      ...args,
       ...this.#cluster.serveArguments(id),
-      `--etcd=${new URL(this.#url(id)).host}`,
       `--http-tls-cert=${cert}`,
       `--http-tls-key=${key}`,
       `--client-ca=${ca}`,
@@ -225,11 +231,10 @@ export class Store {
     ];
   }
 
-  #etcdCommand(id: number): string[] {
+  #etcdFlags(id: number): string[] {
     const { ca, cert, key } = this.files;
     const peer = (id: number) => `https://${this.#cluster.raftAddress(id)}`;
     return [
-      "etcd",
       `--name=${id}`,
       `--data-dir=${this.#cluster.memberDirectory(id)}`,
       `--listen-client-urls=${this.#url(id)}`,

@@ -4,16 +4,17 @@ import { writeFileSync } from "node:fs";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, it } from "node:test";
-import { type Ended, occupy, ServerProcess } from "./server_process.ts";
 import { locationOf } from "../../examples/kv/support/trio.ts";
-import { freePorts } from "../../support/ports.ts";
+import { freePorts, occupy } from "../../support/ports.ts";
 import { sleep } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import type { Ended, TestProcess } from "../support/process.ts";
+import { startKv } from "./program.ts";
 
 const IDS = [1, 2, 3];
 
 let directory = "";
-let running: ServerProcess[] = [];
+let running: TestProcess[] = [];
 let forwarders: Forwarder[] = [];
 
 beforeEach(() => {
@@ -26,14 +27,14 @@ afterEach(async () => {
   forwarders = [];
 });
 
-function start(...args: string[]): ServerProcess {
-  const server = new ServerProcess(args);
+function start(...args: string[]): TestProcess {
+  const server = startKv(args);
   running.push(server);
   return server;
 }
 
 /** Starts a member with its own data directory and waits until it is ready. */
-async function serve(id: number, ...args: string[]): Promise<ServerProcess> {
+async function serve(id: number, ...args: string[]): Promise<TestProcess> {
   const data = join(directory, `member-${id}`);
   const server = start("serve", "--id", `${id}`, "--data", data, ...args);
   await server.line(/^ready/);
@@ -269,10 +270,11 @@ describe("a stopped cluster", () => {
     assertEquals(await client(now[5] ?? 0, "get", "kept"), "still");
     const seventh = await client(now[5] ?? 0, "get", "kept", "--group", "7");
     assertEquals(seventh, "still");
-    await servers[1]?.errorLine(
+    await servers[1]?.line(
       new RegExp(
         `host 127.0.0.1:${now[1]} ignores the option .address.`,
       ),
+      "err",
     );
   });
 

@@ -13,10 +13,11 @@ import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
-import { ServerProcess } from "./server_process.ts";
+import type { TestProcess } from "../support/process.ts";
+import { startKv } from "./program.ts";
 
 const directory = temporaryDirectory();
-const members: ServerProcess[] = [];
+const members: TestProcess[] = [];
 let http: number[] = [];
 let etcd: number[] = [];
 
@@ -28,7 +29,7 @@ function file(flag: string, text: string): string {
 }
 
 async function kv(...args: string[]) {
-  const { code, err, out } = await new ServerProcess([
+  const { code, err, out } = await startKv([
     ...args,
     `--endpoint=https://127.0.0.1:${http[0]}`,
     file("ca", CA),
@@ -56,7 +57,7 @@ describe("a cluster with a client CA", () => {
       admin,
     ];
     members.push(...[0, 1].map((at) =>
-      new ServerProcess([
+      startKv([
         ...["serve", `--id=${at + 1}`, `--data=${join(directory, `${at}`)}`],
         ...[`--http=127.0.0.1:${http[at]}`, `--etcd=127.0.0.1:${etcd[at]}`],
         ...flags,
@@ -68,8 +69,8 @@ describe("a cluster with a client CA", () => {
   after(() => Promise.all(members.map((member) => member.signal("SIGKILL"))));
 
   it("warns about the ignored token and the shared authority", async () => {
-    await members[0]?.errorLine(/ignores --token-file/);
-    await members[0]?.errorLine(/every client can act as a member/);
+    await members[0]?.line(/ignores --token-file/, "err");
+    await members[0]?.line(/every client can act as a member/, "err");
   });
 
   it("takes a certificate for the token of a client, but not of an administrator", async () => {
@@ -88,8 +89,9 @@ describe("a cluster with a client CA", () => {
   it("logs why it refuses a client of etcd, which gets no response", async () => {
     const url = `https://127.0.0.1:${etcd[0]}/version`;
     await assertRejects(() => fetchWithCa(url, { ca: CA }));
-    await members[0]?.errorLine(
+    await members[0]?.line(
       /client of etcd at 127.0.0.1: .* no certificate/,
+      "err",
     );
   });
 

@@ -1,18 +1,16 @@
 import { assert, assertEquals } from "@std/assert";
 import { after, before, describe, it } from "node:test";
 import { KvClient } from "../../../examples/kv/client/mod.ts";
-import { ProcessCluster } from "../chaos/cluster.ts";
-import { ownProgram } from "../chaos/program.ts";
+import { KvCluster } from "./cluster.ts";
 
 const WRITERS = 64;
 
-let cluster: ProcessCluster;
+let cluster: KvCluster;
 before(async () => {
-  const program = ownProgram();
-  cluster = await ProcessCluster.create({ program, transport: "tcp", size: 3 });
+  cluster = await KvCluster.create();
   await cluster.startAll();
 });
-after(() => cluster.remove());
+after(() => cluster.close());
 
 /** Returns a client whose requests begin with the member `first`. */
 function connect(first: number): KvClient {
@@ -77,7 +75,7 @@ describe("KvClient", () => {
   it("loses and duplicates no write when the leader is killed, and its watch continues", async () => {
     const leader = await cluster.leader();
     await writeDuring("killed", leader, async () => {
-      await cluster.signal([leader], "SIGKILL");
+      await cluster.kill([leader]);
     });
     await cluster.start(leader);
     await cluster.caughtUp();
@@ -87,11 +85,11 @@ describe("KvClient", () => {
     const leader = await cluster.leader();
     try {
       await writeDuring("paused", leader, () => {
-        cluster.pause(leader);
+        cluster.process(leader).send("SIGSTOP");
         return Promise.resolve();
       });
     } finally {
-      cluster.resume(leader);
+      cluster.process(leader).send("SIGCONT");
     }
   });
 });

@@ -13,9 +13,9 @@ import {
   type HttpServer,
   listen,
 } from "../../../examples/kv/http/listen.ts";
-import { ServerProcess } from "./server_process.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { startKv } from "./program.ts";
 
 const GET = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
 const HALF_HEAD = "GET / HTTP/1.1\r\nHos";
@@ -387,10 +387,9 @@ function nextTurn(): Promise<void> {
 }
 
 it("a member refuses to start if its limit of open files is too low", async () => {
-  const server = new ServerProcess(
+  const server = startKv(
     ["serve", "--id", "1", "--members", "1=127.0.0.1:9"],
-    {},
-    `ulimit -n 95; exec "$@"`,
+    { script: `ulimit -n 95; exec "$@"` },
   );
   const { code, err } = await server.end();
   assertEquals(code, 1);
@@ -406,7 +405,7 @@ describe("a member that may open only 128 files", () => {
     it(`accepts writes while there are 300 ${what}`, async () => {
       const directory = temporaryDirectory();
       const [http = 0, raft = 0] = await freePorts(2);
-      const server = new ServerProcess(
+      const server = startKv(
         [
           "serve",
           ...["--id", "1", "--members", `1=127.0.0.1:${raft}`],
@@ -416,8 +415,7 @@ describe("a member that may open only 128 files", () => {
           ...["--segment-bytes", "4096", "--snapshot-entries", "10"],
           ...["--snapshot-trailing", "0", "--drain", "0"],
         ],
-        {},
-        `ulimit -n 128; exec "$@"`,
+        { script: `ulimit -n 128; exec "$@"` },
       );
       const clients: Client[] = [];
       try {

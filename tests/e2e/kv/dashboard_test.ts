@@ -6,14 +6,22 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import type { Page } from "playwright-core";
-import { ProcessCluster } from "../chaos/cluster.ts";
-import { ownProgram } from "../chaos/program.ts";
-import { ServerProcess } from "./server_process.ts";
-import { act, card, confirm, finish, useBrowser, verdict } from "../browser.ts";
+import {
+  act,
+  card,
+  confirm,
+  finish,
+  NEEDS_BROWSER,
+  useBrowser,
+  verdict,
+} from "../browser.ts";
 import { bundleWorker } from "../bundle_worker.ts";
 import { Cluster, TOKEN } from "../../admin/cluster.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import type { TestProcess } from "../support/process.ts";
+import { KvCluster } from "./cluster.ts";
+import { startKv } from "./program.ts";
 
 const { browser, open } = useBrowser();
 
@@ -31,20 +39,15 @@ async function firstState(url: string) {
 }
 
 describe("the dashboard of a cluster", () => {
-  let cluster: ProcessCluster;
+  let cluster: KvCluster;
   let page: Page;
 
   before(async () => {
-    const options = {
-      program: ownProgram(),
-      size: 3,
-      transport: "tcp",
-    } as const;
-    cluster = await ProcessCluster.create(options);
+    cluster = await KvCluster.create();
     await cluster.startAll();
-    page = await open(cluster.url(1));
+    if (!NEEDS_BROWSER.skip) page = await open(cluster.url(1));
   });
-  after(() => cluster.remove());
+  after(() => cluster.close());
 
   /** Opens a page that receives only this part of the stream. */
   async function openOnce(body: string): Promise<Page> {
@@ -59,45 +62,58 @@ describe("the dashboard of a cluster", () => {
     return page;
   }
 
-  it("says that writes work, and shows all members", async () => {
-    await verdict(page, "Writes work. All 3 members are running.");
-    for (const id of [1, 2, 3]) {
-      await card(page, id).getByText("Running").waitFor();
-      // Only the member itself reports its term.
-      await card(page, id).getByText("Term", { exact: true }).waitFor();
-    }
-    await page.getByText("is the leader of term").waitFor();
-  });
+  it(
+    "says that writes work, and shows all members",
+    NEEDS_BROWSER,
+    async () => {
+      await verdict(page, "Writes work. All 3 members are running.");
+      for (const id of [1, 2, 3]) {
+        await card(page, id).getByText("Running").waitFor();
+        // Only the member itself reports its term.
+        await card(page, id).getByText("Term", { exact: true }).waitFor();
+      }
+      await page.getByText("is the leader of term").waitFor();
+    },
+  );
 
   for (const colorScheme of ["light", "dark"] as const) {
     for (const width of [360, 1_280]) {
-      it(`follows the accessibility rules with a width of ${width} and ${colorScheme} colours`, async () => {
-        await page.emulateMedia({ colorScheme });
-        await page.setViewportSize({ width, height: 800 });
-        await page.evaluate(axe.source);
-        const found = await page.evaluate<string[]>(`axe.run().then((result) =>
+      it(
+        `follows the accessibility rules with a width of ${width} and ${colorScheme} colours`,
+        NEEDS_BROWSER,
+        async () => {
+          await page.emulateMedia({ colorScheme });
+          await page.setViewportSize({ width, height: 800 });
+          await page.evaluate(axe.source);
+          const found = await page.evaluate<string[]>(
+            `axe.run().then((result) =>
           result.violations.flatMap(({ id, nodes }) =>
-            nodes.map(({ html }) => id + ": " + html)))`);
-        assertEquals(found, []);
-        const inner = await page.evaluate("document.body.scrollWidth");
-        assertEquals(Number(inner) <= width, true, `content of ${inner} px`);
-      });
+            nodes.map(({ html }) => id + ": " + html)))`,
+          );
+          assertEquals(found, []);
+          const inner = await page.evaluate("document.body.scrollWidth");
+          assertEquals(Number(inner) <= width, true, `content of ${inner} px`);
+        },
+      );
     }
   }
 
-  it("has the origin that KvClient needs in a browser", async () => {
-    const client = new URL(
-      "../../../examples/kv/client/mod.ts",
-      import.meta.url,
-    );
-    const context = await browser().newContext({ bypassCSP: true });
-    const other = await context.newPage();
-    await other.route("**/client.mjs", async (route) => {
-      const body = await bundleWorker(client);
-      await route.fulfill({ contentType: "text/javascript", body });
-    });
-    await other.goto(cluster.url(1));
-    const found = await other.evaluate(`(async () => {
+  it(
+    "has the origin that KvClient needs in a browser",
+    NEEDS_BROWSER,
+    async () => {
+      const client = new URL(
+        "../../../examples/kv/client/mod.ts",
+        import.meta.url,
+      );
+      const context = await browser().newContext({ bypassCSP: true });
+      const other = await context.newPage();
+      await other.route("**/client.mjs", async (route) => {
+        const body = await bundleWorker(client);
+        await route.fulfill({ contentType: "text/javascript", body });
+      });
+      await other.goto(cluster.url(1));
+      const found = await other.evaluate(`(async () => {
       const { KvClient } = await import("/client.mjs");
       const kv = new KvClient({ endpoints: [location.origin] });
       const from = await kv.put("browser", "hello");
@@ -107,11 +123,12 @@ describe("the dashboard of a cluster", () => {
         return [changes.length, new TextDecoder().decode(value)];
       }
     })()`);
-    assertEquals(found, [1, "world"]);
-    await context.close();
-  });
+      assertEquals(found, [1, "world"]);
+      await context.close();
+    },
+  );
 
-  it("hands over the leadership by keyboard", async () => {
+  it("hands over the leadership by keyboard", NEEDS_BROWSER, async () => {
     const target = await cluster.leader() === 2 ? 3 : 2;
     const summary = card(page, target).locator("summary");
     await summary.focus();
@@ -126,19 +143,25 @@ describe("the dashboard of a cluster", () => {
     await summary.click();
   });
 
-  it("takes snapshots of all members, and changes the roles of one", async () => {
-    for (const id of [1, 2]) {
-      await act(page, id, "Take snapshot");
-      await card(page, id).getByText(/^\d+ B$/).waitFor();
-    }
-    const follower = await cluster.leader() === 2 ? 3 : 2;
-    await act(page, follower, "Demote to learner");
-    await card(page, follower).getByText("Learner", { exact: true }).waitFor();
-    await act(page, follower, "Promote to voter");
-    await card(page, follower).getByText("Follower", { exact: true }).waitFor();
-  });
+  it(
+    "takes snapshots of all members, and changes the roles of one",
+    NEEDS_BROWSER,
+    async () => {
+      for (const id of [1, 2]) {
+        await act(page, id, "Take snapshot");
+        await card(page, id).getByText(/^\d+ B$/).waitFor();
+      }
+      const follower = await cluster.leader() === 2 ? 3 : 2;
+      await act(page, follower, "Demote to learner");
+      await card(page, follower).getByText("Learner", { exact: true })
+        .waitFor();
+      await act(page, follower, "Promote to voter");
+      await card(page, follower).getByText("Follower", { exact: true })
+        .waitFor();
+    },
+  );
 
-  it("adds a member and removes it", async () => {
+  it("adds a member and removes it", NEEDS_BROWSER, async () => {
     await page.getByRole("button", { name: "Add a member" }).click();
     await page.getByLabel("Id").fill("9");
     await page.getByLabel("Address").fill("new.example:9001");
@@ -150,35 +173,40 @@ describe("the dashboard of a cluster", () => {
     await verdict(page, "Writes work. All 3 members are running.");
   });
 
-  it("shows the progress of snapshots, and everything else as text", async () => {
-    const { head, state } = await firstState(cluster.url(1));
-    const script = "<img src=x onerror=alert()>\u2028";
-    Object.assign(state.members[1], {
-      address: script,
-      transfers: [
-        { kind: "receiving", id: 1, bytes: 3 * 2 ** 20, total: 4 * 2 ** 20 },
-        { kind: "taking", id: null, bytes: 512, total: null },
-      ],
-    });
-    state.verdict.advice = [script];
-    const changed = await browser().newPage();
-    await changed.route(
-      "**/dashboard/stream",
-      (route) => route.fulfill({ body: `${head}${JSON.stringify(state)}\n\n` }),
-    );
-    await changed.goto(cluster.url(1));
-    const bar = changed.getByRole("progressbar", {
-      name: "Receiving a snapshot from member 1: 3 MiB of 4 MiB",
-    });
-    assertEquals(await bar.getAttribute("value"), "0.75");
-    await changed.getByText("Storing a snapshot: 512 B").waitFor();
-    assertEquals(await changed.getByRole("progressbar").count(), 1);
-    assertEquals(await changed.getByText("<img src=x").count(), 2);
-    assertEquals(await changed.locator("img").count(), 0);
-    await changed.close();
-  });
+  it(
+    "shows the progress of snapshots, and everything else as text",
+    NEEDS_BROWSER,
+    async () => {
+      const { head, state } = await firstState(cluster.url(1));
+      const script = "<img src=x onerror=alert()>\u2028";
+      Object.assign(state.members[1], {
+        address: script,
+        transfers: [
+          { kind: "receiving", id: 1, bytes: 3 * 2 ** 20, total: 4 * 2 ** 20 },
+          { kind: "taking", id: null, bytes: 512, total: null },
+        ],
+      });
+      state.verdict.advice = [script];
+      const changed = await browser().newPage();
+      await changed.route(
+        "**/dashboard/stream",
+        (route) =>
+          route.fulfill({ body: `${head}${JSON.stringify(state)}\n\n` }),
+      );
+      await changed.goto(cluster.url(1));
+      const bar = changed.getByRole("progressbar", {
+        name: "Receiving a snapshot from member 1: 3 MiB of 4 MiB",
+      });
+      assertEquals(await bar.getAttribute("value"), "0.75");
+      await changed.getByText("Storing a snapshot: 512 B").waitFor();
+      assertEquals(await changed.getByRole("progressbar").count(), 1);
+      assertEquals(await changed.getByText("<img src=x").count(), 2);
+      assertEquals(await changed.locator("img").count(), 0);
+      await changed.close();
+    },
+  );
 
-  it("says why its own member has stopped", async () => {
+  it("says why its own member has stopped", NEEDS_BROWSER, async () => {
     const { head, state } = await firstState(cluster.url(1));
     state.members[0].stopped = "the disk is full";
     const left = await openOnce(`${head}${JSON.stringify(state)}\n\n`);
@@ -187,111 +215,135 @@ describe("the dashboard of a cluster", () => {
     await left.close();
   });
 
-  it("says that it cannot reach a member that has not joined yet", async () => {
-    const { head, state } = await firstState(cluster.url(1));
-    state.members = [];
-    const left = await openOnce(`${head}${JSON.stringify(state)}\n\n`);
-    await verdict(left, /^This page cannot reach member 1: /);
-    await left.getByText("If member 1 does not run, restart").waitFor();
-    await left.close();
-  });
+  it(
+    "says that it cannot reach a member that has not joined yet",
+    NEEDS_BROWSER,
+    async () => {
+      const { head, state } = await firstState(cluster.url(1));
+      state.members = [];
+      const left = await openOnce(`${head}${JSON.stringify(state)}\n\n`);
+      await verdict(left, /^This page cannot reach member 1: /);
+      await left.getByText("If member 1 does not run, restart").waitFor();
+      await left.close();
+    },
+  );
 
-  it("says which member was killed, and notices its return", async () => {
-    await cluster.signal([3], "SIGKILL");
-    await verdict(page, "Writes work, but member 3 is down.");
-    await card(page, 3).getByText("Down").waitFor();
-    await cluster.start(3);
-    await verdict(page, "Writes work. All 3 members are running.");
-  });
+  it(
+    "says which member was killed, and notices its return",
+    NEEDS_BROWSER,
+    async () => {
+      await cluster.kill([3]);
+      await verdict(page, "Writes work, but member 3 is down.");
+      await card(page, 3).getByText("Down").waitFor();
+      await cluster.start(3);
+      await verdict(page, "Writes work. All 3 members are running.");
+    },
+  );
 
-  it("links to the other members when its own member is killed", async () => {
-    await cluster.signal([1], "SIGKILL");
-    await verdict(page, /^This page cannot reach member 1: /);
-    await page.getByText("Writes probably still work.").waitFor();
-    await page.getByRole("link", { name: "Open member 2" }).click();
-    await page.waitForURL(`${cluster.url(2)}/`);
-    await verdict(page, "Writes work, but member 1 is down.");
-  });
+  it(
+    "links to the other members when its own member is killed",
+    NEEDS_BROWSER,
+    async () => {
+      await cluster.kill([1]);
+      await verdict(page, /^This page cannot reach member 1: /);
+      await page.getByText("Writes probably still work.").waitFor();
+      await page.getByRole("link", { name: "Open member 2" }).click();
+      await page.waitForURL(`${cluster.url(2)}/`);
+      await verdict(page, "Writes work, but member 1 is down.");
+    },
+  );
 
-  it("links to the members that its own member cannot reach", async () => {
-    await cluster.signal([3], "SIGKILL");
-    await verdict(
-      page,
-      "Writes do not work here: member 2 cannot reach members 1 and 3.",
-    );
-    await page.getByRole("link", { name: "Open member 3" }).waitFor();
-    await page.getByText("Then restart them").waitFor();
-    await page.getByText("Details").click();
-    await page.getByText("no quorum").waitFor();
-  });
+  it(
+    "links to the members that its own member cannot reach",
+    NEEDS_BROWSER,
+    async () => {
+      await cluster.kill([3]);
+      await verdict(
+        page,
+        "Writes do not work here: member 2 cannot reach members 1 and 3.",
+      );
+      await page.getByRole("link", { name: "Open member 3" }).waitFor();
+      await page.getByText("Then restart them").waitFor();
+      await page.getByText("Details").click();
+      await page.getByText("no quorum").waitFor();
+    },
+  );
 });
 
 describe("the dashboard below a path of a service", () => {
-  it("works with and without a slash at the end of its address", async () => {
-    const cluster = await new Cluster().start(3);
-    const { fetch } = new Hono().route("/ops/raft", cluster.at(1).app);
-    const options = { hostname: "127.0.0.1", port: 0, onListen() {} };
-    const server = Deno.serve(options, (request) => fetch(request));
-    for (const [id, end] of [[2, ""], [3, "/"]] as const) {
-      const page = await open(
-        `http://127.0.0.1:${server.addr.port}/ops/raft${end}`,
-      );
-      await page.getByRole("dialog").getByLabel("Token").fill(TOKEN);
-      await confirm(page);
-      await verdict(page, "Writes work. All 3 members are running.");
-      await act(page, id, "Take snapshot");
-      await card(page, id).getByText(/^\d+ B$/).waitFor();
-      await page.close();
-    }
-    await cluster.stop();
-    await server.shutdown();
-  });
+  it(
+    "works with and without a slash at the end of its address",
+    NEEDS_BROWSER,
+    async () => {
+      const cluster = await new Cluster().start(3);
+      const { fetch } = new Hono().route("/ops/raft", cluster.at(1).app);
+      const options = { hostname: "127.0.0.1", port: 0, onListen() {} };
+      const server = Deno.serve(options, (request) => fetch(request));
+      for (const [id, end] of [[2, ""], [3, "/"]] as const) {
+        const page = await open(
+          `http://127.0.0.1:${server.addr.port}/ops/raft${end}`,
+        );
+        await page.getByRole("dialog").getByLabel("Token").fill(TOKEN);
+        await confirm(page);
+        await verdict(page, "Writes work. All 3 members are running.");
+        await act(page, id, "Take snapshot");
+        await card(page, id).getByText(/^\d+ B$/).waitFor();
+        await page.close();
+      }
+      await cluster.stop();
+      await server.shutdown();
+    },
+  );
 });
 
 describe("the dashboard of a server with tokens", () => {
   const directory = temporaryDirectory();
-  let server: ServerProcess | undefined;
+  let server: TestProcess | undefined;
   after(async () => {
     await server?.signal("SIGKILL");
   });
 
-  it("asks for a client's token, and for the administrator's token", async () => {
-    const [http = 0, raft = 0] = await freePorts(2);
-    const files = ["token-file", "admin-token-file"].flatMap((name) => {
-      writeFileSync(join(directory, name), `secret-of-${name}`);
-      return [`--${name}`, join(directory, name)];
-    });
-    server = new ServerProcess([
-      ...["serve", "--id", "1", "--members", `1=127.0.0.1:${raft}`],
-      ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],
-      ...files,
-    ]);
-    const [, url = ""] = await server.errorLine(/dashboard is at (\S+)$/);
-    await server.line(/^ready/);
-    assertMatch(url, new RegExp(`^http://127.0.0.1:${http}/$`));
-    const page = await open(url);
-    const dialog = page.getByRole("dialog");
-    const enter = async (token: string) => {
-      await dialog.getByLabel("Token").fill(token);
+  it(
+    "asks for a client's token, and for the administrator's token",
+    NEEDS_BROWSER,
+    async () => {
+      const [http = 0, raft = 0] = await freePorts(2);
+      const files = ["token-file", "admin-token-file"].flatMap((name) => {
+        writeFileSync(join(directory, name), `secret-of-${name}`);
+        return [`--${name}`, join(directory, name)];
+      });
+      server = startKv([
+        ...["serve", "--id", "1", "--members", `1=127.0.0.1:${raft}`],
+        ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],
+        ...files,
+      ]);
+      const [, url = ""] = await server.line(/dashboard is at (\S+)$/, "err");
+      await server.line(/^ready/);
+      assertMatch(url, new RegExp(`^http://127.0.0.1:${http}/$`));
+      const page = await open(url);
+      const dialog = page.getByRole("dialog");
+      const enter = async (token: string) => {
+        await dialog.getByLabel("Token").fill(token);
+        await dialog.getByRole("button", { name: "Continue" }).click();
+      };
+      await dialog.waitFor();
+      await page.keyboard.press("Escape");
+      await page.getByRole("button", { name: "Enter the token" }).click();
+      await enter("wrong-token");
+      await dialog.getByText("The server refuses this token.").waitFor();
+      await enter("secret-of-token-file");
+      await verdict(page, "Writes work. The only member is running.");
+      await page.getByText("Change member 1").click();
+      await page.getByRole("button", { name: "Take snapshot" }).click();
       await dialog.getByRole("button", { name: "Continue" }).click();
-    };
-    await dialog.waitFor();
-    await page.keyboard.press("Escape");
-    await page.getByRole("button", { name: "Enter the token" }).click();
-    await enter("wrong-token");
-    await dialog.getByText("The server refuses this token.").waitFor();
-    await enter("secret-of-token-file");
-    await verdict(page, "Writes work. The only member is running.");
-    await page.getByText("Change member 1").click();
-    await page.getByRole("button", { name: "Take snapshot" }).click();
-    await dialog.getByRole("button", { name: "Continue" }).click();
-    await dialog.getByText("expected the administrator's token").waitFor();
-    await enter("secret-of-admin-token-file");
-    await dialog.waitFor({ state: "hidden" });
-    await card(page, 1).getByText(/^\d+ B$/).waitFor();
-    await page.getByText(/^Live: /).waitFor();
-    writeFileSync(join(directory, "token-file"), "a-newer-token");
-    writeFileSync(join(directory, "admin-token-file"), "a-newer-admin-token");
-    await page.getByText(/^Not live since /).waitFor();
-  });
+      await dialog.getByText("expected the administrator's token").waitFor();
+      await enter("secret-of-admin-token-file");
+      await dialog.waitFor({ state: "hidden" });
+      await card(page, 1).getByText(/^\d+ B$/).waitFor();
+      await page.getByText(/^Live: /).waitFor();
+      writeFileSync(join(directory, "token-file"), "a-newer-token");
+      writeFileSync(join(directory, "admin-token-file"), "a-newer-admin-token");
+      await page.getByText(/^Not live since /).waitFor();
+    },
+  );
 });

@@ -1,23 +1,18 @@
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
 import { it } from "node:test";
-import { ProcessCluster } from "../chaos/cluster.ts";
-import { ownProgram } from "../chaos/program.ts";
-import { freePorts } from "../../support/ports.ts";
+import { KvCluster } from "./cluster.ts";
 
 it("a stopping leader transfers its leadership before it exits (§3.10)", async () => {
   // A transfer fails if it takes longer than an election timeout.
   const flags = ["--election-timeout", "3s"];
-  const cluster = new ProcessCluster(
-    { program: ownProgram(), size: 3, transport: "tcp", flags },
-    await freePorts(6),
-  );
+  const cluster = await KvCluster.create({ flags });
   try {
     await cluster.startAll();
     await cluster.caughtUp();
     for (const signal of ["SIGTERM", "SIGINT"] as const) {
       const before = await cluster.leader();
-      const [ending] = await cluster.signal([before], signal);
-      assertEquals(ending?.code, 0, cluster.log.join("\n"));
+      const ending = await cluster.end(before, signal);
+      assertEquals(ending.code, 0, cluster.log.join("\n"));
       const line =
         `${before}: member ${before} transferred the leadership to member `;
       const told = cluster.log.filter((each) => each.startsWith(line));
@@ -34,6 +29,6 @@ it("a stopping leader transfers its leadership before it exits (§3.10)", async 
       cluster.log.length = 0;
     }
   } finally {
-    await cluster.remove();
+    await cluster.close();
   }
 });

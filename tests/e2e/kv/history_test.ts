@@ -6,10 +6,11 @@ import { KvClient } from "../../../examples/kv/client/mod.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
-import { ServerProcess } from "./server_process.ts";
+import type { TestProcess } from "../support/process.ts";
+import { startKv } from "./program.ts";
 
 describe("--history manual", () => {
-  let members: ServerProcess[] = [];
+  let members: TestProcess[] = [];
   afterEach(() => Promise.all(members.map((it) => it.signal("SIGKILL"))));
 
   /** Starts a member for each value of `--history`. Returns the URL of the first. */
@@ -18,7 +19,7 @@ describe("--history manual", () => {
     const ports = await freePorts(histories.length);
     const list = ports.map((port, at) => `${at + 1}=127.0.0.1:${port}`);
     members = histories.map((history, at) =>
-      new ServerProcess([
+      startKv([
         ...["serve", `--id=${at + 1}`, `--members=${list}`, "--timeout=1m"],
         ...["--http=127.0.0.1:0", "--etcd=127.0.0.1:0"],
         ...[`--history=${history}`, "--max-store-bytes=1MiB"],
@@ -53,8 +54,8 @@ describe("--history manual", () => {
       });
     };
     await lead(1);
-    await members[1]?.errorLine(/this member will compact the store/);
+    await members[1]?.line(/this member will compact the store/, "err");
     await lead(2);
-    await members[0]?.errorLine(/the leader lacks --history manual/);
+    await members[0]?.line(/the leader lacks --history manual/, "err");
   });
 });

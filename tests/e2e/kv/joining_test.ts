@@ -3,16 +3,17 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, it } from "node:test";
-import { ServerProcess } from "./server_process.ts";
 import { freePorts } from "../../support/ports.ts";
 import { sleep } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import type { TestProcess } from "../support/process.ts";
+import { startKv } from "./program.ts";
 
 const TOKEN = "token-of-operators";
 const HEADERS = { authorization: `Bearer ${TOKEN}` };
 
 let directory = "";
-let running: ServerProcess[] = [];
+let running: TestProcess[] = [];
 /** HTTP addresses of the machines. */
 let http: string[] = [];
 /** Raft addresses of the machines. */
@@ -32,8 +33,8 @@ afterEach(async () => {
 });
 
 /** Starts a machine. Its number selects its ports and its data directory. */
-function start(machine: number, ...args: string[]): ServerProcess {
-  const server = new ServerProcess([
+function start(machine: number, ...args: string[]): TestProcess {
+  const server = startKv([
     "serve",
     ...["--http", `${http[machine]}`],
     ...["--data", join(directory, `machine-${machine}`)],
@@ -52,7 +53,7 @@ function serve(
   machine: number,
   listed: readonly number[],
   ...args: string[]
-): ServerProcess {
+): TestProcess {
   const members = ["--members", listed.map((at) => raft[at]).join()];
   if (!listed.includes(machine)) members.push("--join");
   const own = ["--raft", `${raft[machine]}`, ...withToken()];
@@ -61,7 +62,7 @@ function serve(
 
 /** Kills a server, and deletes the data of its machine. */
 async function wipe(
-  server: ServerProcess | undefined,
+  server: TestProcess | undefined,
   machine: number,
 ): Promise<void> {
   await server?.signal("SIGKILL");
@@ -177,7 +178,7 @@ describe("serve without --id", () => {
     const right = ["--deployment", "kv-2"];
     await serve(0, [0], ...right).line(/^ready/);
     const wrong = serve(1, [0]);
-    await wrong.errorLine(/"kv-2"/);
+    await wrong.line(/"kv-2"/, "err");
     await wrong.signal("SIGTERM");
     await serve(1, [0], ...right).line(/^ready id=2 /);
   });
@@ -194,7 +195,7 @@ describe("serve without --id", () => {
     assert(!err.includes("recording"), err);
     await wipe(second, 1);
     const empty = serve(1, [0]);
-    await empty.errorLine(/was removed from the group/);
+    await empty.line(/was removed from the group/, "err");
     await changeMembers({ admit: raft[1] });
     await empty.line(/^ready id=3 /);
     await untilMembers(0, "1 voter,3 voter");
@@ -203,7 +204,7 @@ describe("serve without --id", () => {
   it("answers health checks and stops on a signal while --join keeps it from bootstrapping", async () => {
     const server = serve(0, [0], "--join");
     const reason = "has a group that this host could join";
-    await server.errorLine(new RegExp(reason));
+    await server.line(new RegExp(reason), "err");
     for (const path of ["/livez", "/healthz"]) {
       assertEquals((await fetch(`http://${http[0]}${path}`)).status, 200);
     }
@@ -228,8 +229,9 @@ describe("serve --autopilot", () => {
     const body = JSON.stringify({ add });
     const init = { method: "POST", headers: HEADERS, body };
     assertEquals((await fetch(`http://${http[0]}/members`, init)).status, 200);
-    await first.errorLine(
+    await first.line(
       /^\{"time".*"member 1: autopilot changed: promote member 2: the group has 1 of 3/,
+      "err",
     );
     await untilMembers(0, "1 voter,2 voter");
   });

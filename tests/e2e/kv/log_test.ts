@@ -2,15 +2,16 @@ import { assert, assertEquals, assertMatch } from "@std/assert";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { Log } from "../../../examples/kv/util/log.ts";
-import { type Ended, ServerProcess } from "./server_process.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import type { Ended } from "../support/process.ts";
+import { startKv } from "./program.ts";
 
 /** Runs a cluster of one member until it is ready, and stops it. */
 async function runServer(flags: readonly string[]): Promise<Ended> {
   const directory = temporaryDirectory();
   const [http = 0, raft = 0] = await freePorts(2);
-  const server = new ServerProcess([
+  const server = startKv([
     "serve",
     ...["--id", "1", "--members", `1=127.0.0.1:${raft}`],
     ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],

@@ -3,10 +3,10 @@ import { closeSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { causeLine, openFullPipe, readUntil } from "../../support/pipes.ts";
-import { ServerProcess } from "./server_process.ts";
 import { freePorts } from "../../support/ports.ts";
 import { until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { startKv } from "./program.ts";
 
 describe("a member whose standard error is a full pipe", () => {
   it("keeps serving, writes the log lines later and counts dropped ones", async () => {
@@ -14,15 +14,11 @@ describe("a member whose standard error is a full pipe", () => {
     const log = join(directory, "log");
     const pipe = openFullPipe(log);
     const [http = 0, raft = 0] = await freePorts(2);
-    const server = new ServerProcess(
-      [
-        "serve",
-        ...["--id", "1", "--members", `1=127.0.0.1:${raft}`],
-        ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],
-      ],
-      { LOG: log },
-      `exec "$@" 2>"$LOG"`,
-    );
+    const server = startKv([
+      "serve",
+      ...["--id", "1", "--members", `1=127.0.0.1:${raft}`],
+      ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],
+    ], { env: { LOG: log }, script: `exec "$@" 2>"$LOG"` });
     let isOpen = true;
     try {
       await server.line(/^ready/);

@@ -20,26 +20,28 @@ import { KvMachine } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import {
-  containerScript,
+  freePorts,
   freeRange,
+  isPortFree,
   occupy,
-  ServerProcess,
-} from "./server_process.ts";
-import { freePorts, isPortFree } from "../../support/ports.ts";
+} from "../../support/ports.ts";
+import { IN_CONTAINER, requires } from "../../support/requires.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { assertMentions } from "../../support/messages.ts";
+import type { TestProcess } from "../support/process.ts";
+import { startKv } from "./program.ts";
 
 /** The running processes of the current test. They are killed after it. */
-let running: ServerProcess[] = [];
+let running: TestProcess[] = [];
 let directory = "";
 
 function start(
   args: readonly string[],
   env?: Record<string, string>,
   script?: string,
-): ServerProcess {
-  const server = new ServerProcess(args, env, script);
+): TestProcess {
+  const server = startKv(args, { env, script });
   running.push(server);
   return server;
 }
@@ -156,12 +158,16 @@ describe("the command line", () => {
 describe("the output of a command", () => {
   hooks();
 
-  it("makes the command exit with 1 if it cannot be written", async () => {
-    const script = `exec "$@" >/dev/full`;
-    const { code, err } = await start(["help"], {}, script).end();
-    assertEquals(code, 1);
-    assertStringIncludes(err, "Cannot write to standard output");
-  });
+  it(
+    "makes the command exit with 1 if it cannot be written",
+    requires("linux"),
+    async () => {
+      const script = `exec "$@" >/dev/full`;
+      const { code, err } = await start(["help"], {}, script).end();
+      assertEquals(code, 1);
+      assertStringIncludes(err, "Cannot write to standard output");
+    },
+  );
 
   it("may be lost if the reader has closed the pipe", async () => {
     const script = `{ "$@"; echo "code $?" >&2; } | true`;
@@ -221,8 +227,9 @@ describe("serve", () => {
     for (let i = 0; i < 10; i++) {
       assertEquals(await put(`${url}/kv/${i}`, "x"), 200);
     }
-    await server.errorLine(
+    await server.line(
       /^member 1 cannot take a snapshot and keeps running: /,
+      "err",
     );
     rmSync(obstacle);
     const deadline = performance.now() + 30_000;
@@ -252,7 +259,7 @@ describe("serve", () => {
       BALSA_PORT_8001_TCP: "tcp://10.0.0.1:8001",
       BALSA_TOKENFILE: "token",
     });
-    const [, ignored] = await server.errorLine(/ignores (\w+)/);
+    const [, ignored] = await server.line(/ignores (\w+)/, "err");
     assertEquals(ignored, "BALSA_TOKENFILE");
     const [, http = ""] = await server.line(/^ready id=1 http=(\S+) raft=/);
     assertEquals(await put(`http://${http}/kv/a`, "x"), 200);
@@ -268,27 +275,33 @@ describe("serve", () => {
   });
 
   for (
-    const [where, script] of [
-      ["", undefined],
-      [" in another container", containerScript()],
+    const [where, script, options] of [
+      ["", undefined, {}],
+      [" in another container", IN_CONTAINER, requires("user namespaces")],
     ] as const
   ) {
-    it(`exits with 3 if the data directory is in use${where}`, async () => {
-      const [http = 0, raft = 0, other = 0, otherRaft = 0] = await freePorts(4);
-      const data = `shared${where.replaceAll(" ", "-")}`;
-      const first = start(alone(http, raft, data), {}, script);
-      await first.line(/^ready/);
-      const args = alone(other, otherRaft, data);
-      const { code, err } = await start(args, {}, script).end();
-      assertEquals(code, 3, err);
-      assertMatch(err, /Cannot use the data directory .* is using it/);
-      // The first member keeps running.
-      assertEquals(await put(`http://127.0.0.1:${http}/kv/a`, "x"), 200);
-      // After the first member is killed, another one can use the directory.
-      await first.signal("SIGKILL");
-      await start(alone(http, raft, data), {}, script).line(/^ready/);
-      assertEquals(await get(`http://127.0.0.1:${http}/kv/a`), "x");
-    });
+    it(
+      `exits with 3 if the data directory is in use${where}`,
+      options,
+      async () => {
+        const [http = 0, raft = 0, other = 0, otherRaft = 0] = await freePorts(
+          4,
+        );
+        const data = `shared${where.replaceAll(" ", "-")}`;
+        const first = start(alone(http, raft, data), {}, script);
+        await first.line(/^ready/);
+        const args = alone(other, otherRaft, data);
+        const { code, err } = await start(args, {}, script).end();
+        assertEquals(code, 3, err);
+        assertMatch(err, /Cannot use the data directory .* is using it/);
+        // The first member keeps running.
+        assertEquals(await put(`http://127.0.0.1:${http}/kv/a`, "x"), 200);
+        // After the first member is killed, another one can use the directory.
+        await first.signal("SIGKILL");
+        await start(alone(http, raft, data), {}, script).line(/^ready/);
+        assertEquals(await get(`http://127.0.0.1:${http}/kv/a`), "x");
+      },
+    );
   }
 
   it("reports in one line that it cannot write its log", async () => {
@@ -457,9 +470,9 @@ describe("the cluster of `deno task kv`", () => {
     assertEquals(await put(url(2, "/kv/a"), "hello"), 200);
     assertEquals(await get(url(3, "/kv/a")), "hello");
     process.kill(pids[1] ?? 0, "SIGKILL");
-    const { input: line } = await cluster.errorLine(/^member 2 ended/);
+    const { input: line } = await cluster.line(/^member 2 ended/, "err");
     assertMatch(line, /signal SIGKILL; the other members keep running$/);
-    const { input: command } = await cluster.errorLine(/^to restart it: /);
+    const { input: command } = await cluster.line(/^to restart it: /, "err");
     assertStringIncludes(command, "serve --id 2");
     assertEquals(await put(url(1, "/kv/a"), "again"), 200);
     assertEquals(await get(url(3, "/kv/a")), "again");
@@ -549,11 +562,11 @@ describe("the cluster of `deno task kv`", () => {
 describe("the client commands", () => {
   hooks();
   let http = 0;
-  let member: ServerProcess;
+  let member: TestProcess;
   before(async () => {
     const [own = 0, raft = 0] = await freePorts(2);
     http = own;
-    member = new ServerProcess(alone(http, raft, "client"));
+    member = startKv(alone(http, raft, "client"));
     await member.line(/^ready/);
   });
   after(() => member.signal("SIGKILL"));

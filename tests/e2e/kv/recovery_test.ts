@@ -4,10 +4,10 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { it } from "node:test";
 import { forceNewCluster, restore } from "@balsa/raft/tools";
-import { ProcessCluster } from "../chaos/cluster.ts";
-import { ownProgram } from "../chaos/program.ts";
-import { ServerProcess } from "./server_process.ts";
 import { freePorts } from "../../support/ports.ts";
+import type { TestProcess } from "../support/process.ts";
+import { KvCluster } from "./cluster.ts";
+import { startKv } from "./program.ts";
 
 interface Written {
   readonly status: number;
@@ -71,11 +71,8 @@ const recoveries: Readonly<
 
 for (const [name, recover] of Object.entries(recoveries)) {
   it(`after ${name}, no new value has the ETag of a lost write`, async () => {
-    const cluster = new ProcessCluster(
-      { program: ownProgram(), size: 3, transport: "tcp" },
-      await freePorts(6),
-    );
-    let server: ServerProcess | undefined;
+    const cluster = await KvCluster.create();
+    let server: TestProcess | undefined;
     try {
       await cluster.startAll();
       await cluster.caughtUp();
@@ -87,13 +84,13 @@ for (const [name, recover] of Object.entries(recoveries)) {
       writeFileSync(backup, new Uint8Array(content));
       const survivor = cluster.ids.find((id) => cluster.url(id) !== leader);
       assert(survivor !== undefined);
-      await cluster.signal([survivor], "SIGKILL");
+      await cluster.kill([survivor]);
       const etags: string[] = [];
       for (let i = 0; i < 3; i++) {
         etags.push((await put(leader, "lost")).etag);
       }
       assertEquals(new Set(etags).size, 3);
-      await cluster.signal(cluster.live, "SIGKILL");
+      await cluster.kill();
 
       const [http = 0, raft = 0] = await freePorts(2);
       const member = { id: 4, address: `127.0.0.1:${raft}` };
@@ -103,7 +100,7 @@ for (const [name, recover] of Object.entries(recoveries)) {
         directory: join(cluster.directory, "restored"),
         member,
       });
-      server = new ServerProcess([
+      server = startKv([
         "serve",
         ...["--id", "4", "--members", `4=${member.address}`],
         ...["--http", `127.0.0.1:${http}`, "--data", directory],
@@ -120,7 +117,7 @@ for (const [name, recover] of Object.entries(recoveries)) {
       }
     } finally {
       await server?.signal("SIGKILL");
-      await cluster.remove();
+      await cluster.close();
     }
   });
 }

@@ -13,11 +13,12 @@ import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { connect } from "node:tls";
 import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
-import { ServerProcess } from "./server_process.ts";
 import { locationOf } from "../../examples/kv/support/trio.ts";
 import { freePorts } from "../../support/ports.ts";
 import { until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import type { TestProcess } from "../support/process.ts";
+import { startKv } from "./program.ts";
 
 const CLIENT = "token-of-clients";
 const ADMIN = "token-of-operators";
@@ -25,7 +26,7 @@ const ADMIN = "token-of-operators";
 let directory = "";
 let http: number[] = [];
 let raft: number[] = [];
-const running: ServerProcess[] = [];
+const running: TestProcess[] = [];
 
 function write(name: string, text: string): string {
   const path = join(directory, name);
@@ -33,14 +34,14 @@ function write(name: string, text: string): string {
   return path;
 }
 
-function start(...args: string[]): ServerProcess {
-  const server = new ServerProcess(args);
+function start(...args: string[]): TestProcess {
+  const server = startKv(args);
   running.push(server);
   return server;
 }
 
 /** Starts a member with all credentials. */
-function serve(index: number, ...args: string[]): ServerProcess {
+function serve(index: number, ...args: string[]): TestProcess {
   const file = (name: string) => [`--${name}`, join(directory, name)];
   return start(
     ...["serve", "--http", `127.0.0.1:${http[index]}`],
@@ -79,7 +80,7 @@ async function client(tokenFile: string, command: string, ...args: string[]) {
 }
 
 describe("a cluster with TLS, tokens and a secret", () => {
-  let first: ServerProcess;
+  let first: TestProcess;
 
   before(async () => {
     directory = temporaryDirectory();
@@ -219,7 +220,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
   it("uses new tokens and certificates without a restart, but no damaged ones", async () => {
     write("token-file", `next-token-of-clients\n${CLIENT}\n`);
     // The member also notices the change without a request.
-    await first.errorLine(/uses the new content of .*\/token-file$/);
+    await first.line(/uses the new content of .*\/token-file$/, "err");
     for (const token of ["next-token-of-clients", CLIENT]) {
       await until(async () => (await ask("/kv/a", token)).status === 200, {
         everyMs: 50,
@@ -231,7 +232,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
     write("http-tls-cert", "damaged");
     let isTold = false;
     const told = /cannot use the new content of .*one: (?!The certificate and)/;
-    const telling = first.errorLine(told).then(() => isTold = true);
+    const telling = first.line(told, "err").then(() => isTold = true);
     while (!isTold) assertEquals(await shownName(), "renewed");
     await telling;
   });
@@ -240,8 +241,9 @@ describe("a cluster with TLS, tokens and a secret", () => {
     write("tls-ca", CA);
     write("tls-cert", HOSTS.untrusted.cert);
     write("tls-key", HOSTS.untrusted.key);
-    await first.errorLine(
+    await first.line(
       /keeps its old TLS credentials.*no trusted authority/,
+      "err",
     );
     const explanation = await (await ask("/explain", ADMIN)).text();
     assertStringIncludes(explanation, "keeps its old TLS credentials");

@@ -6,32 +6,29 @@ import { createServer } from "node:net";
 import process from "node:process";
 import { describe, it, mock } from "node:test";
 import { onSignal } from "../../../examples/kv/util/signals.ts";
-import { containerScript, ServerProcess } from "./server_process.ts";
 import { freePorts } from "../../support/ports.ts";
+import { IN_CONTAINER, requires } from "../../support/requires.ts";
+import { startKv } from "./program.ts";
 
 describe("a client command as the first process of a container", () => {
   for (const [signal, code] of [["INT", 130], ["TERM", 143]] as const) {
-    it(`ends at SIG${signal}`, async () => {
+    it(`ends at SIG${signal}`, requires("user namespaces"), async () => {
       const [port = 0] = await freePorts(1);
       const silent = createServer((socket) =>
         socket.on("error", () => {}).resume()
       );
       silent.listen(port, "127.0.0.1");
-      const client = new ServerProcess(
+      const client = startKv(
         ["watch", "--endpoint", `127.0.0.1:${port}`],
-        {},
-        `echo $$; ${containerScript()}`,
+        { script: IN_CONTAINER },
       );
       await once(silent, "connection");
-      const [pid] = await client.line(/^\d+$/);
       // `unshare` does not pass signals on to its child.
       const kill =
-        `kill -s ${signal} $(cat /proc/${pid}/task/*/children | grep . || echo ${pid})`;
+        `kill -s ${signal} $(cat /proc/${client.pid}/task/*/children)`;
       spawnSync("sh", ["-c", kill]);
       try {
-        const ended = await client.end();
-        // Outside of a container, the signal itself ends the process.
-        if (ended.signal !== `SIG${signal}`) assertEquals(ended.code, code);
+        assertEquals((await client.end()).code, code);
       } finally {
         client.send("SIGKILL");
         silent.close();

@@ -1,29 +1,27 @@
 import { assertEquals, assertMatch } from "@std/assert";
 import { join } from "node:path";
 import { describe, it } from "node:test";
-import { ProcessCluster } from "../chaos/cluster.ts";
-import { ownProgram } from "../chaos/program.ts";
+import type { TestProcess } from "../support/process.ts";
 import { Balancer } from "./balancer.ts";
 import { exchange, RawClient } from "../../examples/kv/support/raw_client.ts";
-import { ServerProcess } from "./server_process.ts";
 import { freePorts } from "../../support/ports.ts";
 import { until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { KvCluster } from "./cluster.ts";
+import { startKv } from "./program.ts";
 
 const CLIENTS = 4;
 /** Number of successful writes between two restarts. */
 const WRITES_BETWEEN = 20;
 
 it("no request fails during a rolling restart behind a load balancer", async () => {
-  const ports = await freePorts(6);
   // A pause of the machine must not cause an election, and must not prevent a
   // transfer of the leadership.
   const flags = ["--election-timeout", "3s"];
-  const cluster = new ProcessCluster(
-    { program: ownProgram(), size: 3, transport: "tcp", flags },
-    ports,
+  const cluster = await KvCluster.create({ flags });
+  const balancer = new Balancer(
+    cluster.ids.map((id) => cluster.port(id, "http")),
   );
-  const balancer = new Balancer(ports.slice(0, 3));
   let isOver = false;
   let writes = 0;
   const client = async (id: number) => {
@@ -51,8 +49,8 @@ it("no request fails during a rolling restart behind a load balancer", async () 
       for (const id of [leader, ...others]) {
         const enough = writes + WRITES_BETWEEN;
         await until(() => writes >= enough);
-        const [ending] = await cluster.signal([id], "SIGTERM");
-        assertEquals(ending?.code, 0, cluster.log.join("\n"));
+        const ending = await cluster.end(id, "SIGTERM");
+        assertEquals(ending.code, 0, cluster.log.join("\n"));
         await cluster.start(id);
         await cluster.caughtUp();
       }
@@ -63,7 +61,7 @@ it("no request fails during a rolling restart behind a load balancer", async () 
     await clients;
   } finally {
     isOver = true;
-    await cluster.remove();
+    await cluster.close();
     await balancer.stop();
   }
 });
@@ -73,13 +71,13 @@ describe("a stopping member", () => {
   async function withMember(
     drain: string,
     use: (
-      server: ServerProcess,
+      server: TestProcess,
       at: { readonly address: { host: string; port: number } },
     ) => Promise<void>,
   ): Promise<void> {
     const directory = temporaryDirectory();
     const [http = 0, raft = 0] = await freePorts(2);
-    const server = new ServerProcess([
+    const server = startKv([
       "serve",
       ...["--id", "1", "--members", `1=127.0.0.1:${raft}`, "--drain", drain],
       ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],
@@ -104,7 +102,7 @@ describe("a stopping member", () => {
       // the PUT, which was sent earlier.
       await exchange(at, healthz);
       const ended = server.signal("SIGTERM");
-      await server.errorLine(/is stopping: SIGTERM/);
+      await server.line(/is stopping: SIGTERM/, "err");
       const response = await client.send("half").answer;
       assertMatch(response, /^HTTP\/1\.1 200 /);
       assertMatch(response, /^connection: close\r$/im);
@@ -130,7 +128,7 @@ describe("a stopping member", () => {
       const client = new RawClient(at).send(halfPut);
       await exchange(at, healthz);
       const ended = server.signal("SIGTERM");
-      await server.errorLine(/is stopping: SIGTERM/);
+      await server.line(/is stopping: SIGTERM/, "err");
       assertMatch(await exchange(at, readyz), /^HTTP\/1\.1 503 /);
       assertMatch(
         await client.send("half").answer,

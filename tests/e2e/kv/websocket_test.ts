@@ -4,9 +4,10 @@ import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assertEquals, assertMatch, assertStringIncludes } from "@std/assert";
 import { CA, HOSTS } from "../../support/certificates.ts";
+import { freeRange } from "../../support/ports.ts";
 import { RawSocket } from "../../support/raw_sockets.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { freeRange, ServerProcess } from "./server_process.ts";
+import { startKv } from "./program.ts";
 
 describe("kv --transport websocket", () => {
   for (const s of ["", "s"]) {
@@ -30,15 +31,15 @@ describe("kv --transport websocket", () => {
       const url = `ws${s}://${fourth}/any/path`;
       const kv = async (at: string, ...args: string[]) => {
         const endpoint = ["--endpoint", `http${s}://${at}`, ...trust];
-        const ended = await new ServerProcess([...args, ...endpoint]).end();
+        const ended = await startKv([...args, ...endpoint]).end();
         assertEquals(ended.code, 0, ended.err);
         return ended.out;
       };
-      const launcher = new ServerProcess([
+      const launcher = startKv([
         ...["--http-port", `${base}`, "--etcd-port", `${base + 3}`],
         ...["--data", folder, ...flags],
       ]);
-      const joiner = new ServerProcess([
+      const joiner = startKv([
         ...["serve", "--id", "4", "--join", "--http", fourth, "--raft", url],
         ...["--data", join(folder, "4"), "--insecure", ...flags],
       ]);

@@ -3,43 +3,26 @@
  *
  * @module
  */
-import { type ChildProcess, spawn } from "node:child_process";
-import { join } from "node:path";
-import process from "node:process";
 import { assertEquals } from "@std/assert";
-import { eachLine } from "../../../examples/kv/server/launcher.ts";
 import { dump } from "../../../storage/tools/mod.ts";
-import { bundleOf, findBun } from "../../../tools/programs.ts";
+import { bundleOf } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
-import { sendSignal } from "../../support/processes.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { present } from "../../support/present.ts";
 import { until } from "../../support/waiting.ts";
+import { ProcessCluster } from "../support/cluster.ts";
+import type { TestProcess } from "../support/process.ts";
+import { CallError, RpcClient } from "../support/rpc.ts";
+import { commandFor, RUNTIMES } from "../support/runtimes.ts";
 import type {
   Api,
   Attempt,
-  Failure,
   Output,
   Release,
-  Request,
   StartOptions,
 } from "./protocol.ts";
 
 /** The ids of the members. */
 export const IDS: readonly number[] = [1, 2, 3];
-
-const PROGRAM = bundleOf("tests/e2e/machine/service.ts");
-const RUNTIMES = [[process.execPath, "run", "-A"], [findBun()], ["node"]];
-
-/** A call has failed. The code is `ended` if the process has ended. */
-export class CallError extends Error {
-  readonly code: string;
-
-  constructor({ code, message, name }: Failure) {
-    super(message);
-    this.name = name;
-    this.code = code;
-  }
-}
 
 /** Returns a handler for `catch` that passes on errors with other codes. */
 export function ignoring(
@@ -51,43 +34,18 @@ export function ignoring(
   };
 }
 
-/** One process. */
-export class Service {
+/** The client of one process. */
+export class Service extends RpcClient<Output> {
   readonly id: number;
-  /** Everything but the responses, in the order in which it was sent. */
-  readonly outputs: Output[] = [];
-  /** Resolves to the exit code. */
-  readonly ended: Promise<number | null>;
-  readonly #child: ChildProcess;
-  readonly #pending = new Map<number, PromiseWithResolvers<unknown>>();
-  #lastId = 0;
-  #end: CallError | undefined;
 
-  constructor(
-    release: Release,
-    options: StartOptions,
-  ) {
-    this.id = options.id;
-    const [runtime = "", ...flags] = RUNTIMES[(this.id - 1) % 3] ?? [];
-    const args = [...flags, PROGRAM, JSON.stringify([release, options])];
-    const child = this.#child = spawn(runtime, args);
-    const errors: string[] = [];
-    child.stdin.on("error", () => {});
-    eachLine(child.stdout, (line) => this.#receive(line));
-    eachLine(child.stderr, (line) => errors.push(line));
-    this.ended = new Promise((resolve) =>
-      child.on("close", (code) => {
-        const message = [`Member ${this.id} has ended`, ...errors].join("\n");
-        this.#end = new CallError({ name: "Error", code: "ended", message });
-        for (const { reject } of this.#pending.values()) reject(this.#end);
-        resolve(code);
-      })
-    );
+  constructor(id: number, child: TestProcess) {
+    super(child);
+    this.id = id;
   }
 
   /** True if the member has caught up with a snapshot of its leader. */
   get hasInstalledSnapshot(): boolean {
-    return this.outputs.some((output) =>
+    return this.notifications.some((output) =>
       output.type === "event" && output.event.type === "snapshot" &&
       output.event.kind === "installed"
     );
@@ -98,61 +56,16 @@ export class Service {
     input?: Parameters<Api[Name]>[0],
     attempt?: Attempt,
   ): Promise<Awaited<ReturnType<Api[Name]>>> {
-    if (this.#end !== undefined) return Promise.reject(this.#end);
-    const request: Request = { id: ++this.#lastId, name, input, attempt };
-    const response = Promise.withResolvers<unknown>();
-    this.#pending.set(request.id, response);
-    this.#child.stdin?.write(`${JSON.stringify(request)}\n`);
-    return response.promise as Promise<Awaited<ReturnType<Api[Name]>>>;
-  }
-
-  /** Waits for the calls in progress, as a load balancer does, then stops. */
-  async stop(): Promise<void> {
-    const calls = [...this.#pending.values()];
-    await Promise.allSettled(calls.map(({ promise }) => promise));
-    this.#child.stdin?.end();
-    assertEquals(await this.ended, 0, this.#end?.message);
-  }
-
-  async kill(): Promise<void> {
-    sendSignal(this.#child, "SIGKILL");
-    await this.ended;
-  }
-
-  #receive(line: string): void {
-    // A killed process can leave half a line.
-    const output = parseOrNothing(line);
-    if (output === undefined) return;
-    if (output.type !== "result" && output.type !== "error") {
-      return void this.outputs.push(output);
-    }
-    const response = this.#pending.get(output.id);
-    this.#pending.delete(output.id);
-    if (output.type === "result") response?.resolve(output.value);
-    else response?.reject(new CallError(output.error));
+    const response = this.request(name, [input, attempt]);
+    return response as Promise<Awaited<ReturnType<Api[Name]>>>;
   }
 }
 
-function parseOrNothing(line: string): Output | undefined {
-  try {
-    return JSON.parse(line);
-  } catch {
-    return undefined;
-  }
-}
-
-/** The processes and data directories of a group. */
-export class Cluster implements AsyncDisposable {
+export class Cluster extends ProcessCluster {
   /** The members that are ready and get the calls of clients, by id. */
   readonly serving: Map<number, Service> = new Map();
-  readonly members: readonly string[];
   /** All processes so far. */
   readonly #started: Service[] = [];
-  readonly #root = temporaryDirectory();
-
-  constructor(ports: readonly number[]) {
-    this.members = ports.map((port) => `127.0.0.1:${port}`);
-  }
 
   /** The codes of the machine's warnings in all processes, without duplicates. */
   get warnings(): string[] {
@@ -162,24 +75,21 @@ export class Cluster implements AsyncDisposable {
     return [...new Set(codes)].sort();
   }
 
-  directory(id: number): string {
-    return join(this.#root, `${id}`);
-  }
-
   member(id: number): Service {
-    const service = this.serving.get(id);
-    if (service === undefined) throw new Error(`Member ${id} does not serve`);
-    return service;
+    return present(this.#started.findLast((service) => service.id === id));
   }
 
   /** Starts a process that gets no calls of clients. */
   spawn(id: number, release: Release, more?: Partial<StartOptions>): Service {
+    const members = IDS.map((it) => this.address(it));
     const options = {
       id,
-      members: this.members,
-      directory: this.directory(id),
+      members,
+      directory: this.memberDirectory(id),
+      ...more,
     };
-    const service = new Service(release, { ...options, ...more });
+    const child = this.launch(id, [JSON.stringify([release, options])]);
+    const service = new Service(id, child);
     this.#started.push(service);
     return service;
   }
@@ -197,12 +107,18 @@ export class Cluster implements AsyncDisposable {
     }));
   }
 
+  /** Drains members, as a load balancer does, and stops them. */
   async stop(ids: readonly number[]): Promise<void> {
-    await Promise.all(ids.map((id) => this.#withdraw(id).stop()));
+    await Promise.all(ids.map(async (id) => {
+      this.serving.delete(id);
+      const { code, err } = await this.end(id, () => this.member(id).close());
+      assertEquals(code, 0, err);
+    }));
   }
 
-  async kill(ids: readonly number[]): Promise<void> {
-    await Promise.all(ids.map((id) => this.#withdraw(id).kill()));
+  override kill(ids: readonly number[] = this.live): Promise<void> {
+    for (const id of ids) this.serving.delete(id);
+    return super.kill(ids);
   }
 
   /** Restarts members one after another. */
@@ -239,7 +155,10 @@ export class Cluster implements AsyncDisposable {
     const { appliedIndex } = await leader.call("status");
     const checksums = await until(async () => {
       await leader.call("touch");
-      const checks = await checksIn(this.directory(leader.id), appliedIndex);
+      const checks = await checksIn(
+        this.memberDirectory(leader.id),
+        appliedIndex,
+      );
       return checks.find((reports) => reports.size >= this.serving.size);
     }, { everyMs: 100 });
     assertEquals(new Set(checksums.values()).size, 1);
@@ -254,18 +173,8 @@ export class Cluster implements AsyncDisposable {
     assertEquals(reasons.filter(({ code }) => code !== "stopped"), []);
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all(this.#started.map((service) => service.kill()));
-  }
-
   get #outputs(): Output[] {
-    return this.#started.flatMap(({ outputs }) => outputs);
-  }
-
-  #withdraw(id: number): Service {
-    const service = this.member(id);
-    this.serving.delete(id);
-    return service;
+    return this.#started.flatMap(({ notifications }) => notifications);
   }
 }
 
@@ -288,12 +197,10 @@ export async function startCluster(
   release: Release,
   more?: Partial<StartOptions>,
 ): Promise<Cluster> {
-  const cluster = new Cluster(await freePorts(IDS.length));
-  try {
-    await cluster.start(IDS, release, more);
-    return cluster;
-  } catch (error) {
-    await cluster[Symbol.asyncDispose]();
-    throw error;
-  }
+  const file = bundleOf("tests/e2e/machine/service.ts");
+  const cluster = new Cluster({
+    programs: RUNTIMES.map((runtime) => commandFor(runtime, file)),
+    ports: { raft: await freePorts(IDS.length) },
+  });
+  return await cluster.closeOnError(cluster.start(IDS, release, more));
 }

@@ -32,7 +32,7 @@ describe("handlers that throw, or use the clock and random numbers", () => {
     await load.progress();
 
     await load.assertLedger();
-    load.errors.delete("ended");
+    load.errors.delete("killed");
     assertEquals(load.errors, new Set(["TypeError", "unlucky"]));
     assertEquals(cluster.warnings, ["handlerBug"]);
   });
@@ -50,7 +50,7 @@ class Reader {
   resumeOn(service: Service): void {
     const after = this.items.at(-1)?.cursor ?? 0;
     this.#sources.push(service);
-    service.call("watch", after).catch(ignoring("ended"));
+    service.call("watch", after).catch(ignoring("killed"));
   }
 
   events(type: QueueEvent["type"]): QueueEvent[] {
@@ -59,8 +59,10 @@ class Reader {
   }
 }
 
-function itemsOf({ outputs }: Service): FeedItem<QueueEvent>[] {
-  return outputs.flatMap((output) => output.type === "item" ? output.item : []);
+function itemsOf({ notifications }: Service): FeedItem<QueueEvent>[] {
+  return notifications.flatMap((output) =>
+    output.type === "item" ? output.item : []
+  );
 }
 
 const JOBS = 40;

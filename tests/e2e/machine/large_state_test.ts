@@ -13,9 +13,9 @@ const ROWS_PER_COMMAND = 5_000;
  * ended before all of it was read.
  */
 async function writeDuringSnapshot(service: Service) {
-  const from = service.outputs.length;
+  const from = service.notifications.length;
   const isRead = () =>
-    service.outputs.slice(from).some((output) =>
+    service.notifications.slice(from).some((output) =>
       output.type === "event" && output.event.type === "snapshotProgress" &&
       output.event.kind === "taking" && output.event.total !== null
     );

@@ -5,7 +5,8 @@
  */
 import { assertEquals } from "@std/assert";
 import { sleep, until } from "../../support/waiting.ts";
-import { CallError, type Cluster } from "./cluster.ts";
+import { CallError } from "../support/rpc.ts";
+import type { Cluster } from "./cluster.ts";
 import type { Attempt, Booking, Order } from "./protocol.ts";
 
 type Command = "pay" | "gamble";
@@ -104,7 +105,7 @@ export class Load implements AsyncDisposable {
     } catch (error) {
       if (!(error instanceof CallError)) throw error;
       this.errors.add(error.code);
-      if (error.code === "ended") this.#unknown.add(order.ref);
+      if (error.code === "killed") this.#unknown.add(order.ref);
       return error.name === "HandlerError";
     }
   }

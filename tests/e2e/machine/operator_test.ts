@@ -76,14 +76,14 @@ describe("the data of a defined machine", () => {
       return stableIndex >= commitIndex;
     });
     await cluster.kill(IDS);
-    const directory = cluster.directory(1);
+    const directory = cluster.memberDirectory(1);
     await run("verify", directory);
     await run(
       ...["force-new-cluster", directory, "--group", "1", "--id", "4"],
       ...["--deployment", "rescued", "--yes"],
     );
 
-    const members = [{ id: 4, address: cluster.members[0] ?? "" }];
+    const members = [{ id: 4, address: cluster.address(1) }];
     const options = { directory, deployment: "rescued", members };
     await cluster.start([4], "queue", options);
     const again = await until(async () =>

@@ -1,6 +1,5 @@
 /**
- * What the tests and `service.ts` tell each other: one line of JSON for each
- * message, on the standard input and output of the service.
+ * The calls and the notifications of `service.ts`.
  *
  * @module
  */
@@ -91,25 +90,8 @@ export interface Attempt {
   readonly sequence: number;
 }
 
-/** A message to the service. */
-export interface Request {
-  readonly id: number;
-  readonly name: keyof Api;
-  readonly input: unknown;
-  readonly attempt?: Attempt | undefined;
-}
-
-/** An error as JSON. */
-export interface Failure {
-  readonly name: string;
-  readonly code: string;
-  readonly message: string;
-}
-
-/** A message from the service. */
+/** A notification from the service. */
 export type Output<Event = QueueEvent> =
-  | { readonly type: "result"; readonly id: number; readonly value: unknown }
-  | { readonly type: "error"; readonly id: number; readonly error: Failure }
   | { readonly type: "event"; readonly event: GroupEvent }
   | { readonly type: "item"; readonly item: FeedItem<Event> }
   | { readonly type: "warning"; readonly code: string };

@@ -6,31 +6,21 @@
  */
 import { writeFile } from "node:fs/promises";
 import process from "node:process";
-import { createInterface } from "node:readline";
 import type { CommandOptions } from "../../../mod.ts";
+import { notify, serveCalls } from "../support/rpc.ts";
 import type {
-  Failure,
+  Attempt,
   Operations,
   Output,
   Release,
-  Request,
   StartOptions,
 } from "./protocol.ts";
 import { type Member, startRelease } from "./releases.ts";
 
-function send(output: Output<unknown>): void {
-  process.stdout.write(`${JSON.stringify(output)}\n`);
-}
-
-function failureOf(error: unknown): Failure {
-  const { code, message, name } = Object(error);
-  return { code, message, name };
-}
-
 function operationsOf(member: Member): Operations {
   const follow = async (after: number | string) => {
     for await (const item of member.watch({ after })) {
-      send({ type: "item", item });
+      notify<Output<unknown>>({ type: "item", item });
     }
   };
   return {
@@ -42,8 +32,8 @@ function operationsOf(member: Member): Operations {
   };
 }
 
-async function serve(member: Member, request: Request): Promise<void> {
-  const { attempt, id, input, name } = request;
+function call(member: Member, name: string, args: unknown[]): unknown {
+  const [input, attempt] = args as [unknown, Attempt?];
   const api = {
     ...member.commands,
     ...member.queries,
@@ -51,18 +41,13 @@ async function serve(member: Member, request: Request): Promise<void> {
   };
   const options: CommandOptions | undefined = attempt &&
     { session: member.session(attempt.client), sequence: attempt.sequence };
-  try {
-    const method = api[name];
-    if (method === undefined) throw new RangeError(`There is no call ${name}`);
-    const value = await Reflect.apply(method, api, [input, options]);
-    send({ type: "result", id, value });
-  } catch (error) {
-    send({ type: "error", id, error: failureOf(error) });
-  }
+  return Reflect.get(api, name)(input, options);
 }
 
 async function report(member: Member): Promise<void> {
-  for await (const event of member.events()) send({ type: "event", event });
+  for await (const event of member.events()) {
+    notify<Output>({ type: "event", event });
+  }
 }
 
 const [release, options]: [Release, StartOptions] = JSON.parse(
@@ -76,10 +61,8 @@ const member = await startRelease(release, {
   limits: { timeoutMs: 50_000 },
   // A member that has missed a snapshot's entries must then fetch the snapshot.
   snapshots: { trailing: 0 },
-}, ({ code }) => send({ type: "warning", code }));
+}, ({ code }) => notify<Output>({ type: "warning", code }));
 const reporting = report(member);
-for await (const line of createInterface(process.stdin)) {
-  serve(member, JSON.parse(line));
-}
+await serveCalls((name, args) => call(member, name, args));
 await member.stop();
 await reporting;

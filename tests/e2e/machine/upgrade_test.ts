@@ -2,13 +2,8 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { until } from "../../support/waiting.ts";
-import {
-  CallError,
-  type Cluster,
-  IDS,
-  ignoring,
-  startCluster,
-} from "./cluster.ts";
+import { CallError } from "../support/rpc.ts";
+import { type Cluster, IDS, ignoring, startCluster } from "./cluster.ts";
 import { Load } from "./load.ts";
 import type { Release } from "./protocol.ts";
 
@@ -126,7 +121,7 @@ describe("a release with a new version", () => {
     for (const call of calls) {
       assertEquals((await assertRejects(call, CallError)).code, "outdated");
     }
-    await old.stop();
+    await cluster.stop([1]);
     await cluster.start([1], "migrating");
 
     for (const id of IDS) {

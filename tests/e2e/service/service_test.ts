@@ -1,41 +1,35 @@
 /** Tests the shutdown and the default log with processes of all runtimes. */
 import { closeSync } from "node:fs";
 import { join } from "node:path";
-import process from "node:process";
 import { afterEach, describe, it } from "node:test";
 import { assertEquals, assertMatch } from "@std/assert";
-import { bundleOf, findBun } from "../../../tools/programs.ts";
+import { bundleOf } from "../../../tools/programs.ts";
 import { causeLine, openFullPipe, readUntil } from "../../support/pipes.ts";
 import { freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
+import { IN_CONTAINER, requires } from "../../support/requires.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
-import { containerScript, ServerProcess } from "../kv/server_process.ts";
+import { TestProcess } from "../support/process.ts";
+import { commandFor, type Runtime, RUNTIMES } from "../support/runtimes.ts";
 
 const entry = bundleOf("tests/e2e/service/program.ts");
-const PROGRAMS = {
-  Deno: { executable: process.execPath, args: ["run", "-A", entry] },
-  Bun: { executable: findBun(), args: [entry] },
-  Node: { executable: "node", args: [entry] },
-};
-type Runtime = keyof typeof PROGRAMS;
-const RUNTIMES = ["Deno", "Bun", "Node"] as const;
 /** Longer than any test waits, so a test fails if this time has to pass. */
 const FOREVER_MS = 600_000;
 
-const running: ServerProcess[] = [];
+const running: TestProcess[] = [];
 
 async function killAll(): Promise<void> {
   for (const service of running.splice(0)) await service.signal("SIGKILL");
 }
 
-function start(runtime: Runtime, options: object, log?: string): ServerProcess {
-  const service = new ServerProcess(
-    [JSON.stringify(options)],
-    { LOG: log ?? "" },
-    log === undefined ? undefined : `exec "$@" 2>"$LOG"`,
-    PROGRAMS[runtime],
-  );
+function start(
+  runtime: Runtime,
+  options: object,
+  script?: string,
+): TestProcess {
+  const command = commandFor(runtime, entry, JSON.stringify(options));
+  const service = new TestProcess(command, { script });
   running.push(service);
   return service;
 }
@@ -56,7 +50,7 @@ async function startAlone(runtime: Runtime, shutdown: object, log?: string) {
     directory: temporaryDirectory(),
     shutdown: { drainMs: 0, ...shutdown },
   };
-  const service = start(runtime, options, log);
+  const service = start(runtime, options, log && `exec "$@" 2>"${log}"`);
   await service.line(/^ready/);
   await until(() => ask(port, "/readyz").then(() => true, () => false));
   return { options, port, raft, service };
@@ -66,23 +60,18 @@ for (const runtime of RUNTIMES) {
   describe(`A service on ${runtime}`, () => {
     afterEach(killAll);
 
-    it("ends on SIGTERM while it waits for other servers, also as the first process of a container", async () => {
-      const members = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
-      const options = JSON.stringify({
-        ...{ address: members[0], members, stopsAtWarning: true },
-        directory: temporaryDirectory(),
-      });
-      const service = new ServerProcess(
-        [options],
-        {},
-        containerScript(),
-        PROGRAMS[runtime],
-      );
-      running.push(service);
-      const { code, err, signal } = await service.end();
-      // Without a container, the system ends the process.
-      assertEquals(signal === "SIGTERM" ? 0 : code, 0, err);
-    });
+    it(
+      "ends on SIGTERM while it waits for other servers, also as the first process of a container",
+      requires("user namespaces"),
+      async () => {
+        const members = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+        const { code, err } = await start(runtime, {
+          ...{ address: members[0], members, stopsAtWarning: true },
+          directory: temporaryDirectory(),
+        }, IN_CONTAINER).end();
+        assertEquals(code, 0, err);
+      },
+    );
 
     it("finishes a running request after SIGTERM, closes its connection, and exits with 0", async () => {
       const { port, service } = await startAlone(runtime, {
@@ -111,7 +100,7 @@ for (const runtime of RUNTIMES) {
         drainMs: FOREVER_MS,
       });
       const ended = service.signal("SIGTERM");
-      await service.errorLine(/is stopping/);
+      await service.line(/is stopping/, "err");
       assertEquals(await ask(port, "/readyz"), "503 leader");
       assertMatch(await ask(port, "/", "a"), /^200 /);
       const repeat = setInterval(() => service.send("SIGTERM"), 200);

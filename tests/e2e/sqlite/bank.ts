@@ -8,9 +8,9 @@ import { assert, assertEquals } from "@std/assert";
 import { present } from "../../support/present.ts";
 import type { Draw } from "../../support/random.ts";
 import { sleep } from "../../support/waiting.ts";
+import type { CallError } from "../support/rpc.ts";
 import type { Cluster } from "./cluster.ts";
 import type { Order } from "./member.ts";
-import type { Failure } from "./protocol.ts";
 
 const OPENING = [100, 100, 100, 100, 100, 100];
 export const SCHEMA = `
@@ -66,7 +66,7 @@ export class Bank {
       Object.assign(call, result, { outcome: "ok" });
       this.#seen = Math.max(this.#seen, result.position);
     } catch (error) {
-      const { code, outcome } = error as Failure;
+      const { code, outcome } = error as CallError;
       if (code === "SQLITE_CONSTRAINT") call.outcome = "overdrawn";
       else if (code === "killed") call.outcome = "killed";
       else if (code !== "timeout" && code !== "noLeader") throw error;

@@ -10,17 +10,11 @@ import { parseArgs } from "node:util";
 import { assert } from "@std/assert";
 import { chooseConfig } from "../../../tools/choose_config.ts";
 import { bundleOf } from "../../../tools/programs.ts";
-import { present } from "../../support/present.ts";
-import { sendSignal } from "../../support/processes.ts";
 import { drawFrom } from "../../support/random.ts";
+import { requires } from "../../support/requires.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import { type Begun, NETWORK_FAULTS, type Stage } from "../chaos/faults.ts";
-import {
-  isSandboxed,
-  Network,
-  runInSandbox,
-  sandboxProblem,
-} from "../chaos/network.ts";
+import { isSandboxed, Network, runInSandbox } from "../chaos/network.ts";
 import { Bank, KINDS, SCHEMA } from "./bank.ts";
 import { type Cluster, IDS, PROGRAM, startCluster } from "./cluster.ts";
 
@@ -38,7 +32,7 @@ async function delay(cluster: Cluster, ms: number): Promise<void> {
   await Promise.all(IDS.map((id) => cluster.member(id).delay(ms)));
 }
 
-function faultsOf(network: Network | undefined): Record<string, Begin> {
+function faultsOf(network: Network): Record<string, Begin> {
   const faults: Record<string, Begin> = {
     "a follower is killed": ({ cluster, followers: [id] }) =>
       kill(cluster, [id]),
@@ -49,9 +43,8 @@ function faultsOf(network: Network | undefined): Record<string, Begin> {
       return () => {};
     },
     "the leader is paused": ({ cluster, leader }) => {
-      const { child } = present(cluster.processes.get(leader));
-      sendSignal(child, "SIGSTOP");
-      return () => sendSignal(child, "SIGCONT");
+      cluster.process(leader).send("SIGSTOP");
+      return () => cluster.process(leader).send("SIGCONT");
     },
     "messages are delayed, and the leader is killed": async (
       { cluster, leader },
@@ -62,7 +55,6 @@ function faultsOf(network: Network | undefined): Record<string, Begin> {
       return () => restart().then(() => delay(cluster, 0));
     },
   };
-  if (network === undefined) return faults;
   for (const { begin, name } of NETWORK_FAULTS) {
     faults[name] = async (stage) => (await begin({ ...stage, network })).end;
   }
@@ -83,7 +75,7 @@ async function progress({ calls }: Bank, count: number): Promise<void> {
 }
 
 async function run(seed: number, rounds: number): Promise<void> {
-  const network = isSandboxed ? await Network.create(4) : undefined;
+  const network = await Network.create(4);
   const snapshots = { entries: 100, trailing: 20 };
   await using cluster = await startCluster({ network, snapshots });
   await Promise.all(IDS.map((id) => cluster.member(id).migrate([SCHEMA])));
@@ -137,17 +129,14 @@ const { values } = parseArgs({
     seed: { type: "string", default: `${Date.now() % 1_000_000}` },
   },
 });
-if (isSandboxed) process.stdin.on("end", () => process.exit(1)).resume();
-else {
-  const problem = sandboxProblem();
-  if (problem === undefined) {
-    // The sandbox cannot download what the build needs.
-    bundleOf(PROGRAM);
-    const args = ["run", "-A", "-c", chooseConfig(), ...process.argv.slice(1)];
-    process.exit(await runInSandbox(args));
-  }
-  console.log(`skipped: partitions: ${problem}`);
+if (!isSandboxed) {
+  if (requires("namespaces").skip) process.exit(1);
+  // The sandbox cannot download what the build needs.
+  bundleOf(PROGRAM);
+  const args = ["run", "-A", "-c", chooseConfig(), ...process.argv.slice(1)];
+  process.exit(await runInSandbox(args));
 }
+process.stdin.on("end", () => process.exit(1)).resume();
 console.log(`seed ${values.seed}`);
 await run(Number(values.seed), Number(values.rounds));
 process.exit(0);

@@ -4,36 +4,31 @@
  *
  * @module
  */
-import { type ChildProcess, spawn } from "node:child_process";
 import { createHash } from "node:crypto";
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
-import process from "node:process";
 import { assert, assertEquals } from "@std/assert";
-import { eachLine } from "../../../examples/kv/server/launcher.ts";
 import type { DatabaseOptions } from "../../../src/machines/sqlite/mod.ts";
-import { bundleOf, findBun, findNode24 } from "../../../tools/programs.ts";
+import { bundleOf } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
-import { sendSignal } from "../../support/processes.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
 import type { Network } from "../chaos/network.ts";
+import { type Layout, ProcessCluster } from "../support/cluster.ts";
+import { RpcClient } from "../support/rpc.ts";
+import { commandFor, SQLITE_RUNTIMES } from "../support/runtimes.ts";
 import type { Calls } from "./member.ts";
-import { fromLine, type Response, toLine } from "./protocol.ts";
 import type { BaseCalls } from "./serve.ts";
 
 /** The first members. Member 4 can join them. */
 export const IDS: readonly number[] = [1, 2, 3];
 export const PROGRAM = "tests/e2e/sqlite/member.ts";
 
-const RUNTIMES = [
-  { TZ: "Asia/Kathmandu", command: [process.execPath, "run", "-A"] },
-  { TZ: "America/New_York", command: [findBun()] },
-  { TZ: "Pacific/Auckland", command: [findNode24()] },
-];
+const COMMANDS = SQLITE_RUNTIMES.map((runtime) => commandFor(runtime));
+const TIME_ZONES = ["Asia/Kathmandu", "America/New_York", "Pacific/Auckland"];
 
-/** The calls of a member as the test sees them. They reject with a `Failure`. */
+/** The calls of a member as the test sees them. They reject with a `CallError`. */
 export type Remote<T> = {
   readonly [Name in keyof T]: T[Name] extends (...args: infer A) => infer R
     ? (...args: A) => Promise<Awaited<R>>
@@ -48,109 +43,43 @@ export interface ClusterOptions extends Partial<DatabaseOptions> {
   readonly network?: Network | undefined;
 }
 
-class MemberProcess {
-  readonly child: ChildProcess;
-  readonly log: string[] = [];
-  readonly #ended: Promise<Error>;
-  readonly #pending = new Map<number, PromiseWithResolvers<unknown>>();
-  #lastId = 0;
-  #isKilled = false;
-
-  constructor([command = "", ...args]: readonly string[], TZ: string) {
-    this.child = spawn(command, args, { env: { ...process.env, TZ } });
-    this.child.stdin?.on("error", () => {});
-    eachLine(this.child.stderr, (line) => this.log.push(line));
-    eachLine(this.child.stdout, (line) => this.#receive(line));
-    this.#ended = new Promise((resolve) =>
-      this.child.on("close", () => {
-        const error = new Error(`A member has ended: ${this.log.join("\n")}`);
-        resolve(
-          Object.assign(error, { code: this.#isKilled ? "killed" : "crashed" }),
-        );
-      })
-    );
-  }
-
-  call(name: string, args: unknown[]): Promise<unknown> {
-    const response = Promise.withResolvers();
-    this.#pending.set(++this.#lastId, response);
-    this.child.stdin?.write(toLine([this.#lastId, name, args]));
-    this.#ended.then(response.reject);
-    return response.promise;
-  }
-
-  async kill(): Promise<void> {
-    if (!this.#isKilled) sendSignal(this.child, "SIGKILL");
-    this.#isKilled = true;
-    await this.#ended;
-  }
-
-  #receive(line: string): void {
-    try {
-      const [id, value, failure] = fromLine<Response>(line);
-      const { reject, resolve } = present(this.#pending.get(id));
-      this.#pending.delete(id);
-      if (failure === undefined) resolve(value);
-      else reject(Object.assign(new Error(failure.message), failure));
-    } catch (error) {
-      // A killed process can leave half a line.
-      if (!this.#isKilled) throw error;
-    }
-  }
-}
-
 /** @typeParam More The calls that the program passes to `serve` */
-export class Cluster<More = Calls> implements AsyncDisposable {
-  /** The latest process of each member. */
-  readonly processes: Map<number, MemberProcess> = new Map();
-  readonly #root = temporaryDirectory();
-  readonly #ports: readonly number[];
-  readonly #options: ClusterOptions;
+export class Cluster<More = Calls> extends ProcessCluster {
+  readonly #clients = new Map<number, RpcClient>();
+  readonly #options: Partial<DatabaseOptions>;
 
-  constructor(ports: readonly number[], options: ClusterOptions) {
-    this.#ports = ports;
+  constructor(layout: Layout, options: Partial<DatabaseOptions>) {
+    super(layout);
     this.#options = options;
   }
 
+  /** The members that have ever been started. */
   get ids(): number[] {
-    return [...this.processes.keys()];
-  }
-
-  address(id: number): string {
-    const host = this.#options.network?.host(id) ?? "127.0.0.1";
-    return `${host}:${this.#ports[id - 1]}`;
-  }
-
-  directory(id: number): string {
-    return join(this.#root, `${id}`);
+    return [...this.#clients.keys()];
   }
 
   cache(id: number): string {
-    return join(this.directory(id), "sqlite-cache");
+    return join(this.memberDirectory(id), "sqlite-cache");
   }
 
   /** The result stays valid when the member restarts. */
   member(id: number): Remote<BaseCalls> & Remote<More> {
     return new Proxy(Object(), {
       get: (_, name: string) => (...args: unknown[]) =>
-        present(this.processes.get(id)).call(name, args),
+        present(this.#clients.get(id)).request(name, args),
     });
   }
 
   /** Starts members, and waits until they are ready. Adds those that are new. */
   async start(ids: readonly number[]): Promise<void> {
     await Promise.all(ids.map(async (id) => {
-      const isNew = !IDS.includes(id) && !this.processes.has(id);
+      const isNew = !IDS.includes(id) && !this.#clients.has(id);
       this.#spawn(id);
       const add = [{ id, address: this.address(id) }];
       if (isNew) await this.member(1).changeMembership({ add });
       const isReady = async () => (await this.member(id).status()).ready;
       await until(isReady, { everyMs: 50 });
     }));
-  }
-
-  async kill(ids: readonly number[]): Promise<void> {
-    await Promise.all(ids.map((id) => this.processes.get(id)?.kill()));
   }
 
   /** Returns the ids of all members, with the leader first. */
@@ -190,21 +119,11 @@ export class Cluster<More = Calls> implements AsyncDisposable {
     assertEquals(hashes, hashes.map(() => hashes[0]));
   }
 
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.kill(this.ids);
-  }
-
   #spawn(id: number): void {
-    const {
-      hasNarrowPermissions,
-      limits,
-      network,
-      program = PROGRAM,
-      ...rest
-    } = this.#options;
+    const { limits, ...rest } = this.#options;
     const options: DatabaseOptions = {
       id,
-      directory: this.directory(id),
+      directory: this.memberDirectory(id),
       ...IDS.includes(id)
         ? { members: IDS.map((it) => this.address(it)) }
         : { join: true, address: this.address(id) },
@@ -212,14 +131,9 @@ export class Cluster<More = Calls> implements AsyncDisposable {
       tuning: { stateCheckMs: 1_000 },
       ...rest,
     };
-    const { TZ, command } = present(RUNTIMES[(id - 1) % 3]);
-    const args = [bundleOf(program), JSON.stringify(options)];
-    const words = [...network?.enter(id) ?? [], ...command, ...args];
-    if (hasNarrowPermissions && words.includes("-A")) {
-      const flags = ["-N", `-R=${this.#root}`, `-W=${this.#root}`];
-      words.splice(words.indexOf("-A"), 1, ...flags, "-S=hostname,statfs");
-    }
-    this.processes.set(id, new MemberProcess(words, TZ));
+    const env = { TZ: present(TIME_ZONES[(id - 1) % TIME_ZONES.length]) };
+    const child = this.launch(id, [JSON.stringify(options)], { env });
+    this.#clients.set(id, new RpcClient(child));
   }
 }
 
@@ -227,12 +141,16 @@ export class Cluster<More = Calls> implements AsyncDisposable {
 export async function startCluster<More = Calls>(
   options: ClusterOptions = {},
 ): Promise<Cluster<More>> {
-  const cluster = new Cluster<More>(await freePorts(IDS.length + 1), options);
-  try {
-    await cluster.start(IDS);
-    return cluster;
-  } catch (error) {
-    await cluster[Symbol.asyncDispose]();
-    throw error;
-  }
+  const { hasNarrowPermissions, network, program = PROGRAM, ...rest } = options;
+  const [directory, file] = [temporaryDirectory(), bundleOf(program)];
+  const permissions = hasNarrowPermissions
+    ? ["-N", `-R=${directory}`, `-W=${directory}`, "-S=hostname,statfs"]
+    : ["-A"];
+  const programs = COMMANDS.map((command) =>
+    [...command, file].flatMap((word) => word === "-A" ? permissions : word)
+  );
+  const ports = { raft: await freePorts(IDS.length + 1) };
+  const layout = { directory, network, ports, programs };
+  const cluster = new Cluster<More>(layout, rest);
+  return await cluster.closeOnError(cluster.start(IDS));
 }

@@ -5,8 +5,8 @@ import { assert, assertEquals, equal } from "@std/assert";
 import { scaled } from "../../support/effort.ts";
 import { present } from "../../support/present.ts";
 import { type Draw, drawFrom } from "../../support/random.ts";
+import type { CallError } from "../support/rpc.ts";
 import { type Cluster, IDS, startCluster } from "./cluster.ts";
-import type { Failure } from "./protocol.ts";
 
 const COLUMNS = "id INTEGER PRIMARY KEY, a INTEGER, b TEXT";
 
@@ -130,7 +130,7 @@ describe("A cluster equals a plain database", () => {
             rows: result?.rows,
           };
           acknowledged++;
-        }, ({ message }: Failure) => refused.push({ sql, message, after }));
+        }, ({ message }: CallError) => refused.push({ sql, message, after }));
       }
     }));
     assertEquals(commits.length, acknowledged);

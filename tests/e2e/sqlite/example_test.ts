@@ -1,24 +1,20 @@
 /** Runs examples/sqlite with one member each on Deno, Bun and Node. */
 import { assertEquals } from "@std/assert";
 import { cp } from "node:fs/promises";
-import process from "node:process";
 import { after, before, describe, it } from "node:test";
-import { bundle, findBun, findNode24 } from "../../../tools/programs.ts";
+import { bundle } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { ServerProcess } from "../kv/server_process.ts";
+import { TestProcess } from "../support/process.ts";
+import { commandFor, SQLITE_RUNTIMES } from "../support/runtimes.ts";
 
 describe("examples/sqlite", () => {
   const directory = temporaryDirectory();
-  let servers: ServerProcess[] = [];
+  let servers: TestProcess[] = [];
   let addresses: string[] = [];
 
   async function start(): Promise<void> {
-    servers = [
-      { executable: process.execPath, args: ["run", "-A"] },
-      { executable: findBun(), args: [] },
-      { executable: findNode24(), args: [] },
-    ].map((program, at) => {
+    servers = SQLITE_RUNTIMES.map((runtime, at) => {
       const env = {
         HTTP_URL: `http://${addresses[at]}`,
         RAFT_ADDRESS: `${addresses[at + 3]}`,
@@ -28,12 +24,8 @@ describe("examples/sqlite", () => {
         DATA_DIRECTORY: `${directory}/${at}`,
         DRAIN_MS: "0",
       };
-      return new ServerProcess(
-        [`${directory}/main.mjs`],
-        env,
-        undefined,
-        program,
-      );
+      const command = commandFor(runtime, `${directory}/main.mjs`);
+      return new TestProcess(command, { env });
     });
     await Promise.all(servers.map((server) => server.line(/dashboard/)));
   }

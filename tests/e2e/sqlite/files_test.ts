@@ -1,7 +1,7 @@
 /** What other processes and other builds of SQLite must not do to the files. */
 import { describe, it } from "node:test";
-import { assertEquals, assertRejects } from "@std/assert";
-import { present } from "../../support/present.ts";
+import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
+import { TestProcess } from "../support/process.ts";
 import { IDS, startCluster } from "./cluster.ts";
 
 describe("Database files in a cluster of Deno, Bun and Node", () => {
@@ -28,14 +28,10 @@ describe("Database files in a cluster of Deno, Bun and Node", () => {
     await using cluster = await startCluster();
     await cluster.member(1).run("CREATE TABLE t (id)");
     for (const id of IDS) {
-      const live = present(cluster.processes.get(id));
-      try {
-        const reason = `process ${live.child.pid} is using it`;
-        await assertRejects(() => cluster.start([id]), Error, reason);
-      } finally {
-        await cluster.kill([id]);
-        cluster.processes.set(id, live);
-      }
+      const { command, pid } = cluster.process(id);
+      await using second = new TestProcess(command);
+      const { err } = await second.end();
+      assertStringIncludes(err, `process ${pid} is using it`);
       await cluster.member(id).run("INSERT INTO t VALUES (?)", [id]);
     }
     const rows = await cluster.member(1).all("SELECT id FROM t");

@@ -120,7 +120,10 @@ describe("The log of a database", () => {
       write(),
     ]);
     await cluster.kill([leader]);
-    const tail = dump(cluster.directory(leader), { group: 1, from: index + 1 });
+    const tail = dump(cluster.memberDirectory(leader), {
+      group: 1,
+      from: index + 1,
+    });
     const next = (await Array.fromAsync(tail))
       .map(({ command }) => command as Part | undefined)
       .find((part) => part?.member === indexer);

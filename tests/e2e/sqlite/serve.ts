@@ -5,14 +5,13 @@
  * @module
  */
 import process from "node:process";
-import { createInterface } from "node:readline";
 import {
   type Database,
   openDatabase,
 } from "../../../src/machines/sqlite/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { sleep } from "../../support/waiting.ts";
-import { fromLine, type Request, type Response, toLine } from "./protocol.ts";
+import { serveCalls } from "../support/rpc.ts";
 
 /** The calls of every member. */
 export type BaseCalls = ReturnType<typeof baseCalls>;
@@ -60,18 +59,6 @@ function delayingTransport(): TcpTransport {
   return transport;
 }
 
-async function respond(
-  calls: object,
-  [id, call, args]: Request,
-): Promise<Response> {
-  try {
-    return [id, await Reflect.get(calls, call)(...args)];
-  } catch (error) {
-    const { code, message, name, outcome } = Object(error);
-    return [id, undefined, { code, message, name, outcome }];
-  }
-}
-
 /** Runs a member that also has the calls that `callsOf` returns. */
 export async function serve(callsOf: (db: Database) => object): Promise<void> {
   const options = JSON.parse(process.argv[2] ?? "");
@@ -80,8 +67,5 @@ export async function serve(callsOf: (db: Database) => object): Promise<void> {
     transport: delayingTransport(),
   });
   const calls = { ...baseCalls(db), ...callsOf(db) };
-  for await (const line of createInterface(process.stdin)) {
-    respond(calls, fromLine<Request>(line))
-      .then((response) => process.stdout.write(toLine(response)));
-  }
+  await serveCalls((name, args) => Reflect.get(calls, name)(...args));
 }

@@ -2,95 +2,42 @@
  * Tests the lock between processes on different runtimes. These tests run only
  * on Deno, which can bundle and start the program for the other runtimes.
  */
-import { before, describe, it } from "node:test";
+import { describe, it } from "node:test";
 import { assert } from "@std/assert";
-import { fileURLToPath } from "node:url";
-import { bundle, findBun } from "../../../tools/programs.ts";
+import { bundleOf } from "../../../tools/programs.ts";
+import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { type Command, TestProcess } from "../support/process.ts";
+import { commandFor } from "../support/runtimes.ts";
 
-const SOURCE = fileURLToPath(new URL("./lock_holder.ts", import.meta.url));
+const program = bundleOf("tests/e2e/storage/lock_holder.ts");
+const folder = temporaryDirectory();
 
-let folder = "";
-let program = "";
-let bun = "";
+const DENO = [Deno.execPath(), "run", "--no-config", "--no-prompt"];
+const NARROW = [...DENO, "-S=hostname,statfs", `-R=${folder}`, `-W=${folder}`];
+const COMMANDS: Readonly<Record<string, Command>> = {
+  "deno": [...DENO, "-A"],
+  "deno with access to one folder": [...NARROW, "--allow-net"],
+  "deno without sockets": NARROW,
+  "deno without system information": [...DENO, "-R", "-W", "-E"],
+  "node": commandFor("node"),
+  "bun": commandFor("bun"),
+};
 
-/** Returns the command that runs the program on a runtime. */
-function commandOf(runtime: string): [string, string[]] {
-  switch (runtime) {
-    case "deno":
-      return [Deno.execPath(), ["run", "-A", "--no-config", program]];
-    case "deno with access to one folder":
-    case "deno without sockets": {
-      const files = [`--allow-read=${folder}`, `--allow-write=${folder}`];
-      const options = [
-        "--no-config",
-        "--no-prompt",
-        "--allow-sys=hostname,statfs",
-        ...files,
-      ];
-      if (runtime !== "deno without sockets") options.push("--allow-net");
-      return [Deno.execPath(), ["run", ...options, program]];
-    }
-    case "node":
-      return ["node", [program]];
-    default:
-      return [bun, [program]];
-  }
-}
-
-interface Holder {
-  /** The first output: "open" with the process id, or an error message. */
-  readonly said: string;
-  readonly pid: number;
-  kill(): Promise<void>;
-}
-
-/** Starts a process that tries to open the directory. */
+/**
+ * Starts a process that tries to open the directory. `said` is its first line:
+ * "open" with the process id, or an error message.
+ */
 async function start(
   runtime: string,
   directory: string,
   words: readonly string[] = ["write"],
-): Promise<Holder> {
-  const [command, args] = commandOf(runtime);
-  const child = new Deno.Command(command, {
-    args: [...args, directory, ...words],
-    stdin: "null",
-    stdout: "piped",
-    stderr: "null",
-    signal: AbortSignal.timeout(60_000),
-  }).spawn();
-  const reader = child.stdout.pipeThrough(new TextDecoderStream()).getReader();
-  let said = "";
-  while (!said.includes("\n")) {
-    const { value, done } = await reader.read();
-    if (done) break;
-    said += value;
-  }
-  return {
-    said: said.trim(),
-    pid: child.pid,
-    kill: async () => {
-      tryKill(child.pid);
-      await child.status;
-      await reader.cancel();
-    },
-  };
+) {
+  const command = [...present(COMMANDS[runtime]), program, directory, ...words];
+  const child = new TestProcess(command);
+  const [said] = await child.line(/.+/);
+  return { child, said, kill: () => child.signal("SIGKILL") };
 }
-
-function tryKill(pid: number): void {
-  try {
-    Deno.kill(pid, "SIGKILL");
-  } catch {
-    // The process has already ended.
-  }
-}
-
-before(() => {
-  folder = temporaryDirectory();
-  program = `${folder}/lock_holder.mjs`;
-  bundle("-o", program, SOURCE);
-  bun = findBun();
-});
 
 describe("the directory lock", () => {
   const runtimes = ["deno", "node", "bun"];
@@ -125,7 +72,7 @@ describe("the directory lock", () => {
         const onNode = await start("node", directory, ["patient"]);
         await onNode.kill();
         assert(/is using it$/.test(onNode.said), onNode.said);
-        Deno.kill(holder.pid, "SIGSTOP");
+        holder.child.send("SIGSTOP");
         const second = await start(runtime, directory, []);
         await second.kill();
         assert(/is using it$/.test(second.said), second.said);
@@ -149,41 +96,22 @@ describe("the directory lock", () => {
     const directory = `${folder}/paused`;
     // Without permissions, the holder cannot identify its kernel. Node cannot see
     // its advisory lock either, so the two behave like different servers.
-    const holder = new Deno.Command(Deno.execPath(), {
-      args: [
-        ...["run", "--no-config", "--no-prompt"],
-        ...["--allow-read", "--allow-write", "--allow-env"],
-        ...[program, directory, "write", "more"],
-      ],
-      stdin: "null",
-      stdout: "piped",
-      stderr: "null",
-    }).spawn();
-    const lines = holder.stdout.pipeThrough(new TextDecoderStream())
-      .getReader();
-    let said = "";
-    const readUntil = async (text: string) => {
-      while (!said.includes(text)) {
-        const { value, done } = await lines.read();
-        if (done) return;
-        said += value;
-      }
-    };
+    const runtime = "deno without system information";
+    const holder = await start(runtime, directory, ["write", "more"]);
     try {
-      await readUntil("wrote 9\n");
-      Deno.kill(holder.pid, "SIGSTOP");
+      await holder.child.line(/^wrote 9$/);
+      holder.child.send("SIGSTOP");
       const taker = await start("node", directory, []);
       await taker.kill();
       const [, last] = /^open \d+ at (\d+)$/.exec(taker.said) ?? [];
       assert(last !== undefined, taker.said);
-      Deno.kill(holder.pid, "SIGCONT");
-      await readUntil("never said");
+      holder.child.send("SIGCONT");
+      const { out: said } = await holder.child.end();
       assert(said.includes("another process has taken its lock"), said);
-      const [, acknowledged] = /wrote (\d+)\n[^\n]*\n$/.exec(said) ?? [];
+      const [, acknowledged] = /wrote (\d+)\n[^\n]*$/.exec(said) ?? [];
       assert(Number(acknowledged) <= Number(last), `${said}${taker.said}`);
     } finally {
-      tryKill(holder.pid);
-      await holder.status;
+      await holder.kill();
     }
   });
 });

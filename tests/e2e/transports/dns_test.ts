@@ -1,26 +1,19 @@
 /** Tests DNS names with the resolver of the system, on all runtimes. */
-import { spawn, spawnSync } from "node:child_process";
-import { once } from "node:events";
+import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import process from "node:process";
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { eachLine } from "../../../examples/kv/server/launcher.ts";
 import { isSame } from "../../../src/util/is_same.ts";
-import { bundleOf, findBun } from "../../../tools/programs.ts";
+import { bundleOf } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
-import { sendSignal } from "../../support/processes.ts";
+import { present } from "../../support/present.ts";
+import { NEW_SANDBOX, requires } from "../../support/requires.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
-import { NEW_SANDBOX, sandboxProblem } from "../chaos/network.ts";
+import { TestProcess } from "../support/process.ts";
+import { commandFor, RUNTIMES } from "../support/runtimes.ts";
 import type { Report } from "./dns_member.ts";
-
-const RUNTIMES = {
-  Deno: [process.execPath, "run", "-A"],
-  Bun: [findBun()],
-  Node: ["node"],
-};
 
 /** The files in `/etc` that configure the resolver. */
 const FILES = {
@@ -56,7 +49,7 @@ class Pod {
   readonly ip: string;
   readonly errors: string[] = [];
   report: Report | undefined;
-  readonly kill: () => Promise<unknown>;
+  readonly child: TestProcess;
 
   /** Starts the process with an empty disk. */
   constructor(
@@ -65,32 +58,25 @@ class Pod {
   ) {
     this.name = `queue-${number}`;
     this.ip = ip;
-    const child = spawn("unshare", [
+    this.child = new TestProcess([
+      "unshare",
       // All members share the network.
       ...NEW_SANDBOX.filter((flag) => flag !== "--net"),
       ...withResolver(),
-      ...Object.values(RUNTIMES)[number % 3] ?? [],
+      ...commandFor(present(RUNTIMES[number % 3])),
       bundleOf("tests/e2e/transports/dns_member.ts"),
       ...[this.name, ip, `${port}`, temporaryDirectory()],
     ], { cwd });
-    eachLine(child.stdout, (line) => this.report = JSON.parse(line));
-    eachLine(child.stderr, (line) => this.errors.push(line));
-    const ended = once(child, "close");
-    this.kill = () => {
-      sendSignal(child, "SIGKILL");
-      return ended;
-    };
+    this.child.onLine("out", (line) => this.report = JSON.parse(line));
+    this.child.onLine("err", (line) => this.errors.push(line));
   }
 }
 
 describe("The hosts behind a DNS name", () => {
-  const problem = sandboxProblem();
-  const skip = problem === undefined ? false : `not permitted: ${problem}`;
-
-  for (const [name, runtime] of Object.entries(RUNTIMES)) {
+  for (const runtime of RUNTIMES) {
     it(
-      `are found on ${name} with search domains, /etc/hosts and IPv6, and without a cache`,
-      { skip },
+      `are found on ${runtime} with search domains, /etc/hosts and IPv6, and without a cache`,
+      requires("namespaces"),
       () => {
         const { status, stderr } = spawnSync("unshare", [
           ...NEW_SANDBOX,
@@ -99,7 +85,7 @@ describe("The hosts behind a DNS name", () => {
             "ip address add fdaa::2 dev lo nodad",
             "ip address add fdaa::3 dev lo nodad",
           ),
-          ...runtime,
+          ...commandFor(runtime),
           bundleOf("tests/e2e/transports/dns_program.ts"),
         ], { cwd: resolverFiles(), encoding: "utf8", timeout: 60_000 });
         assertEquals({ status, stderr }, { status: 0, stderr: "" });
@@ -109,7 +95,7 @@ describe("The hosts behind a DNS name", () => {
 
   it(
     "bootstrap a group, add a fourth member, and replace one that returns with an empty disk and another IP address",
-    { skip },
+    requires("namespaces"),
     async () => {
       const cwd = resolverFiles();
       const [port = 0] = await freePorts(1);
@@ -139,11 +125,11 @@ describe("The hosts behind a DNS name", () => {
         await expectIds(1, 2, 3);
         start(3);
         await expectIds(1, 2, 3, 4);
-        await pods[1]?.kill();
+        await pods[1]?.child.signal("SIGKILL");
         start(1);
         await expectIds(1, 5, 3, 4);
       } finally {
-        await Promise.all(pods.map(({ kill }) => kill()));
+        await Promise.all(pods.map(({ child }) => child.signal("SIGKILL")));
       }
     },
   );

@@ -18,12 +18,12 @@ import {
   it,
   mock,
 } from "node:test";
-import { ProcessCluster } from "../../chaos/cluster.ts";
-import { ownProgram } from "../../chaos/program.ts";
 import { run, runOn } from "../../../examples/kv/support/run_client.ts";
-import { ServerProcess } from "../server_process.ts";
 import { freePorts } from "../../../support/ports.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
+import type { TestProcess } from "../../support/process.ts";
+import { KvCluster } from "../cluster.ts";
+import { startKv } from "../program.ts";
 
 const READY = `{"ready":true}`;
 
@@ -194,14 +194,14 @@ describe("the requests of the client commands", () => {
 });
 
 describe("the client commands", () => {
-  let cluster: ProcessCluster;
+  let cluster: KvCluster;
   let directory = "";
   let at: string[] = [];
-  let running: ServerProcess[] = [];
+  let running: TestProcess[] = [];
   let lastSequence = 0;
 
-  function start(...args: string[]): ServerProcess {
-    const started = new ServerProcess(args);
+  function start(...args: string[]): TestProcess {
+    const started = startKv(args);
     running.push(started);
     return started;
   }
@@ -211,12 +211,7 @@ describe("the client commands", () => {
     const file = join(directory, "token");
     writeFileSync(file, "secret-token");
     const flags = ["--admin-token-file", file];
-    cluster = await ProcessCluster.create({
-      program: ownProgram(),
-      size: 3,
-      transport: "tcp",
-      flags,
-    });
+    cluster = await KvCluster.create({ flags });
     await cluster.startAll();
     await cluster.caughtUp();
     const hosts = cluster.ids.map((id) => new URL(cluster.url(id)).host);
@@ -227,7 +222,7 @@ describe("the client commands", () => {
     running = [];
   });
   after(async () => {
-    await cluster.remove();
+    await cluster.close();
   });
 
   it("run a transaction from a file", async () => {
@@ -352,7 +347,7 @@ describe("the client commands", () => {
     await succeed("put", "w/1", "two\nlines");
     await watching.line(/^\d+\tput\tw\/1\ttwo\\nlines$/);
     // The watch is connected to the first member in `--endpoint`.
-    await cluster.signal([1], "SIGKILL");
+    await cluster.kill([1]);
     // The outcome of a write is unknown if the leader has just failed.
     while ((await run("put", "other", "x", ...at)).code !== 0);
     await succeed("put", "w/2", "x");

@@ -5,9 +5,9 @@ import { createServer, type RequestListener, type Server } from "node:http";
 import { join } from "node:path";
 import { afterEach, describe, it } from "node:test";
 import { run } from "../../../examples/kv/support/run_client.ts";
-import { ServerProcess } from "../server_process.ts";
 import { until } from "../../../support/waiting.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
+import { startKv } from "../program.ts";
 
 describe("the client commands", () => {
   let servers: Server[] = [];
@@ -59,7 +59,7 @@ describe("the client commands", () => {
         else response.write("B");
       });
       const folder = temporaryDirectory();
-      const backup = new ServerProcess([
+      const backup = startKv([
         ...["backup", join(folder, "kv.backup")],
         ...["--endpoint", endpoint],
       ]);

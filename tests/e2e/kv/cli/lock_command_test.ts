@@ -6,20 +6,21 @@ import { connect, createServer, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 import process from "node:process";
 import { after, afterEach, before, beforeEach, describe, it } from "node:test";
-import { ProcessCluster } from "../../chaos/cluster.ts";
-import { ownProgram } from "../../chaos/program.ts";
-import { containerScript, ServerProcess } from "../server_process.ts";
 import { freePorts } from "../../../support/ports.ts";
+import { IN_CONTAINER, requires } from "../../../support/requires.ts";
 import { until } from "../../../support/waiting.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
+import type { TestProcess } from "../../support/process.ts";
+import { KvCluster } from "../cluster.ts";
+import { startKv } from "../program.ts";
 
 const POLL_MS = 25;
 
 let directory = "";
 let port = 0;
-let member: ServerProcess;
+let member: TestProcess;
 /** The processes of the current test. They are killed after it. */
-let running: ServerProcess[] = [];
+let running: TestProcess[] = [];
 let count = 0;
 /** Name of the lock of the current test. */
 let name = "";
@@ -27,16 +28,16 @@ let name = "";
 interface LockSettings {
   readonly endpoint?: string;
   readonly flags?: readonly string[];
-  /** Script that starts the program, see {@linkcode ServerProcess}. */
+  /** Script that starts the program, see {@linkcode TestProcess}. */
   readonly shell?: string;
 }
 
 /** Starts `kv lock NAME -- sh -c SCRIPT`. */
-function lock(script: string, settings: LockSettings = {}): ServerProcess {
+function lock(script: string, settings: LockSettings = {}): TestProcess {
   const { endpoint = `127.0.0.1:${port}`, flags = [], shell } = settings;
   const args = ["lock", name, "--endpoint", endpoint, ...flags];
   const command = ["--", "sh", "-c", script];
-  const started = new ServerProcess([...args, ...command], {}, shell);
+  const started = startKv([...args, ...command], { script: shell });
   running.push(started);
   return started;
 }
@@ -45,7 +46,7 @@ function lock(script: string, settings: LockSettings = {}): ServerProcess {
 async function waitingLock(
   script: string,
   settings: LockSettings = {},
-): Promise<ServerProcess> {
+): Promise<TestProcess> {
   const host = settings.endpoint?.split(",")[0];
   const before = await newestLease(host);
   const started = lock(script, settings);
@@ -150,7 +151,7 @@ describe("kv lock", () => {
     directory = temporaryDirectory();
     const [http = 0, raft = 0] = await freePorts(2);
     port = http;
-    member = new ServerProcess([
+    member = startKv([
       "serve",
       ...["--id", "1", "--members", `1=127.0.0.1:${raft}`],
       ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],
@@ -192,7 +193,7 @@ describe("kv lock", () => {
 
   it("exits with 127 if the command does not exist", async () => {
     const args = ["lock", name, "--endpoint", `127.0.0.1:${port}`];
-    const started = new ServerProcess([...args, "--", "/no/such/program"]);
+    const started = startKv([...args, "--", "/no/such/program"]);
     running.push(started);
     const { code, err } = await started.end();
     assertEquals(code, 127);
@@ -232,15 +233,19 @@ describe("kv lock", () => {
     assertEquals((await ended).code, ignores ? 15 : 1);
   });
 
-  it("leaves no zombies as the first process of a container", async () => {
-    // Each renewal replaces a timer, whose `sleep` ends within the 2 s.
-    const zombies = "grep -sl '(sleep) Z 1 ' /proc/[0-9]*/stat";
-    const holder = lock(`sleep 4; [ $PPID != 1 ] || ${zombies}; true`, {
-      flags: ["--ttl", "2s"],
-      shell: containerScript(),
-    });
-    assertEquals((await holder.end()).out, "");
-  });
+  it(
+    "leaves no zombies as the first process of a container",
+    requires("user namespaces"),
+    async () => {
+      // Each renewal replaces a timer, whose `sleep` ends within the 2 s.
+      const zombies = "grep -sl '(sleep) Z 1 ' /proc/[0-9]*/stat";
+      const holder = lock(`sleep 4; echo $PPID; ${zombies}`, {
+        flags: ["--ttl", "2s"],
+        shell: IN_CONTAINER,
+      });
+      assertEquals((await holder.end()).out, "1");
+    },
+  );
 
   it("ends the processes that the command leaves behind", async () => {
     const tracker = new Tracker();
@@ -250,41 +255,49 @@ describe("kv lock", () => {
   });
 
   /** Prefixes that take a job out of the process group of the command. */
-  const escapes = process.platform !== "linux" ? {} : {
+  const escapes = {
     "process group": "env -i timeout 60",
     "session and environment": "env -i setsid",
     "session and no parent": "setsid --fork",
   };
   for (const [own, prefix] of Object.entries(escapes)) {
     for (const signal of ["SIGTERM", "SIGKILL"] as const) {
-      it(`ends a job with its own ${own} before another client gets the lock, after ${signal}`, async () => {
-        const tracker = new Tracker();
-        const job = `${prefix} sh -c 'trap "" TERM; echo running; sleep 60'`;
-        // Only its parent leads to a job without the session and the
-        // environment, so that parent has to outlast SIGTERM.
-        const parent = prefix === "env -i setsid"
-          ? `env -i timeout 60 sh -c 'trap "" TERM; "$@" & wait' sh`
-          : "";
-        const script = `${tracker.open}; ${parent} ${job}; sleep 60`;
-        const first = lock(script, { flags: ["--ttl", "5s"] });
-        await first.line(/^running$/);
-        const second = await waitingLock("echo running");
-        first.send(signal);
-        await second.line(/^running$/);
-        assertEquals(tracker.hasEnded, true);
-      });
+      it(
+        `ends a job with its own ${own} before another client gets the lock, after ${signal}`,
+        requires("linux"),
+        async () => {
+          const tracker = new Tracker();
+          const job = `${prefix} sh -c 'trap "" TERM; echo running; sleep 60'`;
+          // Only its parent leads to a job without the session and the
+          // environment, so that parent has to outlast SIGTERM.
+          const parent = prefix === "env -i setsid"
+            ? `env -i timeout 60 sh -c 'trap "" TERM; "$@" & wait' sh`
+            : "";
+          const script = `${tracker.open}; ${parent} ${job}; sleep 60`;
+          const first = lock(script, { flags: ["--ttl", "5s"] });
+          await first.line(/^running$/);
+          const second = await waitingLock("echo running");
+          first.send(signal);
+          await second.line(/^running$/);
+          assertEquals(tracker.hasEnded, true);
+        },
+      );
     }
   }
 
-  it("passes a signal on to a job with its own process group", async () => {
-    const job =
-      'trap "echo caught; exit" USR1; echo running; for _ in $(seq 300); do sleep 0.1; done';
-    // With job control, bash creates a process group for each job.
-    const script = `trap : USR1; set -m; sh -c "$0" & wait; wait`;
-    const holder = lock(`exec bash -c '${script}' '${job}'`);
-    await holder.line(/^running$/);
-    assertEquals((await holder.signal("SIGUSR1")).out, "running\ncaught");
-  });
+  it(
+    "passes a signal on to a job with its own process group",
+    requires("linux"),
+    async () => {
+      const job =
+        'trap "echo caught; exit" USR1; echo running; for _ in $(seq 300); do sleep 0.1; done';
+      // With job control, bash creates a process group for each job.
+      const script = `trap : USR1; set -m; sh -c "$0" & wait; wait`;
+      const holder = lock(`exec bash -c '${script}' '${job}'`);
+      await holder.line(/^running$/);
+      assertEquals((await holder.signal("SIGUSR1")).out, "running\ncaught");
+    },
+  );
 
   it("starts a waiting command when the command of the lock holder has ended", async () => {
     const tracker = new Tracker();
@@ -375,9 +388,7 @@ describe("kv lock", () => {
 
   it("keeps the lock or its place in the queue if the member that it is connected to gets SIGKILL or SIGSTOP", async () => {
     const loseLeader = async (signal: "SIGKILL" | "SIGSTOP") => {
-      const program = ownProgram();
-      const options = { program, size: 3, transport: "tcp" } as const;
-      const cluster = await ProcessCluster.create(options);
+      const cluster = await KvCluster.create();
       try {
         await cluster.startAll();
         await cluster.caughtUp();
@@ -389,14 +400,14 @@ describe("kv lock", () => {
         const first = lock(script, { endpoint });
         await first.line(/^running$/);
         const second = await waitingLock("echo running", { endpoint });
-        if (signal === "SIGSTOP") cluster.pause(leader);
-        else await cluster.signal([leader], signal);
+        if (signal === "SIGSTOP") cluster.process(leader).send(signal);
+        else await cluster.kill([leader]);
         first.closeStdin();
         const { code, err, out } = await first.end();
         assertEquals([code, err, out], [0, "", "running\ndone"], signal);
         await second.line(/^running$/);
       } finally {
-        await cluster.remove();
+        await cluster.close();
       }
     };
     // Both clusters run at the same time, because the test mostly waits.

@@ -1,8 +1,7 @@
 /** Tests that a follower can create groups although it knows only the leader. */
 import { assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { ProcessCluster } from "../../chaos/cluster.ts";
-import { ownProgram } from "../../chaos/program.ts";
+import { KvCluster } from "../cluster.ts";
 
 /**
  * Number of groups to create. One is not enough: if a follower campaigns in the
@@ -13,12 +12,7 @@ const ATTEMPTS = 3;
 
 /** Creates a group through a follower of a new cluster. */
 async function createThroughFollower(): Promise<void> {
-  const program = ownProgram();
-  const cluster = await ProcessCluster.create({
-    program,
-    size: 3,
-    transport: "tcp",
-  });
+  const cluster = await KvCluster.create();
   try {
     await cluster.startAll();
     await cluster.caughtUp();
@@ -31,7 +25,7 @@ async function createThroughFollower(): Promise<void> {
     });
     assertEquals(response.status, 201, await response.text());
   } finally {
-    await cluster.remove();
+    await cluster.close();
   }
 }
 

@@ -2,13 +2,13 @@
 import { assertEquals, assertGreater, assertMatch } from "@std/assert";
 import { join } from "node:path";
 import { it } from "node:test";
-import { ProcessCluster } from "../../chaos/cluster.ts";
-import { ownProgram } from "../../chaos/program.ts";
 import { GroupServers } from "../../../examples/kv/support/group_servers.ts";
 import { run } from "../../../examples/kv/support/run_client.ts";
-import { ServerProcess } from "../server_process.ts";
 import { freePorts } from "../../../support/ports.ts";
 import { sleep } from "../../../support/waiting.ts";
+import type { TestProcess } from "../../support/process.ts";
+import { KvCluster } from "../cluster.ts";
+import { startKv } from "../program.ts";
 
 let lastSequence = 0;
 
@@ -39,7 +39,7 @@ async function tokenOf(url: string, group: number): Promise<number> {
 async function startRestored(
   file: string,
   size: number,
-  servers: ServerProcess[],
+  servers: TestProcess[],
 ): Promise<string> {
   const ports = await freePorts(2 * size);
   const ids = Array.from({ length: size }, (_, at) => at + 4);
@@ -50,7 +50,7 @@ async function startRestored(
     const done = await run("restore", file, ...own, "--members", `${members}`);
     assertEquals(done.code, 0, done.err);
     const http = `127.0.0.1:${ports[at]}`;
-    servers.push(new ServerProcess(["serve", ...own, "--http", http]));
+    servers.push(startKv(["serve", ...own, "--http", http]));
   }
   await Promise.all(servers.map((server) => server.line(/^ready/)));
   return `http://127.0.0.1:${ports[0]}`;
@@ -58,10 +58,8 @@ async function startRestored(
 
 for (const size of [1, 3]) {
   it(`a restore brings back all groups of a cluster of ${size}, with higher revisions than the lost writes`, async () => {
-    const program = ownProgram();
-    const options = { program, size, transport: "tcp" } as const;
-    const cluster = await ProcessCluster.create(options);
-    const servers: ServerProcess[] = [];
+    const cluster = await KvCluster.create({ size });
+    const servers: TestProcess[] = [];
     try {
       await cluster.startAll();
       const old = cluster.url(1);
@@ -85,7 +83,7 @@ for (const size of [1, 3]) {
       for (const group of [1, 7, 8, 9]) {
         lost.set(group, await tokenOf(old, group));
       }
-      await cluster.signal(cluster.live, "SIGKILL");
+      await cluster.kill();
 
       const url = await startRestored(file, size, servers);
       for (const group of [1, 7, 8]) {
@@ -98,7 +96,7 @@ for (const size of [1, 3]) {
       }
     } finally {
       await Promise.all(servers.map((server) => server.signal("SIGKILL")));
-      await cluster.remove();
+      await cluster.close();
     }
   });
 }

@@ -3,11 +3,9 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
-import { ProcessCluster } from "../../chaos/cluster.ts";
-import { ownProgram } from "../../chaos/program.ts";
-import { freePorts } from "../../../support/ports.ts";
 import { until } from "../../../support/waiting.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
+import { KvCluster } from "../cluster.ts";
 
 const TOKEN = "token-of-operators";
 const WITH_TOKEN = { authorization: `Bearer ${TOKEN}` };
@@ -17,7 +15,7 @@ interface Reply {
   readonly text: string;
 }
 
-let cluster: ProcessCluster;
+let cluster: KvCluster;
 let directory: string;
 
 before(async () => {
@@ -25,16 +23,13 @@ before(async () => {
   const file = join(directory, "token");
   writeFileSync(file, `${TOKEN}\n`);
   const flags = ["--admin-token-file", file];
-  cluster = new ProcessCluster(
-    { program: ownProgram(), size: 3, transport: "tcp", flags },
-    await freePorts(6),
-  );
+  cluster = await KvCluster.create({ flags });
   await cluster.startAll();
   await cluster.caughtUp();
 });
 
 after(async () => {
-  await cluster.remove();
+  await cluster.close();
 });
 
 let lastSequence = 0;
@@ -152,7 +147,7 @@ describe("groups of the KV server", () => {
     // Member 3 is killed below. If it were the leader, the outcome of the
     // deletion could be unknown.
     await untilStatus(200, 1, "POST", "/leader", '{"to":1}');
-    await cluster.signal([3], "SIGKILL");
+    await cluster.kill([3]);
     const deleted = await call(1, "DELETE", "/groups/8");
     assertEquals(deleted.status, 200, deleted.text);
     const created = await call(1, "POST", "/groups", '{"group":9}');
@@ -170,12 +165,12 @@ describe("groups of the KV server", () => {
   it("are created while a member does not respond", async () => {
     await cluster.caughtUp();
     await untilStatus(200, 1, "POST", "/leader", '{"to":1}');
-    cluster.pause(3);
+    cluster.process(3).send("SIGSTOP");
     try {
       const created = await call(2, "POST", "/groups", '{"group":10}');
       assertEquals(created.status, 201, created.text);
     } finally {
-      cluster.resume(3);
+      cluster.process(3).send("SIGCONT");
     }
     assertEquals((await call(3, "PUT", "/groups/10/kv/a", "10")).status, 200);
   });
@@ -263,7 +258,7 @@ describe("groups of the KV server", () => {
         reply = await call(1, "POST", "/members", body);
       }
       assertEquals(reply.status, 200, reply.text);
-      await cluster.signal([id], "SIGKILL");
+      await cluster.kill([id]);
     }
     const { text } = await call(1, "GET", "/groups");
     const { groups }: { groups: { group: number }[] } = JSON.parse(text);

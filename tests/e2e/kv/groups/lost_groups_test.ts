@@ -7,10 +7,11 @@ import { it } from "node:test";
 import { EMPTY_CONF } from "../../../../src/core/types.ts";
 import { newestConf } from "../../../../src/contracts/storage.ts";
 import { run } from "../../../examples/kv/support/run_client.ts";
-import { ServerProcess } from "../server_process.ts";
 import { freePorts } from "../../../support/ports.ts";
 import { sleep } from "../../../support/waiting.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
+import type { TestProcess } from "../../support/process.ts";
+import { startKv } from "../program.ts";
 
 async function request(url: string, init?: RequestInit): Promise<string> {
   const response = await fetch(url, init);
@@ -24,7 +25,7 @@ interface Stopped {
   readonly data: string;
   readonly url: string;
   /** Starts the server again. It ends with the test. */
-  readonly start: (id: number, deployment: string) => ServerProcess;
+  readonly start: (id: number, deployment: string) => TestProcess;
   /** Returns the numbers of the groups in the data directory. */
   readonly groups: () => Promise<readonly number[]>;
 }
@@ -37,9 +38,9 @@ async function withStopped(
   const data = join(directory, "member");
   const [http = 0, raft = 0] = await freePorts(2);
   const url = `http://127.0.0.1:${http}`;
-  const servers: ServerProcess[] = [];
+  const servers: TestProcess[] = [];
   const start = (id: number, deployment: string) => {
-    const server = new ServerProcess([
+    const server = startKv([
       ...["serve", "--id", `${id}`, "--members", `${id}=127.0.0.1:${raft}`],
       ...["--http", `127.0.0.1:${http}`, "--data", data],
       ...["--deployment", deployment],

@@ -2,7 +2,7 @@
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import { describe, it } from "node:test";
 import { EXIT, ExitError } from "../../../../src/admin/cli/exit.ts";
-import { ServerProcess } from "../../../e2e/kv/server_process.ts";
+import { startKv } from "../../../e2e/kv/program.ts";
 import { makeLog } from "../../../storage/tools/logs.ts";
 import { withSite } from "../../../storage/tools/support.ts";
 import { assertMentions, type Fact } from "../../../support/messages.ts";
@@ -43,7 +43,7 @@ describe("kv", () => {
       const member = ["--id", "7", "--deployment", "new"];
       const groups = ["--group", "1", "--group", "2"];
       await run("force-new-cluster", directory, ...member, ...groups, "--yes");
-      const { code, err } = await new ServerProcess([
+      const { code, err } = await startKv([
         ...["serve", ...member, "--data", directory, "--http", "127.0.0.1:0"],
       ]).end();
       assertEquals(code, 2, err);

@@ -12,8 +12,8 @@ import {
   type HttpServer,
   listen,
 } from "../../../../examples/kv/http/listen.ts";
+import { startKv } from "../../../e2e/kv/program.ts";
 import { exchange } from "../support/raw_client.ts";
-import { ServerProcess } from "../../../e2e/kv/server_process.ts";
 import { Trio } from "../support/trio.ts";
 import { freePorts } from "../../../support/ports.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
@@ -308,7 +308,7 @@ describe("serve --host-names", () => {
   it("sets the host names that browsers may use", async () => {
     const directory = temporaryDirectory();
     const [raft = 0] = await freePorts(1);
-    const member = new ServerProcess([
+    const member = startKv([
       "serve",
       ...["--id", "1", "--members", `1=127.0.0.1:${raft}`, "--data", directory],
       ...["--http", "127.0.0.1:0", "--host-names", "kv.example,kv2.example"],

@@ -9,7 +9,7 @@ import {
   keepRecording,
   recordingFile,
 } from "../../../../examples/kv/server/recordings.ts";
-import { ServerProcess } from "../../../e2e/kv/server_process.ts";
+import { startKv } from "../../../e2e/kv/program.ts";
 import { assertError, Trio } from "../support/trio.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
@@ -79,7 +79,7 @@ describe("kv record", () => {
     // A limit for the size of files has the same effect as a full disk.
     const script = `trap "" XFSZ; ulimit -f 8; exec "$@"`;
     const args = ["record", file, "--endpoint", endpoint];
-    const { code, err } = await new ServerProcess(args, {}, script).end();
+    const { code, err } = await startKv(args, { script }).end();
     await server.close(0);
     assertEquals(code, 1, err);
     assertStringIncludes(err, "EFBIG");
