@@ -70,6 +70,14 @@ describe("a transaction", () => {
     assertEquals(store.run(put("a", "")), { type: "put", revision: 3 });
   });
 
+  it("changes nothing if a write of a nested transaction is refused", () => {
+    const store = new Store();
+    const nested = { type: "txn", then: [put("b", "2", 7)] } as const;
+    const result = store.run({ type: "txn", then: [remove("a"), nested] });
+    assertEquals(result, { type: "noSuchLease", lease: 7 });
+    assertEquals(store.read("a", "b"), [[utf8("hi"), 1], null]);
+  });
+
   it("keeps the revision if it writes nothing", () => {
     const store = new Store();
     const result = store.txn({ then: [remove("b"), get("a"), get("b")] });

@@ -4,7 +4,12 @@
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { DEPLOYMENT } from "../../../src/testing/suites/storage_samples.ts";
+import {
+  append,
+  commands,
+  createGroup,
+  DEPLOYMENT,
+} from "../../../src/testing/suites/storage_samples.ts";
 import {
   KvStorage,
   MemoryKv,
@@ -150,6 +155,20 @@ for (const [where, make] of engines) {
           await runUntilCrash(data, rest, { commit: Infinity, isKept });
           await checkLeft(data, models, batches.length);
         }
+      }
+    });
+
+    it("replaces the first and the last stored entry atomically (H47)", async () => {
+      const steps = [
+        [createGroup(1), append(1, commands(1, 1, 3))],
+        [append(1, commands(2, 1, 20))],
+      ].map((batch): Step => ({ type: "write", batch, sync: true }));
+      const models = await statesOf(steps);
+      const commits = await countCommits(steps, models, make);
+      for (let commit = 1; commit <= commits; commit++) {
+        const data = make();
+        const crash = { commit, isKept: true };
+        await checkLeft(data, models, await runUntilCrash(data, steps, crash));
       }
     });
 

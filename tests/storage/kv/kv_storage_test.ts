@@ -352,12 +352,13 @@ describe("KvStorage with obsolete rows", () => {
     assertEquals([...count(data)], [...before]);
   });
 
-  it("keeps the rows of a snapshot that is being read", async () => {
+  it("keeps the rows of a snapshot until its last reader has finished", async () => {
     const data = new MemoryKv({ limits: SMALL_LIMITS });
     const storage = await opened(data);
     await storage.write([createGroup(1), append(1, commands(1, 1, 50))]);
     await store(storage, 10);
     const reader = await storage.snapshotReader(1);
+    (await storage.snapshotReader(1))?.release?.();
     await store(storage, 20);
     await rest(data);
     const read = async () => {

@@ -1,6 +1,6 @@
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import fs, { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { isRaftError } from "@balsa/raft";
 import {
@@ -255,6 +255,34 @@ describe("restore", () => {
         options(site, { deployment, sameDeployment }),
       );
       assertEquals([conf.voters, conf.removed], [[7], [1]]);
+    }));
+
+  it("changes nothing if the backup is replaced after its verification", () =>
+    withSite(async (site) => {
+      const { group } = await site.start("old", "orders", {
+        id: 1,
+        members: initialMembers(1),
+      });
+      for (const name of ["backup", "newer"]) {
+        await fill(group, name, 1);
+        await backUp(group, site.path(name));
+      }
+      const { createReadStream } = fs;
+      let reads = 0;
+      fs.createReadStream = (path, how) => {
+        if (++reads === 2) fs.renameSync(site.path("newer"), path);
+        return createReadStream(path, how);
+      };
+      try {
+        await assertRejects(
+          () => restore(options(site, {})),
+          ToolError,
+          "it has changed",
+        );
+      } finally {
+        fs.createReadStream = createReadStream;
+      }
+      assert(!existsSync(site.path("new")));
     }));
 
   it("changes nothing if any byte of the backup is damaged", () =>

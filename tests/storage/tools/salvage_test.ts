@@ -266,7 +266,37 @@ describe("repair of a single member with two groups", () => {
     }));
 });
 
+describe("repair of a member whose directory is not registered yet", () => {
+  it("does not let it rejoin its group (H80)", () =>
+    withSite(async (site) => {
+      const directory = site.path("log");
+      await (await makeLog(directory)).close();
+      breakSecond(directory);
+      await repair(directory);
+      const start = () => site.start("log", "orders", { id: 1 });
+      const error = await assertRejects(start, RaftError);
+      assertEquals(error.code, "replacedDisk");
+    }));
+});
+
 describe("repair of the records of destroyed members", () => {
+  it("keeps them when it adds the member of a lost group (H80)", () =>
+    withSite(async (site) => {
+      const directory = site.path("log");
+      const storage = await makeLog(directory);
+      await create(storage, TOMBSTONE_GROUP);
+      const entries = [tombstoneEntry(1, { group: 11, id: 1 })];
+      await storage.write([{ group: TOMBSTONE_GROUP, entries }]);
+      await keepSnapshot(storage, 1, 90);
+      await storage.compact(1, 80);
+      await storage.close();
+      const { snapshots: [snapshot] } = await inspect(directory);
+      assert(snapshot !== undefined);
+      flip(snapshot.file, snapshot.bytes - 30);
+      assertEquals((await repair(directory)).lostGroups, [1]);
+      for (const group of [1, 11]) await assertRefused(site, "log", group);
+    }));
+
   it("keeps the records after a damaged one", () =>
     withSite(async (site) => {
       const directory = site.path("log");
