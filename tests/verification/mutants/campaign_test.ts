@@ -1,61 +1,86 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertMatch } from "@std/assert";
-import { type CampaignOptions, runCampaign } from "./campaign.ts";
+import { runCampaign } from "./campaign.ts";
 import { MUTANTS } from "./catalogue/mod.ts";
 import { chooseMutants, type Mutant } from "./mutant.ts";
+import { describeVerdict } from "./report.ts";
 
-function optionsFor(mutants: readonly Mutant[]): CampaignOptions {
+const VOTE = "raft.vote = message.from;";
+const tests = ["tests/core/election_test.ts"];
+
+function replaceVote(replace: string): Mutant {
+  const patches = [{ file: "src/core/election.ts", find: VOTE, replace }];
   return {
-    root: ".",
-    mutants,
-    seeds: 1,
-    workers: 2,
-    by: "first",
-    checkTypes: false,
-    onVerdict: () => {},
+    id: "example",
+    hazard: "H140",
+    what: "changes a vote",
+    tests,
+    patches,
   };
 }
 
-describe("runCampaign() (H140)", () => {
-  it("reports which check found each mutant, and which mutants were not found or do not compile", async () => {
-    const ids = ["commit-of-earlier-term", "candidacy-before-durable"];
-    const harmless: Mutant = {
-      id: "harmless",
-      hazard: "H140",
-      what: "reads a number that is never used",
-      patches: [{
-        file: "src/core/election.ts",
-        find: `raft.vote = message.from;`,
-        replace: `raft.vote = message.from + 0;`,
-      }],
-    };
-    const broken: Mutant = {
-      id: "broken",
-      hazard: "H140",
-      what: "does not compile",
-      patches: [{
-        file: "src/core/election.ts",
-        find: `raft.vote = message.from;`,
-        replace: `raft.vote = ;`,
-      }],
-    };
-    const verdicts = await runCampaign(
-      optionsFor([...chooseMutants(MUTANTS, ids), harmless, broken]),
-    );
-    assertEquals(
-      verdicts.map(({ mutant, outcome, caught }) => [
-        mutant.id,
-        outcome,
-        caught?.suite,
-      ]),
-      [
-        ["commit-of-earlier-term", "killed", "conformance"],
-        ["candidacy-before-durable", "killed", "simulator"],
-        ["harmless", "survived", undefined],
-        ["broken", "broken", undefined],
-      ],
-    );
-    assertMatch(verdicts[0]?.caught?.by ?? "", /^\d+ of \d+ cases$/);
-    assertEquals(verdicts[1]?.caught?.by, "durableBeforeSent");
+async function assertVerdicts(
+  mutants: readonly Mutant[],
+  expected: readonly RegExp[],
+): Promise<void> {
+  const verdicts = await runCampaign({
+    mutants,
+    seeds: 3,
+    workers: 1,
+    onVerdict: () => {},
   });
+  const lines = verdicts.map(describeVerdict);
+  assertEquals(lines.length, expected.length);
+  expected.forEach((pattern, at) => assertMatch(lines[at] ?? "", pattern));
+}
+
+describe("runCampaign() (H140)", () => {
+  it("reports which check killed each mutant", () =>
+    assertVerdicts([
+      ...chooseMutants(MUTANTS, [
+        "commit-of-earlier-term",
+        "feed-hides-a-snapshot",
+      ]),
+      ...chooseMutants(MUTANTS, ["candidacy-before-durable"]).map((mutant) => ({
+        ...mutant,
+        tests: [],
+      })),
+      replaceVote("raft.vote = message.from + 0;"),
+    ], [
+      /^killed .* by the conformance kit/,
+      /^killed .* by tests\/host\/feed\/feed_test.ts/,
+      /^killed .* by seed \d \(main\): durableBeforeSent/,
+      /^SURVIVED/,
+    ]));
+
+  it("does not count a mutant that fails to load or uses an unknown name", () => {
+    const find = "/**\n * Checks the tokens";
+    const replace = `throw new Error("early");\n${find}`;
+    return assertVerdicts([
+      replaceVote("raft.vote = ;"),
+      { ...replaceVote("raft.vote = ;"), tests: [] },
+      {
+        ...replaceVote(""),
+        tests: ["tests/admin/access_test.ts"],
+        patches: [{ file: "src/admin/access.ts", find, replace }],
+      },
+      replaceVote("raft.vote = sender;"),
+      replaceVote("raft.voteFor(message.from);"),
+    ], [
+      /^INVALID .* Cannot load/,
+      /^INVALID .* Cannot load/,
+      /^INVALID .* Cannot load .* early/,
+      /^INVALID .* sender is not defined/,
+      /^INVALID .* is not a function/,
+    ]);
+  });
+
+  it("does not count a test that also fails on the original", () =>
+    assertVerdicts(
+      chooseMutants(MUTANTS, ["feed-hides-a-snapshot"]).map((mutant) => ({
+        ...mutant,
+        tests: ["tests/verification/mutants/always_fails.ts"],
+      })),
+      [/^INVALID .* The original library also fails/],
+    ));
 });

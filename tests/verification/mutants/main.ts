@@ -4,23 +4,13 @@
  *
  * @module
  */
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFile } from "node:fs/promises";
 import process from "node:process";
 import { type MutantArguments, parseArguments, USAGE } from "./arguments.ts";
-import { BaselineError, runCampaign } from "./campaign.ts";
+import { runCampaign } from "./campaign.ts";
 import { MUTANTS } from "./catalogue/mod.ts";
-import {
-  chooseMutants,
-  type Mutant,
-  patchedFiles,
-  StalePatchError,
-} from "./mutant.ts";
-import {
-  describeSum,
-  describeTable,
-  describeVerdict,
-  reportJson,
-} from "./report.ts";
+import { chooseMutants, type Mutant, takeShard } from "./mutant.ts";
+import { describeSum, describeVerdict } from "./report.ts";
 
 const EXIT = { ok: 0, failed: 1, usage: 64 } as const;
 
@@ -31,7 +21,7 @@ async function main(words: readonly string[]): Promise<number> {
   let mutants: readonly Mutant[];
   try {
     args = parseArguments(words);
-    mutants = chooseMutants(MUTANTS, args.ids);
+    mutants = takeShard(chooseMutants(MUTANTS, args.ids), args.shard);
   } catch (error) {
     console.error(error instanceof Error ? error.message : error);
     console.error(`\n${USAGE}`);
@@ -41,52 +31,16 @@ async function main(words: readonly string[]): Promise<number> {
     console.log(USAGE);
     return EXIT.ok;
   }
-  const stale = mutants.filter((mutant) => !fits(mutant));
-  if (stale.length > 0) {
-    console.error(`${stale.length} of ${mutants.length} mutants are stale`);
-    return EXIT.failed;
+  const verdicts = await runCampaign({
+    mutants,
+    seeds: args.seeds,
+    workers: args.workers,
+    onVerdict: (verdict) => console.log(describeVerdict(verdict)),
+  });
+  if (args.json !== undefined) {
+    await writeFile(args.json, `${JSON.stringify(verdicts, null, 2)}\n`);
   }
-  if (args.onlyStaleCheck) {
-    console.log(`${mutants.length} mutants fit the sources`);
-    return EXIT.ok;
-  }
-  return await hunt(mutants, args);
-}
-
-async function hunt(
-  mutants: readonly Mutant[],
-  args: MutantArguments,
-): Promise<number> {
-  const { seeds, workers, by, checkTypes } = args;
-  try {
-    const verdicts = await runCampaign({
-      root: process.cwd(),
-      ...{ mutants, seeds, workers, by, checkTypes },
-      onVerdict: (verdict) => console.log(describeVerdict(verdict)),
-    });
-    if (args.json !== undefined) writeFileSync(args.json, reportJson(verdicts));
-    console.log(`\n${describeTable(verdicts)}\n`);
-    console.log(describeSum(verdicts));
-    const allDead = verdicts.every(({ outcome }) => outcome === "killed");
-    return allDead ? EXIT.ok : EXIT.failed;
-  } catch (error) {
-    if (!(error instanceof BaselineError)) throw error;
-    console.error(error.message);
-    return EXIT.failed;
-  }
-}
-
-/**
- * Returns true if the mutant's patches fit the sources. If not, prints the
- * reason.
- */
-function fits(mutant: Mutant): boolean {
-  try {
-    patchedFiles(mutant, (file) => readFileSync(file, "utf8"));
-    return true;
-  } catch (error) {
-    if (!(error instanceof StalePatchError)) throw error;
-    console.error(error.message);
-    return false;
-  }
+  console.log(describeSum(verdicts));
+  const areAllKilled = verdicts.every(({ outcome }) => outcome === "killed");
+  return areAllKilled ? EXIT.ok : EXIT.failed;
 }

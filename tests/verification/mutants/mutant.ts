@@ -36,52 +36,6 @@ export interface Mutant {
   readonly patches: readonly Patch[];
 }
 
-/** The test folder for each source folder. */
-const TEST_FOLDERS: Readonly<Record<string, string>> = {
-  "src/catalog/": "tests/catalog",
-  "src/edge/": "tests/edge",
-  "src/core/": "tests/core",
-  "src/host/": "tests/host",
-  "src/machines/sqlite/": "tests/machines/sqlite",
-  "src/member/": "tests/member",
-  "src/rsm/": "tests/rsm",
-  "storage/": "tests/storage",
-  "transports/": "tests/transports",
-};
-
-/** Returns the test files or folders that should find a mutant. */
-export function testsOf({ patches, tests }: Mutant): readonly string[] {
-  if (tests !== undefined) return tests;
-  const folders = Object.entries(TEST_FOLDERS)
-    .filter(([part]) => patches.some(({ file }) => file.startsWith(part)));
-  return folders.map(([, folder]) => folder);
-}
-
-/**
- * Returns true if a mutant patches the core. Only these mutants can be found by
- * the conformance kit.
- */
-export function isOfCore({ patches }: Mutant): boolean {
-  return patches.some(({ file }) => file.startsWith("src/core/"));
-}
-
-/**
- * Returns true if a mutant patches the connections, the log or the edge. Most runs of the
- * simulator use models instead of this code.
- */
-export function isOfRealParts({ patches }: Mutant): boolean {
-  return patches.some(({ file }) => !/^src\/(?!edge\/)/.test(file));
-}
-
-/** Returns the scenario of the simulator that runs a mutant's code, if any. */
-export function scenarioOf(
-  { patches, scenario }: Mutant,
-): ScenarioName | undefined {
-  return patches.some(({ file }) => file.startsWith("src/catalog/"))
-    ? "catalog"
-    : scenario;
-}
-
 /** A patch does not fit the sources any more. */
 export class StalePatchError extends Error {
   override name = "StalePatchError";
@@ -132,4 +86,18 @@ export function chooseMutants(
     }
     return mutant;
   });
+}
+
+/** One of `count` equal parts of a campaign. `index` starts at 1. */
+export interface Shard {
+  readonly index: number;
+  readonly count: number;
+}
+
+/** Interleaves the shards, because neighbors in the catalogue cost about the same. */
+export function takeShard(
+  mutants: readonly Mutant[],
+  { index, count }: Shard,
+): Mutant[] {
+  return mutants.filter((_, at) => at % count === index - 1);
 }

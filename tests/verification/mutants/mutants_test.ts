@@ -4,16 +4,16 @@ import process from "node:process";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
 import { parseArguments } from "./arguments.ts";
-import type { Verdict } from "./campaign.ts";
 import { MUTANTS } from "./catalogue/mod.ts";
 import {
   chooseMutants,
   type Mutant,
   patchedFiles,
   StalePatchError,
-  testsOf,
+  takeShard,
 } from "./mutant.ts";
-import { describeSum, describeTable, reportJson } from "./report.ts";
+import { planChecks, selectTests } from "./plan.ts";
+import { describeSum } from "./report.ts";
 
 function readSource(file: string): string {
   return readFileSync(join(process.cwd(), file), "utf8");
@@ -30,20 +30,24 @@ function mutantOf(patches: readonly (readonly [string, string])[]): Mutant {
 
 describe("the catalogue of mutants (H140)", () => {
   it("contains only patches that fit the current sources", () => {
+    const stale: string[] = [];
     for (const mutant of MUTANTS) {
-      const files = patchedFiles(mutant, readSource);
-      assert(files.size > 0, mutant.id);
+      try {
+        assert(patchedFiles(mutant, readSource).size > 0, "no patches");
+      } catch (error) {
+        stale.push(`${mutant.id}: ${error}`);
+      }
     }
+    assertEquals(stale, []);
   });
 
   it("patches only production code that has tests", () => {
-    const parts =
-      /^(src\/(catalog|core|edge|host|machines|member|rsm|contracts|codec|util)|storage\/(common|wal)|transports\/(link|websocket))[/.]/;
+    const parts = /^(src(?!\/testing)|storage|transports|examples\/kv)\//;
     for (const mutant of MUTANTS) {
       for (const { file } of mutant.patches) {
         assertMatch(file, parts, mutant.id);
       }
-      const tests = testsOf(mutant);
+      const tests = selectTests(mutant);
       assert(tests.length > 0, mutant.id);
       for (const test of tests) assert(existsSync(test), test);
     }
@@ -92,13 +96,37 @@ describe("patchedFiles()", () => {
   });
 });
 
-describe("testsOf()", () => {
-  it("returns the tests that a mutant names, or else the test folders of the patched sources", () => {
-    const patches = [{ file: "src/host/a.ts", find: "1", replace: "2" }];
-    const mutant = { ...mutantOf([]), patches };
-    assertEquals(testsOf(mutant), ["tests/host"]);
-    const tests = ["tests/rsm/sessions_test.ts"];
-    assertEquals(testsOf({ ...mutant, tests }), tests);
+describe("planChecks()", () => {
+  function plan(file: string, more: Partial<Mutant> = {}): string[][] {
+    const patches = [{ file, find: "1", replace: "2" }];
+    const { ci, verify } = planChecks(
+      { ...mutantOf([]), patches, ...more },
+      500,
+    );
+    return [ci, verify].map((checks) =>
+      checks.map((check) => Object.values(check).join(" "))
+    );
+  }
+
+  it("leaves full effort and later seeds out of the CI tier", () => {
+    assertEquals(plan("src/core/a.ts"), [
+      ["conformance", "tests tests/core default", "simulator main 1 60 1"],
+      ["tests tests/core full", "simulator main 61 500 1"],
+    ]);
+  });
+
+  it("credits the CI tier only with the tests and scenarios that it runs", () => {
+    const tests = ["tests/verification/a_test.ts"];
+    assertEquals(plan("src/catalog/a.ts", { tests })[0], [
+      "simulator catalog 1 60 10",
+    ]);
+    assertEquals(plan("src/rsm/a.ts", { tests, scenario: "sqlite" })[0], []);
+  });
+
+  it("skips the simulator for code that it never runs", () => {
+    assertEquals(plan("src/admin/a.ts", { tests: ["a_test.ts"] }), [[
+      "tests a_test.ts default",
+    ], ["tests a_test.ts full"]]);
   });
 });
 
@@ -111,88 +139,41 @@ describe("chooseMutants()", () => {
   });
 });
 
-describe("the command line of `deno task mutants`", () => {
-  it("tests all mutants with all suites by default", () => {
-    assertEquals(parseArguments([]), {
-      ids: [],
-      seeds: 2000,
-      workers: 2,
-      by: "first",
-      json: undefined,
-      checkTypes: false,
-      onlyStaleCheck: false,
-      help: false,
-    });
+describe("--shard", () => {
+  it("puts every mutant into exactly one shard", () => {
+    const ids = ["1/3", "2/3", "3/3"]
+      .flatMap((text) =>
+        takeShard(MUTANTS, parseArguments(["--shard", text]).shard)
+      )
+      .map(({ id }) => id);
+    assertEquals(ids.sort(), MUTANTS.map(({ id }) => id).sort());
   });
 
-  it("accepts ids and options in any order", () => {
-    const words = "a --seeds 10 --by=simulator b --json out --only-stale-check";
-    assertEquals(parseArguments(words.split(" ")), {
-      ids: ["a", "b"],
-      seeds: 10,
-      workers: 2,
-      by: "simulator",
-      json: "out",
-      checkTypes: false,
-      onlyStaleCheck: true,
-      help: false,
-    });
+  it("selects all mutants by default", () => {
+    assertEquals(
+      takeShard(MUTANTS, parseArguments([]).shard).length,
+      MUTANTS.length,
+    );
   });
 
-  it("rejects unknown options and invalid values", () => {
-    for (const text of ["--nope", "--seeds", "--seeds 0", "--by luck"]) {
-      assertThrows(() => parseArguments(text.split(" ")), TypeError);
+  it("rejects a shard that does not exist", () => {
+    for (const text of ["0/3", "4/3", "1/0", "3"]) {
+      assertThrows(() => parseArguments(["--shard", text]), TypeError);
     }
   });
 });
 
-describe("the report on mutants", () => {
-  const caught = {
-    suite: "simulator",
-    by: "logMatching",
-    message: "two logs differ",
-    seed: 7,
-  } as const;
-  const verdicts: Verdict[] = [
-    {
-      mutant: mutantOf([]),
-      outcome: "killed",
-      caught,
-      problem: "",
-      seconds: 1.26,
-    },
-    {
-      mutant: mutantOf([]),
-      outcome: "survived",
-      caught: undefined,
-      problem: "",
-      seconds: 90,
-    },
-  ];
-
-  it("contains the id, the rule, the suite and the seed of each mutant", () => {
-    assertEquals(describeTable(verdicts).split("\n").slice(2), [
-      "| example | H140 | replaces some text | simulator: logMatching | 7    |",
-      "| example | H140 | replaces some text | survived               |      |",
-    ]);
-  });
-
-  it("ends with the number of killed mutants and the number of surviving ones", () => {
-    assertEquals(describeSum(verdicts), "1 killed, 1 survived");
-    const broken = { ...verdicts[1], outcome: "broken" } as Verdict;
-    assertEquals(describeSum([broken]), "0 killed, 0 survived, 1 broken");
-  });
-
-  it("is also available as JSON", () => {
-    const [first] = JSON.parse(reportJson(verdicts));
-    assertEquals(first, {
-      id: "example",
-      hazard: "H140",
-      what: "replaces some text",
-      outcome: "killed",
-      caught,
-      problem: "",
-      seconds: 1.3,
-    });
+describe("describeSum()", () => {
+  it("counts the kills of the CI tier separately", () => {
+    const base = { id: "example", message: "", seconds: 1 };
+    const check = { suite: "conformance" } as const;
+    assertEquals(
+      describeSum([
+        { ...base, outcome: "killed", tier: "ci", check },
+        { ...base, outcome: "killed", tier: "verify", check },
+        { ...base, outcome: "invalid" },
+      ]),
+      "2 killed (1 by the CI tier), 0 survived, 1 invalid",
+    );
   });
 });

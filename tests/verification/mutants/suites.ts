@@ -1,220 +1,161 @@
 /**
- * Runs the three suites: the conformance kit, the simulator and the tests. A
- * suite finds a mutant by failing on it. Each suite runs as a process in the
- * mutant's copy of the project.
+ * Runs the conformance kit, the tests or the simulator in a copy of the project.
  *
  * @module
  */
 import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { readdir, writeFile } from "node:fs/promises";
+import { join } from "node:path";
 import process from "node:process";
-import { createInterface } from "node:readline";
 import { chooseConfig, type ConfigName } from "../../../tools/choose_config.ts";
-import type { ScenarioName } from "../simulator/scenarios.ts";
-import type { HuntLine } from "./hunt.ts";
+import type { Check, SimulatorCheck, TestCheck } from "./plan.ts";
 
-/** How a mutant was found. */
-export interface Catch {
-  /** The suite that found the mutant. */
-  readonly suite: "conformance" | "simulator" | "tests";
-  /**
-   * Identifies the failure. Depending on the suite, the value is the number of
-   * failed cases, the name of the failed check, or the file of the failed test.
-   * The value is `hang` or `crash` if the process did not finish.
-   */
-  readonly by: string;
-  /** Describes the failure. */
+/** How a check failed. */
+export interface Failure {
+  /** Reproduces the failure. For the simulator, it has only the failed seed. */
+  readonly check: Check;
   readonly message: string;
-  /** Seed with which the simulator found the mutant; 0 for other suites. */
-  readonly seed: number;
 }
 
-/** The mutant does not compile, so its failure proves nothing. */
-export class BrokenMutantError extends Error {
-  override name = "BrokenMutantError";
+/** A check has failed for a reason other than the mutant's bug. */
+export class InvalidResultError extends Error {
+  override name = "InvalidResultError";
 }
+
+/** A process that prints nothing for this long counts as hung. */
+const MAX_SILENCE_SECONDS = { default: 30, full: 120 } as const;
+
+/** The errors of a patch that uses a name that does not exist. */
+const UNKNOWN_NAME =
+  /^.*(ReferenceError: |TypeError: .* is not a function).*$/m;
+
+/** The generated module that imports the test files of a check. */
+const TEST_MODULE = "mutant_test.ts";
+
+let config: ConfigName | undefined;
 
 /**
- * A process without output for this time is killed. A seed takes at most 1 s.
+ * Returns `undefined` if the check passes in `folder`.
+ *
+ * @throws {InvalidResultError} If the sources do not load, or use an unknown name.
  */
-const PATIENCE_SECONDS = 120;
-
-/** How a process ended. */
-interface Ending {
-  readonly lines: readonly string[];
-  readonly errors: string;
-  readonly code: number | null;
-  readonly hung: boolean;
+export function runCheck(
+  folder: string,
+  check: Check,
+): Promise<Failure | undefined> {
+  switch (check.suite) {
+    case "conformance":
+      return runConformance(folder);
+    case "tests":
+      return runTests(folder, check);
+    case "simulator":
+      return runSimulator(folder, check);
+  }
 }
 
-/** Runs the conformance kit in `folder`. */
-export async function searchByConformance(
+async function runConformance(folder: string): Promise<Failure | undefined> {
+  const main = "tests/verification/conformance/main.ts";
+  const { output } = await runDeno(folder, ["run", main]);
+  // The kit prints nothing before its end, so a crash looks like a failure to
+  // load. Leave both to the following checks, which can tell them apart.
+  const message = /^FAILED (.*)/m.exec(output)?.[1];
+  return message === undefined
+    ? undefined
+    : { check: { suite: "conformance" }, message };
+}
+
+async function runTests(
   folder: string,
-): Promise<Catch | undefined> {
-  const words = ["tests/verification/conformance/main.ts"];
-  const { lines, errors, code, hung } = await runIn(folder, words);
-  const result = lines.map((line) => /^(\d+) passed, (\d+) failed/.exec(line))
-    .findLast((match) => match !== null);
-  const found = { suite: "conformance", seed: 0 } as const;
-  if (hung) return { ...found, by: "hang", message: "it never ended" };
-  if (result === undefined || result === null) {
-    if (isNoProgram(errors)) throw new BrokenMutantError(errors);
-    return { ...found, by: "crash", message: lastLine(errors) };
-  }
-  if (code === 0) return undefined;
-  const [, passed, failed] = result;
+  check: TestCheck,
+): Promise<Failure | undefined> {
+  const { path, effort } = check;
+  const files = path.endsWith(".ts")
+    ? [path]
+    : (await readdir(join(folder, path), { recursive: true }))
+      .filter((name) => name.endsWith("_test.ts")).sort()
+      .map((name) => `${path}/${name}`);
+  // Deno would load and compile the library again for each separate file.
+  const imports = files.map((file) => `import "./${file}";\n`).join("");
+  await writeFile(
+    join(folder, TEST_MODULE),
+    `${imports}console.log("LOADED");\n`,
+  );
+  const { output, problem } = await runDeno(folder, [
+    "test",
+    "--fail-fast",
+    TEST_MODULE,
+  ], effort);
+  if (problem === undefined) return undefined;
+  if (!/^LOADED$/m.test(output)) throw loadError(output);
+  const test = /^ *(.*) \.\.\. FAILED/m.exec(output)?.[1];
+  return { check, message: test ?? problem };
+}
+
+async function runSimulator(
+  folder: string,
+  check: SimulatorCheck,
+): Promise<Failure | undefined> {
+  const hunt = "tests/verification/mutants/hunt.ts";
+  const { output, problem } = await runDeno(folder, [
+    "run",
+    hunt,
+    JSON.stringify(check),
+  ]);
+  if (problem === undefined) return undefined;
+  const seed = output.match(/(?<=^seed )\d+$/gm)?.map(Number).at(-1);
+  if (seed === undefined) throw loadError(output);
   return {
-    ...found,
-    by: `${failed} of ${Number(passed) + Number(failed)} cases`,
-    message: lines[0] ?? "",
+    check: { ...check, from: seed, through: seed },
+    message: /^FAILED (.*)/m.exec(output)?.[1] ?? problem,
   };
 }
 
-/** Which seeds a simulation runs. */
-export type Seeds =
-  | { readonly from: number; readonly through: number }
-  | readonly number[];
+function loadError(output: string): InvalidResultError {
+  const reason = /^error: (.*)/m.exec(output)?.[1] ?? output;
+  return new InvalidResultError(`Cannot load the sources: ${reason}`);
+}
 
-/**
- * Runs seeds of the simulator in `folder` until one fails. See `hunt.ts` for
- * the values of `only`.
- */
-export async function searchBySimulator(
+/** The result's `problem` is `undefined` if the process has succeeded. */
+async function runDeno(
   folder: string,
-  seeds: Seeds,
-  only?: "real" | ScenarioName,
-): Promise<Catch | undefined> {
-  const words = "from" in seeds
-    ? [`${seeds.from}`, `${seeds.through}`]
-    : [seeds.join(",")];
-  if (only !== undefined) words.push(only);
-  const { lines, errors, code, hung } = await runIn(folder, [
-    "tests/verification/mutants/hunt.ts",
-    ...words,
-  ]);
-  const told: HuntLine[] = lines.map((line) => JSON.parse(line));
-  const last = told.at(-1);
-  if (last === undefined || last.type === "ready") {
-    throw new BrokenMutantError(errors);
-  }
-  if (last.type === "clean") return undefined;
-  const found = { suite: "simulator", seed: last.seed } as const;
-  if (last.type === "seed") {
-    // The process crashed or was killed during this seed.
-    const by = hung ? "hang" : "crash";
-    const message = hung ? "the seed never ended" : `exit code ${code}`;
-    return { ...found, by, message };
-  }
-  if (last.isBroken) throw new BrokenMutantError(last.message);
-  return { ...found, by: last.by, message: last.message };
-}
-
-/** Runs these test files or test folders in `folder` until a test fails. */
-export async function searchByTests(
-  folder: string,
-  tests: readonly string[],
-): Promise<Catch | undefined> {
-  const config = chosenConfig ??= chooseConfig();
-  const { lines, errors, code, hung } = await collect(folder, [
-    ...["test", "-A", "--no-check", "--fail-fast", "--config", config],
-    ...tests,
-  ]);
-  if (code === 0) return undefined;
-  if (isNoProgram(errors)) throw new BrokenMutantError(errors);
-  const found = { suite: "tests", seed: 0 } as const;
-  // The list of the failed tests is the last part of the report.
-  const at = lines.lastIndexOf(" FAILURES ");
-  const test = lines.slice(at + 1).find((line) => line.includes(" => "));
-  if (at < 0 || test === undefined) {
-    const message = lines.at(-1) ?? lastLine(errors);
-    return { ...found, by: hung ? "hang" : "crash", message };
-  }
-  const name = test.slice(0, test.lastIndexOf(" => "));
-  const error = lines.find((line) => line.startsWith("error: ")) ?? "";
-  return { ...found, by: lastFile(lines), message: `${name}: ${error}` };
-}
-
-/** Returns the path of the last test file that ran, relative to `tests`. */
-function lastFile(lines: readonly string[]): string {
-  const files = lines.flatMap((line) =>
-    /^running \d+ tests? from \.\/tests\/(.+)$/.exec(line)?.[1] ?? []
-  );
-  return files.at(-1) ?? "unknown file";
-}
-
-/**
- * The configuration file that works on this machine. It is chosen only once.
- */
-let chosenConfig: ConfigName | undefined;
-
-/**
- * Checks the types of all sources that a mutant may patch.
- *
- * @throws {BrokenMutantError} If there is a type error.
- */
-export async function checkTypes(folder: string): Promise<void> {
-  for (
-    const [config, ...entries] of [
-      ["tools/core.json", "src/core/mod.ts"],
-      ["deno.json", "mod.ts", "storage/wal/mod.ts", "transports/tcp/mod.ts"],
-    ]
-  ) {
-    const words = ["check", "--quiet", "--config", `${config}`];
-    const ending = await collect(folder, [...words, ...entries]);
-    if (ending.code !== 0) throw new BrokenMutantError(ending.errors);
-  }
-}
-
-function runIn(folder: string, words: readonly string[]): Promise<Ending> {
-  return collect(folder, [
-    ...["run", "-A", "--no-check", "--config", "deno.json"],
-    ...words,
-  ]);
-}
-
-async function collect(
-  folder: string,
-  args: readonly string[],
-): Promise<Ending> {
-  const child = spawn(process.execPath, [...args], {
+  [command, ...args]: readonly ["run" | "test", ...string[]],
+  effort: TestCheck["effort"] = "default",
+): Promise<{ output: string; problem: string | undefined }> {
+  config ??= chooseConfig();
+  const flags = ["-A", "--no-check", `--config=${config}`];
+  const { TEST_EFFORT: _, ...env } = process.env;
+  const child = spawn(process.execPath, [command, ...flags, ...args], {
     cwd: folder,
     stdio: ["ignore", "pipe", "pipe"],
-    env: { ...process.env, NO_COLOR: "1", TEST_EFFORT: "1" },
+    env: {
+      ...env,
+      NO_COLOR: "1",
+      ...effort === "full" && { TEST_EFFORT: "1" },
+    },
   });
-  let hung = false;
-  const hang = () => {
-    hung = true;
-    child.kill("SIGKILL");
-  };
   // Count seconds instead of using one long timer. After a suspension of both
   // processes, a long timer would expire before the child can write again.
   let silentSeconds = 0;
   const watchdog = setInterval(() => {
-    if (++silentSeconds > PATIENCE_SECONDS) hang();
+    if (++silentSeconds > MAX_SILENCE_SECONDS[effort]) child.kill("SIGKILL");
   }, 1_000);
-  const lines: string[] = [];
-  createInterface({ input: child.stdout }).on("line", (line) => {
-    lines.push(line);
-    // Deno repeats this line while a test hangs, so it is no sign of progress.
-    if (!line.includes("' has been running for over ")) silentSeconds = 0;
-  });
-  let errors = "";
-  child.stderr.setEncoding("utf8").on("data", (text) => errors += text);
-  try {
-    const code = await new Promise<number | null>((resolve, reject) => {
-      child.once("error", reject);
-      child.once("close", resolve);
+  let output = "";
+  for (const stream of [child.stdout, child.stderr]) {
+    stream.setEncoding("utf8").on("data", (text: string) => {
+      output += text;
+      // Deno repeats this message while a test hangs.
+      if (!text.includes("has been running for over")) silentSeconds = 0;
     });
-    return { lines, errors, code, hung };
-  } finally {
-    clearInterval(watchdog);
   }
-}
-
-/** Returns true if the error output says that the mutant does not compile. */
-function isNoProgram(errors: string): boolean {
-  return /SyntaxError|ReferenceError|The module's source code/.test(errors);
-}
-
-function lastLine(text: string): string {
-  return text.trimEnd().split("\n").at(-1) ?? "";
+  const [code, signal] = await once(child, "close").finally(() =>
+    clearInterval(watchdog)
+  );
+  if (code === 0) return { output, problem: undefined };
+  const unknownName = UNKNOWN_NAME.exec(output)?.[0];
+  if (unknownName !== undefined) throw new InvalidResultError(unknownName);
+  return {
+    output,
+    problem: child.killed ? "hang" : `crash (${signal ?? code})`,
+  };
 }

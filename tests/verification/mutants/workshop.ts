@@ -7,7 +7,6 @@ import {
   cpSync,
   existsSync,
   mkdirSync,
-  mkdtempSync,
   readFileSync,
   rmSync,
   writeFileSync,
@@ -41,7 +40,7 @@ export class Workshop {
 
   /** Copies the needed files of the project at `sources`. */
   constructor(sources: string) {
-    this.folder = mkdtempSync(join(tmpdir(), "balsa-mutants-"));
+    this.folder = claimFolder();
     for (const path of NEEDED) {
       const target = join(this.folder, path);
       mkdirSync(dirname(target), { recursive: true });
@@ -85,5 +84,22 @@ export class Workshop {
     const text = readFileSync(join(this.folder, file), "utf8");
     this.#originals.set(file, text);
     return text;
+  }
+}
+
+/**
+ * Creates a temporary folder with the first free number. Deno caches transpiled
+ * modules by path, so with random names, every campaign would transpile the
+ * project again and leave the result in the cache.
+ */
+function claimFolder(): string {
+  for (let number = 1;; number++) {
+    const folder = join(tmpdir(), `balsa-mutants-${number}`);
+    try {
+      mkdirSync(folder, { mode: 0o700 });
+      return folder;
+    } catch (error) {
+      if (!existsSync(folder)) throw error;
+    }
   }
 }

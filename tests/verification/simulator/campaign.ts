@@ -48,7 +48,7 @@ export function reportOf(
 }
 
 /** Every seed that is a multiple of this number also runs the scenarios. */
-const SCENARIO_SEEDS = 10;
+export const SCENARIO_SEEDS = 10;
 
 /**
  * Runs the scenarios that belong to a seed of a campaign, and adds their results

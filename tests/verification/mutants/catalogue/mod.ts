@@ -4,6 +4,7 @@
  * @module
  */
 import type { Mutant } from "../mutant.ts";
+import { ACCESS_BUGS } from "./access.ts";
 import { CALLS } from "./calls.ts";
 import { CATALOG_BUGS } from "./catalog.ts";
 import { DISCOVERY_BUGS } from "./discovery.ts";
@@ -14,9 +15,12 @@ import { ELECTIONS } from "./elections.ts";
 import { FEED_BUGS } from "./feed.ts";
 import { FLOW } from "./flow.ts";
 import { HOSTS } from "./hosts.ts";
+import { KV_MACHINE_BUGS } from "./kv_machine.ts";
+import { KV_STORAGE_BUGS } from "./kv_storage.ts";
 import { LINKS } from "./links.ts";
 import { LOGS } from "./logs.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership.ts";
+import { RECOVERY_BUGS } from "./recovery.ts";
 import { REPLICATION_MUTANTS } from "./replication.ts";
 import { RUNNER_MUTANTS } from "./runner.ts";
 import { WITNESS_MUTANTS } from "./witnesses.ts";
@@ -49,4 +53,8 @@ export const MUTANTS: readonly Mutant[] = [
   ...SQLITE_BUGS,
   ...LINKS,
   ...LOGS,
+  ...RECOVERY_BUGS,
+  ...KV_MACHINE_BUGS,
+  ...KV_STORAGE_BUGS,
+  ...ACCESS_BUGS,
 ];

@@ -1,0 +1,81 @@
+/**
+ * Bugs in the access control of the admin app and the key-value server.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+/** All mutants of this file. */
+export const ACCESS_BUGS: readonly Mutant[] = [
+  {
+    id: "access-accepts-a-prefix",
+    hazard: "–",
+    what: "any prefix of a token is accepted in its place",
+    tests: [
+      "tests/admin/access_test.ts",
+      "tests/examples/kv/http/access_test.ts",
+    ],
+    patches: [{
+      file: "src/admin/access.ts",
+      find: `token.length ^ sent.length`,
+      replace: `sent === "" ? 1 : 0`,
+    }],
+  },
+  {
+    id: "access-lets-readers-inspect",
+    hazard: "–",
+    what: "the read token opens the routes with details for operators",
+    tests: ["tests/admin/access_test.ts"],
+    patches: [{
+      file: "src/admin/guard.ts",
+      find: `access === "read" || access === "watch"`,
+      replace: `access !== "operate"`,
+    }],
+  },
+  {
+    id: "access-trusts-a-lookalike-host",
+    hazard: "–",
+    what: "a host name that only begins like an address allows DNS rebinding",
+    tests: ["tests/examples/kv/http/headers_test.ts"],
+    patches: [{
+      file: "src/admin/foreign_pages.ts",
+      find: `localhost)$/`,
+      replace: `localhost)/`,
+    }],
+  },
+  {
+    id: "access-outlives-a-revoked-token",
+    hazard: "–",
+    what: "an open watch continues after its token was revoked",
+    tests: ["tests/examples/kv/http/watch_test.ts"],
+    patches: [{
+      file: "examples/kv/http/middleware.ts",
+      find: `return () => hasAccess(tokens, sent, "client");`,
+      replace: `const isValid = hasAccess(tokens, sent, "client");
+  return () => isValid;`,
+    }],
+  },
+  {
+    id: "etcd-admin-calls-are-open",
+    hazard: "–",
+    what:
+      "without a password for clients, the administrator's calls need none either",
+    tests: ["tests/examples/kv/etcd/server_test.ts"],
+    patches: [{
+      file: "examples/kv/etcd/api.ts",
+      find: `(this.#authenticate ?? isAdmin) === undefined`,
+      replace: `this.#authenticate === undefined`,
+    }],
+  },
+  {
+    id: "etcd-snapshot-for-any-client",
+    hazard: "–",
+    what: "any client can download a snapshot of the whole store",
+    tests: ["tests/examples/kv/etcd/server_test.ts"],
+    patches: [{
+      file: "examples/kv/etcd/maintenance.ts",
+      find: `forAdmins(snapshotMethod(store, stallMs))`,
+      replace: `snapshotMethod(store, stallMs)`,
+    }],
+  },
+];
