@@ -156,7 +156,7 @@ describe("scheduleBackups()", () => {
         const { groups } = await verifyBackup(join(to, present(find())));
         assertEquals(groups.map((one) => one.group), [1, group]);
       }
-    }));
+    }, { realIo: true }));
 
   it("refuses `keep` for a function, and a missing destination", () =>
     withLoggedWorld(1, async (world) => {

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { setImmediate } from "node:timers";
 import { RaftHost, type RaftHostOptions } from "@balsa/raft";
 import {
   type Catalog,
@@ -18,6 +19,10 @@ import {
 } from "@balsa/raft/machines/kv";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { until } from "../support/waiting.ts";
+import {
+  type VirtualTimeOptions,
+  withVirtualTime,
+} from "../support/virtual_time.ts";
 
 export type KvGroup = Catalog<unknown>["member"];
 
@@ -35,7 +40,9 @@ export interface TestHost {
 }
 
 export class Hosts {
-  readonly network: MemoryNetwork = new MemoryNetwork();
+  readonly network: MemoryNetwork = new MemoryNetwork({
+    schedule: setImmediate,
+  });
   readonly disks: Map<number, MemoryStorage> = new Map();
   readonly #size: number;
   readonly #hosts: RaftHost[] = [];
@@ -89,13 +96,14 @@ export class Hosts {
   }
 }
 
-/** Runs a test, and stops its hosts afterwards. */
+/** Runs a test in virtual time, and stops its hosts afterwards. */
 export async function withHosts(
   size: number,
   test: (hosts: Hosts) => Promise<void>,
+  options?: VirtualTimeOptions,
 ): Promise<void> {
   const hosts = new Hosts(size);
-  await test(hosts).finally(() => hosts.stop());
+  await withVirtualTime(() => test(hosts).finally(() => hosts.stop()), options);
 }
 
 export function addressOf(id: number): string {

@@ -17,7 +17,7 @@ await kv.withLock({ name: "job", owner: "waiting" }, () => console.log("works"))
 let folder = "";
 let trio: Trio;
 before(async () => {
-  trio = await Trio.start({ timeoutMs: 20_000 });
+  trio = await Trio.start({ timeoutMs: 20_000, realIo: true });
   folder = temporaryDirectory();
   bundle("-o", `${folder}/client.mjs`, "examples/kv/client/mod.ts");
   await Deno.writeTextFile(`${folder}/program.mjs`, PROGRAM);

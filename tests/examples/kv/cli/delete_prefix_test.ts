@@ -6,7 +6,11 @@ import { Trio } from "../support/trio.ts";
 
 describe("kv delete --prefix", () => {
   it("deletes all keys with the prefix, even if the store is full", async () => {
-    const trio = await Trio.start({ timeoutMs: 10_000, maxBytes: 50_000 });
+    const trio = await Trio.start({
+      timeoutMs: 10_000,
+      maxBytes: 50_000,
+      realIo: true,
+    });
     const [member] = trio.members;
     assert(member !== undefined);
     const server = await listen(

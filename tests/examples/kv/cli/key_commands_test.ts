@@ -19,7 +19,7 @@ describe("The commands of kv", () => {
   let server: Awaited<ReturnType<typeof listen>>;
 
   before(async () => {
-    trio = await Trio.start({ timeoutMs: 10_000, history: 100 });
+    trio = await Trio.start({ timeoutMs: 10_000, history: 100, realIo: true });
     const [member] = trio.members;
     assertExists(member);
     server = await listen({ host: "127.0.0.1", port: 0 }, member.app.fetch);

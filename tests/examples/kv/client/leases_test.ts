@@ -7,7 +7,6 @@ import {
   type KvRequest,
 } from "../../../../examples/kv/client/mod.ts";
 import { Trio } from "../support/trio.ts";
-import { withoutPauses } from "../../../support/pauses.ts";
 
 let trio: Trio;
 
@@ -42,36 +41,32 @@ describe("KvClient.lease()", () => {
   });
   after(() => trio.stop());
 
-  it("keeps a lease until it is revoked", () =>
-    withoutPauses(async () => {
-      const kv = connect();
-      const lease = await kv.lease(3_000);
-      await kv.put("lease/kept", "1", { lease: lease.id });
-      // Nobody renews this lease.
-      const { group } = trio.members[0] ?? {};
-      const other = await group?.propose({ type: "grant", ttlMs: 4_000 });
-      assert(other?.result.type === "lease");
-      const key = "lease/other";
-      const from = await kv.put(key, "1", {
-        lease: Number(other.result.lease),
-      });
-      for await (const _ of kv.watch({ key, from })) break;
-      assertEquals(await textAt(kv, "lease/kept"), "1");
-      assertEquals(lease.lost.aborted, false);
-      await lease.revoke();
-      assertEquals(await kv.get("lease/kept"), null);
-    }));
+  it("keeps a lease until it is revoked", async () => {
+    const kv = connect();
+    const lease = await kv.lease(3_000);
+    await kv.put("lease/kept", "1", { lease: lease.id });
+    // Nobody renews this lease.
+    const { group } = trio.members[0] ?? {};
+    const other = await group?.propose({ type: "grant", ttlMs: 4_000 });
+    assert(other?.result.type === "lease");
+    const key = "lease/other";
+    const from = await kv.put(key, "1", {
+      lease: Number(other.result.lease),
+    });
+    for await (const _ of kv.watch({ key, from })) break;
+    assertEquals(await textAt(kv, "lease/kept"), "1");
+    assertEquals(lease.lost.aborted, false);
+    await lease.revoke();
+    assertEquals(await kv.get("lease/kept"), null);
+  });
 
-  it("reports the loss of a lease that it cannot renew", () =>
-    withoutPauses(async () => {
-      let isCut = false;
-      const { lost } = await connect(() => isCut).lease(1_000);
-      isCut = true;
-      // A pause can end the lease before this line.
-      if (!lost.aborted) {
-        await new Promise((resolve) => lost.addEventListener("abort", resolve));
-      }
-      assert(lost.reason instanceof KvError);
-      assertEquals(lost.reason.code, "leaseLost");
-    }));
+  it("reports the loss of a lease that it cannot renew", async () => {
+    let isCut = false;
+    const { lost } = await connect(() => isCut).lease(1_000);
+    isCut = true;
+    assertEquals(lost.aborted, false);
+    await new Promise((resolve) => lost.addEventListener("abort", resolve));
+    assert(lost.reason instanceof KvError);
+    assertEquals(lost.reason.code, "leaseLost");
+  });
 });

@@ -109,7 +109,11 @@ function stalling(mostBytes: number) {
 
 describe("The watches of a KvClient", () => {
   before(async () => {
-    trio = await Trio.start({ timeoutMs: 30_000, history: HISTORY });
+    trio = await Trio.start({
+      timeoutMs: 30_000,
+      history: HISTORY,
+      realIo: true,
+    });
   });
   after(() => trio.stop());
 

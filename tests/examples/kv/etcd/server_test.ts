@@ -23,8 +23,8 @@ import {
   txn,
   watch,
 } from "./client.ts";
-import { withoutPauses } from "../../../support/pauses.ts";
 import { type EtcdMember, onOneMember, withMembers } from "./cluster.ts";
+import { withVirtualTime } from "../../../support/virtual_time.ts";
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
@@ -287,19 +287,22 @@ describe("EtcdServer", () => {
   it(
     "removes the keys of a lease that nobody renews, and reports 0 afterwards",
     () =>
-      withoutPauses(onOneMember(async ({ client }) => {
-        const { id, ttl } = await client.call(leaseGrant, { ttl: 1, id: 5 });
-        assertEquals([id, ttl], [5, 2]);
-        const stream = client.stream(watch);
-        stream.send({ createRequest: ALL });
-        await stream.until((responses) => responses.length === 1);
-        await client.call(put, { key: bytes("a"), lease: id });
-        assertEquals((await client.call(leaseKeepAlive, { id })).ttl, 2);
-        await stream.until((responses) => eventsOf(responses).length === 2);
-        assertEquals(eventsOf(stream.responses), ["2 a=", "3 a deleted"]);
-        assertEquals((await client.call(leaseKeepAlive, { id })).ttl, 0);
-        stream.close();
-      })),
+      withVirtualTime(
+        onOneMember(async ({ client }) => {
+          const { id, ttl } = await client.call(leaseGrant, { ttl: 1, id: 5 });
+          assertEquals([id, ttl], [5, 2]);
+          const stream = client.stream(watch);
+          stream.send({ createRequest: ALL });
+          await stream.until((responses) => responses.length === 1);
+          await client.call(put, { key: bytes("a"), lease: id });
+          assertEquals((await client.call(leaseKeepAlive, { id })).ttl, 2);
+          await stream.until((responses) => eventsOf(responses).length === 2);
+          assertEquals(eventsOf(stream.responses), ["2 a=", "3 a deleted"]);
+          assertEquals((await client.call(leaseKeepAlive, { id })).ttl, 0);
+          stream.close();
+        }),
+        { realIo: true },
+      ),
   );
 
   it(

@@ -144,20 +144,12 @@ describe("POST /leader", () => {
   });
 
   it("accepts an empty body, and refuses a condition", async () => {
-    let before = trio.leader;
+    const before = trio.leader;
     const lead = (headers = {}) =>
       trio.call("/leader", { method: "POST", headers, member: before });
     assertError(await lead({ "if-match": '"3"' }), 412, "preconditionFailed");
     assertEquals(trio.leader, before);
-    let response = await lead();
-    // If this process pauses, a transfer can time out. So retry the transfer
-    // until it succeeds.
-    while (response.status === 503) {
-      // This read waits until the group has a leader.
-      await trio.call("/kv/any");
-      before = trio.leader;
-      response = await lead();
-    }
+    const response = await lead();
     assertEquals(response.status, 200, response.text);
     assertNotEquals(Object(response.json).leader, before);
   });

@@ -18,7 +18,7 @@ describe("data that a client of etcd has written", () => {
   let kv: KvClient;
   let send: (request: Request) => Promise<Response>;
   before(async () => {
-    trio = await Trio.start({ timeoutMs: 60_000 });
+    trio = await Trio.start({ timeoutMs: 60_000, realIo: true });
     const [first] = trio.members;
     assert(first !== undefined);
     const { app, group, machine } = first;

@@ -13,7 +13,7 @@ for (const isTls of [false, true]) {
     let trio: Trio;
     let server: HttpServer & RawTarget;
     before(async () => {
-      trio = await Trio.start({ timeoutMs: 10_000 });
+      trio = await Trio.start({ timeoutMs: 10_000, realIo: true });
       const [member] = trio.members;
       assert(member !== undefined);
       server = {

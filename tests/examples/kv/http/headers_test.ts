@@ -24,7 +24,7 @@ let server: HttpServer;
 
 function useServer(): void {
   before(async () => {
-    trio = await Trio.start({ timeoutMs: 20_000 });
+    trio = await Trio.start({ timeoutMs: 20_000, realIo: true });
     app = new KvApp({ timeoutMs: 20_000, hostNames: ["KV.example"] });
     for (const { catalog, machine } of trio.members.slice(0, 1)) {
       app.attach(catalog, machine);

@@ -310,9 +310,8 @@ describe("reads of the past without a quorum", () => {
     const member = small.follower;
     const headers = { "idempotency-key": "writer/1" };
     const call = { method: "PUT", body: "kept", member, headers };
-    // On a busy host, a request can take longer than the short timeout.
-    while ((await small.call("/kv/a", call)).status !== 200);
-    while ((await small.call("/kv/a", { member })).status !== 200);
+    assertEquals((await small.call("/kv/a", call)).status, 200);
+    assertEquals((await small.call("/kv/a", { member })).status, 200);
     await small.stop([1, 2, 3].filter((id) => id !== member));
     const stale = "/kv/a?consistency=stale&revision=";
     assertEquals((await small.call(`${stale}1`, { member })).text, "kept");

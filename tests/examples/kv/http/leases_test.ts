@@ -200,18 +200,11 @@ describe("The lease routes", () => {
     const member = trio.follower;
     const { machine } = trio.members[member - 1] ?? {};
     assert(machine !== undefined);
-    let lease = 0;
-    let written: TestResponse;
-    let renewedAt: number;
-    let renewed: TestResponse;
-    do {
-      lease = await grant(1_000);
-      await put(`/kv/a?lease=${lease}`);
-      written = await put(`/kv/b?lease=${lease}`);
-      renewedAt = performance.now();
-      renewed = await post(`/leases/${lease}/keepalive`);
-      // If the process pauses, the lease can end before its renewal.
-    } while (renewed.status === 404);
+    const lease = await grant(1_000);
+    await put(`/kv/a?lease=${lease}`);
+    const written = await put(`/kv/b?lease=${lease}`);
+    const renewedAt = performance.now();
+    assertEquals((await post(`/leases/${lease}/keepalive`)).status, 200);
     // Wait until the follower has applied both writes.
     await trio.call("/kv/a", { member });
     const revision = numberIn(written, "revision");

@@ -575,8 +575,7 @@ describe("A client that waits for a lock", () => {
     const locks = new Locks(trio);
     const { leader: member } = trio;
     const taking = { key: "a/1", member };
-    // On a busy host, a request can take longer than the short timeout.
-    while ((await locks.lock("l", { owner: "a" }, taking)).status !== 200);
+    assertEquals((await locks.lock("l", { owner: "a" }, taking)).status, 200);
     const body = { owner: "b", waitMs: 3_000 };
     const response = locks.lock("l", body, { member });
     await locks.waiting("l", 1, member);

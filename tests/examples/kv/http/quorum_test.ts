@@ -16,9 +16,8 @@ describe("without a quorum", () => {
   it("writes and reads get 503 with Retry-After, and stale reads still work", async () => {
     const survivor = trio.follower;
     const write = { method: "PUT", body: "kept", member: survivor };
-    // On a busy host, a request can take longer than the short timeout.
-    while ((await trio.call("/kv/a", write)).status !== 200);
-    while ((await trio.call("/kv/a", { member: survivor })).status !== 200);
+    assertEquals((await trio.call("/kv/a", write)).status, 200);
+    assertEquals((await trio.call("/kv/a", { member: survivor })).status, 200);
     await trio.stop([1, 2, 3].filter((id) => id !== survivor));
 
     const stale = await trio.call("/kv/a?consistency=stale", {

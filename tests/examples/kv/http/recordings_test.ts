@@ -17,7 +17,7 @@ const directory = temporaryDirectory();
 
 /** Runs a test with three members. */
 async function withTrio(test: (trio: Trio) => Promise<void>): Promise<void> {
-  const trio = await Trio.start({ timeoutMs: 20_000 });
+  const trio = await Trio.start({ timeoutMs: 20_000, realIo: true });
   try {
     await test(trio);
   } finally {

@@ -69,12 +69,7 @@ describe("a watch", () => {
     for (let round = 1; round <= 3; round++) {
       const { leader } = trio;
       const group = trio.members[leader - 1]?.group;
-      // If this process pauses, a transfer can time out. So retry the transfer
-      // until it succeeds.
-      while (group?.status().role === "leader") {
-        const options = { timeoutMs: 10_000 };
-        await group.transferLeadership(leader % 3 + 1, options).catch(() => {});
-      }
+      await group?.transferLeadership(leader % 3 + 1);
       const revision = await write(trio, leader, "a", `${round}`);
       for (const reader of readers) {
         const event = await reader.next();

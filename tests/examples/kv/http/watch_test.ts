@@ -171,20 +171,15 @@ describe("GET /watch", () => {
   });
 
   it("reports the keys of an expired lease in one event", async () => {
-    const write = async () => {
-      const { json } = await trio.call("/leases", {
-        method: "POST",
-        body: `{"ttlMs":1000}`,
-      });
-      assert(typeof json === "object" && json !== null && "lease" in json);
-      const { lease } = json;
-      const then = ["l/2", "l/1"].map((put) => ({ put, value: "", lease }));
-      const body = JSON.stringify({ then });
-      return await trio.call("/txn", { method: "POST", body });
-    };
-    let written = await write();
-    // If the process pauses, the lease can end before the write.
-    while (written.status === 404) written = await write();
+    const { json } = await trio.call("/leases", {
+      method: "POST",
+      body: `{"ttlMs":1000}`,
+    });
+    assert(typeof json === "object" && json !== null && "lease" in json);
+    const { lease } = json;
+    const then = ["l/2", "l/1"].map((put) => ({ put, value: "", lease }));
+    const body = JSON.stringify({ then });
+    const written = await trio.call("/txn", { method: "POST", body });
     const from = revisionOf(written.json);
     const reader = await open(`?prefix=l/&from=${from}`);
     assertEquals(await reader.next(), readyAt(from));
@@ -306,7 +301,7 @@ describe("GET /watch through a socket", () => {
   let server: HttpServer;
   let url: string;
   before(async () => {
-    trio = await Trio.start({ timeoutMs: 10_000 });
+    trio = await Trio.start({ timeoutMs: 10_000, realIo: true });
     const app = trio.members[0]?.app;
     assert(app !== undefined);
     server = await listen({ host: "127.0.0.1", port: 0 }, app.fetch);

@@ -14,6 +14,7 @@ import type { KvGroup } from "../../../../examples/kv/http/store.ts";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
 import { sleep } from "../../../support/waiting.ts";
+import { startVirtualTime } from "../../../support/virtual_time.ts";
 
 /** A response with its whole body. */
 export interface Reply {
@@ -45,13 +46,14 @@ interface Server {
   stop(): Promise<void>;
 }
 
-/** A cluster of KV servers. */
+/** A cluster of KV servers. Time is virtual from `start()` until `stop()`. */
 export class GroupServers {
   readonly running: Map<number, Server> = new Map();
   readonly #members: readonly MemberAddress[];
   readonly #disks = new Map<number, MemoryStorage>();
   readonly #network = new MemoryNetwork();
   #sequence = 0;
+  #stopTime: (() => void) | undefined;
 
   constructor(size: number) {
     this.#members = Array.from({ length: size }, (_, at) => ({
@@ -62,6 +64,7 @@ export class GroupServers {
 
   async start(options: StartOptions = {}): Promise<void> {
     const { ids = this.#members.map(({ id }) => id) } = options;
+    this.#stopTime ??= startVirtualTime({ realIo: true });
     await Promise.all(ids.map(async (id) => {
       this.running.set(id, await this.#start(id, options));
     }));
@@ -70,6 +73,8 @@ export class GroupServers {
   async stop(): Promise<void> {
     await Promise.all([...this.running.values()].map((one) => one.stop()));
     this.running.clear();
+    this.#stopTime?.();
+    this.#stopTime = undefined;
   }
 
   /** Sends a request to server 1. */

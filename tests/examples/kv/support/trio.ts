@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { setImmediate } from "node:timers";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { MAX_ENTRY_BYTES } from "@balsa/kv/etcd";
 import { RaftHost } from "@balsa/raft";
@@ -14,6 +15,10 @@ import {
   type KvAppOptions,
 } from "../../../../examples/kv/server/app.ts";
 import type { KvGroup } from "../../../../examples/kv/http/store.ts";
+import {
+  startVirtualTime,
+  type VirtualTimeOptions,
+} from "../../../support/virtual_time.ts";
 
 /** One member. */
 export interface TrioMember {
@@ -26,7 +31,7 @@ export interface TrioMember {
 }
 
 /** Options of the members. */
-export interface TrioOptions extends KvAppOptions {
+export interface TrioOptions extends KvAppOptions, VirtualTimeOptions {
   readonly history?: number | undefined;
   /** See `KvOptions`. */
   readonly maxBytes?: number | undefined;
@@ -68,20 +73,28 @@ export function locationOf(
   return headers.get("location")?.replace(/&receiver=[^&]*$/, "") ?? null;
 }
 
-/** A cluster in memory. */
+/** A cluster in memory. Time is virtual until its last member stops. */
 export class Trio {
   readonly members: readonly TrioMember[];
   readonly network: MemoryNetwork;
+  readonly #stopTime: () => void;
+  readonly #stopped = new Set<number>();
 
-  constructor(members: readonly TrioMember[], network: MemoryNetwork) {
+  constructor(
+    members: readonly TrioMember[],
+    network: MemoryNetwork,
+    stopTime: () => void,
+  ) {
     this.members = members;
     this.network = network;
+    this.#stopTime = stopTime;
   }
 
   /** Starts three members and waits until all of them are ready. */
   static async start(options: TrioOptions): Promise<Trio> {
     const { history, maxBytes, snapshotEntries, snapshotTrailing } = options;
-    const network = new MemoryNetwork();
+    const stopTime = startVirtualTime(options);
+    const network = new MemoryNetwork({ schedule: setImmediate });
     const ids = [1, 2, 3];
     const members = ids.map((id) => ({ id, address: `member-${id}:1` }));
     const started: TrioMember[] = [];
@@ -110,7 +123,7 @@ export class Trio {
       app.attach(catalog, machine);
       started.push({ id, app, catalog, group: catalog.member, host, machine });
     }
-    const trio = new Trio(started, network);
+    const trio = new Trio(started, network, stopTime);
     await Promise.all(started.map((member) => trio.#ready(member)));
     return trio;
   }
@@ -173,7 +186,9 @@ export class Trio {
       if (!ids.includes(id)) continue;
       app.close();
       await host.stop();
+      this.#stopped.add(id);
     }
+    if (this.#stopped.size === this.members.length) this.#stopTime();
   }
 
   /** Waits until a member is ready, without polling. */

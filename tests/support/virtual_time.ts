@@ -1,0 +1,158 @@
+/**
+ * Fake timers that advance by themselves, for code that takes no `Clock`. Time
+ * passes only while the event loop turns, so a paused or overloaded computer
+ * cannot cause an election, expire a lease or time out a request.
+ *
+ * @module
+ */
+import { setImmediate } from "node:timers";
+import { ManualClock } from "../host/support/manual_clock.ts";
+
+/** Options of {@linkcode startVirtualTime}. */
+export interface VirtualTimeOptions {
+  /**
+   * Set this if the test waits for sockets, files or processes. Virtual time
+   * then never runs faster than real time, which they could not keep up with.
+   */
+  readonly realIo?: boolean | undefined;
+}
+
+/** Virtual duration of one turn of the event loop. */
+const TURN_MS = 1;
+/** With `realIo`, a turn counts with its real duration, up to this limit. */
+const MAX_TURN_MS = 5;
+
+const real = {
+  clearTimeout,
+  now: performance.now.bind(performance),
+  setTimeout: setTimeout.bind(globalThis),
+};
+
+/** One entry for each start that has not been stopped. */
+const users = new Set<VirtualTimeOptions>();
+let uninstall: (() => void) | undefined;
+
+/**
+ * Replaces the global timers, `performance.now`, `Date.now` and
+ * `AbortSignal.timeout`. Overlapping calls share one clock.
+ *
+ * @returns A function that ends this use. The last one restores the globals and
+ *   discards the pending timers.
+ */
+export function startVirtualTime(
+  { realIo }: VirtualTimeOptions = {},
+): () => void {
+  const user = { realIo };
+  users.add(user);
+  if (users.size === 1) uninstall = install();
+  return () => {
+    if (users.delete(user) && users.size === 0) uninstall?.();
+  };
+}
+
+/** Calls {@linkcode startVirtualTime} for the duration of `test`. */
+export async function withVirtualTime(
+  test: () => Promise<void>,
+  options?: VirtualTimeOptions,
+): Promise<void> {
+  const stop = startVirtualTime(options);
+  try {
+    await test();
+  } finally {
+    stop();
+  }
+}
+
+function install(): () => void {
+  const clock = new ManualClock();
+  clock.skip(Math.ceil(real.now()));
+  clock.wallOffset = Date.now() - clock.now();
+  const set =
+    ({ repeats }: { repeats: boolean }) =>
+    (callback: (...args: unknown[]) => void, ms = 0, ...args: unknown[]) =>
+      new Timeout(clock, { callback: () => callback(...args), ms, repeats });
+  const clear = (timer: Timeout | number | undefined) => {
+    if (timer instanceof Timeout) timer.close();
+    else real.clearTimeout.call(globalThis, timer);
+  };
+  const cleanups = [
+    replace(globalThis, "setTimeout", set({ repeats: false })),
+    replace(globalThis, "setInterval", set({ repeats: true })),
+    replace(globalThis, "clearTimeout", clear),
+    replace(globalThis, "clearInterval", clear),
+    replace(performance, "now", () => clock.now()),
+    replace(Date, "now", () => Math.floor(clock.wallNow())),
+    replace(AbortSignal, "timeout", (ms: number) => {
+      const controller = new AbortController();
+      const reason = new DOMException("Signal timed out", "TimeoutError");
+      clock.setTimer(() => controller.abort(reason), ms);
+      return controller.signal;
+    }),
+    keepAdvancing(clock),
+  ];
+  return () => cleanups.forEach((cleanUp) => cleanUp());
+}
+
+function replace(owner: object, name: string, value: unknown): () => void {
+  const original = Reflect.get(owner, name);
+  Object.assign(owner, { [name]: value });
+  return () => Object.assign(owner, { [name]: original });
+}
+
+function keepAdvancing(clock: ManualClock): () => void {
+  let isStopped = false;
+  const advanceTo = (time: number): void => {
+    if (isStopped) return;
+    // As in a runtime, the microtasks of a timer run before the next timer.
+    if (clock.fireNext(time)) setImmediate(advanceTo, time);
+    else if ([...users].some(({ realIo }) => realIo)) {
+      const since = real.now();
+      real.setTimeout(
+        () => advanceTo(time + Math.min(real.now() - since, MAX_TURN_MS)),
+        1,
+      );
+    } else setImmediate(advanceTo, time + TURN_MS);
+  };
+  advanceTo(clock.now());
+  return () => isStopped = true;
+}
+
+interface Schedule {
+  readonly callback: () => void;
+  readonly ms: number;
+  readonly repeats: boolean;
+}
+
+/** Imitates the handle of a timer, whose methods Node's `fetch` also calls. */
+class Timeout {
+  readonly #clock: ManualClock;
+  readonly #schedule: Schedule;
+  #id = 0;
+
+  constructor(clock: ManualClock, schedule: Schedule) {
+    this.#clock = clock;
+    this.#schedule = schedule;
+    this.refresh();
+  }
+
+  refresh(): void {
+    const { callback, ms, repeats } = this.#schedule;
+    this.close();
+    this.#id = this.#clock.setTimer(() => {
+      if (repeats) this.refresh();
+      callback();
+    }, Math.max(ms, 1));
+  }
+
+  close(): void {
+    this.#clock.clearTimer(this.#id);
+  }
+
+  ref(): this {
+    return this;
+  }
+
+  unref(): this {
+    return this;
+  }
+}
