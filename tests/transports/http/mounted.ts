@@ -10,6 +10,7 @@ import type {
 import { parseAddress } from "../../../transports/link/channel.ts";
 import { PATIENT } from "../../support/ports.ts";
 import { sleep } from "../../support/waiting.ts";
+import { restoreFetchGlobals } from "../../support/fetch_globals.ts";
 
 /** A running web server. */
 export interface Server {
@@ -21,9 +22,6 @@ export type Serve = (address: string, fetch: Handle) => Promise<Server>;
 
 type Handle = (request: Request) => Promise<Response>;
 
-/** The classes of the runtime. `@hono/node-server` replaces the global ones. */
-const own = { Request, Response };
-
 /** `Deno.serve`, which supports HTTP/2 with prior knowledge. */
 export async function denoServe(
   address: string,
@@ -31,10 +29,6 @@ export async function denoServe(
 ): Promise<Server> {
   const { host: hostname, port } = parseAddress(address);
   const options = { hostname, port, onListen: () => {} };
-  // `Deno.serve` refuses responses of another class.
-  for (const [name, value] of Object.entries(own)) {
-    Object.defineProperty(globalThis, name, { value });
-  }
   for (;;) {
     try {
       const server = Deno.serve(options, fetch);
@@ -72,6 +66,7 @@ function listenOnce(address: string, server: Http2Server): Promise<Server> {
     new Promise<void>((resolve) => {
       server.close(() => resolve());
       for (const peer of peers) peer.destroy();
+      restoreFetchGlobals();
     });
   return new Promise((resolve, reject) => {
     server.on("error", reject);

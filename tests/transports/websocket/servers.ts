@@ -19,6 +19,7 @@ import {
 } from "../../../transports/websocket/mod.ts";
 import { freeAddress, isPortFree, PATIENT } from "../../support/ports.ts";
 import { until } from "../../support/waiting.ts";
+import { restoreFetchGlobals } from "../../support/fetch_globals.ts";
 
 type Stop = () => unknown;
 /** Starts a server for the path `/raft`. */
@@ -167,5 +168,5 @@ function serveOnBun(port: number, options: object): Stop {
 
 async function serveOnNode(port: number, server: Server): Promise<Stop> {
   await once(server.listen(port, hostname), "listening");
-  return () => once(server.close(), "close");
+  return () => once(server.close(), "close").then(restoreFetchGlobals);
 }
