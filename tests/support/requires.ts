@@ -50,6 +50,15 @@ const PREREQUISITES = {
     isMet: () => existsSync("/proc/self/fd") && existsSync("/dev/full"),
     remedy: "run this check on Linux",
   },
+  root: {
+    isMet: () => process.getuid?.() === 0,
+    remedy: "run this check as root",
+  },
+  mounts: {
+    isMet: () =>
+      succeeds("unshare", "--mount", "mount", "-t", "tmpfs", "probe", "/tmp"),
+    remedy: "run this check as root on Linux, with CAP_SYS_ADMIN",
+  },
   namespaces: {
     isMet: () => hasQdisc("htb"),
     remedy:

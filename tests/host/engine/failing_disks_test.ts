@@ -25,6 +25,7 @@ import {
 } from "../support/world.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { requires } from "../../support/requires.ts";
 
 const GIVE_UP_MS = 30_000;
 const LINE_BYTES = 64 << 10;
@@ -175,22 +176,30 @@ async function fillUp(disk: SmallDisk, role: "leader" | "follower") {
   }
 }
 
-const disks: Readonly<Record<string, () => SmallDisk>> = {
-  "a full file system": () => mountSmallDisk() ?? limitedDisk(),
-  "an exhausted quota": limitedDisk,
-};
+const disks = [
+  {
+    name: "a full file system",
+    make: mountSmallDisk,
+    options: requires("mounts"),
+  },
+  { name: "an exhausted quota", make: limitedDisk, options: {} },
+];
 
 describe("a full disk", () => {
-  for (const [name, make] of Object.entries(disks)) {
+  for (const { make, name, options } of disks) {
     for (const role of ["follower", "leader"] as const) {
-      it(`(${name}) stops the ${role}, which recovers completely when there is space again (H56, W09)`, async () => {
-        const disk = make();
-        try {
-          await fillUp(disk, role);
-        } finally {
-          disk.remove();
-        }
-      });
+      it(
+        `(${name}) stops the ${role}, which recovers completely when there is space again (H56, W09)`,
+        options,
+        async () => {
+          const disk = make();
+          try {
+            await fillUp(disk, role);
+          } finally {
+            disk.remove();
+          }
+        },
+      );
     }
   }
 });

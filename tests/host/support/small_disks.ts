@@ -39,20 +39,12 @@ export function replaceOperations(
   return { ...real, ...replacements(real) };
 }
 
-/**
- * Mounts a small file system. Returns `undefined` if this process may not mount
- * one.
- */
-export function mountSmallDisk(): SmallDisk | undefined {
+/** Mounts a small tmpfs. The test must declare `requires("mounts")`. */
+export function mountSmallDisk(): SmallDisk {
   const directory = mkdtempSync(join(tmpdir(), "balsa-full-"));
   const mount = (...args: string[]) =>
     execFileSync("mount", args, { stdio: "ignore" });
-  try {
-    mount("-t", "tmpfs", "-o", `size=${SMALL_MIB}m`, "balsa", directory);
-  } catch {
-    rmSync(directory, { recursive: true });
-    return undefined;
-  }
+  mount("-t", "tmpfs", "-o", `size=${SMALL_MIB}m`, "balsa", directory);
   return {
     directory,
     fileSystem: nodeFileSystem(),

@@ -40,6 +40,7 @@ import { Tombstones } from "../../../src/host/tombstones.ts";
 import { TOMBSTONE_GROUP } from "../../../src/codec/host_records.ts";
 import { flip, makeLog, openLog } from "./logs.ts";
 import { fingerprint, type Site, withSite } from "./support.ts";
+import { requires } from "../../support/requires.ts";
 
 /** Options to force a new cluster from the log of {@linkcode madeLog}. */
 function optionsFor(directory: string): ForceOptions {
@@ -372,19 +373,23 @@ describe("Replacing a directory", () => {
       assertEquals((await inspect(link)).deployment, "orders-2");
     }));
 
-  it("gives the new directory to the owner of the old one", () =>
-    withSite(async (site) => {
-      const directory = await madeLog(site);
-      const me = process.getuid?.() ?? 0;
-      // Only root can give files to another user.
-      const owner = me === 0 ? 4242 : me;
-      chownSync(directory, owner, process.getgid?.() ?? 0);
-      await forceNewCluster(optionsFor(directory));
-      const files = readdirSync(directory).map((name) => join(directory, name));
-      for (const path of [directory, ...files]) {
-        assertEquals(statSync(path).uid, owner, path);
-      }
-    }));
+  it(
+    "gives the new directory to the owner of the old one",
+    requires("root"),
+    () =>
+      withSite(async (site) => {
+        const directory = await madeLog(site);
+        const owner = 4242;
+        chownSync(directory, owner, process.getgid?.() ?? 0);
+        await forceNewCluster(optionsFor(directory));
+        const files = readdirSync(directory).map((name) =>
+          join(directory, name)
+        );
+        for (const path of [directory, ...files]) {
+          assertEquals(statSync(path).uid, owner, path);
+        }
+      }),
+  );
 });
 
 describe("repair", () => {

@@ -2,7 +2,7 @@
  * Tests the flush mode `dsync`, in which a write is durable when it returns.
  */
 import { describe, it } from "node:test";
-import { constants, existsSync, readFileSync } from "node:fs";
+import { constants, readFileSync } from "node:fs";
 import process from "node:process";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
@@ -17,11 +17,11 @@ import { FakeFileSystem, SystemError } from "./fake_file_system.ts";
 import { DEPLOYMENT, inspect, segmentFile } from "./bench.ts";
 import { newLog, openOn } from "./steps.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { requires } from "../../support/requires.ts";
 
-/** Returns the flags of an open file if the system provides them. */
-function flagsOf(file: number): number | undefined {
+/** Returns the flags of an open file, as Linux reports them. */
+function flagsOf(file: number): number {
   const path = `/proc/self/fdinfo/${file}`;
-  if (!existsSync(path)) return undefined;
   const line = /^flags:\s+([0-7]+)$/m.exec(readFileSync(path, "utf8"));
   return Number.parseInt(line?.[1] ?? "", 8);
 }
@@ -103,34 +103,36 @@ describe("WalStorage with flush dsync", () => {
     }
   });
 
-  it("sets O_DSYNC on real segments and on no other files", async () => {
-    const directory = temporaryDirectory();
-    const real = nodeFileSystem();
-    const seen: string[] = [];
-    const fileSystem = {
-      ...real,
-      open: (...args: Parameters<typeof real.open>) => {
-        const file = real.open(...args);
-        const flags = flagsOf(file);
-        // O_SYNC consists of O_DSYNC and another bit, which must not be set.
-        const isDurable = flags === undefined
-          ? args[1] === "durable"
-          : (flags & constants.O_SYNC) === constants.O_DSYNC;
-        if (isDurable) seen.push(args[0]);
-        return file;
-      },
-    };
-    const options = { directory, fileSystem, segmentBytes: 4096 };
-    const storage = new WalStorage({ ...options, flush: "dsync" });
-    await storage.open({ deployment: DEPLOYMENT });
-    await storage.write([createGroup(1), append(1, [command(1, 1, 5000)])]);
-    await storage.write([append(1, [command(1, 2, 5000)])]);
-    await storage.close();
-    assert(seen.length > 1);
-    assert(seen.every((path) => path.endsWith(".wal")), `${seen}`);
-    const again = new WalStorage({ directory });
-    const { groups } = await again.open({ deployment: DEPLOYMENT });
-    assertEquals(groups[0]?.lastIndex, 2);
-    await again.close();
-  });
+  it(
+    "sets O_DSYNC on real segments and on no other files",
+    requires("linux"),
+    async () => {
+      const directory = temporaryDirectory();
+      const real = nodeFileSystem();
+      const seen: string[] = [];
+      const fileSystem = {
+        ...real,
+        open: (...args: Parameters<typeof real.open>) => {
+          const file = real.open(...args);
+          const flags = flagsOf(file);
+          // O_SYNC consists of O_DSYNC and another bit, which must not be set.
+          const isDurable = (flags & constants.O_SYNC) === constants.O_DSYNC;
+          if (isDurable) seen.push(args[0]);
+          return file;
+        },
+      };
+      const options = { directory, fileSystem, segmentBytes: 4096 };
+      const storage = new WalStorage({ ...options, flush: "dsync" });
+      await storage.open({ deployment: DEPLOYMENT });
+      await storage.write([createGroup(1), append(1, [command(1, 1, 5000)])]);
+      await storage.write([append(1, [command(1, 2, 5000)])]);
+      await storage.close();
+      assert(seen.length > 1);
+      assert(seen.every((path) => path.endsWith(".wal")), `${seen}`);
+      const again = new WalStorage({ directory });
+      const { groups } = await again.open({ deployment: DEPLOYMENT });
+      assertEquals(groups[0]?.lastIndex, 2);
+      await again.close();
+    },
+  );
 });

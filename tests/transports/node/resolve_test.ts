@@ -29,6 +29,7 @@ import { microtasks } from "../../host/support/world.ts";
 import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { freePorts, PATIENT } from "../../support/ports.ts";
+import { translateAddresses } from "./address_translation.ts";
 
 type Options = TcpTransportOptions;
 type Create = (options: Options) => LinkTransport;
@@ -37,17 +38,23 @@ const SECRET = "a shared secret with 32 bytes or more";
 const tcp: Create = (options) => new TcpTransport(options);
 const http: Create = (options) => new HttpTransport(options);
 
-/** The port of all hosts, which listen on different loopback addresses. */
-let port = 0;
+/** The port of all hosts, which have different IP addresses. */
+const port = 7_000;
+/** For each address, the port of 127.0.0.1 on which its server really listens. */
+const localPorts = new Map<string, number>();
 /** The IP addresses of `all.invalid`. */
 let ips: readonly string[] = [];
 const closers: (() => Promise<unknown>)[] = [];
 
-/** Replaces the lookup, and closes all hosts after each test. */
+/** Replaces the lookup and the routing, and closes all hosts after each test. */
 function useNetwork(): void {
   const { find } = names;
+  let stopTranslating: () => void;
   beforeEach(async () => {
-    [port = 0] = await freePorts(1);
+    const [closedPort = 0] = await freePorts(1);
+    stopTranslating = translateAddresses((to) =>
+      localPorts.get(to) ?? closedPort
+    );
     names.find = (name, hints) =>
       name === "all.invalid"
         ? Promise.resolve(ips.map((address) => ({ address, family: 4 })))
@@ -56,7 +63,15 @@ function useNetwork(): void {
   afterEach(async () => {
     names.find = find;
     await Promise.all(closers.splice(0).map((close) => close()));
+    stopTranslating();
+    localPorts.clear();
   });
+}
+
+async function assignLocalPort(ip: string): Promise<number> {
+  const [localPort = 0] = await freePorts(1);
+  localPorts.set(`${ip}:${port}`, localPort);
+  return localPort;
 }
 
 /** Starts a host that listens on `ip` and calls itself `name`. */
@@ -68,7 +83,8 @@ async function start(
     readonly name?: string;
   } = {},
 ): Promise<Host> {
-  const transport = create({ ...PATIENT, listen: `${ip}:${port}`, ...options });
+  const listen = `127.0.0.1:${await assignLocalPort(ip)}`;
+  const transport = create({ ...PATIENT, listen, ...options });
   const host = new Host(transport, { deployment, address: `${name}:${port}` });
   closers.push(() => transport.close());
   await host.start();
@@ -89,7 +105,10 @@ async function startHostile(
   const server = tls === undefined
     ? createServer(accept)
     : createTlsServer({ cert: tls.cert, key: tls.key }, accept);
-  await listenOn(server, { host: ip, port });
+  await listenOn(server, {
+    host: "127.0.0.1",
+    port: await assignLocalPort(ip),
+  });
   closers.push(() => {
     for (const socket of sockets) socket.destroy();
     return new Promise((resolve) => server.close(resolve));
