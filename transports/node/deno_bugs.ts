@@ -5,6 +5,7 @@
  *
  * @module
  */
+import type { Server } from "node:net";
 
 /** Other versions have other internals, so the workarounds could harm them. */
 const IS_AFFECTED = /^2\.9\./.test(
@@ -26,17 +27,18 @@ const RESUME_MS = 100;
  * @param backlog The `backlog` with which the server listens.
  */
 export function keepAccepting(
-  server: { readonly listening: boolean },
+  server: Server,
   backlog: number = 511,
 ): void {
   if (!IS_AFFECTED) return;
   const timer = setInterval(() => {
-    if (!server.listening) return clearInterval(timer);
+    if (!server.listening) return;
     // The socket is already listening. This call only makes Deno accept the
     // connections that are waiting.
     Reflect.get(server, "_handle")?.listen?.(backlog);
   }, RESUME_MS);
   Object(timer).unref?.();
+  server.once("close", () => clearInterval(timer));
 }
 
 /**

@@ -252,7 +252,8 @@ export class FrameSocket {
       socket.resume();
       // If the socket were closed with unread data, the peer could lose the
       // error code.
-      setTimeout(() => socket.destroy(), LINGER_MS);
+      const timer = setTimeout(() => socket.destroy(), LINGER_MS);
+      socket.once("close", () => clearTimeout(timer));
     }
   }
 
