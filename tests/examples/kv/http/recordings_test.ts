@@ -1,6 +1,7 @@
 /** Tests the recordings of members: the route, the command and the files. */
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { Readable } from "node:stream";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { replayRecording } from "@balsa/raft/testing";
@@ -12,6 +13,7 @@ import {
 import { startKv } from "../../../e2e/kv/program.ts";
 import { assertError, Trio } from "../support/trio.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
+import { BackupReader } from "../../../../src/codec/backup_format.ts";
 
 const directory = temporaryDirectory();
 
@@ -59,8 +61,11 @@ describe("GET /record", () => {
         const second = await get("/record");
         assert(second.length > first.length);
         assertEquals(replayRecording(second).difference, undefined);
-        const { bytes } = await trio.call("/backup");
-        assertEquals((await get("/backup")).length, bytes.length);
+        // The reader rejects a truncated backup.
+        const backup = Readable.from([await get("/backup")]);
+        const reader = await BackupReader.open(backup);
+        for await (const _ of reader.chunks());
+        assert(reader.digest !== null);
       } finally {
         await server.close(0);
       }
