@@ -22,7 +22,7 @@ import { until } from "../support/waiting.ts";
 import {
   type VirtualTimeOptions,
   withVirtualTime,
-} from "../support/virtual_time.ts";
+} from "../host/support/virtual_time.ts";
 
 export type KvGroup = Catalog<unknown>["member"];
 

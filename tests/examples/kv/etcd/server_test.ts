@@ -24,7 +24,7 @@ import {
   watch,
 } from "./client.ts";
 import { type EtcdMember, onOneMember, withMembers } from "./cluster.ts";
-import { withVirtualTime } from "../../../support/virtual_time.ts";
+import { withVirtualTime } from "../../../host/support/virtual_time.ts";
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();

@@ -14,7 +14,7 @@ import type { KvGroup } from "../../../../examples/kv/http/store.ts";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
 import { sleep } from "../../../support/waiting.ts";
-import { startVirtualTime } from "../../../support/virtual_time.ts";
+import { startVirtualTime } from "../../../host/support/virtual_time.ts";
 
 /** A response with its whole body. */
 export interface Reply {

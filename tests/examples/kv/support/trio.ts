@@ -18,7 +18,7 @@ import type { KvGroup } from "../../../../examples/kv/http/store.ts";
 import {
   startVirtualTime,
   type VirtualTimeOptions,
-} from "../../../support/virtual_time.ts";
+} from "../../../host/support/virtual_time.ts";
 
 /** One member. */
 export interface TrioMember {

@@ -6,7 +6,7 @@
  * @module
  */
 import { setImmediate } from "node:timers";
-import { ManualClock } from "../host/support/manual_clock.ts";
+import { ManualClock } from "./manual_clock.ts";
 
 /** Options of {@linkcode startVirtualTime}. */
 export interface VirtualTimeOptions {
