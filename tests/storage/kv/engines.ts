@@ -13,7 +13,6 @@ import { assertEquals } from "@std/assert";
 import type { StorageUnderTest } from "../../../src/testing/mod.ts";
 import { KvStorage, type OrderedKv } from "../../../storage/kv/mod.ts";
 import { openSqliteKv } from "../../../storage/kv/sqlite.ts";
-import { isRaftError } from "../../../src/contracts/errors.ts";
 import { damageEntry, Fault, faulty } from "./kv_bench.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
@@ -23,16 +22,6 @@ export type EngineOpener = (directory: string) => Promise<OrderedKv>;
 /** Opens the SQLite engine of the runtime. */
 export function openSqlite(directory: string): Promise<OrderedKv> {
   return openSqliteKv({ path: join(directory, "raft.db") });
-}
-
-/** True if this runtime has SQLite. Node 20 does not. */
-export async function hasSqlite(): Promise<boolean> {
-  try {
-    await (await openSqliteKv({ path: ":memory:" })).close();
-    return true;
-  } catch (error) {
-    return !isRaftError(error, "unsupported");
-  }
 }
 
 /**
