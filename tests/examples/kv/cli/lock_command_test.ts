@@ -8,6 +8,7 @@ import { ExitError } from "@balsa/raft/internal/cli";
 import { KV } from "../../../../examples/kv/cli/commands.ts";
 import { runLocked } from "../../../../examples/kv/cli/lock_command.ts";
 import {
+  BATCH_TYPE,
   decodeCommand,
   decodeRequest,
   encodeResponse,
@@ -61,7 +62,8 @@ function connect(
         once === null ? { type: "get", item } : outcomeOf(operation)
       );
       const bytes = new Uint8Array(encodeResponse({ index: 1, outcomes }));
-      return Promise.resolve(new Response(bytes));
+      const headers = { "content-type": BATCH_TYPE };
+      return Promise.resolve(new Response(bytes, { headers }));
     },
   });
 }

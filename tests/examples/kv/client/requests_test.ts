@@ -72,7 +72,9 @@ function answerOf(
       ? { type, revision: 1, deleted: [] }
       : { type: "lease", lease: 1, ttlMs: 60_000 };
   });
-  return new Response(new Uint8Array(encodeResponse({ index: 1, outcomes })));
+  return new Response(new Uint8Array(encodeResponse({ index: 1, outcomes })), {
+    headers: { "content-type": BATCH_TYPE },
+  });
 }
 
 /**
@@ -539,7 +541,9 @@ describe("KvClient", () => {
               if (isLast) controller.close();
             },
           }, { highWaterMark: 0 });
-          return new Response(body);
+          return new Response(body, {
+            headers: { "content-type": BATCH_TYPE },
+          });
         },
       });
       assertEquals(await kv.get("a"), null);
