@@ -58,6 +58,7 @@ const plugin: Deno.lint.Plugin = {
     "no-console-in-library": { create: noConsoleInLibrary },
     "no-server-internals": { create: noServerInternals },
     "no-top-level-await-in-library": { create: noTopLevelAwaitInLibrary },
+    "no-top-level-hook": { create: noTopLevelHook },
     "no-ts-private": { create: noTsPrivate },
   },
 };
@@ -217,12 +218,7 @@ function noTopLevelAwaitInLibrary(
 ): Deno.lint.LintVisitor {
   if (!isLibrary(context)) return {};
   const check = (node: Deno.lint.Node) => {
-    const inFunction = context.sourceCode.getAncestors(node).some((ancestor) =>
-      ancestor.type === "ArrowFunctionExpression" ||
-      ancestor.type === "FunctionDeclaration" ||
-      ancestor.type === "FunctionExpression"
-    );
-    if (inFunction) return;
+    if (isInFunction(context, node)) return;
     const message = "A library module must not use top-level await";
     context.report({ node, message });
   };
@@ -230,6 +226,23 @@ function noTopLevelAwaitInLibrary(
     AwaitExpression: check,
     ForOfStatement: (node) => {
       if (node.await) check(node);
+    },
+  };
+}
+
+/** The test files of a folder share a process, and so its top-level hooks. */
+function noTopLevelHook(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
+  if (!isUnder(context, ["tests/"]) || isUnder(context, ["tests/e2e/"])) {
+    return {};
+  }
+  const hooks = ["before", "after", "beforeEach", "afterEach"];
+  return {
+    CallExpression(node) {
+      if (!hooks.some((hook) => isNamed(node.callee, hook))) return;
+      if (isInFunction(context, node)) return;
+      const message =
+        "Move this hook into describe(), or it runs for other files too";
+      context.report({ node, message });
     },
   };
 }
@@ -246,6 +259,16 @@ function noTsPrivate(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
     context.report({ node, message });
   };
   return { MethodDefinition: check, PropertyDefinition: check };
+}
+
+function isInFunction(
+  context: Deno.lint.RuleContext,
+  node: Deno.lint.Node,
+): boolean {
+  return context.sourceCode.getAncestors(node).some(({ type }) =>
+    type === "ArrowFunctionExpression" || type === "FunctionDeclaration" ||
+    type === "FunctionExpression"
+  );
 }
 
 function isUnder(

@@ -211,3 +211,13 @@ describe("no-server-internals", () => {
     assertEquals(broken("examples/x.ts", source), []);
   });
 });
+
+describe("no-top-level-hook", () => {
+  it("refuses a hook outside describe() in files that share a process", () => {
+    const hook = "afterEach(() => {});";
+    const file = "tests/host/x_test.ts";
+    assertEquals(broken(file, hook), ["balsa/no-top-level-hook"]);
+    assertEquals(broken(file, `describe("x", () => { ${hook} });`), []);
+    assertEquals(broken("tests/e2e/x_test.ts", hook), []);
+  });
+});
