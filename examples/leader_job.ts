@@ -1,6 +1,6 @@
 // A job on the leader copies a price to an external system. The leader stalls
 // just before a write and is deposed. When it resumes, fencing stops it from
-// overwriting the newer price. Run it with `deno task example:leader_job`.
+// overwriting the newer price. Run it with `deno task example leader_job`.
 import { EventEmitter, once } from "node:events";
 import { setTimeout } from "node:timers/promises";
 import { defineMachine, type GroupOf, isRaftError } from "@balsa/raft";

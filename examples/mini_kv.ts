@@ -1,4 +1,4 @@
-// A replicated key-value store. `deno task example:mini_kv` starts three members:
+// A replicated key-value store. `deno task example mini_kv` starts three members:
 //
 //   curl -X PUT 127.0.0.1:8031/kv/greeting -d hello
 //   curl 127.0.0.1:8032/kv/greeting

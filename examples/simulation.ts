@@ -1,6 +1,6 @@
 // Tests a state machine under simulated crashes, partitions and disk faults,
 // and then shows the simulator finding a bug in a second version of it.
-// `deno task example:simulation 100` runs 100 seeds instead of 10.
+// `deno task example simulation 100` runs 100 seeds instead of 10.
 import assert from "node:assert/strict";
 import process from "node:process";
 import { defineMachine, HandlerError, Table } from "@balsa/raft";

@@ -29,13 +29,16 @@ const FAILED_PROBE = "dist/jsr-unreachable";
 /** JSR is not probed again for this long after a probe has failed. */
 const PROBE_INTERVAL_MS = 24 * 60 * 60_000;
 
+let chosen: ConfigName | undefined;
+
 /**
  * Brings the offline configuration up to date, and returns the configuration to
  * use. The caller must run on Deno in the root of the repository.
  */
 export function chooseConfig(): ConfigName {
+  if (chosen !== undefined) return chosen;
   writeOfflineConfig(".");
-  return canLoadFromJsr() ? "deno.json" : "deno.offline.json";
+  return chosen = canLoadFromJsr() ? "deno.json" : "deno.offline.json";
 }
 
 function canLoadFromJsr(): boolean {

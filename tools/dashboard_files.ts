@@ -1,6 +1,6 @@
 /**
  * Copies the HTML, the style and the script of the dashboard into a module:
- * `deno task build:dashboard`. Imports with `type: "text"` would need no copy,
+ * `deno task fix`. Imports with `type: "text"` would need no copy,
  * but Node and many bundlers do not support them.
  *
  * @module
@@ -21,7 +21,7 @@ export function renderModule(): string {
   });
   return `// deno-fmt-ignore-file
 /**
- * The files of the page. \`deno task build:dashboard\` generates this module.
+ * The files of the page. \`deno task fix\` generates this module.
  *
  * @module
  */

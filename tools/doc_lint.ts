@@ -1,25 +1,22 @@
 /**
  * Checks the entry points of all packages: every export is documented, and every
- * module doc has an example that `deno task test:doc` runs.
+ * module doc has an example that `deno task check` runs.
  *
  * @module
  */
-import { readModuleDoc } from "./module_doc.ts";
+import { DOCUMENTED_PATHS, readModuleDoc } from "./module_doc.ts";
 import { readEntryPoints } from "./packages.ts";
 
 /** A block that is marked `ts ignore` does not match. */
 const TESTED_BLOCK = /^```ts\n.*?^```$/gms;
-
-const { tasks } = JSON.parse(await Deno.readTextFile("deno.json"));
-const testedPaths: readonly string[] = tasks["test:doc"].command.split(" ");
 
 function* problemsOf(specifier: string, file: string): Iterable<string> {
   const examples: string[] = readModuleDoc(file).match(TESTED_BLOCK) ?? [];
   if (!examples.some((code) => code.includes(`"${specifier}"`))) {
     yield `${file} needs a module doc with a runnable example of "${specifier}"`;
   }
-  if (!testedPaths.some((path) => `${file}/`.startsWith(`${path}/`))) {
-    yield `${file} is missing from the task test:doc`;
+  if (!DOCUMENTED_PATHS.some((path) => `${file}/`.startsWith(`${path}/`))) {
+    yield `${file} is missing from DOCUMENTED_PATHS`;
   }
 }
 

@@ -11,3 +11,9 @@ export function readModuleDoc(file: string): string {
   const text = comment?.[1]?.replace(/^ \* ?/gm, "") ?? "";
   return /^@module$/m.test(text) ? text : "";
 }
+
+/** The paths whose code blocks `deno task check` runs. */
+export const DOCUMENTED_PATHS: readonly string[] = [
+  ...["mod.ts", "src", "storage", "transports", "examples/kv"],
+  ...["README.md", "CONTRIBUTING.md", "docs"],
+];

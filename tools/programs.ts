@@ -27,6 +27,8 @@ const SOURCES: readonly string[] = [
   "mod.ts",
   "src",
   "storage",
+  "tests/e2e/support",
+  "tests/support",
   "transports",
 ];
 
@@ -36,8 +38,13 @@ const SOURCES: readonly string[] = [
  */
 export function findBun(): string {
   const script = "console.log(process.execPath)";
-  return process.env["TEST_BUN"] ||
-    run("npx", ["-y", "bun@1.4.5", "-e", script]).trim();
+  // The variable saves this process and its children further calls of npx.
+  return process.env["TEST_BUN"] ||= run("npx", [
+    "-y",
+    "bun@1.4.5",
+    "-e",
+    script,
+  ]).trim();
 }
 
 /**

@@ -52,5 +52,3 @@ function linkPackage(source: string): void {
   writeFileSync(join(folder, "package.json"), JSON.stringify(manifest));
   for (const member of workspace) linkPackage(member);
 }
-
-if (import.meta.main) setUpBun();

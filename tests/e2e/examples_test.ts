@@ -67,7 +67,7 @@ describe("examples/groups.ts", () => {
 describe("examples/leader_job.ts", () => {
   it("fences off the write of a deposed leader", async () => {
     assertMatch(
-      await outputOf("example:leader_job"),
+      await outputOf("example", "leader_job"),
       /accepted 120 from term \d+\n.*rejected 100 from term \d+\n.*shows 120\n$/s,
     );
   });
@@ -76,7 +76,7 @@ describe("examples/leader_job.ts", () => {
 describe("examples/simulation.ts", () => {
   it("passes the correct machine and finds the bug in the other", async () => {
     assertMatch(
-      await outputOf("example:simulation", "3"),
+      await outputOf("example", "simulation", "3"),
       /passes 3 seeds\.\nThe buggy machine fails: .*tickets instead of 10/,
     );
   });

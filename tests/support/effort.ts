@@ -1,6 +1,6 @@
 /**
  * Scales the long loops of tests by `TEST_EFFORT`. The default of 0.2
- * keeps `deno task test` short. CI and the mutants run with 1, and a larger
+ * keeps the tests and CI short. `deno task verify` runs with 1, and a larger
  * value tries more seeds.
  *
  * @module

@@ -40,11 +40,6 @@ function hasQdisc(name: string): boolean {
   return succeeds("unshare", ...NEW_SANDBOX, "sh", "-c", script);
 }
 
-function fromCondaForge(name: string, version: string): string {
-  const prefix = `~/.cache/balsa/${name}`;
-  return `micromamba create -yp ${prefix} -c conda-forge ${name}=${version} && export PATH=$PATH:${prefix}/bin`;
-}
-
 const PREREQUISITES = {
   linux: {
     isMet: () => existsSync("/proc/self/fd") && existsSync("/dev/full"),
@@ -100,12 +95,16 @@ const PREREQUISITES = {
     remedy: "sudo apt-get install python3-etcd3 python3-etcd3gw",
   },
   etcd: {
-    isMet: () => onPath("etcd", "etcdctl", "etcdutl"),
-    remedy: fromCondaForge("etcd", "3.5"),
+    isMet: () =>
+      onPath("etcdctl", "etcdutl") &&
+      succeeds("sh", "-c", "etcd --version | grep -F 'Version: 3.5.30'"),
+    remedy:
+      "curl -fsSL https://github.com/etcd-io/etcd/releases/download/v3.5.30/etcd-v3.5.30-linux-amd64.tar.gz | tar xz -C /tmp && export PATH=/tmp/etcd-v3.5.30-linux-amd64:$PATH",
   },
   kubernetes: {
     isMet: () => onPath("kube-apiserver", "kube-controller-manager", "kubeadm"),
-    remedy: fromCondaForge("kubernetes-server", "1.34"),
+    remedy:
+      "micromamba create -yp /tmp/kubernetes -c conda-forge kubernetes-server=1.34 && export PATH=$PATH:/tmp/kubernetes/bin",
   },
 };
 

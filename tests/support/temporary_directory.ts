@@ -12,8 +12,8 @@ function removeAll(): void {
   }
 }
 
-// `deno test` ends each file with `unload` instead of `exit`. The workers of
-// `bun test --parallel` send neither, so tools/run_tests.ts cleans up for them.
+// `deno test` ends each file with `unload` instead of `exit`. `bun test` sends
+// neither, so tests/runner/runtimes.ts cleans up for it.
 process.once("exit", removeAll);
 globalThis.addEventListener?.("unload", removeAll);
 

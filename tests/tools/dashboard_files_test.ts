@@ -6,6 +6,6 @@ import { MODULE, renderModule } from "../../tools/dashboard_files.ts";
 describe("The generated module of the dashboard", () => {
   it("contains the current files of the page", () => {
     const isCurrent = readFileSync(MODULE, "utf8") === renderModule();
-    assert(isCurrent, "Run `deno task build:dashboard`");
+    assert(isCurrent, "Run `deno task fix`");
   });
 });

@@ -2,7 +2,7 @@
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import config from "../../deno.json" with { type: "json" };
+import { EXAMPLES } from "../../tools/run_example.ts";
 
 /** The test that runs each example as a program. */
 const TESTS: Readonly<Record<string, string>> = {
@@ -23,32 +23,25 @@ const TESTS: Readonly<Record<string, string>> = {
 const examples = readdirSync("examples")
   .filter((name) => !/^\.|^README\.md$|data$/.test(name))
   .sort();
-const tasks = new Map(Object.entries(config.tasks));
 
 function taskOf(example: string): string {
-  return example === "kv" ? "kv" : `example:${example.replace(/\.ts$/, "")}`;
+  return example === "kv" ? "kv" : `example ${example.replace(/\.ts$/, "")}`;
 }
 
 describe("every example", () => {
   it("has a row with its task in examples/README.md", () => {
     const rows = readFileSync("examples/README.md", "utf8")
-      .matchAll(/^\| \[.*?\]\(([^/)]+).*`deno task ([\w:]+)/gm);
+      .matchAll(/^\| \[.*?\]\(([^/)]+).*`deno task (kv|example \w+)/gm);
     assertEquals(
       [...rows].map(([, example, task]) => [example, task]).sort(),
       examples.map((example) => [example, taskOf(example)]),
     );
   });
 
-  it("has one task that runs it", () => {
-    assertEquals(
-      [...tasks.keys()].filter((it) => /^(?:kv|example:\w+)$/.test(it)).sort(),
-      examples.map(taskOf).sort(),
-    );
-    for (const example of examples) {
-      // The task of a cluster may start each process with a subtask.
-      const name = taskOf(example);
-      const task = tasks.get(`${name}:member`) ?? tasks.get(name);
-      assertStringIncludes(task?.command ?? "", `examples/${example}`);
+  it("is run by its task", () => {
+    for (const example of examples.filter((name) => name !== "kv")) {
+      const programs = EXAMPLES.get(example.replace(/\.ts$/, ""))?.([]) ?? [];
+      assertStringIncludes(JSON.stringify(programs), `examples/${example}`);
     }
   });
 

@@ -35,7 +35,7 @@ for (const [path, sections] of Object.entries(pages)) {
   const wanted = fillPage(path, current, sections);
   if (wanted === current) continue;
   if (Deno.args.includes("--check")) {
-    console.error(`${path} is out of date: run \`deno task doc:reference\``);
+    console.error(`${path} is out of date: run \`deno task fix\``);
     Deno.exitCode = 1;
   } else {
     await Deno.writeTextFile(path, wanted);

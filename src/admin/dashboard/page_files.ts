@@ -1,6 +1,6 @@
 // deno-fmt-ignore-file
 /**
- * The files of the page. `deno task build:dashboard` generates this module.
+ * The files of the page. `deno task fix` generates this module.
  *
  * @module
  */

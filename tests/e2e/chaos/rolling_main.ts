@@ -1,5 +1,5 @@
 /**
- * `deno task rolling`: restarts all members one after another under load. With
+ * `deno task verify rolling`: restarts all members one after another under load. With
  * `--from COMMIT`, the members first run that release, and each restart upgrades
  * a member to the current sources. Exits with 0 if no request failed and the
  * 99th percentile of the response times is below the limit, otherwise with 1.
@@ -15,7 +15,7 @@ import { describeTimes, percentile, runRolling } from "./rolling.ts";
 /** Limit for the 99th percentile of the response times. */
 const LIMIT_MS = 250;
 
-const USAGE = `deno task rolling [--from COMMIT]
+const USAGE = `deno task verify rolling -- [--from COMMIT]
   [--runtime deno|bun|node] [--transport tcp|http|websocket] [--clients N]
   [--pause MS] [--requests-between N]`;
 

@@ -1,6 +1,6 @@
 /**
  * Checks the alerts and the Grafana dashboard against the metrics reference, which
- * `deno task doc:reference` generates from a running server.
+ * `deno task fix` generates from a running server.
  */
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";

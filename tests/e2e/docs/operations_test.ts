@@ -186,7 +186,7 @@ function sectionsOf(page: string): Map<string, Block[]> {
       title = heading;
       continue;
     }
-    // `deno task test:doc` runs these.
+    // `deno task check` runs these.
     if (language === "ts") continue;
     const end = match.index + whole.lastIndexOf("\n") + 1;
     sections.set(title, [...sections.get(title) ?? [], {

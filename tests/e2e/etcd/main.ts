@@ -1,5 +1,5 @@
 /**
- * The command `deno task etcd`. Sends the same random requests to a member and
+ * The command `deno task verify etcd`. Sends the same random requests to a member and
  * to a real etcd, and compares all responses. Then runs the commands of
  * `etcdctl` against three members, and moves their data to etcd with a
  * snapshot.

@@ -1,5 +1,5 @@
 /**
- * `deno task hostile`: attacks the Raft ports of a cluster under load. Exits
+ * `deno task verify hostile`: attacks the Raft ports of a cluster under load. Exits
  * with 0 if no member ended or used too much memory, the leader stayed the same
  * and no acknowledged write was lost, otherwise with 1.
  *
@@ -16,7 +16,7 @@ import { runHostile } from "./hostile.ts";
 import { startObject } from "./object_member.ts";
 import type { Work } from "./thread.ts";
 
-const USAGE = `deno task hostile [--runtime deno|bun|node|exe|workerd]
+const USAGE = `deno task verify hostile -- [--runtime deno|bun|node|exe|workerd]
   [--transport tcp|http|websocket] [--tls] [--frames N] [--rate FRAMES_PER_SECOND]
   [--connections N] [--seed N]
 

@@ -1,5 +1,5 @@
 /**
- * `deno task operator`: runs random sequences of operations and crashes on real
+ * `deno task verify operator`: runs random sequences of operations and crashes on real
  * processes of the job queue, and checks what its clients see. Prints one line
  * for each seed, and exits with 1 if one has failed.
  *
@@ -16,7 +16,7 @@ import { Clients } from "./clients.ts";
 import { Sequence } from "./sequence.ts";
 import { Servers, SOURCE } from "./servers.ts";
 
-const USAGE = `deno task operator --seeds A..B [--parallel N]
+const USAGE = `deno task verify operator -- --seeds A..B [--parallel N]
 
 The logs, the history and the data of a seed that fails stay in dist/operator.`;
 

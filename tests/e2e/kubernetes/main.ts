@@ -1,5 +1,5 @@
 /**
- * The command `deno task kubernetes`. Runs a real API server and controller
+ * The command `deno task verify kubernetes`. Runs a real API server and controller
  * manager on three members, kills the leader again and again, and reports what
  * the members have cost. `docs/server/kubernetes.md` describes the checks.
  *

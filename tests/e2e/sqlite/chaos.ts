@@ -1,5 +1,5 @@
 /**
- * `deno task chaos:sqlite [--rounds N] [--seed N]`: transfers money on all members
+ * `deno task verify chaos:sqlite -- [--rounds N] [--seed N]`: transfers money on all members
  * during kills, pauses, delays and partitions, adds a member, and checks every
  * response. A seed repeats the choices, but not their timing.
  *

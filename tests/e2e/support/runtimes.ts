@@ -13,7 +13,5 @@ export function commandFor(runtime: Runtime, ...args: string[]): Command {
   if (runtime === "deno") return [process.execPath, "run", "-A", ...args];
   if (runtime === "node") return ["node", ...args];
   if (runtime === "node24") return [findNode24(), ...args];
-  // The variable saves this process and its children further calls of npx.
-  process.env["TEST_BUN"] ||= findBun();
-  return [process.env["TEST_BUN"], ...args];
+  return [findBun(), ...args];
 }

@@ -2,7 +2,7 @@
  * Opens every disk that a crash during a run can leave. Opening must never
  * fail. The log must contain all acknowledged steps. Any other step must be
  * complete or absent. New writes must survive the next crash (H44, H45, H47,
- * H50 to H53). `deno task crash` tests more disks.
+ * H50 to H53). `deno task verify crash` tests more disks.
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
@@ -15,7 +15,7 @@ import { recordRun } from "./run.ts";
 import { EMPTY_DISK, fingerprint } from "./trial.ts";
 import { Random } from "../../support/random.ts";
 
-/** Number of cases to test. `deno task crash` can test more. */
+/** Number of cases to test. `deno task verify crash` can test more. */
 const STATES = 500;
 /** The first runs. Together, they write records of all types. */
 const RUNS = 8;

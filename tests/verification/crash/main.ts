@@ -1,9 +1,9 @@
 /**
- * `deno task crash`: opens every disk that a crash during a run can leave, and
+ * `deno task verify crash`: opens every disk that a crash during a run can leave, and
  * prints how to reproduce failures.
  *
  * ```text
- * deno task crash [--seed N] [--states N]
+ * deno task verify crash -- [--seed N] [--states N]
  * ```
  *
  * @module
@@ -58,7 +58,7 @@ for (const failure of failures.slice(0, MAX_PRINTED_FAILURES)) {
     `seed ${failure.seed}, after operation ${failure.moment}: ${
       String(failure.error).slice(0, MAX_PRINTED_CHARACTERS)
     }\n` +
-      `  repeat with: deno task crash --seed ${failure.seed}\n`,
+      `  repeat with: deno task verify crash -- --seed ${failure.seed}\n`,
   );
 }
 process.stdout.write(

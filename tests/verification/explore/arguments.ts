@@ -1,5 +1,5 @@
 /**
- * Parses the command line of `deno task explore`.
+ * Parses the command line of `deno task verify explore`.
  *
  * @module
  */
@@ -13,7 +13,7 @@ import {
 import { MAX_BOUND } from "./budget.ts";
 
 /** The help text. Also printed after a wrong command line. */
-export const USAGE: string = `deno task explore [options]
+export const USAGE: string = `deno task verify explore -- [options]
 
 Without bounds, runs a suite of complete searches. With bounds, runs one search.
 

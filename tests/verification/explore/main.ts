@@ -1,5 +1,5 @@
 /**
- * The command `deno task explore`. Searches all states within bounds.
+ * The command `deno task verify explore`. Searches all states within bounds.
  *
  * @module
  */

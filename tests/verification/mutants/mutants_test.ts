@@ -116,7 +116,7 @@ describe("planChecks()", () => {
   });
 
   it("credits the CI tier only with the tests and scenarios that it runs", () => {
-    const tests = ["tests/verification/a_test.ts"];
+    const tests = ["tests/e2e/a_test.ts"];
     assertEquals(plan("src/catalog/a.ts", { tests })[0], [
       "simulator catalog 1 60 10",
     ]);

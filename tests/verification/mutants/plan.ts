@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { findTier } from "../../runner/tiers.ts";
 import { SCENARIO_SEEDS } from "../simulator/campaign.ts";
 import {
   CAMPAIGN_SCENARIOS,
@@ -41,10 +42,7 @@ export type Check =
 export type Tier = "ci" | "verify";
 
 /** `.ci/run` simulates the seeds from 1 to this number. */
-const CI_SEEDS = 60;
-
-/** The tests outside the CI tier. */
-const SLOW_TESTS = /^tests\/(e2e|verification)\//;
+export const CI_SEEDS = 60;
 
 /** The sources that any main run of the simulator may execute. */
 const SIMULATED =
@@ -65,7 +63,7 @@ export function planChecks(
   const verify: Check[] = [];
   if (touches(mutant, /^src\/core\//)) ci.push({ suite: "conformance" });
   for (const path of selectTests(mutant)) {
-    if (!SLOW_TESTS.test(path)) {
+    if (findTier(path) !== "verify") {
       ci.push({ suite: "tests", path, effort: "default" });
     }
     verify.push({ suite: "tests", path, effort: "full" });

@@ -1,0 +1,179 @@
+/**
+ * Decides where each test file runs. A file's path determines its tier, so a new
+ * file cannot be forgotten.
+ *
+ * The lists hold folders and files below `tests`, without `_test.ts`.
+ *
+ * @module
+ */
+import { existsSync, readdirSync, statSync } from "node:fs";
+import { join, relative } from "node:path";
+
+/** The runtimes that the tests run on. */
+export type Runtime = "deno" | "bun" | "node";
+
+/** `deno task test` runs the first tier, and `.ci/run` the first three. */
+export type Tier = "unit" | "integration" | "e2e" | "verify";
+
+/** The library without SQLite, tools and socket transports, and one smoke test with real processes. */
+const UNIT = matchPaths([
+  "catalog",
+  "codec",
+  "contracts",
+  "core",
+  "e2e/package/smoke",
+  "edge",
+  "host",
+  "machines/define",
+  "machines/kv",
+  "machines/tree",
+  "member",
+  "rsm",
+  "storage/common",
+  "storage/kv",
+  "storage/memory",
+  "storage/wal",
+  "transports/link",
+  "util",
+]);
+
+/** One test with real processes for each feature. */
+const E2E = matchPaths([
+  "e2e/admin",
+  "e2e/chaos/chaos",
+  "e2e/chaos/disaster",
+  "e2e/chaos/network_faults",
+  "e2e/chaos/register_history",
+  "e2e/chaos/rolling",
+  "e2e/cli",
+  "e2e/docs/groups",
+  "e2e/docs/kv",
+  "e2e/docs/monitoring",
+  "e2e/docs/playground",
+  "e2e/docs/security",
+  "e2e/docs/service",
+  "e2e/docs/site",
+  "e2e/edge",
+  "e2e/etcd/processes",
+  "e2e/examples",
+  "e2e/hot_reload",
+  "e2e/job_queue/history",
+  "e2e/job_queue/program",
+  "e2e/kv/client_failover",
+  "e2e/kv/groups/groups",
+  "e2e/kv/recovery",
+  "e2e/kv/secure_cluster",
+  "e2e/kv/websocket",
+  "e2e/leaks",
+  "e2e/machine/operator",
+  "e2e/machine/threads",
+  "e2e/package",
+  "e2e/sqlite/replication",
+  "e2e/storage",
+  "e2e/transports",
+]);
+
+/** What CI repeats on Bun and Node: real files, sockets, threads and encodings. */
+const RUNTIME_DEPENDENT = matchPaths([
+  "admin/scheduled_backups",
+  "admin/server",
+  "codec",
+  "e2e/package/smoke",
+  "examples/kv/client/client",
+  "examples/kv/etcd/server",
+  "examples/kv/http/hang_up",
+  "examples/kv/http/https",
+  "examples/kv/http/listen",
+  "golden",
+  "host/calls/values",
+  "host/engine/clock_sockets",
+  "host/engine/failing_disks",
+  "host/snapshots/files",
+  "host/snapshots/sockets",
+  "machines/sqlite",
+  "member",
+  "storage/common",
+  "storage/kv/driver",
+  "storage/kv/sqlite",
+  "storage/tools/replace",
+  "storage/tools/restore",
+  "storage/wal/contract",
+  "storage/wal/dsync",
+  "storage/wal/lock",
+  "storage/wal/platform_limits",
+  "transports",
+  "util",
+  "verification/simulator/simulate",
+  "workers",
+]);
+
+/** Tests that call Deno's API or command line. */
+const DENO_ONLY: readonly RegExp[] = [
+  /^tests\/tools\/(?!std_assert)/,
+  /^tests\/e2e\/(?!chaos\/|hostile\/|kv\/|machine\/threads_test|package\/smoke)/,
+  /^tests\/e2e\/(?:chaos\/network_faults|kv\/(?:dashboard|waiting_client))_test/,
+  /^tests\/verification\/(?:conformance\/main|mutants\/campaign)_test/,
+];
+
+/** A top-level folder of the tests, or a part of a large one. */
+const BATCH_FOLDER =
+  /^tests\/(?:(?:examples\/kv|machines|storage|verification)\/)?[^/]+/;
+
+/** Returns true if the file imports `node:sqlite`, which Node 20 lacks. */
+export function needsNode24(file: string): boolean {
+  return /^tests\/(?:golden|machines|storage\/kv|verification\/simulator)\/sqlite/
+    .test(
+      file,
+    );
+}
+
+/** Returns the test files at or below the paths that `runtime` can run. */
+export function findTests(
+  runtime: Runtime,
+  paths: readonly string[] = ["tests"],
+): string[] {
+  const files = paths.flatMap((path) =>
+    statSync(path).isFile()
+      ? [path]
+      : readdirSync(path, { recursive: true, encoding: "utf8" })
+        .map((name) => join(path, name))
+  );
+  return files.map((file) => relative(".", file)).sort()
+    .filter((file) => file.endsWith("_test.ts"))
+    .filter((file) =>
+      runtime === "deno" || !DENO_ONLY.some((pattern) => pattern.test(file))
+    );
+}
+
+/** Returns the first tier that runs the file on Deno. */
+export function findTier(file: string): Tier {
+  if (UNIT(file)) return "unit";
+  if (!file.startsWith("tests/e2e/")) return "integration";
+  return E2E(file) ? "e2e" : "verify";
+}
+
+/** Returns true if CI also runs the file on Bun and Node. */
+export function dependsOnRuntime(file: string): boolean {
+  return RUNTIME_DEPENDENT(file);
+}
+
+/** Returns the path whose test files share a process with this one. */
+export function findBatch(file: string): string {
+  if (file.startsWith("tests/e2e/")) return file;
+  const folder = BATCH_FOLDER.exec(file)?.[0];
+  // Node 24 would otherwise run the neighbors of such a file too.
+  if (folder === undefined || needsNode24(file) !== needsNode24(folder)) {
+    return file;
+  }
+  return folder;
+}
+
+/** @throws {Error} If a path is stale, since its tests would silently leave CI. */
+function matchPaths(names: readonly string[]): (file: string) => boolean {
+  const prefixes = names.map((name) => {
+    const path = [`tests/${name}_test.ts`, `tests/${name}/`].find(existsSync);
+    if (path !== undefined) return path;
+    throw new Error(`Cannot assign tests/${name} to a tier: it does not exist`);
+  });
+  return (file) => prefixes.some((prefix) => file.startsWith(prefix));
+}
