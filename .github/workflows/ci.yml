@@ -17,7 +17,7 @@ jobs:
   full:
     name: All checks on the pinned runtimes
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@v6
         with:
@@ -25,20 +25,17 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           node: "20"
-      - name: Prepare the fault injection, which needs namespaces and a proxy
-        run: |
-          sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-          sudo apt-get update
-          sudo apt-get install -y nginx vde-switch vde-wirefilter
+      - name: Allow the network namespaces that partitions need
+        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v6
         with:
           name: logs
-          path: dist/ci
+          path: dist/logs
 
   runtimes:
-    runs-on: ubuntu-24.04
+    runs-on: ${{ matrix.os || 'ubuntu-24.04' }}
     timeout-minutes: 30
     strategy:
       fail-fast: false
@@ -47,6 +44,9 @@ jobs:
         include:
           - { task: test, deno: 2.9.5 }
           - { task: test, deno: latest }
+          - { task: test, os: macos-15 }
+          - { task: "test:integration", deno: 2.9.5 }
+          - { task: "test:integration", deno: latest }
           - { task: "test:bun", bun: 1.4.0 }
           - { task: "test:bun", bun: latest }
           - { task: "test:node", node: 20.20.2 }
@@ -66,6 +66,5 @@ jobs:
           bun-version: ${{ matrix.bun }}
       - run: deno task ${{ matrix.task }}
         env:
-          TEST_EFFORT: 1
           # Without this variable, the tests install their pinned version of Bun.
           TEST_BUN: ${{ steps.bun.outputs.bun-path }}

@@ -31,8 +31,8 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: deno task build:bun
-      - run: deno task smoke "dist/$FILE"
+      - name: Build and test the executable
+        run: deno test -A tests/e2e/package/executable_test.ts
       # An archive preserves the permission to execute the file.
       - run: tar -czf "$ARCHIVE" LICENSE -C dist "$FILE"
       - uses: actions/upload-artifact@v6

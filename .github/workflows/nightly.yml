@@ -9,52 +9,62 @@ permissions:
   contents: read
 
 jobs:
-  seeds:
+  list:
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - id: list
+        shell: bash
+        run: |
+          names=$(deno task -q verify --list | jq -cnR '[inputs | split(" ")[0]]')
+          echo "names=$names" >> "$GITHUB_OUTPUT"
+
+  verify:
+    needs: list
+    runs-on: ubuntu-24.04
+    timeout-minutes: 40
     strategy:
       fail-fast: false
       matrix:
-        include:
-          - { task: sim --workers 4, count: 20000 }
-          - { task: sim --workers 4 --machine kv, count: 500 }
-          - { task: sim --workers 4 --scenario sqlite, count: 500 }
-          - { task: operator, count: 50 }
+        step: ${{ fromJSON(needs.list.outputs.names) }}
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      # Each run gets its own range of seeds, and a re-run repeats that range.
-      - run: |
-          first=$((GITHUB_RUN_NUMBER * 100000))
-          last=$((first + ${{ matrix.count }} - 1))
-          deno task ${{ matrix.task }} --seeds "$first..$last"
-      - if: failure() && matrix.task == 'operator'
+        with:
+          node: "20"
+      - name: Install what tests/support/requires.ts asks for
+        run: |
+          sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+          sudo apt-get update
+          sudo apt-get install -y nginx vde-switch vde-wirefilter python3-etcd3 python3-etcd3gw
+      - if: matrix.step == 'etcd'
+        run: |
+          curl -fsSL https://github.com/etcd-io/etcd/releases/download/v3.5.30/etcd-v3.5.30-linux-amd64.tar.gz | tar xz -C /tmp
+          echo /tmp/etcd-v3.5.30-linux-amd64 >> "$GITHUB_PATH"
+      - if: matrix.step == 'kubernetes'
+        run: |
+          "$CONDA/bin/conda" create -yp /tmp/kubernetes --override-channels -c conda-forge kubernetes-server=1.34
+          echo /tmp/kubernetes/bin >> "$GITHUB_PATH"
+      # A few tests mount disks and change the owners of files.
+      - run: sudo env "PATH=$PATH" deno task verify ${{ matrix.step }}
+      - if: failure()
+        run: sudo chown -R "$USER" dist
+      - if: failure()
         uses: actions/upload-artifact@v6
         with:
-          name: operator
-          path: dist/operator
-
-  crashes:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          persist-credentials: false
-      - uses: ./.github/actions/setup
-      - run: deno task crash --seed "$((GITHUB_RUN_NUMBER * 100000))" --states 200000
-
-  mutants:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 360
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          persist-credentials: false
-      - uses: ./.github/actions/setup
-      - run: deno task mutants --workers 4
+          name: logs-${{ strategy.job-index }}
+          path: |
+            dist/logs
+            dist/operator
+            dist/kubernetes
 
   executables:
     uses: ./.github/workflows/executables.yml
