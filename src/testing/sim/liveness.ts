@@ -436,7 +436,7 @@ function checkDisks(group: SimGroup): void {
  * must also succeed without writes.
  */
 async function awaitAnswers(world: Simulation): Promise<void> {
-  const { limits, sessions } = world.options;
+  const { limits } = world.options;
   await askAll(
     world,
     "read",
@@ -447,7 +447,7 @@ async function awaitAnswers(world: Simulation): Promise<void> {
   // member still counts settled writes as pending, it rejects the second write,
   // and the check fails. With sessions, a second write may also fail for other
   // reasons, so send only one.
-  const isPlain = sessions.clientPermille === 0;
+  const isPlain = world.groups.every(({ sessions }) => sessions === undefined);
   const count = isPlain ? Math.min(2, limits.maxPendingCount) : 1;
   await askAll(world, "write", (member) => {
     // Without forwarding, only the leader accepts writes.

@@ -6,7 +6,7 @@ import { parseArguments } from "./arguments.ts";
 import { type SeedReport, summarize } from "./campaign.ts";
 
 describe("parseArguments()", () => {
-  it("parses one seed, a range, a file and a trace", () => {
+  it("parses one seed, a range and a trace", () => {
     assertEquals(parseArguments(["--seed", "7"]).seeds, {
       type: "one",
       seed: 7,

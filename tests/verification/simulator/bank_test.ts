@@ -40,6 +40,7 @@ describe("The simulated bank", () => {
           core: {
             maxUncommittedBytes: 1 << 20,
             maxInflightCount: 256,
+            maxInflightBytes: 1 << 20,
             maxTailBytes: 1 << 20,
           },
           clients: { count: 8, thinkMs: 20, batchCount: 8 },
@@ -59,6 +60,24 @@ describe("The simulated bank", () => {
       assertEquals(failure, undefined, `seed ${seed}`);
       assert(committedCount > 500, `seed ${seed}: ${committedCount} entries`);
     }
+  });
+
+  it("gets concurrent calls of `member.commands` that time out, abort and are retried", async () => {
+    const overrides = {
+      ...busyBank(1),
+      clients: { ...busyBank(1).clients, abortPermille: 100 },
+      sessions: { clientPermille: 0 },
+    };
+    await reachMarks(
+      8,
+      [
+        "commandsInOneTurn",
+        "commandTimedOut",
+        "commandAborted",
+        "sessionCopyCommitted",
+      ],
+      (seed) => simulate({ seed, overrides }),
+    );
   });
 
   it("has equal snapshots after an upgrade and after a rollback", async () => {

@@ -24,7 +24,7 @@ const RECORDED: [seed: number, hash: string][] = [
   [2, "6dc3f3979f4f3923"],
   [4, "7deb7a699f48f99e"],
   [5, "5ecec5a73e31a74f"],
-  [239, "c0d7bdde92620c7d"], // The bank, with a migration.
+  [239, "c50f1d9291277ded"], // The bank, with a migration.
 ];
 
 async function run(
@@ -76,9 +76,9 @@ describe("simulate()", () => {
     }
   });
 
-  it("passes for seven seeds and reaches more than half of the coverage marks (H138)", async () => {
+  it("passes for eight seeds and reaches more than half of the coverage marks (H138)", async () => {
     let reached = noMarks();
-    for (let seed = 1; seed <= 7; seed++) {
+    for (let seed = 1; seed <= 8; seed++) {
       const { failure, marks } = await run(seed);
       assertEquals(failure, undefined, `seed ${seed}`);
       reached = addMarks(reached, marks);

@@ -14,7 +14,7 @@ import { describeBoth, describeData } from "../../../util/describe_data.ts";
 import { isSame } from "../../../util/is_same.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import { fail } from "../base/violation.ts";
-import type { AnyWorkload } from "../base/workload.ts";
+import type { AnyMachine } from "../base/workload.ts";
 import type { CommittedLog } from "./logs.ts";
 import type { Oracle } from "./oracle.ts";
 
@@ -274,9 +274,9 @@ export class WriteCounts {
   readonly #parser: CommandCodec<unknown>;
   readonly #counts = new Map<number, WriteCount>();
 
-  constructor(workload: AnyWorkload, parts: WriteCountParts) {
+  constructor(machine: AnyMachine, parts: WriteCountParts) {
     this.#parts = parts;
-    this.#parser = new CommandCodec(workload.machine(new Map()));
+    this.#parser = new CommandCodec(machine);
   }
 
   /**

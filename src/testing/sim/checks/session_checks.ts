@@ -38,12 +38,22 @@ export interface ReplicaView {
   readonly restoredThrough: LogIndex;
 }
 
-/** Creates the checks of a run; `undefined` if the run has no sessions. */
+/**
+ * Creates the checks of a run; `undefined` if the run has no sessions.
+ *
+ * @param isDefined Whether the clients call `member.commands`, which always uses
+ * a session.
+ */
 export function sessionChecksOf(
   { sessions, host }: SimOptions,
   marks: MarkCounter,
+  isDefined: boolean,
 ): SessionChecks | undefined {
-  if (sessions.clientPermille === 0) return undefined;
+  if (sessions.clientPermille === 0) {
+    return isDefined
+      ? new SessionChecks(parseLimits({}), false, marks)
+      : undefined;
+  }
   const { maxClients, maxRetiredClients, maxResultsPerClient, maxResults } =
     sessions;
   const limits = parseLimits({

@@ -199,7 +199,7 @@ export interface ClientOptions {
    * leader.
    */
   readonly leaderPermille: number;
-  /** Maximum number of commands in one call. */
+  /** Maximum number of commands that a client sends at once. */
   readonly batchCount: number;
 }
 
@@ -419,7 +419,10 @@ export interface ProtocolOptions {
 
 /** How clients use sessions, and the limits of the session table. */
 export interface SessionOptions {
-  /** Share of clients that use sessions. */
+  /**
+   * Share of clients that open sessions. With a defined machine, the others rely
+   * on the session of `member.commands`. With 0, the table has its default limits.
+   */
   readonly clientPermille: number;
   /** Maximum number of attempts per command while its outcome is unknown. */
   readonly sendCount: number;

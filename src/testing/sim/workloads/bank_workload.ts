@@ -78,7 +78,7 @@ export function bankWorkload(releaseCount: number): AnyWorkload {
     releaseCount,
     isRepeatable: true,
     machine: (_, owner) => defineBank(owner?.release ?? 1)(),
-    next: (random, serial) => drawOperation(random, serial, releaseCount),
+    next: (random) => drawOperation(random, releaseCount),
     invariant: (state) => checkBank(state as ReadonlyState<Bank>),
   };
 }
@@ -224,7 +224,6 @@ function sum(amounts: Iterable<number>): number {
 
 function drawOperation(
   random: SimRandom,
-  serial: number,
   releaseCount: number,
 ): Operation<NamedCall, NamedCall> {
   const account = random.below(ACCOUNT_COUNT);
@@ -236,16 +235,15 @@ function drawOperation(
   // The schema refuses 0.
   const amount = random.chance(20) ? 0 : random.between(1, 600);
   const ms = random.pick([0, 200, 2_000, 20_000]);
-  // The schemas drop `serial`. It lets the checkers tell the requests apart.
-  const transfer = ["transfer", { from: account, to, amount, serial }] as const;
+  const transfer = ["transfer", { from: account, to, amount }] as const;
   const [name, input] = random.pick<readonly [string, unknown]>([
     transfer,
     transfer,
     transfer,
-    ["hold", { account, amount, ms, serial }],
-    ["hold", { account, amount, ms, serial }],
-    ["capture", { to, serial }],
-    ["note", { count: random.between(1, 80), serial }],
+    ["hold", { account, amount, ms }],
+    ["hold", { account, amount, ms }],
+    ["capture", { to }],
+    ["note", { count: random.between(1, 80) }],
     random.chance(50) ? ["payInterest", false] : transfer,
     releaseCount > 1 ? ["audit", random.between(1, 3)] : transfer,
   ]);

@@ -9,17 +9,20 @@ import { isRaftError } from "../../../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../../../core/types.ts";
 import type { Session } from "../../../host/calls/session.ts";
 import type { Committed, ReadConsistency } from "../../../host/options.ts";
+import { parseCall } from "../../../machines/define/calls.ts";
 import { describeData } from "../../../util/describe_data.ts";
 import { isSame } from "../../../util/is_same.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { fail } from "../base/violation.ts";
 import type { HistoryEntry, Operation, Outcome } from "../base/workload.ts";
+import type { Applied } from "../checks/command_checks.ts";
 import type { TrackedQuery } from "../checks/machine_checks.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import { machineError } from "../world/machine.ts";
 import type { SimMember } from "../world/member.ts";
 import { Connections, type Reply } from "./connections.ts";
+import { CommandCaller, sendQuery } from "./named_calls.ts";
 
 /** An entry of the history. Its operation may still run. */
 interface Request extends HistoryEntry<unknown, unknown, unknown, unknown> {
@@ -50,7 +53,7 @@ export interface Probe {
 }
 
 interface Client {
-  /** Whether the client sends its commands through sessions. */
+  /** Whether the client opens its own sessions. */
   readonly isNumbered: boolean;
   /** Whether the client chooses the sequence numbers itself. */
   readonly isCounting: boolean;
@@ -73,6 +76,9 @@ interface OpenSession {
   readonly session: Session<unknown, unknown>;
 }
 
+/** Sends a command to a member. Each further call is a retry. */
+type Ask = (target: SimMember) => Promise<Reply<Applied>>;
+
 const MEMORY_COUNT = 4;
 /** A client draws at most this many operations to get one of a wanted type. */
 const MAX_DRAWS = 64;
@@ -86,6 +92,7 @@ export class SimClients {
   readonly #prober: Client;
   readonly #requests: Request[] = [];
   readonly #connections: Connections;
+  readonly #caller: CommandCaller;
   #serial = 0;
   #names = 0;
   #order = 0;
@@ -97,6 +104,7 @@ export class SimClients {
     this.#group = group;
     this.#random = random;
     this.#connections = new Connections(group, random);
+    this.#caller = new CommandCaller(group, this.#connections, random);
     const { clients, sessions } = group.options;
     for (let client = 0; client < clients.count; client++) {
       const isNumbered = random.chance(sessions.clientPermille);
@@ -261,7 +269,11 @@ export class SimClients {
     const commands = requests.flatMap(({ operation }) =>
       operation.type === "command" ? [operation.command] : []
     );
-    if (client.isNumbered) {
+    const isDefined = this.#group.commands !== undefined;
+    if (isDefined && commands.length > 1) {
+      this.#group.marks.hit("commandsInOneTurn");
+    }
+    if (client.isNumbered || isDefined) {
       const sent = requests.map((request, at) =>
         this.#sendNumbered(client, member, { request, command: commands[at] })
       );
@@ -321,7 +333,9 @@ export class SimClients {
       member,
       "read",
       (handle, signal) =>
-        handle.read(tracked, { consistency, forward, signal }),
+        this.#group.commands === undefined
+          ? handle.read(tracked, { consistency, forward, signal })
+          : sendQuery(handle, tracked, { consistency, forward, signal }),
     );
     const { marks, time } = this.#group;
     if (reply.outcome !== "ok" && isRaftError(reply.error, "machineFailed")) {
@@ -360,25 +374,11 @@ export class SimClients {
   ): Promise<void> {
     const { forgetPermille, sendCount } = this.#group.options.sessions;
     const { marks } = this.#group;
-    const sequence = this.#number(client);
-    const { name } = client;
+    const sequence = client.isNumbered ? this.#number(client) : undefined;
     const key = `${sequence} ${digestOf(command)}`;
     const isRetry = sequence !== undefined && client.numbered.has(key);
     client.numbered.add(key);
-    const afterIndex = client.isAnchoring ? this.seenIndex : undefined;
-    const numbered = sequence === undefined ? {} : { sequence, afterIndex };
-    const ask = (target: SimMember) =>
-      this.#connections.call(
-        target,
-        "propose",
-        (handle, signal) =>
-          this.#sessionAt(client, handle, name)
-            .propose(command, {
-              ...numbered,
-              forward: target.config.forwardProposals !== false,
-              signal,
-            }),
-      );
+    const ask = this.#prepare(client, command, sequence);
     let target = member;
     let mayBeThere = false;
     for (let sent = 1;; sent++) {
@@ -416,14 +416,45 @@ export class SimClients {
     }
   }
 
+  /** Fixes the identity of a command, which all its attempts share. */
+  #prepare(
+    client: Client,
+    command: unknown,
+    sequence: number | undefined,
+  ): Ask {
+    const { name } = client;
+    const afterIndex = client.isAnchoring ? this.seenIndex : undefined;
+    const numbered = sequence === undefined ? {} : { sequence, afterIndex };
+    const tracked = this.#group.commands?.track(parseCall(command));
+    if (tracked !== undefined) {
+      const sessionOptions = (handle: GroupHandle) =>
+        client.isNumbered
+          ? { ...numbered, session: this.#sessionAt(client, handle, name) }
+          : {};
+      return (target) => this.#caller.call(target, tracked, sessionOptions);
+    }
+    return (target) =>
+      this.#connections.call(
+        target,
+        "propose",
+        (handle, signal) =>
+          this.#sessionAt(client, handle, name)
+            .propose(command, {
+              ...numbered,
+              forward: target.config.forwardProposals !== false,
+              signal,
+            }),
+      );
+  }
+
   /**
    * The client drops the result and sends the same command again, possibly to
    * another member. The result must be the same.
    */
   async #askAgain(
     before: SimMember,
-    { result }: Committed<unknown>,
-    ask: (target: SimMember) => Promise<Reply<Committed<unknown>>>,
+    { result }: Applied,
+    ask: Ask,
   ): Promise<void> {
     await this.#pause();
     const target = this.#chooseMember();
@@ -486,8 +517,7 @@ export class SimClients {
     client: Client,
     request: Request,
     outcome: Outcome,
-    { index, result }: Partial<Pick<Committed<unknown>, "index" | "result">> =
-      {},
+    { index, result }: Partial<Applied> = {},
   ): void {
     const { marks, oracle } = this.#group;
     const returnedAt = ++this.#order;
@@ -517,7 +547,7 @@ export class SimClients {
   }
 
   /** Index at which a command of a session took effect. */
-  #took(member: SimMember, { index, result }: Committed<unknown>): LogIndex {
+  #took(member: SimMember, { index, result }: Applied): LogIndex {
     return this.#group.sessions?.acknowledged(member.id, index, result) ??
       index;
   }

@@ -28,6 +28,13 @@ export type Reply<T> =
 /** The schemas of a defined machine refuse a call with these codes. */
 const DECLINED: readonly string[] = ["invalidCommand", "unknownCommand"];
 
+/** When a call ends at the latest. */
+interface CallLimits {
+  readonly timeoutMs: number;
+  /** Delay after which the signal aborts; `undefined` if it never does. */
+  readonly abortMs: number | undefined;
+}
+
 interface Call {
   readonly member: MemberId;
   readonly lose: () => void;
@@ -57,13 +64,14 @@ export class Connections {
     member: SimMember,
     kind: CallKind,
     run: (handle: GroupHandle, signal: AbortSignal) => Promise<T>,
+    limits?: CallLimits,
   ): Promise<Reply<T>> {
     const { handle, host } = member;
     if (handle === undefined) {
       return Promise.resolve({ outcome: "notAppended" });
     }
-    const { marks, options, time } = this.#group;
-    const { abortPermille, timeoutMs } = options.clients;
+    const { marks, time } = this.#group;
+    const { abortMs, timeoutMs } = limits ?? this.#drawLimits();
     const controller = new AbortController();
     const startedAt = time.now;
     return new Promise((resolve) => {
@@ -76,9 +84,9 @@ export class Connections {
         lose: () => end({ outcome: "unknown" }),
       };
       this.#calls.add(call);
-      if (this.#random.chance(abortPermille)) {
+      if (abortMs !== undefined) {
         const { process } = host;
-        time.later(this.#random.below(timeoutMs), { type: "abort" }, () => {
+        time.later(abortMs, { type: "abort" }, () => {
           process.enter(() => controller.abort(new Error("Client gave up")));
         });
       }
@@ -107,5 +115,12 @@ export class Connections {
         },
       );
     });
+  }
+
+  #drawLimits(): CallLimits {
+    const { abortPermille, timeoutMs } = this.#group.options.clients;
+    const aborts = this.#random.chance(abortPermille);
+    const abortMs = aborts ? this.#random.below(timeoutMs) : undefined;
+    return { abortMs, timeoutMs };
   }
 }

@@ -14,6 +14,7 @@ import type { MarkCounter } from "../base/marks.ts";
 import type { CheckName } from "../base/violation.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
 import type { AnyWorkload } from "../base/workload.ts";
+import type { CommandChecks } from "../checks/command_checks.ts";
 import type { FeedChecks } from "../checks/feed_checks.ts";
 import type { MachineChecks, WriteCounts } from "../checks/machine_checks.ts";
 import type { MemberChecks } from "../checks/member_checks.ts";
@@ -90,6 +91,8 @@ export interface GroupContext {
   readonly checks: MemberChecks;
   readonly machines: MachineChecks;
   readonly feed: FeedChecks;
+  /** `undefined` unless the machine is from `defineMachine`. */
+  readonly commands: CommandChecks | undefined;
   readonly writes: WriteCounts;
   /** `undefined` in runs without sessions. */
   readonly sessions: SessionChecks | undefined;

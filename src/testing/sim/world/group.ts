@@ -24,9 +24,11 @@ import type { MembershipOutcome } from "../../../host/calls/memberships.ts";
 import { initialMembersOf } from "../../../host/initial_members.ts";
 import { tally } from "../../../host/member/opinions.ts";
 import { decodeEntry } from "../../../rsm/command_codec.ts";
+import { TableMachine } from "../../../machines/define/machine.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import { SimRandom } from "../base/prng.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
+import { CommandChecks } from "../checks/command_checks.ts";
 import { ChangeChecks } from "../checks/conf_checks.ts";
 import {
   type ConfRoles,
@@ -98,6 +100,8 @@ export class SimGroup implements GroupContext, MemberProgram {
   /** `undefined` in runs without sessions. */
   readonly sessions: SessionChecks | undefined;
   readonly checks: MemberChecks;
+  /** `undefined` unless the machine is from `defineMachine`. */
+  readonly commands: CommandChecks | undefined;
   readonly writes: WriteCounts;
   readonly states: WrongStates;
   readonly releases: Releases;
@@ -145,11 +149,14 @@ export class SimGroup implements GroupContext, MemberProgram {
     });
     this.machines = new MachineChecks(this.oracle.committed);
     this.changes = new ChangeChecks(this.oracle.committed);
-    this.sessions = sessionChecksOf(options, marks);
+    const machine = world.workload.machine(new Map());
+    const isDefined = machine instanceof TableMachine;
+    this.commands = isDefined ? new CommandChecks() : undefined;
+    this.sessions = sessionChecksOf(options, marks, isDefined);
     this.#messages = new MessageChecks(this.oracle, members, marks);
     this.checks = new MemberChecks(this);
     for (const id of this.conf.voters) this.#add(id);
-    this.writes = new WriteCounts(world.workload, {
+    this.writes = new WriteCounts(machine, {
       oracle: this.oracle,
       marks,
       hasSessions: this.sessions !== undefined,
@@ -525,7 +532,9 @@ export class SimGroup implements GroupContext, MemberProgram {
         stateCheckMs: STATE_CHECK_MS,
       },
       recovery: { recheck: this.states.recheckOf(member.id) },
-      sessions: this.sessions?.limits,
+      sessions: options.sessions.clientPermille > 0
+        ? this.sessions?.limits
+        : undefined,
     };
   }
 

@@ -24,6 +24,7 @@ import { withVirtualGlobals } from "../../virtual_globals.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { fail, Violation } from "../base/violation.ts";
 import type { AnyMachine } from "../base/workload.ts";
+import { removeTag, type Untagged } from "../checks/command_checks.ts";
 import { describeEntry } from "../checks/machine_checks.ts";
 import type { SimClock } from "../platform/process.ts";
 import type { RunContext } from "./context.ts";
@@ -43,8 +44,7 @@ interface Circumstances {
 }
 
 /** A request that a leader has executed. */
-interface Execution extends Circumstances {
-  readonly request: unknown;
+interface Execution extends Circumstances, Untagged {
   readonly place: Parameters<MachineFork<unknown>["execute"]>[1];
   readonly release: number;
   isRepeated: boolean;
@@ -161,6 +161,11 @@ export class Handlers {
     );
   }
 
+  /** Returns the tag of the client's command from which an entry stems. */
+  tagAt(entry: EntryId): number | undefined {
+    return this.#parts.executions.at(entry)?.tag;
+  }
+
   /** Describes an entry. A request says more than its effect. */
   describe(index: LogIndex, entry: Entry | undefined): string {
     const execution = entry && this.#parts.executions.at(entry);
@@ -228,12 +233,15 @@ export class Handlers {
   #recording(fork: MachineFork<unknown>): MachineFork<unknown> {
     const { clock, executions, random, release, world } = this.#parts;
     return {
-      execute: (request, place) => {
+      execute: (given, place) => {
+        const { request, tag } = this.isDefined
+          ? removeTag(given)
+          : { request: given, tag: undefined };
         const seed = random.next();
         const now = clock.mono(world.time.now);
         const call = { wallNow: this.#wallNow(), now, seed };
         executions.add(
-          { ...call, request, place, release, isRepeated: false },
+          { ...call, request, tag, place, release, isRepeated: false },
           this.#own.versions?.own ?? 0,
         );
         this.#call = { ...call, random: seededRandom(seed) };

@@ -5,6 +5,7 @@
  * @module
  */
 import { messageOf } from "../../../contracts/errors.ts";
+import type { CallNames, NamedCall } from "../../../contracts/named_calls.ts";
 import {
   type CommittedCommand,
   type DueCommands,
@@ -61,6 +62,7 @@ export class WatchedMachine
   /** The clients and `dueCommands` have already parsed the commands. */
   readonly command: Schema<unknown> = { parse: (parsed) => parsed };
   readonly copiesBytes: boolean | undefined;
+  readonly names: CallNames | undefined;
   readonly skipRevisions?: (
     count: number,
     index: LogIndex,
@@ -114,6 +116,7 @@ export class WatchedMachine
     this.handlers = handlers;
     this.#machine = machine;
     this.copiesBytes = machine.copiesBytes;
+    this.names = machine.names;
     this.#group = group;
     this.#member = member;
     this.#process = process;
@@ -220,7 +223,10 @@ export class WatchedMachine
       .then(([known]) => known);
   }
 
-  query(tracked: TrackedQuery, at?: { readonly index: LogIndex }): unknown {
+  query(
+    given: TrackedQuery | NamedCall<string, TrackedQuery>,
+    at?: { readonly index: LogIndex },
+  ): unknown {
     this.#expectOpen("query");
     if (isOutdated(this.versions ?? null)) {
       this.#look(() =>
@@ -232,6 +238,7 @@ export class WatchedMachine
     }
     const { appliedIndex: readAt = 0, isReplaying = false } = this.#runner ??
       {};
+    const tracked = "input" in given ? given.input : given;
     tracked.readAt = readAt;
     const { query } = tracked;
     const reporter = this.#reporter;
@@ -489,14 +496,20 @@ export class WatchedMachine
   }
 
   #entryDone(entry: Entry, effect: EntryEffect): void {
-    const { machines, oracle, sessions, writes } = this.#group;
+    const { commands, machines, oracle, sessions, writes } = this.#group;
     const member = this.#member;
     const isFirst = machines.entryDone(this.#reporter, entry, effect);
     // A witness does not know the content of the entries.
     if (oracle.committed.isWitness(member.id)) return;
     const restoredThrough = this.#restoredThrough;
     sessions?.applied({ member, restoredThrough }, entry, effect);
-    if (isFirst) writes.applied(entry.index);
+    if (!isFirst || effect.type !== "applied") return;
+    const { index } = entry;
+    writes.applied(index);
+    commands?.applied(this.handlers.tagAt(entry), {
+      index,
+      result: effect.result,
+    });
   }
 
   #compareSessions(runner: AnyRunner): void {

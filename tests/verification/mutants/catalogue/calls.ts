@@ -10,10 +10,12 @@ const CHANGES = "src/host/calls/memberships.ts";
 const PROPOSAL = "src/host/calls/proposal.ts";
 const ERRORS = "src/host/calls/proposal_errors.ts";
 const FORWARDING = "src/host/calls/forwarding.ts";
+const NAMED_CALLS = "src/host/calls/named_calls.ts";
 const PROPOSALS = "src/host/calls/proposals.ts";
 const READS = "src/host/calls/reads.ts";
 const SESSION = "src/host/calls/session.ts";
 
+const BANK_TESTS = ["tests/verification/simulator/bank_test.ts"];
 const PROPOSAL_TESTS: readonly string[] = [
   "tests/host/calls/proposals_test.ts",
   "tests/host/calls/outcomes_test.ts",
@@ -429,10 +431,38 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
   },
 ];
 
+/** The methods of `member.commands`. */
+const COMMAND_MUTANTS: readonly Mutant[] = [
+  {
+    id: "command-without-session",
+    hazard: "H102",
+    what: "member.commands proposes without a session, so it cannot retry",
+    tests: BANK_TESTS,
+    patches: [{
+      file: NAMED_CALLS,
+      find: `(ownSession ??= group.session())`,
+      replace: `(ownSession ??= Object(group))`,
+    }],
+  },
+  {
+    id: "command-retried-as-new",
+    hazard: "H102, H104",
+    what: "member.commands retries after a timeout with a new sequence number",
+    tests: BANK_TESTS,
+    patches: [{
+      file: NAMED_CALLS,
+      find: `chosen.propose(call, options)`,
+      replace: `chosen.propose(call, options).catch((error) =>
+        error.code === "timeout" ? chosen.propose(call, options) : Promise.reject(error))`,
+    }],
+  },
+];
+
 /** All mutants of this file. */
 export const CALLS: readonly Mutant[] = [
   ...PROPOSAL_MUTANTS,
   ...SESSION_MUTANTS,
+  ...COMMAND_MUTANTS,
   ...HOST_READ_MUTANTS,
   ...CHANGE_MUTANTS,
 ];
