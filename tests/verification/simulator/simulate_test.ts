@@ -24,7 +24,7 @@ const RECORDED: [seed: number, hash: string][] = [
   [2, "6dc3f3979f4f3923"],
   [4, "7deb7a699f48f99e"],
   [5, "5ecec5a73e31a74f"],
-  [239, "c50f1d9291277ded"], // The bank, with a migration.
+  [124, "c33b9fa97d9f3ed9"], // The bank, with a migration.
 ];
 
 async function run(
