@@ -35,6 +35,12 @@ export interface Job {
 /** The concurrency for jobs that keep one core busy. */
 export const CORES: number = navigator.hardwareConcurrency;
 
+/**
+ * A test run prints this after its imports. Once a test is registered, Deno ignores
+ * an error at the top level of a module, and with it all later files.
+ */
+export const LOADED = "All test files have loaded";
+
 const LOGS = "dist/logs";
 const running = new Set<ChildProcess>();
 
@@ -137,8 +143,10 @@ async function execute(job: Job, logPath: string): Promise<string | undefined> {
   try {
     const [code, signal] = await once(child, "exit", { signal: timeout });
     if (code !== 0) return `Exited with ${code ?? signal}`;
-    if (report !== undefined && !isComplete(report)) return "Exited early";
-    return undefined;
+    if (report === undefined) return undefined;
+    if (!isComplete(report)) return "Exited early";
+    const hasLoaded = (await readFile(logPath, "utf8")).includes(LOADED);
+    return hasLoaded ? undefined : "A test file failed to load";
   } catch (error) {
     return timeout.aborted ? `Killed after ${timeoutMinutes} min` : `${error}`;
   } finally {

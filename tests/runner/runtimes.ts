@@ -14,7 +14,7 @@ import { pathToFileURL } from "node:url";
 import { chooseConfig, writeOfflineConfig } from "../../tools/choose_config.ts";
 import { bundle, findBun, findNode24 } from "../../tools/programs.ts";
 import { setUpBun } from "../../tools/set_up_bun.ts";
-import { CORES, type Job, runJobs } from "./jobs.ts";
+import { CORES, type Job, LOADED, runJobs } from "./jobs.ts";
 import type { Counts } from "./report.ts";
 import { findBatch, needsNode24, type Runtime } from "./tiers.ts";
 
@@ -125,7 +125,7 @@ function writeBatches(files: readonly string[], folder: string): Batch[] {
     const imports = ["tests/runner/prelude.ts", ...files].map((path) =>
       `import "${pathToFileURL(path)}";\n`
     );
-    writeFileSync(module, imports.join(""));
+    writeFileSync(module, `${imports.join("")}console.log("${LOADED}");\n`);
     return { name, files, module, report: `${module}.xml` };
   });
 }
