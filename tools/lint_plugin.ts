@@ -60,6 +60,7 @@ const plugin: Deno.lint.Plugin = {
     "no-top-level-await-in-library": { create: noTopLevelAwaitInLibrary },
     "no-top-level-hook": { create: noTopLevelHook },
     "no-ts-private": { create: noTsPrivate },
+    "plain-suite": { create: plainSuite },
   },
 };
 
@@ -230,7 +231,29 @@ function noTopLevelAwaitInLibrary(
   };
 }
 
-/** The test files of a folder share a process, and so its top-level hooks. */
+/**
+ * Deno loses the tests that an async suite registers late, and no runtime counts
+ * the tests of a skipped suite.
+ */
+function plainSuite(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
+  if (!isUnder(context, ["tests/"])) return {};
+  const message =
+    "Use describe(name, () => {…}), and move options and await into its tests";
+  const refuse = (node: Deno.lint.Node) => context.report({ node, message });
+  return {
+    MemberExpression(node) {
+      if (isNamed(node.object, "describe")) refuse(node);
+    },
+    CallExpression(node) {
+      if (!isNamed(node.callee, "describe")) return;
+      const [, body, ...rest] = node.arguments;
+      const isAsync = body?.type === "ArrowFunctionExpression" && body.async;
+      if (isAsync || rest.length > 0) refuse(node);
+    },
+  };
+}
+
+/** A top-level hook would also run for the other files in its process. */
 function noTopLevelHook(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
   if (!isUnder(context, ["tests/"]) || isUnder(context, ["tests/e2e/"])) {
     return {};

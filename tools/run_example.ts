@@ -98,7 +98,14 @@ async function runAll(programs: readonly Program[]): Promise<boolean> {
   );
   // The terminal sends Ctrl+C to the children too. Stay until they have stopped.
   process.on("SIGINT", () => {});
-  process.on("SIGTERM", () => children.forEach((child) => child.kill()));
+  process.on("SIGTERM", () => {
+    // After `child.kill()`, Deno would report the signal instead of the exit code.
+    for (const { pid, exitCode, signalCode } of children) {
+      if (pid !== undefined && (exitCode ?? signalCode) === null) {
+        process.kill(pid);
+      }
+    }
+  });
   const exits = await Promise.all(children.map((child) => once(child, "exit")));
   return exits.every(([code]) => code === 0);
 }

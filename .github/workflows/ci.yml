@@ -47,10 +47,10 @@ jobs:
           - { task: test, os: macos-15 }
           - { task: "test:integration", deno: 2.9.5 }
           - { task: "test:integration", deno: latest }
-          - { task: "test:bun", bun: 1.4.0 }
-          - { task: "test:bun", bun: latest }
-          - { task: "test:node", node: 20.20.2 }
-          - { task: "test:node", node: latest }
+          - { task: "verify bun:tests", bun: 1.4.0 }
+          - { task: "verify bun:tests", bun: latest }
+          - { task: "verify node:tests", node: 20.20.2 }
+          - { task: "verify node:tests", node: latest }
     steps:
       - uses: actions/checkout@v6
         with:
@@ -64,7 +64,8 @@ jobs:
         uses: oven-sh/setup-bun@v2
         with:
           bun-version: ${{ matrix.bun }}
-      - run: deno task ${{ matrix.task }}
+      # `verify` allows no skipped test, and a few tests need root.
+      - run: ${{ startsWith(matrix.task, 'verify') && 'sudo -E env "PATH=$PATH"' || '' }} deno task ${{ matrix.task }}
         env:
           # Without this variable, the tests install their pinned version of Bun.
           TEST_BUN: ${{ steps.bun.outputs.bun-path }}

@@ -18,6 +18,7 @@ import {
   extractFailures,
   extractRemedies,
   formatCounts,
+  hasSentinel,
   NO_COUNTS,
 } from "./report.ts";
 
@@ -28,18 +29,14 @@ export interface Job {
   readonly env?: Readonly<Record<string, string>>;
   /** Path of the JUnit report, if the command is a test runner. */
   readonly report?: string;
-  /** A job that runs longer is killed as hung. Default: 10. */
+  /** True if a filter selects only some of the tests. */
+  readonly isFiltered?: boolean;
+  /** A job that runs longer is killed as hung. Default: 20. */
   readonly timeoutMinutes?: number;
 }
 
 /** The concurrency for jobs that keep one core busy. */
 export const CORES: number = navigator.hardwareConcurrency;
-
-/**
- * A test run prints this after its imports. Once a test is registered, Deno ignores
- * an error at the top level of a module, and with it all later files.
- */
-export const LOADED = "All test files have loaded";
 
 const LOGS = "dist/logs";
 const running = new Set<ChildProcess>();
@@ -82,11 +79,10 @@ export async function runJobs(
   return results.reduce(addCounts, NO_COUNTS);
 }
 
-/** Prints the totals and exits. A run that found nothing to check fails. */
+/** Prints the totals and exits. A run in which nothing passed fails. */
 export function finish(counts: Counts): never {
   console.log(formatCounts(counts));
-  const isEmpty = counts.passed + counts.skipped === 0;
-  process.exit(counts.failed > 0 || isEmpty ? 1 : 0);
+  process.exit(counts.failed > 0 || counts.passed === 0 ? 1 : 0);
 }
 
 /** Exits because the command line is invalid. */
@@ -120,17 +116,15 @@ async function runJob(job: Job): Promise<Counts> {
 
 function countResults({ report }: Job, problem: string | undefined): Counts {
   const failed = problem === undefined ? 0 : 1;
-  if (report === undefined || !existsSync(report)) {
-    return { passed: 1 - failed, failed, skipped: 0 };
-  }
+  if (report === undefined) return { passed: 1 - failed, failed, skipped: 0 };
   // A crash or a failed hook need not appear in the report.
-  const counts = countTests(readFileSync(report, "utf8"));
+  const counts = countTests(readReport(report));
   return { ...counts, failed: Math.max(counts.failed, failed) };
 }
 
 /** Runs the command, and returns what went wrong, if anything. */
 async function execute(job: Job, logPath: string): Promise<string | undefined> {
-  const { command: [program = "", ...args], report, timeoutMinutes = 10 } = job;
+  const { command: [program = "", ...args], timeoutMinutes = 20 } = job;
   const log = await open(logPath, "w");
   // In its own process group, a job can be killed with everything it started.
   const child = spawn(program, args, {
@@ -142,11 +136,7 @@ async function execute(job: Job, logPath: string): Promise<string | undefined> {
   const timeout = AbortSignal.timeout(timeoutMinutes * 60_000);
   try {
     const [code, signal] = await once(child, "exit", { signal: timeout });
-    if (code !== 0) return `Exited with ${code ?? signal}`;
-    if (report === undefined) return undefined;
-    if (!isComplete(report)) return "Exited early";
-    const hasLoaded = (await readFile(logPath, "utf8")).includes(LOADED);
-    return hasLoaded ? undefined : "A test file failed to load";
+    return code === 0 ? checkReport(job) : `Exited with ${code ?? signal}`;
   } catch (error) {
     return timeout.aborted ? `Killed after ${timeoutMinutes} min` : `${error}`;
   } finally {
@@ -156,9 +146,18 @@ async function execute(job: Job, logPath: string): Promise<string | undefined> {
   }
 }
 
-function isComplete(report: string): boolean {
-  return existsSync(report) &&
-    readFileSync(report, "utf8").includes("</testsuites>");
+function checkReport({ report, isFiltered }: Job): string | undefined {
+  if (report === undefined || isFiltered) return undefined;
+  const xml = readReport(report);
+  if (!hasSentinel(xml)) {
+    return "Some tests did not run: look for only(), exit() or top-level await";
+  }
+  const { passed, failed, skipped } = countTests(xml);
+  return passed + failed + skipped === 0 ? "Found no tests" : undefined;
+}
+
+function readReport(path: string): string {
+  return existsSync(path) ? readFileSync(path, "utf8") : "";
 }
 
 function killGroup({ pid }: ChildProcess): void {

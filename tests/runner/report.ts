@@ -14,6 +14,9 @@ export interface Counts {
 /** The counts before anything has run. */
 export const NO_COUNTS: Counts = { passed: 0, failed: 0, skipped: 0 };
 
+/** The name of the test that the runner appends to every batch. */
+export const SENTINEL = "reaches the end of the batch";
+
 /** The heading under which Deno or Node repeats its failures. */
 const FAILURES_HEADING = /^ ERRORS $|^✖ failing tests:$/;
 /** A test that passed on Deno, Bun or Node, or a frame inside the runtime. */
@@ -35,28 +38,40 @@ export function formatCounts({ passed, failed, skipped }: Counts): string {
   return `${passed} passed, ${failed} failed, ${skipped} skipped`;
 }
 
-/** Counts the tests in a JUnit report of Deno, Bun or Node. */
+/** Counts the tests in a JUnit report of Deno, Bun or Node, without the sentinel. */
 export function countTests(xml: string): Counts {
-  const cases = xml.split('<testcase name="').slice(1)
-    .map((body) => ({ name: body.slice(0, body.indexOf('"')), body }));
+  const cases = parseCases(xml).filter(({ name }) => name !== SENTINEL);
   // Deno also lists each suite as a case, and names its tests "suite > test".
   const suites = new Set(
-    cases.map(({ name }) => name.split(" &gt; ").slice(0, -1).join(" &gt; ")),
+    cases.flatMap(({ name }) =>
+      [...name.matchAll(/ &gt; /g)].map(({ index }) => name.slice(0, index))
+    ),
   );
   const counts = { ...NO_COUNTS };
-  for (const { body } of cases.filter(({ name }) => !suites.has(name))) {
-    if (/<(?:failure|error)\b/.test(body)) counts.failed++;
-    else if (body.includes("<skipped")) counts.skipped++;
-    else counts.passed++;
-  }
+  for (const { name, result } of cases) if (!suites.has(name)) counts[result]++;
   return counts;
+}
+
+/** Returns true if the JUnit report shows that the sentinel has passed. */
+export function hasSentinel(xml: string): boolean {
+  return parseCases(xml)
+    .some(({ name, result }) => name === SENTINEL && result === "passed");
+}
+
+function parseCases(xml: string): { name: string; result: keyof Counts }[] {
+  return xml.split('<testcase name="').slice(1).map((body) => {
+    const name = body.slice(0, body.indexOf('"'));
+    if (/<(?:failure|error)\b/.test(body)) return { name, result: "failed" };
+    return { name, result: body.includes("<skipped") ? "skipped" : "passed" };
+  });
 }
 
 /** Returns the lines of a log that explain its failure. */
 export function extractFailures(log: string): string[] {
   const lines = log.trimEnd().split("\n").filter((line) => !NOISE.test(line));
   const heading = lines.findLastIndex((line) => FAILURES_HEADING.test(line));
-  return heading < 0
+  // For an error outside any test, Node prints the cause above the heading.
+  return heading < 0 || log.includes("'test failed'")
     ? lines.slice(-MAX_EXCERPT_LINES)
     : lines.slice(heading + 1, heading + 1 + MAX_EXCERPT_LINES);
 }

@@ -14,7 +14,7 @@ import { pathToFileURL } from "node:url";
 import { chooseConfig, writeOfflineConfig } from "../../tools/choose_config.ts";
 import { bundle, findBun, findNode24 } from "../../tools/programs.ts";
 import { setUpBun } from "../../tools/set_up_bun.ts";
-import { CORES, type Job, LOADED, runJobs } from "./jobs.ts";
+import { CORES, type Job, runJobs } from "./jobs.ts";
 import type { Counts } from "./report.ts";
 import { findBatch, needsNode24, type Runtime } from "./tiers.ts";
 
@@ -46,6 +46,8 @@ type Runner = (
  * leaves each process a block of ports (see `tests/support/ports.ts`).
  */
 const CONCURRENCY = Math.min(2 * CORES, 12);
+
+const FILTER_FLAG = /^(?:--filter|--test-name-pattern|-t)=/;
 
 const RUNNERS: Readonly<Record<Runtime, Runner>> = {
   deno: (_batches, _scratch, flags) => ({ module, report }) => ({
@@ -102,7 +104,7 @@ export function runTests(
 ): Promise<Counts> {
   const scratch = mkdtempSync(join(tmpdir(), "balsa-"));
   process.on("exit", () => rmSync(scratch, { recursive: true, force: true }));
-  const batches = writeBatches(files, scratch);
+  const batches = writeBatches(runtime, files, scratch);
   const buildCommand = RUNNERS[runtime](batches, scratch, flags);
   const jobs = batches.map((batch): Job => {
     const runner = buildCommand(batch);
@@ -111,21 +113,37 @@ export function runTests(
       command: runner.command,
       env: { ...runner.env, ...env },
       report: batch.report,
+      isFiltered: flags.some((flag) => FILTER_FLAG.test(flag)),
     };
   });
   return runJobs(jobs, CONCURRENCY);
 }
 
-function writeBatches(files: readonly string[], folder: string): Batch[] {
+function writeBatches(
+  runtime: Runtime,
+  files: readonly string[],
+  folder: string,
+): Batch[] {
   // The largest batches start first, so that the cores finish together.
   const groups = [...Map.groupBy(files, findBatch)]
     .sort(([, a], [, b]) => b.length - a.length);
   return groups.map(([name, files], index) => {
     const module = join(folder, `batch_${index}_test.ts`);
-    const imports = ["tests/runner/prelude.ts", ...files].map((path) =>
-      `import "${pathToFileURL(path)}";\n`
-    );
-    writeFileSync(module, `${imports.join("")}console.log("${LOADED}");\n`);
+    writeFileSync(module, generateModule(runtime, files));
     return { name, files, module, report: `${module}.xml` };
   });
+}
+
+function generateModule(runtime: Runtime, files: readonly string[]): string {
+  const sentinel = import.meta.resolve("./sentinel.ts");
+  // Node 20 starts to run tests at the first `await`, and may finish too early.
+  const load = (url: URL) =>
+    runtime === "deno"
+      ? `await import("${url}").catch(reportLoadError);`
+      : `import "${url}";`;
+  return [
+    `import { registerSentinel, reportLoadError } from "${sentinel}";`,
+    ...files.map((file) => load(pathToFileURL(file))),
+    "registerSentinel();",
+  ].join("\n");
 }

@@ -91,9 +91,9 @@ export const STEPS: readonly Step[] = [
   }),
   campaign({
     name: "crash",
-    description: "Recover the log from 50,000 disks that a crash can leave",
+    description: "Recover the log from 200,000 simulated crash states",
     program: "tests/verification/crash/main.ts",
-    runs: (seed) => [`--seed ${seed} --states 50000`],
+    runs: (seed) => [`--seed ${seed} --states 200000`],
   }),
   campaign({
     name: "explore",
@@ -111,7 +111,7 @@ export const STEPS: readonly Step[] = [
   campaign({
     name: "chaos:kills",
     description:
-      "Kill members twice, on mixed runtimes and each transport with TLS",
+      "Kill members of a mixed-runtime cluster, on each transport with TLS",
     requires: ["nginx"],
     program: CHAOS,
     runs: (seed) =>
@@ -148,6 +148,7 @@ export const STEPS: readonly Step[] = [
   campaign({
     name: "hostile",
     description: "Attack the Raft ports of servers and of a Durable Object",
+    requires: ["procps"],
     program: "tests/e2e/hostile/main.ts",
     runs: (seed) => [
       `--seed ${seed} --frames 40000 --connections 1000`,
@@ -164,7 +165,7 @@ export const STEPS: readonly Step[] = [
   campaign({
     name: "kubernetes",
     description: "Kill the leader under a real Kubernetes API server",
-    requires: ["kubernetes"],
+    requires: ["linux", "kubernetes"],
     program: "tests/e2e/kubernetes/main.ts",
     runs: () => ["--kills 20"],
   }),

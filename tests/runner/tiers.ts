@@ -15,7 +15,10 @@ export type Runtime = "deno" | "bun" | "node";
 /** `deno task test` runs the first tier, and `.ci/run` the first three. */
 export type Tier = "unit" | "integration" | "e2e" | "verify";
 
-/** The library without SQLite, tools and socket transports, and one smoke test with real processes. */
+/**
+ * The library, except for the SQLite machine, storage tools and socket transports,
+ * and one smoke test with real processes.
+ */
 const UNIT = matchPaths([
   "catalog",
   "codec",

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { spawnSync } from "node:child_process";
+import { spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
 import process from "node:process";
 import { Command, Option } from "commander";
@@ -36,13 +36,15 @@ function listSteps(steps: readonly Step[]): void {
   }
 }
 
-function runProgram(steps: readonly Step[], args: readonly string[]): never {
+function runProgram(steps: readonly Step[], args: readonly string[]): void {
   const [program, ...others] = new Set(steps.map(({ program }) => program));
   if (program === undefined || others.length > 0) {
     refuse("Cannot pass arguments: expected one step that runs a program");
   }
   const [deno = "", ...command] = denoRun(program, ...args);
-  process.exit(spawnSync(deno, command, { stdio: "inherit" }).status ?? 1);
+  const child = spawn(deno, command, { stdio: "inherit" });
+  child.on("exit", (code) => process.exit(code ?? 1));
+  process.on("exit", () => child.kill());
 }
 
 function parseSeed(text: string): number {

@@ -76,7 +76,7 @@ const PREREQUISITES = {
   },
   curl: {
     isMet: () => succeeds("curl", "--json", "{}", "--version"),
-    remedy: "sudo apt-get install curl (version 7.82 or later)",
+    remedy: "sudo apt-get install curl # version 7.82 or later",
   },
   openssl: {
     isMet: () => onPath("openssl"),
@@ -96,8 +96,9 @@ const PREREQUISITES = {
   },
   etcd: {
     isMet: () =>
-      onPath("etcdctl", "etcdutl") &&
-      succeeds("sh", "-c", "etcd --version | grep -F 'Version: 3.5.30'"),
+      ["etcd --version", "etcdctl version", "etcdutl version"].every((
+        command,
+      ) => succeeds("sh", "-c", `${command} | grep -iF 'version: 3.5.30'`)),
     remedy:
       "curl -fsSL https://github.com/etcd-io/etcd/releases/download/v3.5.30/etcd-v3.5.30-linux-amd64.tar.gz | tar xz -C /tmp && export PATH=/tmp/etcd-v3.5.30-linux-amd64:$PATH",
   },

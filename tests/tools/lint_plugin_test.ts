@@ -221,3 +221,19 @@ describe("no-top-level-hook", () => {
     assertEquals(broken("tests/e2e/x_test.ts", hook), []);
   });
 });
+
+describe("plain-suite", () => {
+  it("refuses suites whose tests could go uncounted", () => {
+    for (
+      const source of [
+        `describe("x", async () => { await 1; });`,
+        `describe("x", { skip: true }, () => {});`,
+        `describe.only("x", () => {});`,
+      ]
+    ) {
+      assertEquals(broken("tests/host/x_test.ts", source), [
+        "balsa/plain-suite",
+      ]);
+    }
+  });
+});

@@ -14,7 +14,6 @@ const MIXED_RESULTS = `
 describe("outer", () => {
   it("passes", () => {});
   it("is skipped", { skip: true }, () => {});
-  it("exits", () => process.exit(0));
   describe("inner", () => {
     it("fails and leaks", () => {
       setInterval(() => {}, 100);
@@ -29,24 +28,55 @@ describe("suite", () => {
   it("passes", () => {});
 });`;
 
+const PASSES = `it("passes", () => {});`;
+
+/** Mistakes after which at least one runtime reports success by itself. */
+const SILENT_FAILURES = {
+  "a test exits": `${PASSES} it("exits", () => process.exit(0));`,
+  "a file throws while loading": `${PASSES} throw new Error("the cause");`,
+  "a file has no tests": "",
+  "a test leaves a rejection behind":
+    `it("leaks", () => void setTimeout(() => Promise.reject(new Error("the cause")), 5));`,
+};
+
+function runTask(task: string, source: string, ...flags: string[]) {
+  const file = join(temporaryDirectory(), "sample_test.ts");
+  const imports = `import { after, describe, it } from "node:test";`;
+  writeFileSync(file, imports + source);
+  return spawnSync(process.execPath, ["task", task, file, ...flags]);
+}
+
 for (const task of ["test", "test:bun", "test:node"]) {
   describe(`deno task ${task}`, () => {
     function assertFails(source: string, totals: string): void {
-      const file = join(temporaryDirectory(), "sample_test.ts");
-      const imports = `import { after, describe, it } from "node:test";`;
-      writeFileSync(file, imports + source);
-      const args = ["task", task, file];
-      const { status, stdout, stderr } = spawnSync(process.execPath, args);
+      const { status, stdout, stderr } = runTask(task, source);
       assertStringIncludes(`${stdout}${stderr}`, "the cause");
       assertEquals(`${stdout}`.trimEnd().split("\n").at(-1), totals);
       assertEquals(status, 1);
     }
 
     it("counts each test once and shows the failures", () =>
-      assertFails(MIXED_RESULTS, "1 passed, 2 failed, 1 skipped"));
+      assertFails(MIXED_RESULTS, "1 passed, 1 failed, 1 skipped"));
 
     it("fails if only a hook fails", () =>
       assertFails(FAILING_HOOK, "1 passed, 1 failed, 0 skipped"));
+
+    for (const [mistake, source] of Object.entries(SILENT_FAILURES)) {
+      it(`fails if ${mistake}`, () => {
+        const { status, stdout } = runTask(task, source);
+        assertStringIncludes(
+          `${stdout}`,
+          source.includes("the cause") ? "the cause" : "FAILED",
+        );
+        assertEquals(status, 1);
+      });
+    }
+
+    it("passes with a filter only if a test matches", () => {
+      const flag = task === "test" ? "--filter" : "--test-name-pattern";
+      assertEquals(runTask(task, PASSES, `${flag}=passes`).status, 0);
+      assertEquals(runTask(task, PASSES, `${flag}=other`).status, 1);
+    });
   });
 }
 
