@@ -108,9 +108,10 @@ export async function runFaults(
       options.report(`last output of the members:\n${log}`);
     }
     if (isSandboxed) unmountDisks(cluster);
-    await cluster.close();
-    await clients.stop();
-    network?.close();
+    await cluster.close().finally(async () => {
+      await clients.stop();
+      network?.close();
+    });
   }
 }
 

@@ -124,10 +124,11 @@ export async function runHostile(
     options.report(`last output of the members:\n${log}`);
     throw error;
   } finally {
-    await cluster.close();
-    await witness?.stop();
-    await clients.stop();
-    rmSync(directory, { recursive: true, force: true });
+    await cluster.close().finally(async () => {
+      await witness?.stop();
+      await clients.stop();
+      rmSync(directory, { recursive: true, force: true });
+    });
   }
 }
 

@@ -1,7 +1,7 @@
 /**
- * `deno task verify operator`: runs random sequences of operations and crashes on real
- * processes of the job queue, and checks what its clients see. Prints one line
- * for each seed, and exits with 1 if one has failed.
+ * `deno task verify operator`: runs random sequences of operations and crashes
+ * on real processes of the job queue, and checks what its clients see. Prints
+ * one line for each seed, and exits with 1 if one has failed.
  *
  * @module
  */
@@ -36,8 +36,9 @@ async function runSeed(seed: number): Promise<boolean> {
   const clients = new Clients(servers, seed, 0.3);
   const sequence = new Sequence(seed, servers, clients);
   running.add(servers);
-  const failure = await sequence.run().then(() => undefined, messageOf);
-  await Promise.all([clients.stop(), servers.close()]);
+  const failure = await sequence.run()
+    .finally(() => Promise.all([clients.stop(), servers.close()]))
+    .then(() => undefined, messageOf);
   running.delete(servers);
   const seconds = ((performance.now() - began) / 1_000).toFixed(0);
   const counts =
@@ -75,7 +76,7 @@ if (!(count > 0) || !/^[1-9]\d?$/.test(values.parallel)) {
 }
 for (const signal of ["SIGINT", "SIGTERM"] as const) {
   process.on(signal, async () => {
-    await Promise.all([...running].map((servers) => servers.close()));
+    await Promise.allSettled([...running].map((servers) => servers.close()));
     process.exit(130);
   });
 }

@@ -1,5 +1,5 @@
 /**
- * The flags and the status requests of a cluster of key-value servers.
+ * Starts a cluster of key-value servers and queries their status.
  *
  * @module
  */
@@ -183,8 +183,7 @@ export class KvCluster extends ProcessCluster {
   }
 
   override async close(): Promise<void> {
-    await super.close();
-    await this.#proxy?.signal("SIGKILL");
+    await super.close().finally(() => this.#proxy?.signal("SIGKILL"));
   }
 
   /** Returns the status of each member that responds, highest term first. */

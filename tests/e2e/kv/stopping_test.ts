@@ -61,8 +61,7 @@ it("no request fails during a rolling restart behind a load balancer", async () 
     await clients;
   } finally {
     isOver = true;
-    await cluster.close();
-    await balancer.stop();
+    await cluster.close().finally(() => balancer.stop());
   }
 });
 

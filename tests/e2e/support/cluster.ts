@@ -30,6 +30,8 @@ export interface Layout {
   readonly directory?: string | undefined;
 }
 
+const CLOSED = new Error("The cluster is closed");
+
 /** Once a member has exited unexpectedly, every start, stop and wait fails. */
 export class ProcessCluster {
   readonly directory: string;
@@ -128,15 +130,20 @@ export class ProcessCluster {
     }
   }
 
-  /** Kills all members, and prevents further starts. */
+  /**
+   * Kills all members, and prevents further starts.
+   *
+   * @throws {Error} Afterwards, if a member had exited unexpectedly.
+   */
   async close(): Promise<void> {
-    this.#failure ??= new Error("The cluster is closed");
+    this.#failure ??= CLOSED;
     this.#live.clear();
     const children = [...this.#processes.values()];
     await Promise.all(children.map((child) => child.signal("SIGKILL")));
+    if (this.#failure !== CLOSED) throw this.#failure;
   }
 
-  /** Waits for a start whose caller cannot clean up yet. */
+  /** Waits for `start`, and closes the cluster if it fails. */
   async closeOnError(start: Promise<void>): Promise<this> {
     try {
       await start;
