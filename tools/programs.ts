@@ -29,6 +29,7 @@ const SOURCES: readonly string[] = [
   "storage",
   "tests/e2e/support",
   "tests/support",
+  "tests/transports/websocket/servers.ts",
   "transports",
 ];
 

@@ -1,7 +1,7 @@
 /** Runs the shortest part of `deno task chaos --network`. */
 import { spawnSync } from "node:child_process";
 import { describe, it } from "node:test";
-import { assert, assertMatch } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { requires } from "../../support/requires.ts";
 
 describe("Members in separate network namespaces", () => {
@@ -10,13 +10,13 @@ describe("Members in separate network namespaces", () => {
     requires("namespaces"),
     () => {
       const args = ["run", "-A", "tests/e2e/chaos/main.ts", "--network"];
-      const { stdout, stderr } = spawnSync(
+      const { status, stdout, stderr } = spawnSync(
         Deno.execPath(),
-        [...args, "--faults", "the leader is cut off"],
+        [...args, "--busy", "--faults", "the leader is cut off"],
         { encoding: "utf8" },
       );
-      // The exit code also depends on time limits, which a busy machine can miss.
-      assertMatch(stdout, /; 0 violations/, stdout + stderr);
+      assertEquals(status, 0, stdout + stderr);
+      assertMatch(stdout, /; 0 violations/, stdout);
       assertMatch(stdout, /the leader is cut off: writes after \d+ ms/, stdout);
       const [, operations] = /(\d+) operations/.exec(stdout) ?? [];
       assert(Number(operations) > 100, stdout);

@@ -67,7 +67,7 @@ function listDescriptors(): string[] {
     try {
       return [readlinkSync(`/proc/self/fd/${descriptor}`)];
     } catch {
-      // It has been closed meanwhile, like that of the listing itself.
+      // Already closed, such as the descriptor that `readdirSync` used.
       return [];
     }
   });

@@ -1,30 +1,23 @@
 /** Tests that a stopped member leaves no timer, socket or file open. */
-import { assert, assertEquals } from "@std/assert";
-import { type ChildProcessByStdio, spawn } from "node:child_process";
+import { assertEquals } from "@std/assert";
 import { once } from "node:events";
 import { realpathSync } from "node:fs";
 import { connect, createServer, type Socket } from "node:net";
-import process from "node:process";
-import { createInterface } from "node:readline";
-import type { Readable, Writable } from "node:stream";
 import { after, describe, it } from "node:test";
-import { bundleOf, findBun } from "../../../tools/programs.ts";
+import { bundleOf } from "../../../tools/programs.ts";
 import { parseAddress } from "../../../transports/link/channel.ts";
 import { freeAddress, freePorts } from "../../support/ports.ts";
 import { requires } from "../../support/requires.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { until, withTimeout } from "../../support/waiting.ts";
+import { until } from "../../support/waiting.ts";
+import { TestProcess } from "../support/process.ts";
+import {
+  commandFor,
+  type Runtime,
+  SQLITE_RUNTIMES,
+} from "../support/runtimes.ts";
 import type { Leak } from "./detector.ts";
 import { CONTROLS, type PeerRequest, SCENARIOS } from "./scenarios.ts";
-
-const RUNTIMES = {
-  Deno: () => [process.execPath, "run", "-A"],
-  Bun: () => [findBun()],
-  Node: () => ["node"],
-};
-
-/** Only a program that hangs reaches this limit. */
-const LIMIT_MS = 90_000;
 
 /** The far end of connections, which stays open until the leaks are counted. */
 class SilentPeer {
@@ -69,19 +62,14 @@ class SilentPeer {
 
 /** A process that runs `program.ts`. */
 class Program {
-  readonly child: ChildProcessByStdio<Writable, Readable, null>;
-  readonly #lines: AsyncIterator<string>;
+  readonly child: TestProcess;
+  readonly #lines: string[] = [];
   readonly #worker = bundleOf("tests/workers/journal_worker.ts");
 
-  constructor([command = "", ...args]: readonly string[]) {
+  constructor(runtime: Runtime) {
     const file = bundleOf("tests/e2e/leaks/program.ts");
-    this.child = spawn(command, [...args, file], {
-      stdio: ["pipe", "pipe", "inherit"],
-    });
-    // `run()` reports a program that has ended.
-    this.child.stdin.on("error", () => {});
-    this.#lines = createInterface({ input: this.child.stdout })
-      [Symbol.asyncIterator]();
+    this.child = new TestProcess(commandFor(runtime, file));
+    this.child.onLine("out", (line) => this.#lines.push(line));
   }
 
   async run(name: string): Promise<Leak[]> {
@@ -93,39 +81,39 @@ class Program {
       worker: this.#worker,
     };
     try {
-      this.child.stdin.write(`${JSON.stringify({ name, setup })}\n`);
+      this.child.write(`${JSON.stringify({ name, setup })}\n`);
       for (;;) {
-        const line = await withTimeout(
-          this.#lines.next(),
-          LIMIT_MS,
-          `finish ${name}`,
-        );
-        assert(!line.done, "The program has ended early");
-        const { leaks, request } = JSON.parse(line.value);
+        const { leaks, request } = JSON.parse(await this.#readLine());
         if (request === undefined) return leaks;
         await peer.handle(request);
-        this.child.stdin.write("done\n");
+        this.child.write("done\n");
       }
     } catch (error) {
-      this.child.kill("SIGKILL");
+      this.child.send("SIGKILL");
       throw error;
     } finally {
       peer.close();
     }
   }
+
+  #readLine(): Promise<string> {
+    return until(async () => {
+      if (this.child.isRunning) return this.#lines.shift();
+      const { err } = await this.child.ended;
+      throw new Error(`The program has exited early: ${err}`);
+    }, { what: "finish the scenario" });
+  }
 }
 
-for (const [runtime, findCommand] of Object.entries(RUNTIMES)) {
+for (const runtime of SQLITE_RUNTIMES) {
   describe(`A process on ${runtime}`, () => {
     // The scenarios share a process, because loading costs more than they do.
     let shared: Program | undefined;
-    const program = () => shared ??= new Program(findCommand());
-    after(() => void shared?.child.kill("SIGKILL"));
+    const program = () => shared ??= new Program(runtime);
+    after(() => shared?.child.signal("SIGKILL"));
 
     for (const name of Object.keys(SCENARIOS)) {
-      // Node 20 has no `node:sqlite`.
-      if (runtime === "Node" && name.includes("SQLite")) continue;
-      it(`has nothing open after ${name}`, requires("linux"), async () => {
+      it(`leaks nothing: ${name}`, requires("linux"), async () => {
         assertEquals(await program().run(name), []);
       });
     }
@@ -143,11 +131,9 @@ for (const [runtime, findCommand] of Object.entries(RUNTIMES)) {
 
     it("exits by itself afterwards", requires("linux"), async () => {
       const { child } = program();
-      child.stdin.end();
-      assertEquals(
-        await until(() => child.exitCode ?? child.signalCode ?? undefined),
-        0,
-      );
+      child.closeStdin();
+      const { code, err } = await child.end();
+      assertEquals(code, 0, err);
     });
   });
 }

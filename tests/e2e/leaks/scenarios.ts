@@ -25,7 +25,8 @@ import type { machines } from "../../workers/machines.ts";
 export type PeerRequest =
   // Waits until the silent server has received data.
   | { readonly type: "awaitHandshake" }
-  // Sends `text`, if any, awaits the reaction, and keeps the connection open.
+  // Opens a connection and leaves it open. Unless `text` is empty, sends it and
+  // waits until the server responds or disconnects.
   | {
     readonly type: "connect";
     readonly address: string;

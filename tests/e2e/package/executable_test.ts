@@ -1,11 +1,52 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
 import process from "node:process";
 import { describe, it } from "node:test";
+import { assertEquals } from "@std/assert";
 import { run } from "../../../tools/programs.ts";
+import { freeAddress } from "../../support/ports.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { until } from "../../support/waiting.ts";
 import { assertSurvivesCrash } from "./smoke.ts";
 
 describe("deno task build:bun", () => {
   it("builds a server that replicates a write and keeps it across kill -9", () => {
     run(process.execPath, ["task", "build:bun"]);
     return assertSurvivesCrash("dist/kv", []);
+  });
+});
+
+describe("deno task build:queue", () => {
+  it("builds a server that accepts a job", async () => {
+    run(process.execPath, ["task", "build:queue"]);
+    const address = await freeAddress();
+    const url = `http://${await freeAddress()}`;
+    // `TestProcess` needs a POSIX shell, but this test also runs on Windows.
+    const child = spawn("dist/queue", {
+      stdio: ["ignore", "inherit", "inherit"],
+      env: {
+        ...process.env,
+        RAFT_ADDRESS: address,
+        HTTP_URL: url,
+        MEMBERS: address,
+        RAFT_SECRET: "the-secret-of-all-servers-in-this-test",
+        ADMIN_TOKEN: "token-of-the-operator",
+        DATA_DIRECTORY: temporaryDirectory(),
+      },
+    });
+    const exited = once(child, "exit");
+    try {
+      await until(async () => {
+        const response = await fetch(`${url}/admin/readyz`).catch(() => {});
+        await response?.body?.cancel();
+        return response?.ok;
+      }, { what: "see the queue become ready", everyMs: 100 });
+      const body = JSON.stringify({ body: "a job" });
+      const response = await fetch(`${url}/jobs`, { method: "POST", body });
+      assertEquals(response.status, 201, await response.text());
+    } finally {
+      child.kill("SIGKILL");
+      await exited;
+    }
   });
 });

@@ -1,12 +1,10 @@
-import process from "node:process";
 import { describe, it } from "node:test";
-import { bundleOf } from "../../../tools/programs.ts";
+import { buildProgram } from "../kv/program.ts";
 import { assertSurvivesCrash } from "./smoke.ts";
 
 describe("Three key-value server processes", () => {
   it("replicate a write and keep it across kill -9", () => {
-    const flags = "Deno" in globalThis ? ["run", "-A"] : [];
-    const server = bundleOf("examples/kv/main.ts");
-    return assertSurvivesCrash(process.execPath, [...flags, server]);
+    const [command = "", ...args] = buildProgram();
+    return assertSurvivesCrash(command, args);
   });
 });
