@@ -9,6 +9,10 @@ import { adminApp, type AdminOptions } from "@balsa/raft/admin";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import type { Hono } from "hono";
 import { Journal } from "../host/support/machines.ts";
+import {
+  startVirtualTime,
+  type VirtualTimeOptions,
+} from "../host/support/virtual_time.ts";
 import { EventReader } from "../support/event_reader.ts";
 import { present } from "../support/present.ts";
 import { until } from "../support/waiting.ts";
@@ -78,11 +82,17 @@ export async function untilShown(app: Hono, pattern: RegExp): Promise<void> {
   assertEquals(pattern.test(text), true, text);
 }
 
-/** A cluster in memory. */
+/** A cluster in memory. Time is virtual from its first host until `stop()`. */
 export class Cluster {
   readonly network: MemoryNetwork = new MemoryNetwork();
   readonly servers: Server[] = [];
   readonly #hosts: RaftHost[] = [];
+  readonly #timeOptions: VirtualTimeOptions;
+  #stopTime: (() => void) | undefined;
+
+  constructor(timeOptions: VirtualTimeOptions = {}) {
+    this.#timeOptions = timeOptions;
+  }
 
   /** Starts group 1, and waits until all members are ready. */
   async start(size: number, options: AdminOptions = {}): Promise<this> {
@@ -109,6 +119,7 @@ export class Cluster {
     id: number,
     storage: MemoryStorage = new MemoryStorage(),
   ): Promise<RaftHost> {
+    this.#stopTime ??= startVirtualTime(this.#timeOptions);
     const host = await RaftHost.start({
       deployment: "admin",
       address: `host-${id}:1`,
@@ -125,16 +136,10 @@ export class Cluster {
     return present(this.servers[id - 1]);
   }
 
-  /** Retries a request while it gets 503, for example during an election. */
-  async settle(app: Hono, line: string, body?: unknown): Promise<Answer> {
-    for (let attempt = 1;; attempt++) {
-      const answer = await call(app, line, body);
-      if (answer.status !== 503 || attempt === 20) return answer;
-    }
-  }
-
   async stop(): Promise<void> {
     this.servers.length = 0;
-    await Promise.all(this.#hosts.splice(0).map((host) => host.stop()));
+    await Promise.all(this.#hosts.splice(0).map((host) => host.stop()))
+      .finally(this.#stopTime);
+    this.#stopTime = undefined;
   }
 }

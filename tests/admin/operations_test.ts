@@ -85,7 +85,7 @@ describe("The routes that need the leader", () => {
     await cluster.start(3);
     const { app, member } = follower();
     const { term } = member.status();
-    const { json, text } = await cluster.settle(app, "POST /leader");
+    const { json, text } = await call(app, "POST /leader");
     assert([1, 2, 3].includes(json.leader), text);
     await until(() => member.status().term > term);
   });
@@ -117,7 +117,7 @@ describe("The routes that need the leader", () => {
     await until(() => witness.status().conf.witnesses.includes(3));
     const app = adminApp(witness, { token: TOKEN });
     const change = { admit: "host-4:1" };
-    const { json, text } = await cluster.settle(app, "POST /members", change);
+    const { json, text } = await call(app, "POST /members", change);
     assertEquals(json.addresses?.at(-1), { id: 4, address: "host-4:1" }, text);
     assertEquals(json.id, 4);
     const code = async () => (await call(app, "GET /readyz")).json.error.code;

@@ -1,7 +1,7 @@
 /** Tests the admin app over sockets. */
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { connect } from "node:net";
-import { describe, it } from "node:test";
+import { afterEach, describe, it } from "node:test";
 import { RaftError } from "@balsa/raft";
 import { type AdminServerOptions, startMember } from "@balsa/raft/member";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
@@ -57,8 +57,11 @@ async function serveNatively({ fetch }: Hono, port: number) {
 }
 
 describe("A mounted admin app", () => {
+  const cluster = new Cluster({ realIo: true });
+  afterEach(() => cluster.stop());
+
   it("works on the server of the runtime, and lets it close after a drain", async () => {
-    const cluster = await new Cluster().start(1);
+    await cluster.start(1);
     const { app, member } = cluster.at(1);
     const address = await freeAddress();
     const port = Number(address.split(":")[1]);
@@ -78,7 +81,6 @@ describe("A mounted admin app", () => {
     member.drain();
     assertMatch(await stream.text(), /^event: state/);
     await close();
-    await cluster.stop();
   });
 });
 

@@ -12,6 +12,7 @@ import type { WorkerThread } from "../../src/workers/threads.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
 import { bundleOf } from "../../tools/programs.ts";
+import { startVirtualTime } from "../host/support/virtual_time.ts";
 import { freeAddress } from "../support/ports.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
 import { machines } from "./machines.ts";
@@ -147,61 +148,6 @@ describe("WorkerHost", () => {
     assertEquals(hosts[0]?.groups(), [1, 2, 3]);
   });
 
-  async function offerAllCalls(group: number): Promise<void> {
-    const { first, second } = await startGroup(group);
-    await first.ready;
-    const appended: number[] = [];
-    const onAppended = ({ index }: { index: number }) => appended.push(index);
-    const both = await first.proposeAll(["a", "b"], { onAppended });
-    assertEquals(appended, both.map(({ index }) => index));
-
-    const session = first.session("client");
-    const sequence = 1;
-    const { result } = await session.propose("c", { sequence });
-    const again = second.session("client");
-    assertEquals((await again.propose("c", { sequence })).result, result);
-    await second.clearClient("client");
-    await assertRejects(() => session.propose("c", { sequence }), RaftError);
-    const unnamed = first.session();
-    await unnamed.propose("d");
-    assertEquals((await first.session(unnamed.client).propose("e")).result, 5);
-
-    assertEquals(await first.read(null, { consistency: "stale" }), [
-      ..."abcde",
-    ]);
-    // Another transfer can follow before the first member knows the new leader.
-    // So retry the transfer until both members agree.
-    while (second.status().role !== "leader" || first.status().leader !== 2) {
-      await first.transferLeadership(2).catch(() => {});
-    }
-    assert(await first.snapshot() > 0);
-    const backup = await second.backup();
-    let bytes = 0;
-    for await (const chunk of backup.chunks()) bytes += chunk.length;
-    assertEquals(backup.manifest.group, group);
-    assert(bytes > 0);
-    backup.release();
-
-    // Without `force`, the leader refuses the change if the first member got no
-    // CPU time for an election timeout.
-    const options = { force: true };
-    const { conf } = await first.changeMembership({ demote: [3] }, options);
-    assertEquals(conf.learners, [3]);
-    assertEquals(first.pendingCount, 0);
-    assertEquals(first.term, first.status().term);
-  }
-
-  it("offers all calls of a group", async () => {
-    for (let group = 20;; group++) {
-      try {
-        return await offerAllCalls(group);
-      } catch (error) {
-        // Another member became the leader during a call. Use a new group.
-        if (!isRaftError(error, "leadershipLost") || group === 29) throw error;
-      }
-    }
-  });
-
   it("runs work only while its member leads", async () => {
     const { first, second } = await startGroup(11);
     const terms: number[] = [];
@@ -275,6 +221,79 @@ describe("WorkerHost", () => {
   });
 });
 
+// Virtual time rules out unplanned elections. It does not reach other threads,
+// so these workers run in the thread of the test.
+describe("WorkerHost on virtual time", () => {
+  const hosts: WorkerHost<Machines>[] = [];
+  const members: { id: number; address: string }[] = [];
+  let stopTime: () => void;
+
+  before(async () => {
+    stopTime = startVirtualTime({ realIo: true });
+    const newThread = () =>
+      new LocalThread({
+        machines,
+        storage: () => new MemoryStorage(),
+        transport: () => new TcpTransport({ listen: false }),
+      });
+    for (const id of [1, 2, 3]) {
+      const address = await freeAddress();
+      members.push({ id, address });
+      hosts.push(await startHost(address, newThread));
+    }
+  });
+
+  after(async () => {
+    await Promise.all(hosts.map((host) => host.stop())).finally(stopTime);
+  });
+
+  it("offers all calls of a group", async () => {
+    const [first, second] = await Promise.all(
+      hosts.map((host, at) =>
+        host.startGroup({ group: 1, id: at + 1, members, machine: "journal" })
+      ),
+    );
+    assert(first !== undefined && second !== undefined);
+    await first.ready;
+
+    const appended: number[] = [];
+    const onAppended = ({ index }: { index: number }) => appended.push(index);
+    const both = await first.proposeAll(["a", "b"], { onAppended });
+    assertEquals(appended, both.map(({ index }) => index));
+
+    const session = first.session("client");
+    const sequence = 1;
+    const { result } = await session.propose("c", { sequence });
+    const again = second.session("client");
+    assertEquals((await again.propose("c", { sequence })).result, result);
+    await second.clearClient("client");
+    await assertRejects(() => session.propose("c", { sequence }), RaftError);
+    const unnamed = first.session();
+    await unnamed.propose("d");
+    assertEquals((await first.session(unnamed.client).propose("e")).result, 5);
+
+    assertEquals(await first.read(null, { consistency: "stale" }), [
+      ..."abcde",
+    ]);
+    await first.transferLeadership(2);
+    await until(() =>
+      second.status().role === "leader" && first.status().leader === 2
+    );
+    assert(await first.snapshot() > 0);
+    const backup = await second.backup();
+    let bytes = 0;
+    for await (const chunk of backup.chunks()) bytes += chunk.length;
+    assertEquals(backup.manifest.group, 1);
+    assert(bytes > 0);
+    backup.release();
+
+    const { conf } = await first.changeMembership({ demote: [3] });
+    assertEquals(conf.learners, [3]);
+    assertEquals(first.pendingCount, 0);
+    assertEquals(first.term, first.status().term);
+  });
+});
+
 describe("WorkerHost with one member", () => {
   it("continues from its data after a restart", async () => {
     const address = await freeAddress();
@@ -295,6 +314,23 @@ describe("WorkerHost with one member", () => {
         }
       });
     }
+  });
+
+  it("streams a backup from its worker", async () => {
+    const address = await freeAddress();
+    const members = [{ id: 1, address }];
+    const options = { group: 1, id: 1, members, machine: "journal" } as const;
+    await withHost(address, async (host) => {
+      const journal = await host.startGroup(options);
+      await journal.propose("a line");
+      const backup = await journal.backup();
+      let text = "";
+      for await (const chunk of backup.chunks()) {
+        text += new TextDecoder().decode(chunk);
+      }
+      backup.release();
+      assert(text.includes("a line"), text);
+    });
   });
 
   it("sends a snapshot to a new member", async () => {

@@ -12,14 +12,14 @@ import { until } from "../../support/waiting.ts";
 import { Cluster, TOKEN } from "../cluster.ts";
 import { balsa, withServer } from "./run.ts";
 
-/** Runs a command until it succeeds, and returns its output. */
+/** Runs a command, asserts that it succeeds, and returns its output. */
 type Operate = (line: string) => Promise<string>;
 
 /** Runs a test whose commands go to member 1 of three. */
 async function withCluster(
   test: (operate: Operate, cluster: Cluster) => Promise<void>,
 ): Promise<void> {
-  const cluster = await new Cluster().start(3);
+  const cluster = await new Cluster({ realIo: true }).start(3);
   const file = join(temporaryDirectory(), "token");
   writeFileSync(file, TOKEN);
   const { fetch } = new Hono().route("/my/admin", cluster.at(1).app);
@@ -28,13 +28,9 @@ async function withCluster(
     await withServer(listener, (address) =>
       test(async (line) => {
         const at = ["--endpoint", `${address}/my/admin`, "--token-file", file];
-        // On a busy host, an election can interrupt any command.
-        for (let attempt = 1;; attempt++) {
-          const { code, err, out } = await balsa(...line.split(" "), ...at);
-          if (code === 0) return out;
-          if (attempt === 10) assertEquals(code, 0, `${line}: ${err}`);
-          await balsa("ready", "--wait", "1m", ...at);
-        }
+        const { code, err, out } = await balsa(...line.split(" "), ...at);
+        assertEquals(code, 0, `${line}: ${err}`);
+        return out;
       }, cluster));
   } finally {
     await cluster.stop();

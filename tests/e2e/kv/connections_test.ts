@@ -96,12 +96,7 @@ async function withServer(
 describe("the HTTP server", () => {
   it("closes connections that are idle for too long", async () => {
     await withServer({ idleMs: 50 }, async ({ address }) => {
-      // On a busy host, the time can pass before the server has read the
-      // request.
-      let text = "";
-      while (text === "") {
-        text = await new Client(address.port).send(GET).closed;
-      }
+      const text = await new Client(address.port).send(GET).closed;
       assertStringIncludes(text, "200 OK");
     });
   });

@@ -271,11 +271,14 @@ describe("the dashboard of a cluster", () => {
 });
 
 describe("the dashboard below a path of a service", () => {
+  const cluster = new Cluster({ realIo: true });
+  after(() => cluster.stop());
+
   it(
     "works with and without a slash at the end of its address",
     NEEDS_BROWSER,
     async () => {
-      const cluster = await new Cluster().start(3);
+      await cluster.start(3);
       const { fetch } = new Hono().route("/ops/raft", cluster.at(1).app);
       const options = { hostname: "127.0.0.1", port: 0, onListen() {} };
       const server = Deno.serve(options, (request) => fetch(request));
@@ -290,7 +293,6 @@ describe("the dashboard below a path of a service", () => {
         await card(page, id).getByText(/^\d+ B$/).waitFor();
         await page.close();
       }
-      await cluster.stop();
       await server.shutdown();
     },
   );

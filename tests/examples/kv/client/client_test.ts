@@ -287,17 +287,13 @@ describe("KvClient", () => {
     const never = await failureOf(connect(refuse, options).put("t", "1"));
     assertEquals([never.code, never.outcome], ["timeout", "notAppended"]);
     assert(never.message.includes("connection refused"), never.message);
-    let isSent = false;
     const lossy = connect((url, request) => {
       const { once } = decodeRequest(request.body ?? new Uint8Array());
       // Only the request that opens the session gets a response.
       if (once === null) return deliver(url, request);
-      isSent = true;
       return hang(request);
     }, { timeoutMs: 1_000 });
-    let perhaps = await failureOf(lossy.put("t", "1"));
-    // If the computer pauses, the time can end before the session is open.
-    while (!isSent) perhaps = await failureOf(lossy.put("t", "1"));
+    const perhaps = await failureOf(lossy.put("t", "1"));
     assertEquals([perhaps.code, perhaps.outcome], ["timeout", "unknown"]);
     const read = await failureOf(connect(refuse, options).get("t"));
     assertEquals([read.code, read.outcome], ["timeout", undefined]);

@@ -215,18 +215,12 @@ describe("the HTTP server with TLS", () => {
   it("closes a connection that is idle for too long", async () => {
     const strict = await listen(LOCAL, answer, {
       tls: () => certificate,
-      idleMs: 1_000,
+      idleMs: 50,
     });
-    // On a busy host, the time can pass before the server has read the
-    // request.
-    let text = "";
-    while (text === "") {
-      const client = new RawClient({ ...strict, ca })
-        .send("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
-      await client.closed;
-      text = client.text;
-    }
-    assertMatch(text, /^HTTP\/1.1 200 /);
+    const client = new RawClient({ ...strict, ca })
+      .send("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    await client.closed;
+    assertMatch(client.text, /^HTTP\/1.1 200 /);
     await strict.close(0);
   });
 });
