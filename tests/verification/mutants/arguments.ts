@@ -9,8 +9,8 @@ import type { Shard } from "./mutant.ts";
 /** Printed for `--help` and for invalid arguments. */
 export const USAGE: string = `deno task mutants [ID…]
 
-Puts one deliberate bug after the other into a copy of the library, and reports
-which check detects it: the conformance kit, a test or the simulator.
+Injects deliberate bugs into a copy of the library, one at a time, and reports
+which check detects each: the conformance kit, a test or the simulator.
 
   ID…           only these mutants
   --shard I/N   only every Nth mutant, starting with the Ith

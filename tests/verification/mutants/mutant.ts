@@ -25,9 +25,9 @@ export interface Mutant {
   /** What the library does wrong. */
   readonly what: string;
   /**
-   * Test files that are likely to find the bug.
-   *
-   * @default {all tests of the folders that the mutant patches}
+   * Test files that are likely to find the bug. Required unless the mutant
+   * patches `catalog`, `core`, `edge`, `machines/sqlite` or `rsm` in `src`, where
+   * the default is the folder of the same name in `tests`.
    */
   readonly tests?: readonly string[] | undefined;
   /** The only scenario of the simulator that runs the code with the bug. */

@@ -139,6 +139,13 @@ describe("chooseMutants()", () => {
   });
 });
 
+describe("parseArguments()", () => {
+  it("rejects an unknown flag and a count of zero", () => {
+    assertThrows(() => parseArguments(["--nope"]), TypeError, "--nope");
+    assertThrows(() => parseArguments(["--seeds", "0"]), TypeError, "--seeds");
+  });
+});
+
 describe("--shard", () => {
   it("puts every mutant into exactly one shard", () => {
     const ids = ["1/3", "2/3", "3/3"]

@@ -8,7 +8,7 @@ import { once } from "node:events";
 import { readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import process from "node:process";
-import { chooseConfig, type ConfigName } from "../../../tools/choose_config.ts";
+import { chooseConfig } from "../../../tools/choose_config.ts";
 import type { Check, SimulatorCheck, TestCheck } from "./plan.ts";
 
 /** How a check failed. */
@@ -33,8 +33,6 @@ const UNKNOWN_NAME =
 /** The generated module that imports the test files of a check. */
 const TEST_MODULE = "mutant_test.ts";
 
-let config: ConfigName | undefined;
-
 /**
  * Returns `undefined` if the check passes in `folder`.
  *
@@ -57,8 +55,8 @@ export function runCheck(
 async function runConformance(folder: string): Promise<Failure | undefined> {
   const main = "tests/verification/conformance/main.ts";
   const { output } = await runDeno(folder, ["run", main]);
-  // The kit prints nothing before its end, so a crash looks like a failure to
-  // load. Leave both to the following checks, which can tell them apart.
+  // The kit prints only when it finishes, so a crash and a load error look the
+  // same here. Ignore both: the later checks can tell them apart.
   const message = /^FAILED (.*)/m.exec(output)?.[1];
   return message === undefined
     ? undefined
@@ -122,8 +120,7 @@ async function runDeno(
   [command, ...args]: readonly ["run" | "test", ...string[]],
   effort: TestCheck["effort"] = "default",
 ): Promise<{ output: string; problem: string | undefined }> {
-  config ??= chooseConfig();
-  const flags = ["-A", "--no-check", `--config=${config}`];
+  const flags = ["-A", "--no-check", `--config=${chooseConfig()}`];
   const { TEST_EFFORT: _, ...env } = process.env;
   const child = spawn(process.execPath, [command, ...flags, ...args], {
     cwd: folder,

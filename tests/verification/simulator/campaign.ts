@@ -36,7 +36,7 @@ export type SeedReport =
 /**
  * A campaign with at least this number of seeds must reach every coverage mark.
  */
-export const MARKED_CAMPAIGN_SEEDS = 2_000;
+const MARKED_CAMPAIGN_SEEDS = 2_000;
 
 /** Returns the part of a result that a campaign needs. */
 export function reportOf(
