@@ -21,8 +21,9 @@ import { snapshotChunks } from "./snapshot.ts";
 import type { EtcdStore } from "./store.ts";
 
 /**
- * The version of etcd that clients see, and with which `deno task verify etcd` compares
- * this server. Kubernetes chooses the features that it uses by this number.
+ * The version of etcd that clients see, and with which `deno task verify etcd`
+ * compares this server. Kubernetes chooses the features that it uses by this
+ * number.
  */
 export const VERSION = "3.5.30";
 

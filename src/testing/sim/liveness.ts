@@ -757,7 +757,7 @@ async function awaitDefinedMachines(world: Simulation): Promise<void> {
   }
 }
 
-/** Returns the virtual time in which `ms` pass on the slowest clock. */
+/** Returns how much virtual time the slowest clock needs to advance by `ms`. */
 function onSlowestClock({ options }: Simulation, ms: number): number {
   return Math.ceil(1000 * ms / Math.min(1000, ...options.clock.ratePermille));
 }
@@ -774,7 +774,7 @@ function patienceMs(world: Simulation): number {
 function describe({ group, members, world }: SimGroup): string {
   const states = members.map(({ id, core }) =>
     core === undefined
-      ? `${id} ${world.links.isHibernating(id) ? "hibernates" : "is down"}`
+      ? `${id} ${world.links.isHibernating(id) ? "is hibernating" : "is down"}`
       : `${id} is ${core.role} of term ${core.term} with leader ${core.leader}, committed ${core.commitIndex}, applied ${core.appliedIndex}, last ${core.lastIndex}`
   );
   return `in group ${group} ${states.join(", ")}`;

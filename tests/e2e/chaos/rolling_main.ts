@@ -1,8 +1,9 @@
 /**
- * `deno task verify rolling`: restarts all members one after another under load. With
- * `--from COMMIT`, the members first run that release, and each restart upgrades
- * a member to the current sources. Exits with 0 if no request failed and the
- * 99th percentile of the response times is below the limit, otherwise with 1.
+ * `deno task verify rolling -- [FLAGS]`: restarts all members one after another
+ * under load. With `--from COMMIT`, the members first run that release, and
+ * each restart upgrades a member to the current sources. Exits with 0 if no
+ * request failed and the 99th percentile of the response times is below the
+ * limit, otherwise with 1.
  *
  * @module
  */

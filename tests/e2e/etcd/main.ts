@@ -1,11 +1,11 @@
 /**
- * The command `deno task verify etcd`. Sends the same random requests to a member and
- * to a real etcd, and compares all responses. Then runs the commands of
- * `etcdctl` against three members, and moves their data to etcd with a
+ * The command `deno task verify etcd`. Sends the same random requests to a
+ * member and to a real etcd, and compares all responses. Then runs the commands
+ * of `etcdctl` against three members, and moves their data to etcd with a
  * snapshot.
  *
- * The programs `etcd`, `etcdctl` and `etcdutl` must be installed, in the version
- * that the server reports.
+ * The programs `etcd`, `etcdctl` and `etcdutl` must be installed, in the
+ * version that the server reports.
  *
  * @module
  */

@@ -1,7 +1,7 @@
 /**
- * `deno task verify hostile`: attacks the Raft ports of a cluster under load. Exits
- * with 0 if no member ended or used too much memory, the leader stayed the same
- * and no acknowledged write was lost, otherwise with 1.
+ * `deno task verify hostile`: attacks the Raft ports of a cluster under load.
+ * Exits with 0 if no member ended or used too much memory, the leader stayed
+ * the same and no acknowledged write was lost, otherwise with 1.
  *
  * @module
  */

@@ -1,7 +1,8 @@
 /**
- * The command `deno task verify kubernetes`. Runs a real API server and controller
- * manager on three members, kills the leader again and again, and reports what
- * the members have cost. `docs/server/kubernetes.md` describes the checks.
+ * `deno task verify kubernetes -- [FLAGS]`: runs a real API server and
+ * controller manager on three members, kills the leader repeatedly, and reports
+ * the members' resource usage. `docs/server/kubernetes.md` describes the
+ * checks.
  *
  *     --store balsa|etcd           default: balsa
  *     --runtime deno|bun|node|exe  default: deno

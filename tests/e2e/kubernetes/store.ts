@@ -57,7 +57,7 @@ export function loggingTo(file: string): ProcessOptions {
   return { env: { LOG: file }, script: `exec "$@" >>"$LOG" 2>&1` };
 }
 
-/** Waits for a successful response. Rejects if the server ends before. */
+/** Waits for a successful response. Rejects if the server exits first. */
 export async function untilHealthy(
   server: TestProcess,
   probe: () => Promise<Response>,

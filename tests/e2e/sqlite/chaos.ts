@@ -1,7 +1,7 @@
 /**
- * `deno task verify chaos:sqlite -- [--rounds N] [--seed N]`: transfers money on all members
- * during kills, pauses, delays and partitions, adds a member, and checks every
- * response. A seed repeats the choices, but not their timing.
+ * `deno task verify chaos:sqlite -- [--rounds N] [--seed N]`: transfers money
+ * on all members during kills, pauses, delays and partitions, adds a member,
+ * and checks every response. A seed repeats the choices, but not their timing.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
  * Calls the functions of a child process through its standard input and output.
- * Each message is a line with CBOR in Base64, because SQL has bigints and bytes.
+ * Each message is one line of Base64-encoded CBOR, because JSON cannot represent
+ * the bigints and byte arrays in SQL values.
  *
  * @module
  */
@@ -29,7 +30,7 @@ function decode<T extends Request | Response>(line: string): T {
   return decodeCbor(new Uint8Array(bytes)) as T;
 }
 
-/** Has the fields of the error in the child process. */
+/** An error thrown in the child process, with its fields copied over. */
 export class CallError extends Error {
   /** `killed` or `exited` if the process ended before it responded. */
   declare readonly code: string;

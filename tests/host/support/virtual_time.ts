@@ -11,15 +11,15 @@ import { ManualClock } from "./manual_clock.ts";
 /** Options of {@linkcode startVirtualTime}. */
 export interface VirtualTimeOptions {
   /**
-   * Set this if the test waits for sockets, files or processes. Virtual time
-   * then never runs faster than real time, which they could not keep up with.
+   * Set this if the test waits for sockets, files or processes. It keeps virtual
+   * time from running faster than real time, so that their I/O does not time out.
    */
   readonly realIo?: boolean | undefined;
 }
 
 /** Virtual duration of one turn of the event loop. */
 const TURN_MS = 1;
-/** With `realIo`, a turn counts with its real duration, up to this limit. */
+/** With `realIo`, the most that the clock advances in one turn. */
 const MAX_TURN_MS = 5;
 
 const real = {
@@ -36,8 +36,8 @@ let uninstall: (() => void) | undefined;
  * Replaces the global timers, `performance.now`, `Date.now` and
  * `AbortSignal.timeout`. Overlapping calls share one clock.
  *
- * @returns A function that ends this use. The last one restores the globals and
- *   discards the pending timers.
+ * @returns A function that releases the clock. Once every caller has released
+ *   it, the globals are restored and pending timers are discarded.
  */
 export function startVirtualTime(
   { realIo }: VirtualTimeOptions = {},

@@ -280,7 +280,7 @@ describe("repair of a member whose directory is not registered yet", () => {
 });
 
 describe("repair of the records of destroyed members", () => {
-  it("keeps them when it adds the member of a lost group (H80)", () =>
+  it("keeps the existing records when it adds one for a lost group (H80)", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       const storage = await makeLog(directory);

@@ -1,6 +1,6 @@
 /**
- * `deno task verify crash`: opens every disk that a crash during a run can leave, and
- * prints how to reproduce failures.
+ * `deno task verify crash`: opens every disk that a crash during a run can
+ * leave, and prints how to reproduce failures.
  *
  * ```text
  * deno task verify crash -- [--seed N] [--states N]

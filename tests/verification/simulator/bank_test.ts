@@ -62,7 +62,7 @@ describe("The simulated bank", () => {
     }
   });
 
-  it("gets concurrent calls of `member.commands` that time out, abort and are retried", async () => {
+  it("handles concurrent `member.commands` calls with timeouts, aborts and retries", async () => {
     const overrides = {
       ...busyBank(1),
       clients: { ...busyBank(1).clients, abortPermille: 100 },

@@ -70,7 +70,7 @@ describe("The check that a host with several groups hibernates", () => {
   it("measures the period of leader balancing on the host's slow clock", () =>
     hibernateAfter([[500, 600]], 900));
 
-  it("waits for a further period if the host notices a return late", () =>
+  it("waits one more balancing period if a peer reconnects late", () =>
     hibernateAfter([[500, 600], [700, RETURN_MS / 2]]));
 
   it("fails if the host loses a peer again after the faults", async () => {

@@ -416,7 +416,7 @@ export class SimClients {
     }
   }
 
-  /** Fixes the identity of a command, which all its attempts share. */
+  /** Assigns a command its identity once, so that every retry reuses it. */
   #prepare(
     client: Client,
     command: unknown,

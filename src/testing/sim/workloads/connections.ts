@@ -28,7 +28,7 @@ export type Reply<T> =
 /** The schemas of a defined machine refuse a call with these codes. */
 const DECLINED: readonly string[] = ["invalidCommand", "unknownCommand"];
 
-/** When a call ends at the latest. */
+/** Limits on how long a call may run. */
 interface CallLimits {
   readonly timeoutMs: number;
   /** Delay after which the signal aborts; `undefined` if it never does. */

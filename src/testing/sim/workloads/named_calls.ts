@@ -99,7 +99,8 @@ export class CommandCaller {
 }
 
 function checkDeadline({ id }: SimMember, error: Error, leftMs: number): void {
-  // A slow handler puts one reading of the clock ahead, see `seemBusy`.
+  // Allow for `seemBusy`, which simulates a slow handler by adding `SLICE_MS` to
+  // the next clock reading.
   if (leftMs <= SLICE_MS) return;
   fail(
     "progress",
