@@ -19,9 +19,9 @@ export const SENTINEL = "reaches the end of the batch";
 
 /** The heading under which Deno or Node repeats its failures. */
 const FAILURES_HEADING = /^ ERRORS $|^✖ failing tests:$/;
-/** A test that passed on Deno, Bun or Node, or a frame inside the runtime. */
+/** A passed test, a killed mutant, or a frame inside the runtime. */
 const NOISE =
-  / \.\.\. ok \(|^\(pass\) |^ *✔ |^ +at (?:.*\()?(?:async )?(?:ext|node):/;
+  / \.\.\. ok \(|^\(pass\) |^ *✔ |^killed |^ +at (?:.*\()?(?:async )?(?:ext|node):/;
 const MAX_EXCERPT_LINES = 120;
 
 /** Returns the totals of two runs. */

@@ -20,16 +20,16 @@ function busyBank(releaseCount: number): SimOverrides {
 
 describe("The simulated bank", () => {
   // The mutants of the leader's rules rely on this test to find them.
-  it("has only effects that follow from the state before their entry", async () => {
-    for (let seed = 1; seed <= 8; seed++) {
+  for (let seed = 1; seed <= 8; seed++) {
+    it(`has only effects that follow from the state before their entry (seed ${seed})`, async () => {
       const { failure } = await simulate({ seed, overrides: busyBank(1) });
-      assertEquals(failure, undefined, `seed ${seed}`);
-    }
-  });
+      assertEquals(failure, undefined);
+    });
+  }
 
-  it("has correct effects if one leader makes thousands of writes", async () => {
-    // A run rebases the fork only a few times, so one seed can miss a lost effect.
-    for (let seed = 1; seed <= 4; seed++) {
+  // A run rebases the fork only a few times, so one seed can miss a lost effect.
+  for (let seed = 1; seed <= 4; seed++) {
+    it(`has correct effects if one leader makes thousands of writes (seed ${seed})`, async () => {
       const { failure, committedCount } = await simulate({
         seed,
         overrides: {
@@ -57,10 +57,10 @@ describe("The simulated bank", () => {
           protocol: { kinds: [] },
         },
       });
-      assertEquals(failure, undefined, `seed ${seed}`);
-      assert(committedCount > 500, `seed ${seed}: ${committedCount} entries`);
-    }
-  });
+      assertEquals(failure, undefined);
+      assert(committedCount > 500, `${committedCount} entries`);
+    });
+  }
 
   it("handles concurrent `member.commands` calls with timeouts, aborts and retries", async () => {
     const overrides = {
