@@ -638,7 +638,9 @@ async function assertGone(base: number): Promise<void> {
 function isAlive(pid: number): boolean {
   try {
     process.kill(pid, 0);
-    return true;
+    // In a container without an init process, an orphan remains as a zombie.
+    return process.platform !== "linux" ||
+      !readFileSync(`/proc/${pid}/stat`, "utf8").includes(") Z ");
   } catch {
     return false;
   }
