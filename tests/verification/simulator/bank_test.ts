@@ -34,7 +34,7 @@ describe("The simulated bank", () => {
         seed,
         overrides: {
           ...busyBank(1),
-          ticks: 160,
+          ticks: 60,
           clock: { jitterMs: 0 },
           limits: { maxPendingCount: 1_000, maxPendingBytes: 1 << 20 },
           core: {
@@ -54,11 +54,12 @@ describe("The simulated bank", () => {
           network: CALM_NETWORK,
           sessions: { clientPermille: 0 },
           faults: { kinds: [] },
-          protocol: { kinds: [] },
+          // A snapshot every few entries would take most of the time.
+          protocol: { kinds: [], snapshots: { everyCount: 1_000 } },
         },
       });
       assertEquals(failure, undefined);
-      assert(committedCount > 500, `${committedCount} entries`);
+      assert(committedCount > 1_000, `${committedCount} entries`);
     });
   }
 
