@@ -168,7 +168,7 @@ class Handle implements Transaction {
   /** The transaction or savepoint inside which this handle is being used. */
   get #enclosing(): Scope | undefined {
     const current = this.#context.scopes.getStore();
-    if (!this.#own) return current?.root.isOpen ? current : undefined;
+    if (!this.#own) return current?.root.isRunning ? current : undefined;
     return current?.isWithin(this.#own) ? current : this.#own;
   }
 
@@ -253,7 +253,7 @@ class MemberDatabase extends Handle implements Database {
   }
 
   #longCall(name: string, options: ExecOptions): ExecOptions {
-    if (this.#context.scopes.getStore()?.root.isOpen) {
+    if (this.#context.scopes.getStore()?.root.isRunning) {
       throw new TypeError(`Cannot ${name} inside a transaction`);
     }
     return { ...options, timeoutMs: options.timeoutMs ?? LONG_TIMEOUT_MS };

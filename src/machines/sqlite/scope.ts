@@ -17,6 +17,7 @@ export class Scope {
   /** Savepoints form a stack, so everything else waits for a nested transaction. */
   #queue: Promise<void> = Promise.resolve();
   #hasEnded = false;
+  #isRunning = true;
 
   constructor(connection: Connection, caller: Caller, parent?: Scope) {
     this.#connection = connection;
@@ -32,6 +33,11 @@ export class Scope {
     return !this.#hasEnded && (this.#parent?.isOpen ?? true);
   }
 
+  /** True until the callback returns, which may be long after a timeout. */
+  get isRunning(): boolean {
+    return this.#isRunning;
+  }
+
   isWithin(other: Scope): boolean {
     return this === other || this.#parent?.isWithin(other) === true;
   }
@@ -39,10 +45,14 @@ export class Scope {
   /** Runs the scope's callback. If this resolves, the scope may commit. */
   async enter<T>(callback: (scope: Scope) => T | Promise<T>): Promise<T> {
     const complete = async () => {
-      const value = await callback(this);
-      // Statements that the callback has not awaited are part of the transaction.
-      await this.#enqueue(() => this.#hasEnded = true);
-      return value;
+      try {
+        const value = await callback(this);
+        // Statements that the callback has not awaited are part of the transaction.
+        await this.#enqueue(() => this.#hasEnded = true);
+        return value;
+      } finally {
+        this.#isRunning = false;
+      }
     };
     try {
       return await Promise.race([complete(), this.#caller.promise as never]);

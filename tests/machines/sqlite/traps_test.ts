@@ -263,6 +263,25 @@ describe("A transaction", () => {
     await assertValues(db, []);
   });
 
+  it("commits no nested transaction after it was aborted", async () => {
+    await using db = await open();
+    const controller = new AbortController();
+    const aborted = Promise.withResolvers<void>();
+    const nested = Promise.withResolvers();
+    await assertRejects(() =>
+      db.transaction(async (tx) => {
+        await tx.run(INSERT, [1]);
+        controller.abort();
+        await aborted.promise;
+        nested.resolve(db.transaction((inner) => inner.run(INSERT, [2])));
+      }, { signal: controller.signal })
+    );
+    await db.run(INSERT, [3]);
+    aborted.resolve();
+    await assertRejects(() => nested.promise, SqlError, "has ended");
+    await assertValues(db, [3]);
+  });
+
   it("never rolls back a statement that was sent to the database", async () => {
     await using db = await open();
     const ended = Promise.withResolvers<void>();
