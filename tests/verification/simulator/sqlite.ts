@@ -68,7 +68,8 @@ export class SqliteScenario implements Scenario {
 
   constructor(options: SimOptions, parts: SimParts) {
     const deployment = this.deployment = new Deployment(
-      options,
+      // With small appends, the links would get frames too small for a page.
+      { ...options, core: { ...options.core, maxAppendBytes: 1 << 20 } },
       parts,
       (server, host) => this.#run(server, host),
     );
