@@ -86,7 +86,7 @@ export const STEPS: readonly Step[] = [
     program: SIMULATOR,
     runs: (seed) => [
       `--workers ${CORES} --machine kv ${seedRange(seed, 100)}`,
-      `--workers ${CORES} --scenario sqlite ${seedRange(seed, 50)}`,
+      `--workers ${CORES} --scenario sqlite ${seedRange(seed, 150)}`,
     ],
   }),
   campaign({
