@@ -59,8 +59,7 @@ export function findNode24(): string {
   if (major > 24 || (major === 24 && minor >= 10)) {
     return run("node", printPath).trim();
   }
-  const cache = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
-  const prefix = join(cache, "balsa", "node-24");
+  const prefix = cachePath("node-24");
   const executable = join(prefix, "bin", "node");
   if (existsSync(executable)) return executable;
   if (spawnSync("micromamba", ["--version"]).status !== 0) {
@@ -78,6 +77,12 @@ export function findNode24(): string {
     if (!existsSync(executable)) throw error;
   }
   return executable;
+}
+
+/** Returns the folder in which the current user keeps an installed program. */
+export function cachePath(name: string): string {
+  const cache = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
+  return join(cache, "balsa", name);
 }
 
 /** Runs `deno bundle` with these arguments. */

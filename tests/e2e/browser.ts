@@ -7,6 +7,7 @@ import {
   type Locator,
   type Page,
 } from "playwright-core";
+import { cachePath } from "../../tools/programs.ts";
 import { present } from "../support/present.ts";
 import { findBrowser, requires } from "../support/requires.ts";
 import { sleep } from "../support/waiting.ts";
@@ -15,9 +16,12 @@ import { sleep } from "../support/waiting.ts";
 export const NEEDS_BROWSER = requires("browser");
 
 const PATIENCE_MS = 60_000;
+const VERSION = "153.0.0";
+/** By default, the package would reuse another user's copy in `/tmp`. */
+const FOLDER = cachePath(`chromium-${VERSION}`);
 /** Installs Chromium from the npm registry, and prints its path. */
 const INSTALL = `
-import chromium from "npm:@sparticuz/chromium@153.0.0";
+import chromium from "npm:@sparticuz/chromium@${VERSION}";
 console.log(await chromium.executablePath());`;
 
 /**
@@ -33,20 +37,24 @@ async function startBrowser(): Promise<Browser> {
     return await chromium.launch({ executablePath: found, args });
   }
   const executablePath = await installBrowser();
-  const env = { ...Deno.env.toObject(), LD_LIBRARY_PATH: "/tmp/al2023/lib" };
+  const env = {
+    ...Deno.env.toObject(),
+    LD_LIBRARY_PATH: `${FOLDER}/al2023/lib`,
+  };
   return await chromium.launch({ executablePath, args, env });
 }
 
-/** Returns the path. The libraries of the browser are in `/tmp/al2023/lib`. */
+/** Returns the path of the executable. */
 async function installBrowser(): Promise<string> {
   // Test files run in parallel, and the package takes a half-written executable
   // for a finished one. This source file serves as the lock.
   using lock = await Deno.open(new URL(import.meta.url));
   await lock.lock(true);
+  await Deno.mkdir(FOLDER, { recursive: true });
   const { stdout, stderr, success } = await new Deno.Command(Deno.execPath(), {
     args: ["eval", "--no-lock", INSTALL],
-    // With this variable, the package also installs the libraries.
-    env: { AWS_EXECUTION_ENV: "AWS_Lambda_nodejs22.x" },
+    // On Lambda, the package also installs the libraries.
+    env: { AWS_EXECUTION_ENV: "AWS_Lambda_nodejs22.x", TMPDIR: FOLDER },
   }).output();
   if (success) return new TextDecoder().decode(stdout).trim();
   throw new Error(
