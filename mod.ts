@@ -87,7 +87,7 @@ export { type DestroyOptions, RaftHost } from "./src/host/raft_host.ts";
 export {
   type MemberOptions,
   startCustomMember,
-} from "./src/member/start_member.ts";
+} from "./src/service/start_member.ts";
 export type {
   BackupOptions,
   Committed,

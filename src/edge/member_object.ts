@@ -11,7 +11,7 @@ import { withoutToken } from "../../transports/websocket/token.ts";
 import { decodeOwnCbor } from "../codec/cbor.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
-import { startCustomMember } from "../member/start_member.ts";
+import { startCustomMember } from "../service/start_member.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import { Log, sinkOf } from "../util/log.ts";
 import { noop } from "../util/tasks.ts";

@@ -7,7 +7,7 @@ import type { StateMachine } from "../contracts/state_machine.ts";
 import type { Term } from "../core/types.ts";
 import type { ListedMember } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
-import type { MemberOptions } from "../member/start_member.ts";
+import type { MemberOptions } from "../service/start_member.ts";
 import type { LinkOptions } from "../../transports/websocket/mod.ts";
 
 /**

@@ -11,7 +11,7 @@ import {
   text,
 } from "../codec/options.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
-import { MEMBER_OPTIONS, type MemberOptions } from "../member/start_member.ts";
+import { MEMBER_OPTIONS, type MemberOptions } from "../service/start_member.ts";
 import {
   type LinkConfig,
   resolveLinkOptions,

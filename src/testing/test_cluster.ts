@@ -16,7 +16,7 @@ import { checkMachine } from "../host/settings.ts";
 import {
   type MemberOptions,
   startCustomMember,
-} from "../member/start_member.ts";
+} from "../service/start_member.ts";
 import { systemClock } from "../util/clock.ts";
 import { describeFound } from "../util/option_checks.ts";
 import type { AnyMachine } from "./sim/base/workload.ts";

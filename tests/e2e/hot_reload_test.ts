@@ -43,7 +43,7 @@ function programOf(version: string, address: string): string {
 describe("bun --hot", () => {
   it("restarts a member with the new code and its data, but refuses a second start by the same code", async () => {
     const cwd = temporaryDirectory();
-    bundle("-o", `${cwd}/node_modules/balsa/index.js`, "src/member/mod.ts");
+    bundle("-o", `${cwd}/node_modules/balsa/index.js`, "src/service/mod.ts");
     const address = await freeAddress();
     const save = (version: string) =>
       Deno.writeTextFile(`${cwd}/main.js`, programOf(version, address));

@@ -12,7 +12,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { RaftHost } from "../../mod.ts";
-import { startCustomMember } from "../../src/member/start_member.ts";
+import { startCustomMember } from "../../src/service/start_member.ts";
 import { EMPTY_CONF, INITIAL_HARD_STATE } from "../../src/core/types.ts";
 import { RawNode } from "../../src/core/raw_node.ts";
 import { RaftMetrics } from "../../src/admin/metrics/mod.ts";

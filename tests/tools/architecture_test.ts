@@ -54,7 +54,7 @@ const walls: Readonly<Record<string, Wall>> = {
   },
   rsm: { code: [...common, "core", "npm:zod"] },
   host: { code: [...common, "core", "rsm", "npm:zod"] },
-  member: {
+  service: {
     code: [
       ...common,
       "host",
@@ -70,7 +70,7 @@ const walls: Readonly<Record<string, Wall>> = {
     code: [
       ...common,
       "host",
-      "member",
+      "service",
       "storage/kv",
       "transports/link",
       "transports/websocket",
@@ -81,7 +81,7 @@ const walls: Readonly<Record<string, Wall>> = {
   workers: { code: [...common, "core", "host", "node:", "npm:zod"] },
   machines: { code: [...common, "npm:zod"], types: ["core"] },
   "machines/sqlite": {
-    code: [...common, "host", "member", "machines", "node:", "npm:zod"],
+    code: [...common, "host", "service", "machines", "node:", "npm:zod"],
     types: ["core"],
   },
   catalog: {
@@ -101,7 +101,7 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
     types: ["core"],
   },
-  "admin/cli": {
+  cli: {
     code: [
       ...common,
       "admin",
@@ -121,7 +121,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "core",
       "rsm",
       "host",
-      "member",
+      "service",
       "machines",
       "catalog",
       "storage/memory",
@@ -183,7 +183,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "transports/node",
     ],
   },
-  root: { code: [...common, "core", "rsm", "host", "member", "machines"] },
+  root: { code: [...common, "core", "rsm", "host", "service", "machines"] },
 };
 
 /**
@@ -415,7 +415,7 @@ describe("A program", () => {
 
   it("loads no storage and no transport if it imports member but brings its own", () => {
     const imports = graph.imports.filter(({ isDynamic }) => !isDynamic);
-    const loaded = [...loadedBy({ ...graph, imports }, "src/member/mod.ts")];
+    const loaded = [...loadedBy({ ...graph, imports }, "src/service/mod.ts")];
     assert(loaded.includes("src/host/raft_host.ts"));
     const parts = /^node:|^storage\/|^transports\//;
     assertEquals(loaded.filter((name) => parts.test(name)), []);

@@ -6,7 +6,7 @@
 import { KV } from "../../examples/kv/cli/commands.ts";
 import { CLUSTER, SERVE, SHARED } from "../../examples/kv/config/settings.ts";
 import { flagsOf, type Settings } from "../../examples/kv/config/sources.ts";
-import type { Command, FlagSpec } from "../../src/admin/cli/command.ts";
+import type { Command, FlagSpec } from "../../src/cli/command.ts";
 import {
   ANY_GROUP,
   BALSA,
@@ -14,8 +14,8 @@ import {
   JSON_FORM,
   TLS_FILES,
   TOKEN_FILE,
-} from "../../src/admin/cli/commands.ts";
-import { sectionsOf, termOf } from "../../src/admin/cli/program.ts";
+} from "../../src/cli/commands.ts";
+import { sectionsOf, termOf } from "../../src/cli/program.ts";
 import { code, table } from "./markdown.ts";
 
 /** The page explains these flags once, not for each command. */

@@ -27,7 +27,7 @@ import {
   text,
   wholeNumber,
 } from "../../codec/options.ts";
-import { startMember } from "../../member/mod.ts";
+import { startMember } from "../../service/mod.ts";
 import { systemClock } from "../../util/clock.ts";
 import { noop } from "../../util/tasks.ts";
 import { Connection } from "./connection.ts";

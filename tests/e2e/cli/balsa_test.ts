@@ -31,7 +31,7 @@ function commandOf(
   return new Deno.Command(Deno.execPath(), {
     args: [
       ...["run", "-A", "-q", "--no-check", "--config", "deno.json"],
-      ...["src/admin/cli/main.ts", ...args],
+      ...["src/cli/main.ts", ...args],
     ],
     env,
     stdin: "null",

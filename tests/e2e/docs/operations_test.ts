@@ -116,7 +116,7 @@ const DENO = `${Deno.execPath()} run -A --config ${ROOT}/deno.json`;
 const PROGRAMS = {
   ORDERS: `${DENO} ${bundleOf("tests/e2e/docs/orders.ts")}`,
   KV: `${DENO} ${bundleOf("examples/kv/main.ts")}`,
-  BALSA: `${DENO} ${bundleOf("src/admin/cli/main.ts")}`,
+  BALSA: `${DENO} ${bundleOf("src/cli/main.ts")}`,
   SIMULATOR: `${DENO} ${ROOT}/tests/verification/simulator/main.ts`,
 };
 

@@ -18,7 +18,7 @@ it(
     const blocks = [...text.matchAll(/^```sh\n(.*?)^```/gms)].map(([, code]) =>
       `${code}`
         .replaceAll("deno task kv", `${run} ${root}/examples/kv/main.ts`)
-        .replaceAll("deno task balsa", `${run} ${root}/src/admin/cli/main.ts`)
+        .replaceAll("deno task balsa", `${run} ${root}/src/cli/main.ts`)
         .replaceAll("127.0.0.1:9001", `127.0.0.1:${raft}`)
         .replaceAll("127.0.0.1:8001", `127.0.0.1:${http}`)
     );

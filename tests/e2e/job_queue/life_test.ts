@@ -10,7 +10,7 @@ import { commandFor } from "../support/runtimes.ts";
 import { withCluster } from "./operator.ts";
 import type { Balsa } from "./servers.ts";
 
-const CLI = bundleOf("src/admin/cli/main.ts");
+const CLI = bundleOf("src/cli/main.ts");
 const balsa: Balsa = (args) =>
   new TestProcess(commandFor("deno", CLI, ...args)).ended;
 

@@ -5,8 +5,8 @@
  */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { BALSA } from "../../../src/admin/cli/commands.ts";
-import { runProgram } from "../../../src/admin/cli/program.ts";
+import { BALSA } from "../../../src/cli/commands.ts";
+import { runProgram } from "../../../src/cli/program.ts";
 import { executableOf } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
 import { type Layout, ProcessCluster } from "../support/cluster.ts";

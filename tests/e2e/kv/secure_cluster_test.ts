@@ -6,7 +6,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { fetchWithCa } from "@balsa/raft/tools";
-import { balsa } from "../../admin/cli/run.ts";
+import { balsa } from "../../cli/run.ts";
 import type { FetchWithCaOptions } from "../../../storage/tools/fetch_with_ca.ts";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -8,8 +8,8 @@ import {
   Table,
 } from "../../../mod.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
-import { startMember } from "../../../src/member/mod.ts";
-import { balsa } from "../../admin/cli/run.ts";
+import { startMember } from "../../../src/service/mod.ts";
+import { balsa } from "../../cli/run.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";

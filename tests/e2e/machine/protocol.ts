@@ -4,7 +4,7 @@
  * @module
  */
 import type { FeedItem, GroupEvent, GroupStatus } from "../../../mod.ts";
-import type { ServerMemberOptions } from "../../../src/member/mod.ts";
+import type { ServerMemberOptions } from "../../../src/service/mod.ts";
 import type { Claimed, QueueEvent } from "./queue.ts";
 
 /** A line of the bank's ledger. */

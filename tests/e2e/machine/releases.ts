@@ -15,7 +15,7 @@ import {
 import {
   type ServerMemberOptions,
   startMember,
-} from "../../../src/member/mod.ts";
+} from "../../../src/service/mod.ts";
 import type { Booking, Commands, Order, Queries, Release } from "./protocol.ts";
 import { newQueue } from "./queue.ts";
 

@@ -60,7 +60,7 @@ describe("A bundle", () => {
       `127.0.0.1:${port}`
     );
     await withBundle(
-      ["startMember", "src/member/mod.ts"],
+      ["startMember", "src/service/mod.ts"],
       (folder) =>
         `members: ["${address}"], directory: "${folder}/data",
         admin: { listen: "${listen}" }`,

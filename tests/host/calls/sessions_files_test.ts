@@ -4,7 +4,7 @@ import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { RaftGroup } from "../../../src/host/raft_group.ts";
-import { startCustomMember } from "../../../src/member/start_member.ts";
+import { startCustomMember } from "../../../src/service/start_member.ts";
 import type {
   CommittedCommand,
   SnapshotSource,

@@ -10,7 +10,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import fc from "fast-check";
 import * as z from "zod";
 import { RaftError, type RaftGroup } from "../../../mod.ts";
-import { startCustomMember } from "../../../src/member/start_member.ts";
+import { startCustomMember } from "../../../src/service/start_member.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { assertMentions } from "../../support/messages.ts";

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { startMember } from "../../../src/member/mod.ts";
+import { startMember } from "../../../src/service/mod.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type {
   CommittedCommand,

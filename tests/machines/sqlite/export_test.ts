@@ -10,7 +10,7 @@ import { type Database, openDatabase } from "@balsa/raft/sqlite";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import { setChunks } from "../../../src/codec/backup_set.ts";
 import { exportSqlite } from "../../../storage/tools/export_sqlite.ts";
-import { balsa } from "../../admin/cli/run.ts";
+import { balsa } from "../../cli/run.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 

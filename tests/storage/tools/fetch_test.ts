@@ -7,8 +7,8 @@ import { isRaftError } from "@balsa/raft";
 import { fetchBackup, ToolError, verifyBackup } from "@balsa/raft/tools";
 import { backupChunks } from "../../../src/codec/backup_format.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
-import { BALSA } from "../../../src/admin/cli/commands.ts";
-import { runAs, withServer } from "../../admin/cli/run.ts";
+import { BALSA } from "../../../src/cli/commands.ts";
+import { runAs, withServer } from "../../cli/run.ts";
 import { type Site, withSite } from "./support.ts";
 
 const manifest = {

@@ -7,7 +7,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { type GroupOptions, RaftHost } from "../../../mod.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
-import { startCustomMember } from "../../../src/member/start_member.ts";
+import { startCustomMember } from "../../../src/service/start_member.ts";
 import {
   append,
   commands,

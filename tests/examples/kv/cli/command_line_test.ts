@@ -1,7 +1,7 @@
 /** Tests what `kv` adds to the command line of `balsa`. */
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import { describe, it } from "node:test";
-import { EXIT, ExitError } from "../../../../src/admin/cli/exit.ts";
+import { EXIT, ExitError } from "../../../../src/cli/exit.ts";
 import { startKv } from "../../../e2e/kv/program.ts";
 import { makeLog } from "../../../storage/tools/logs.ts";
 import { withSite } from "../../../storage/tools/support.ts";

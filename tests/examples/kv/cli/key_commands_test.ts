@@ -6,8 +6,8 @@ import { after, before, describe, it } from "node:test";
 import { keyFromBytes, type KvCommand } from "@balsa/raft/machines/kv";
 import { KV } from "../../../../examples/kv/cli/commands.ts";
 import { listen } from "../../../../examples/kv/http/listen.ts";
-import type { CommandIo } from "../../../../src/admin/cli/process_io.ts";
-import { type Ran, runAs } from "../../../admin/cli/run.ts";
+import type { CommandIo } from "../../../../src/cli/process_io.ts";
+import { type Ran, runAs } from "../../../cli/run.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 import { Trio } from "../support/trio.ts";
 

@@ -15,9 +15,9 @@ import {
   type KvOutcome,
 } from "../../../../examples/kv/client/format.ts";
 import { KvClient, KvError } from "../../../../examples/kv/client/mod.ts";
-import { Call } from "../../../../src/admin/cli/command.ts";
-import { parseCommand } from "../../../../src/admin/cli/program.ts";
-import { capture, type Ran } from "../../../admin/cli/run.ts";
+import { Call } from "../../../../src/cli/command.ts";
+import { parseCommand } from "../../../../src/cli/program.ts";
+import { capture, type Ran } from "../../../cli/run.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 import { until } from "../../../support/waiting.ts";
 

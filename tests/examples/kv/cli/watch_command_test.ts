@@ -2,7 +2,7 @@ import { assertEquals } from "@std/assert";
 import { text } from "node:stream/consumers";
 import { describe, it } from "node:test";
 import { KV } from "../../../../examples/kv/cli/commands.ts";
-import { runAs, withServer } from "../../../admin/cli/run.ts";
+import { runAs, withServer } from "../../../cli/run.ts";
 
 /**
  * Runs the command against a server that sends these streams, one for each

@@ -12,7 +12,7 @@ import {
   encodeResponse,
 } from "../../../../examples/kv/client/format.ts";
 import { KvClient, KvError } from "../../../../examples/kv/client/mod.ts";
-import { withServer } from "../../../admin/cli/run.ts";
+import { withServer } from "../../../cli/run.ts";
 
 describe("KvClient after a broken connection", () => {
   it("repeats a write under the same name, and does not claim that it had no effect", async () => {

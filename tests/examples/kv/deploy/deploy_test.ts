@@ -10,7 +10,7 @@ import {
   readServeConfig,
   type ServeConfig,
 } from "../../../../examples/kv/config/config.ts";
-import { parseCommand } from "../../../../src/admin/cli/program.ts";
+import { parseCommand } from "../../../../src/cli/program.ts";
 
 /** How long a member may take to stop after `--drain` and `--timeout`. */
 const STOP_MS = 15_000;

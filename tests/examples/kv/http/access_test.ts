@@ -12,7 +12,7 @@ import { ExitError } from "@balsa/raft/internal/cli";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
 import { readCredentials } from "../../../../examples/kv/server/credentials.ts";
-import { ReloadedFiles } from "../../../../src/admin/cli/reloaded_files.ts";
+import { ReloadedFiles } from "../../../../src/cli/reloaded_files.ts";
 import {
   CA,
   HOSTS,

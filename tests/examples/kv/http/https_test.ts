@@ -9,7 +9,7 @@ import {
   type HttpServer,
   listen,
 } from "../../../../examples/kv/http/listen.ts";
-import { Servers } from "../../../../src/admin/cli/servers.ts";
+import { Servers } from "../../../../src/cli/servers.ts";
 import {
   CA,
   HOSTS,

@@ -1,8 +1,8 @@
 /** Runs the client commands of the tests. */
 import { KV } from "../../../../examples/kv/cli/commands.ts";
-import type { CommandIo } from "../../../../src/admin/cli/process_io.ts";
-import { runCommand } from "../../../../src/admin/cli/program.ts";
-import { capture, type Ran } from "../../../admin/cli/run.ts";
+import type { CommandIo } from "../../../../src/cli/process_io.ts";
+import { runCommand } from "../../../../src/cli/program.ts";
+import { capture, type Ran } from "../../../cli/run.ts";
 
 /** Runs a client command in this process. Rejects if the command throws. */
 export function run(...args: string[]): Promise<Ran> {

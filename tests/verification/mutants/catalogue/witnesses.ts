@@ -67,7 +67,7 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     id: "witness-blocks-features",
     hazard: "H89",
     what: "a feature waits for the release of a witness",
-    tests: ["tests/member/witness_test.ts"],
+    tests: ["tests/service/witness_test.ts"],
     patches: [{
       file: "src/host/member/feature_activation.ts",
       find: ` && !core.conf.witnesses.includes(id)`,

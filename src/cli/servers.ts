@@ -4,10 +4,10 @@
  * @module
  */
 import type * as z from "zod";
-import type { FetchWithCaOptions } from "../../../storage/tools/fetch_with_ca.ts";
-import { messageOf } from "../../contracts/errors.ts";
-import { escapeControls } from "../../util/log.ts";
-import { errorSchema } from "../schemas.ts";
+import type { FetchWithCaOptions } from "../../storage/tools/fetch_with_ca.ts";
+import { messageOf } from "../contracts/errors.ts";
+import { escapeControls } from "../util/log.ts";
+import { errorSchema } from "../admin/schemas.ts";
 import { EXIT, ExitError, usage } from "./exit.ts";
 import { isAddress } from "./forms.ts";
 import { parseOrNull } from "./output.ts";
@@ -266,7 +266,7 @@ async function sendRequest(
   const { body = null, ca, cert, headers = {}, method = "GET" } = options;
   const tools = (ca ?? cert) === undefined
     ? undefined
-    : await import("../../../storage/tools/fetch_with_ca.ts");
+    : await import("../../storage/tools/fetch_with_ca.ts");
   // The time to load the module does not count.
   const signal = options.signal ?? AbortSignal.timeout(timeoutMs);
   return tools === undefined

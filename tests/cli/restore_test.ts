@@ -10,9 +10,9 @@ import {
   initialMembers,
   type Site,
   withSite,
-} from "../../storage/tools/support.ts";
-import { assertMentions } from "../../support/messages.ts";
-import { freePorts } from "../../support/ports.ts";
+} from "../storage/tools/support.ts";
+import { assertMentions } from "../support/messages.ts";
+import { freePorts } from "../support/ports.ts";
 import { balsa, type Ran } from "./run.ts";
 
 /** Writes the file `backup`, which has the key `a0`. */

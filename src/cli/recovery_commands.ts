@@ -4,19 +4,19 @@
  *
  * @module
  */
-import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
+import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import {
   forceNewCluster,
   type ForceOptions,
   type ForcePlan,
   planForceNewCluster,
-} from "../../../storage/tools/force_new_cluster.ts";
+} from "../../storage/tools/force_new_cluster.ts";
 import {
   planRepair,
   repair,
   type RepairPlan,
-} from "../../../storage/tools/repair.ts";
-import { undoReplacement } from "../../../storage/tools/replace_directory.ts";
+} from "../../storage/tools/repair.ts";
+import { undoReplacement } from "../../storage/tools/replace_directory.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
 import { describeVerification } from "./inspect_commands.ts";

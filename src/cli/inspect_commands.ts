@@ -4,15 +4,15 @@
  * @module
  */
 import { Buffer } from "node:buffer";
-import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
-import { dump } from "../../../storage/tools/dump.ts";
+import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
+import { dump } from "../../storage/tools/dump.ts";
 import {
   filesOf,
   type GroupInspection,
   inspect,
   type Inspection,
-} from "../../../storage/tools/inspect.ts";
-import { type Verification, verify } from "../../../storage/tools/verify.ts";
+} from "../../storage/tools/inspect.ts";
+import { type Verification, verify } from "../../storage/tools/verify.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
 import { formatBytes, withBar, writeOutput } from "./output.ts";

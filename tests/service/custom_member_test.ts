@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { startCustomMember } from "../../src/member/start_member.ts";
+import { startCustomMember } from "../../src/service/start_member.ts";
 import { FakeNetwork } from "../host/support/fake_network.ts";
 import { MemoryDisk } from "../host/support/memory_disk.ts";
 import { type TestGroup, watch } from "../host/support/world.ts";

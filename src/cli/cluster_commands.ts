@@ -5,9 +5,9 @@
  * @module
  */
 import * as z from "zod";
-import { messageOf } from "../../contracts/errors.ts";
-import { escapeControls } from "../../util/log.ts";
-import { sleep } from "../../util/timers.ts";
+import { messageOf } from "../contracts/errors.ts";
+import { escapeControls } from "../util/log.ts";
+import { sleep } from "../util/timers.ts";
 import {
   changedSchema,
   explanationSchema,
@@ -16,7 +16,7 @@ import {
   membersSchema,
   snapshotSchema,
   statusSchema,
-} from "../schemas.ts";
+} from "../admin/schemas.ts";
 import { type Call, type Describe, inWords } from "./command.ts";
 import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
 import { isId } from "./forms.ts";

@@ -4,7 +4,7 @@
  * @module
  */
 import { readFileSync, statSync } from "node:fs";
-import { messageOf } from "../../contracts/errors.ts";
+import { messageOf } from "../contracts/errors.ts";
 
 /** Shortest time between two checks of the files. */
 const CHECK_MS = 1_000;

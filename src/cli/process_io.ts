@@ -10,8 +10,8 @@ import {
   MAX_WAITING_LENGTH,
   type WriteBytes,
   writerOf,
-} from "../../util/line_writer.ts";
-import { sleep } from "../../util/timers.ts";
+} from "../util/line_writer.ts";
+import { sleep } from "../util/timers.ts";
 
 /** The output of a command. Tests replace it. */
 export interface CommandIo {

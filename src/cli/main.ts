@@ -20,7 +20,7 @@
  * @module
  */
 import process from "node:process";
-import { prepareProcess } from "../../util/prepare_process.ts";
+import { prepareProcess } from "../util/prepare_process.ts";
 import { BALSA } from "./commands.ts";
 import { openProcessIo } from "./process_io.ts";
 import { runProgram } from "./program.ts";

@@ -3,9 +3,9 @@
  *
  * @module
  */
-import { messageOf } from "../../contracts/errors.ts";
-import { isClosedPipe } from "../../util/line_writer.ts";
-import { sleep } from "../../util/timers.ts";
+import { messageOf } from "../contracts/errors.ts";
+import { isClosedPipe } from "../util/line_writer.ts";
+import { sleep } from "../util/timers.ts";
 import { EXIT, ExitError } from "./exit.ts";
 import type { CommandIo } from "./process_io.ts";
 

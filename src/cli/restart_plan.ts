@@ -4,10 +4,10 @@
  *
  * @module
  */
-import { messageOf } from "../../contracts/errors.ts";
-import { escapeControls } from "../../util/log.ts";
-import { sleep } from "../../util/timers.ts";
-import { type PlannedMember, restartPlanSchema } from "../schemas.ts";
+import { messageOf } from "../contracts/errors.ts";
+import { escapeControls } from "../util/log.ts";
+import { sleep } from "../util/timers.ts";
+import { type PlannedMember, restartPlanSchema } from "../admin/schemas.ts";
 import { idsOf } from "./cluster_commands.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";

@@ -6,10 +6,10 @@ import { describe, it } from "node:test";
 import { RaftError } from "@balsa/raft";
 import { getRequestListener } from "@hono/node-server";
 import { Hono } from "hono";
-import { Journal } from "../../host/support/machines.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { until } from "../../support/waiting.ts";
-import { Cluster, TOKEN } from "../cluster.ts";
+import { Journal } from "../host/support/machines.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
+import { until } from "../support/waiting.ts";
+import { Cluster, TOKEN } from "../admin/cluster.ts";
 import { balsa, withServer } from "./run.ts";
 
 /** Runs a command, asserts that it succeeds, and returns its output. */

@@ -3,9 +3,9 @@
  *
  * @module
  */
-import { reasonOf } from "../../../storage/common/errors.ts";
-import { ToolError } from "../../../storage/tools/tool_error.ts";
-import { isRaftError } from "../../contracts/errors.ts";
+import { reasonOf } from "../../storage/common/errors.ts";
+import { ToolError } from "../../storage/tools/tool_error.ts";
+import { isRaftError } from "../contracts/errors.ts";
 import {
   runBackup,
   runExportSqlite,

@@ -7,7 +7,7 @@
  *
  * @module
  */
-import manifest from "../../../deno.json" with { type: "json" };
+import manifest from "../../deno.json" with { type: "json" };
 import {
   addMembers,
   changeMembers,

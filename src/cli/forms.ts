@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { isWebSocketUrl } from "../../util/websocket_url.ts";
+import { isWebSocketUrl } from "../util/websocket_url.ts";
 import { usage } from "./exit.ts";
 
 /** Says whether a text has a form, and describes the form for an error. */

@@ -1,5 +1,5 @@
 import { describe, it } from "node:test";
-import { startMember } from "../../src/member/mod.ts";
+import { startMember } from "../../src/service/mod.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";

@@ -9,7 +9,7 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { systemClock } from "../../src/util/clock.ts";
 import type { GroupOptions, RaftHostOptions } from "../../src/host/options.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
-import { startCustomMember } from "../../src/member/start_member.ts";
+import { startCustomMember } from "../../src/service/start_member.ts";
 import { WalStorage } from "../../storage/wal/mod.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
 import { freeAddress } from "../support/ports.ts";

@@ -8,10 +8,10 @@ import {
 import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { describe, it } from "node:test";
-import { KV } from "../../../examples/kv/cli/commands.ts";
-import { BALSA } from "../../../src/admin/cli/commands.ts";
-import { commandsOf, parseCommand } from "../../../src/admin/cli/program.ts";
-import { assertMentions, type Fact } from "../../support/messages.ts";
+import { KV } from "../../examples/kv/cli/commands.ts";
+import { BALSA } from "../../src/cli/commands.ts";
+import { commandsOf, parseCommand } from "../../src/cli/program.ts";
+import { assertMentions, type Fact } from "../support/messages.ts";
 import { balsa, runAs } from "./run.ts";
 
 function parse(line: string) {

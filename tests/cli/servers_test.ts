@@ -1,7 +1,7 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
-import { ExitError } from "../../../src/admin/cli/exit.ts";
-import { Servers } from "../../../src/admin/cli/servers.ts";
+import { ExitError } from "../../src/cli/exit.ts";
+import { Servers } from "../../src/cli/servers.ts";
 import { withServer } from "./run.ts";
 
 describe("The requests of the commands", () => {

@@ -1,7 +1,7 @@
 /** Tests `restart-plan` with prepared plans. */
 import { assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { assertMentions } from "../../support/messages.ts";
+import { assertMentions } from "../support/messages.ts";
 import { balsa, type Ran, withServer } from "./run.ts";
 
 type Reply = readonly [status: number, body: unknown];

@@ -5,8 +5,8 @@
  * @module
  */
 import { Command as Parser, CommanderError, Option } from "commander";
-import { messageOf } from "../../contracts/errors.ts";
-import { escapeControls } from "../../util/log.ts";
+import { messageOf } from "../contracts/errors.ts";
+import { escapeControls } from "../util/log.ts";
 import {
   argumentsOf,
   Call,

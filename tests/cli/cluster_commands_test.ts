@@ -5,9 +5,9 @@ import { join } from "node:path";
 import process from "node:process";
 import { text } from "node:stream/consumers";
 import { describe, it } from "node:test";
-import { assertMentions } from "../../support/messages.ts";
-import { freeAddress } from "../../support/ports.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { assertMentions } from "../support/messages.ts";
+import { freeAddress } from "../support/ports.ts";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
 import { balsa, type Ran, withServer } from "./run.ts";
 
 const READY = { ready: true };

@@ -6,8 +6,8 @@
  */
 import process from "node:process";
 import type * as z from "zod";
-import { messageOf } from "../../contracts/errors.ts";
-import { escapeControls } from "../../util/log.ts";
+import { messageOf } from "../contracts/errors.ts";
+import { escapeControls } from "../util/log.ts";
 import {
   parseCertificates,
   parsePair,

@@ -21,21 +21,21 @@ import {
   keepSnapshot,
   makeLog,
   openLog,
-} from "../../storage/tools/logs.ts";
+} from "../storage/tools/logs.ts";
 import {
   TOMBSTONE_GROUP,
   tombstoneEntry,
-} from "../../../src/codec/host_records.ts";
-import { encodeCbor } from "../../../src/codec/cbor.ts";
+} from "../../src/codec/host_records.ts";
+import { encodeCbor } from "../../src/codec/cbor.ts";
 import { balsa, runAs } from "./run.ts";
-import { BALSA } from "../../../src/admin/cli/commands.ts";
-import { breathe } from "../../storage/wal/steps.ts";
+import { BALSA } from "../../src/cli/commands.ts";
+import { breathe } from "../storage/wal/steps.ts";
 import {
   fingerprint,
   initialMembers,
   type Site,
   withSite,
-} from "../../storage/tools/support.ts";
+} from "../storage/tools/support.ts";
 
 async function logOn(site: Site): Promise<string> {
   const directory = site.path("log");

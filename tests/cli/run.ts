@@ -1,9 +1,9 @@
 /** Runs commands in this process, and serves them prepared responses. */
 import { createServer, type RequestListener } from "node:http";
-import type { Program } from "../../../src/admin/cli/command.ts";
-import { BALSA } from "../../../src/admin/cli/commands.ts";
-import type { CommandIo } from "../../../src/admin/cli/process_io.ts";
-import { runProgram } from "../../../src/admin/cli/program.ts";
+import type { Program } from "../../src/cli/command.ts";
+import { BALSA } from "../../src/cli/commands.ts";
+import type { CommandIo } from "../../src/cli/process_io.ts";
+import { runProgram } from "../../src/cli/program.ts";
 
 /** The exit code and output of a command. */
 export interface Ran {
