@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import process from "node:process";
 import { defineMachine, HandlerError, Table } from "@balsa/raft";
-import { simulate } from "@balsa/raft/testing";
+import { simulate } from "@balsa/raft/simulator";
 import * as z from "zod";
 
 const TICKETS = 10;

@@ -76,9 +76,6 @@ export function unitOf(path: string): string {
   if (first === "storage" || first === "transports") {
     return `${first}/${second.replace(/\.ts$/, "")}`;
   }
-  // The tools read this format, so it must stay as portable as other machines.
-  if (path === "src/machines/sqlite/format.ts") return "machines";
-  if (path.startsWith("src/machines/sqlite/")) return "machines/sqlite";
   return first === "src" ? second : first;
 }
 

@@ -25,9 +25,9 @@ import {
   type StoredGroup,
 } from "../contracts/storage.ts";
 import { addressOf } from "./calls/membership_change.ts";
-import type { MemberLocations } from "./member/locations.ts";
-import type { Peers } from "./member/peers.ts";
-import { removalReason } from "./member/stop_reasons.ts";
+import type { MemberLocations } from "./context/locations.ts";
+import type { Peers } from "./context/peers.ts";
+import { removalReason } from "./context/stop_reasons.ts";
 import {
   initialMembersOf,
   withoutRoles,

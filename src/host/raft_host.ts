@@ -52,7 +52,7 @@ import { memberEventLog } from "./engine/event_log.ts";
 import { HostEngine } from "./engine/turns.ts";
 import { Member, type MemberOptions } from "./member/member.ts";
 import { type Closable, closeMachine, limited } from "./member/shutdown.ts";
-import { ReceivedRequests } from "./member/received_requests.ts";
+import { ReceivedRequests } from "./context/received_requests.ts";
 import { absentMachine, assertNeedsNoMachine } from "./member/witness.ts";
 import type {
   GroupOptions,

@@ -42,8 +42,8 @@ import type { Clock } from "../util/clock.ts";
 import { LeaseGuard } from "../host/engine/lease_guard.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
 import { type FeedPosition, watchFeed } from "../host/feed/watch.ts";
-import { isLeadership } from "../host/member/announcer.ts";
-import { stopError } from "../host/member/stop_reasons.ts";
+import { isLeadership } from "../host/context/announcer.ts";
+import { stopError } from "../host/context/stop_reasons.ts";
 import { explainDraining, explainStop } from "../host/member/explanation.ts";
 import { drained } from "../host/member/status.ts";
 import type {

@@ -13,7 +13,7 @@ import { readBackup } from "../../src/codec/backup_set.ts";
 import { SnapshotFrameReader } from "../../src/codec/snapshot_frames.ts";
 import { isRaftError } from "../../src/contracts/errors.ts";
 import type { GroupId } from "../../src/core/types.ts";
-import { readSnapshot } from "../../src/machines/sqlite/format.ts";
+import { readSnapshot } from "../../src/codec/sqlite_format.ts";
 import { readSessions } from "../../src/rsm/session_snapshot.ts";
 import type { ProgressListener } from "./copy_group.ts";
 import { createFile } from "./create_file.ts";

@@ -13,7 +13,7 @@ import {
   EMPTY_CONF,
   type Entry,
 } from "../../src/core/types.ts";
-import { SimRandom } from "../../src/testing/sim/base/prng.ts";
+import { SimRandom } from "../../src/simulator/base/prng.ts";
 import { bytes, Cluster } from "./cluster.ts";
 
 const SEEDS = 300;

@@ -9,7 +9,7 @@ import {
   type Action,
   MAX_ACTIONS,
 } from "../../docs/playground/model/script.ts";
-import { SimRandom } from "../../src/testing/sim/base/prng.ts";
+import { SimRandom } from "../../src/simulator/base/prng.ts";
 
 /** Also acts in the past, and on members that are down or do not exist. */
 async function playAtRandom(seed: number): Promise<Run> {

@@ -5,8 +5,8 @@
  */
 import { join } from "node:path";
 import { KvStorage, openSqliteKv } from "@balsa/raft/storage/kv";
-import { databaseOf } from "../../src/machines/sqlite/database.ts";
-import { SqliteMachine } from "../../src/machines/sqlite/machine.ts";
+import { databaseOf } from "../../src/sqlite/database.ts";
+import { SqliteMachine } from "../../src/sqlite/machine.ts";
 import { systemClock } from "../../src/util/clock.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 import { MEMBER, type Sample } from "./sample.ts";

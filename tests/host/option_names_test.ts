@@ -16,7 +16,7 @@ import { startCustomMember } from "../../src/service/start_member.ts";
 import { EMPTY_CONF, INITIAL_HARD_STATE } from "../../src/core/types.ts";
 import { RawNode } from "../../src/core/raw_node.ts";
 import { RaftMetrics } from "../../src/admin/metrics/mod.ts";
-import { simulate } from "../../src/testing/mod.ts";
+import { simulate } from "../../src/simulator/mod.ts";
 import { useDenoKv } from "../../storage/kv/deno.ts";
 import { useDurableObjectKv } from "../../storage/kv/durable_object.ts";
 import { KvStorage, MemoryKv } from "../../storage/kv/mod.ts";

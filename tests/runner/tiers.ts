@@ -27,9 +27,7 @@ const UNIT = matchPaths([
   "e2e/package/smoke",
   "edge",
   "host",
-  "machines/define",
-  "machines/kv",
-  "machines/tree",
+  "machines",
   "service",
   "rsm",
   "storage/common",
@@ -93,7 +91,7 @@ const RUNTIME_DEPENDENT = matchPaths([
   "host/engine/failing_disks",
   "host/snapshots/files",
   "host/snapshots/sockets",
-  "machines/sqlite",
+  "sqlite",
   "service",
   "storage/common",
   "storage/kv/driver",
@@ -124,10 +122,8 @@ const BATCH_FOLDER =
 
 /** Returns true if the file imports `node:sqlite`, which Node 20 lacks. */
 export function needsNode24(file: string): boolean {
-  return /^tests\/(?:golden|machines|storage\/kv|verification\/simulator)\/sqlite/
-    .test(
-      file,
-    );
+  return /^tests\/(?:golden\/|storage\/kv\/|verification\/simulator\/)?sqlite/
+    .test(file);
 }
 
 /** Returns the test files at or below the paths that `runtime` can run. */

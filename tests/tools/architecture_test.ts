@@ -40,6 +40,19 @@ const fileStorage: readonly string[] = [
   "npm:zod",
 ];
 
+/** What it takes to run a cluster in memory. */
+const inMemory: readonly string[] = [
+  ...common,
+  "core",
+  "rsm",
+  "host",
+  "service",
+  "machines",
+  "storage/memory",
+  "transports/memory",
+  "npm:zod",
+];
+
 /**
  * The allowed imports of each part. A name with a colon, such as `node:`,
  * allows all specifiers that begin with it.
@@ -80,7 +93,7 @@ const walls: Readonly<Record<string, Wall>> = {
   },
   workers: { code: [...common, "core", "host", "node:", "npm:zod"] },
   machines: { code: [...common, "npm:zod"], types: ["core"] },
-  "machines/sqlite": {
+  sqlite: {
     code: [...common, "host", "service", "machines", "node:", "npm:zod"],
     types: ["core"],
   },
@@ -115,20 +128,8 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
     types: ["core"],
   },
-  testing: {
-    code: [
-      ...common,
-      "core",
-      "rsm",
-      "host",
-      "service",
-      "machines",
-      "catalog",
-      "storage/memory",
-      "transports/memory",
-      "npm:zod",
-    ],
-  },
+  testing: { code: inMemory },
+  simulator: { code: [...inMemory, "testing"] },
   "storage/common": { code: [...common, "npm:zod"], types: ["core"] },
   "storage/node": { code: [...common, "storage/common", "node:"] },
   "storage/memory": {
@@ -205,21 +206,7 @@ const hostOrder: readonly (readonly string[])[] = [
   ["member/"],
   ["feed/", "snapshots/"],
   ["calls/"],
-  // The context of a member and its contents, which all other parts share.
-  [
-    "member/announcer.ts",
-    "member/applier.ts",
-    "member/conflicts.ts",
-    "member/context.ts",
-    "member/executor.ts",
-    "member/locations.ts",
-    "member/idle_links.ts",
-    "member/machine_watch.ts",
-    "member/peers.ts",
-    "member/received_requests.ts",
-    "member/stop_reasons.ts",
-    "member/upgrades.ts",
-  ],
+  ["context/"],
   ["options.ts", "settings.ts", "initial_members.ts"],
   ["engine/"],
 ];
@@ -244,7 +231,6 @@ const kvOrder: readonly string[] = [
  * are in none of these folders run and replay seeds, and are above all layers.
  */
 const simulatorOrder: readonly string[] = [
-  "scenarios/",
   "faults/",
   "workloads/",
   "world/",
@@ -369,7 +355,7 @@ describe("Module graph", () => {
   });
 
   it("has no imports from lower to higher layers in the simulator", () => {
-    const root = "src/testing/sim/";
+    const root = "src/simulator/";
     const levelOf = (path: string) =>
       simulatorOrder.findIndex((name) => path.startsWith(root + name));
     const upward = graph.imports.filter(({ from, to }) =>
@@ -426,7 +412,7 @@ describe("A program", () => {
       [...readEntryPoints()]
         .filter(([, file]) => [...loadedBy(graph, file)].some(matches))
         .map(([specifier]) => specifier).sort();
-    assertEquals(loading((name) => unitOf(name) === "machines/sqlite"), [
+    assertEquals(loading((name) => unitOf(name) === "sqlite"), [
       "@balsa/raft/sqlite",
     ]);
     assertEquals(loading((name) => name === "node:sqlite"), [

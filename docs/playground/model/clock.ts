@@ -4,7 +4,7 @@
  * @module
  */
 import type { Clock } from "../../../mod.ts";
-import { EventQueue } from "../../../src/testing/sim/base/virtual_time.ts";
+import { EventQueue } from "../../../src/simulator/base/virtual_time.ts";
 import { seededRandom } from "../../../src/util/random.ts";
 import { scheduler } from "../../../src/util/scheduler.ts";
 

@@ -9,7 +9,7 @@ import {
   encodeControlEntry,
 } from "../../rsm/control_entries.ts";
 import { noop } from "../../util/tasks.ts";
-import type { MemberContext } from "../member/context.ts";
+import type { MemberContext } from "../context/context.ts";
 import { Memberships } from "./memberships.ts";
 import { Proposals } from "./proposals.ts";
 import { Reads } from "./reads.ts";

@@ -16,7 +16,7 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
-import type { MemberContext } from "../member/context.ts";
+import type { MemberContext } from "../context/context.ts";
 import {
   addressOf,
   changeOf,

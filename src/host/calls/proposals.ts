@@ -53,7 +53,7 @@ import {
   type ProposalWait,
   reportStage,
 } from "./proposal.ts";
-import type { MemberContext } from "../member/context.ts";
+import type { MemberContext } from "../context/context.ts";
 import { requestNumberBase } from "../../util/random.ts";
 
 /** All unsettled proposals of one member. */

@@ -8,7 +8,7 @@ import { RaftError } from "../../contracts/errors.ts";
 import type { ReadState } from "../../core/ready.ts";
 import type { LogIndex, MemberId, Term } from "../../core/types.ts";
 import { requestNumberBase } from "../../util/random.ts";
-import type { MemberContext } from "../member/context.ts";
+import type { MemberContext } from "../context/context.ts";
 import type { ReadOptions } from "../options.ts";
 import {
   type ForwardableWait,

@@ -5,7 +5,7 @@
  */
 import { RaftError, type RaftErrorCode } from "../../contracts/errors.ts";
 import type { MemberId } from "../../core/types.ts";
-import type { MemberContext } from "../member/context.ts";
+import type { MemberContext } from "../context/context.ts";
 import {
   PendingCall,
   PendingCalls,

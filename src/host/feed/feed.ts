@@ -9,7 +9,7 @@ import type { EventEntry, FeedObserver } from "../../rsm/outcomes.ts";
 import { outdatedError } from "../../rsm/versions.ts";
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import { noop } from "../../util/tasks.ts";
-import type { MemberContext } from "../member/context.ts";
+import type { MemberContext } from "../context/context.ts";
 import type { FeedItem } from "../options.ts";
 import { EntryRing } from "./entry_ring.ts";
 import { type FeedPosition, itemsOf } from "./watch.ts";

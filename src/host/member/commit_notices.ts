@@ -5,7 +5,7 @@
  */
 import type { AppendEntries, Message } from "../../core/message.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
-import type { MemberContext } from "./context.ts";
+import type { MemberContext } from "../context/context.ts";
 
 /**
  * Milliseconds for which an append without entries is held back. This delays

@@ -18,7 +18,7 @@ import type {
 import { hashValue } from "../../codec/value_hash.ts";
 import type { ComparableMachine } from "../../rsm/outcomes.ts";
 import type { OwnCalls } from "../calls/calls.ts";
-import type { MemberContext } from "./context.ts";
+import type { MemberContext } from "../context/context.ts";
 
 /**
  * Number of items in a block. The last block of a state has fewer items, and may

@@ -8,7 +8,7 @@ import type { Message } from "../../core/message.ts";
 import type { Ready } from "../../core/ready.ts";
 import type { AppliedConf, HardState, LogIndex } from "../../core/types.ts";
 import type { WriteOwner } from "../engine/write_pipeline.ts";
-import type { MemberContext } from "./context.ts";
+import type { MemberContext } from "../context/context.ts";
 
 /** A Ready that has not been reported to the core as durable yet. */
 interface Outstanding {

@@ -13,9 +13,9 @@ import type { EntryId, MemberId } from "../../core/types.ts";
 import type { Connections } from "../engine/connections.ts";
 import type { RefusedConnection } from "../engine/refusals.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
-import type { SnapshotProgress } from "./announcer.ts";
-import { type Conflict, describeConflict } from "./conflicts.ts";
-import type { Peers } from "./peers.ts";
+import type { SnapshotProgress } from "../context/announcer.ts";
+import { type Conflict, describeConflict } from "../context/conflicts.ts";
+import type { Peers } from "../context/peers.ts";
 
 /**
  * If a host is connected but its member has sent nothing for this many

@@ -7,7 +7,7 @@
 import type { MemberId } from "../../core/types.ts";
 import { encodeControlEntry } from "../../rsm/control_entries.ts";
 import type { Proposals } from "../calls/proposals.ts";
-import type { MemberContext } from "./context.ts";
+import type { MemberContext } from "../context/context.ts";
 
 /** The activation of features by one member while it leads. */
 export class FeatureActivation {

@@ -5,7 +5,7 @@
  * @module
  */
 import type { Message, Propose } from "../../core/message.ts";
-import type { MemberContext } from "./context.ts";
+import type { MemberContext } from "../context/context.ts";
 
 /**
  * Holds forwarded commands while the leader cannot execute them. A refusal would

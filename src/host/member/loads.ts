@@ -4,7 +4,7 @@
  * @module
  */
 import type { Load } from "../../core/ready.ts";
-import type { MemberContext } from "./context.ts";
+import type { MemberContext } from "../context/context.ts";
 
 /** Starts to read the entries that the core has requested. */
 export function startLoad(context: MemberContext, load: Load): void {

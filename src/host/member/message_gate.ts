@@ -13,8 +13,8 @@ import type { InstallSnapshot, Message, Removed } from "../../core/message.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
 import { isForwardable } from "../../rsm/command_codec.ts";
 import type { Sender } from "../engine/relay.ts";
-import { isVoteRequest } from "./conflicts.ts";
-import type { MemberContext } from "./context.ts";
+import { isVoteRequest } from "../context/conflicts.ts";
+import type { MemberContext } from "../context/context.ts";
 
 /** Checks the messages to one member, and rejects their senders if necessary. */
 export class MessageGate {

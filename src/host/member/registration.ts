@@ -7,7 +7,7 @@
  * @module
  */
 import type { ConfChangeStep, MemberId } from "../../core/types.ts";
-import type { MemberContext } from "./context.ts";
+import type { MemberContext } from "../context/context.ts";
 
 /**
  * Proposes to register the missing storage ids, or else the new addresses. Called

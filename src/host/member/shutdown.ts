@@ -8,7 +8,7 @@ import type { MemberId } from "../../core/types.ts";
 import type { Clock } from "../../util/clock.ts";
 import type { Proposals } from "../calls/proposals.ts";
 import type { Transfers } from "../calls/transfers.ts";
-import type { MemberContext } from "./context.ts";
+import type { MemberContext } from "../context/context.ts";
 
 /**
  * Milliseconds to wait for the running `apply` or `restore` of a machine. Its

@@ -28,7 +28,7 @@ import type { ComparableMachine } from "../../rsm/outcomes.ts";
 import { noop } from "../../util/tasks.ts";
 import type { OwnCalls } from "../calls/calls.ts";
 import { DEFAULT_STATE_CHECK_MS } from "../options.ts";
-import type { MemberContext } from "./context.ts";
+import type { MemberContext } from "../context/context.ts";
 import { DifferenceSearch } from "./difference_search.ts";
 import { type Report, tally } from "./opinions.ts";
 import {

@@ -7,7 +7,7 @@ import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
 import type { CoreStatus, ProgressStatus } from "../../core/status.ts";
 import type { ConfState, MemberId } from "../../core/types.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
-import type { MemberContext } from "./context.ts";
+import type { MemberContext } from "../context/context.ts";
 import type { Freshness } from "./freshness.ts";
 import type { MessageGate } from "./message_gate.ts";
 import type { StateChecks } from "./state_checks.ts";

@@ -7,7 +7,7 @@ import type { LogIndex, Term } from "../../core/types.ts";
 import { digestOf } from "../../codec/value_hash.ts";
 import type { DueCommands } from "../../contracts/state_machine.ts";
 import type { Proposals } from "../calls/proposals.ts";
-import type { MemberContext } from "./context.ts";
+import type { MemberContext } from "../context/context.ts";
 
 /** Largest number of proposed commands whose results are not known. */
 const MAX_COMMANDS = 10_000;

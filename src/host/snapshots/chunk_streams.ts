@@ -8,8 +8,8 @@ import { unlessAborted } from "../../util/aborts.ts";
 import type { Clock } from "../../util/clock.ts";
 import { noop } from "../../util/tasks.ts";
 import { sleep } from "../../util/timers.ts";
-import type { SnapshotProgress } from "../member/announcer.ts";
-import type { MemberContext } from "../member/context.ts";
+import type { SnapshotProgress } from "../context/announcer.ts";
+import type { MemberContext } from "../context/context.ts";
 
 /** Bytes to process before other work gets its turn. */
 const SLICE_BYTES = 128 << 10;

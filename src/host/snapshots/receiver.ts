@@ -12,7 +12,7 @@ import type { InstallSnapshot } from "../../core/message.ts";
 import { isOfSecondLeader } from "../../core/step.ts";
 import type { SnapshotMeta } from "../../core/types.ts";
 import { unlessAborted } from "../../util/aborts.ts";
-import type { MemberContext } from "../member/context.ts";
+import type { MemberContext } from "../context/context.ts";
 import { measured, paced } from "./chunk_streams.ts";
 import type { SnapshotTaker } from "./taker.ts";
 

@@ -14,7 +14,7 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
-import type { MemberContext } from "../member/context.ts";
+import type { MemberContext } from "../context/context.ts";
 import { measured, paced } from "./chunk_streams.ts";
 import type { SnapshotTaker } from "./taker.ts";
 

@@ -16,7 +16,7 @@ import type {
 } from "../../core/types.ts";
 import { unlessAborted } from "../../util/aborts.ts";
 import type { Clock } from "../../util/clock.ts";
-import type { MemberContext } from "../member/context.ts";
+import type { MemberContext } from "../context/context.ts";
 import { measured, paced, type PaceOptions } from "./chunk_streams.ts";
 import { type LogSize, measureLog } from "./log_size.ts";
 import { type Admission, SnapshotReceiver } from "./receiver.ts";

@@ -18,7 +18,7 @@ import {
   type StopError,
   type Wait,
 } from "../calls/pending_call.ts";
-import type { MemberContext } from "../member/context.ts";
+import type { MemberContext } from "../context/context.ts";
 import { measured, paced } from "./chunk_streams.ts";
 
 /**

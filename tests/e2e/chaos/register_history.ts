@@ -9,8 +9,8 @@ import {
   checkLinearizable,
   type SequentialModel,
   type TimedOperation,
-} from "@balsa/raft/testing";
-import type { Linearizability } from "../../../src/testing/sim/checks/linearizability.ts";
+} from "@balsa/raft/simulator";
+import type { Linearizability } from "../../../src/simulator/checks/linearizability.ts";
 
 /** The value of a key; `null` if the key does not exist. */
 export type Value = string | null;

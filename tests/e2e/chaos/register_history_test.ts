@@ -1,6 +1,6 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { describe, it } from "node:test";
-import { SimRandom } from "@balsa/raft/testing";
+import { SimRandom } from "@balsa/raft/simulator";
 import {
   checkRegister,
   RegisterHistory,

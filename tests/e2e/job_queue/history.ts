@@ -13,7 +13,7 @@ import {
   checkLinearizable,
   type SequentialModel,
   type TimedOperation,
-} from "@balsa/raft/testing";
+} from "@balsa/raft/simulator";
 import type { Job, Stats } from "../../../examples/job_queue/machine.ts";
 
 /** What identifies a job. */

@@ -8,7 +8,7 @@ import { createHash } from "node:crypto";
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { assert, assertEquals } from "@std/assert";
-import type { DatabaseOptions } from "../../../src/machines/sqlite/mod.ts";
+import type { DatabaseOptions } from "../../../src/sqlite/mod.ts";
 import { bundleOf } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";

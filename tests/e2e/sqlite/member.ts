@@ -4,7 +4,7 @@
  * @module
  */
 import { readdirSync } from "node:fs";
-import type { Database } from "../../../src/machines/sqlite/mod.ts";
+import type { Database } from "../../../src/sqlite/mod.ts";
 import { until } from "../../support/waiting.ts";
 import { serve } from "./serve.ts";
 

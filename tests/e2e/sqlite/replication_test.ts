@@ -1,7 +1,7 @@
 /** What would break a database that replicated the text of its statements. */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import type { Part } from "../../../src/machines/sqlite/format.ts";
+import type { Part } from "../../../src/codec/sqlite_format.ts";
 import { dump } from "../../../storage/tools/mod.ts";
 import { until } from "../../support/waiting.ts";
 import { IDS, startCluster } from "./cluster.ts";

@@ -5,10 +5,7 @@
  * @module
  */
 import process from "node:process";
-import {
-  type Database,
-  openDatabase,
-} from "../../../src/machines/sqlite/mod.ts";
+import { type Database, openDatabase } from "../../../src/sqlite/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { sleep } from "../../support/waiting.ts";
 import { serveCalls } from "../support/rpc.ts";

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { EntryRing } from "../../../src/host/feed/entry_ring.ts";
-import { SimRandom } from "../../../src/testing/sim/base/prng.ts";
+import { SimRandom } from "../../../src/simulator/base/prng.ts";
 
 describe("EntryRing", () => {
   it("returns what a list would return, while it wraps, grows and shrinks", () => {

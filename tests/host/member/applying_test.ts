@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { Entry } from "../../../src/core/types.ts";
-import { Applier } from "../../../src/host/member/applier.ts";
+import { Applier } from "../../../src/host/context/applier.ts";
 import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
 import { ManualClock } from "../support/manual_clock.ts";

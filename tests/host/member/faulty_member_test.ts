@@ -7,7 +7,7 @@ import { assertEquals } from "@std/assert";
 import { withRequestHeader } from "../../../src/codec/request_header.ts";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
 import type { Message } from "../../../src/core/message.ts";
-import { ReceivedRequests } from "../../../src/host/member/received_requests.ts";
+import { ReceivedRequests } from "../../../src/host/context/received_requests.ts";
 import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
 import { addressOf, type LedGroup, withGroup } from "../support/world.ts";
 

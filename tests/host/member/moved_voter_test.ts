@@ -13,8 +13,8 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import type { Message } from "../../../src/core/message.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
-import { Peers } from "../../../src/host/member/peers.ts";
-import { ReceivedRequests } from "../../../src/host/member/received_requests.ts";
+import { Peers } from "../../../src/host/context/peers.ts";
+import { ReceivedRequests } from "../../../src/host/context/received_requests.ts";
 
 const NEW_ADDRESS = "new:1";
 

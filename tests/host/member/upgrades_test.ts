@@ -12,7 +12,7 @@ import type {
   MachineVersions,
 } from "../../../src/contracts/state_machine.ts";
 import type { Message } from "../../../src/core/message.ts";
-import { PATIENCE_TIMEOUTS } from "../../../src/host/member/upgrades.ts";
+import { PATIENCE_TIMEOUTS } from "../../../src/host/context/upgrades.ts";
 import { Journal } from "../support/machines.ts";
 import { isolate } from "../support/outcomes.ts";
 import {

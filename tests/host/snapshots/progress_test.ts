@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { measured } from "../../../src/host/snapshots/chunk_streams.ts";
-import type { SnapshotProgress } from "../../../src/host/member/announcer.ts";
+import type { SnapshotProgress } from "../../../src/host/context/announcer.ts";
 import { behind, caughtUp, transfers } from "../support/behind.ts";
 import { ManualClock } from "../support/manual_clock.ts";
 import {

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { SimRandom } from "../../../src/testing/sim/base/prng.ts";
+import { SimRandom } from "../../../src/simulator/base/prng.ts";
 import { readKit } from "./kit_files.ts";
 import { type Outcome, runKit } from "./run_kit.ts";
 import { runStatistics } from "./statistics.ts";

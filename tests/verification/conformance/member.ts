@@ -16,7 +16,7 @@ import {
 } from "../../../src/core/mod.ts";
 import type { ConfigOverrides } from "../../../src/core/config.ts";
 import { PROFILE, type Profile } from "../../../src/core/profile.ts";
-import { SimRandom } from "../../../src/testing/sim/base/prng.ts";
+import { SimRandom } from "../../../src/simulator/base/prng.ts";
 import { Disk } from "./disk.ts";
 import type { KitConfig, StartOperation } from "./kit_types.ts";
 import { confFromKit, dataOf, type Translator } from "./translate.ts";

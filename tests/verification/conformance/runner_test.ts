@@ -2,7 +2,7 @@ import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
-import { SimRandom } from "../../../src/testing/sim/base/prng.ts";
+import { SimRandom } from "../../../src/simulator/base/prng.ts";
 import { parseArguments } from "./arguments.ts";
 import type { Level } from "./compare.ts";
 import { KitError, type KitFile, readKit } from "./kit_files.ts";

@@ -6,8 +6,8 @@
  * @module
  */
 import process from "node:process";
-import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
-import { simulate } from "../../../src/testing/mod.ts";
+import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
+import { simulate } from "../../../src/simulator/mod.ts";
 import { REAL_PARTS } from "../simulator/real_links.ts";
 import { simulateNamed } from "../simulator/scenarios.ts";
 import type { SimulatorCheck } from "./plan.ts";

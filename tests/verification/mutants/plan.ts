@@ -52,7 +52,7 @@ const SIMULATED =
 const REAL_PARTS = /^(storage\/(common|wal)|transports\/link)\//;
 
 /** The folders in `src` whose mutants need not name their tests. */
-const TESTED_BY_FOLDER = /^src\/(catalog|core|edge|machines\/sqlite|rsm)\//;
+const TESTED_BY_FOLDER = /^src\/(catalog|core|edge|rsm|sqlite)\//;
 
 /** Returns the checks of each tier, the cheapest first. */
 export function planChecks(

@@ -10,7 +10,7 @@ import type {
   SnapshotSource,
   StateMachine,
 } from "../../../src/contracts/state_machine.ts";
-import type { HistoryEntry, Workload } from "../../../src/testing/mod.ts";
+import type { HistoryEntry, Workload } from "../../../src/simulator/mod.ts";
 
 /**
  * A state machine that adds numbers. Every command and query returns the sum.

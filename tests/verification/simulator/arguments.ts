@@ -5,10 +5,10 @@
  */
 import { parseArgs } from "node:util";
 import { messageOf } from "../../../src/contracts/errors.ts";
-import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
-import { overridden } from "../../../src/testing/sim/options/overrides.ts";
+import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
+import { overridden } from "../../../src/simulator/options/overrides.ts";
 import { SCENARIO_NAMES, type ScenarioName } from "./scenarios.ts";
-import type { SimOverrides } from "../../../src/testing/mod.ts";
+import type { SimOverrides } from "../../../src/simulator/mod.ts";
 
 /** Printed for `--help` and for invalid arguments. */
 export const USAGE: string =

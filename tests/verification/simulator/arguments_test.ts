@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
-import { MARKS } from "../../../src/testing/mod.ts";
-import { noMarks } from "../../../src/testing/sim/base/marks.ts";
+import { MARKS } from "../../../src/simulator/mod.ts";
+import { noMarks } from "../../../src/simulator/base/marks.ts";
 import { parseArguments } from "./arguments.ts";
 import { type SeedReport, summarize } from "./campaign.ts";
 

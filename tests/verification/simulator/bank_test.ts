@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { type SimOverrides, simulate } from "../../../src/testing/mod.ts";
-import { CALM_NETWORK } from "../../../src/testing/sim/platform/network.ts";
+import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
+import { CALM_NETWORK } from "../../../src/simulator/platform/network.ts";
 import { reachMarks } from "./bench.ts";
 
 /** Many requests, changes of the leader and restarts, in a short time. */

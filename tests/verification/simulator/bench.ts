@@ -11,34 +11,34 @@ import {
   type MemberId,
   type RawNodeOptions,
 } from "../../../src/core/mod.ts";
-import { GroupDisk } from "../../../src/testing/sim/world/disk.ts";
-import { LogPrefix } from "../../../src/testing/sim/checks/logs.ts";
+import { GroupDisk } from "../../../src/simulator/world/disk.ts";
+import { LogPrefix } from "../../../src/simulator/checks/logs.ts";
 import {
   addMarks,
   type Mark,
   MarkCounter,
   type MarkCounts,
   noMarks,
-} from "../../../src/testing/sim/base/marks.ts";
-import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
-import type { NetworkOptions } from "../../../src/testing/sim/options/options.ts";
-import type { SimFailure } from "../../../src/testing/sim/simulate.ts";
-import { SimRandom, type SimResult } from "../../../src/testing/mod.ts";
-import { Violation } from "../../../src/testing/sim/base/violation.ts";
+} from "../../../src/simulator/base/marks.ts";
+import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
+import type { NetworkOptions } from "../../../src/simulator/options/options.ts";
+import type { SimFailure } from "../../../src/simulator/simulate.ts";
+import { SimRandom, type SimResult } from "../../../src/simulator/mod.ts";
+import { Violation } from "../../../src/simulator/base/violation.ts";
 import {
   CALM_NETWORK,
   SimNetwork,
-} from "../../../src/testing/sim/platform/network.ts";
+} from "../../../src/simulator/platform/network.ts";
 import {
   type ProcessParts,
   SimClock,
   SimProcess,
-} from "../../../src/testing/sim/platform/process.ts";
-import { VirtualTime } from "../../../src/testing/sim/base/virtual_time.ts";
+} from "../../../src/simulator/platform/process.ts";
+import { VirtualTime } from "../../../src/simulator/base/virtual_time.ts";
 import {
   Wiring,
   type WiringParts,
-} from "../../../src/testing/sim/platform/wiring.ts";
+} from "../../../src/simulator/platform/wiring.ts";
 import { restored } from "../../core/cluster.ts";
 
 /** Creates virtual time without an observer and without a limit. */

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
-import type { SimOverrides } from "../../../src/testing/mod.ts";
+import type { SimOverrides } from "../../../src/simulator/mod.ts";
 import { findFailure } from "./bench.ts";
 import { BUGS, runSeed, startBug } from "./bugs.ts";
 

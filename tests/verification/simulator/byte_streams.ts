@@ -6,14 +6,14 @@
  */
 import { EventEmitter } from "node:events";
 import type { MemberId } from "../../../src/core/types.ts";
-import type { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
+import type { MarkCounter } from "../../../src/simulator/base/marks.ts";
 import type {
   Carried,
   SimNetwork,
-} from "../../../src/testing/sim/platform/network.ts";
-import type { SimRandom } from "../../../src/testing/sim/base/prng.ts";
-import type { SimProcess } from "../../../src/testing/sim/platform/process.ts";
-import type { VirtualTime } from "../../../src/testing/sim/base/virtual_time.ts";
+} from "../../../src/simulator/platform/network.ts";
+import type { SimRandom } from "../../../src/simulator/base/prng.ts";
+import type { SimProcess } from "../../../src/simulator/platform/process.ts";
+import type { VirtualTime } from "../../../src/simulator/base/virtual_time.ts";
 import {
   FRAME_HEADER_BYTES,
   FRAME_KIND,

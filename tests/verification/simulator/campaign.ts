@@ -11,9 +11,9 @@ import {
   addMarks,
   type MarkCounts,
   noMarks,
-} from "../../../src/testing/sim/base/marks.ts";
-import { MARKS, type SimResult } from "../../../src/testing/mod.ts";
-import type { SimFailure } from "../../../src/testing/sim/simulate.ts";
+} from "../../../src/simulator/base/marks.ts";
+import { MARKS, type SimResult } from "../../../src/simulator/mod.ts";
+import type { SimFailure } from "../../../src/simulator/simulate.ts";
 import {
   CAMPAIGN_SCENARIOS,
   type ScenarioName,

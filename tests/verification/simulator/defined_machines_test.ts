@@ -14,7 +14,7 @@ import {
   shrink,
   type SimOverrides,
   simulate,
-} from "../../../src/testing/mod.ts";
+} from "../../../src/simulator/mod.ts";
 import { Adder, adding } from "./adder.ts";
 import { findFailure, reachMarks } from "./bench.ts";
 

@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { RETURN_MS } from "../../../src/host/leader_balance.ts";
-import { Violation } from "../../../src/testing/sim/base/violation.ts";
-import { runLiveness } from "../../../src/testing/sim/liveness.ts";
-import { CALM_NETWORK } from "../../../src/testing/sim/platform/network.ts";
-import { optionsOf } from "../../../src/testing/sim/simulate.ts";
-import { Simulation } from "../../../src/testing/sim/simulation.ts";
+import { Violation } from "../../../src/simulator/base/violation.ts";
+import { runLiveness } from "../../../src/simulator/liveness.ts";
+import { CALM_NETWORK } from "../../../src/simulator/platform/network.ts";
+import { optionsOf } from "../../../src/simulator/simulate.ts";
+import { Simulation } from "../../../src/simulator/simulation.ts";
 import { Adder, adding } from "./adder.ts";
 
 const LOST = { type: "unreachable", refused: true, reason: "refused" } as const;

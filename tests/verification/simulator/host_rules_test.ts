@@ -2,8 +2,8 @@ import { describe, it } from "node:test";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
 import { Tombstones } from "../../../src/host/tombstones.ts";
-import type { ProtocolFaultKind } from "../../../src/testing/sim/options/options.ts";
-import { type SimOverrides, simulate } from "../../../src/testing/mod.ts";
+import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
+import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
 import { findFailure } from "./bench.ts";
 import { replace } from "./bugs.ts";
 

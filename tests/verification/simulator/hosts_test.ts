@@ -7,11 +7,11 @@ import {
   type SimOverrides,
   type SimResult,
   simulate,
-} from "../../../src/testing/mod.ts";
-import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
-import type { FaultKind } from "../../../src/testing/sim/options/options.ts";
-import type { SimHooks } from "../../../src/testing/sim/world/context.ts";
-import type { TraceLine } from "../../../src/testing/sim/world/world.ts";
+} from "../../../src/simulator/mod.ts";
+import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
+import type { FaultKind } from "../../../src/simulator/options/options.ts";
+import type { SimHooks } from "../../../src/simulator/world/context.ts";
+import type { TraceLine } from "../../../src/simulator/world/world.ts";
 import { reachMarks } from "./bench.ts";
 
 async function run(

@@ -6,7 +6,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { type KvCommand, KvMachine } from "../../../src/machines/kv/mod.ts";
-import { simulate } from "../../../src/testing/mod.ts";
+import { simulate } from "../../../src/simulator/mod.ts";
 import { findFailure } from "./bench.ts";
 import { replace as replaceMethod } from "./bugs.ts";
 import { simulateKv } from "./kv/run.ts";

@@ -2,21 +2,18 @@ import { describe, it } from "node:test";
 import { assertExists } from "@std/assert";
 import type { RequestVoteResponse } from "../../../src/core/message.ts";
 import { EMPTY_CONF } from "../../../src/core/mod.ts";
-import { simulate } from "../../../src/testing/mod.ts";
-import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
-import {
-  CommittedLog,
-  LogMirror,
-} from "../../../src/testing/sim/checks/logs.ts";
+import { simulate } from "../../../src/simulator/mod.ts";
+import { MarkCounter } from "../../../src/simulator/base/marks.ts";
+import { CommittedLog, LogMirror } from "../../../src/simulator/checks/logs.ts";
 import {
   DiskLoss,
   type LossKind,
-} from "../../../src/testing/sim/checks/member_view.ts";
+} from "../../../src/simulator/checks/member_view.ts";
 import {
   checkCounted,
   MessageChecks,
-} from "../../../src/testing/sim/checks/message_checks.ts";
-import { Oracle } from "../../../src/testing/sim/checks/oracle.ts";
+} from "../../../src/simulator/checks/message_checks.ts";
+import { Oracle } from "../../../src/simulator/checks/oracle.ts";
 import { log } from "../../core/cluster.ts";
 import { assertViolation, newView, reachMarks } from "./bench.ts";
 

@@ -12,17 +12,17 @@ import type {
   SnapshotSource,
   StateMachine,
 } from "../../../src/contracts/state_machine.ts";
-import type { SimFailure } from "../../../src/testing/sim/simulate.ts";
+import type { SimFailure } from "../../../src/simulator/simulate.ts";
 import {
   type SimOverrides,
   SimRandom,
   simulate,
-} from "../../../src/testing/mod.ts";
+} from "../../../src/simulator/mod.ts";
 import {
   drawRegisterShares,
   RegisterMachine,
   registerWorkload,
-} from "../../../src/testing/sim/workloads/register_workload.ts";
+} from "../../../src/simulator/workloads/register_workload.ts";
 import { Adder, type AdderHistory, adding } from "./adder.ts";
 import { findFailure } from "./bench.ts";
 

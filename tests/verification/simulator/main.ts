@@ -8,8 +8,8 @@ import type { Buffer } from "node:buffer";
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import process from "node:process";
 import { messageOf } from "../../../src/contracts/errors.ts";
-import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
-import type { FailureKind } from "../../../src/testing/sim/base/violation.ts";
+import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
+import type { FailureKind } from "../../../src/simulator/base/violation.ts";
 import {
   MARKS,
   recordTrace,
@@ -17,9 +17,9 @@ import {
   replayTrace,
   shrink,
   type SimResult,
-} from "../../../src/testing/mod.ts";
-import { overridden } from "../../../src/testing/sim/options/overrides.ts";
-import { isRecording } from "../../../src/testing/sim/recording.ts";
+} from "../../../src/simulator/mod.ts";
+import { overridden } from "../../../src/simulator/options/overrides.ts";
+import { isRecording } from "../../../src/simulator/recording.ts";
 import { parseArguments, type SimArguments, USAGE } from "./arguments.ts";
 import { BUGS, runSeed, startBug } from "./bugs.ts";
 import {

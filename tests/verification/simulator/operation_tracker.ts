@@ -7,7 +7,7 @@
 import type {
   DiskContentParts,
   PendingOperation,
-} from "../../../src/testing/sim/platform/disk_content.ts";
+} from "../../../src/simulator/platform/disk_content.ts";
 import type { GroupWrite } from "../../../src/contracts/storage.ts";
 import {
   FRAME_HEADER_BYTES,

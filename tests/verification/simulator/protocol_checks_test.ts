@@ -10,28 +10,28 @@ import {
   type MemberId,
 } from "../../../src/core/types.ts";
 import { WitnessFilter } from "../../../src/core/witness_filter.ts";
-import { Peers } from "../../../src/host/member/peers.ts";
+import { Peers } from "../../../src/host/context/peers.ts";
 import {
   type SimOverrides,
   simulate,
   type SimulateOptions,
-} from "../../../src/testing/mod.ts";
-import { MarkCounter } from "../../../src/testing/sim/base/marks.ts";
+} from "../../../src/simulator/mod.ts";
+import { MarkCounter } from "../../../src/simulator/base/marks.ts";
 import {
   type CheckName,
   Violation,
-} from "../../../src/testing/sim/base/violation.ts";
-import { ConfChecks } from "../../../src/testing/sim/checks/conf_checks.ts";
-import { CommittedLog } from "../../../src/testing/sim/checks/logs.ts";
-import type { MemberView } from "../../../src/testing/sim/checks/member_view.ts";
-import { Oracle } from "../../../src/testing/sim/checks/oracle.ts";
-import type { ProtocolFaultKind } from "../../../src/testing/sim/options/options.ts";
+} from "../../../src/simulator/base/violation.ts";
+import { ConfChecks } from "../../../src/simulator/checks/conf_checks.ts";
+import { CommittedLog } from "../../../src/simulator/checks/logs.ts";
+import type { MemberView } from "../../../src/simulator/checks/member_view.ts";
+import { Oracle } from "../../../src/simulator/checks/oracle.ts";
+import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
 import {
   type RegisterList,
   RegisterMachine,
   type RegisterQuery,
   registerWorkload,
-} from "../../../src/testing/sim/workloads/register_workload.ts";
+} from "../../../src/simulator/workloads/register_workload.ts";
 import { findFailure, newCoreOptions, newView } from "./bench.ts";
 import { startBug } from "./bugs.ts";
 

@@ -1,9 +1,9 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
-import type { Mark } from "../../../src/testing/sim/base/marks.ts";
-import { type SimOverrides, simulate } from "../../../src/testing/mod.ts";
-import type { ProtocolFaultKind } from "../../../src/testing/sim/options/options.ts";
+import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
+import type { Mark } from "../../../src/simulator/base/marks.ts";
+import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
+import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
 import { reachMarks } from "./bench.ts";
 
 /** The coverage marks that runs with a protocol event must reach, by event. */

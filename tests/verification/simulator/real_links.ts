@@ -18,18 +18,18 @@ import type { MemberId } from "../../../src/core/types.ts";
 import {
   type MarkCounter,
   RELAY_MARK,
-} from "../../../src/testing/sim/base/marks.ts";
-import type { SimOptions } from "../../../src/testing/sim/options/options.ts";
+} from "../../../src/simulator/base/marks.ts";
+import type { SimOptions } from "../../../src/simulator/options/options.ts";
 import {
   type Carried,
   mayChangeLog,
-} from "../../../src/testing/sim/platform/network.ts";
-import type { SimProcess } from "../../../src/testing/sim/platform/process.ts";
+} from "../../../src/simulator/platform/network.ts";
+import type { SimProcess } from "../../../src/simulator/platform/process.ts";
 import type {
   HostNetwork,
   WiringParts,
-} from "../../../src/testing/sim/platform/wiring.ts";
-import type { SimParts } from "../../../src/testing/sim/world/context.ts";
+} from "../../../src/simulator/platform/wiring.ts";
+import type { SimParts } from "../../../src/simulator/world/context.ts";
 import {
   type ByteChannel,
   DialError,

@@ -3,10 +3,10 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals, assertGreater, assertNotEquals } from "@std/assert";
-import { addMarks, noMarks } from "../../../src/testing/sim/base/marks.ts";
+import { addMarks, noMarks } from "../../../src/simulator/base/marks.ts";
 import type { Entry } from "../../../src/core/types.ts";
 import type { Message } from "../../../src/core/message.ts";
-import { type SimResult, simulate } from "../../../src/testing/mod.ts";
+import { type SimResult, simulate } from "../../../src/simulator/mod.ts";
 import type { Transport } from "../../../src/contracts/transport.ts";
 import { newNetwork, newProcess, newTime } from "./bench.ts";
 import { newRealLinks } from "./real_links.ts";

@@ -8,8 +8,8 @@
 import type {
   DiskContent,
   DiskContentParts,
-} from "../../../src/testing/sim/platform/disk_content.ts";
-import type { SimRandom } from "../../../src/testing/mod.ts";
+} from "../../../src/simulator/platform/disk_content.ts";
+import type { SimRandom } from "../../../src/simulator/mod.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Storage } from "../../../src/contracts/storage.ts";
 import type { DirectoryLock } from "../../../storage/node/lock.ts";

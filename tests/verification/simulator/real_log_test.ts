@@ -4,10 +4,9 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { EMPTY_CONF, type Entry } from "../../../src/core/mod.ts";
-import type { PendingOperation } from "../../../src/testing/sim/platform/disk_content.ts";
+import type { PendingOperation } from "../../../src/simulator/platform/disk_content.ts";
+import { SimRandom, simulate } from "../../../src/simulator/mod.ts";
 import {
-  SimRandom,
-  simulate,
   storageCases,
   type StorageUnderTest,
 } from "../../../src/testing/mod.ts";

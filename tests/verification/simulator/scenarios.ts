@@ -3,10 +3,10 @@
  *
  * @module
  */
-import { CatalogScenario } from "../../../src/testing/sim/scenarios/catalog.ts";
-import { DiscoveryScenario } from "../../../src/testing/sim/scenarios/discovery.ts";
-import type { SimResult } from "../../../src/testing/sim/simulate.ts";
-import { simulateScenario } from "../../../src/testing/sim/simulate_scenario.ts";
+import { CatalogScenario } from "./scenarios/catalog.ts";
+import { DiscoveryScenario } from "./scenarios/discovery.ts";
+import type { SimResult } from "../../../src/simulator/simulate.ts";
+import { simulateScenario } from "./scenarios/simulate_scenario.ts";
 
 /** The scenarios that give the same run on every runtime. */
 export const CAMPAIGN_SCENARIOS = ["catalog", "discovery"] as const;

@@ -12,20 +12,20 @@ import {
   type SimOverrides,
   SimRandom,
   simulate,
-} from "../../../src/testing/mod.ts";
+} from "../../../src/simulator/mod.ts";
 import {
   type Mark,
   MarkCounter,
   type MarkCounts,
-} from "../../../src/testing/sim/base/marks.ts";
-import type { EntryEffect } from "../../../src/testing/sim/checks/machine_checks.ts";
-import type { MemberView } from "../../../src/testing/sim/checks/member_view.ts";
+} from "../../../src/simulator/base/marks.ts";
+import type { EntryEffect } from "../../../src/simulator/checks/machine_checks.ts";
+import type { MemberView } from "../../../src/simulator/checks/member_view.ts";
 import {
   SessionChecks,
   SessionModel,
-} from "../../../src/testing/sim/checks/session_checks.ts";
-import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
-import type { SessionOptions } from "../../../src/testing/sim/options/options.ts";
+} from "../../../src/simulator/checks/session_checks.ts";
+import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
+import type { SessionOptions } from "../../../src/simulator/options/options.ts";
 import { refOf } from "../../rsm/runner_support.ts";
 import { Adder, type AdderHistory, adding } from "./adder.ts";
 import { assertViolation, reachMarks } from "./bench.ts";

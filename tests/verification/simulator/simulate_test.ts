@@ -4,14 +4,14 @@ import {
   addMarks,
   noMarks,
   SCENARIO_MARKS,
-} from "../../../src/testing/sim/base/marks.ts";
-import { drawOptions } from "../../../src/testing/sim/options/draw_options.ts";
+} from "../../../src/simulator/base/marks.ts";
+import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import {
   MARKS,
   type SimOverrides,
   type SimResult,
   simulate,
-} from "../../../src/testing/mod.ts";
+} from "../../../src/simulator/mod.ts";
 
 const TICKS = 200;
 

@@ -10,18 +10,15 @@ import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import type { LocalHost } from "../../../src/host/raft_host.ts";
-import { databaseOf } from "../../../src/machines/sqlite/database.ts";
-import { SqliteMachine } from "../../../src/machines/sqlite/machine.ts";
-import { type Database, SqlError } from "../../../src/machines/sqlite/mod.ts";
-import type { SimRandom } from "../../../src/testing/sim/base/prng.ts";
-import { fail } from "../../../src/testing/sim/base/violation.ts";
-import type { SimOptions } from "../../../src/testing/sim/options/options.ts";
-import {
-  Deployment,
-  type Server,
-} from "../../../src/testing/sim/scenarios/deployment.ts";
-import type { Scenario } from "../../../src/testing/sim/scenarios/scenario.ts";
-import type { SimParts } from "../../../src/testing/sim/world/context.ts";
+import { databaseOf } from "../../../src/sqlite/database.ts";
+import { SqliteMachine } from "../../../src/sqlite/machine.ts";
+import { type Database, SqlError } from "../../../src/sqlite/mod.ts";
+import type { SimRandom } from "../../../src/simulator/base/prng.ts";
+import { fail } from "../../../src/simulator/base/violation.ts";
+import type { SimOptions } from "../../../src/simulator/options/options.ts";
+import { Deployment, type Server } from "./scenarios/deployment.ts";
+import type { Scenario } from "./scenarios/scenario.ts";
+import type { SimParts } from "../../../src/simulator/world/context.ts";
 import {
   BALANCES,
   type Call,

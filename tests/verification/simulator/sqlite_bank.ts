@@ -5,8 +5,8 @@
  *
  * @module
  */
-import type { Database } from "../../../src/machines/sqlite/mod.ts";
-import { fail } from "../../../src/testing/sim/base/violation.ts";
+import type { Database } from "../../../src/sqlite/mod.ts";
+import { fail } from "../../../src/simulator/base/violation.ts";
 
 export const BALANCES: readonly number[] = [100, 100, 100, 100];
 

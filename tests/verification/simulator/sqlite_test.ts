@@ -1,7 +1,7 @@
 /** Tests that the scenario `sqlite` reaches what it is meant to check. */
 import { assertEquals } from "@std/assert";
 import { it } from "node:test";
-import { simulateScenario } from "../../../src/testing/sim/simulate_scenario.ts";
+import { simulateScenario } from "./scenarios/simulate_scenario.ts";
 import { simulateNamed } from "./scenarios.ts";
 import { SqliteScenario } from "./sqlite.ts";
 import { KINDS } from "./sqlite_bank.ts";

@@ -1,8 +1,8 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import type { FaultKind } from "../../../src/testing/sim/options/options.ts";
-import type { Mark } from "../../../src/testing/sim/base/marks.ts";
-import { simulate } from "../../../src/testing/mod.ts";
+import type { FaultKind } from "../../../src/simulator/options/options.ts";
+import type { Mark } from "../../../src/simulator/base/marks.ts";
+import { simulate } from "../../../src/simulator/mod.ts";
 
 /** Largest number of seeds that may be necessary to reach the marks. */
 const MAX_SEEDS = 12;

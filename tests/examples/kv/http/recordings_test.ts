@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { Readable } from "node:stream";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { replayRecording } from "@balsa/raft/testing";
+import { replayRecording } from "@balsa/raft/simulator";
 import { listen } from "../../../../examples/kv/http/listen.ts";
 import {
   keepRecording,

@@ -5,9 +5,9 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const EXECUTOR = "src/host/member/executor.ts";
+const EXECUTOR = "src/host/context/executor.ts";
 const SPECULATION = "src/rsm/speculation.ts";
-const UPGRADES = "src/host/member/upgrades.ts";
+const UPGRADES = "src/host/context/upgrades.ts";
 const upgradeTests = ["tests/host/member/upgrades_test.ts"];
 const FORK = "src/machines/define/fork.ts";
 const PROPOSALS = "src/host/calls/proposals.ts";

@@ -7,10 +7,10 @@
 import type { Mutant } from "../mutant.ts";
 
 const FIRST_START = "src/host/first_start.ts";
-const APPLIER = "src/host/member/applier.ts";
+const APPLIER = "src/host/context/applier.ts";
 const PIPELINE = "src/host/engine/write_pipeline.ts";
 const MEMBER = "src/host/member/member.ts";
-const PEERS = "src/host/member/peers.ts";
+const PEERS = "src/host/context/peers.ts";
 const RECEIVER = "src/host/snapshots/receiver.ts";
 const SENDER = "src/host/snapshots/sender.ts";
 const SNAPSHOTS = "src/host/snapshots/snapshots.ts";
@@ -159,7 +159,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
     what: "a leader appends a proposal twice if the network delivers it twice",
     tests: ["tests/host/calls/outcomes_test.ts"],
     patches: [{
-      file: "src/host/member/received_requests.ts",
+      file: "src/host/context/received_requests.ts",
       find: `return countOf(run.missing) < countOf(missing);`,
       replace: `return true;`,
     }],
@@ -170,7 +170,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
     what: "a leader appends a duplicate from before a restart of its sender",
     tests: ["tests/host/calls/outcomes_test.ts"],
     patches: [{
-      file: "src/host/member/received_requests.ts",
+      file: "src/host/context/received_requests.ts",
       find: `const MAX_RUNS = 8;`,
       replace: `const MAX_RUNS = 1;`,
     }],

@@ -13,7 +13,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "a round is accepted although it ran on an old version",
     scenario: "sqlite",
     patches: [{
-      file: "src/machines/sqlite/machine.ts",
+      file: "src/sqlite/machine.ts",
       find: `if (base !== version) return false;`,
       replace: ``,
     }],
@@ -23,9 +23,9 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a part is accepted after a gap, or a second time",
     // No simulated writer does this: it awaits each part, and its session drops duplicates.
-    tests: ["tests/machines/sqlite/machine_test.ts"],
+    tests: ["tests/sqlite/machine_test.ts"],
     patches: [{
-      file: "src/machines/sqlite/machine.ts",
+      file: "src/sqlite/machine.ts",
       find: ` && position === this.#staged?.parts.length`,
       replace: ``,
     }],
@@ -36,7 +36,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "a part continues the staged parts of another round",
     scenario: "sqlite",
     patches: [{
-      file: "src/machines/sqlite/machine.ts",
+      file: "src/sqlite/machine.ts",
       find: `round === stagedRound && `,
       replace: ``,
     }],
@@ -47,7 +47,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "a snapshot omits the staged parts",
     scenario: "sqlite",
     patches: [{
-      file: "src/machines/sqlite/machine.ts",
+      file: "src/sqlite/machine.ts",
       find: `for (const read of parts) yield writer.frame(["staged", read()]);`,
       replace: ``,
     }],
@@ -58,7 +58,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "the scratch copy counts as current after a restore",
     scenario: "sqlite",
     patches: [{
-      file: "src/machines/sqlite/machine.ts",
+      file: "src/sqlite/machine.ts",
       find: `this.scratch.invalidateFrom(0);`,
       replace: ``,
     }],
@@ -67,9 +67,9 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-keeps-cut-blocks",
     hazard: "–",
     what: "the blocks that a refused round has cut off are not repaired",
-    tests: ["tests/machines/sqlite/machine_test.ts"],
+    tests: ["tests/sqlite/machine_test.ts"],
     patches: [{
-      file: "src/machines/sqlite/scratch.ts",
+      file: "src/sqlite/scratch.ts",
       find: `this.invalidateFrom(blockCount);`,
       replace: ``,
     }],
@@ -80,7 +80,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "the changes of a refused round stay in the scratch copy",
     scenario: "sqlite",
     patches: [{
-      file: "src/machines/sqlite/scratch.ts",
+      file: "src/sqlite/scratch.ts",
       find: `for (const block of touched) this.invalidate(block);`,
       replace: ``,
     }],
@@ -91,7 +91,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "a snapshot contains blocks of later versions",
     scenario: "sqlite",
     patches: [{
-      file: "src/machines/sqlite/files.ts",
+      file: "src/sqlite/files.ts",
       find: `this.#savers.add(save);`,
       replace: ``,
     }],
@@ -102,7 +102,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "the leader runs a batch although its sender has a later receipt",
     scenario: "sqlite",
     patches: [{
-      file: "src/machines/sqlite/writer.ts",
+      file: "src/sqlite/writer.ts",
       find: `(summary.receipts.get(member)?.version ?? 0) > after`,
       replace: `false`,
     }],
@@ -113,7 +113,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "a member runs calls whose receipt came while it waited for a turn",
     scenario: "sqlite",
     patches: [{
-      file: "src/machines/sqlite/writer.ts",
+      file: "src/sqlite/writer.ts",
       find: `    this.#takeReceipt();`,
       replace: ``,
     }],
@@ -124,7 +124,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "a forwarded call that times out is reported as not appended",
     scenario: "sqlite",
     patches: [{
-      file: "src/machines/sqlite/writer.ts",
+      file: "src/sqlite/writer.ts",
       find: `this.#forwarded?.calls.includes(call)`,
       replace: `false`,
     }],
@@ -135,7 +135,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "a proposed call that times out is reported as not appended",
     scenario: "sqlite",
     patches: [{
-      file: "src/machines/sqlite/writer.ts",
+      file: "src/sqlite/writer.ts",
       find: `isInDoubt = this.#outcomes.has(call)`,
       replace: `isInDoubt = false`,
     }],

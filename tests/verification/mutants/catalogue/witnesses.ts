@@ -91,7 +91,7 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     what: "a follower forwards a write to a leader that may be long gone",
     tests: ["tests/host/member/idle_links_test.ts"],
     patches: [{
-      file: "src/host/member/idle_links.ts",
+      file: "src/host/context/idle_links.ts",
       find: `this.#wasQuiesced = this.#core.quiesced;`,
       replace: ``,
     }],
@@ -113,7 +113,7 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     what: "whileLeading keeps a witness from hibernating",
     tests: ["tests/host/member/idle_links_test.ts"],
     patches: [{
-      file: "src/host/member/idle_links.ts",
+      file: "src/host/context/idle_links.ts",
       find: ` || witnesses.includes(id)`,
       replace: ``,
     }],

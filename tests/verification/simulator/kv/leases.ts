@@ -9,7 +9,7 @@ import type {
   KvLeaseId,
   KvResult,
 } from "../../../../src/machines/kv/mod.ts";
-import type { TraceLine } from "../../../../src/testing/sim/world/world.ts";
+import type { TraceLine } from "../../../../src/simulator/world/world.ts";
 
 /** A lease may end this much later than its time, in milliseconds. */
 const MAX_LATE_MS = 2_000;

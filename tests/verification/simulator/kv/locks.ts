@@ -4,7 +4,7 @@
  *
  * @module
  */
-import type { HistoryEntry } from "../../../../src/testing/mod.ts";
+import type { HistoryEntry } from "../../../../src/simulator/mod.ts";
 import type {
   KvAnswer,
   KvCommand,

@@ -12,7 +12,7 @@ import type {
   KvQuery,
   KvResult,
 } from "../../../../src/machines/kv/mod.ts";
-import type { Operation, SimRandom } from "../../../../src/testing/mod.ts";
+import type { Operation, SimRandom } from "../../../../src/simulator/mod.ts";
 
 /** What a client has learned from its last operations. */
 type Seen = readonly (KvResult | KvAnswer)[];

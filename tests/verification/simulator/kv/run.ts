@@ -26,11 +26,11 @@ import {
   type SimResult,
   simulate,
   type SimulateOptions,
-} from "../../../../src/testing/mod.ts";
-import type { MachineOwner } from "../../../../src/testing/sim/base/workload.ts";
-import { drawOptions } from "../../../../src/testing/sim/options/draw_options.ts";
-import { overridden } from "../../../../src/testing/sim/options/overrides.ts";
-import type { TraceLine } from "../../../../src/testing/sim/world/world.ts";
+} from "../../../../src/simulator/mod.ts";
+import type { MachineOwner } from "../../../../src/simulator/base/workload.ts";
+import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
+import { overridden } from "../../../../src/simulator/options/overrides.ts";
+import type { TraceLine } from "../../../../src/simulator/world/world.ts";
 import { machineWith } from "../../../machines/kv/support.ts";
 import { type AppliedCommand, type Decision, LeaseChecks } from "./leases.ts";
 import { checkTokens, type KvHistory } from "./locks.ts";

@@ -8,8 +8,8 @@ import {
   checkLinearizable,
   type SequentialModel,
   type TimedOperation,
-} from "../../../../src/testing/mod.ts";
-import type { Linearizability } from "../../../../src/testing/sim/checks/linearizability.ts";
+} from "../../../../src/simulator/mod.ts";
+import type { Linearizability } from "../../../../src/simulator/checks/linearizability.ts";
 import type {
   KvAnswer,
   KvCommand,

@@ -13,7 +13,7 @@ import {
 } from "../../../../src/machines/kv/mod.ts";
 import type { KvWatchFilter } from "../../../../src/machines/kv/queries.ts";
 import type { MemberId } from "../../../../src/core/types.ts";
-import type { SimRandom } from "../../../../src/testing/mod.ts";
+import type { SimRandom } from "../../../../src/simulator/mod.ts";
 
 /** Share of events after which a client changes to another member. */
 const MOVE_PERMILLE = 5;

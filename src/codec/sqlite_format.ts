@@ -1,0 +1,123 @@
+/**
+ * The log entries and snapshots of a replicated database. They describe a file in
+ * blocks, whatever its page size, so reading them needs no SQLite.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { SnapshotFrameReader } from "./snapshot_frames.ts";
+import { RaftError } from "../contracts/errors.ts";
+
+export const BLOCK_BYTES = 4_096;
+/** Number of blocks that are moved between two turns of the event loop. */
+export const RUN_BLOCKS = 64;
+export const SNAPSHOT_FORMAT = "balsa-sqlite-1";
+/** Fewer equal bytes than this cost less than starting another range. */
+const MIN_GAP_BYTES = 8;
+
+/** The changed ranges of a block, each with its offset in the block. */
+export type Patch = [block: number, ranges: [number, Uint8Array][]];
+
+/**
+ * Records that calls of a member have run. `results` is empty if the member ran
+ * them itself.
+ */
+export type Receipt = [member: number, batch: number, results: Uint8Array];
+
+/** A log entry: one piece of the changes that a round of calls has made. */
+export interface Part {
+  readonly member: number;
+  /** Random id of the round. */
+  readonly round: number;
+  /** The version of the database on which the calls ran. */
+  readonly base: number;
+  /** Number of earlier parts of the round. */
+  readonly position: number;
+  readonly patches: Patch[];
+  /** Only in the last part. */
+  readonly commit?: {
+    readonly blockCount: number;
+    readonly receipts: Receipt[];
+    readonly isImport: boolean;
+  } | undefined;
+}
+
+/** The replicated state apart from the file and the staged parts. */
+export interface Summary {
+  /** Number of accepted rounds. */
+  version: number;
+  wasImported: boolean;
+  /** The latest receipt of each member, and the version that its round created. */
+  receipts: Map<
+    number,
+    { version: number; batch: number; results: Uint8Array }
+  >;
+  /** The round whose parts are staged, or 0. */
+  stagedRound: number;
+}
+
+/** A frame of a snapshot. The bytes of all `blocks` are a plain SQLite file. */
+export type SnapshotItem =
+  | readonly ["blocks" | "staged", Uint8Array]
+  | readonly ["summary", Summary];
+
+const count = z.int().check(z.minimum(0));
+const bytes = z.custom<Uint8Array>((value) => value instanceof Uint8Array);
+const range = z.tuple([count, bytes])
+  .check(z.refine(([offset, { length }]) => offset + length <= BLOCK_BYTES));
+
+export const PART: z.ZodMiniType<Part> = z.strictObject({
+  member: count,
+  round: count,
+  base: count,
+  position: count,
+  patches: z.array(z.tuple([count, z.array(range)])),
+  commit: z.optional(z.strictObject({
+    blockCount: count,
+    receipts: z.array(z.tuple([count, count, bytes])),
+    isImport: z.boolean(),
+  })),
+});
+
+/** Returns the ranges in which a block differs from its `old` content. */
+export function changedRanges(old: Uint8Array, block: Uint8Array): Patch[1] {
+  const ranges: Patch[1] = [];
+  for (let at = 0; at < BLOCK_BYTES; at++) {
+    if (old[at] === block[at]) continue;
+    const start = at;
+    let last = at;
+    while (++at < BLOCK_BYTES && at - last < MIN_GAP_BYTES) {
+      if (old[at] !== block[at]) last = at;
+    }
+    ranges.push([start, block.subarray(start, last + 1)]);
+    at = last;
+  }
+  return ranges;
+}
+
+/**
+ * Yields the content of the machine's snapshot. The summary comes last.
+ *
+ * @throws {RaftError} `corrupt`, or `unsupportedFormat` for another machine.
+ */
+export async function* readSnapshot(
+  chunks: AsyncIterable<Uint8Array>,
+): AsyncGenerator<SnapshotItem, void, undefined> {
+  const reader = new SnapshotFrameReader(chunks);
+  try {
+    if ((await reader.next())[0] !== SNAPSHOT_FORMAT) {
+      throw new RaftError(
+        "unsupportedFormat",
+        "Cannot read the snapshot: it is not from openDatabase(), or it needs a newer release",
+      );
+    }
+    let item: SnapshotItem;
+    do {
+      item = await reader.next() as SnapshotItem; // Its checksum was right.
+      yield item;
+    } while (item[0] !== "summary");
+    await reader.end();
+  } finally {
+    await reader.close();
+  }
+}

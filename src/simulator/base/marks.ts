@@ -1,0 +1,454 @@
+/**
+ * Coverage marks: situations that must occur in at least one run of a long test
+ * campaign. Runs without failures prove little if some of these situations
+ * never occurred (H138).
+ *
+ * @module
+ */
+import type { RaftError, RaftErrorCode } from "../../contracts/errors.ts";
+
+/** Marks for accepted or forwarded membership changes, by kind. */
+export const CHANGE_MARK = {
+  addVoter: "voterAddProposed",
+  addLearner: "learnerAddProposed",
+  addStaging: "stagingAddProposed",
+  addWitness: "witnessAddProposed",
+  promote: "promotionProposed",
+  demote: "demotionProposed",
+  remove: "removalProposed",
+  removeLeader: "leaderRemovalProposed",
+  update: "addressChangeProposed",
+  replace: "replacementProposed",
+  narrow: "narrowingProposed",
+  nonsense: "nonsenseProposed",
+} as const;
+
+/** Marks for rejected membership changes, by reason. */
+export const REFUSAL_MARK = {
+  changePending: "changePending",
+  conflict: "changeConflict",
+  invalidChange: "changeInvalid",
+  quorumAtRisk: "changeAtRisk",
+  removedMember: "removedIdRefused",
+} as const;
+
+/** Marks for errors that callers receive, by method and error code. */
+const CALL_MARK = {
+  propose: {
+    leadershipLost: "writeOverwritten",
+    noLeader: "writeDroppedNoLeader",
+    notLeader: "writeNotForwarded",
+    outdated: "writeRefusedByOutdated",
+    overloaded: "writeOverloaded",
+    removed: "writeRefusedByRemoved",
+    stopped: "writeRefusedByStopped",
+    timeout: "writeTimedOut",
+    tooLarge: "proposalRefusedForSize",
+    unsupported: "writeRefusedByWitness",
+  },
+  read: {
+    noLeader: "readWithoutLeader",
+    notLeader: "readNotForwarded",
+    outdated: "readRefusedByOutdated",
+    overloaded: "readOverloaded",
+    stopped: "readRefusedByStopped",
+    timeout: "readTimedOut",
+    unsupported: "readRefusedByWitness",
+  },
+  transfer: {
+    leadershipLost: "transferOvertaken",
+    notLeader: "transferWithoutLeader",
+    notMember: "transferToNoVoter",
+    timeout: "transferTimedOut",
+    unreachable: "transferGivenUp",
+  },
+  change: {
+    changePending: "changeWaitedInVain",
+    conflict: "changeCorrected",
+    invalidChange: "changeRefused",
+    leadershipLost: "changeLeadershipLost",
+    notLeader: "changeNotLeader",
+    quorumAtRisk: "changeRefusedAtRisk",
+    timeout: "changeTimedOut",
+  },
+  snapshot: { timeout: "snapshotTimedOut" },
+  backup: {
+    noLeader: "backupWithoutLeader",
+    notMember: "backupBeforeJoining",
+    timeout: "backupTimedOut",
+    unsupported: "backupRefusedByWitness",
+  },
+} as const;
+
+/** Marks for network partitions, by shape. */
+export const SHAPE_MARK = {
+  split: "splitPartition",
+  oneWay: "oneWayPartition",
+  bridge: "bridgePartition",
+  chain: "chainPartition",
+  star: "starPartition",
+  random: "randomPartition",
+} as const;
+
+/** Marks for ignored messages, by reason. */
+export const IGNORED_MARK = {
+  repeated: "ignoredRepeated",
+  replacedDisk: "ignoredReplacedDisk",
+  unknownGroup: "ignoredUnknownGroup",
+  unknownSender: "ignoredUnknownSender",
+  wrongAddress: "ignoredWrongAddress",
+} as const;
+
+/** Marks for messages that a third host has passed on or returned. */
+export const RELAY_MARK = {
+  from: "messageRelayed",
+  back: "messageReturned",
+} as const;
+
+/** Marks that are in none of the tables above. */
+const OTHER_MARKS = [
+  "leaderElected",
+  "leaderOfLaterTerm",
+  "candidateFailed",
+  "splitVote",
+  "leaderSteppedDown",
+  "leaderLostQuorum",
+  "preVoteGranted",
+  "preVoteRejectedWhileLed",
+  "preVoteRejected",
+  "voteRejected",
+  "voteRepeated",
+  "priorTermEntriesAtElection",
+  "shorterLogElected",
+  "figure8Threat",
+  "mixedFlags",
+  "conflictTruncated",
+  "fastBacktrack",
+  "staleRejection",
+  "staleAck",
+  "oldTermMessage",
+  "oldLifeMessage",
+  "emptyAppend",
+  "shortAppendAfterLonger",
+  "appendWindowFull",
+  "commitWithoutLeaderDisk",
+  "commitByHeartbeat",
+  "loadForFollower",
+  "loadForApply",
+  "requestExecuted",
+  "requestDeferred",
+  "requestDeclined",
+  "forkedAgain",
+  "effectRepeated",
+  "commandAcknowledged",
+  "commandsInOneTurn",
+  "commandAborted",
+  "commandTimedOut",
+  "rolledBack",
+  "handedToOlderRelease",
+  "handedOverByOutdated",
+  "versionRaised",
+  "feedResumed",
+  "feedGap",
+  "loadFailed",
+  "loadShort",
+  "readysOverlapped",
+  "crashed",
+  "leaderCrashed",
+  "crashLostEntries",
+  "crashKeptPrefix",
+  "crashLostVote",
+  "crashAfterSendBeforeFlush",
+  "allCrashed",
+  "bounced",
+  "ambushed",
+  "duelled",
+  "restartedWithLog",
+  "restartedFromTail",
+  "restartedMachineAhead",
+  "paused",
+  "leaderPaused",
+  "pausedLeaderReplaced",
+  "frozenQueueFlushed",
+  "diskHung",
+  "machineHung",
+  "packetLost",
+  "packetDuplicated",
+  "packetReplayedLate",
+  "packetReordered",
+  "packetCut",
+  "packetClogged",
+  "isolatedLeader",
+  "swizzled",
+  "writeAcknowledged",
+  "writeThroughFollower",
+  "writeOutcomeUnknown",
+  "unknownWriteAppeared",
+  "proposalRepeated",
+  "readThroughLeader",
+  "readThroughFollower",
+  "readWaitedForApply",
+  "readRetried",
+  "readDropped",
+  "tailWithQuorumOnly",
+  "tailWithPartialLinks",
+  "tailConverged",
+  "tailReadEverywhere",
+  "tailWroteEverywhere",
+  "tailQuiesced",
+  "tailQuiescedWithoutOne",
+  "tailHibernated",
+  "initialWitness",
+  "crashBehindClosedLink",
+  "leaderHibernated",
+  "witnessHibernated",
+  "wokenByCall",
+  "wokenByConnection",
+  "suspended",
+  "ticksLeftOut",
+  "wallClockStepped",
+  "leaderRefused",
+  "severalGroups",
+  "writesOfSeveralGroups",
+  "tornTailCut",
+  "stoppedByDisk",
+  "rotted",
+  "rotFound",
+  "rotRefused",
+  "tailWithHungLeader",
+  "tailWithHungMachine",
+  "quiescedWithoutMember",
+  "snapshotRotted",
+  "snapshotRotFound",
+  "jointEntered",
+  "jointCommit",
+  "electedInJoint",
+  "electedByOlderConf",
+  "confsDiffer",
+  "writeCoveredBySnapshot",
+  "transferTriggered",
+  "snapshotSent",
+  "jointSnapshotSent",
+  "removedTold",
+  "rivalChanges",
+  "hastyChangeProposed",
+  "jointCrash",
+  "explicitLeaveProposed",
+  "removedStopped",
+  "removedCampaigned",
+  "learnerAskedToCampaign",
+  "changeForwarded",
+  "autopilotBlocked",
+  "autopilotPromoted",
+  "autopilotRemoved",
+  "transferAsked",
+  "leaderForgotten",
+  "figure8Quorum",
+  "figure8Played",
+  "snapshotTaken",
+  "jointSnapshotTaken",
+  "snapshotOvertaken",
+  "snapshotReportedFailed",
+  "snapshotInstalled",
+  "snapshotInJoint",
+  "snapshotLost",
+  "leaderWithoutVote",
+  "stagingPromoted",
+  "learnerPromoted",
+  "voterDemoted",
+  "witnessAdded",
+  "memberRemoved",
+  "memberDestroyed",
+  "destroyedMemberRefused",
+  "downToOneVoter",
+  "jointLeft",
+  "jointLeftByAnother",
+  "staleRead",
+  "staleStatus",
+  "leaseRead",
+  "leaseRefused",
+  "leaseElsewhere",
+  "leaseRanOut",
+  "clockJumped",
+  "leaderStranded",
+  "strandedInJoint",
+  "replacedInJointAsked",
+  "replacedInRoundAsked",
+  "bootstrapLearned",
+  "diskEmptied",
+  "volumesUnmounted",
+  "membersExtended",
+  "diskTakenBack",
+  "replacedDiskRefused",
+  "replacedDiskRefilled",
+  "windowFullOfBytes",
+  "witnessCounted",
+  "laggardNotWaitedFor",
+  "handedToPreferred",
+  "handedToPreferredAgain",
+  "preferredPassedOver",
+  "preferredLeads",
+  "sessionResent",
+  "sessionCopyCommitted",
+  "sessionAnsweredAgain",
+  "sessionAnsweredElsewhere",
+  "sessionAnswerFromSnapshot",
+  "sessionRestored",
+  "sessionReplayed",
+  "sessionResultNotKept",
+  "sessionRetired",
+  "sessionReturned",
+  "sessionExpired",
+  "sessionForgotten",
+  "sessionUnanchored",
+  "sessionResumed",
+  "sessionSequenceReused",
+  "writeUnanswered",
+  "writesJoined",
+  "batchAcknowledged",
+  "callAborted",
+  "changeAborted",
+  "sessionLimitsChanged",
+  "sessionResultLogged",
+  "stateChecked",
+  "stateSpoiled",
+  "stateOutvoted",
+  "statesTied",
+  "copyNotCounted",
+  "divergedRefused",
+  "stateRechecked",
+  "backupStale",
+  "backupTaken",
+  "changeDone",
+  "leftByOperator",
+  "snapshotGiven",
+  "transferDone",
+  "snapshotProblem",
+  "crashedWithCalls",
+  "hostStopped",
+  "stoppedWithCalls",
+  "groupRestarted",
+  "hostMoved",
+  "snapshotResumed",
+  "handshakeCut",
+  "frameInPieces",
+  "damagedFrameRefused",
+  "sendQueueFull",
+  "connectionLostWithQueue",
+  "silentConnectionEnded",
+] as const;
+
+/** Marks that only the scenarios reach. */
+export const SCENARIO_MARKS = [
+  // The catalog.
+  "catalogDeleted",
+  "catalogAttemptGivenUp",
+  "catalogJoinedLate",
+  "catalogResumedDeleted",
+  "catalogSnapshotInstalled",
+  "catalogHostRemoved",
+  "catalogDiskReplaced",
+  // Hosts without ids.
+  "hostJoined",
+  "listedWitnessRejoined",
+  "voterRejoined",
+  "nonVoterRejoined",
+  "leaderWiped",
+  "wipedBeforeCommit",
+  "wipedWhileJoining",
+  "removedAddressWaited",
+  "removedAddressAdmitted",
+  "placeGivenUp",
+  "waitedForQuorum",
+] as const;
+
+type ValueOf<Table> = Table extends unknown ? Table[keyof Table] : never;
+
+/**
+ * All mark names in the tables above.
+ *
+ * @internal
+ */
+type TableMark =
+  | (typeof OTHER_MARKS)[number]
+  | (typeof SCENARIO_MARKS)[number]
+  | ValueOf<typeof CHANGE_MARK>
+  | ValueOf<typeof REFUSAL_MARK>
+  | ValueOf<ValueOf<typeof CALL_MARK>>
+  | ValueOf<typeof SHAPE_MARK>
+  | ValueOf<typeof IGNORED_MARK>
+  | ValueOf<typeof RELAY_MARK>;
+
+/**
+ * The name of a situation that a run may reach.
+ *
+ * @internal
+ */
+export type Mark = TableMark;
+
+/** All marks, in the order in which reports list them. */
+export const MARKS: readonly Mark[] = [
+  ...OTHER_MARKS,
+  ...SCENARIO_MARKS,
+  ...[CHANGE_MARK, REFUSAL_MARK, SHAPE_MARK, IGNORED_MARK, RELAY_MARK].flatMap(
+    (table) => Object.values<Mark>(table),
+  ),
+  ...Object.values(CALL_MARK).flatMap((table) => Object.values<Mark>(table)),
+];
+
+/** Methods of the public API whose errors are counted. */
+export type CallKind = keyof typeof CALL_MARK;
+
+/**
+ * How often each mark was reached.
+ *
+ * @internal
+ */
+export type MarkCounts = Readonly<Record<Mark, number>>;
+
+/** Counts marks during a run. */
+export class MarkCounter {
+  readonly #counts: Record<Mark, number> = { ...noMarks() };
+
+  hit(mark: Mark): void {
+    this.#counts[mark]++;
+  }
+
+  /** Counts the mark for `key` in `table`, if the table has such a mark. */
+  hitBy<Key extends string>(
+    table: Readonly<Partial<Record<Key, Mark>>>,
+    key: Key,
+  ): void {
+    const mark = table[key];
+    if (mark !== undefined) this.hit(mark);
+  }
+
+  /** Counts an error that a caller received. */
+  refused(kind: CallKind, { code, outcome }: RaftError): void {
+    const isUnanswered = kind === "propose" && code === "leadershipLost" &&
+      outcome === "unknown";
+    if (isUnanswered) this.hit("writeUnanswered");
+    else this.hitBy<RaftErrorCode>(CALL_MARK[kind], code);
+  }
+
+  /** All counts, in the order of {@linkcode MARKS}. */
+  counts(): MarkCounts {
+    return { ...this.#counts };
+  }
+}
+
+/** Sums the counts of several runs. */
+export function addMarks(left: MarkCounts, right: MarkCounts): MarkCounts {
+  return countsOf((mark) => left[mark] + right[mark]);
+}
+
+/** Returns a count of 0 for every mark. */
+export function noMarks(): MarkCounts {
+  return countsOf(() => 0);
+}
+
+function countsOf(count: (mark: Mark) => number): MarkCounts {
+  const counts: Partial<Record<Mark, number>> = {};
+  for (const mark of MARKS) counts[mark] = count(mark);
+  return counts as MarkCounts; // every key of MARKS was just set
+}

@@ -1,0 +1,254 @@
+/**
+ * Virtual time: a queue of planned events and the loop that runs them.
+ *
+ * @module
+ */
+import { systemClock } from "../../util/clock.ts";
+import { scheduler } from "../../util/scheduler.ts";
+import { fail } from "./violation.ts";
+
+/** An event, as plain data for the trace. */
+export interface Happening {
+  /** The type of the event. */
+  readonly type: string;
+  /** The host of the event, if the event belongs to one. */
+  readonly host?: number | undefined;
+  /** Further data of the event. */
+  readonly about?: unknown;
+}
+
+interface Planned {
+  readonly happening: Happening;
+  readonly run: () => void;
+}
+
+export interface TimeOptions {
+  /** Called after an event and all its consequences are complete. */
+  readonly observe: (happening: Happening) => void;
+  /**
+   * Returns the maximum number of events that a run may process in its first
+   * `timeMs` virtual milliseconds.
+   */
+  readonly maxSteps: (timeMs: number) => number;
+}
+
+/** Real milliseconds that one call of a state machine may take. */
+const MAX_WORK_MS = 60_000;
+
+/** Work of a state machine whose result was not passed on yet. */
+interface Work {
+  /** Passes on the result. `undefined` until the work ends. */
+  release: (() => void) | undefined;
+}
+
+/** Schedules and runs events one at a time. */
+export class VirtualTime {
+  readonly #queue = new EventQueue<Planned>();
+  readonly #options: TimeOptions;
+  readonly #clock = systemClock();
+  readonly #schedule = scheduler();
+  steps = 0;
+  /** The work of state machines in progress, oldest first. */
+  readonly #works = new Set<Work>();
+  #failure: { readonly error: unknown } | undefined;
+
+  constructor(options: TimeOptions) {
+    this.#options = options;
+  }
+
+  get now(): number {
+    return this.#queue.now;
+  }
+
+  /** Schedules an event after `delayMs` milliseconds. */
+  later(delayMs: number, happening: Happening, run: () => void): void {
+    this.#queue.schedule(Math.ceil(delayMs), { happening, run });
+  }
+
+  /**
+   * Called when a state machine starts work that does not depend on simulated
+   * events. The next event waits for this work.
+   *
+   * Returns a function that ends the work. Call this function when the machine
+   * is done or waits for a simulated event. Then wait for the returned promise
+   * before you use the result. The promises resolve in the order in which the
+   * work began, because the real duration of the work differs between runs.
+   */
+  beginWork(): () => Promise<void> {
+    const work: Work = { release: undefined };
+    this.#works.add(work);
+    return () =>
+      new Promise((resolve) => {
+        if (this.#works.has(work)) work.release = resolve;
+        else resolve();
+      });
+  }
+
+  /**
+   * Ends the run with an error. Checkers must call this method instead of
+   * throwing an exception. The host would treat an exception as a failure of
+   * the member, and stop only this member.
+   */
+  fail(error: unknown): void {
+    this.#failure ??= { error };
+  }
+
+  /**
+   * Runs all events until `timeMs`. After each event, it waits for all promises
+   * that do not depend on a later event.
+   *
+   * @throws The first error that {@linkcode fail} received.
+   */
+  async runUntil(timeMs: number): Promise<void> {
+    await this.#settle();
+    while (this.#queue.nextTime <= timeMs) {
+      const planned = this.#queue.next();
+      if (planned === undefined) break;
+      if (this.steps >= this.#options.maxSteps(this.now)) {
+        fail(
+          "progress",
+          `The run has processed ${this.steps} events after ${this.now} ms, which is too many: some messages may trigger each other endlessly`,
+        );
+      }
+      this.steps++;
+      planned.run();
+      await this.#settle();
+      this.#options.observe(planned.happening);
+      if (this.#failure !== undefined) throw this.#failure.error;
+    }
+    this.#queue.advanceTo(timeMs);
+    if (this.#failure !== undefined) throw this.#failure.error;
+  }
+
+  /** Waits for all promises that do not depend on a later event. */
+  async #settle(): Promise<void> {
+    await this.#nextTask();
+    if (this.#works.size === 0) return;
+    const deadline = this.#clock.now() + MAX_WORK_MS;
+    // The loop includes work that begins meanwhile.
+    for (const work of this.#works) {
+      while (this.#works.has(work) && work.release === undefined) {
+        if (this.#clock.now() >= deadline) {
+          throw new Error(
+            `The state machine has not returned from a call after ${MAX_WORK_MS} ms`,
+          );
+        }
+        await this.#nextTask();
+      }
+      this.#works.delete(work);
+      work.release?.();
+      // All consequences of this result come before the next result.
+      await this.#nextTask();
+    }
+  }
+
+  /** Waits for the next macrotask. All pending microtasks run before it. */
+  #nextTask(): Promise<void> {
+    return new Promise((resolve) => this.#schedule(resolve));
+  }
+}
+
+/**
+ * Longest virtual time of a run: 2^23 ms. Later events would need keys above
+ * 2^53, which are not exact.
+ */
+export const MAX_TIME_MS = 8_388_608;
+
+const MAX_EVENTS = 2 ** 30;
+
+/**
+ * A queue of events in virtual time. Events of the same millisecond keep the
+ * order in which they were scheduled, so the order is deterministic.
+ */
+export class EventQueue<T> {
+  /** A binary heap of `time * 2^30 + sequence`. All keys are unique. */
+  readonly #keys: number[] = [];
+  readonly #events = new Map<number, T>();
+  #sequence = 0;
+  #now = 0;
+
+  get now(): number {
+    return this.#now;
+  }
+
+  get size(): number {
+    return this.#keys.length;
+  }
+
+  /** The time of the next event; `Infinity` if the queue is empty. */
+  get nextTime(): number {
+    const key = this.#keys[0];
+    return key === undefined ? Infinity : Math.floor(key / MAX_EVENTS);
+  }
+
+  /** Moves the time forward, but not beyond the next event. */
+  advanceTo(time: number): void {
+    this.#now = Math.max(this.#now, Math.min(time, this.nextTime));
+  }
+
+  /**
+   * Schedules `event` after `delayMs` whole milliseconds.
+   *
+   * @throws {RangeError} If `delayMs` is negative or not an integer, or if the
+   * queue has reached its limit of time or events.
+   */
+  schedule(delayMs: number, event: T): void {
+    const time = this.#now + delayMs;
+    if (!Number.isSafeInteger(time) || delayMs < 0 || time >= MAX_TIME_MS) {
+      throw new RangeError(
+        `Cannot schedule an event: its time is ${time} ms, expected an integer from ${this.#now} to ${
+          MAX_TIME_MS - 1
+        }`,
+      );
+    }
+    if (this.#sequence >= MAX_EVENTS) {
+      throw new RangeError(
+        `Cannot schedule an event: ${this.#sequence} events were scheduled already, which is the limit`,
+      );
+    }
+    this.#push(time * MAX_EVENTS + this.#sequence++, event);
+  }
+
+  /** Removes and returns the next event; `undefined` if the queue is empty. */
+  next(): T | undefined {
+    const key = this.#keys[0];
+    if (key === undefined) return undefined;
+    this.#now = Math.floor(key / MAX_EVENTS);
+    const event = this.#events.get(key);
+    this.#events.delete(key);
+    this.#removeFirst();
+    return event;
+  }
+
+  #push(key: number, event: T): void {
+    const keys = this.#keys;
+    this.#events.set(key, event);
+    let at = keys.length;
+    while (at > 0) {
+      const parent = (at - 1) >> 1;
+      const parentKey = keys[parent];
+      if (parentKey === undefined || parentKey < key) break;
+      keys[at] = parentKey;
+      at = parent;
+    }
+    keys[at] = key;
+  }
+
+  #removeFirst(): void {
+    const keys = this.#keys;
+    const key = keys.pop();
+    if (key === undefined || keys.length === 0) return;
+    let at = 0;
+    for (;;) {
+      let child = 2 * at + 1;
+      const left = keys[child];
+      if (left === undefined) break;
+      if ((keys[child + 1] ?? Infinity) < left) child++;
+      const childKey = keys[child];
+      if (childKey === undefined || key < childKey) break;
+      keys[at] = childKey;
+      at = child;
+    }
+    keys[at] = key;
+  }
+}

@@ -1,0 +1,67 @@
+/**
+ * Checks that every call of the public API settles by its deadline.
+ *
+ * @module
+ */
+import type { MemberId } from "../../core/types.ts";
+import type { VirtualTime } from "../base/virtual_time.ts";
+import type { SimProcess } from "../platform/process.ts";
+
+/**
+ * Additional time for each call, because a host notices a deadline only at its
+ * next tick.
+ */
+const SLACK_MS = 1_000;
+/** Factor for the timeout of each call, because clocks may be slow. */
+const SLACK_FACTOR = 1.25;
+
+/** The host that gets a call. */
+export interface Callee {
+  readonly id: MemberId;
+  readonly process: SimProcess;
+  /** Time since the process last started or resumed; 0 unless it runs. */
+  readonly ranMs: number;
+}
+
+export interface TimedCall {
+  readonly kind: string;
+  readonly timeoutMs: number;
+  readonly settled: Promise<unknown>;
+  /**
+   * Returns the time since the last fault or pause that could delay the call.
+   * Default: the time since the process last started or resumed.
+   */
+  readonly workedMs?: () => number;
+}
+
+/**
+ * Fails the run if a call does not settle by its deadline. After each pause of
+ * the process, the call gets the full time again. Calls to a process that has
+ * ended are not checked.
+ */
+export function expectSettled(
+  time: VirtualTime,
+  host: Callee,
+  { kind, settled, timeoutMs, workedMs = () => host.ranMs }: TimedCall,
+): void {
+  const { process } = host;
+  const limitMs = Math.ceil(SLACK_FACTOR * timeoutMs) + SLACK_MS;
+  let isSettled = false;
+  const settle = () => {
+    isSettled = true;
+  };
+  settled.then(settle, settle);
+  const look = (delayMs: number) => {
+    time.later(delayMs, { type: "deadline" }, () => {
+      if (isSettled || process.isOver) return;
+      const worked = workedMs();
+      if (worked < limitMs) return look(limitMs - worked);
+      time.fail(
+        new Error(
+          `Host ${host.id} has not settled a ${kind} after ${limitMs} ms; its timeout was ${timeoutMs} ms`,
+        ),
+      );
+    });
+  };
+  look(limitMs);
+}

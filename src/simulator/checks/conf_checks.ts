@@ -1,0 +1,406 @@
+/**
+ * Checks of configuration safety. Members must agree on each configuration. If
+ * two members could win an election or commit at the same moment, their quorums
+ * must overlap (thesis §4.1, H76, H77).
+ *
+ * @module
+ */
+import type { RawNode } from "../../core/raw_node.ts";
+import type { Ready } from "../../core/ready.ts";
+import type {
+  ChangeGuard,
+  ConfChange,
+  ConfChangeStep,
+  ConfState,
+  LogIndex,
+  MemberId,
+} from "../../core/types.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import { fail } from "../base/violation.ts";
+import {
+  type ConfRoles,
+  isQuorum,
+  quorumsOverlap,
+  rolesAfter,
+  rolesKey,
+  votesIn,
+} from "./conf_model.ts";
+import type { CommittedLog, ConfAt } from "./logs.ts";
+import type { MemberView } from "./member_view.ts";
+
+type Role = "voters" | "learners" | "learnersNext" | "staging";
+
+export class ConfChecks {
+  readonly #members: readonly MemberView[];
+  readonly #committed: CommittedLog;
+  readonly #marks: MarkCounter;
+  /** Pairs of configurations, and whether their quorums overlap. */
+  readonly #overlaps = new Map<string, boolean>();
+  /** Ticks since each leader was removed from the voters. */
+  readonly #handOverTicks = new Map<MemberId, number>();
+  readonly #maxHandOverTicks: number;
+
+  constructor(
+    members: readonly MemberView[],
+    committed: CommittedLog,
+    marks: MarkCounter,
+    maxHandOverTicks: number,
+  ) {
+    this.#maxHandOverTicks = maxHandOverTicks;
+    this.#members = members;
+    this.#committed = committed;
+    this.#marks = marks;
+  }
+
+  /**
+   * Called when a member has started, applied entries, or changed its
+   * configuration.
+   */
+  settled(member: MemberView, core: RawNode): void {
+    const { appliedIndex, conf } = core;
+    // A joining member starts with an empty configuration.
+    if (appliedIndex === 0 && conf.voters.length === 0) return;
+    const expected = this.#committed.confAt(appliedIndex);
+    if (rolesKey(conf) !== rolesKey(expected.conf)) {
+      fail(
+        "confAgreement",
+        `Member ${member.id} has applied index ${appliedIndex} and uses configuration ${
+          rolesKey(conf)
+        }, but entry ${expected.index} made it ${rolesKey(expected.conf)}`,
+      );
+    }
+  }
+
+  switched(member: MemberView, core: RawNode): void {
+    const { conf } = core;
+    if (conf.votersOutgoing.length > 0) this.#marks.hit("jointEntered");
+    this.#checkOverlaps(member, core);
+  }
+
+  elected(
+    member: MemberView,
+    core: RawNode,
+    hasVoted: (voter: MemberId) => boolean,
+  ): void {
+    const { conf, term } = core;
+    // Only a voter that stores the whole log may win an election (H12, H89).
+    if (!votesIn(conf, member.id) || conf.witnesses.includes(member.id)) {
+      fail(
+        "leaderEligible",
+        `Member ${member.id} leads term ${term}, but must not lead in configuration ${
+          rolesKey(conf)
+        }`,
+      );
+    }
+    if (!isQuorum(conf, hasVoted)) {
+      fail(
+        "electionQuorum",
+        `Member ${member.id} leads term ${term} without the votes of a quorum of ${
+          rolesKey(conf)
+        }`,
+      );
+    }
+    const newest = this.#committed.lastConf.conf.version;
+    // A candidate that was paused may win an old election after it resumes.
+    // This is harmless if the new leader cannot commit anything.
+    if (conf.version < newest - 1 && this.#mayAct(member)) {
+      fail(
+        "configurationSafety",
+        `Member ${member.id} leads term ${term} with configuration ${conf.version}, but ${newest} is committed`,
+      );
+    }
+    if (conf.votersOutgoing.length > 0) this.#marks.hit("electedInJoint");
+    if (conf.version < newest) this.#marks.hit("electedByOlderConf");
+    this.#checkOverlaps(member, core);
+  }
+
+  /**
+   * Called for each tick of a member. A leader that is no longer a voter must
+   * hand over and step down within a limit (thesis §4.2.2, H78).
+   */
+  ticked({ id }: MemberView, { conf, role, term }: RawNode): void {
+    if (role !== "leader" || votesIn(conf, id)) {
+      this.#handOverTicks.delete(id);
+      return;
+    }
+    const ticks = (this.#handOverTicks.get(id) ?? 0) + 1;
+    this.#handOverTicks.set(id, ticks);
+    if (ticks === 1) this.#marks.hit("leaderWithoutVote");
+    if (ticks <= this.#maxHandOverTicks) return;
+    fail(
+      "leaderEligible",
+      `Member ${id} still leads term ${term}, ${ticks} ticks after it stopped being a voter`,
+    );
+  }
+
+  /**
+   * Called when the entries after `index` were committed. Counts their
+   * configuration changes.
+   */
+  committed(index: LogIndex): void {
+    const { confs } = this.#committed;
+    for (const [at, after] of confs.entries()) {
+      const before = confs[at - 1];
+      if (before !== undefined && after.index > index) {
+        this.#markChange(before, after);
+      }
+    }
+  }
+
+  /**
+   * Called when the configuration of a leader has changed. A leader without a
+   * vote may lead until it has a successor (thesis §4.2.2). A witness must not
+   * lead.
+   */
+  leaderConfChanged(member: MemberView, { conf, term }: RawNode): void {
+    if (!conf.witnesses.includes(member.id)) return;
+    fail(
+      "leaderEligible",
+      `Member ${member.id} leads term ${term}, but is a witness`,
+    );
+  }
+
+  #markChange(before: ConfAt, after: ConfAt): void {
+    const marks = this.#marks;
+    const isNow = (list: Role, from: Role) =>
+      after.conf[list].some((id) => before.conf[from].includes(id));
+    if (isNow("voters", "staging")) marks.hit("stagingPromoted");
+    if (isNow("voters", "learners")) marks.hit("learnerPromoted");
+    if (isNow("learners", "voters") || isNow("learnersNext", "voters")) {
+      marks.hit("voterDemoted");
+    }
+    if (after.conf.witnesses.length > before.conf.witnesses.length) {
+      marks.hit("witnessAdded");
+    }
+    if (after.conf.removed.length > before.conf.removed.length) {
+      marks.hit("memberRemoved");
+    }
+    if (after.conf.voters.length === 1 && before.conf.voters.length > 1) {
+      marks.hit("downToOneVoter");
+    }
+    const termAt = (index: LogIndex) => this.#committed.termAt(index);
+    const { votersOutgoing } = before.conf;
+    if (votersOutgoing.length === 0) return;
+    marks.hit("jointLeft");
+    if (termAt(before.index) !== termAt(after.index)) {
+      marks.hit("jointLeftByAnother");
+    }
+  }
+
+  #checkOverlaps(member: MemberView, core: RawNode): void {
+    const key = rolesKey(core.conf);
+    for (const other of this.#members) {
+      if (other.core === undefined || other.id === member.id) continue;
+      if (rolesKey(other.core.conf) === key) continue;
+      if (!this.#mayAct(other) || !this.#mayAct(member)) continue;
+      this.#marks.hit("confsDiffer");
+      if (this.#overlap(core.conf, other.core.conf)) continue;
+      fail(
+        "configurationSafety",
+        `Members ${member.id} and ${other.id} may both commit entries or win an election, although some quorums of ${key} and ${
+          rolesKey(other.core.conf)
+        } do not overlap`,
+      );
+    }
+  }
+
+  /**
+   * Returns true if a member may still commit as leader or win an election. As
+   * leader, it needs a quorum that knows no newer term. As candidate, it needs
+   * a quorum that has no newer log.
+   */
+  #mayAct({ id, core }: MemberView): boolean {
+    if (core === undefined) return false;
+    const { conf, role, term } = core;
+    const isGone = (voter: MemberId) => {
+      const view = this.#viewOf(voter);
+      return view?.isDestroyed === true || view?.isRetired === true;
+    };
+    if (role === "leader") {
+      return isQuorum(
+        conf,
+        (voter) =>
+          voter === id || !isGone(voter) &&
+            (this.#viewOf(voter)?.disk.hardState.term ?? 0) <= term,
+      );
+    }
+    if (!votesIn(conf, id) || conf.witnesses.includes(id)) return false;
+    // A member does not campaign before it has applied all committed
+    // configuration changes.
+    const { index } = this.#committed.confAt(core.commitIndex);
+    if (index > core.appliedIndex) return false;
+    const { lastIndex } = core;
+    const lastTerm = core.termAt(lastIndex) ?? 0;
+    // A member with an emptied disk votes only for candidates with an empty log
+    // (H80).
+    const cannotVote = (voter: MemberId) => {
+      const loss = this.#viewOf(voter)?.loss;
+      return isGone(voter) || loss?.isRejected === true ||
+        lastIndex > 0 && loss?.isEmptied === true;
+    };
+    if (cannotVote(id)) return false;
+    return isQuorum(conf, (voter) => {
+      const log = this.#viewOf(voter)?.disk.durable;
+      if (cannotVote(voter)) return false;
+      return voter === id || log === undefined || log.lastTerm < lastTerm ||
+        log.lastTerm === lastTerm && log.lastIndex <= lastIndex;
+    });
+  }
+
+  #overlap(left: ConfRoles, right: ConfRoles): boolean {
+    const pair = `${rolesKey(left)} ${rolesKey(right)}`;
+    const known = this.#overlaps.get(pair);
+    if (known !== undefined) return known;
+    const overlap = quorumsOverlap(left, right);
+    this.#overlaps.set(pair, overlap);
+    return overlap;
+  }
+
+  #viewOf(id: MemberId): MemberView | undefined {
+    return this.#members.find((member) => member.id === id);
+  }
+}
+
+export interface TakenChange {
+  readonly leader: MemberId;
+  /** The leader's configuration when it accepted the change. */
+  readonly conf: ConfState;
+  readonly change: ConfChange;
+  readonly guard: ChangeGuard;
+  /** Members that hold at least one log entry, as far as the leader knew. */
+  readonly holders: readonly MemberId[];
+}
+
+/**
+ * Checks a configuration change that a leader accepted. The expected version
+ * must match (H90). Removed ids must stay removed (H80). A majority of the new
+ * voters must hold at least one log entry (H81).
+ */
+export function checkTaken(taken: TakenChange): void {
+  const { leader, conf, change, guard, holders } = taken;
+  const { expect, force } = guard;
+  if (expect !== undefined && expect !== conf.version) {
+    fail(
+      "changeRules",
+      `Leader ${leader} accepted a change that expects configuration ${expect}, but its configuration is ${conf.version}`,
+    );
+  }
+  const back = change.steps.find(({ id }) => conf.removed.includes(id));
+  if (back !== undefined) {
+    fail(
+      "changeRules",
+      `Leader ${leader} accepted a change (${back.type}) of member ${back.id}, which was removed`,
+    );
+  }
+  const { voters } = rolesAfter(conf, change);
+  const grown = voters.filter((id) =>
+    id === leader || conf.voters.includes(id) || holders.includes(id)
+  );
+  if (force === true || change.steps.length === 0) return;
+  if (grown.length > voters.length / 2) return;
+  fail(
+    "changeRules",
+    `Leader ${leader} accepted a change to the voters ${voters}, but only ${grown} of them hold log entries`,
+  );
+}
+
+/**
+ * Checks the entries that leaders append during a tick. In a simple
+ * configuration, a leader changes the membership by itself only to promote a
+ * staging member that has caught up (thesis §4.2.1).
+ */
+export class PromotionChecks {
+  /**
+   * For each leader, the entries that its last tick added while no staging
+   * member had caught up. These entries must not promote a member.
+   */
+  readonly #others = new Map<MemberId, { after: LogIndex; last: LogIndex }>();
+
+  /** @param before Last index of the member's log before the tick. */
+  ticked(core: RawNode, before: LogIndex): void {
+    const { conf, id, lastIndex, role } = core;
+    this.#others.delete(id);
+    if (role !== "leader" || lastIndex === before) return;
+    if (conf.votersOutgoing.length > 0) return;
+    if (conf.staging.some((memberId) => core.isCaughtUp(memberId))) return;
+    this.#others.set(id, { after: before, last: lastIndex });
+  }
+
+  readyTaken(
+    { conf, id }: Pick<RawNode, "conf" | "id">,
+    { entries }: Pick<Ready, "entries">,
+  ): void {
+    const { after, last } = this.#others.get(id) ?? { after: 0, last: 0 };
+    this.#others.delete(id);
+    for (const { index, type } of entries) {
+      if (type !== "confChange" || index <= after || index > last) continue;
+      fail(
+        "changeRules",
+        `Leader ${id} promotes one of ${conf.staging}, but none of them has caught up`,
+      );
+    }
+  }
+}
+
+/** Counter for all calls that request the same steps. */
+export interface ChangeCount {
+  /** Number of calls whose change may be in the log. */
+  possible: number;
+}
+
+/**
+ * Compares the changes that callers requested with those in the log. A change
+ * that was `notAppended` must not be in the log.
+ */
+export class ChangeChecks {
+  readonly #committed: Pick<CommittedLog, "confs">;
+  /** By steps. */
+  readonly #counts = new Map<string, ChangeCount>();
+
+  constructor(committed: Pick<CommittedLog, "confs">) {
+    this.#committed = committed;
+  }
+
+  requested(steps: readonly ConfChangeStep[]): ChangeCount {
+    const key = keyOf(steps);
+    const count = this.#counts.get(key) ?? { possible: 0 };
+    this.#counts.set(key, count);
+    count.possible++;
+    return count;
+  }
+
+  notAppended(count: ChangeCount): void {
+    count.possible--;
+  }
+
+  /** Called at the end of the run. */
+  check(): void {
+    const applied = new Map<string, number>();
+    for (const [at, { change, index }] of this.#committed.confs.entries()) {
+      const before = this.#committed.confs[at - 1]?.conf;
+      if (change === undefined || before === undefined) continue;
+      const { steps } = change;
+      const key = keyOf(steps);
+      const count = this.#counts.get(key);
+      // A leader leaves joint configurations, promotes staging members and
+      // updates the addresses of moved members by itself.
+      const isOwn = steps.every(({ id, type }) =>
+        type === "update" || steps.length === 1 && before.staging.includes(id)
+      );
+      if (count === undefined || isOwn) continue;
+      const times = (applied.get(key) ?? 0) + 1;
+      applied.set(key, times);
+      if (times <= count.possible) continue;
+      fail(
+        "changeOutcome",
+        `Entry ${index} makes the change ${key}, but no call can have caused it: each call for this change was rejected as not appended, or caused an earlier entry`,
+      );
+    }
+  }
+}
+
+function keyOf(steps: readonly ConfChangeStep[]): string {
+  return steps.map((step) =>
+    `${step.type} ${step.id} ${"address" in step ? step.address : ""}`
+  ).join(", ");
+}

@@ -1,0 +1,115 @@
+/**
+ * The configurations that may be in force now or later, and whether a group can
+ * elect a leader in them. Faults use this to keep a group recoverable.
+ *
+ * @module
+ */
+import type { EntryId, GroupId, MemberId } from "../../core/types.ts";
+import type { ChangeOnItsWay, SimNetwork } from "../platform/network.ts";
+import {
+  type ConfRoles,
+  membersOf,
+  rolesAfter,
+  votesIn,
+} from "./conf_model.ts";
+import type { CommittedLog, LogMirror } from "./logs.ts";
+import type { MemberView } from "./member_view.ts";
+
+/**
+ * Configurations that may be in force now or later:
+ *
+ * - the newest committed one;
+ * - the one before it, while some member may not know the newest one;
+ * - those that would result from uncommitted changes in logs or in packets on
+ *   their way. A later leader may still commit these (§3.6.2).
+ */
+export function confsInPlay(
+  committed: CommittedLog,
+  members: readonly MemberView[],
+  changesOnTheirWay: readonly ChangeOnItsWay[],
+): ConfRoles[] {
+  const { index, conf } = committed.lastConf;
+  const confs = [conf];
+  const knows = (view: MemberView | undefined) =>
+    view !== undefined && view.disk.hardState.commit >= index;
+  const ids = membersOf(conf);
+  const isKnown = ids.every((id) => knows(members.find((m) => m.id === id)));
+  if (index > 0 && !isKnown) confs.push(committed.confAt(index - 1).conf);
+  for (const { disk: { written } } of members) {
+    for (let i = committed.lastIndex + 1; i <= written.lastIndex; i++) {
+      const entry = written.entryAt(i);
+      if (entry?.type !== "confChange") continue;
+      confs.push(rolesAfter(conf, entry.change));
+    }
+  }
+  for (const { index, change } of changesOnTheirWay) {
+    if (index > committed.lastIndex) confs.push(rolesAfter(conf, change));
+  }
+  return confs;
+}
+
+/**
+ * Returns true if the members in `has` can elect one of them as leader. The
+ * winner must be a data voter whose log is at least as new as the log of every
+ * other member in `has`. A quorum with witnesses may know of committed entries
+ * without storing their payloads (thesis §11.7.2).
+ *
+ * Entries on their way to a witness count as if the witness already held them.
+ * If the leader fails, the witness may hold entries that all other voters lack.
+ * It then rejects all of these voters as candidates.
+ */
+export function someoneMayLead(
+  conf: ConfRoles,
+  { group, members, network }: {
+    readonly group: GroupId;
+    readonly members: readonly MemberView[];
+    readonly network: SimNetwork;
+  },
+  has: (id: MemberId) => boolean,
+): boolean {
+  if (conf.witnesses.length === 0) return true;
+  const voters = members.filter(({ id }) => has(id) && votesIn(conf, id));
+  const isWitness = ({ id }: MemberView) => conf.witnesses.includes(id);
+  const ends = voters.flatMap((voter) =>
+    isWitness(voter)
+      ? [...endsOf(voter), ...network.entriesOnTheirWay(group, voter.id)]
+      : [endOf(voter.disk.durable)]
+  );
+  return voters.some((one) =>
+    !isWitness(one) &&
+    ends.every((end) => !isNewer(end, endOf(one.disk.durable)))
+  );
+}
+
+/**
+ * Returns the last entries of a member's log: the last durable one, the last
+ * written one, and the last one in the core.
+ */
+function endsOf({ core, disk: { durable, written } }: MemberView): EntryId[] {
+  const ends = [endOf(durable), endOf(written)];
+  if (core === undefined) return ends;
+  const { lastIndex: index, lastTerm: term } = core.status();
+  return [...ends, { term, index }];
+}
+
+function endOf({ lastTerm, lastIndex }: LogMirror): EntryId {
+  return { term: lastTerm, index: lastIndex };
+}
+
+function isNewer(end: EntryId, than: EntryId): boolean {
+  return end.term > than.term ||
+    end.term === than.term && end.index > than.index;
+}
+
+/**
+ * Returns true if the process has written its whole log. Checkers cannot see a
+ * configuration change that is not written yet.
+ */
+export function isWritten(
+  { core, disk: { written } }: Pick<MemberView, "core" | "disk">,
+): boolean {
+  if (core === undefined) return true;
+  const { lastIndex, lastTerm } = core.status();
+  return lastIndex <= written.lastIndex &&
+    written.termAt(lastIndex) === lastTerm;
+}

@@ -1,0 +1,73 @@
+/**
+ * Checks that the change feed has exactly the events of the applied commands.
+ *
+ * @module
+ */
+import type { LogIndex, MemberId } from "../../core/types.ts";
+import type { FeedItem } from "../../host/options.ts";
+import { describeData } from "../../util/describe_data.ts";
+import { isSame } from "../../util/is_same.ts";
+import { fail } from "../base/violation.ts";
+
+/**
+ * The events of one group as its machines have seen them. The position of a
+ * reader is the number of events that it has received or lost in a gap.
+ */
+export class FeedChecks {
+  readonly #events: Omit<FeedItem<unknown>, "cursor">[] = [];
+  #lastIndex: LogIndex = 0;
+
+  /** Called before a machine applies a command. */
+  applies(index: LogIndex, eventsOf: () => readonly unknown[]): void {
+    if (index <= this.#lastIndex) return;
+    this.#lastIndex = index;
+    // The machine may change the command.
+    for (const event of structuredClone(eventsOf())) {
+      this.#events.push({ index, event });
+    }
+  }
+
+  /** Called when a reader at `position` has received an item from a member. */
+  received(
+    id: MemberId,
+    position: number,
+    { event, index }: FeedItem<unknown>,
+  ): void {
+    const next = this.#events[position];
+    if (next?.index === index && isSame(next.event, event)) return;
+    fail(
+      "changeFeed",
+      `The feed of member ${id} yields ${
+        describeData({ index, event })
+      }, but the next event is ${describeData(next)}`,
+    );
+  }
+
+  /**
+   * Called when a member has told a reader at `position` that it lacks events up
+   * to `index`. Returns the position after them.
+   */
+  gap(id: MemberId, position: number, index: LogIndex): number {
+    const after = this.#positionAfter(index);
+    if (after > position) return after;
+    fail(
+      "changeFeed",
+      `The feed of member ${id} reports a gap up to index ${index}, but its reader has missed no event`,
+    );
+  }
+
+  /** Called for a reader at `position` that waits for a member's next event. */
+  waits(id: MemberId, position: number, appliedIndex: LogIndex): void {
+    if (position >= this.#positionAfter(appliedIndex)) return;
+    fail(
+      "changeFeed",
+      `Member ${id} has applied index ${appliedIndex}, but its feed withholds ${
+        describeData(this.#events[position])
+      }`,
+    );
+  }
+
+  #positionAfter(index: LogIndex): number {
+    return this.#events.findLastIndex((one) => one.index <= index) + 1;
+  }
+}

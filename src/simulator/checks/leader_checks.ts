@@ -1,0 +1,364 @@
+/**
+ * Checks of leaders. A leader may send an entry to a witness only after the
+ * data voters hold this entry (thesis §11.7.2, H89). Likewise, the
+ * acknowledgement of a witness may count for the commit only if the data voters
+ * hold the entry. Otherwise the witness could reject every candidate after the
+ * leader fails. The leader does not wait for data voters that lag.
+ *
+ * @module
+ */
+import type { AppendEntries, Message } from "../../core/message.ts";
+import type { RawNode } from "../../core/raw_node.ts";
+import type { Ready } from "../../core/ready.ts";
+import type { CoreStatus, ProgressStatus } from "../../core/status.ts";
+import type { ConfState, LogIndex, MemberId, Term } from "../../core/types.ts";
+import { isQuorum, votesIn } from "./conf_model.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import { fail } from "../base/violation.ts";
+import { type CoreConfig, resolveConfig } from "../../core/config.ts";
+
+/** State that a checker keeps for each leader during one term. */
+export class LeaderStates<Office> {
+  readonly #offices = new Map<MemberId, { term: Term; office: Office }>();
+  readonly #begin: (core: RawNode) => Office;
+
+  constructor(begin: (core: RawNode) => Office) {
+    this.#begin = begin;
+  }
+
+  /** The state of a leader; `undefined` if the member does not lead. */
+  of(core: RawNode): Office | undefined {
+    const { id, role, term } = core;
+    if (role !== "leader") {
+      this.#offices.delete(id);
+      return undefined;
+    }
+    const known = this.at(id, term);
+    if (known !== undefined) return known;
+    const office = this.#begin(core);
+    this.#offices.set(id, { term, office });
+    return office;
+  }
+
+  /** The state of a member as leader of `term`. */
+  at(id: MemberId, term: Term): Office | undefined {
+    const known = this.#offices.get(id);
+    return known?.term === term ? known.office : undefined;
+  }
+}
+
+/** How well a member keeps up, as seen by its leader. */
+interface Pace {
+  /**
+   * Number of consecutive ticks in which the member lacked entries. The core's
+   * own counter is never higher, because the core resets it after each short
+   * round of replication.
+   */
+  lagTicks: number;
+}
+
+interface Watch {
+  readonly paces: Map<MemberId, Pace>;
+  /**
+   * Last index that the leader may send to witnesses. This limit can decrease,
+   * so the field holds its maximum since the last Ready.
+   */
+  sendLimit: LogIndex;
+  commitIndex: LogIndex;
+}
+
+export class WitnessChecks {
+  readonly #offices = new LeaderStates<Watch>(({ commitIndex }) => ({
+    paces: new Map(),
+    sendLimit: 0,
+    commitIndex,
+  }));
+  readonly #electionTicks: number;
+  readonly #marks: MarkCounter;
+
+  /**
+   * After a data voter has lagged for `electionTicks` ticks, the leader may
+   * send entries to witnesses without waiting for this voter.
+   */
+  constructor(electionTicks: number, marks: MarkCounter) {
+    this.#electionTicks = electionTicks;
+    this.#marks = marks;
+  }
+
+  stepped(core: RawNode): void {
+    const office = this.#offices.of(core);
+    if (office === undefined) return;
+    const hasCommitted = core.commitIndex > office.commitIndex;
+    office.commitIndex = core.commitIndex;
+    if (core.conf.witnesses.length === 0) return;
+    const { progress } = core.status();
+    const waited = this.#waitedLimit(core, office, progress);
+    const limit = Math.min(waited, dataLimit(core.conf, progress));
+    office.sendLimit = Math.max(office.sendLimit, limit);
+    if (hasCommitted) this.#checkCommit(core, progress, waited);
+  }
+
+  /**
+   * Called for each tick of a member. If this member leads, counts for how many
+   * ticks each member has lagged. A witness may join later, so this method
+   * counts even if there are no witnesses yet.
+   */
+  ticked(core: RawNode): void {
+    const office = this.#offices.of(core);
+    if (office === undefined) return;
+    for (const { id, matchIndex } of core.status().progress) {
+      const { lagTicks } = office.paces.get(id) ?? { lagTicks: 0 };
+      const isBehind = matchIndex < core.lastIndex;
+      office.paces.set(id, { lagTicks: isBehind ? lagTicks + 1 : 0 });
+    }
+  }
+
+  /**
+   * Called when a Ready was taken. The leader may have created the messages at
+   * any time since the last Ready.
+   */
+  readyTaken(core: RawNode, ready: Ready): void {
+    const office = this.#offices.of(core);
+    if (office === undefined || core.conf.witnesses.length === 0) return;
+    for (const message of [...ready.messages, ...ready.messagesAfterPersist]) {
+      if (message.type !== "appendEntries" || message.term !== core.term) {
+        continue;
+      }
+      if (!core.conf.witnesses.includes(message.to)) continue;
+      this.#checkSent(core, message, office.sendLimit);
+    }
+    office.sendLimit = 0;
+    this.stepped(core);
+  }
+
+  #checkSent(
+    { id }: RawNode,
+    { to, prevLogIndex, entries }: AppendEntries,
+    limit: LogIndex,
+  ): void {
+    const last = prevLogIndex + entries.length;
+    if (entries.length === 0 || last <= limit) return;
+    fail(
+      "witnessOrder",
+      `Leader ${id} sends entry ${last} to the witness ${to}, but the data voters that keep up only hold entries up to ${limit}`,
+    );
+  }
+
+  /**
+   * Checks a new commit index. It must not exceed `limit` if only the
+   * acknowledgement of a witness completes the quorum (see `#waitedLimit`).
+   */
+  #checkCommit(
+    { id, commitIndex, conf }: RawNode,
+    progress: readonly ProgressStatus[],
+    limit: LogIndex,
+  ): void {
+    const holds = (voter: MemberId) =>
+      progress.some((one) => one.id === voter && one.matchIndex >= commitIndex);
+    const isData = (voter: MemberId) => !conf.witnesses.includes(voter);
+    if (!isQuorum(conf, (voter) => isData(voter) && holds(voter))) {
+      this.#marks.hit("witnessCounted");
+    }
+    const counts = (voter: MemberId) =>
+      holds(voter) && (isData(voter) || commitIndex <= limit);
+    if (isQuorum(conf, counts)) return;
+    fail(
+      "witnessOrder",
+      `Leader ${id} commits ${commitIndex} with the help of witnesses, but the data voters that keep up only hold entries up to ${limit}`,
+    );
+  }
+
+  /**
+   * Highest index that all data voters hold, except those that lag and those
+   * that the leader does not replicate to.
+   */
+  #waitedLimit(
+    { conf, id: self }: RawNode,
+    { paces }: Watch,
+    progress: readonly ProgressStatus[],
+  ): LogIndex {
+    let limit = Infinity;
+    for (const { id, learner, lostLog, matchIndex, state } of progress) {
+      if (id === self || learner || conf.witnesses.includes(id)) continue;
+      // The core has already counted the current tick, but this checker has
+      // not.
+      const lagTicks = (paces.get(id)?.lagTicks ?? 0) + 1;
+      if (lagTicks >= this.#electionTicks) {
+        this.#marks.hit("laggardNotWaitedFor");
+        continue;
+      }
+      if (state !== "replicate" || lostLog) continue;
+      limit = Math.min(limit, matchIndex);
+    }
+    return limit;
+  }
+}
+
+/**
+ * Highest index that at least one data voter holds. In a joint configuration,
+ * each half needs such a voter.
+ */
+function dataLimit(
+  { voters, votersOutgoing, witnesses }: ConfState,
+  progress: readonly ProgressStatus[],
+): LogIndex {
+  const halves = [voters, votersOutgoing].filter(({ length }) => length > 0);
+  const held = halves.map((half) =>
+    Math.max(
+      0,
+      ...progress.filter(({ id }) =>
+        half.includes(id) && !witnesses.includes(id)
+      )
+        .map(({ matchIndex }) => matchIndex),
+    )
+  );
+  return Math.min(...held);
+}
+
+/**
+ * Each failed handover to a preferred member doubles the time until the next
+ * attempt, at most this many times.
+ */
+const MAX_DOUBLINGS = 6;
+
+/**
+ * The longest time before a leader hands over to a preferred member, as a
+ * multiple of `priorityTicks`.
+ */
+export const MAX_WAIT_FACTOR: number = 2 ** MAX_DOUBLINGS;
+
+interface Handover {
+  /**
+   * Ticks since the leader last began a handover to a preferred member. If it
+   * has not begun one, ticks since its election.
+   */
+  waitTicks: number;
+  /** Ticks since each member last responded. */
+  readonly silentTicks: Map<MemberId, number>;
+  lastIndex: LogIndex;
+  /**
+   * Target of the transfer that was in progress after the last step, if any.
+   */
+  target: MemberId | null;
+  /**
+   * Whether the leader began the transfer to `target` because of a priority.
+   */
+  isOwnIdea: boolean;
+  failures: number;
+  /** Target of the last handover. Its removal resets the back-off. */
+  lastTarget: MemberId | null;
+}
+
+export class PreferenceChecks {
+  readonly #offices = new LeaderStates<Handover>(() => ({
+    waitTicks: 0,
+    silentTicks: new Map(),
+    lastIndex: 0,
+    target: null,
+    isOwnIdea: false,
+    failures: 0,
+    lastTarget: null,
+  }));
+  readonly #limits: CoreConfig;
+  readonly #marks: MarkCounter;
+
+  constructor(core: Partial<CoreConfig>, marks: MarkCounter) {
+    this.#limits = resolveConfig(core);
+    this.#marks = marks;
+  }
+
+  hears({ from, to, term, type }: Message): void {
+    const office = this.#offices.at(to, term);
+    if (office === undefined) return;
+    if (type === "appendEntriesResponse" || type === "heartbeatResponse") {
+      office.silentTicks.set(from, 0);
+    }
+  }
+
+  stepped(core: RawNode): void {
+    const office = this.#offices.of(core);
+    if (office === undefined) return;
+    const { transferTarget } = core.status();
+    if (transferTarget === office.target) return;
+    office.target = transferTarget;
+    office.isOwnIdea = false;
+  }
+
+  /** Called for each tick of a member, before any further step. */
+  ticked(core: RawNode, priority: number): void {
+    const office = this.#offices.of(core);
+    if (office === undefined) return;
+    office.waitTicks++;
+    for (const [id, ticks] of office.silentTicks) {
+      office.silentTicks.set(id, ticks + 1);
+    }
+    const status = core.status();
+    const { transferTarget: target } = status;
+    if (target !== office.target) {
+      if (office.isOwnIdea) office.failures++;
+      // Count only transfers that are due to priorities. A leader also starts
+      // one if its disk or its host is stalled, or if it is no longer a voter.
+      office.isOwnIdea = target !== null && !status.stalled &&
+        !status.hostStalled &&
+        votesIn(core.conf, core.id);
+      if (office.isOwnIdea) this.#began(status, office, priority);
+      office.target = target;
+    }
+    if (office.waitTicks >= this.#limits.priorityTicks) {
+      this.#markPassedOver(status, office, priority);
+    }
+    office.lastIndex = core.lastIndex;
+  }
+
+  #began(
+    { id, progress, transferTarget }: CoreStatus,
+    office: Handover,
+    priority: number,
+  ): void {
+    const target = progress.find((one) => one.id === transferTarget);
+    const deed =
+      `Leader ${id} of priority ${priority} hands over to ${transferTarget}`;
+    if (target === undefined || target.priority <= priority) {
+      return refuse(`${deed}, whose priority is ${target?.priority}`);
+    }
+    if (target.matchIndex < office.lastIndex) {
+      refuse(
+        `${deed}, which holds ${target.matchIndex} of ${office.lastIndex} entries`,
+      );
+    }
+    const silentTicks = office.silentTicks.get(target.id) ?? Infinity;
+    if (silentTicks > this.#limits.electionTicks) {
+      refuse(`${deed}, which was silent for ${silentTicks} ticks`);
+    }
+    if (!progress.some(({ id }) => id === office.lastTarget)) {
+      office.failures = 0;
+    }
+    office.lastTarget = target.id;
+    const doublings = Math.min(office.failures, MAX_DOUBLINGS);
+    const least = this.#limits.priorityTicks * 2 ** doublings;
+    if (office.waitTicks < least) {
+      refuse(
+        `${deed} after ${office.waitTicks} ticks, expected at least ${least}`,
+      );
+    }
+    office.waitTicks = 0;
+    this.#marks.hit("handedToPreferred");
+    if (doublings > 0) this.#marks.hit("handedToPreferredAgain");
+  }
+
+  #markPassedOver(
+    { conf, progress }: CoreStatus,
+    { lastIndex }: Handover,
+    priority: number,
+  ): void {
+    const isUnfit = progress.some((one) =>
+      one.priority > priority && one.matchIndex < lastIndex &&
+      conf.voters.includes(one.id)
+    );
+    if (isUnfit) this.#marks.hit("preferredPassedOver");
+  }
+}
+
+function refuse(what: string): never {
+  return fail("preference", what);
+}

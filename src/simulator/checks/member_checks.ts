@@ -1,0 +1,482 @@
+/**
+ * Checks of single members while they run. Each class checks one rule.
+ *
+ * @module
+ */
+import { type CoreConfig, resolveConfig } from "../../core/config.ts";
+import type { Message } from "../../core/message.ts";
+import type { RawNode } from "../../core/raw_node.ts";
+import type { ReadState, Ready } from "../../core/ready.ts";
+import type { ProgressStatus } from "../../core/status.ts";
+import {
+  type ConfState,
+  type Entry,
+  entryBytes,
+  type LogIndex,
+  type MemberId,
+  type Term,
+} from "../../core/types.ts";
+import type { RaftGroup } from "../../host/raft_group.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import { fail } from "../base/violation.ts";
+import type { VirtualTime } from "../base/virtual_time.ts";
+import type { SimOptions } from "../options/options.ts";
+import { PromotionChecks } from "./conf_checks.ts";
+import { isQuorum } from "./conf_model.ts";
+import {
+  LeaderStates,
+  PreferenceChecks,
+  WitnessChecks,
+} from "./leader_checks.ts";
+import type { TrackedQuery } from "./machine_checks.ts";
+import type { MemberView } from "./member_view.ts";
+import type { Oracle } from "./oracle.ts";
+
+/** The public API of a group, as clients use it. */
+export type GroupHandle = RaftGroup<unknown, unknown, TrackedQuery, unknown>;
+
+/** A member with everything that the checks of this file look at. */
+export interface CheckedMember extends MemberView {
+  /** Options that the core was started with. */
+  readonly config: Partial<CoreConfig>;
+  /** The member's public API; `undefined` until the member has started. */
+  readonly handle: GroupHandle | undefined;
+  readonly host: { readonly clock: { readonly ratePermille: number } };
+  holdsLease(): boolean;
+}
+
+export interface MemberCheckParts {
+  readonly options: SimOptions;
+  readonly members: readonly CheckedMember[];
+  readonly oracle: Oracle;
+  readonly marks: MarkCounter;
+  readonly time: VirtualTime;
+}
+
+export class MemberChecks {
+  readonly #oracle: Oracle;
+  readonly #bounds: BoundChecks;
+  readonly #leases: LeaseChecks;
+  readonly #leaderships: QuorumContactChecks;
+  readonly #promotions = new PromotionChecks();
+  readonly #witnesses: WitnessChecks;
+  readonly #statuses: StatusChecks;
+  /** `undefined` if no member has a priority. */
+  readonly #preferences: PreferenceChecks | undefined;
+
+  constructor({ options, members, oracle, marks, time }: MemberCheckParts) {
+    const { electionTicks = 10 } = options.core;
+    this.#oracle = oracle;
+    this.#bounds = new BoundChecks(options, marks);
+    this.#leases = new LeaseChecks(members, oracle);
+    this.#leaderships = new QuorumContactChecks(electionTicks);
+    this.#witnesses = new WitnessChecks(electionTicks, marks);
+    const electionMs = electionTicks * options.clock.tickMs;
+    this.#statuses = new StatusChecks({ electionMs, marks, oracle, time });
+    const isAnyPreferred = options.flags.flat()
+      .some(({ priority = 0 }) => priority > 0);
+    this.#preferences = isAnyPreferred
+      ? new PreferenceChecks(options.core, marks)
+      : undefined;
+  }
+
+  stepped(member: CheckedMember, core: RawNode): void {
+    this.#oracle.observe(member, core);
+    this.#leases.stepped();
+    this.#statuses.stepped();
+    this.#witnesses.stepped(core);
+    this.#preferences?.stepped(core);
+  }
+
+  hears(message: Message): void {
+    this.#leaderships.heard(message);
+    this.#preferences?.hears(message);
+  }
+
+  heard(core: RawNode, message: Message): void {
+    this.#statuses.heard(core, message);
+  }
+
+  /**
+   * Called for each tick of a member.
+   *
+   * @param before Last index of the member's log before the tick.
+   */
+  ticked(member: CheckedMember, core: RawNode, before: LogIndex): void {
+    this.#promotions.ticked(core, before);
+    const { checkQuorum, priority = 0 } = member.config;
+    this.#preferences?.ticked(core, priority);
+    this.stepped(member, core);
+    this.#bounds.check(member, core);
+    this.#oracle.confs.ticked(member, core);
+    this.#leases.ticked(member);
+    this.#statuses.ticked(member, core);
+    if (checkQuorum !== false) this.#leaderships.ticked(core);
+    this.#witnesses.ticked(core);
+  }
+
+  readyTaken(member: CheckedMember, core: RawNode, ready: Ready): void {
+    this.#promotions.readyTaken(core, ready);
+    this.#oracle.readyTaken(member, core, ready);
+    this.#witnesses.readyTaken(core, ready);
+  }
+}
+
+type LeaseView = Pick<CheckedMember, "id" | "core" | "holdsLease">;
+
+export class LeaseChecks {
+  readonly #members: readonly LeaseView[];
+  readonly #oracle: Pick<Oracle, "committed" | "newestTerm">;
+  #newestTerm = 0;
+
+  constructor(
+    members: readonly LeaseView[],
+    oracle: Pick<Oracle, "committed" | "newestTerm">,
+  ) {
+    this.#members = members;
+    this.#oracle = oracle;
+  }
+
+  /**
+   * Called after each step of a member. Checks all leases if there is a new
+   * leader.
+   */
+  stepped(): void {
+    if (this.#oracle.newestTerm === this.#newestTerm) return;
+    this.#newestTerm = this.#oracle.newestTerm;
+    for (const member of this.#members) this.ticked(member);
+  }
+
+  ticked(member: LeaseView): void {
+    const { core, id } = member;
+    if (core?.role !== "leader" || !member.holdsLease()) return;
+    const { committed, newestTerm } = this.#oracle;
+    if (newestTerm > core.term) {
+      fail(
+        "leaseSafety",
+        `Leader ${id} of term ${core.term} has a lease, but term ${newestTerm} already has a leader`,
+      );
+    }
+    if (core.commitIndex >= committed.lastIndex) return;
+    fail(
+      "leaseSafety",
+      `Leader ${id} of term ${core.term} has a lease and knows commit index ${core.commitIndex}, but ${committed.lastIndex} is committed`,
+    );
+  }
+}
+
+/**
+ * Number of election timeouts for which a leader may lead without contact to a
+ * quorum. A leadership transfer delays the check by which the leader notices
+ * the lost contact.
+ */
+const MAX_TIMEOUTS = 8;
+
+/**
+ * Responses that a leader has received since its election or its last
+ * configuration change.
+ */
+interface Contacts {
+  conf: ConfState | undefined;
+  /** Ticks since the election or the last configuration change. */
+  ticks: number;
+  /**
+   * Tick at which each member last responded. A member that has not responded
+   * yet counts as if it had responded at tick 0.
+   */
+  readonly heardAt: Map<MemberId, number>;
+}
+
+export class QuorumContactChecks {
+  readonly #offices = new LeaderStates<Contacts>(() => (
+    { conf: undefined, ticks: 0, heardAt: new Map() }
+  ));
+  readonly #maxTicks: number;
+
+  /** @param electionTicks Interval at which leaders check their quorum. */
+  constructor(electionTicks: number) {
+    this.#maxTicks = MAX_TIMEOUTS * electionTicks;
+  }
+
+  heard({ from, to, term, type }: Message): void {
+    const office = this.#offices.at(to, term);
+    if (type === "appendEntriesResponse" || type === "heartbeatResponse") {
+      office?.heardAt.set(from, office.ticks);
+    }
+  }
+
+  /** Called for each tick of a member with check-quorum. */
+  ticked(core: RawNode): void {
+    const { id, term, conf, quiesced } = core;
+    const office = this.#offices.of(core);
+    if (office === undefined) return;
+    if (office.conf !== conf || quiesced) {
+      office.conf = quiesced ? undefined : conf;
+      office.ticks = 0;
+      office.heardAt.clear();
+      return;
+    }
+    const oldest = ++office.ticks - this.#maxTicks;
+    if (oldest <= 0) return;
+    const isHeard = (voter: MemberId) =>
+      voter === id || (office.heardAt.get(voter) ?? 0) >= oldest;
+    if (isQuorum(conf, isHeard)) return;
+    fail(
+      "leaderEligible",
+      `Leader ${id} of term ${term} has not heard from a quorum for ${this.#maxTicks} ticks`,
+    );
+  }
+}
+
+/** Only every n-th call examines the full status of a member. */
+const SAMPLE_INTERVAL = 5;
+
+export class BoundChecks {
+  readonly #limits: CoreConfig;
+  /**
+   * Size of the largest proposal. A leader accepts a proposal of any size if
+   * nothing is uncommitted. A host combines waiting calls into one proposal: at
+   * most one call of each client, and one call of the simulator itself.
+   */
+  readonly #maxProposalBytes: number;
+  readonly #marks: MarkCounter;
+  #looks = 0;
+
+  constructor({ core, clients }: SimOptions, marks: MarkCounter) {
+    this.#marks = marks;
+    this.#limits = resolveConfig(core);
+    this.#maxProposalBytes = this.#limits.maxEntryBytes * clients.batchCount *
+      (clients.count + 1);
+  }
+
+  check(member: MemberView, core: RawNode): void {
+    if (++this.#looks % SAMPLE_INTERVAL !== 0) return;
+    const status = core.status();
+    const { maxUncommittedBytes, maxInflightCount, maxPendingReads } =
+      this.#limits;
+    expectWithin(
+      member,
+      "uncommitted bytes",
+      status.uncommittedBytes,
+      Math.max(maxUncommittedBytes, this.#maxProposalBytes),
+    );
+    expectWithin(member, "reads", status.pendingReads, maxPendingReads);
+    for (const progress of status.progress) {
+      const { id, inflightCount } = progress;
+      expectWithin(
+        member,
+        `appends in flight to ${id}`,
+        inflightCount,
+        maxInflightCount,
+      );
+      const isWitness = core.conf.witnesses.includes(id);
+      this.#checkWindow(member, progress, isWitness);
+    }
+  }
+
+  /**
+   * Checks the total size of the entries in flight to a follower. The total
+   * may exceed the limit by the size of the last append.
+   */
+  #checkWindow(
+    member: MemberView,
+    progress: ProgressStatus,
+    isWitness: boolean,
+  ): void {
+    const { id, state, matchIndex, nextIndex } = progress;
+    if (state !== "replicate") return;
+    const { maxAppendBytes, maxInflightBytes } = this.#limits;
+    let bytes = 0;
+    let largest = maxAppendBytes;
+    for (let i = matchIndex + 1; i < nextIndex; i++) {
+      const entry = member.disk.written.entryAt(i);
+      const size = entry === undefined ? 0 : sentBytes(entry, isWitness);
+      bytes += size;
+      largest = Math.max(largest, size);
+    }
+    const limit = maxInflightBytes - 1 + largest;
+    if (bytes > maxAppendBytes && bytes >= maxInflightBytes) {
+      this.#marks.hit("windowFullOfBytes");
+    }
+    expectWithin(member, `bytes in flight to ${id}`, bytes, limit);
+  }
+}
+
+function sentBytes(entry: Entry, isWitness: boolean): number {
+  const { term, index, type } = entry;
+  return isWitness && type === "command"
+    ? entryBytes({ type: "omitted", term, index })
+    : entryBytes(entry);
+}
+
+function expectWithin(
+  { id }: MemberView,
+  what: string,
+  value: number,
+  limit: number,
+): void {
+  if (value <= limit) return;
+  fail(
+    "boundedQueues",
+    `Member ${id} has ${value} ${what}, expected at most ${limit}`,
+  );
+}
+
+/** The state of the group when a member requested a read index. */
+interface Asked {
+  readonly leastIndex: LogIndex;
+  readonly newestTerm: Term;
+}
+
+/** Checks the read indexes of one member (thesis §6.4). */
+export class ReadChecks {
+  readonly #oracle: Oracle;
+  readonly #asked = new Map<number, Asked>();
+
+  constructor(oracle: Oracle) {
+    this.#oracle = oracle;
+  }
+
+  asks(context: number): void {
+    const { committed, newestTerm } = this.#oracle;
+    this.#asked.set(context, { leastIndex: committed.lastIndex, newestTerm });
+  }
+
+  /**
+   * Called when the member has received a read index. The index must not be
+   * lower than any index that was committed before the request. Otherwise a
+   * read could miss an acknowledged write (H93, H94).
+   */
+  confirmed(
+    { conf, id, role, term }: RawNode,
+    { context, index }: ReadState,
+  ): void {
+    const asked = this.#asked.get(context);
+    if (asked === undefined) return;
+    this.#asked.delete(context);
+    const { leastIndex, newestTerm } = asked;
+    if (index < leastIndex) {
+      fail(
+        "readIndex",
+        `Member ${id} got read index ${index}, but ${leastIndex} was committed before its request`,
+      );
+    }
+    if (role === "leader" && term < newestTerm) {
+      fail(
+        "readIndex",
+        `Leader ${id} of term ${term} confirmed a read, although term ${newestTerm} already had a leader before the request`,
+      );
+    }
+    if (conf.witnesses.includes(id)) {
+      fail(
+        "readIndex",
+        `Witness ${id} got read index ${index}, but has no data to read`,
+      );
+    }
+  }
+}
+
+/** Number of ticks from one check of a status to the next. */
+const STATUS_INTERVAL = 8;
+
+/**
+ * Time by which `staleMs` may be too low: clocks show whole milliseconds, and a
+ * host ignores short suspensions.
+ */
+const TOLERANCE_MS = 25;
+
+export interface StatusCheckParts {
+  /** Shortest election timeout. */
+  readonly electionMs: number;
+  readonly oracle: Pick<Oracle, "committed">;
+  readonly time: Pick<VirtualTime, "now">;
+  readonly marks: MarkCounter;
+}
+
+type StatusView = Pick<CheckedMember, "id" | "handle" | "host">;
+
+/** Compares the status of members with the actual state of the group. */
+class StatusChecks {
+  readonly #parts: StatusCheckParts;
+  /** Time at which each entry was committed, from index 1 on. */
+  readonly #committedAt: number[] = [];
+  /** Highest commit index that a core has received from its leaders. */
+  readonly #told = new WeakMap<RawNode, LogIndex>();
+  #ticks = 0;
+
+  constructor(parts: StatusCheckParts) {
+    this.#parts = parts;
+  }
+
+  stepped(): void {
+    const { oracle: { committed }, time } = this.#parts;
+    while (this.#committedAt.length < committed.lastIndex) {
+      this.#committedAt.push(time.now);
+    }
+  }
+
+  heard(core: RawNode, message: Message): void {
+    const { from, term, type } = message;
+    if (type !== "appendEntries" && type !== "heartbeat") return;
+    if (from !== core.leader || term !== core.term) return;
+    const told = type === "heartbeat"
+      ? message.leaderCommit ?? message.commitIndex
+      : message.commitIndex;
+    this.#told.set(core, Math.max(this.#told.get(core) ?? 0, told));
+  }
+
+  ticked(member: StatusView, core: RawNode): void {
+    if (++this.#ticks % STATUS_INTERVAL !== 0) return;
+    const status = member.handle?.status();
+    if (status === undefined || status.stopped !== null) return;
+    const { appliedIndex, ready, staleMs } = status;
+    if (ready) this.#checkReady(core, appliedIndex, staleMs ?? Infinity);
+    if (staleMs !== null) this.#checkAge(member, appliedIndex, staleMs);
+  }
+
+  /**
+   * A ready leader has applied all entries that earlier leaders had committed.
+   * In addition, a ready member has applied all entries that were committed
+   * when its leader sent the last message, or its state is younger than an
+   * election timeout.
+   */
+  #checkReady(core: RawNode, appliedIndex: LogIndex, staleMs: number): void {
+    const isLeader = core.role === "leader";
+    const known = isLeader
+      ? core.commitIndex
+      : this.#told.get(core) ?? Infinity;
+    const least = Math.max(
+      isLeader ? this.#parts.oracle.committed.lastIndexBefore(core.term) : 0,
+      staleMs < this.#parts.electionMs ? 0 : known,
+    );
+    if (appliedIndex >= least) return;
+    fail(
+      "statusTruth",
+      `Member ${core.id} (${core.role}) is ready with applied index ${appliedIndex}, but knows a leader that had committed ${least}`,
+    );
+  }
+
+  /**
+   * Checks that `staleMs` is at least the time since the first missing entry
+   * was committed.
+   */
+  #checkAge(
+    { host, id }: StatusView,
+    appliedIndex: LogIndex,
+    staleMs: number,
+  ): void {
+    const { marks, time } = this.#parts;
+    const missingSince = this.#committedAt[appliedIndex];
+    if (missingSince === undefined) return;
+    marks.hit("staleStatus");
+    const { ratePermille } = host.clock;
+    const ageMs = (time.now - missingSince) * ratePermille / 1000;
+    if (staleMs >= ageMs - TOLERANCE_MS) return;
+    fail(
+      "statusTruth",
+      `Member ${id} reports an age of ${staleMs} ms, but entry ${
+        appliedIndex + 1
+      } was committed ${Math.floor(ageMs)} ms ago and is missing`,
+    );
+  }
+}

@@ -1,0 +1,118 @@
+/**
+ * A member and its disk, as the checkers see them.
+ *
+ * @module
+ */
+import type { RawNode } from "../../core/raw_node.ts";
+import type { HardState, LogIndex, MemberId } from "../../core/types.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import type { LogMirror } from "./logs.ts";
+
+/** The disk of a member, as the checkers see it. */
+export interface DiskView {
+  /** The log that survives a crash. */
+  readonly durable: LogMirror;
+  /** The log that the core has passed to the host, durable or not. */
+  readonly written: LogMirror;
+  /** Term, vote and commit index that survive a crash. */
+  readonly hardState: HardState;
+}
+
+export interface MemberView {
+  readonly id: MemberId;
+  /** Increases by 1 whenever the member's process starts or ends. */
+  readonly life: number;
+  readonly disk: DiskView;
+  /** `undefined` while the member's process is down. */
+  readonly core: RawNode | undefined;
+  /** Tracks whether the disk was lost. `undefined` if it cannot be lost. */
+  readonly loss?: DiskLoss;
+  /**
+   * Whether an operator has deleted the member's data. The member never starts
+   * again.
+   */
+  readonly isDestroyed?: boolean;
+  /** Whether the member has stopped for good, for example after its removal. */
+  readonly isRetired?: boolean;
+}
+
+/** How a disk was replaced. */
+export type LossKind = "emptied" | "older";
+
+/** Tracks whether a disk was replaced by an empty or an older one (H80). */
+export class DiskLoss {
+  hasHappened = false;
+  /** Whether a process has run in the member's place with an empty disk. */
+  wasUnmounted = false;
+  /**
+   * Last index that the member held before it lost its disk or an operator
+   * deleted its data. The leader may assume that the member still holds these
+   * entries.
+   */
+  heldThrough: LogIndex = 0;
+  /** Whether the group rejected the member, which then stopped for good. */
+  isRejected = false;
+  #kind: LossKind = "emptied";
+  /**
+   * The member is incomplete until it holds all entries up to this index again.
+   * 0 if the member is complete.
+   */
+  #owed: LogIndex = 0;
+  readonly #owner: Pick<MemberView, "disk">;
+  readonly #marks: MarkCounter;
+
+  constructor(owner: Pick<MemberView, "disk">, marks: MarkCounter) {
+    this.#owner = owner;
+    this.#marks = marks;
+  }
+
+  /**
+   * Records the loss of the disk. The member may have acknowledged entries that
+   * are now missing.
+   *
+   * - `older`: the member has an older copy of the disk and must recover the
+   *   missing entries. Until then, a candidate may count the member's vote only
+   *   if the candidate holds all committed entries of the lost disk.
+   * - `emptied`: the member has an empty disk. The group knows the id of the
+   *   lost disk, so it rejects the member.
+   *
+   * @param committed Last index that the group has committed.
+   */
+  happen(kind: LossKind, committed: LogIndex): void {
+    const { durable } = this.#owner.disk;
+    this.hasHappened = true;
+    this.#kind = kind;
+    this.heldThrough = Math.max(this.heldThrough, durable.lastIndex);
+    this.#owed = kind === "older"
+      ? durable.lastIndex
+      : Math.max(committed, durable.lastIndex);
+  }
+
+  /**
+   * Last index of the entries that this member may lack, or 0 if it lacks none.
+   * Other members cannot rely on this member for these entries. If the disk was
+   * emptied, the value stays the same, because the group rejects the member.
+   */
+  get owed(): LogIndex {
+    const isWhole = this.#kind === "older" &&
+      this.#owner.disk.durable.lastIndex >= this.#owed;
+    if (this.#owed > 0 && isWhole) {
+      this.#owed = 0;
+      this.#marks.hit("replacedDiskRefilled");
+    }
+    return this.#owed;
+  }
+
+  /**
+   * Whether the loss still has consequences: the group rejected the member, or
+   * other members cannot rely on its log (see {@linkcode owed}).
+   */
+  get isOpen(): boolean {
+    return this.isRejected || this.owed > 0;
+  }
+
+  /** Whether the member runs on an empty disk and has not been rejected yet. */
+  get isEmptied(): boolean {
+    return !this.isRejected && this.#kind === "emptied" && this.#owed > 0;
+  }
+}

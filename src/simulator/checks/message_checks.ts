@@ -1,0 +1,389 @@
+/**
+ * Checks messages when a member sends them. Votes and acknowledgements must
+ * match the disk. The messages of a leader must match its log (H01, H24, H28).
+ *
+ * @module
+ */
+import type {
+  AppendEntries,
+  AppendEntriesResponse,
+  Heartbeat,
+  InstallSnapshot,
+  Message,
+  Removed,
+  RequestVote,
+  RequestVoteResponse,
+  TimeoutNow,
+} from "../../core/message.ts";
+import type { RawNode } from "../../core/raw_node.ts";
+import type { LogIndex, MemberId } from "../../core/types.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import { fail } from "../base/violation.ts";
+import { MAX_ID, type Packet } from "../platform/network.ts";
+import { votesIn } from "./conf_model.ts";
+import { type CommittedLog, type LeaderLog, leaderLogTermAt } from "./logs.ts";
+import type { MemberView } from "./member_view.ts";
+import type { Oracle } from "./oracle.ts";
+
+export class MessageChecks {
+  readonly #oracle: Oracle;
+  readonly #members: readonly MemberView[];
+  readonly #marks: MarkCounter;
+  readonly #transfers: TransferChecks;
+  /** Highest acknowledged index, by term and follower. */
+  readonly #acknowledged = new Map<number, LogIndex>();
+
+  constructor(
+    oracle: Oracle,
+    members: readonly MemberView[],
+    marks: MarkCounter,
+  ) {
+    this.#oracle = oracle;
+    this.#members = members;
+    this.#marks = marks;
+    this.#transfers = new TransferChecks(oracle.committed);
+  }
+
+  check(member: MemberView, message: Message): void {
+    switch (message.type) {
+      case "requestVoteResponse":
+        if (message.reject) this.#marks.hit("voteRejected");
+        else this.#checkVote(member, message);
+        return;
+      case "requestVote":
+        return this.#checkCandidate(member, message);
+      case "requestPreVoteResponse":
+        if (!message.reject) this.#marks.hit("preVoteGranted");
+        return;
+      case "appendEntriesResponse":
+        return this.#checkResponse(member, message);
+      case "appendEntries":
+        return this.#checkAppend(member, message);
+      case "heartbeat":
+        return this.#checkHeartbeat(member, message);
+      case "installSnapshot":
+        return this.#checkInstall(member, message);
+      case "timeoutNow":
+        this.#marks.hit("transferTriggered");
+        this.#checkLeads(member, message, "sends `timeoutNow`");
+        this.#transfers.named(message);
+        return;
+      case "removed":
+        return this.#checkRemoved(member, message);
+      case "readIndexResponse":
+        if (message.index > this.#oracle.committed.lastIndex) {
+          fail(
+            "readIndex",
+            `Leader ${member.id} sends read index ${message.index}, but only ${this.#oracle.committed.lastIndex} is committed`,
+          );
+        }
+        return;
+      default:
+        return;
+    }
+  }
+
+  /**
+   * A candidate's term, vote and log must be durable before it asks for votes.
+   */
+  #checkCandidate(member: MemberView, message: RequestVote): void {
+    const { term, lastLogIndex, lastLogTerm } = message;
+    const { hardState, durable } = member.disk;
+    this.#transfers.asks(message);
+    if (hardState.term > term) return;
+    // If the term already has a leader, that leader may have replaced entries
+    // of the candidate after the candidate created this request.
+    const isLogThere = this.#oracle.leaderLogs.has(term) ||
+      durable.termAt(lastLogIndex) === lastLogTerm;
+    if (
+      hardState.term < term || hardState.vote !== member.id || !isLogThere
+    ) {
+      fail(
+        "durableBeforeSent",
+        `Member ${member.id} asks for votes in term ${term} with (index ${lastLogIndex}, term ${lastLogTerm}), but its disk has term ${hardState.term}, a vote for ${hardState.vote}, and an entry of term ${
+          durable.termAt(lastLogIndex)
+        } there`,
+      );
+    }
+  }
+
+  #checkVote(member: MemberView, message: RequestVoteResponse): void {
+    const { term, to } = message;
+    const { hardState } = member.disk;
+    // If the disk has a newer term, the member stored the vote before, and
+    // only the message is late.
+    if (
+      hardState.term < term || hardState.term === term && hardState.vote !== to
+    ) {
+      fail(
+        "durableBeforeSent",
+        `Member ${member.id} sends its vote of term ${term} to ${to}, but its disk has term ${hardState.term} and a vote for ${hardState.vote}`,
+      );
+    }
+    this.#oracle.votes(term, member.id, to);
+  }
+
+  #checkResponse(member: MemberView, message: AppendEntriesResponse): void {
+    const { term, index, reject } = message;
+    const { hardState, durable } = member.disk;
+    if (hardState.term < term) {
+      fail(
+        "durableBeforeSent",
+        `Member ${member.id} responds in term ${term}, but its disk has term ${hardState.term}`,
+      );
+    }
+    if (reject) {
+      if (index - message.hintIndex > 1) this.#marks.hit("fastBacktrack");
+      return;
+    }
+    // In a later term, the member may have replaced the entries.
+    if (hardState.term > term || index === 0) return;
+    const leadership = this.#oracle.leaderLogs.get(term);
+    const theirs = leadership === undefined
+      ? 0
+      : leaderLogTermAt(leadership, term, index);
+    if (durable.lastIndex < index || durable.termAt(index) !== theirs) {
+      fail(
+        "durableBeforeSent",
+        `Member ${member.id} acknowledges index ${index} in term ${term}, but its disk has term ${
+          durable.termAt(index)
+        } there, the leader's log has term ${theirs}, and the disk ends at ${durable.lastIndex}`,
+      );
+    }
+  }
+
+  #checkAppend(member: MemberView, message: AppendEntries): void {
+    const { term, prevLogIndex, prevLogTerm, entries, commitIndex } = message;
+    const leadership = this.#checkLeads(member, message, "sends entries");
+    this.#checkPayload(member, message);
+    if (commitIndex > this.#oracle.committed.lastIndex) {
+      fail(
+        "messageTruth",
+        `Leader ${member.id} sends commit index ${commitIndex}, but only ${this.#oracle.committed.lastIndex} is committed`,
+      );
+    }
+    const last = entries[entries.length - 1];
+    if (
+      leaderLogTermAt(leadership, term, prevLogIndex) !== prevLogTerm ||
+      last !== undefined &&
+        (leaderLogTermAt(leadership, term, last.index) !== last.term ||
+          last.index !== prevLogIndex + entries.length)
+    ) {
+      fail(
+        "messageTruth",
+        `Leader ${member.id} of term ${term} sends entries after (index ${prevLogIndex}, term ${prevLogTerm}) that are not in its log`,
+      );
+    }
+  }
+
+  #checkHeartbeat(member: MemberView, message: Heartbeat): void {
+    const { commitIndex, to } = message;
+    this.#checkLeads(member, message, "sends heartbeats");
+    const follower = this.#members.find(({ id }) => id === to);
+    // The leader assumes that a member with a lost disk still holds all entries
+    // that the member acknowledged (H80).
+    const has = Math.max(
+      follower?.disk.durable.lastIndex ?? 0,
+      follower?.loss?.heldThrough ?? 0,
+    );
+    if (commitIndex > has || commitIndex > this.#oracle.committed.lastIndex) {
+      fail(
+        "messageTruth",
+        `Leader ${member.id} sends commit index ${commitIndex} to ${to}, which holds entries up to ${has}; ${this.#oracle.committed.lastIndex} is committed`,
+      );
+    }
+  }
+
+  /**
+   * Only the leader sends a snapshot, and the snapshot holds committed entries.
+   */
+  #checkInstall(member: MemberView, message: InstallSnapshot): void {
+    const { snapshot } = message;
+    this.#checkLeads(member, message, "sends a snapshot");
+    this.#oracle.checkSnapshot(
+      `The snapshot from member ${member.id}`,
+      snapshot,
+    );
+    this.#marks.hit("snapshotSent");
+    if (snapshot.conf.votersOutgoing.length > 0) {
+      this.#marks.hit("jointSnapshotSent");
+    }
+  }
+
+  /**
+   * Members send `removed` only to members that the group has removed (H80).
+   */
+  #checkRemoved(member: MemberView, { to, reason, version }: Removed): void {
+    this.#marks.hit("removedTold");
+    // The receiver runs on an empty disk and has other initial members.
+    const isOutsider = !this.#members.some(({ id }) => id === to);
+    if (reason === "otherGroup" && isOutsider) return;
+    if (reason !== "removed") return this.#checkLost(member, to);
+    const { conf } = this.#oracle.committed.lastConf;
+    if (conf.removed.includes(to) && version <= conf.version) return;
+    fail(
+      "messageTruth",
+      `Member ${member.id} tells ${to} that version ${version} removed it, but version ${conf.version} has the removed members ${conf.removed}`,
+    );
+  }
+
+  /** Checks that the disk of member `to` was really replaced (H80). */
+  #checkLost(member: MemberView, to: MemberId): void {
+    const lost = this.#members.find(({ id }) => id === to)?.loss;
+    if (lost?.hasHappened === true || lost?.wasUnmounted === true) return;
+    fail(
+      "lostDisk",
+      `Member ${member.id} tells member ${to} that the disk of ${to} was replaced, which is not true`,
+    );
+  }
+
+  /**
+   * Witnesses receive no payloads. All other members receive all payloads
+   * (H89).
+   */
+  #checkPayload(member: MemberView, { to, entries }: AppendEntries): void {
+    if (entries.length === 0) return;
+    const isWitness = this.#oracle.committed.isWitness(to);
+    const wrong = isWitness ? "command" : "omitted";
+    const entry = entries.find(({ type }) => type === wrong);
+    if (entry === undefined) return;
+    fail(
+      "witnessPayload",
+      `Leader ${member.id} sends ${
+        isWitness ? "a payload to the witness" : "no payload to the data member"
+      } ${to} at index ${entry.index}`,
+    );
+  }
+
+  /**
+   * Called before a packet reaches `core`. The packet may be late or a
+   * duplicate.
+   */
+  arrives(packet: Packet, core: RawNode): void {
+    const { message, life } = packet;
+    if (message.type === "host") return;
+    const sender = this.#members.find(({ id }) => id === message.from);
+    if (life < (sender?.life ?? 0)) this.#marks.hit("oldLifeMessage");
+    if (message.term > 0 && message.term < core.term) {
+      this.#marks.hit("oldTermMessage");
+    } else if (message.type === "appendEntriesResponse") {
+      this.#noteResponse(message);
+    } else this.#noteRequest(message, packet.copy, core);
+  }
+
+  #noteResponse({ term, from, index, reject }: AppendEntriesResponse): void {
+    const key = term * MAX_ID + from;
+    const newest = this.#acknowledged.get(key) ?? 0;
+    if (reject) {
+      if (index <= newest) this.#marks.hit("staleRejection");
+      return;
+    }
+    if (index < newest) this.#marks.hit("staleAck");
+    else this.#acknowledged.set(key, index);
+  }
+
+  #noteRequest(message: Message, copy: boolean, core: RawNode): void {
+    if (message.type === "propose" && copy) this.#marks.hit("proposalRepeated");
+    if (message.type !== "appendEntries" || core.role !== "follower") return;
+    const { entries, prevLogIndex, prevLogTerm } = message;
+    if (entries.length === 0) this.#marks.hit("emptyAppend");
+    if (
+      prevLogIndex >= core.commitIndex &&
+      prevLogIndex + entries.length < core.lastIndex &&
+      (core.termAt(prevLogIndex) ?? 0) === prevLogTerm
+    ) this.#marks.hit("shortAppendAfterLonger");
+  }
+
+  #checkLeads(
+    member: MemberView,
+    { term }: Message,
+    action: string,
+  ): LeaderLog {
+    const leadership = this.#oracle.leaderLogs.get(term);
+    if (leadership?.id === member.id) return leadership;
+    return fail(
+      "messageTruth",
+      `Member ${member.id} ${action} in term ${term}, but the leader of that term is ${leadership?.id}`,
+    );
+  }
+}
+
+export class TransferChecks {
+  readonly #committed: CommittedLog;
+  /** Members that a leader told to campaign, each with the leader's term. */
+  readonly #successors = new Set<string>();
+
+  constructor(committed: CommittedLog) {
+    this.#committed = committed;
+  }
+
+  /**
+   * Called when a leader tells a successor to campaign. The successor must be
+   * allowed to lead.
+   */
+  named({ from, to, term }: TimeoutNow): void {
+    this.#successors.add(`${to} after ${term}`);
+    // The leader may not know the newest configuration, so search all
+    // configurations.
+    const mayLead = this.#committed.confs.some(({ conf }) =>
+      (conf.voters.includes(to) || conf.votersOutgoing.includes(to)) &&
+      !conf.witnesses.includes(to)
+    );
+    if (mayLead) return;
+    fail(
+      "messageTruth",
+      `Leader ${from} of term ${term} tells ${to} to campaign, but ${to} was never a data voter`,
+    );
+  }
+
+  /**
+   * Checks that a vote request has `transfer` set only if the leader of the
+   * previous term told the candidate to campaign.
+   */
+  asks({ from, term, transfer }: RequestVote): void {
+    const isNamed = this.#successors.has(`${from} after ${term - 1}`);
+    if (!transfer || isNamed) return;
+    fail(
+      "messageTruth",
+      `Member ${from} asks for votes in term ${term} as a successor, but no leader of term ${
+        term - 1
+      } told it to campaign`,
+    );
+  }
+}
+
+/**
+ * Called when a member has processed a message. Checks that the member does not
+ * ignore a vote request from the target of a leadership transfer.
+ */
+export function checkHeard(core: RawNode, message: Message): void {
+  if (message.type !== "requestVote" || !message.transfer) return;
+  const { from, to, term } = message;
+  if (core.term >= term || core.conf.removed.includes(from)) return;
+  fail(
+    "messageTruth",
+    `Member ${to} of term ${core.term} ignores the vote request of ${from}, the successor for term ${term}`,
+  );
+}
+
+type LossyMember = Pick<MemberView, "id" | "disk" | "loss">;
+
+/**
+ * Called when a candidate counts a vote. If the voter lost its disk, the
+ * candidate must hold the entries that the voter had acknowledged.
+ */
+export function checkCounted(
+  members: readonly LossyMember[],
+  committed: CommittedLog,
+  { from: voter, to: candidate }: RequestVoteResponse,
+): void {
+  const owed = members.find(({ id }) => id === voter)?.loss?.owed ?? 0;
+  const index = Math.min(owed, committed.lastIndex);
+  if (index === 0 || !votesIn(committed.lastConf.conf, candidate)) return;
+  const log = members.find(({ id }) => id === candidate)?.disk.durable;
+  if (log?.digestAt(index) === committed.digestAt(index)) return;
+  fail(
+    "lostDisk",
+    `Member ${candidate} counts the vote of ${voter}, whose disk was lost, but lacks some of the ${index} committed entries that ${voter} had acknowledged`,
+  );
+}

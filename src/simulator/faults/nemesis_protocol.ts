@@ -1,0 +1,533 @@
+/**
+ * Injects protocol events while faults occur: changes of membership and
+ * leadership, snapshots, and crashes at critical moments.
+ *
+ * @module
+ */
+import type { Message } from "../../core/message.ts";
+import type {
+  ChangeGuard,
+  ConfChange,
+  ConfChangeStep,
+  MemberId,
+  Term,
+} from "../../core/types.ts";
+import { CHANGE_MARK, REFUSAL_MARK } from "../base/marks.ts";
+import type { SimRandom } from "../base/prng.ts";
+import { checkTaken } from "../checks/conf_checks.ts";
+import {
+  type ConfRoles,
+  LEAVE_JOINT,
+  membersOf,
+} from "../checks/conf_model.ts";
+import {
+  CHANGE_KINDS,
+  type ChangeKind,
+  type ProtocolFaultKind,
+} from "../options/options.ts";
+import { linksOf } from "../platform/network.ts";
+import { addressOf } from "../platform/wiring.ts";
+import type { SimClients } from "../workloads/clients.ts";
+import type { SimGroup } from "../world/group.ts";
+import type { SimMember } from "../world/member.ts";
+import type { ProtocolStep } from "./protocol_step.ts";
+import { drawJointPlan, FigureEight, Stranding } from "./schedules.ts";
+
+/**
+ * Longest time from an election to the membership change that follows it
+ * (`hastyChange`).
+ */
+const HASTE_MS = 30;
+
+/** Longest time from a critical message to the crash that follows it. */
+const MAX_CRASH_DELAY_MS = 250;
+
+/** Kinds of changes that add or remove members or change their roles. */
+const MEMBERSHIP_KINDS = CHANGE_KINDS.filter((kind) =>
+  kind !== "update" && kind !== "nonsense"
+);
+
+export class ProtocolNemesis {
+  readonly #group: SimGroup;
+  readonly #random: SimRandom;
+  readonly #figureEight: FigureEight;
+  readonly #stranding: Stranding;
+  #isStopped = false;
+  /**
+   * Called with each message while a planned event waits for a suitable
+   * message. `isFirst` is true for the first append of a new leader.
+   */
+  #trap: ((message: Message, isFirst: boolean) => void) | undefined;
+  #newestTerm: Term = 0;
+  /** The lowest id that no member has had yet. */
+  #nextId: MemberId;
+
+  constructor(group: SimGroup, clients: SimClients, random: SimRandom) {
+    this.#group = group;
+    this.#random = random;
+    this.#nextId = group.options.members + 1;
+    this.#figureEight = new FigureEight(group, random.fork("figure 8"));
+    this.#stranding = new Stranding(group, clients, random, (delayMs, step) => {
+      this.#after(delayMs, step);
+    });
+    group.listen({ sees: (message) => this.#sees(message) });
+  }
+
+  start(): void {
+    const { kinds, gapMs } = this.#group.options.protocol;
+    if (kinds.length === 0) return;
+    this.#after(this.#random.below(gapMs + 1), { type: "next" });
+  }
+
+  /** Stops all actions. Planned steps are dropped. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#trap = undefined;
+    this.#stranding.disarm();
+    this.#figureEight.stop();
+  }
+
+  #step(step: ProtocolStep): void {
+    const { network } = this.#group;
+    switch (step.type) {
+      case "crash":
+        return this.#crash(step.id);
+      case "restart":
+        return this.#group.world.hostOf(step.id).start();
+      case "isolate":
+        return this.#isolate(step.id);
+      case "cut":
+        return network.cut(step.links);
+      case "heal":
+        return network.heal(step.links);
+      case "bounce":
+        return this.#bounce(step.id);
+      case "campaign":
+        this.#group.memberOf(step.id)?.act((core) => core.campaign());
+        return;
+      case "read":
+        return this.#stranding.ask(step.id);
+      case "change":
+        return this.#propose(step.id, this.#random.pick(MEMBERSHIP_KINDS));
+      case "join":
+        return this.#group.join(step.id);
+      case "next":
+        this.#tidy();
+        this.#make(this.#random.pick(this.#group.options.protocol.kinds));
+        return this.start();
+      case "figureEight":
+        if (this.#figureEight.advance()) this.#nextFigure();
+        return;
+      default: {
+        const unreachable: never = step;
+        return unreachable;
+      }
+    }
+  }
+
+  #sees(message: Message): void {
+    if (this.#isStopped) return;
+    this.#figureEight.sees(message);
+    const isFirst = message.type === "appendEntries" &&
+      message.term > this.#newestTerm;
+    if (isFirst) this.#newestTerm = message.term;
+    this.#stranding.sees(message);
+    this.#trap?.(message, isFirst);
+  }
+
+  #make(kind: ProtocolFaultKind): void {
+    const { marks, members } = this.#group;
+    const random = this.#random;
+    switch (kind) {
+      case "rivalChanges":
+        return this.#rivalChanges();
+      case "hastyChange":
+        this.#trap = ({ from }, isFirst) => {
+          if (isFirst) this.#changeHastily(from);
+        };
+        return;
+      case "jointCrash":
+        this.#trap = (message) => {
+          if (!entersJoint(message)) return;
+          marks.hit("jointCrash");
+          this.#crashSoon(message.from, MAX_CRASH_DELAY_MS);
+        };
+        return;
+      case "installCrash":
+        this.#trap = ({ to, type }) => {
+          if (type !== "installSnapshot") return;
+          const { sendMs } = this.#group.options.protocol.snapshots;
+          this.#crashSoon(to, sendMs);
+        };
+        return;
+      case "transfer": {
+        const target = random.pick(members).id;
+        const asked = random.chance(700) ? this.#group.leader() : undefined;
+        (asked ?? random.pick(members)).act((core) => {
+          if (core.role === "leader") marks.hit("transferAsked");
+          core.transferLeadership(target);
+        });
+        return;
+      }
+      case "forgetLeader":
+        marks.hit("leaderForgotten");
+        random.pick(members).act((core) => core.forgetLeader());
+        return;
+      case "campaign":
+        return this.#campaign(random.pick(members));
+      case "snapshot":
+        return random.pick(members).takeSnapshot();
+      case "figureEight":
+        if (this.#figureEight.begin()) this.#nextFigure();
+        return;
+      case "strandLeader":
+        return this.#stranding.strandLeader();
+      case "strandInJoint":
+        return this.#plotInJoint();
+      default: {
+        const leader = this.#group.leader();
+        if (leader !== undefined) this.#propose(leader.id, kind);
+      }
+    }
+  }
+
+  get #freshIds(): MemberId[] {
+    const { maxIds } = this.#group.options.protocol;
+    return [this.#nextId, this.#nextId + 1].filter((id) => id <= maxIds);
+  }
+
+  #propose(id: MemberId, kind: ChangeKind): void {
+    const { marks, options } = this.#group;
+    const { maxMembers } = options.protocol;
+    // A change of an address applies to one group only, but a host must have
+    // the same address in all its groups.
+    if (kind === "update" && options.groups > 1) return;
+    const freshIds = this.#freshIds;
+    this.#group.memberOf(id)?.act((core) => {
+      const { conf, id } = core;
+      const inputs = { random: this.#random, leader: id, maxMembers, freshIds };
+      const change = drawChange(kind, { ...inputs, conf });
+      if (change === undefined || this.#group.costsQuorum(conf, change)) return;
+      const guard = this.#drawGuard();
+      const holders = core.status().progress
+        .filter(({ matchIndex }) => matchIndex > 0).map((held) => held.id);
+      const outcome = core.proposeConfChange(change, guard);
+      if (outcome.type === "dropped") {
+        return marks.hitBy(REFUSAL_MARK, outcome.reason);
+      }
+      if (outcome.type === "appended") {
+        checkTaken({ leader: id, conf, change, guard, holders });
+      }
+      marks.hit(CHANGE_MARK[kind]);
+      this.#joinAll(change);
+    });
+  }
+
+  #joinAll({ steps }: ConfChange): void {
+    for (const { id } of steps) {
+      if (id >= this.#nextId) this.#join(id);
+    }
+  }
+
+  /**
+   * Draws the conditions of a change. `force` is random. `expect` is sometimes
+   * the configuration version that a random member knows.
+   */
+  #drawGuard(): ChangeGuard {
+    const seen = this.#random.pick(this.#group.members).core?.conf.version;
+    return {
+      expect: this.#random.chance(300) ? seen : undefined,
+      force: this.#random.chance(500),
+    };
+  }
+
+  /** Starts a new member immediately or after a delay. */
+  #join(id: MemberId): void {
+    this.#nextId = Math.max(this.#nextId, id + 1);
+    const { gapMs } = this.#group.options.protocol;
+    const delay = this.#random.chance(500) ? 0 : this.#random.below(gapMs + 1);
+    this.#after(delay, { type: "join", id });
+  }
+
+  /**
+   * Makes every member that believes it is the leader propose one or more
+   * changes.
+   */
+  #rivalChanges(): void {
+    for (const { id, core } of this.#group.members) {
+      if (core?.role !== "leader") continue;
+      this.#group.marks.hit("rivalChanges");
+      for (let i = this.#random.between(1, 3); i > 0; i--) {
+        this.#propose(id, this.#random.pick(MEMBERSHIP_KINDS));
+      }
+    }
+  }
+
+  /**
+   * Proposes a change right after an election, and often crashes or isolates
+   * the leader afterwards.
+   */
+  #changeHastily(id: MemberId): void {
+    if (!this.#random.chance(500)) this.#trap = undefined;
+    this.#group.marks.hit("hastyChangeProposed");
+    const delay = this.#random.below(HASTE_MS);
+    this.#after(delay, { type: "change", id });
+    if (this.#random.chance(300)) return;
+    const type = this.#random.chance(500) ? "crash" : "isolate";
+    this.#after(delay + this.#random.below(MAX_CRASH_DELAY_MS), { type, id });
+  }
+
+  #crashSoon(id: MemberId, maxDelayMs: number): void {
+    this.#trap = undefined;
+    this.#after(this.#random.below(maxDelayMs), { type: "crash", id });
+  }
+
+  #campaign(member: SimMember): void {
+    const { committed } = this.#group.oracle;
+    const { conf } = committed.lastConf;
+    if (conf.removed.includes(member.id)) {
+      this.#group.marks.hit("removedCampaigned");
+    }
+    if (conf.learners.includes(member.id)) {
+      this.#group.marks.hit("learnerAskedToCampaign");
+    }
+    member.act((core) => core.campaign());
+  }
+
+  /**
+   * Moves hosts to their configured addresses. If a joint configuration does
+   * not end automatically, sometimes makes the leader propose to end it.
+   */
+  #tidy(): void {
+    this.#group.followAddresses();
+    const leader = this.#group.leader();
+    const conf = leader?.core?.conf;
+    if (conf === undefined) return;
+    if (
+      conf.votersOutgoing.length > 0 && !conf.autoLeave &&
+      this.#random.chance(500)
+    ) {
+      leader?.act((core) => {
+        const outcome = core.proposeConfChange(LEAVE_JOINT);
+        if (outcome.type === "appended") {
+          this.#group.marks.hit("explicitLeaveProposed");
+        }
+      });
+    }
+  }
+
+  #nextFigure(): void {
+    const { electionMs } = this.#group.world;
+    this.#after(Math.floor(electionMs / 4), { type: "figureEight" });
+  }
+
+  #crash(id: MemberId): void {
+    const member = this.#group.memberOf(id);
+    if (member?.core === undefined) return;
+    this.#group.crash(id);
+    this.#later({ type: "restart", id });
+  }
+
+  /**
+   * Proposes a change that enters a joint configuration. Plans to cut the
+   * leader off while the joint configuration is in force.
+   */
+  #plotInJoint(): void {
+    const leader = this.#group.leader();
+    leader?.act((core) => {
+      const { conf, id, term } = core;
+      const { maxMembers } = this.#group.options.protocol;
+      const room = Math.max(0, maxMembers - membersOf(conf).length);
+      const freshIds = this.#freshIds.slice(0, room);
+      const plan = drawJointPlan(conf, id, freshIds, this.#random);
+      if (plan === undefined || this.#group.costsQuorum(conf, plan.change)) {
+        return;
+      }
+      const outcome = core.proposeConfChange(plan.change, { force: true });
+      if (outcome.type !== "appended") return;
+      this.#stranding.arm({ ...plan, leader: id, term, index: outcome.index });
+      this.#joinAll(plan.change);
+    });
+  }
+
+  #bounce(id: MemberId): void {
+    if (this.#group.memberOf(id)?.core === undefined) return;
+    this.#group.crash(id);
+    this.#after(1, { type: "restart", id });
+  }
+
+  #isolate(id: MemberId): void {
+    const links = linksOf(id, this.#group.ids);
+    this.#group.network.cut(links);
+    this.#later({ type: "heal", links });
+  }
+
+  #later(step: ProtocolStep): void {
+    const { lastMs } = this.#group.options.faults;
+    this.#after(this.#random.below(lastMs + 1), step);
+  }
+
+  #after(delayMs: number, step: ProtocolStep): void {
+    const { group, time } = this.#group;
+    const about = { group, step };
+    time.later(delayMs, { type: "protocolFault", about }, () => {
+      if (!this.#isStopped) this.#step(step);
+    });
+  }
+}
+
+/**
+ * Returns true if a message carries a change that enters a joint configuration.
+ */
+function entersJoint(message: Message): boolean {
+  return message.type === "appendEntries" &&
+    message.entries.some((entry) =>
+      entry.type === "confChange" &&
+      (entry.change.steps.length > 1 ||
+        entry.change.transition === "implicit" ||
+        entry.change.transition === "explicit")
+    );
+}
+
+export interface ChangeInputs {
+  readonly random: SimRandom;
+  /** The configuration of the member that receives the proposal. */
+  readonly conf: ConfRoles;
+  readonly leader: MemberId;
+  readonly maxMembers: number;
+  /** Ids that no member has had, used in this order. */
+  readonly freshIds: readonly MemberId[];
+}
+
+const TRANSITIONS = ["auto", "auto", "simple", "implicit", "explicit"] as const;
+const JOINT_TRANSITIONS = ["auto", "implicit", "explicit"] as const;
+
+/**
+ * Draws a change of the given kind; `undefined` if the configuration does not
+ * allow one.
+ */
+export function drawChange(
+  kind: ChangeKind,
+  inputs: ChangeInputs,
+): ConfChange | undefined {
+  const { random } = inputs;
+  if (kind === "replace") return drawReplacement(inputs);
+  if (kind === "narrow") return narrowed(inputs);
+  if (kind === "nonsense") return drawNonsense(inputs);
+  const step = drawStep(kind, inputs);
+  if (step === undefined) return undefined;
+  return { transition: random.pick(TRANSITIONS), steps: [step] };
+}
+
+function drawStep(
+  kind: Exclude<ChangeKind, "replace" | "narrow" | "nonsense">,
+  { random, conf, leader, maxMembers, freshIds }: ChangeInputs,
+): ConfChangeStep | undefined {
+  const members = membersOf(conf);
+  const [fresh] = freshIds;
+  const hasRoom = members.length < maxMembers && fresh !== undefined;
+  const isLast = conf.voters.length <= 1;
+  switch (kind) {
+    case "addVoter":
+    case "addLearner":
+    case "addStaging":
+    case "addWitness":
+      return hasRoom ? joining(kind, fresh) : undefined;
+    case "promote":
+      return pickOf(random, conf.learners, "addVoter");
+    case "demote":
+      return isLast ? undefined : pickOf(random, conf.voters, "addLearner");
+    case "remove":
+      return isLast
+        ? pickOf(random, conf.learners, "remove")
+        : pickOf(random, members, "remove");
+    case "removeLeader":
+      return isLast ? undefined : { type: "remove", id: leader };
+    case "update": {
+      const step = pickOf(random, members, "update");
+      const address = addressOf(step?.id ?? 0, random.between(1, 1_000));
+      return step && { ...step, address };
+    }
+    default: {
+      const unreachable: never = kind;
+      return unreachable;
+    }
+  }
+}
+
+/** Draws a change of several members. At least one old voter remains. */
+function drawReplacement(inputs: ChangeInputs): ConfChange | undefined {
+  const { random, conf, maxMembers, freshIds } = inputs;
+  const steps: ConfChangeStep[] = [];
+  const voters = random.shuffle(conf.voters);
+  const leaving = random.between(0, Math.min(2, voters.length - 1));
+  for (const id of voters.slice(0, leaving)) {
+    const type = random.chance(700) ? "remove" : "addLearner";
+    steps.push({ type, id });
+  }
+  for (const id of conf.learners) {
+    if (random.chance(400)) steps.push({ type: "addVoter", id });
+  }
+  const room = maxMembers - membersOf(conf).length + leaving;
+  const joiners = random.between(0, Math.max(0, Math.min(room, 2)));
+  for (const id of freshIds.slice(0, joiners)) {
+    const type = random.chance(800) ? "addVoter" : "addLearner";
+    steps.push(joining(type, id));
+  }
+  if (steps.length === 0) return undefined;
+  return { transition: random.pick(JOINT_TRANSITIONS), steps };
+}
+
+/**
+ * Returns a change that demotes all voters except the leader. If the leader is
+ * the only voter, the change promotes all learners instead.
+ */
+function narrowed({ conf, leader }: ChangeInputs): ConfChange | undefined {
+  const { voters, learners, witnesses } = conf;
+  if (witnesses.length > 0 || !voters.includes(leader)) return undefined;
+  const others = voters.filter((id) => id !== leader);
+  const steps = others.length > 0
+    ? others.map((id): ConfChangeStep => ({ type: "addLearner", id }))
+    : learners.map((id): ConfChangeStep => ({ type: "addVoter", id }));
+  if (steps.length === 0) return undefined;
+  return { transition: "auto", steps };
+}
+
+/** Draws unrelated steps, many of them invalid (H84). */
+function drawNonsense(inputs: ChangeInputs): ConfChange {
+  const { random, conf, freshIds } = inputs;
+  const ids = [...membersOf(conf), ...conf.removed, ...freshIds, 0, 60];
+  const types = [
+    "addVoter",
+    "addLearner",
+    "addStaging",
+    "addWitness",
+    "remove",
+    "update",
+    "register",
+  ] as const;
+  const steps = Array.from({ length: random.below(5) }, (): ConfChangeStep => {
+    const type = random.pick(types);
+    const id = random.pick(ids);
+    // The API requires an address for each new member.
+    return type.startsWith("add")
+      ? { type, id, address: addressOf(id) }
+      : { type, id };
+  });
+  return { transition: random.pick(TRANSITIONS), steps };
+}
+
+function joining(
+  type: "addVoter" | "addLearner" | "addStaging" | "addWitness",
+  id: MemberId,
+): ConfChangeStep {
+  return { type, id, address: addressOf(id) };
+}
+
+function pickOf(
+  random: SimRandom,
+  ids: readonly MemberId[],
+  type: "addVoter" | "addLearner" | "remove" | "update",
+): ConfChangeStep | undefined {
+  return ids.length === 0 ? undefined : { type, id: random.pick(ids) };
+}

@@ -1,0 +1,416 @@
+/**
+ * Swarm testing: each seed draws its own cluster and its own selection of
+ * faults, so that frequent faults do not hide the bugs that rare faults cause.
+ *
+ * @module
+ */
+import type { CoreConfig } from "../../core/config.ts";
+import {
+  CHANGE_KINDS,
+  type ClientOptions,
+  type ClockOptions,
+  type DiskOptions,
+  FAULT_KINDS,
+  type FaultOptions,
+  type HostOptions,
+  type LimitOptions,
+  LOSS_KINDS,
+  type MemberFlags,
+  type NetworkOptions,
+  OTHER_KINDS,
+  PARTITION_SHAPES,
+  type ProtocolFaultKind,
+  type ProtocolOptions,
+  RIVAL_KINDS,
+  type SessionOptions,
+  type SimOptions,
+  STATE_KINDS,
+  TAIL_SHAPES,
+} from "./options.ts";
+import { SimRandom } from "../base/prng.ts";
+
+/**
+ * Number of ticks in one run, added up over all members. Runs with more members
+ * and groups are shorter, so that every run costs about the same.
+ */
+const MEMBER_TICKS = 4_000;
+
+const MIN_TICKS = 300;
+const MAX_TICKS = 2_500;
+
+const TICK_MS = 50;
+
+/** Largest error of a clock's speed, in thousandths, in groups with leases. */
+const MAX_LEASE_DRIFT = 50;
+
+const MAX_MEMBERS = 7;
+
+const MAX_JOINERS = 8;
+
+/** Draws the options of a seed. The same seed always gives the same options. */
+export function drawOptions(seed: number): SimOptions {
+  const random = new SimRandom(seed).fork("options");
+  const members = random.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 6, 7]);
+  const groups = drawGroups(random);
+  const electionTicks = random.pick([6, 10, 10, 20]);
+  const options = {
+    seed,
+    members,
+    groups,
+    ticks: ticksFor(members, groups),
+    core: drawCore(random, electionTicks),
+    flags: withPriorities(
+      new SimRandom(seed).fork("priorities"),
+      drawFlags(random, members, electionTicks),
+    ),
+    network: drawNetwork(random),
+    disk: drawDisk(random),
+    host: {
+      ...drawHost(random),
+      forkingMachine: new SimRandom(seed).fork("effects").chance(400),
+      definedMachine: new SimRandom(seed).fork("bank").chance(200),
+      releaseCount: new SimRandom(seed).fork("releases").pick([1, 1, 2, 3]),
+      witnessCount: drawWitnessCount(new SimRandom(seed).fork("witnesses")),
+    },
+    clock: {
+      ...drawClock(random, members),
+      roundsDown: new SimRandom(seed).fork("timers").chance(150),
+    },
+    clients: drawClients(random),
+    sessions: drawSessions(new SimRandom(seed).fork("sessions")),
+    limits: drawLimits(new SimRandom(seed).fork("limits")),
+    faults: drawFaults(
+      random,
+      members,
+      electionTicks,
+      new SimRandom(seed).fork("machines"),
+    ),
+    protocol: drawProtocol(
+      new SimRandom(seed).fork("protocol"),
+      members,
+      electionTicks * TICK_MS,
+    ),
+    tail: random.pick(TAIL_SHAPES),
+  };
+  return withWrongStates(
+    new SimRandom(seed).fork("states"),
+    withIdleLinks(
+      new SimRandom(seed).fork("idle"),
+      withLeases(random, options),
+    ),
+  );
+}
+
+function drawWitnessCount(random: SimRandom): number {
+  return random.chance(150) ? random.pick([1, 1, 2]) : 0;
+}
+
+/** Lets some runs close idle links. Their groups must quiesce, and often. */
+function withIdleLinks(random: SimRandom, options: SimOptions): SimOptions {
+  if (options.host.realParts || !random.chance(150)) return options;
+  const { clients, core, flags, host } = options;
+  const { electionTicks = 10 } = core;
+  return {
+    ...options,
+    clients: {
+      ...clients,
+      thinkMs: random.pick([4_000, 12_000]) * clients.count,
+    },
+    core: { ...core, quiesceTicks: electionTicks * random.between(1, 2) },
+    flags: flags.map((starts) =>
+      starts.map((own) => ({ ...own, checkQuorum: true }))
+    ),
+    host: {
+      ...host,
+      idleMs: random.pick([400, 400, 2_000]),
+      hibernateMs: random.pick([0, 100, 100, 1_000]),
+    },
+  };
+}
+
+/**
+ * Adds wrong states to some runs in which no member is lost for good. Without
+ * the lost member, a comparison of the states could stay undecided.
+ */
+function withWrongStates(random: SimRandom, options: SimOptions): SimOptions {
+  const { faults } = options;
+  const losesMembers = faults.kinds.includes("rot") && faults.rotIsFinal ||
+    LOSS_KINDS.some((kind) => faults.kinds.includes(kind));
+  if (losesMembers || !random.chance(700)) return options;
+  const added = STATE_KINDS.filter(() => random.chance(600));
+  // Twice, because a run has few faults, and many kinds.
+  const kinds = [...faults.kinds, ...added, ...added];
+  return { ...options, faults: { ...faults, kinds } };
+}
+
+/**
+ * Most runs have one group. Runs with several groups test the code that groups
+ * share.
+ */
+function drawGroups(random: SimRandom): number {
+  if (random.chance(800)) return 1;
+  return random.chance(800) ? random.between(2, 5) : random.between(6, 20);
+}
+
+function ticksFor(members: number, groups: number): number {
+  const ticks = Math.floor(MEMBER_TICKS / (members * groups));
+  return Math.max(MIN_TICKS, Math.min(MAX_TICKS, ticks));
+}
+
+function drawCore(
+  random: SimRandom,
+  electionTicks: number,
+): Partial<CoreConfig> {
+  const maxAppendBytes = random.pick([0, 64, 200, 1_000, 1 << 20]);
+  return {
+    electionTicks,
+    heartbeatTicks: random.between(1, Math.floor(electionTicks / 3)),
+    maxAppendBytes,
+    maxInflightCount: random.pick([1, 2, 4, 16, 256]),
+    maxInflightBytes: Math.max(
+      1,
+      maxAppendBytes,
+      random.pick([100, 500, 2_000, 16 << 20]),
+    ),
+    maxUncommittedBytes: random.pick([200, 2_000, 64 << 20]),
+    maxEntryBytes: random.pick([300, 8 << 20]),
+    maxCommittedBytes: random.pick([0, 150, 1_000, 4 << 20]),
+    maxTailBytes: random.pick([0, 200, 1_000, 4_000]),
+    maxPendingReads: random.pick([1, 4, 65_536]),
+    quiesceTicks: random.chance(200) ? electionTicks * random.between(1, 6) : 0,
+    priorityTicks: electionTicks * random.pick([1, 4]),
+  };
+}
+
+/**
+ * Draws one set of flags for all members, or separate flags for each member and
+ * each of its starts.
+ */
+function drawFlags(
+  random: SimRandom,
+  members: number,
+  electionTicks: number,
+): MemberFlags[][] {
+  const isMixed = random.chance(250);
+  const shared = drawMemberFlags(random, electionTicks);
+  return Array.from({ length: members }, () => {
+    if (!isMixed) return [shared];
+    const starts = random.between(1, 3);
+    return Array.from(
+      { length: starts },
+      () => drawMemberFlags(random, electionTicks),
+    );
+  });
+}
+
+/** Gives each member one priority, which stays the same over all its starts. */
+function withPriorities(
+  random: SimRandom,
+  flags: readonly (readonly MemberFlags[])[],
+): MemberFlags[][] {
+  const isAnyPreferred = random.chance(300);
+  return flags.map((starts) => {
+    const priority = isAnyPreferred ? random.pick([0, 0, 1, 2]) : 0;
+    return starts.map((own) => ({ ...own, priority }));
+  });
+}
+
+function drawMemberFlags(
+  random: SimRandom,
+  electionTicks: number,
+): MemberFlags {
+  return {
+    preVote: random.chance(700),
+    checkQuorum: random.chance(700),
+    forwardProposals: !random.chance(100),
+    stallTicks: random.chance(600) ? random.pick([1, 2, 4]) * electionTicks : 0,
+  };
+}
+
+function drawNetwork(random: SimRandom): NetworkOptions {
+  const hostile = random.chance(700);
+  return {
+    minDelayMs: random.pick([0, 1, 1, 5, 20]),
+    spreadMs: random.pick([1, 5, 20, 100]),
+    slowPermille: random.pick([0, 0, 10, 50]),
+    slowSpreadMs: random.pick([200, 1_000, 5_000]),
+    lossPermille: hostile ? random.pick([0, 5, 20, 50, 100, 300]) : 0,
+    duplicatePermille: hostile ? random.pick([0, 5, 50, 200, 500]) : 0,
+    replayMs: random.pick([10, 200, 5_000, 180_000]),
+    duplicateProposals: random.chance(300),
+  };
+}
+
+function drawDisk(random: SimRandom): DiskOptions {
+  return {
+    minFlushMs: random.pick([0, 0, 1, 10]),
+    spreadMs: random.pick([1, 5, 30, 150]),
+    loadMs: random.pick([0, 5, 50, 300]),
+    loadFailPermille: random.pick([0, 0, 0, 20]),
+    loadShortPermille: random.pick([0, 300]),
+    keepPrefixPermille: random.pick([0, 200, 800]),
+  };
+}
+
+function drawHost(
+  random: SimRandom,
+): Omit<
+  HostOptions,
+  "definedMachine" | "forkingMachine" | "releaseCount" | "witnessCount"
+> {
+  return {
+    turnMs: random.pick([0, 0, 1, 10, 60]),
+    applyMs: random.pick([0, 0, 20, 300]),
+    restoreTailBytes: random.pick([0, 300, 4_000]),
+    durableMachine: random.chance(250),
+    realParts: random.chance(200),
+    idleMs: 0,
+    hibernateMs: 0,
+  };
+}
+
+function drawClock(
+  random: SimRandom,
+  members: number,
+): Omit<ClockOptions, "roundsDown"> {
+  const drift = random.pick([0, 0, 20, 100]);
+  const ratePermille = [];
+  for (let i = 0; i < members; i++) {
+    ratePermille.push(1000 - drift + random.below(2 * drift + 1));
+  }
+  return {
+    tickMs: TICK_MS,
+    jitterMs: random.pick([0, 1, 10, 50, 120]),
+    ratePermille,
+  };
+}
+
+function drawClients(random: SimRandom): ClientOptions {
+  const count = random.pick([1, 2, 4, 8]);
+  return {
+    count,
+    thinkMs: random.pick([500, 1_500, 4_000]) * count,
+    timeoutMs: random.pick([1_000, 5_000, 20_000]),
+    abortPermille: random.pick([0, 0, 50]),
+    leaderPermille: random.pick([0, 500, 900]),
+    batchCount: random.pick([1, 1, 3, 8]),
+  };
+}
+
+function drawFaults(
+  random: SimRandom,
+  members: number,
+  electionTicks: number,
+  machines: SimRandom,
+): FaultOptions {
+  const kinds = FAULT_KINDS.filter((kind) =>
+    (kind === "hangMachine" ? machines : random).chance(500)
+  );
+  const shapes = PARTITION_SHAPES.filter(() => random.chance(600));
+  const electionMs = electionTicks * TICK_MS;
+  const gapMs = random.pick([1, 3, 8, 20]) * electionMs;
+  // Uses a separate random source, so that other draws of a seed stay the same.
+  const disks = random.fork("disks");
+  const losses = LOSS_KINDS.filter(() => disks.chance(250));
+  return {
+    kinds: [...(kinds.length > 0 ? kinds : ["crash"] as const), ...losses],
+    shapes: shapes.length > 0 ? shapes : ["split"],
+    gapMs,
+    lullPermille: random.pick([50, 150, 300]),
+    lastMs: Math.max(
+      2 * electionMs,
+      Math.floor(gapMs * random.pick([3, 10, 30]) / 10),
+    ),
+    maxDownCount: random.chance(700)
+      ? Math.max(1, (members - 1) >> 1)
+      : members,
+    rotIsFinal: random.chance(500),
+  };
+}
+
+function drawProtocol(
+  random: SimRandom,
+  members: number,
+  electionMs: number,
+): ProtocolOptions {
+  const changes = random.chance(700);
+  const membership = [...CHANGE_KINDS, ...RIVAL_KINDS].filter(() =>
+    random.chance(600)
+  );
+  const others = OTHER_KINDS.filter(() => random.chance(400));
+  const kinds: ProtocolFaultKind[] = changes
+    ? [...membership, ...others]
+    : others;
+  if (random.chance(500)) kinds.push("strandLeader");
+  const options = {
+    kinds,
+    gapMs: random.pick([1, 3, 8, 20]) * electionMs,
+    maxMembers: Math.max(members, random.pick([3, 5, MAX_MEMBERS])),
+    maxIds: members + MAX_JOINERS,
+    byApi: random.chance(500),
+    leaseReads: false,
+    leasePermille: random.pick([0, 300, 800]),
+    stalePermille: random.pick([0, 0, 200]),
+    snapshots: {
+      everyCount: random.pick([0, 0, 1, 5, 20, 50]),
+      trailingCount: random.pick([0, 0, 3, 20]),
+      sendMs: random.pick([5, 50, 1_000]),
+    },
+  };
+  if (changes && random.chance(400)) kinds.push("strandInJoint");
+  if (changes && random.chance(300)) kinds.push("narrow");
+  return { ...options, autopilot: options.byApi && random.chance(400) };
+}
+
+/** Draws limits that are often small, so that sessions expire. */
+function drawSessions(random: SimRandom): SessionOptions {
+  const maxResultsPerClient = random.pick([1, 2, 8, 8, 1_024]);
+  return {
+    clientPermille: random.pick([0, 0, 0, 0, 300, 1_000]),
+    sendCount: random.pick([2, 5, 20]),
+    renewPermille: random.pick([0, 20, 200]),
+    forgetPermille: random.pick([0, 100, 300]),
+    maxClients: random.pick([1, 2, 3, 20, 10_000]),
+    maxResultsPerClient,
+    maxResults: Math.max(maxResultsPerClient, random.pick([3, 20, 262_144])),
+    reopenPermille: random.pick([0, 20, 200]),
+    maxRetiredClients: random.pick([0, 2, 20, 100_000]),
+  };
+}
+
+/** Draws limits that are sometimes small enough to be reached. */
+function drawLimits(random: SimRandom): LimitOptions {
+  const isTight = random.chance(200);
+  return {
+    maxPendingCount: isTight ? random.pick([2, 4, 65_536]) : 65_536,
+    maxPendingBytes: isTight ? random.pick([250, 1_000]) : 32 << 20,
+    snapshotBytes: random.chance(150) ? random.pick([1_000, 5_000]) : 64 << 20,
+  };
+}
+
+/**
+ * Enables leases in some runs. Leases need clocks with a small drift and
+ * members that check their quorum (thesis §6.4.1).
+ */
+function withLeases(random: SimRandom, options: SimOptions): SimOptions {
+  if (!random.chance(400)) return options;
+  const { clock, flags, protocol } = options;
+  return {
+    ...options,
+    clock: withSmallDrift(clock),
+    flags: flags.map((starts) =>
+      starts.map((own) => ({ ...own, checkQuorum: true }))
+    ),
+    protocol: { ...protocol, leaseReads: true },
+  };
+}
+
+/** Limits the errors of the clocks to the errors that leases tolerate. */
+export function withSmallDrift(clock: ClockOptions): ClockOptions {
+  return {
+    ...clock,
+    ratePermille: clock.ratePermille.map((rate) =>
+      Math.max(1000 - MAX_LEASE_DRIFT, Math.min(1000 + MAX_LEASE_DRIFT, rate))
+    ),
+  };
+}

@@ -1,0 +1,130 @@
+/**
+ * Replaces randomly chosen options and checks the replacements.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { parseOptions, wholeNumber } from "../../codec/options.ts";
+import { withSmallDrift } from "./draw_options.ts";
+import {
+  CHANGE_KINDS,
+  FAULT_KINDS,
+  LOSS_KINDS,
+  OTHER_KINDS,
+  PARTITION_SHAPES,
+  RIVAL_KINDS,
+  type SimOptions,
+  type SimOverrides,
+  STATE_KINDS,
+  TAIL_SHAPES,
+} from "./options.ts";
+
+/**
+ * Replaces some of the randomly chosen options. If the result has `leaseReads`,
+ * also limits the randomly chosen errors of the clocks.
+ *
+ * @throws {TypeError} If an override has an unknown name or is not an object
+ * where an object is expected.
+ * @throws {RangeError} If an option does not allow the value.
+ */
+export function overridden(
+  drawn: SimOptions,
+  overrides: SimOverrides,
+): SimOptions {
+  const { seed, ...options } = drawn;
+  const schema = z.object({ overrides: schemaOf([], options) });
+  parseOptions("Cannot simulate", schema, { overrides });
+  const all: SimOptions = { ...drawn, ...merged(drawn, overrides), seed };
+  return all.protocol.leaseReads && overrides.clock?.ratePermille === undefined
+    ? { ...all, clock: withSmallDrift(all.clock) }
+    : all;
+}
+
+/** Merges two objects and their nested objects. `second` has priority. */
+export function merged(
+  first: object,
+  second: object,
+): Record<string, unknown> {
+  const options: Record<string, unknown> = { ...first };
+  for (const [name, value] of Object.entries(second)) {
+    const before = options[name];
+    if (value === undefined) continue;
+    options[name] = isGroup(before) && isGroup(value)
+      ? merged(before, value)
+      : value;
+  }
+  return options;
+}
+
+/** Returns true for objects except arrays and `null`. */
+export function isGroup(
+  value: unknown,
+): value is { readonly [name: string]: unknown } {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+/** Schemas that do not follow from the name of the option and its type. */
+const SCHEMAS: Readonly<Record<string, z.ZodMiniType>> = {
+  "members": wholeNumber(1, 7),
+  "groups": wholeNumber(1, 20),
+  "ticks": wholeNumber(1, 100_000),
+  "flags": z.array(
+    z.array(z.object({}), { error: "a list with an object for each start" }),
+  ),
+  "clock.ratePermille": z.array(wholeNumber()),
+  "faults.kinds": z.array(
+    z.enum([...FAULT_KINDS, ...LOSS_KINDS, ...STATE_KINDS]),
+  ),
+  "faults.shapes": z.array(z.enum(PARTITION_SHAPES)).check(z.minLength(1)),
+  "protocol.kinds": z.array(z.enum([
+    ...CHANGE_KINDS,
+    "narrow",
+    ...RIVAL_KINDS,
+    ...OTHER_KINDS,
+    "strandLeader",
+    "strandInJoint",
+  ])),
+  "tail": z.enum(TAIL_SHAPES),
+};
+
+/** Numbers that must be at least 1. All other numbers may be 0. */
+const POSITIVE: readonly string[] = [
+  "batchCount",
+  "count",
+  "gapMs",
+  "maxClients",
+  "maxIds",
+  "maxMembers",
+  "maxPendingBytes",
+  "maxPendingCount",
+  "maxResults",
+  "maxResultsPerClient",
+  "releaseCount",
+  "sendCount",
+  "snapshotBytes",
+  "thinkMs",
+  "tickMs",
+  "timeoutMs",
+];
+
+/**
+ * Returns the schema of an option, or of a group of options.
+ *
+ * @param drawn The randomly chosen value. A group contains every allowed name.
+ */
+function schemaOf(path: readonly string[], drawn: unknown): z.ZodMiniType {
+  if (isGroup(drawn)) {
+    const shape = Object.entries(drawn).map((
+      [name, value],
+    ) => [name, z.optional(schemaOf([...path, name], value))]);
+    return z.strictObject(Object.fromEntries(shape));
+  }
+  // The core checks the values of its own options.
+  if (path[0] === "core") return z.unknown();
+  const special = SCHEMAS[path.join(".")];
+  if (special !== undefined) return special;
+  if (typeof drawn === "boolean") return z.boolean();
+  const name = path.at(-1) ?? "";
+  if (name.endsWith("Permille")) return wholeNumber(0, 1000);
+  return wholeNumber(POSITIVE.includes(name) ? 1 : 0);
+}

@@ -1,0 +1,439 @@
+/**
+ * The simulated network between hosts, as a transport for each host.
+ *
+ * @module
+ */
+import { copyEnvelope } from "../../contracts/envelopes.ts";
+import type { MemberId } from "../../core/types.ts";
+import { RaftError } from "../../contracts/errors.ts";
+import type {
+  Envelope,
+  PeerState,
+  SnapshotTransfer,
+  Transport,
+  TransportHandler,
+  TransportIdentity,
+} from "../../contracts/transport.ts";
+import { type MarkCounter, RELAY_MARK } from "../base/marks.ts";
+import { SimIdleLinks } from "./idle_links.ts";
+import type { Link, Packet, SimNetwork } from "./network.ts";
+import type { SimOptions } from "../options/options.ts";
+import type { SimRandom } from "../base/prng.ts";
+import type { SimProcess } from "./process.ts";
+import type { VirtualTime } from "../base/virtual_time.ts";
+
+/**
+ * Share of undeliverable packets whose sender is told that the receiver is
+ * unreachable.
+ */
+const NOTICED_PERMILLE = 100;
+/**
+ * Share of crashes that other hosts notice as a broken connection. After all
+ * other crashes, they only notice that the host is silent.
+ */
+const REFUSED_PERMILLE = 700;
+/** Longest time until a host learns that it has lost a connection. */
+const MAX_REDIAL_MS = 100;
+/** Time between two attempts to reach a peer. */
+const RETRY_MS = 500;
+
+/**
+ * Number of pieces in which each chunk of a snapshot travels. Most simulated
+ * snapshots have only one chunk. Without pieces, a connection could never break
+ * in the middle of a snapshot.
+ */
+const CHUNK_PIECES = 4;
+
+/** Why a host cannot reach another one. */
+type LossReason = "refused" | "timed out";
+
+/** A process that is connected to the network. */
+interface Endpoint {
+  readonly process: SimProcess;
+  readonly identity: TransportIdentity;
+  readonly handler: TransportHandler;
+  /** Hosts that this process considers unreachable. */
+  readonly lost: Set<MemberId>;
+  /** Addresses at which no process listened when this process last tried. */
+  readonly refused: Set<string>;
+}
+
+interface Sent {
+  /** The address that the sender used. */
+  readonly address: string;
+  readonly envelope: Envelope;
+  readonly from: Endpoint;
+  /** `undefined` if no process listened at the address. */
+  to: Endpoint | undefined;
+  /** True until `to` is known, if the receiver hibernated. */
+  wakes: boolean;
+  /** True after one of the copies has arrived. */
+  hasArrived: boolean;
+}
+
+export interface HostNetwork {
+  transport(host: MemberId, user: SimProcess): Transport;
+  /**
+   * Called when the process of a host was killed. Other hosts may then see
+   * broken connections.
+   */
+  crashed(host: MemberId): void;
+}
+
+export interface WiringParts {
+  readonly options: SimOptions;
+  readonly time: VirtualTime;
+  readonly network: SimNetwork;
+  readonly random: SimRandom;
+  readonly marks: MarkCounter;
+  /** Returns the longest travel time of a piece of a snapshot. */
+  readonly pieceMs: () => number;
+  /** Called with each message when it is sent. */
+  readonly onSend: (from: MemberId, envelope: Envelope) => void;
+  /** Called with each message before it is delivered. */
+  readonly onArrival: (packet: Packet) => void;
+}
+
+/** The default network; see {@linkcode addressOf} for the addresses. */
+export class Wiring implements HostNetwork {
+  readonly links: SimIdleLinks;
+  readonly #parts: WiringParts;
+  readonly #endpoints = new Map<MemberId, Endpoint>();
+  /** Messages that were sent and may still arrive. */
+  readonly #sent = new WeakMap<Envelope["message"], Sent>();
+
+  constructor(parts: WiringParts) {
+    this.#parts = parts;
+    this.links = new SimIdleLinks(parts.time, parts.options.host.idleMs);
+  }
+
+  transport(host: MemberId, process: SimProcess): Transport {
+    let isClosed = false;
+    return {
+      idleMs: this.links.idleMs,
+      start: (identity, handler) => {
+        if (isClosed) {
+          const message = "Cannot start: the transport is closed";
+          return Promise.reject(new RaftError("stopped", message));
+        }
+        const lost = new Set<MemberId>();
+        const refused = new Set<string>();
+        const endpoint = { process, identity, handler, lost, refused };
+        this.#endpoints.set(host, endpoint);
+        this.links.reset(host);
+        return Promise.resolve();
+      },
+      send: (address, envelopes) => {
+        const own = this.#endpoints.get(host);
+        if (own?.process !== process) return false;
+        const link = { from: host, to: hostAt(address) };
+        if (this.links.use(link)) this.#dial(own, address, link);
+        if (own.lost.has(link.to)) return false;
+        // If the last connection was refused, each frame makes the transport
+        // connect again, even an empty frame.
+        if (
+          this.#endpointAt(address) !== undefined && own.refused.delete(address)
+        ) this.#retry(host, link.to, own);
+        for (const envelope of envelopes) {
+          this.#send(own, address, envelope, link);
+        }
+        return true;
+      },
+      sendSnapshot: (address, transfer, signal) =>
+        this.#sendSnapshot(host, address, { transfer, signal }),
+      close: () => {
+        isClosed = true;
+        if (this.#endpoints.get(host)?.process === process) {
+          this.#endpoints.delete(host);
+        }
+        return Promise.resolve();
+      },
+    };
+  }
+
+  crashed(host: MemberId): void {
+    const { random } = this.#parts;
+    this.#endpoints.delete(host);
+    this.links.release(host);
+    if (!random.chance(REFUSED_PERMILLE)) return;
+    for (const other of this.#endpoints.keys()) {
+      if (!this.links.isOpen({ from: other, to: host })) continue;
+      if (random.chance(500)) this.#lose(other, host, "refused");
+    }
+  }
+
+  deliver(delayMs: number, packet: Packet): void {
+    const { group, link, message } = packet;
+    this.#parts.time.later(
+      delayMs,
+      { type: "arrival", host: link.to, about: { group, message } },
+      () => this.#arrive(packet),
+    );
+  }
+
+  /** Called when a packet has reached the end of its link. */
+  #arrive(packet: Packet): void {
+    const { marks, network, time } = this.#parts;
+    const { link: { from, to }, message } = packet;
+    const sent = this.#sent.get(message);
+    if (sent?.wakes && !packet.copy) {
+      if (this.#wakes(packet.link, () => this.#arrive(packet))) return;
+      sent.to = this.#endpointAt(sent.address);
+      sent.wakes = false;
+    }
+    const arrival = network.arrive(packet, time.now);
+    if (typeof arrival === "number") return this.deliver(arrival, packet);
+    if (arrival === "void" || sent === undefined) return;
+    const target = this.#endpoints.get(to);
+    const isOfOthers = sent.to !== target ||
+      sent.from !== this.#endpoints.get(from);
+    // After the sender or the receiver has restarted, a message must not arrive
+    // a second time. The duplicate can arrive before the original packet, so
+    // check both.
+    if ((packet.copy || sent.hasArrived) && isOfOthers) return;
+    if (arrival === "cut") return this.#mayLose(from, to, "timed out");
+    if (target === undefined) return this.#mayLose(from, to, "refused");
+    if (sent.to === undefined) {
+      // When the message was sent, no process listened at the address.
+      sent.from.refused.add(sent.address);
+      return this.#tell(sent.from, sent.address, {
+        type: "unreachable",
+        reason: "refused",
+        refused: true,
+      });
+    }
+    const { relay } = sent.envelope;
+    if (relay === undefined || relay.type === "from") {
+      this.#parts.onArrival(packet);
+    }
+    if (relay !== undefined) marks.hitBy(RELAY_MARK, relay.type);
+    sent.hasArrived = true;
+    const { address, storageId = null } = sent.from.identity;
+    target.process.enter(() =>
+      target.handler.receive(address, [sent.envelope], storageId)
+    );
+  }
+
+  #send(
+    from: Endpoint,
+    address: string,
+    envelope: Envelope,
+    link: Link,
+  ): void {
+    const { network, onSend, time } = this.#parts;
+    const { group, relay } = envelope;
+    if (relay === undefined || relay.type === "to") {
+      onSend(envelope.message.from, envelope);
+    }
+    const copy = copyEnvelope(envelope);
+    const { message } = copy;
+    const to = this.#endpointAt(address);
+    this.#sent.set(message, {
+      address,
+      envelope: copy,
+      from,
+      to,
+      wakes: this.links.isHibernating(link.to),
+      hasArrived: false,
+    });
+    network.send({ group, message, link }, from.process.life, time.now);
+  }
+
+  /** Opens a link that was idle, and reports the result. */
+  #dial(own: Endpoint, address: string, link: Link): void {
+    const { network, random, time } = this.#parts;
+    const { from, to } = link;
+    own.lost.delete(to);
+    const report = () => {
+      if (this.#endpoints.get(from) !== own || this.#wakes(link, report)) {
+        return;
+      }
+      const target = this.#endpointAt(address);
+      if (network.isCut(from, to)) this.#lose(from, to, "timed out");
+      else if (target !== undefined) this.#connected(own, to, target);
+      else if (this.#endpoints.has(to)) own.refused.add(address);
+      else this.#lose(from, to, random.pick(["refused", "timed out"]));
+    };
+    time.later(network.travelMs(), {
+      type: "dialled",
+      host: from,
+      about: { to },
+    }, report);
+  }
+
+  /** Returns true if `then` has to wait until a hibernating host has started. */
+  #wakes({ from, to }: Link, then: () => void): boolean {
+    const { marks, network } = this.#parts;
+    if (network.isCut(from, to) || !this.links.wake(to, then)) return false;
+    marks.hit("wokenByConnection");
+    return true;
+  }
+
+  #endpointAt(address: string): Endpoint | undefined {
+    const endpoint = this.#endpoints.get(hostAt(address));
+    return endpoint?.identity.address === address ? endpoint : undefined;
+  }
+
+  #mayLose(from: MemberId, to: MemberId, reason: LossReason): void {
+    if (this.#parts.random.chance(NOTICED_PERMILLE)) {
+      this.#lose(from, to, reason);
+    }
+  }
+
+  /** Reports to a host that another host is unreachable. */
+  #lose(from: MemberId, to: MemberId, reason: LossReason): void {
+    const { random, time } = this.#parts;
+    const delay = random.below(MAX_REDIAL_MS);
+    const address = this.#endpoints.get(to)?.identity.address ?? addressOf(to);
+    time.later(delay, { type: "lost", host: from, about: { to } }, () => {
+      const endpoint = this.#endpoints.get(from);
+      if (endpoint === undefined || endpoint.lost.has(to)) return;
+      if (!this.links.isOpen({ from, to })) return;
+      const refused = reason === "refused";
+      if (refused && this.#endpoints.has(to)) {
+        // A dial always ends with a report.
+        if (this.links.idleMs !== undefined) this.#retry(from, to, endpoint);
+        return;
+      }
+      endpoint.lost.add(to);
+      const state = { type: "unreachable", reason, refused } as const;
+      this.#tell(endpoint, address, state);
+      this.#retry(from, to, endpoint);
+    });
+  }
+
+  #retry(from: MemberId, to: MemberId, endpoint: Endpoint): void {
+    const { network, time } = this.#parts;
+    time.later(RETRY_MS, { type: "dialled", host: from, about: { to } }, () => {
+      if (this.#endpoints.get(from) !== endpoint) return;
+      if (!this.links.isOpen({ from, to })) return;
+      if (this.#wakes({ from, to }, () => this.#retry(from, to, endpoint))) {
+        return;
+      }
+      const target = this.#endpoints.get(to);
+      if (target === undefined || network.isCut(from, to)) {
+        return this.#retry(from, to, endpoint);
+      }
+      this.#connected(endpoint, to, target);
+    });
+  }
+
+  #connected(endpoint: Endpoint, to: MemberId, target: Endpoint): void {
+    endpoint.lost.delete(to);
+    const { address, clientAddress = null, storageId = null } = target.identity;
+    const state = { type: "connected", clientAddress, storageId } as const;
+    this.#tell(endpoint, address, state);
+  }
+
+  #tell(
+    { handler, process }: Endpoint,
+    address: string,
+    state: PeerState,
+  ): void {
+    process.enter(() => handler.peerState(address, state));
+  }
+
+  /**
+   * Transfers a snapshot piece by piece until it is complete or the connection
+   * breaks.
+   */
+  #sendSnapshot(
+    from: MemberId,
+    address: string,
+    { transfer, signal }: {
+      readonly transfer: SnapshotTransfer;
+      readonly signal: AbortSignal;
+    },
+  ): Promise<void> {
+    const { marks, network } = this.#parts;
+    const own = this.#endpoints.get(from);
+    const to = hostAt(address);
+    const target = this.#endpointAt(address);
+    const unreachable = (why: string) =>
+      new RaftError("unreachable", `Cannot send a snapshot to ${to}: ${why}`);
+    const isBroken = () =>
+      signal.aborted || network.isCut(from, to) || network.isCut(to, from) ||
+      this.#endpoints.get(from) !== own || this.#endpoints.get(to) !== target;
+    const pause = () => this.#pause(to);
+    let isWhole = false;
+    async function* carried(offset?: number): AsyncGenerator<Uint8Array> {
+      if (offset !== undefined && offset > 0) marks.hit("snapshotResumed");
+      for await (const piece of inChunks(transfer.chunks(offset))) {
+        await pause();
+        if (isBroken() || network.breaks()) {
+          marks.hit("snapshotLost");
+          throw unreachable("the connection broke");
+        }
+        yield piece;
+      }
+      isWhole = true;
+    }
+    return new Promise((resolve, reject) => {
+      let isOver = false;
+      const end = (finish: () => void) => {
+        isOver = true;
+        pause().then(() => own?.process.enter(finish));
+      };
+      const taking = target?.handler.snapshot;
+      if (
+        own === undefined || target === undefined || taking === undefined ||
+        isBroken()
+      ) return end(() => reject(unreachable("the host does not respond")));
+      const { address, storageId = null } = own.identity;
+      target.process.enter(() => {
+        taking.call(
+          target.handler,
+          address,
+          { ...transfer, chunks: carried },
+          storageId,
+        ).then(
+          () =>
+            end(() =>
+              isWhole
+                ? resolve()
+                : reject(unreachable("the receiver did not read all of it"))
+            ),
+          (error) => end(() => reject(error)),
+        );
+      });
+      // A crashed receiver does not respond, so the sender checks the
+      // connection.
+      const watch = () => {
+        if (isOver) return;
+        if (isBroken()) end(() => reject(unreachable("the connection broke")));
+        else pause().then(watch);
+      };
+      watch();
+    });
+  }
+
+  #pause(host: MemberId): Promise<void> {
+    const { pieceMs, random, time } = this.#parts;
+    const delay = 1 + random.below(pieceMs());
+    return new Promise((resolve) => {
+      time.later(delay, { type: "piece", host }, resolve);
+    });
+  }
+}
+
+/**
+ * The initial address of a host, or its address after a move to another port.
+ */
+export function addressOf(host: MemberId, port = 1): string {
+  return `member-${host}:${port}`;
+}
+
+async function* inChunks(
+  chunks: AsyncIterable<Uint8Array>,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  for await (const chunk of chunks) {
+    const bytes = Math.ceil(chunk.length / CHUNK_PIECES);
+    for (let at = 0; at < chunk.length; at += bytes) {
+      yield chunk.subarray(at, at + bytes);
+    }
+  }
+}
+
+function hostAt(address: string): MemberId {
+  return Number(/^member-(\d+):\d+$/.exec(address)?.[1] ?? 0);
+}

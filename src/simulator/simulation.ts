@@ -1,0 +1,98 @@
+/**
+ * One run: a world, and the workloads and faults that act on it.
+ *
+ * @module
+ */
+import type { GroupId } from "../core/types.ts";
+import { SimRandom } from "./base/prng.ts";
+import type { AnyWorkload } from "./base/workload.ts";
+import { EmptyHosts } from "./faults/empty_hosts.ts";
+import { Nemesis } from "./faults/nemesis.ts";
+import { ProtocolNemesis } from "./faults/nemesis_protocol.ts";
+import type { SimOptions } from "./options/options.ts";
+import { Autopilots } from "./workloads/autopilots.ts";
+import { SimClients } from "./workloads/clients.ts";
+import { FeedReader } from "./workloads/feed_reader.ts";
+import { Operators } from "./workloads/operators.ts";
+import { World, type WorldExtras } from "./world/world.ts";
+
+/** The actors of one group. */
+interface GroupActors {
+  readonly clients: SimClients;
+  readonly autopilots: Autopilots;
+  /**
+   * Changes members and leaders: through the public API, or directly in the
+   * core.
+   */
+  readonly changer: Operators | ProtocolNemesis;
+}
+
+export class Simulation extends World {
+  /** Two readers of the change feed for each group. */
+  readonly readers: readonly FeedReader[];
+  readonly #emptyHosts: EmptyHosts;
+  readonly #nemesis: Nemesis;
+  /** In the order of `groups`. */
+  readonly #actors: readonly GroupActors[];
+
+  constructor(options: SimOptions, workload: AnyWorkload, extras: WorldExtras) {
+    super(options, workload, extras);
+    const { random } = this;
+    this.#emptyHosts = new EmptyHosts(this, random.fork("empty hosts"));
+    this.#nemesis = new Nemesis(this, this.#emptyHosts, random.fork("faults"));
+    this.#actors = this.groups.map((group) => {
+      const clients = new SimClients(group, group.random.fork("clients"));
+      const forCore = group.random.fork("protocol");
+      const forApi = random.fork(`operators ${group.group}`);
+      const changer = options.protocol.byApi
+        ? new Operators(group, clients, forApi)
+        : new ProtocolNemesis(group, clients, forCore);
+      return { clients, autopilots: new Autopilots(group), changer };
+    });
+    const forReaders = new SimRandom(options.seed).fork("readers");
+    this.readers = [...this.groups, ...this.groups].map((group) =>
+      new FeedReader(group, forReaders.fork("reader"))
+    );
+  }
+
+  /** The clients of each group. */
+  get clients(): readonly SimClients[] {
+    return this.#actors.map(({ clients }) => clients);
+  }
+
+  clientsOf({ group }: { readonly group: GroupId }): SimClients {
+    const actors = this.#actors[group - 1];
+    if (actors === undefined) throw new Error(`Unknown group ${group}`);
+    return actors.clients;
+  }
+
+  /**
+   * Runs the phase with faults.
+   *
+   * @throws {Violation} If a check fails.
+   */
+  async runFaults(): Promise<void> {
+    const { clock, ticks } = this.options;
+    this.#markOptions();
+    for (const host of this.hosts) host.start();
+    for (const clients of this.clients) clients.start();
+    for (const reader of this.readers) reader.start();
+    const faults = [this.#nemesis, ...this.#actors.map((it) => it.changer)];
+    for (const fault of faults) fault.start();
+    await this.time.runUntil(ticks * clock.tickMs);
+    for (const fault of faults) fault.stop();
+    for (const { autopilots } of this.#actors) autopilots.stop();
+    this.#emptyHosts.endAdded();
+    this.isCalm = true;
+  }
+
+  #markOptions(): void {
+    const { flags, groups } = this.options;
+    const all = flags.flat();
+    const isMixed = all.some((one) =>
+      one.preVote !== all[0]?.preVote || one.checkQuorum !== all[0]?.checkQuorum
+    );
+    if (isMixed) this.marks.hit("mixedFlags");
+    if (groups > 1) this.marks.hit("severalGroups");
+  }
+}

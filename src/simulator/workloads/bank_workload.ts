@@ -1,0 +1,248 @@
+/**
+ * The built-in machine from `defineMachine`: a bank in three releases. The second
+ * one adds a command and a field, and changes a handler. The third one has a new
+ * version, which counts all money in cents.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { HandlerError, type NamedCall } from "../../contracts/named_calls.ts";
+import { defineMachine } from "../../machines/define/define_machine.ts";
+import { Table } from "../../machines/define/table.ts";
+import type {
+  CommandContext,
+  Migration,
+  ReadonlyState,
+} from "../../machines/define/types.ts";
+import type { SimRandom } from "../base/prng.ts";
+import type { AnyMachine, AnyWorkload, Operation } from "../base/workload.ts";
+
+/** The least `maxEntryBytes` for the bank. Only its longest notes exceed it. */
+export const BANK_ENTRY_BYTES = 1_500;
+
+const ACCOUNT_COUNT = 4;
+const OPENING_BALANCE = 1_000;
+const CENTS = 100;
+/** With more rows than this, a booking replaces the rows of its account by one. */
+const MAX_LEDGER_ROWS = 12;
+const MAX_NOTES = 60;
+const INTEREST_MS = 3_000;
+
+/** Money that has left an account, and returns unless it is captured in time. */
+interface Hold {
+  readonly account: number;
+  readonly amount: number;
+  readonly timer: string;
+  readonly until: Date;
+}
+
+const STATE = {
+  /** The difference to the opening balance. */
+  accounts: new Table<number, { change: number }>(),
+  /** Every change of an account, by account, log index and position in the entry. */
+  ledger: new Table<[number, number, number], number>(),
+  holds: new Table<string, Hold>(),
+  /** Rows without meaning, so that there are effects with many writes. */
+  notes: new Table<number, number>(),
+  fees: 0,
+  /** The stored amount that stands for 1 in a command. */
+  unit: 1,
+  paysInterest: false,
+  /** The first contradiction that a handler has seen. */
+  problem: "",
+};
+
+type Bank = typeof STATE;
+type Context = CommandContext<
+  Record<string, z.ZodMiniUnknown>,
+  { type: string; at: Date }
+>;
+
+const TO_CENTS: Migration<Bank> = {
+  accounts: ({ change }) => ({ change: change * CENTS }),
+  ledger: (amount) => amount * CENTS,
+  holds: (hold) => ({ ...hold, amount: hold.amount * CENTS }),
+  notes: null,
+  $fields: (fields) => ({ ...fields, fees: fields.fees * CENTS, unit: CENTS }),
+};
+
+const ACCOUNT = z.int().check(z.minimum(0), z.lt(ACCOUNT_COUNT));
+const AMOUNT = z.int().check(z.minimum(1));
+
+/** Returns the workload. Releases after the third one are equal to it. */
+export function bankWorkload(releaseCount: number): AnyWorkload {
+  return {
+    releaseCount,
+    isRepeatable: true,
+    machine: (_, owner) => defineBank(owner?.release ?? 1)(),
+    next: (random) => drawOperation(random, releaseCount),
+    invariant: (state) => checkBank(state as ReadonlyState<Bank>),
+  };
+}
+
+function defineBank(release: number): () => AnyMachine {
+  const commands = commandsOf(release);
+  const { audit: _, ...firstCommands } = commands;
+  return defineMachine({
+    state: {
+      ...STATE,
+      unit: release < 3 ? 1 : CENTS,
+      ...release > 1 && { auditCount: 0 },
+    },
+    event: z.object({ type: z.string(), at: z.date() }),
+    commands: release > 1 ? commands : firstCommands,
+    queries: {
+      balance: { input: ACCOUNT, run: balanceOf },
+      statement: (state, account: number) => [
+        Date.now(),
+        ...state.ledger.values({ prefix: [account], reverse: true, limit: 3 }),
+      ],
+    },
+    ...release > 2 && { version: 2, migrations: { 2: TO_CENTS } },
+  });
+}
+
+/** Gives a handler its types outside of `defineMachine`. */
+function command<Input>(
+  input: z.ZodMiniType<Input>,
+  run: (
+    state: Bank & { auditCount?: number },
+    input: Input,
+    ctx: Context,
+  ) => unknown,
+) {
+  return { input, run };
+}
+
+function commandsOf(release: number) {
+  const transfer = z.object({ from: ACCOUNT, to: ACCOUNT, amount: AMOUNT });
+  return {
+    ...HOLD_COMMANDS,
+    transfer: command(transfer, (state, { amount, from, to }, ctx) => {
+      const fee = Math.floor(Math.random() * 3 * release) * state.unit;
+      book(state, to, amount * state.unit, ctx);
+      state.fees += fee;
+      ctx.emit({ type: "transferred", at: new Date() });
+      if (Math.random() < 0.1) throw new Error("The line is down");
+      return book(state, from, -amount * state.unit - fee, ctx);
+    }),
+    note: command(z.object({ count: z.int() }), ({ notes }, { count }, ctx) => {
+      const [last = 0] = notes.last() ?? [];
+      for (let at = 1; at <= count; at++) notes.set(last + at, ctx.index);
+      return notes.deleteRange({ to: last + count - MAX_NOTES });
+    }),
+    payInterest: command(z.boolean(), (state, isTimer, ctx) => {
+      if (state.paysInterest && !isTimer) return;
+      state.paysInterest = true;
+      book(state, ctx.index % ACCOUNT_COUNT, state.unit, ctx);
+      state.fees -= state.unit;
+      ctx.after(INTEREST_MS, "payInterest", true);
+    }),
+    // After a rollback, its timers wait for a leader that knows the command.
+    audit: command(z.int(), (state, rounds, ctx) => {
+      if (rounds > 1) ctx.after(1_000, "audit", rounds - 1);
+      return state.auditCount = (state.auditCount ?? 0) + 1;
+    }),
+  };
+}
+
+const HOLD = z.object({ account: ACCOUNT, amount: AMOUNT, ms: z.int() });
+
+const HOLD_COMMANDS = {
+  hold: command(HOLD, (state, { account, ms, ...input }, ctx) => {
+    const id = crypto.randomUUID().slice(0, 13);
+    const amount = input.amount * state.unit;
+    const timer = ctx.after(ms, "expire", id);
+    const until = new Date(Date.now() + ms);
+    state.holds.set(id, { account, amount, timer, until });
+    return book(state, account, -amount, ctx);
+  }),
+  capture: command(z.object({ to: ACCOUNT }), (state, { to }, ctx) => {
+    const [id, hold] = state.holds.first() ?? [];
+    if (id === undefined || hold === undefined) throw new HandlerError("none");
+    if (!ctx.cancel(hold.timer)) state.problem ||= `${id} has lost its timer`;
+    state.holds.delete(id);
+    return book(state, to, hold.amount, ctx);
+  }),
+  expire: command(z.string(), (state, id, ctx) => {
+    const hold = state.holds.get(id);
+    if (hold === undefined) return state.problem ||= `${id} has ended twice`;
+    if (hold.until > new Date()) state.problem ||= `${id} has expired early`;
+    state.holds.delete(id);
+    ctx.emit({ type: "expired", at: hold.until });
+    // The timer is retried.
+    if (Math.random() < 0.2) throw new Error("The line is down");
+    return book(state, hold.account, hold.amount, ctx);
+  }),
+};
+
+/** Changes an account, and returns its balance. */
+function book(state: Bank, id: number, amount: number, ctx: Context): number {
+  const { accounts, ledger } = state;
+  const account = accounts.get(id);
+  // Both ways to write a row.
+  if (account === undefined) accounts.set(id, { change: amount });
+  else account.change += amount;
+  const own = { prefix: [id] } as const;
+  const [[, lastIndex, lastPart] = [id, 0, 0]] = ledger.last(own) ?? [];
+  const part = lastIndex === ctx.index ? lastPart + 1 : 0;
+  ledger.set([id, ctx.index, part], amount);
+  if (ledger.size > MAX_LEDGER_ROWS) {
+    const total = sum(ledger.values(own));
+    ledger.deleteRange(own);
+    ledger.set([id, ctx.index, part], total);
+  }
+  const balance = balanceOf(state, id);
+  if (balance >= 0) return balance;
+  throw new HandlerError("insufficient", `${-balance} are missing`);
+}
+
+function balanceOf(state: ReadonlyState<Bank>, account: number): number {
+  const { change = 0 } = state.accounts.get(account) ?? {};
+  return OPENING_BALANCE * state.unit + change;
+}
+
+function checkBank(state: ReadonlyState<Bank>): void {
+  if (state.problem !== "") throw new Error(`The hold ${state.problem}`);
+  let total = state.fees;
+  for (const { amount } of state.holds.values()) total += amount;
+  for (const [id, { change }] of state.accounts) {
+    total += change;
+    const booked = sum(state.ledger.values({ prefix: [id] }));
+    if (booked === change) continue;
+    throw new Error(`Account ${id} has changed by ${change}, not by ${booked}`);
+  }
+  if (total !== 0) throw new Error(`The money has changed by ${total}`);
+}
+
+function sum(amounts: Iterable<number>): number {
+  return [...amounts].reduce((total, amount) => total + amount, 0);
+}
+
+function drawOperation(
+  random: SimRandom,
+  releaseCount: number,
+): Operation<NamedCall, NamedCall> {
+  const account = random.below(ACCOUNT_COUNT);
+  if (random.chance(250)) {
+    const name = random.pick(["balance", "statement"]);
+    return { type: "query", query: { name, input: account } };
+  }
+  const to = random.below(ACCOUNT_COUNT);
+  // The schema refuses 0.
+  const amount = random.chance(20) ? 0 : random.between(1, 600);
+  const ms = random.pick([0, 200, 2_000, 20_000]);
+  const transfer = ["transfer", { from: account, to, amount }] as const;
+  const [name, input] = random.pick<readonly [string, unknown]>([
+    transfer,
+    transfer,
+    transfer,
+    ["hold", { account, amount, ms }],
+    ["hold", { account, amount, ms }],
+    ["capture", { to }],
+    ["note", { count: random.between(1, 80) }],
+    random.chance(50) ? ["payInterest", false] : transfer,
+    releaseCount > 1 ? ["audit", random.between(1, 3)] : transfer,
+  ]);
+  return { type: "command", command: { name, input } };
+}

@@ -1,0 +1,126 @@
+/**
+ * Connections between clients and members.
+ *
+ * @module
+ */
+import { isRaftError } from "../../contracts/errors.ts";
+import type { MemberId } from "../../core/types.ts";
+import type { CallKind } from "../base/marks.ts";
+import type { SimRandom } from "../base/prng.ts";
+import { expectSettled } from "../checks/call_deadlines.ts";
+import type { GroupHandle } from "../checks/member_checks.ts";
+import type { SimGroup } from "../world/group.ts";
+import type { SimMember } from "../world/member.ts";
+
+export type Reply<T> =
+  | { readonly outcome: "ok"; readonly value: T }
+  | {
+    readonly outcome: "notAppended" | "unknown";
+    readonly error?: unknown;
+    /**
+     * True if the call shows that the group works, although it has no result:
+     * the machine has declined it, or the member has installed a snapshot that
+     * includes the command.
+     */
+    readonly isServed?: boolean;
+  };
+
+/** The schemas of a defined machine refuse a call with these codes. */
+const DECLINED: readonly string[] = ["invalidCommand", "unknownCommand"];
+
+/** Limits on how long a call may run. */
+interface CallLimits {
+  readonly timeoutMs: number;
+  /** Delay after which the signal aborts; `undefined` if it never does. */
+  readonly abortMs: number | undefined;
+}
+
+interface Call {
+  readonly member: MemberId;
+  readonly lose: () => void;
+}
+
+export class Connections {
+  readonly #group: SimGroup;
+  readonly #random: SimRandom;
+  readonly #calls = new Set<Call>();
+
+  constructor(group: SimGroup, random: SimRandom) {
+    this.#group = group;
+    this.#random = random;
+    group.listen({ lost: (id) => this.#break(id) });
+  }
+
+  /** Breaks all connections to a member whose process has ended. */
+  #break(id: MemberId): void {
+    for (const call of this.#calls) if (call.member === id) call.lose();
+  }
+
+  /**
+   * Calls a member as if over a connection. If its process dies or is paused
+   * for too long, the outcome is unknown to the client.
+   */
+  call<T>(
+    member: SimMember,
+    kind: CallKind,
+    run: (handle: GroupHandle, signal: AbortSignal) => Promise<T>,
+    limits?: CallLimits,
+  ): Promise<Reply<T>> {
+    const { handle, host } = member;
+    if (handle === undefined) {
+      return Promise.resolve({ outcome: "notAppended" });
+    }
+    const { marks, time } = this.#group;
+    const { abortMs, timeoutMs } = limits ?? this.#drawLimits();
+    const controller = new AbortController();
+    const startedAt = time.now;
+    return new Promise((resolve) => {
+      const end = (reply: Reply<T>) => {
+        this.#calls.delete(call);
+        resolve(reply);
+      };
+      const call = {
+        member: member.id,
+        lose: () => end({ outcome: "unknown" }),
+      };
+      this.#calls.add(call);
+      if (abortMs !== undefined) {
+        const { process } = host;
+        time.later(abortMs, { type: "abort" }, () => {
+          process.enter(() => controller.abort(new Error("Client gave up")));
+        });
+      }
+      const patience = 2 * timeoutMs + 1_000;
+      time.later(patience, { type: "deadline" }, () => {
+        if (this.#calls.has(call)) call.lose();
+      });
+      const settled = run(handle, controller.signal);
+      expectSettled(time, host, { kind, settled, timeoutMs });
+      settled.then(
+        (value) => end({ outcome: "ok", value }),
+        (error: unknown) => {
+          if (isRaftError(error)) {
+            marks.refused(kind, error);
+            const isEarly = time.now - startedAt < timeoutMs / 2;
+            const isCovered = kind === "propose" && error.code === "timeout" &&
+              isEarly;
+            if (isCovered) marks.hit("writeCoveredBySnapshot");
+            const outcome = error.outcome ?? "notAppended";
+            const isServed = isCovered || DECLINED.includes(error.code);
+            return end({ outcome, error, isServed });
+          }
+          if (controller.signal.aborted) marks.hit("callAborted");
+          else time.fail(error);
+          end({ outcome: "unknown", error });
+        },
+      );
+    });
+  }
+
+  #drawLimits(): CallLimits {
+    const { abortPermille, timeoutMs } = this.#group.options.clients;
+    const aborts = this.#random.chance(abortPermille);
+    const abortMs = aborts ? this.#random.below(timeoutMs) : undefined;
+    return { abortMs, timeoutMs };
+  }
+}

@@ -1,0 +1,112 @@
+/**
+ * A simulated reader of the change feed.
+ *
+ * @module
+ */
+import { isRaftError } from "../../contracts/errors.ts";
+import type { LogIndex } from "../../core/types.ts";
+import type { SimRandom } from "../base/prng.ts";
+import type { GroupHandle } from "../checks/member_checks.ts";
+import type { SimGroup } from "../world/group.ts";
+import type { SimMember } from "../world/member.ts";
+
+/** Longest time for which a reader stays with one member. */
+const MAX_STAY_MS = 3_000;
+/** Share of the events after which a reader pauses or leaves its member. */
+const PAUSE_PERMILLE = 50;
+const MAX_PAUSE_MS = 300;
+
+/** The stay of a reader with one member. */
+interface Visit {
+  readonly member: SimMember;
+  readonly handle: GroupHandle;
+  readonly left: AbortController;
+}
+
+/**
+ * Follows the feed of a group from its beginning, and moves between the members
+ * with its cursor. After the phase with faults, it stays with one member.
+ */
+export class FeedReader {
+  readonly #group: SimGroup;
+  readonly #random: SimRandom;
+  /** See `FeedChecks`. */
+  #position = 0;
+  #after: LogIndex | string = 0;
+  #visit: Visit | undefined;
+  #isPaused = false;
+
+  constructor(group: SimGroup, random: SimRandom) {
+    this.#group = group;
+    this.#random = random;
+  }
+
+  /** Visits one member after the other. */
+  start(): void {
+    const delayMs = this.#random.below(MAX_STAY_MS);
+    this.#group.time.later(delayMs, { type: "client" }, () => {
+      this.#move();
+      if (!this.#group.world.isCalm) this.start();
+    });
+  }
+
+  /** Checks at the end of a run that the reader lacks no event of its member. */
+  check(): void {
+    if (this.#visit === undefined || this.#isPaused) return;
+    const { handle, member: { core, handle: current, id } } = this.#visit;
+    if (handle !== current || core === undefined) return;
+    const { appliedIndex, ready } = handle.status();
+    if (!ready) return;
+    // The feed learns of entries in the same turn as the core.
+    const index = Math.min(appliedIndex, core.appliedIndex);
+    this.#group.feed.waits(id, this.#position, index);
+  }
+
+  #move(): void {
+    this.#visit?.left.abort();
+    this.#visit = undefined;
+    const member = this.#random.pick(this.#group.members);
+    const { handle } = member;
+    if (handle === undefined) return;
+    const visit = this.#visit = { member, handle, left: new AbortController() };
+    this.#follow(visit)
+      .catch((error) => this.#failed(visit, error))
+      .catch((error) => this.#group.time.fail(error));
+  }
+
+  async #follow({ handle, left: { signal }, member }: Visit): Promise<void> {
+    const { feed, marks } = this.#group;
+    let isResumed = this.#position > 0;
+    for await (const item of handle.watch({ after: this.#after, signal })) {
+      feed.received(member.id, this.#position++, item);
+      this.#after = item.cursor;
+      if (isResumed) marks.hit("feedResumed");
+      isResumed = false;
+      if (!this.#random.chance(PAUSE_PERMILLE)) continue;
+      if (this.#random.chance(500)) return this.#move();
+      await this.#pause();
+    }
+    if (!signal.aborted) this.#visit = undefined;
+  }
+
+  async #pause(): Promise<void> {
+    const delayMs = this.#random.below(MAX_PAUSE_MS);
+    this.#isPaused = true;
+    await new Promise<void>((resolve) =>
+      this.#group.time.later(delayMs, { type: "client" }, resolve)
+    );
+    this.#isPaused = false;
+  }
+
+  #failed(visit: Visit, error: unknown): void {
+    if (!isRaftError(error)) throw error;
+    if (visit !== this.#visit) return;
+    this.#visit = undefined;
+    if (error.code !== "compacted") return;
+    const { feed, marks } = this.#group;
+    this.#after = error.index ?? 0;
+    this.#position = feed.gap(visit.member.id, this.#position, this.#after);
+    marks.hit("feedGap");
+    this.#move();
+  }
+}

@@ -1,0 +1,142 @@
+/**
+ * Calls a defined machine through `member.commands` and `member.queries`.
+ *
+ * A member has no method for a name that its release lacks, and a witness has none
+ * at all. Such calls are sent as data, so that the group has to refuse them or
+ * pass them to a newer leader.
+ *
+ * @module
+ */
+import { isRaftError } from "../../contracts/errors.ts";
+import { HandlerError, type NamedCall } from "../../contracts/named_calls.ts";
+import type { CommandOptions } from "../../host/calls/named_calls.ts";
+import type { Session } from "../../host/calls/session.ts";
+import { SLICE_MS } from "../../host/context/executor.ts";
+import type { ReadOptions } from "../../host/options.ts";
+import type { SimRandom } from "../base/prng.ts";
+import { fail } from "../base/violation.ts";
+import type { Applied, TrackedCommand } from "../checks/command_checks.ts";
+import type { TrackedQuery } from "../checks/machine_checks.ts";
+import type { GroupHandle } from "../checks/member_checks.ts";
+import type { SimGroup } from "../world/group.ts";
+import type { SimMember } from "../world/member.ts";
+import type { Connections, Reply } from "./connections.ts";
+
+/** Share of calls with the option `timeoutMs`. */
+const TIMEOUT_PERMILLE = 200;
+/** Share of calls with a signal that never aborts. */
+const SIGNAL_PERMILLE = 200;
+/** A session reports these errors only after it has retried until the deadline. */
+const RETRIED = ["timeout", "noLeader", "leadershipLost"];
+
+type Methods<Options> = Readonly<
+  Record<string, (input: unknown, options: Options) => Promise<unknown>>
+>;
+
+export class CommandCaller {
+  readonly #group: SimGroup;
+  readonly #connections: Connections;
+  readonly #random: SimRandom;
+
+  constructor(group: SimGroup, connections: Connections, random: SimRandom) {
+    this.#group = group;
+    this.#connections = connections;
+    this.#random = random;
+  }
+
+  /**
+   * Makes one attempt, and checks its outcome. The call starts synchronously, so
+   * the commands of a client's batch reach the member in the same turn.
+   */
+  async call(
+    member: SimMember,
+    command: TrackedCommand,
+    sessionOptions: (handle: GroupHandle) => CommandOptions,
+  ): Promise<Reply<Applied>> {
+    const { marks, options: { clients }, time, world } = this.#group;
+    const hasTimeout = !world.isCalm && this.#random.chance(TIMEOUT_PERMILLE);
+    const timeoutMs = hasTimeout ? 1 + this.#drawDelay() : clients.timeoutMs;
+    const aborts = this.#random.chance(clients.abortPermille);
+    const hasSignal = aborts || this.#random.chance(SIGNAL_PERMILLE);
+    const now = () => member.host.clock.mono(time.now);
+    const deadline = now() + timeoutMs;
+    command.sent();
+    const reply = await this.#connections.call(
+      member,
+      "propose",
+      (handle, signal) =>
+        sendCommand(handle, command.tagged, {
+          ...sessionOptions(handle),
+          ...member.config.forwardProposals === false && { forward: false },
+          ...hasTimeout && { timeoutMs },
+          ...hasSignal && { signal },
+        }),
+      { timeoutMs, abortMs: aborts ? this.#drawDelay() : undefined },
+    );
+    if (reply.outcome === "ok") {
+      marks.hit("commandAcknowledged");
+      return { ...reply, value: command.acknowledged(member.id, reply.value) };
+    }
+    const { error, outcome } = reply;
+    if (outcome === "notAppended") command.notAppended();
+    if (!isRaftError(error)) {
+      if (error !== undefined) marks.hit("commandAborted");
+    } else if (RETRIED.includes(error.code)) {
+      if (hasTimeout) marks.hit("commandTimedOut");
+      checkDeadline(member, error, deadline - now());
+    }
+    return reply;
+  }
+
+  /** Prefers short delays, which end while the call is still in progress. */
+  #drawDelay(): number {
+    const { timeoutMs } = this.#group.options.clients;
+    return this.#random.below(this.#random.pick([1, 50, 500, timeoutMs]));
+  }
+}
+
+function checkDeadline({ id }: SimMember, error: Error, leftMs: number): void {
+  // Allow for `seemBusy`, which simulates a slow handler by adding `SLICE_MS` to
+  // the next clock reading.
+  if (leftMs <= SLICE_MS) return;
+  fail(
+    "progress",
+    `Member ${id} gave up on a command ${leftMs} ms before its deadline: ${error.message}`,
+  );
+}
+
+async function sendCommand(
+  handle: GroupHandle,
+  call: NamedCall,
+  options: CommandOptions,
+): Promise<unknown> {
+  const commands: Methods<CommandOptions> = handle.commands;
+  const method = commands[call.name];
+  if (method !== undefined) return await toReply(method(call.input, options));
+  const { session: given, ...rest } = options;
+  const session: Session<NamedCall, unknown> = given ?? handle.session();
+  return (await session.propose(call, rest)).result;
+}
+
+/** Passes `tracked` as the input, from which `WatchedMachine` takes the query. */
+export function sendQuery(
+  handle: GroupHandle,
+  tracked: TrackedQuery,
+  options: ReadOptions,
+): Promise<unknown> {
+  const queries: Methods<ReadOptions> = handle.queries;
+  const method = queries[Object(tracked.query).name];
+  return method === undefined
+    ? handle.read(tracked, options)
+    : toReply(method(tracked, options));
+}
+
+/** Converts the outcome of a method back to the reply of the machine. */
+async function toReply(outcome: Promise<unknown>): Promise<unknown> {
+  try {
+    return { value: await outcome };
+  } catch (error) {
+    if (!(error instanceof HandlerError)) throw error;
+    return { error: { code: error.code, message: error.message } };
+  }
+}

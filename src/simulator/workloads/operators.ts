@@ -1,0 +1,356 @@
+/**
+ * Simulated operators. They change members and leaders through the public API
+ * while faults occur.
+ *
+ * @module
+ */
+import { isRaftError } from "../../contracts/errors.ts";
+import type { MemberId } from "../../core/types.ts";
+import {
+  changeOf,
+  type MembershipChange,
+  type MembershipOptions,
+  type NewMember,
+  stepsOf,
+} from "../../host/calls/membership_change.ts";
+import type { MembershipOutcome } from "../../host/calls/memberships.ts";
+import { type CallKind, CHANGE_MARK } from "../base/marks.ts";
+import { SimRandom } from "../base/prng.ts";
+import { fail } from "../base/violation.ts";
+import { expectSettled } from "../checks/call_deadlines.ts";
+import { membersOf, rolesKey } from "../checks/conf_model.ts";
+import {
+  CHANGE_KINDS,
+  type ChangeKind,
+  type ProtocolFaultKind,
+} from "../options/options.ts";
+import { addressOf } from "../platform/wiring.ts";
+import type { SimGroup } from "../world/group.ts";
+import type { SimMember } from "../world/member.ts";
+import type { SimClients } from "./clients.ts";
+
+const CHANGE_TIMEOUT_MS = 20_000;
+/** Timeout of some changes. It often ends before the change is in force. */
+const SHORT_TIMEOUT_MS = 300;
+const SHORT_PERMILLE = 300;
+/**
+ * Share of changes that stay in the joint configuration until an operator
+ * leaves it.
+ */
+const EXPLICIT_PERMILLE = 200;
+/** Share of changes that are requested from a random member. */
+const FORWARDED_PERMILLE = 400;
+/** Share of changes that the called member must not forward to the leader. */
+const DIRECT_PERMILLE = 200;
+/** Share of changes with the option `force`. */
+const FORCED_PERMILLE = 100;
+/**
+ * Probability that the operators delete the data of a member that has stopped
+ * for good, before each of their actions.
+ */
+const CLEAN_UP_PERMILLE = 200;
+/** Number of ports that a host may move to. */
+const PORT_COUNT = 1_000;
+
+export class Operators {
+  readonly #group: SimGroup;
+  readonly #clients: SimClients;
+  readonly #random: SimRandom;
+  /**
+   * Random numbers for the details of actions. They are separate, so that they
+   * do not change which actions `#random` selects.
+   */
+  readonly #details: SimRandom;
+  /** The lowest id that no member has had yet. */
+  #nextId: MemberId;
+  #isStopped = false;
+  /** Aborts waiting membership changes when the operators stop. */
+  readonly #stopping = new AbortController();
+
+  constructor(group: SimGroup, clients: SimClients, random: SimRandom) {
+    this.#group = group;
+    this.#clients = clients;
+    this.#random = random;
+    const { group: number, options } = group;
+    this.#details = new SimRandom(options.seed).fork(`details ${number}`);
+    this.#nextId = group.options.members + 1;
+  }
+
+  start(): void {
+    const { gapMs, kinds } = this.#group.options.protocol;
+    if (kinds.length === 0) return;
+    const kind = this.#random.pick(kinds);
+    const delay = this.#random.below(gapMs + 1);
+    const about = { group: this.#group.group, kind };
+    this.#group.time.later(delay, { type: "operator", about }, () => {
+      if (this.#isStopped) return;
+      this.#tidy();
+      this.#act(kind);
+      this.start();
+    });
+  }
+
+  /** Stops all actions and aborts membership changes that are in progress. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#stopping.abort(new Error("The operators have stopped"));
+  }
+
+  /** Deletes the data of a member that has stopped for good. */
+  #cleanUp(): void {
+    const { members, time, world } = this.#group;
+    const retired = members.filter(({ isRetired }) => isRetired);
+    if (retired.length === 0 || !this.#details.chance(CLEAN_UP_PERMILLE)) {
+      return;
+    }
+    const member = this.#details.pick(retired);
+    const host = this.#group.world.hostOf(member.id);
+    host.destroyMember(member).catch((error) => {
+      if (isRaftError(error, "stopped")) return;
+      if (isRaftError(error, "storageFailed")) world.hostFailed(host);
+      else time.fail(error);
+    });
+  }
+
+  /**
+   * Ends joint configurations that do not end automatically, and moves hosts to
+   * their configured addresses.
+   */
+  #tidy(): void {
+    this.#cleanUp();
+    this.#group.followAddresses();
+    const leader = this.#group.leader();
+    const conf = leader?.core?.conf;
+    if (leader === undefined || conf === undefined) return;
+    if (conf.votersOutgoing.length === 0 || conf.autoLeave) return;
+    if (!this.#random.chance(500)) return;
+    this.#group.marks.hit("explicitLeaveProposed");
+    const left = leader.handle?.leaveJoint();
+    this.#expect(leader, "change", left?.then(() => "leftByOperator"));
+  }
+
+  #act(kind: ProtocolFaultKind): void {
+    const { marks, members } = this.#group;
+    const random = this.#random;
+    const member = random.pick(members);
+    switch (kind) {
+      case "transfer":
+        return this.#transfer(member);
+      case "forgetLeader":
+        marks.hit("leaderForgotten");
+        return member.act((core) => core.forgetLeader());
+      case "campaign":
+        return member.act((core) => core.campaign());
+      case "snapshot":
+      case "installCrash":
+        return random.chance(500)
+          ? this.#snapshot(member)
+          : this.#backUp(member);
+      case "rivalChanges":
+      case "hastyChange":
+      case "jointCrash":
+      case "strandLeader":
+      case "strandInJoint":
+      case "figureEight":
+        for (const one of members) {
+          if (one.core?.role === "leader") this.#change(one, "replace");
+        }
+        return;
+      default: {
+        const leader = this.#group.leader();
+        const isKnown = kind !== "nonsense" && kind !== "narrow";
+        const drawn = isKnown ? kind : random.pick(CHANGE_KINDS);
+        if (leader !== undefined) this.#change(leader, drawn);
+      }
+    }
+  }
+
+  #transfer(member: SimMember): void {
+    const { marks, members } = this.#group;
+    const random = this.#random;
+    const target = random.pick(members).id;
+    const asked = random.chance(700) ? this.#group.leader() : undefined;
+    const from = asked ?? member;
+    if (from.core?.role === "leader") marks.hit("transferAsked");
+    const to = random.chance(500) ? target : undefined;
+    const done = from.handle?.transferLeadership(to);
+    this.#expect(from, "transfer", done?.then(() => "transferDone"));
+  }
+
+  #snapshot(member: SimMember): void {
+    const at = member.handle?.status().appliedIndex ?? 0;
+    const taken = member.handle?.snapshot().then((index) => {
+      if (index >= at) return "snapshotGiven" as const;
+      return fail(
+        "snapshotTruth",
+        `Member ${member.id} stored a snapshot of index ${index}, but had applied ${at} before the request`,
+      );
+    });
+    this.#expect(member, "snapshot", taken);
+  }
+
+  /**
+   * Takes a backup. It must hold all entries that were acknowledged before the
+   * call, unless the call allows a stale backup.
+   */
+  #backUp(member: SimMember): void {
+    const { committed } = this.#group.oracle;
+    const isStale = this.#random.chance(300);
+    const consistency = isStale ? "stale" : "linearizable";
+    const least = isStale ? 0 : this.#clients.seenIndex;
+    const taken = member.handle?.backup({ consistency }).then((backup) => {
+      const { conf, index, term } = backup.manifest;
+      backup.release();
+      const isTrue = index >= least && term === committed.termAt(index) &&
+        rolesKey(conf) === rolesKey(committed.confAt(index).conf);
+      if (isTrue) return isStale ? "backupStale" : "backupTaken";
+      return fail(
+        "snapshotTruth",
+        `Member ${member.id} returned a backup of index ${index} and term ${term}, expected at least index ${least} and term ${
+          committed.termAt(index)
+        }`,
+      );
+    });
+    this.#expect(member, "backup", taken);
+  }
+
+  #change(leader: SimMember, kind: ChangeKind): void {
+    const change = this.#draw(leader, kind);
+    const conf = leader.core?.conf;
+    if (change === undefined || conf === undefined) return;
+    const leave = this.#random.chance(EXPLICIT_PERMILLE) ? "explicit" : "auto";
+    const planned = changeOf(stepsOf(change), conf, { leave });
+    if (this.#group.costsQuorum(conf, planned)) return;
+    this.#group.marks.hit(CHANGE_MARK[kind]);
+    for (const { id } of change.add ?? []) {
+      this.#nextId = Math.max(this.#nextId, id + 1);
+      this.#group.join(id);
+    }
+    const timeoutMs = this.#details.chance(SHORT_PERMILLE)
+      ? SHORT_TIMEOUT_MS
+      : CHANGE_TIMEOUT_MS;
+    const asked = this.#details.chance(FORWARDED_PERMILLE)
+      ? this.#details.pick(this.#group.members)
+      : leader;
+    const isForwarded = asked.core !== undefined && asked !== leader;
+    const options: MembershipOptions = {
+      // Another change could come first. Together, they could cost the quorum.
+      ...(this.#group.hasHurtMember() ? { expect: conf.version } : {}),
+      force: this.#random.chance(FORCED_PERMILLE),
+      forward: !this.#details.chance(DIRECT_PERMILLE) &&
+        asked.config.forwardProposals !== false,
+      leave,
+      signal: this.#stopping.signal,
+      timeoutMs,
+    };
+    const changing = this.#group.changing(
+      change,
+      () => asked.handle?.changeMembership(change, options),
+    );
+    const done = changing?.then((outcome) => {
+      if (isForwarded) this.#group.marks.hit("changeForwarded");
+      return this.#changed(asked, outcome);
+    });
+    this.#expect(asked, "change", done, timeoutMs);
+  }
+
+  /**
+   * Checks that the configuration that the API returned is the committed one.
+   */
+  #changed(
+    { id }: SimMember,
+    { conf, index }: MembershipOutcome,
+  ): "changeDone" {
+    const expected = this.#group.oracle.committed.confAt(index).conf;
+    if (rolesKey(expected) === rolesKey(conf)) return "changeDone";
+    return fail(
+      "confAgreement",
+      `Member ${id} reports that entry ${index} made the configuration ${
+        rolesKey(conf)
+      }, but it made ${rolesKey(expected)}`,
+    );
+  }
+
+  #draw(leader: SimMember, kind: ChangeKind): MembershipChange | undefined {
+    const conf = leader.core?.conf;
+    if (conf === undefined) return undefined;
+    const { voters, learners } = conf;
+    const random = this.#random;
+    const pick = (ids: readonly MemberId[]) =>
+      ids.length > 0 ? [random.pick(ids)] : [];
+    const isLast = voters.length < 2;
+    switch (kind) {
+      case "addVoter":
+        return this.#add("voter");
+      case "addLearner":
+        return this.#add("learner");
+      case "addStaging":
+        return this.#add("staging");
+      case "addWitness":
+        return this.#add("witness");
+      case "promote":
+        return { promote: pick(learners) };
+      case "demote":
+        return isLast ? undefined : { demote: pick(voters) };
+      case "remove":
+        return isLast ? undefined : { remove: pick([...voters, ...learners]) };
+      case "removeLeader":
+        return isLast ? undefined : { remove: [leader.id] };
+      case "update": {
+        // A host must have the same address in all its groups, so do not
+        // change it in only one group.
+        if (this.#group.options.groups > 1) return undefined;
+        const id = random.pick([...voters, ...learners]);
+        const address = addressOf(id, random.between(1, PORT_COUNT));
+        return { update: [{ id, address }] };
+      }
+      case "replace":
+        if (isLast) return undefined;
+        return {
+          ...this.#add("voter"),
+          remove: pick(voters),
+          promote: pick(learners),
+        };
+      default:
+        return undefined;
+    }
+  }
+
+  /** Draws a new member; `undefined` if the group has no room. */
+  #add(role: NonNullable<NewMember["role"]>): MembershipChange | undefined {
+    const { maxIds, maxMembers } = this.#group.options.protocol;
+    const { conf } = this.#group.oracle.committed.lastConf;
+    const id = this.#nextId;
+    if (id > maxIds || membersOf(conf).length >= maxMembers) return undefined;
+    return { add: [{ id, address: addressOf(id), role }] };
+  }
+
+  /**
+   * Counts the outcome of a call to `member`. The call must settle by its
+   * deadline. It may only reject with an error of the library or with the
+   * reason of an abort.
+   */
+  #expect(
+    { host }: SimMember,
+    kind: CallKind,
+    settled: Promise<DoneMark> | undefined,
+    timeoutMs = this.#group.options.clients.timeoutMs,
+  ): void {
+    if (settled === undefined) return;
+    const { marks, time } = this.#group;
+    expectSettled(time, host, { kind, settled, timeoutMs });
+    settled.then((mark) => marks.hit(mark), (error) => {
+      if (isRaftError(error)) return marks.refused(kind, error);
+      if (error === this.#stopping.signal.reason) marks.hit("changeAborted");
+      else time.fail(error);
+    });
+  }
+}
+
+type DoneMark =
+  | "backupStale"
+  | "backupTaken"
+  | "changeDone"
+  | "leftByOperator"
+  | "snapshotGiven"
+  | "transferDone";

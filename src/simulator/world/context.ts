@@ -1,0 +1,108 @@
+/**
+ * What the hosts, members and state machines of a run can see of the run and of
+ * their group.
+ *
+ * @module
+ */
+import type { InstallSnapshot, Message } from "../../core/message.ts";
+import type { RawNode } from "../../core/raw_node.ts";
+import type { RawNodeOptions } from "../../core/raft.ts";
+import type { Ready, RestoredState } from "../../core/ready.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
+import type { MachineWarning } from "../../machines/define/types.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import type { CheckName } from "../base/violation.ts";
+import type { VirtualTime } from "../base/virtual_time.ts";
+import type { AnyWorkload } from "../base/workload.ts";
+import type { CommandChecks } from "../checks/command_checks.ts";
+import type { FeedChecks } from "../checks/feed_checks.ts";
+import type { MachineChecks, WriteCounts } from "../checks/machine_checks.ts";
+import type { MemberChecks } from "../checks/member_checks.ts";
+import type { MemberView } from "../checks/member_view.ts";
+import type { Oracle } from "../checks/oracle.ts";
+import type { SessionChecks } from "../checks/session_checks.ts";
+import type { SimOptions } from "../options/options.ts";
+import type { NewDiskContent } from "../platform/disk_content.ts";
+import type { SimNetwork } from "../platform/network.ts";
+import type { HostNetwork, WiringParts } from "../platform/wiring.ts";
+
+/**
+ * Hooks for tests. A test can observe the parts of a member, or break something
+ * on purpose and check that the simulator detects it.
+ *
+ * @internal
+ */
+export interface SimHooks {
+  /** Creates the core of a member; default: `new RawNode(options)`. */
+  createCore?(options: RawNodeOptions): RawNode;
+  /** Changes the stored state before the member starts with it. */
+  onRestore?(id: MemberId, restored: RestoredState): RestoredState;
+  /** Changes a Ready before the host processes it. */
+  onReady?(id: MemberId, ready: Ready, core: RawNode): Ready;
+  /** Changes a message of a Ready. */
+  onSend?(message: Message, core: RawNode): Message;
+  /**
+   * Checks to disable, to find out whether other checks detect the same bug.
+   */
+  readonly mute?: readonly CheckName[];
+}
+
+/**
+ * Production parts for runs with `host.realParts`. Missing parts are simulated.
+ *
+ * @internal
+ */
+export interface SimParts {
+  /** Creates the data of a disk. Default: a storage in memory. */
+  readonly newDiskContent?: NewDiskContent | undefined;
+  /**
+   * Creates the network between the hosts. Default: a network without a
+   * connection protocol. The type `WiringParts` is not part of the public API.
+   *
+   * @ignore
+   */
+  readonly newNetwork?: ((parts: WiringParts) => HostNetwork) | undefined;
+}
+
+/** What all parts of a run share. */
+export interface RunContext {
+  readonly options: SimOptions;
+  readonly workload: AnyWorkload;
+  readonly hooks: SimHooks;
+  readonly parts: SimParts;
+  readonly marks: MarkCounter;
+  readonly time: VirtualTime;
+  readonly network: SimNetwork;
+  readonly wiring: HostNetwork;
+  /** The distinct warnings of the defined machines. */
+  readonly warnings: Map<string, MachineWarning>;
+  /** Whether the phase with faults is over. */
+  readonly isCalm: boolean;
+  /** The nominal length of an election timeout. */
+  readonly electionMs: number;
+}
+
+/** The checkers of one group, to which its members and machines report. */
+export interface GroupContext {
+  readonly group: GroupId;
+  readonly world: RunContext;
+  readonly members: readonly MemberView[];
+  readonly oracle: Oracle;
+  readonly checks: MemberChecks;
+  readonly machines: MachineChecks;
+  readonly feed: FeedChecks;
+  /** `undefined` unless the machine is from `defineMachine`. */
+  readonly commands: CommandChecks | undefined;
+  readonly writes: WriteCounts;
+  /** `undefined` in runs without sessions. */
+  readonly sessions: SessionChecks | undefined;
+  /** When `dueCommands` of any machine last returned commands. */
+  dueAt: number;
+  /** Called after each step of a core. */
+  confUsed(core: RawNode): void;
+  /**
+   * Called when a leader asks its host to send a snapshot. The host sends the
+   * data of the snapshot separately.
+   */
+  sendsSnapshot(sender: MemberView, message: InstallSnapshot): void;
+}

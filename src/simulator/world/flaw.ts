@@ -1,0 +1,49 @@
+/**
+ * A wrong state beside a correct machine; see `wrong_states.ts`.
+ *
+ * @module
+ */
+import { joinBytes } from "../../util/bytes.ts";
+import { mix32 } from "../base/trace_hash.ts";
+
+/** The flaw of one machine. */
+export class Flaw {
+  /** 0 if the state is right. */
+  value = 0;
+  /** Whether this process has ever computed a wrong checksum. */
+  hasShown = false;
+  /** Whether a flaw changes the checksum that the machine computes now. */
+  readonly #shows: (value: number) => boolean;
+
+  constructor(shows: (value: number) => boolean) {
+    this.#shows = shows;
+  }
+
+  checksum(right: number): number {
+    if (!this.#shows(this.value)) return right;
+    this.hasShown = true;
+    return mix32(right, this.value) >>> 0;
+  }
+
+  /** Captures the flaw, and puts it before the chunks of a snapshot. */
+  capture(): (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array> {
+    const head = Uint8Array.of(this.value);
+    return async function* (chunks) {
+      let isFirst = true;
+      for await (const chunk of chunks) {
+        yield isFirst ? joinBytes([head, chunk]) : chunk;
+        isFirst = false;
+      }
+    };
+  }
+
+  /** Takes the flaw from a snapshot, and yields the machine's own bytes. */
+  async *restore(chunks: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+    let value: number | undefined;
+    for await (const chunk of chunks) {
+      yield value === undefined ? chunk.subarray(1) : chunk;
+      value ??= chunk[0];
+    }
+    this.value = value ?? 0;
+  }
+}

@@ -1,0 +1,572 @@
+/**
+ * One group of a run: its members and its checkers.
+ *
+ * @module
+ */
+import { isRaftError } from "../../contracts/errors.ts";
+import type { StopReason } from "../../contracts/status.ts";
+import type { Envelope } from "../../contracts/transport.ts";
+import type { InstallSnapshot, Message } from "../../core/message.ts";
+import type { RawNode } from "../../core/raw_node.ts";
+import {
+  type ConfChange,
+  type ConfState,
+  EMPTY_CONF,
+  type GroupId,
+  type LogIndex,
+  type MemberId,
+} from "../../core/types.ts";
+import {
+  type MembershipChange,
+  stepsOf,
+} from "../../host/calls/membership_change.ts";
+import type { MembershipOutcome } from "../../host/calls/memberships.ts";
+import { initialMembersOf } from "../../host/initial_members.ts";
+import { tally } from "../../host/member/opinions.ts";
+import { decodeEntry } from "../../rsm/command_codec.ts";
+import { TableMachine } from "../../machines/define/machine.ts";
+import type { MarkCounter } from "../base/marks.ts";
+import { SimRandom } from "../base/prng.ts";
+import type { VirtualTime } from "../base/virtual_time.ts";
+import { CommandChecks } from "../checks/command_checks.ts";
+import { ChangeChecks } from "../checks/conf_checks.ts";
+import {
+  type ConfRoles,
+  isQuorum,
+  LEAVE_JOINT,
+  membersOf,
+  rolesAfter,
+  rolesPromoted,
+} from "../checks/conf_model.ts";
+import {
+  confsInPlay,
+  isWritten,
+  someoneMayLead,
+} from "../checks/confs_in_play.ts";
+import { FeedChecks } from "../checks/feed_checks.ts";
+import { MachineChecks, WriteCounts } from "../checks/machine_checks.ts";
+import { type GroupHandle, MemberChecks } from "../checks/member_checks.ts";
+import type { MemberView } from "../checks/member_view.ts";
+import { MessageChecks } from "../checks/message_checks.ts";
+import { Oracle } from "../checks/oracle.ts";
+import {
+  type SessionChecks,
+  sessionChecksOf,
+} from "../checks/session_checks.ts";
+import type { SimOptions } from "../options/options.ts";
+import type { Packet, SimNetwork } from "../platform/network.ts";
+import { addressOf } from "../platform/wiring.ts";
+import type { GroupContext } from "./context.ts";
+import { Executions, Handlers } from "./handlers.ts";
+import type { Cluster, MemberOptions, MemberProgram } from "./host.ts";
+import { WatchedMachine } from "./machine.ts";
+import { SimMember } from "./member.ts";
+import { Releases } from "./releases.ts";
+import { WrongStates } from "./wrong_states.ts";
+
+/** Time after which a requested membership change is certainly over. */
+const CHANGE_MS = 20_000;
+
+/** Milliseconds from a write to the next comparison of the states. */
+export const STATE_CHECK_MS = 3_000;
+
+/**
+ * Number of election timeouts for which a leader may continue to lead after it
+ * was removed from the voters.
+ */
+const HAND_OVER_TIMEOUTS = 5;
+
+/** Lets workloads and faults react to what happens in a group. */
+export interface GroupListener {
+  /** Called for each message that a member sends. */
+  sees?(message: Message): void;
+  started?(member: SimMember, handle: GroupHandle): void;
+  /** Called when the process of a member has ended, or the member for good. */
+  lost?(id: MemberId): void;
+}
+
+export class SimGroup implements GroupContext, MemberProgram {
+  readonly group: GroupId;
+  readonly world: Cluster;
+  readonly options: SimOptions;
+  readonly marks: MarkCounter;
+  readonly network: SimNetwork;
+  readonly time: VirtualTime;
+  readonly conf: ConfState;
+  readonly oracle: Oracle;
+  readonly machines: MachineChecks;
+  readonly feed: FeedChecks = new FeedChecks();
+  readonly changes: ChangeChecks;
+  /** `undefined` in runs without sessions. */
+  readonly sessions: SessionChecks | undefined;
+  readonly checks: MemberChecks;
+  /** `undefined` unless the machine is from `defineMachine`. */
+  readonly commands: CommandChecks | undefined;
+  readonly writes: WriteCounts;
+  readonly states: WrongStates;
+  readonly releases: Releases;
+  readonly executions: Executions = new Executions();
+  /** In the order in which the members were added. */
+  readonly members: SimMember[] = [];
+  /**
+   * Number of membership changes that operators requested recently. They may
+   * still be in progress.
+   */
+  changeCount = 0;
+  /** When `dueCommands` of any machine last returned commands. */
+  dueAt: number = -Infinity;
+  /** Number of requests that clients have made. */
+  requestCount = 0;
+  /** Workloads and faults fork their random numbers from this stream. */
+  readonly random: SimRandom;
+  readonly #listeners: GroupListener[] = [];
+  readonly #messages: MessageChecks;
+  /** Draws the size of the feed's history for each start of a member. */
+  readonly #feedRandom: SimRandom;
+  readonly #handlerRandom: SimRandom;
+  /** The newest configuration that any member has applied. */
+  #newestConf: ConfState = EMPTY_CONF;
+
+  constructor(group: GroupId, world: Cluster, random: SimRandom) {
+    this.group = group;
+    this.world = world;
+    this.random = random;
+    const { hooks, marks, options } = world;
+    this.options = options;
+    this.marks = marks;
+    this.network = world.network;
+    this.time = world.time;
+    const { electionTicks = 10 } = options.core;
+    const { members } = this;
+    this.conf = initialConf(options);
+    if (this.conf.witnesses.length > 0) marks.hit("initialWitness");
+    this.oracle = new Oracle({
+      members,
+      conf: this.conf,
+      marks,
+      handOverTicks: HAND_OVER_TIMEOUTS * electionTicks,
+      mute: hooks.mute ?? [],
+    });
+    this.machines = new MachineChecks(this.oracle.committed);
+    this.changes = new ChangeChecks(this.oracle.committed);
+    const machine = world.workload.machine(new Map());
+    const isDefined = machine instanceof TableMachine;
+    this.commands = isDefined ? new CommandChecks() : undefined;
+    this.sessions = sessionChecksOf(options, marks, isDefined);
+    this.#messages = new MessageChecks(this.oracle, members, marks);
+    this.checks = new MemberChecks(this);
+    for (const id of this.conf.voters) this.#add(id);
+    this.writes = new WriteCounts(machine, {
+      oracle: this.oracle,
+      marks,
+      hasSessions: this.sessions !== undefined,
+    });
+    const own = new SimRandom(options.seed).fork(`states ${group}`);
+    this.states = new WrongStates(this, own);
+    this.#feedRandom = new SimRandom(options.seed).fork(`history ${group}`);
+    const forReleases = new SimRandom(options.seed).fork(`releases ${group}`);
+    this.releases = new Releases(world, this.executions, forReleases);
+    this.#handlerRandom = new SimRandom(options.seed).fork(`handlers ${group}`);
+  }
+
+  listen(listener: GroupListener): void {
+    this.#listeners.push(listener);
+  }
+
+  get ids(): MemberId[] {
+    return this.members.map(({ id }) => id);
+  }
+
+  memberOf(id: MemberId): SimMember | undefined {
+    return this.members.find((member) => member.id === id);
+  }
+
+  /**
+   * The running leader of the newest term; `undefined` if the group has none.
+   */
+  leader(): SimMember | undefined {
+    let newest: SimMember | undefined;
+    for (const member of this.members) {
+      if (!member.isRunning || member.core?.role !== "leader") continue;
+      if (member.core.term > (newest?.core?.term ?? 0)) newest = member;
+    }
+    return newest;
+  }
+
+  /**
+   * Whether due commands may have kept the group awake. A group quiesces
+   * `quiesceTicks` after its last entry, which may be a comparison of the states.
+   * The factor 2 allows for slow clocks and disks.
+   */
+  get isKeptAwake(): boolean {
+    const { clock, core: { quiesceTicks = 0 } } = this.options;
+    const awakeMs = STATE_CHECK_MS + quiesceTicks * clock.tickMs;
+    return this.time.now - this.dueAt <= 2 * awakeMs;
+  }
+
+  /**
+   * Whether the voters that are left cannot decide a comparison of their states,
+   * although all of them take part. A member whose machine has its own disk then
+   * repeats the comparison until another voter returns, so the group is not idle.
+   */
+  get awaitsLostVoter(): boolean {
+    if (!this.members.some((one) => one.machine?.appliedIndex !== undefined)) {
+      return false;
+    }
+    const { lastConf: { conf }, recentCommands } = this.oracle.committed;
+    const voters = conf.voters.filter((id) => !conf.witnesses.includes(id));
+    const left = voters.filter((id) => this.memberOf(id)?.isRunning);
+    const reports = recentCommands.map((data) => decodeEntry(data).control)
+      .filter((control) => control?.type === "checksum");
+    const complete = [...Map.groupBy(reports, ({ index }) => index).values()]
+      .findLast((check) => check.length === left.length);
+    return complete !== undefined &&
+      tally(complete, voters.length).type === "open";
+  }
+
+  crash(id: MemberId): void {
+    this.world.crash(this.world.hostOf(id));
+  }
+
+  /** Starts a joining member, unless it already exists. */
+  join(id: MemberId): void {
+    if (this.memberOf(id) !== undefined) return;
+    const member = this.#add(id);
+    this.world.hostOf(id).startMember(member);
+  }
+
+  /** Whether the host of a member is dead for good or has damaged data. */
+  #isHurt(id: MemberId): boolean {
+    return this.world.hosts.find((host) => host.id === id)?.isHurt === true;
+  }
+
+  /** Whether a member is dead for good, has damaged data or lost its disk. */
+  hasHurtMember(): boolean {
+    return this.members.some(({ id, loss }) => this.#isHurt(id) || loss.isOpen);
+  }
+
+  addressOf(id: MemberId): string {
+    return this.world.hostOf(id).address;
+  }
+
+  /** Whether a member exists and can still take part in the group. */
+  isLeft(id: MemberId): boolean {
+    const member = this.memberOf(id);
+    return member !== undefined && !this.world.hostOf(id).isDownForGood &&
+      !member.loss.isRejected && !member.loss.isEmptied;
+  }
+
+  /**
+   * Called when a member has stopped for good. Checks that the reported reason
+   * is true.
+   */
+  retire(member: SimMember, reason: "removed" | "replacedDisk"): void {
+    const { conf } = this.oracle.committed.lastConf;
+    const isRight = reason === "removed"
+      ? conf.removed.includes(member.id)
+      : member.loss.hasHappened;
+    if (!isRight) {
+      const told =
+        `Member ${member.id} stopped with the wrong reason "${reason}"`;
+      this.time.fail(new Error(told));
+    }
+    this.marks.hit(
+      reason === "removed" ? "removedStopped" : "replacedDiskRefused",
+    );
+    if (reason === "replacedDisk") member.loss.isRejected = true;
+    member.isRetired = true;
+    // The host refuses to destroy a member whose machine is still busy.
+    member.machine?.spare();
+    member.end();
+    this.lost(member.id);
+  }
+
+  // Quorums and configurations.
+
+  /** Members that must have the same log at the end of the run. */
+  settledMembers(): readonly SimMember[] {
+    const ids = membersOf(this.oracle.committed.lastConf.conf);
+    return this.members.filter(({ id }) => ids.includes(id) && this.isLeft(id));
+  }
+
+  /**
+   * Returns true if the voters with `has(id)` are a quorum in every
+   * configuration that may be in force.
+   */
+  hasQuorum(has: (id: MemberId) => boolean): boolean {
+    const hasVoice = (id: MemberId) =>
+      has(id) && this.memberOf(id)?.loss.isOpen !== true;
+    return this.#confsInPlay()
+      // The leader may still promote a staging member that has just gone down.
+      .map((conf) => rolesPromoted(conf, (id) => !has(id)))
+      .every((conf) =>
+        isQuorum(conf, hasVoice) && someoneMayLead(conf, this, hasVoice)
+      );
+  }
+
+  /**
+   * Returns true if the group survives the loss of a member's disk, even if
+   * other members are dead for good or have damaged data.
+   *
+   * - The remaining healthy members must be a quorum.
+   * - There must be no witness: entries that a witness acknowledged may have no
+   *   payload elsewhere (thesis §11.7.2).
+   * - No membership change may be in progress: after its commit, the group
+   *   might need the lost member.
+   * - Every running member must have written its whole log, because an
+   *   unwritten entry could be such a change.
+   */
+  mayLose(lost: MemberId): boolean {
+    const has = (id: MemberId) => id !== lost && !this.#isHurt(id);
+    return this.changeCount === 0 &&
+      this.members.some(({ disk, id }) =>
+        has(id) && disk.durable.lastIndex > 0
+      ) &&
+      this.members.every(isWritten) && this.hasQuorum(has) &&
+      this.#confsInPlay().every(({ witnesses }) => witnesses.length === 0);
+  }
+
+  /**
+   * Returns true if a clique (members that all reach each other) can elect a
+   * leader while some links to the other members still work. `has` returns true
+   * for the members of the clique. If the group has witnesses, the clique must
+   * include all data voters. Otherwise a data voter outside of the clique could
+   * send an entry to a witness in it, although no data voter in the clique has
+   * this entry.
+   */
+  mayStayConnected(has: (id: MemberId) => boolean): boolean {
+    return this.#confsInPlay()
+      .every(({ voters, votersOutgoing, witnesses }) =>
+        witnesses.length === 0 ||
+        [...voters, ...votersOutgoing].every((id) =>
+          has(id) || witnesses.includes(id)
+        )
+      );
+  }
+
+  /**
+   * Tracks a membership change. `request` calls the public API, unless the
+   * member is down.
+   */
+  changing<T extends Promise<MembershipOutcome> | undefined>(
+    change: MembershipChange,
+    request: () => T,
+  ): T {
+    const count = this.changes.requested(stepsOf(change));
+    const changing = request();
+    this.changeCount++;
+    this.time.later(CHANGE_MS, { type: "operator" }, () => {
+      this.changeCount--;
+    });
+    changing?.catch((error) => {
+      if (isRaftError(error) && error.outcome === "notAppended") {
+        this.changes.notAppended(count);
+      }
+    });
+    return changing;
+  }
+
+  /** Ids of all members whose vote may count in some configuration. */
+  votersInPlay(): MemberId[] {
+    const confs = this.#confsInPlay();
+    return confs.flatMap((conf) => [...conf.voters, ...conf.votersOutgoing]);
+  }
+
+  /**
+   * Returns true if a change would make the group depend on members that are
+   * dead for good, have damaged data or lost their disk. Staging members count
+   * as voters, because the leader may promote them.
+   */
+  costsQuorum(before: ConfRoles, change: ConfChange): boolean {
+    const isSound = (id: MemberId) =>
+      !this.#isHurt(id) && this.memberOf(id)?.loss.isOpen !== true;
+    const after = rolesPromoted(
+      rolesAfter(before, change),
+      (id) => !isSound(id),
+    );
+    const isDamaged = after.witnesses.length > 0 &&
+      this.members.some(({ id }) => !isSound(id));
+    return isDamaged || !isQuorum(after, isSound) ||
+      !isQuorum({ ...after, votersOutgoing: [] }, isSound);
+  }
+
+  /**
+   * Completes pending membership changes without starting new ones. Returns true
+   * if no change is pending.
+   */
+  settleMembership(): boolean {
+    const { conf } = this.oracle.committed.lastConf;
+    const missing = membersOf(conf).filter((id) =>
+      this.memberOf(id) === undefined
+    );
+    for (const id of missing) this.join(id);
+    const isSettled = !this.followAddresses() && missing.length === 0;
+    if (conf.votersOutgoing.length === 0 || conf.autoLeave) return isSettled;
+    this.leader()?.act((core) => core.proposeConfChange(LEAVE_JOINT));
+    return false;
+  }
+
+  /**
+   * Moves hosts to the addresses in the newest configuration, as operators do
+   * (H88). Returns true if a host had another address.
+   */
+  followAddresses(): boolean {
+    if (this.options.groups > 1) return false;
+    let hasMoved = false;
+    for (const { id, address } of this.#newestConf.addresses) {
+      const host = this.world.hostOf(id);
+      hasMoved ||= host.address !== address;
+      host.moveTo(address);
+    }
+    return hasMoved;
+  }
+
+  // Events in the hosts.
+
+  get mayDiverge(): boolean {
+    return this.states.hasHappened;
+  }
+
+  started(
+    member: SimMember,
+    handle: GroupHandle,
+    options: MemberOptions,
+  ): void {
+    this.states.started(member, options.recovery?.recheck);
+    for (const listener of this.#listeners) listener.started?.(member, handle);
+  }
+
+  refused(member: SimMember, index: LogIndex): void {
+    this.states.refused(member, index);
+  }
+
+  diverged(member: SimMember, reason: StopReason): void {
+    this.states.stopped(member, reason);
+  }
+
+  /** Breaks the connections to a member. */
+  lost(id: MemberId): void {
+    for (const listener of this.#listeners) listener.lost?.(id);
+  }
+
+  confUsed({ conf }: RawNode): void {
+    if (conf.version >= this.#newestConf.version) this.#newestConf = conf;
+    this.states.confUsed(conf);
+  }
+
+  sendsSnapshot(sender: MemberView, message: InstallSnapshot): void {
+    for (const listener of this.#listeners) listener.sees?.(message);
+    this.#messages.check(sender, message);
+  }
+
+  sends(from: MemberId, { message }: Envelope<Message>): void {
+    const sender = this.memberOf(from);
+    if (sender === undefined) return;
+    for (const listener of this.#listeners) listener.sees?.(message);
+    if (message.type === "requestPreVoteResponse" && message.reject) {
+      const isLed = (sender.core?.leader ?? null) !== null;
+      this.marks.hit(isLed ? "preVoteRejectedWhileLed" : "preVoteRejected");
+    }
+    try {
+      this.#messages.check(sender, message);
+    } catch (error) {
+      this.time.fail(error);
+    }
+  }
+
+  arrives(packet: Packet): void {
+    const core = this.memberOf(packet.message.to)?.core;
+    if (core !== undefined) this.#messages.arrives(packet, core);
+  }
+
+  optionsOf(member: SimMember): MemberOptions {
+    const { options } = this.world;
+    const own = options.flags[member.id - 1] ?? [];
+    const flags = own[(member.life >> 1) % Math.max(1, own.length)];
+    const { leaseReads, snapshots } = options.protocol;
+    // When a host has moved, operators start its members with the current
+    // addresses of all initial members.
+    const addresses = this.world.hostOf(member.id).isElsewhere
+      ? this.conf.voters.map((id) => ({ id, address: this.addressOf(id) }))
+      : this.conf.addresses;
+    const initialMembers = initialMembersOf({ ...this.conf, addresses });
+    const isInitialMember = this.conf.voters.includes(member.id);
+    const handlers = this.#install(member);
+    member.config = { ...options.core, ...flags };
+    // The clients apply `forwardProposals` to their calls.
+    const { forwardProposals: _, maxEntryBytes, maxPendingReads, ...tuning } =
+      member.config;
+    const { snapshotBytes, ...pending } = options.limits;
+    member.machine = this.conf.witnesses.includes(member.id)
+      ? undefined
+      : new WatchedMachine(handlers, this, {
+        member,
+        process: member.host.process,
+        random: this.random.fork("machine"),
+        flaw: this.states.flawOf(
+          member,
+          handlers.machine.appliedIndex !== undefined,
+        ),
+      });
+    return {
+      group: this.group,
+      id: member.id,
+      ...(isInitialMember ? { members: initialMembers } : { join: true }),
+      machine: member.machine,
+      limits: {
+        timeoutMs: options.clients.timeoutMs,
+        maxEntryBytes,
+        maxPendingReads,
+        ...pending,
+        maxFeedEntries: this.#feedRandom.pick([0, 3, 30, 10_000]),
+        maxFeedBytes: this.#feedRandom.pick([200, 2_000, 4 << 20]),
+      },
+      snapshots: {
+        entries: snapshots.everyCount || undefined,
+        bytes: snapshotBytes,
+        trailing: snapshots.trailingCount,
+      },
+      tuning: {
+        ...tuning,
+        leaseReads: leaseReads && flags?.checkQuorum !== false,
+        stateCheckMs: STATE_CHECK_MS,
+      },
+      recovery: { recheck: this.states.recheckOf(member.id) },
+      sessions: options.sessions.clientPermille > 0
+        ? this.sessions?.limits
+        : undefined,
+    };
+  }
+
+  /** Creates the machine for a start of a member. */
+  #install({ host: { clock }, id, machineDisk }: SimMember): Handlers {
+    const { executions, group, releases, world } = this;
+    const release = releases.install(id);
+    const machine = world.workload.machine(machineDisk, { group, id, release });
+    if (release === 1) releases.firstVersion = machine.versions?.own ?? 0;
+    const random = this.#handlerRandom;
+    return new Handlers(machine, { world, executions, clock, random, release });
+  }
+
+  #add(id: MemberId): SimMember {
+    const host = this.world.hostOf(id);
+    const member = new SimMember(host, this);
+    this.members.push(member);
+    host.members.set(this.group, member);
+    return member;
+  }
+
+  #confsInPlay(): ConfRoles[] {
+    const changes = this.network.changesOnTheirWay(this.group);
+    return confsInPlay(this.oracle.committed, this.members, changes);
+  }
+}
+
+function initialConf({ host, members: count }: SimOptions): ConfState {
+  const voters = Array.from({ length: count }, (_, at) => at + 1);
+  const addresses = voters.map((id) => ({ id, address: addressOf(id) }));
+  const witnesses = voters.slice(
+    count - Math.min(host.witnessCount, (count - 1) >> 1),
+  );
+  return { ...EMPTY_CONF, voters, witnesses, addresses };
+}

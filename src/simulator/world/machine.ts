@@ -1,0 +1,590 @@
+/**
+ * Wraps the state machine under test and observes its calls and the production
+ * runner.
+ *
+ * @module
+ */
+import { messageOf } from "../../contracts/errors.ts";
+import type { CallNames, NamedCall } from "../../contracts/named_calls.ts";
+import {
+  type CommittedCommand,
+  type DueCommands,
+  type MachineFork,
+  type MachineVersions,
+  parserOf,
+  type Schema,
+  type SnapshotSource,
+  type StateMachine,
+} from "../../contracts/state_machine.ts";
+import type { Entry, LogIndex, MemberId, Term } from "../../core/types.ts";
+import { SLICE_MS } from "../../host/context/executor.ts";
+import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
+import { isOutdated } from "../../rsm/versions.ts";
+import type { SimRandom } from "../base/prng.ts";
+import { finish32, mix32 } from "../base/trace_hash.ts";
+import { fail } from "../base/violation.ts";
+import type { AnyMachine } from "../base/workload.ts";
+import {
+  describeEntry,
+  type EntryEffect,
+  type Reporter,
+  type StateDigest,
+  type TrackedQuery,
+} from "../checks/machine_checks.ts";
+import type { MemberView } from "../checks/member_view.ts";
+import type { SimProcess } from "../platform/process.ts";
+import type { GroupContext } from "./context.ts";
+import type { Flaw } from "./flaw.ts";
+import type { Handlers } from "./handlers.ts";
+
+/** One in this many requests takes the rest of the leader's slice of time. */
+const SLOW_EVERY = 5;
+
+/** Where a machine runs. */
+export interface MachinePlace {
+  readonly member: MemberView;
+  readonly process: SimProcess;
+  readonly random: SimRandom;
+  /** `undefined` in runs without wrong states. */
+  readonly flaw: Flaw | undefined;
+}
+
+export type AnyRunner = Pick<
+  MachineRunner<unknown, unknown, unknown, unknown>,
+  "appliedIndex" | "isReplaying" | "sessionChecksum"
+>;
+
+export class WatchedMachine
+  implements StateMachine<unknown, unknown, TrackedQuery, unknown> {
+  /** The clients and `dueCommands` have already parsed the commands. */
+  readonly command: Schema<unknown> = { parse: (parsed) => parsed };
+  readonly copiesBytes: boolean | undefined;
+  readonly names: CallNames | undefined;
+  readonly skipRevisions?: (
+    count: number,
+    index: LogIndex,
+  ) => void | Promise<void>;
+  readonly close?: () => void | Promise<void>;
+  readonly fork?: () => MachineFork<unknown>;
+  readonly eventsOf?: (command: unknown) => readonly unknown[];
+  readonly checksum?: () => number;
+  readonly items?: () => Iterable<readonly [key: string, value: unknown]>;
+  readonly dueCommands?: (
+    now: number,
+    term: Term,
+    stalledMs: number,
+    features: readonly string[],
+  ) => DueCommands<unknown> | undefined;
+  readonly handlers: Handlers;
+  readonly #machine: AnyMachine;
+  readonly #group: GroupContext;
+  readonly #member: MemberView;
+  readonly #process: SimProcess;
+  readonly #random: SimRandom;
+  /** Whether the machine receives one command at a time. */
+  readonly #isSplit: boolean;
+  /** `undefined` in runs without wrong states. */
+  readonly #flaw: Flaw | undefined;
+  /** Indexes of the commands that the machine has applied since its start. */
+  readonly #ran = new Set<LogIndex>();
+  /** The runner of the production host. `undefined` until `watch`. */
+  #runner: AnyRunner | undefined;
+  /** Index of the snapshot that the state was restored from. */
+  #restoredThrough: LogIndex = 0;
+  /** Identifies this machine in the checks. */
+  #reporter: Reporter;
+  /** The latest batch of entries that the runner has started to apply. */
+  #batch: readonly Entry[] = [];
+  #isOpen = false;
+  /** While set, `apply` does not return. */
+  #hang: { readonly over: Promise<void>; readonly end: () => void } | undefined;
+  #isSpared = false;
+  /** Term in which the machine was last forked. */
+  #forkedIn: Term | undefined;
+  /** True while a call of `apply` waits for {@linkcode heal}. */
+  isHanging = false;
+
+  constructor(
+    handlers: Handlers,
+    group: GroupContext,
+    { flaw, member, process, random }: MachinePlace,
+  ) {
+    const { machine } = handlers;
+    this.handlers = handlers;
+    this.#machine = machine;
+    this.copiesBytes = machine.copiesBytes;
+    this.names = machine.names;
+    this.#group = group;
+    this.#member = member;
+    this.#process = process;
+    this.#random = random;
+    this.#isSplit = random.chance(500) ||
+      group.world.workload.isRepeatable === true;
+    this.#reporter = group.machines.started(member.id, handlers.release);
+    // The host stops differently with and without `close`, so test both ways.
+    if (machine.close !== undefined || machine.appliedIndex !== undefined) {
+      this.close = () => {
+        this.#expectOpen("close");
+        this.#isOpen = false;
+        return this.#work(machine.close?.());
+      };
+    }
+    this.#flaw = flaw;
+    if (machine.skipRevisions !== undefined) {
+      this.skipRevisions = (count, index) =>
+        machine.skipRevisions?.(count, index);
+    }
+    if (machine.checksum !== undefined) {
+      this.checksum = () => {
+        group.world.marks.hit("stateChecked");
+        const right = machine.checksum?.() ?? 0;
+        return this.#flaw?.checksum(right) ?? right;
+      };
+    }
+    const fork = machine.fork?.bind(machine);
+    if (fork !== undefined) this.fork = () => this.#watchFork(fork());
+    const eventsOf = machine.eventsOf?.bind(machine);
+    if (eventsOf !== undefined) this.eventsOf = eventsOf;
+    if (machine.items !== undefined) this.items = () => machine.items?.() ?? [];
+    if (machine.dueCommands !== undefined) {
+      const parse = parserOf(machine.command);
+      this.dueCommands = (now, term, stalledMs, features) => {
+        const due = machine.dueCommands?.(now, term, stalledMs, features);
+        if (due?.commands === undefined) return due;
+        const commands = due.commands.map(parse);
+        if (commands.length > 0) group.dueAt = group.world.time.now;
+        for (const command of commands) group.writes.due(command);
+        return { ...due, commands };
+      };
+    }
+  }
+
+  get appliedIndex(): LogIndex | undefined {
+    return this.#machine.appliedIndex;
+  }
+
+  get versions(): MachineVersions | undefined {
+    return this.#machine.versions;
+  }
+
+  async open(): Promise<void> {
+    const { sessions, world: { marks } } = this.#group;
+    await this.#work(this.#machine.open?.());
+    this.#isOpen = true;
+    const { appliedIndex } = this.#machine;
+    if (appliedIndex === undefined) return;
+    if (sessions !== undefined) sessions.isDurable = true;
+    if (appliedIndex > this.#member.disk.hardState.commit) {
+      marks.hit("restartedMachineAhead");
+    }
+  }
+
+  /** No later `apply` returns until {@linkcode heal} is called (H20). */
+  hang(): void {
+    if (this.#isSpared || this.#hang !== undefined) return;
+    let end = () => {};
+    const over = new Promise<void>((resolve) => end = resolve);
+    this.#hang = { over, end };
+  }
+
+  heal(): void {
+    this.#hang?.end();
+    this.#hang = undefined;
+    this.isHanging = false;
+  }
+
+  /** Heals the machine, and keeps it from hanging again. */
+  spare(): void {
+    this.#isSpared = true;
+    this.heal();
+  }
+
+  apply(
+    entries: readonly CommittedCommand<unknown>[],
+  ): unknown[] | Promise<unknown[]> {
+    this.#expectOpen("apply");
+    for (const { command, index } of entries) {
+      this.#ran.add(index);
+      const eventsOf = () => this.eventsOf?.(command) ?? [command];
+      this.#group.feed.applies(index, eventsOf);
+    }
+    const results = this.#later(
+      this.#isSplit && entries.length > 1
+        ? this.#applySingly(entries)
+        : this.#applyAll(entries),
+    );
+    if (this.#hang === undefined) return results;
+    this.isHanging = true;
+    this.#group.world.marks.hit("machineHung");
+    return Promise.all([results, this.#process.outside(this.#hang.over)])
+      .then(([known]) => known);
+  }
+
+  query(
+    given: TrackedQuery | NamedCall<string, TrackedQuery>,
+    at?: { readonly index: LogIndex },
+  ): unknown {
+    this.#expectOpen("query");
+    if (isOutdated(this.versions ?? null)) {
+      this.#look(() =>
+        fail(
+          "stateMachineSafety",
+          `Member ${this.#member.id} answers a query although its release is older than the state`,
+        )
+      );
+    }
+    const { appliedIndex: readAt = 0, isReplaying = false } = this.#runner ??
+      {};
+    const tracked = "input" in given ? given.input : given;
+    tracked.readAt = readAt;
+    const { query } = tracked;
+    const reporter = this.#reporter;
+    const compared = (answer: unknown): unknown => {
+      const { machines } = this.#group;
+      // During a replay, the state of the machine is newer than `readAt`, so
+      // the answer cannot be compared. A defined query may read the clock.
+      if (!isReplaying && !this.handlers.isDefined) {
+        this.#look(() => machines.queried(reporter, { query, readAt }, answer));
+      }
+      // The history keeps the answer, and later commands may change the object.
+      return copyOf(answer);
+    };
+    const answer = this.#work(this.#machine.query(query, at));
+    return this.#later(
+      answer instanceof Promise ? answer.then(compared) : compared(answer),
+    );
+  }
+
+  snapshot(): SnapshotSource {
+    this.#expectOpen("snapshot");
+    const source = this.#machine.snapshot();
+    const withFlaw = this.#flaw?.capture() ?? ((chunks) => chunks);
+    return {
+      chunks: () => withFlaw(this.#made(source.chunks())),
+      release: () => source.release?.(),
+    };
+  }
+
+  /** Returns a digest of the bytes of a snapshot. */
+  snapshotDigest(): Promise<number> {
+    return digestOf(this.#machine);
+  }
+
+  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    this.#expectOpen("restore");
+    const { time } = this.#group.world;
+    let endWork = time.beginWork();
+    let isOver = false;
+    const own = this.#flaw?.restore(chunks) ?? chunks;
+    /** The machine is not busy while it waits for a chunk. */
+    async function* given(): AsyncIterable<Uint8Array> {
+      const iterator = own[Symbol.asyncIterator]();
+      for (;;) {
+        await endWork();
+        const next = await iterator.next().finally(() => {
+          // The machine may have returned without waiting for this chunk.
+          if (!isOver) endWork = time.beginWork();
+        });
+        if (next.done === true) return;
+        yield next.value;
+      }
+    }
+    try {
+      await this.#machine.restore(given());
+    } finally {
+      isOver = true;
+      await endWork();
+    }
+  }
+
+  /** Observes the runner that the production host created for this machine. */
+  watch<C, R, Q, A>(runner: MachineRunner<C, R, Q, A>): void {
+    this.#runner = runner;
+    const apply = runner.apply.bind(runner);
+    runner.apply = (entries) => {
+      this.#batch = entries;
+      const outcomes = apply(entries);
+      if (Array.isArray(outcomes)) return this.#done(entries, outcomes, runner);
+      return outcomes.then((known) => this.#done(entries, known, runner));
+    };
+    const restore = runner.restore.bind(runner);
+    runner.restore = async (meta, chunks) => {
+      await restore(meta, chunks);
+      this.#batch = [];
+      this.#reporter = {
+        ...this.#reporter,
+        circumstance: ` after it restored the snapshot at index ${meta.index}`,
+      };
+      this.#look(() => this.#restored(meta.index));
+      this.#compare(this.#machine.appliedIndex ?? meta.index);
+    };
+  }
+
+  #watchFork(fork: MachineFork<unknown>): MachineFork<unknown> {
+    this.#expectOpen("fork");
+    const { marks } = this.#group.world;
+    const term = this.#member.core?.term;
+    if (term === this.#forkedIn) marks.hit("forkedAgain");
+    this.#forkedIn = term;
+    return {
+      execute: (request, entry) => {
+        marks.hit("requestExecuted");
+        if (entry.index % SLOW_EVERY === 0) this.#process.seemBusy(SLICE_MS);
+        return fork.execute(request, entry);
+      },
+    };
+  }
+
+  #expectOpen(method: string): void {
+    if (this.#isOpen) return;
+    this.#look(() => {
+      throw new Error(
+        `Member ${this.#member.id} calls ${method} of a machine that is not open`,
+      );
+    });
+  }
+
+  /** Delays the next simulated event until the promise has settled. */
+  #work<T>(outcome: T | Promise<T>): T | Promise<T> {
+    if (!(outcome instanceof Promise)) return outcome;
+    return outcome.finally(this.#group.world.time.beginWork());
+  }
+
+  /** Passes on the snapshot chunks that the machine produces. */
+  async *#made(chunks: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+    const iterator = chunks[Symbol.asyncIterator]();
+    let isDone = false;
+    try {
+      for (;;) {
+        const next = await this.#work(iterator.next());
+        isDone = next.done === true;
+        if (isDone) return;
+        yield next.value;
+      }
+    } finally {
+      if (!isDone) await iterator.return?.();
+    }
+  }
+
+  /**
+   * Delays a result. A rejection is not delayed, so that it is never unhandled.
+   */
+  #later<T>(outcome: T | Promise<T>): T | Promise<T> {
+    const { group, world } = this.#group;
+    const { options, time } = world;
+    const delayMs = world.isCalm
+      ? 0
+      : this.#random.below(options.host.applyMs + 1);
+    if (delayMs === 0) return outcome;
+    const waited = new Promise<void>((resolve) => {
+      const host = this.#member.id;
+      time.later(delayMs, { type: "applied", host, about: { group } }, resolve);
+    });
+    return Promise.all([outcome, this.#process.outside(waited)])
+      .then(([known]) => known);
+  }
+
+  #applyAll(
+    entries: readonly CommittedCommand<unknown>[],
+  ): unknown[] | Promise<unknown[]> {
+    const { stored = 0 } = this.versions ?? {};
+    const [first] = entries;
+    if (first !== undefined && this.#group.world.workload.isRepeatable) {
+      this.#look(() => this.handlers.repeat(first));
+    }
+    const results = this.#work(this.#machine.apply(entries));
+    if (stored > 0 && (this.versions?.stored ?? 0) > stored) {
+      this.#group.world.marks.hit("versionRaised");
+    }
+    return results instanceof Promise
+      ? results.then((known) => this.#answered(entries, known))
+      : this.#answered(entries, results);
+  }
+
+  /**
+   * Compares the results before the states, because a wrong result tells more
+   * about the mistake than a wrong state.
+   */
+  #answered(
+    entries: readonly CommittedCommand<unknown>[],
+    results: unknown[],
+  ): unknown[] {
+    for (const [at, { index }] of entries.entries()) {
+      const entry = this.#entryAt(index);
+      // `MachineRunner` reports an error if `results` has the wrong length.
+      if (entry === undefined || results?.length !== entries.length) continue;
+      this.#look(() =>
+        this.#group.machines.answered(this.#reporter, entry, results[at])
+      );
+    }
+    this.#compare(entries[entries.length - 1]?.index ?? 0);
+    return results;
+  }
+
+  #entryAt(index: LogIndex): Entry | undefined {
+    return this.#batch.find((entry) => entry.index === index);
+  }
+
+  #applySingly(
+    entries: readonly CommittedCommand<unknown>[],
+  ): unknown[] | Promise<unknown[]> {
+    const results: unknown[] = [];
+    for (const [at, entry] of entries.entries()) {
+      const result = this.#applyAll([entry]);
+      if (Array.isArray(result)) {
+        results.push(...result);
+        continue;
+      }
+      if (!(result instanceof Promise)) return result;
+      const rest = entries.slice(at + 1);
+      return result.then(async (known) => [
+        ...results,
+        ...known,
+        ...(rest.length > 0 ? await this.#applySingly(rest) : []),
+      ]);
+    }
+    return results;
+  }
+
+  /**
+   * Members that have applied the same entries must have the same state (H127).
+   */
+  #compare(index: LogIndex): void {
+    const entry = this.#entryAt(index);
+    const from = this.#reporter;
+    const compare = (digest: StateDigest) =>
+      this.#look(() =>
+        this.#group.machines.stateAt(from, { index, entry }, digest)
+      );
+    this.#look(() =>
+      this.handlers.checkInvariant(() => {
+        const place = this.handlers.describe(index, entry);
+        return `member ${from.id}${from.circumstance}, at entry ${place}`;
+      })
+    );
+    const checksum = this.#machine.checksum?.() ?? 0;
+    if (checksum !== 0) {
+      return compare({ type: "checksum", value: checksum });
+    }
+    Promise.resolve(this.#work(digestOf(this.#machine))).then(
+      (value) => compare({ type: "snapshot", value }),
+      (error) =>
+        this.#look(() => {
+          const place = `after entry ${describeEntry(index, entry)}`;
+          const action = `take a snapshot ${place}`;
+          throw machineError(this.#member.id, action, error);
+        }),
+    );
+  }
+
+  #done<R>(
+    entries: readonly Entry[],
+    outcomes: ApplyOutcome<R>[],
+    runner: AnyRunner,
+  ): ApplyOutcome<R>[] {
+    for (const [at, entry] of entries.entries()) {
+      const outcome = outcomes[at];
+      if (outcome === undefined) continue;
+      const effect = this.#effectOf(entry, outcome);
+      this.#look(() => this.#entryDone(entry, effect));
+    }
+    this.#look(() => this.#compareSessions(runner));
+    return outcomes;
+  }
+
+  #entryDone(entry: Entry, effect: EntryEffect): void {
+    const { commands, machines, oracle, sessions, writes } = this.#group;
+    const member = this.#member;
+    const isFirst = machines.entryDone(this.#reporter, entry, effect);
+    // A witness does not know the content of the entries.
+    if (oracle.committed.isWitness(member.id)) return;
+    const restoredThrough = this.#restoredThrough;
+    sessions?.applied({ member, restoredThrough }, entry, effect);
+    if (!isFirst || effect.type !== "applied") return;
+    const { index } = entry;
+    writes.applied(index);
+    commands?.applied(this.handlers.tagAt(entry), {
+      index,
+      result: effect.result,
+    });
+  }
+
+  #compareSessions(runner: AnyRunner): void {
+    const { oracle, sessions } = this.#group;
+    // A witness has no sessions.
+    const isWitness = oracle.committed.isWitness(this.#member.id);
+    if (runner.isReplaying || isWitness) return;
+    const checksum = runner.sessionChecksum();
+    sessions?.tableAt(this.#member, runner.appliedIndex, checksum);
+  }
+
+  #restored(index: LogIndex): void {
+    const { sessions, world: { marks } } = this.#group;
+    this.#restoredThrough = index;
+    marks.hit("snapshotInstalled");
+    const { votersOutgoing = [] } = this.#member.core?.conf ?? {};
+    if (votersOutgoing.length > 0) marks.hit("snapshotInJoint");
+    sessions?.restored(index);
+  }
+
+  /** Runs a check. A violation ends the run. A dead process is not checked. */
+  #look(check: () => void): void {
+    if (this.#process.isOver) return;
+    try {
+      check();
+    } catch (error) {
+      this.#group.world.time.fail(error);
+    }
+  }
+
+  #effectOf(entry: Entry, outcome: ApplyOutcome<unknown>): EntryEffect {
+    switch (outcome.type) {
+      case "result":
+        return {
+          type: this.#ran.has(entry.index) ? "applied" : "retried",
+          result: outcome.result,
+        };
+      case "refused":
+        return outcome;
+      case "deferred":
+        this.#group.world.marks.hit("requestDeferred");
+        return { type: "none" };
+      case "declined":
+        this.#group.world.marks.hit("requestDeclined");
+        return { type: "none" };
+      case "none":
+        return { type: entry.type === "command" ? "held" : "none" };
+    }
+  }
+}
+
+/** Copies an answer, unless it cannot be cloned, as with a function in it. */
+function copyOf(answer: unknown): unknown {
+  try {
+    return structuredClone(answer);
+  } catch {
+    return answer;
+  }
+}
+
+export function machineError(
+  id: MemberId,
+  action: string,
+  cause: unknown,
+): Error {
+  const message = `The machine of member ${id} cannot ${action}: ${
+    messageOf(cause)
+  }`;
+  return new Error(message, { cause });
+}
+
+/** Digest of the whole state, independent of the chunk borders. */
+async function digestOf(machine: AnyMachine): Promise<number> {
+  const source = machine.snapshot();
+  let digest = 0;
+  for await (const chunk of source.chunks()) {
+    for (const byte of chunk) digest = mix32(digest, byte);
+  }
+  source.release?.();
+  return finish32(digest);
+}

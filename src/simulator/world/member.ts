@@ -1,0 +1,379 @@
+/**
+ * A member of a group, as the checkers and the fault injector see it. It wraps
+ * the production code of a member.
+ *
+ * @module
+ */
+import { isRaftError } from "../../contracts/errors.ts";
+import type { CoreConfig } from "../../core/config.ts";
+import type { Message } from "../../core/message.ts";
+import { RawNode } from "../../core/raw_node.ts";
+import type { RawNodeOptions } from "../../core/raft.ts";
+import type { Ready } from "../../core/ready.ts";
+import type { GroupId, LogIndex, MemberId } from "../../core/types.ts";
+import type { MachineDisk } from "../base/workload.ts";
+import { type Callee, expectSettled } from "../checks/call_deadlines.ts";
+import {
+  type CheckedMember,
+  type GroupHandle,
+  ReadChecks,
+} from "../checks/member_checks.ts";
+import { DiskLoss, type LossKind } from "../checks/member_view.ts";
+import { checkCounted, checkHeard } from "../checks/message_checks.ts";
+import type { SimClock } from "../platform/process.ts";
+import type { GroupContext } from "./context.ts";
+import { GroupDisk, type SimDisk } from "./disk.ts";
+import type { WatchedMachine } from "./machine.ts";
+
+/** The host of a member. Only the layers above start and stop hosts. */
+export interface MemberHost extends Callee {
+  readonly clock: SimClock;
+  readonly disk: SimDisk;
+  readonly life: number;
+  readonly isRunning: boolean;
+}
+
+/** Methods that change a core. */
+const STEPS = [
+  "campaign",
+  "propose",
+  "proposeConfChange",
+  "transferLeadership",
+  "forgetLeader",
+  "reportUnreachable",
+  "reportUnsent",
+  "persisted",
+  "applied",
+  "entriesLoaded",
+  "loadFailed",
+  "readIndex",
+  "reportSnapshot",
+  "suspectLeader",
+  "wake",
+] as const;
+
+/** If two ticks of a member are further apart than this, ticks were skipped. */
+const TICK_GAP_MS = 300;
+
+/** Ticks between two samples of a leader's view of its followers. */
+const SAMPLE_TICKS = 20;
+
+/** One member of one group. The object is kept when its process restarts. */
+export class SimMember implements CheckedMember {
+  readonly id: MemberId;
+  readonly group: GroupId;
+  readonly host: MemberHost;
+  readonly disk: GroupDisk;
+  readonly loss: DiskLoss;
+  /** Data that the state machine stores on its own disk, if it has one. */
+  machineDisk: MachineDisk = new Map();
+  /** The state machine of the latest start. */
+  machine: WatchedMachine | undefined;
+  /** Options that the core was started with. */
+  config: Partial<CoreConfig> = {};
+  /** `undefined` while the process is down. */
+  core: RawNode | undefined;
+  /** The member's public API; `undefined` until the member has started. */
+  handle: GroupHandle | undefined;
+  /**
+   * Whether the member has stopped for good, because it was removed or lost its
+   * disk.
+   */
+  isRetired = false;
+  /** Whether an operator has deleted the member's data. */
+  isDestroyed = false;
+  /** Number of reads that clients have started since the last `readIndex`. */
+  newReadCount = 0;
+  /** When the core last received a message from each member. */
+  readonly #heardAt = new Map<MemberId, number>();
+  readonly #team: GroupContext;
+  readonly #reads: ReadChecks;
+  /** Tells the host to process the next Ready of the core. */
+  #wake: () => void = () => {};
+  #ticks = 0;
+  #tickedAt = 0;
+
+  constructor(host: MemberHost, team: GroupContext) {
+    this.id = host.id;
+    this.group = team.group;
+    this.host = host;
+    this.#team = team;
+    this.disk = new GroupDisk(team.oracle);
+    this.#reads = new ReadChecks(team.oracle);
+    this.loss = new DiskLoss(this, team.world.marks);
+    host.disk.show(team.group, this.disk);
+  }
+
+  get life(): number {
+    return this.host.life;
+  }
+
+  get isRunning(): boolean {
+    return this.core !== undefined && this.host.isRunning;
+  }
+
+  /** Whether the member's lease would now allow it to answer a read. */
+  holdsLease(): boolean {
+    const { core, handle, host } = this;
+    if (core === undefined || handle === undefined) return false;
+    if (!host.isRunning || host.process.now() >= core.leaseUntil) return false;
+    // Like a read, `status` compares the monotonic clock with the wall clock.
+    // It drops the lease if one of them has jumped.
+    handle.status();
+    return host.process.now() < core.leaseUntil;
+  }
+
+  /**
+   * Returns for how many milliseconds of its own clock this member has received
+   * nothing from another one.
+   */
+  silentMs(id: MemberId): number {
+    if (id === this.id) return 0;
+    return this.host.process.now() - (this.#heardAt.get(id) ?? -Infinity);
+  }
+
+  takeSnapshot(): void {
+    const { options, time } = this.#team.world;
+    const { timeoutMs } = options.clients;
+    const settled = this.handle?.snapshot();
+    if (settled === undefined) return;
+    expectSettled(time, this.host, { kind: "snapshot", settled, timeoutMs });
+    settled.catch((error) => {
+      if (!isRaftError(error)) time.fail(error);
+    });
+  }
+
+  /** Calls the core directly, which the public API does not allow. */
+  act(use: (core: RawNode) => void): void {
+    if (this.core === undefined || !this.isRunning) return;
+    use(this.core);
+    this.#wake();
+  }
+
+  /** Called when the disk was replaced while the process was down (H80). */
+  lostDisk(kind: LossKind): void {
+    this.loss.happen(kind, this.#team.oracle.committed.lastIndex);
+    this.machineDisk = new Map();
+    this.isDestroyed = false;
+    this.#team.oracle.voteRegister.forget(this.id);
+  }
+
+  newNode(options: RawNodeOptions, wake: () => void): RawNode {
+    const { checks, oracle } = this.#team;
+    const { hooks, marks } = this.#team.world;
+    const { id } = options;
+    const restored = hooks.onRestore?.(id, options.restored) ??
+      options.restored;
+    if (restored.lastIndex > 0) {
+      marks.hit("restartedWithLog");
+      if ((restored.tail[0]?.index ?? Infinity) > 1) {
+        marks.hit("restartedFromTail");
+      }
+    }
+    const own = { ...options, restored };
+    const core = hooks.createCore?.(own) ?? new RawNode(own);
+    this.#watch(core);
+    this.core = core;
+    this.#wake = wake;
+    this.#check(() => {
+      oracle.started(this, core);
+      checks.stepped(this, core);
+    });
+    return core;
+  }
+
+  end(): void {
+    this.core = undefined;
+    this.handle = undefined;
+  }
+
+  /** Lets the checkers observe all calls to a core. */
+  #watch(core: RawNode): void {
+    const { checks, members, oracle } = this.#team;
+    const { marks } = this.#team.world;
+    for (const name of STEPS) {
+      around(core, name, (run, ..._parameters) => {
+        const result = run();
+        this.#team.confUsed(core);
+        this.#check(() => checks.stepped(this, core));
+        return result;
+      });
+    }
+    around(core, "tick", (tick) => {
+      const before = core.lastIndex;
+      tick();
+      this.#ticked(core, before);
+    });
+    around(core, "step", (step, message) => {
+      // The host can hold back a forwarded proposal long after its arrival.
+      if (message.type !== "propose") {
+        this.#heardAt.set(message.from, this.host.process.now());
+      }
+      const before = core.commitIndex;
+      this.#check(() => {
+        // The core ignores a late vote of an earlier campaign.
+        const isCounted = message.type === "requestVoteResponse" &&
+          !message.reject && core.role === "candidate" &&
+          core.term === message.term;
+        if (isCounted) {
+          checkCounted(members, oracle.committed, message);
+        }
+        checks.hears(message);
+      });
+      const result = step();
+      const isNews = message.type === "heartbeat" && core.commitIndex > before;
+      if (isNews) marks.hit("commitByHeartbeat");
+      this.#check(() => {
+        checkHeard(core, message);
+        checks.heard(core, message);
+        checks.stepped(this, core);
+      });
+      return result;
+    });
+    let hasHandedOut = false;
+    around(core, "hasReady", (hasReady) => {
+      const isReady = hasReady();
+      if (!isReady && hasHandedOut) {
+        this.#check(() => oracle.readysDrained(this, core));
+      }
+      hasHandedOut &&= isReady;
+      return isReady;
+    });
+    around(core, "ready", (ready) => {
+      hasHandedOut = true;
+      return this.#readyTaken(core, ready());
+    });
+    this.#markCalls(core);
+  }
+
+  /** Records the coverage marks for the host's calls to the core. */
+  #markCalls(core: RawNode): void {
+    const { marks } = this.#team.world;
+    around(core, "readIndex", (readIndex, context) => {
+      this.#reads.asks(context);
+      if (this.newReadCount === 0) marks.hit("readRetried");
+      this.newReadCount = 0;
+      const result = readIndex();
+      if (result === "dropped") marks.hit("readDropped");
+      return result;
+    });
+    around(core, "reportSnapshot", (report, _, isThere) => {
+      if (!isThere) marks.hit("snapshotReportedFailed");
+      report();
+    });
+    around(core, "transferLeadership", (transfer, to) => {
+      const { own = 0, stored = 0 } = this.machine?.versions ?? {};
+      if (core.role === "leader" && own !== stored) {
+        const version = this.handle?.status().members
+          .find(({ id }) => id === to)?.version ?? -1;
+        if (version >= stored && own < stored) {
+          marks.hit("handedOverByOutdated");
+        }
+        if (version >= stored && version < own) {
+          marks.hit("handedToOlderRelease");
+        }
+      }
+      return transfer();
+    });
+    around(core, "suspectLeader", (suspect, id) => {
+      if (core.leader === id) marks.hit("leaderRefused");
+      suspect();
+    });
+    around(core, "wake", (wake) => {
+      if (core.absent.length > 0) marks.hit("quiescedWithoutMember");
+      wake();
+    });
+    around(core, "dropLease", (drop) => {
+      marks.hit("clockJumped");
+      drop();
+    });
+  }
+
+  #ticked(core: RawNode, before: LogIndex): void {
+    const { checks } = this.#team;
+    const { marks, time: { now } } = this.#team.world;
+    if (now - this.#tickedAt > TICK_GAP_MS) marks.hit("ticksLeftOut");
+    this.#tickedAt = now;
+    if (this.#ticks++ % SAMPLE_TICKS === 0 && core.role === "leader") {
+      const { progress } = core.status();
+      if (progress.some(({ paused }) => paused)) marks.hit("appendWindowFull");
+    }
+    this.#check(() => checks.ticked(this, core, before));
+  }
+
+  #readyTaken(core: RawNode, taken: Ready): Ready {
+    const ready = this.#hooked(core, taken);
+    const { checks, oracle } = this.#team;
+    const { marks } = this.#team.world;
+    if (ready.bootstrapConf !== undefined) marks.hit("bootstrapLearned");
+    for (const { purpose } of ready.loads) {
+      marks.hit(purpose === "apply" ? "loadForApply" : "loadForFollower");
+    }
+    const first = ready.entries[0];
+    if (first !== undefined && first.index > core.stableIndex + 1) {
+      marks.hit("readysOverlapped");
+    }
+    this.#check(() => {
+      for (const message of ready.messages) {
+        if (message.type === "installSnapshot") {
+          this.#team.sendsSnapshot(this, message);
+        }
+      }
+      checks.readyTaken(this, core, ready);
+      for (const state of ready.readStates) this.#reads.confirmed(core, state);
+      this.disk.handOut(ready);
+      oracle.entriesWritten(this, ready.entries);
+      oracle.observe(this, core);
+    });
+    return ready;
+  }
+
+  #hooked(core: RawNode, ready: Ready): Ready {
+    const { onReady, onSend } = this.#team.world.hooks;
+    const taken = onReady?.(this.id, ready, core) ?? ready;
+    if (onSend === undefined) return taken;
+    const change = (message: Message) => onSend(message, core);
+    return {
+      ...taken,
+      messages: taken.messages.map(change),
+      messagesAfterPersist: taken.messagesAfterPersist.map(change),
+    };
+  }
+
+  /** Runs a check. A violation ends the whole run, not only this member. */
+  #check(look: () => void): void {
+    if (this.host.process.isOver) return;
+    try {
+      look();
+    } catch (error) {
+      this.#team.world.time.fail(error);
+      throw error;
+    }
+  }
+}
+
+type WatchedMethod =
+  | (typeof STEPS)[number]
+  | "dropLease"
+  | "hasReady"
+  | "ready"
+  | "step"
+  | "tick";
+
+/**
+ * Replaces a method of one core by a wrapper. This also works for cores that a
+ * test creates.
+ */
+function around<Name extends WatchedMethod>(
+  core: RawNode,
+  name: Name,
+  call: (
+    run: () => ReturnType<RawNode[Name]>,
+    ...parameters: Parameters<RawNode[Name]>
+  ) => ReturnType<RawNode[Name]>,
+): void {
+  const method = core[name];
+  const watched = (...parameters: Parameters<RawNode[Name]>) =>
+    call(() => Reflect.apply(method, core, parameters), ...parameters);
+  Reflect.set(core, name, watched);
+}

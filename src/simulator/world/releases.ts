@@ -1,0 +1,78 @@
+/**
+ * Decides which release of the workload's machine a member starts with.
+ *
+ * @module
+ */
+import type { MemberId } from "../../core/types.ts";
+import type { SimRandom } from "../base/prng.ts";
+import type { RunContext } from "./context.ts";
+import type { Executions } from "./handlers.ts";
+
+/** Share of restarts that install the next release. */
+const UPGRADE_PERMILLE = 600;
+/** Share of the other restarts that return to the previous release. */
+const ROLLBACK_PERMILLE = 400;
+/** Share of the runs that end with the first release, if it can still serve. */
+const RETURN_PERMILLE = 400;
+
+/**
+ * The releases of the members of one group, numbered from 1. Members begin with
+ * the first one, and move up or down when they restart. Once the faults have
+ * ended, they all start with the same one.
+ */
+export class Releases {
+  /** `versions.own` of the first release; 0 if it has no versions. */
+  firstVersion = 0;
+  readonly #world: Pick<RunContext, "isCalm" | "marks" | "workload">;
+  readonly #executions: Pick<Executions, "version">;
+  readonly #random: SimRandom;
+  readonly #installed = new Map<MemberId, number>();
+  #chosen: number | undefined;
+
+  constructor(
+    world: Pick<RunContext, "isCalm" | "marks" | "workload">,
+    executions: Pick<Executions, "version">,
+    random: SimRandom,
+  ) {
+    this.#world = world;
+    this.#executions = executions;
+    this.#random = random;
+  }
+
+  /** Returns the release for a start of a member. */
+  install(id: MemberId): number {
+    const before = this.#installed.get(id);
+    const release = this.#world.isCalm
+      ? this.#final
+      : before === undefined
+      ? 1
+      : Math.min(Math.max(before + this.#step(), 1), this.#last);
+    this.#installed.set(id, release);
+    return release;
+  }
+
+  /** Returns true if a member needs a restart to run the final release. */
+  needsRestart(id: MemberId): boolean {
+    return (this.#installed.get(id) ?? this.#final) !== this.#final;
+  }
+
+  /** The release that all members run after the faults. */
+  get #final(): number {
+    if (this.#chosen !== undefined) return this.#chosen;
+    // An effect that is not committed yet may still raise the version.
+    const isRolledBack = this.#executions.version <= this.firstVersion &&
+      [...this.#installed.values()].some((release) => release > 1) &&
+      this.#random.chance(RETURN_PERMILLE);
+    if (isRolledBack) this.#world.marks.hit("rolledBack");
+    return this.#chosen = isRolledBack ? 1 : this.#last;
+  }
+
+  get #last(): number {
+    return this.#world.workload.releaseCount ?? 1;
+  }
+
+  #step(): number {
+    if (this.#random.chance(UPGRADE_PERMILLE)) return 1;
+    return this.#random.chance(ROLLBACK_PERMILLE) ? -1 : 0;
+  }
+}

@@ -1,0 +1,338 @@
+/**
+ * A connection that runs the program's SQL. Many callers share it, so it refuses
+ * every statement that would leave state behind outside the database file.
+ *
+ * @module
+ */
+import { DatabaseSync, type StatementSync } from "node:sqlite";
+import { messageOf, RaftError } from "../contracts/errors.ts";
+import { closedError } from "./files.ts";
+import { functionsOf, narrow } from "./functions.ts";
+import { SqlError, SQLITE } from "./sql_error.ts";
+import type { Statement } from "./statements.ts";
+import type { DatabaseOptions, SqlValue } from "./types.ts";
+
+export type Result = readonly [
+  columns: readonly string[],
+  rows: SqlValue[][],
+  changes: number,
+  lastInsertRowid: number | bigint,
+];
+
+export type Outcome = { readonly value: unknown } | { readonly error: unknown };
+
+/** How one transaction runs. */
+export interface Rules {
+  /** If false, the keys are checked only before the commit, and do not cascade. */
+  readonly foreignKeys?: boolean | undefined;
+  /** True for a call of another member, which must not be recursive. */
+  readonly isForwarded?: boolean;
+}
+
+/** The methods of Node 24 that the type declarations of Deno 2.9 lack. */
+interface NewerMethods {
+  enableDefensive?(isActive: boolean): void;
+  setAuthorizer?(
+    callback: (action: number, ...names: [Name, Name, Name, Name]) => number,
+  ): void;
+}
+type NewerStatement = StatementSync & { setReturnArrays(isOn: boolean): void };
+type Name = string | null;
+
+/** See https://sqlite.org/c3ref/set_authorizer.html. */
+const AUTH = {
+  OK: 0,
+  DENY: 1,
+  DELETE: 9,
+  INSERT: 18,
+  PRAGMA: 19,
+  READ: 20,
+  SELECT: 21,
+  TRANSACTION: 22,
+  UPDATE: 23,
+  ATTACH: 24,
+  DETACH: 25,
+  FUNCTION: 31,
+  SAVEPOINT: 32,
+  RECURSIVE: 33,
+} as const;
+const MAX_PREPARED = 256;
+const WRITER_PRAGMAS = [
+  "locking_mode = EXCLUSIVE",
+  "synchronous = OFF",
+  "journal_mode = WAL",
+  "wal_autocheckpoint = 0",
+  `journal_size_limit = ${16 << 20}`,
+];
+const PLAIN_ACTIONS: ReadonlySet<number> = new Set([
+  AUTH.SELECT,
+  AUTH.READ,
+  AUTH.FUNCTION,
+  AUTH.INSERT,
+  AUTH.UPDATE,
+  AUTH.DELETE,
+]);
+/** These only inspect the database, or change nothing but its file. */
+const PRAGMAS =
+  /^(?:\w+_(?:list|x?info|check|count)|user_version|application_id|optimize|incremental_vacuum|defer_foreign_keys)$/i;
+const COUNTERS = /^(?:last_insert_rowid|(?:total_)?changes)$/i;
+const READABLE_PRAGMAS =
+  /^(?:page_size|encoding|auto_vacuum|foreign_keys|compile_options|(?:data|schema)_version)$/i;
+
+export class Connection {
+  /**
+   * True if the latest transaction has only read and changed rows: no recursive
+   * query, which may never end, no PRAGMA, and no change of the schema. Only such
+   * statements stay prepared, since the authorizer sees a statement just once.
+   */
+  isPlain = true;
+  /** The error that has left the content of the file unknown. */
+  failure: SqlError | undefined;
+  readonly #database: DatabaseSync;
+  readonly #isReader: boolean;
+  readonly #prepared = new Map<string, [StatementSync, string[]]>();
+  readonly #own = new Map<string, StatementSync>();
+  #rules: Rules = {};
+  #hasWritten = false;
+  #mustCheckKeys = false;
+  #isRunningUserSql = false;
+  /** Why the authorizer or a function of the program has failed the statement. */
+  #thrown: { readonly error: unknown } | undefined;
+
+  constructor(
+    path: string,
+    mode: "read" | "write",
+    setup: DatabaseOptions["setup"],
+  ) {
+    this.#isReader = mode === "read";
+    const database: DatabaseSync & NewerMethods = new DatabaseSync(path, {
+      readOnly: this.#isReader,
+    });
+    this.#database = database;
+    try {
+      if (typeof database.setAuthorizer !== "function") {
+        throw new RaftError(
+          "unsupported",
+          "Cannot open the database: node:sqlite lacks setAuthorizer. Use Node 24.10 or later, or a current Deno or Bun",
+        );
+      }
+      // Runtimes differ in whether SQL may write to the internal tables of FTS5.
+      database.enableDefensive?.(true);
+      if (mode === "write") {
+        for (const pragma of WRITER_PRAGMAS) database.exec(`PRAGMA ${pragma}`);
+      }
+      setup?.(functionsOf(database, (error) => this.#thrown ??= { error }));
+      database.setAuthorizer((action, first, second, schema, trigger) => {
+        if (!this.#isRunningUserSql) return AUTH.OK;
+        this.isPlain &&= PLAIN_ACTIONS.has(action);
+        const why = this.#refusal(action, first ?? "", second, schema, trigger);
+        if (why === undefined) return AUTH.OK;
+        this.#thrown ??= { error: new SqlError(SQLITE.auth, why) };
+        return AUTH.DENY;
+      });
+    } catch (error) {
+      database.close();
+      throw error;
+    }
+  }
+
+  /** False also after SQLite has rolled back by itself, as for `OR ROLLBACK`. */
+  get isInTransaction(): boolean {
+    return this.#database.isOpen && this.#database.isTransaction;
+  }
+
+  /** Runs a statement of the program. */
+  run(statement: Statement): Result {
+    if (this.#isReader) {
+      this.isPlain = true;
+      return [...this.#rowsOf(statement), 0, 0];
+    }
+    const counters = "SELECT total_changes(), changes(), last_insert_rowid()";
+    const [before] = this.control(counters);
+    const table = this.#rowsOf(statement);
+    this.#hasWritten ||= !/^select\b/i.test(statement[0]);
+    const [after, changes, rowid] = this.control(counters);
+    // After a statement of another kind, `changes` is that of an earlier caller.
+    const count = after === before ? 0 : Number(changes);
+    return [...table, count, narrow(rowid as bigint)];
+  }
+
+  /** If there are several statements, an error names the one that has failed. */
+  runEach(statements: readonly Statement[]): Result[] {
+    return statements.map((statement, at) => {
+      try {
+        return this.run(statement);
+      } catch (error) {
+        if (!(error instanceof SqlError) || statements.length === 1) {
+          throw error;
+        }
+        const place = `statement ${at + 1} of ${statements.length}`;
+        throw new SqlError(error.errcode, `${error.message} (${place})`);
+      }
+    });
+  }
+
+  /** Runs statements in a transaction of their own. */
+  runAll(
+    statements: readonly Statement[],
+    rules: Rules,
+    beforeCommit: (results: readonly Result[]) => void,
+  ): Result[] {
+    try {
+      this.begin(rules);
+      const results = this.runEach(statements);
+      beforeCommit(results);
+      this.commit();
+      return results;
+    } finally {
+      this.end();
+    }
+  }
+
+  /** Begins a transaction. {@linkcode end} must follow. */
+  begin(rules: Rules): void {
+    this.#rules = rules;
+    this.#hasWritten = false;
+    this.#mustCheckKeys = rules.foreignKeys === false;
+    this.isPlain = rules.foreignKeys !== false;
+    if (!this.isPlain) this.#database.exec("PRAGMA foreign_keys = OFF");
+    this.control("BEGIN");
+  }
+
+  commit(): void {
+    if (this.#mustCheckKeys) {
+      const [table, , parent] = this.control(
+        "SELECT * FROM pragma_foreign_key_check LIMIT 1",
+      );
+      if (table !== undefined) {
+        throw new SqlError(
+          SQLITE.foreignKey,
+          `FOREIGN KEY constraint failed: a row of ${table} has no parent in ${parent}`,
+        );
+      }
+    }
+    this.control("COMMIT");
+  }
+
+  /** Rolls the transaction back, unless it has committed. */
+  end(): void {
+    if (this.isInTransaction) this.control("ROLLBACK");
+    if (this.#rules.foreignKeys === false && this.#database.isOpen) {
+      this.#database.exec("PRAGMA foreign_keys = ON");
+    }
+  }
+
+  /** Writes the WAL to the file, and returns its number of frames. */
+  checkpoint(): number {
+    // TRUNCATE would be several times slower, and erase the page numbers.
+    const [busy, frameCount] = this.control("PRAGMA wal_checkpoint(RESTART)");
+    if (busy === 0n && Number(frameCount) >= 0) return Number(frameCount);
+    throw new Error("SQLite has refused a checkpoint");
+  }
+
+  /** Runs a statement of this library, and returns its first row. */
+  control(sql: string): readonly SqlValue[] {
+    if (!this.#database.isOpen) throw closedError();
+    try {
+      const statement = this.#own.get(sql) ?? this.#prepare(sql);
+      this.#own.set(sql, statement);
+      return (statement.all() as unknown as SqlValue[][])[0] ?? [];
+    } catch (error) {
+      throw this.#translate(error);
+    }
+  }
+
+  close(): void {
+    this.#database.close();
+  }
+
+  #rowsOf([sql, positional, named]: Statement): [string[], SqlValue[][]] {
+    this.#isRunningUserSql = true;
+    this.#thrown = undefined;
+    let outcome: [string[], SqlValue[][]] = [[], []];
+    try {
+      let prepared = this.#prepared.get(sql);
+      if (prepared === undefined) {
+        const statement = this.#prepare(sql);
+        prepared = [statement, statement.columns().map(({ name }) => name)];
+        this.#prepared.set(sql, prepared);
+      }
+      const [statement, columns] = prepared;
+      const rows: unknown = statement.all(named, ...positional);
+      outcome = [columns, (rows as SqlValue[][]).map((row) => row.map(narrow))];
+    } catch (cause) {
+      const error = this.#translate(cause);
+      this.#thrown ??= { error };
+    }
+    this.#isRunningUserSql = false;
+    if (!this.isPlain || this.#prepared.size > MAX_PREPARED) {
+      this.#prepared.clear();
+    }
+    if (this.#thrown !== undefined) throw this.#thrown.error;
+    return outcome;
+  }
+
+  #prepare(sql: string): StatementSync {
+    const statement = this.#database.prepare(sql) as NewerStatement;
+    statement.setReadBigInts(true);
+    statement.setReturnArrays(true);
+    statement.setAllowBareNamedParameters(false);
+    return statement;
+  }
+
+  #refusal(
+    action: number,
+    first: string,
+    second: string | null,
+    schema: string | null,
+    trigger: string | null,
+  ): string | undefined {
+    if (this.#rules.isForwarded && action === AUTH.RECURSIVE) {
+      return "Cannot run a recursive query for another member";
+    }
+    switch (action) {
+      case AUTH.TRANSACTION:
+      case AUTH.SAVEPOINT:
+        return "Cannot begin or end a transaction or savepoint in SQL. Use transaction() or batch(); a script is already one transaction";
+      case AUTH.ATTACH:
+      case AUTH.DETACH:
+        return "Cannot use another database file, because it would not be replicated. Use the option importFrom, or a backup";
+      case AUTH.INSERT:
+        if (schema !== "temp") return undefined;
+        return "Cannot create a temporary object, because it would not be replicated. Use an ordinary one, or a WITH clause";
+      case AUTH.FUNCTION:
+        if (trigger !== null || !COUNTERS.test(second ?? "")) return undefined;
+        this.isPlain = false;
+        if (this.#hasWritten) return undefined;
+        return `Cannot call ${second}() before the same transaction has written, because it would describe another caller's write. Use the result of run(), or RETURNING`;
+      case AUTH.PRAGMA:
+        // Switching this PRAGMA off makes SQLite forget the deferred violations.
+        this.#mustCheckKeys ||= /^defer_/i.test(first);
+        if (PRAGMAS.test(first) && !/^max_/i.test(first)) return undefined;
+        if (second === null && READABLE_PRAGMAS.test(first)) return undefined;
+        if (first.toLowerCase() !== "foreign_keys") {
+          return `Cannot run PRAGMA ${first}: Balsa manages the settings of the connection. Remove the statement`;
+        }
+        // Generated migrations contain it. In a transaction, it has no effect.
+        if (this.#rules.foreignKeys === false) return undefined;
+        return "Cannot set PRAGMA foreign_keys: the keys are enforced unless a call has the option { foreignKeys: false }";
+    }
+    return undefined;
+  }
+
+  #translate(cause: unknown): unknown {
+    const errcode: unknown = Reflect.get(Object(cause), "errcode");
+    if (typeof errcode !== "number") return cause;
+    let message = messageOf(cause);
+    if (errcode === SQLITE.readOnly) message += ". Use run() for writes";
+    if (message.startsWith("cannot VACUUM")) message += ". Use vacuum()";
+    if (message.startsWith("too many attached")) {
+      message += ". On Deno, VACUUM needs unrestricted permissions (-A)";
+    }
+    const error = new SqlError(errcode, message);
+    if (errcode === SQLITE.corrupt || /IOERR|NOTADB/.test(error.code)) {
+      this.failure = error;
+    }
+    return error;
+  }
+}

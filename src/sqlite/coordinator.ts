@@ -1,0 +1,162 @@
+/**
+ * The two requests that a writer sends to the leader, and the leader's side of
+ * them: for a turn, and to run calls. Both may get lost or arrive twice.
+ *
+ * @module
+ */
+import { Buffer } from "node:buffer";
+import * as z from "zod/mini";
+import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
+import { parseWith } from "../codec/parse.ts";
+import type { RaftGroup } from "../host/raft_group.ts";
+import type { Clock } from "../util/clock.ts";
+import { noop } from "../util/tasks.ts";
+import type { Outcome } from "./connection.ts";
+import type { Part } from "../codec/sqlite_format.ts";
+import type { SqliteMachine } from "./machine.ts";
+import type { Statement } from "./statements.ts";
+import { Turns } from "./turns.ts";
+import type { SqlValue } from "./types.ts";
+
+export type SqliteGroup = RaftGroup<Part, boolean, Statement, Outcome, never>;
+
+/** Calls that a follower asks the leader to run. */
+export interface Batch {
+  readonly member: number;
+  readonly id: number;
+  /**
+   * The sender's version. Any later receipt of the sender fences the batch, so it
+   * runs at most once, and never after the sender has run the calls itself.
+   */
+  readonly after: number;
+  readonly calls: readonly (readonly Statement[])[];
+}
+
+/** After this time without a response, a member asks again or helps itself. */
+const PATIENCE_MS = 1_000;
+
+const VALUE = z.custom<SqlValue>((value: unknown) =>
+  value instanceof Uint8Array || Object(value) !== value
+);
+const REQUEST = z.union([
+  z.strictObject({
+    member: z.int(),
+    id: z.int(),
+    after: z.int(),
+    calls: z.array(z.array(
+      z.tuple([z.string(), z.array(VALUE), z.record(z.string(), VALUE)]),
+    )),
+  }),
+  z.strictObject({ member: z.int(), turnMs: z.number() }),
+]);
+
+export class Coordinator {
+  readonly #group: SqliteGroup;
+  readonly #machine: SqliteMachine;
+  readonly #clock: Clock;
+  readonly #turns: Turns;
+  readonly #requestName: string;
+  #leader: number | null = null;
+  /** Wakes the writer, which waits for one thing at a time. */
+  #wake = noop;
+
+  /** @param take Resolves when a round has run the batch, or none will. */
+  constructor(
+    group: SqliteGroup,
+    machine: SqliteMachine,
+    clock: Clock,
+    take: (batch: Batch) => Promise<void>,
+  ) {
+    this.#group = group;
+    this.#machine = machine;
+    this.#clock = clock;
+    this.#turns = new Turns(clock);
+    this.#requestName = `sqlite-${group.group}`;
+    machine.onApplied = (part, isAccepted) => {
+      if (part && isAccepted && !part.commit) this.#turns.extend(part.member);
+      else if (part) this.#turns.end(part.member);
+      this.#wake();
+    };
+    const unregister = group.host.respond(this.#requestName, async (data) => {
+      const bytes = new Uint8Array(Buffer.from(String(data), "base64"));
+      const request = parseWith(REQUEST, decodeCbor(bytes));
+      if (!this.isLeader) return null;
+      if ("turnMs" in request) {
+        return await this.#grant(request.member, request.turnMs);
+      }
+      await take(request);
+      return machine.summary.version;
+    });
+    this.#followLeader().then(unregister);
+  }
+
+  get isLeader(): boolean {
+    return this.#leader === this.#group.id;
+  }
+
+  /** Resolves with true when it is this member's turn, or with false to try again. */
+  async claimTurn(turnMs: number): Promise<boolean> {
+    const member = this.#group.id;
+    if (this.isLeader) {
+      return await this.#turns.claim(member, turnMs) === "granted";
+    }
+    return await this.#ask({ member, turnMs }, () => false);
+  }
+
+  /** Resolves when the batch's receipt has arrived, or is no longer expected. */
+  async forward(batch: Batch): Promise<void> {
+    const receipt = () => this.#machine.summary.receipts.get(batch.member);
+    await this.#ask(batch, () => receipt()?.batch === batch.id);
+  }
+
+  /** Waits until `isMet`, but not for long, and only while the leader stays. */
+  async #until(isMet: () => boolean): Promise<boolean> {
+    const leader = this.#leader;
+    let isLate = false;
+    const timer = this.#clock.setTimer(() => {
+      isLate = true;
+      this.#wake();
+    }, PATIENCE_MS);
+    const isOver = () =>
+      isLate || leader !== this.#leader || this.#group.status().stopped;
+    while (!isMet() && !isOver()) {
+      await new Promise<void>((resolve) => this.#wake = resolve);
+    }
+    this.#clock.clearTimer(timer);
+    return isMet();
+  }
+
+  /** The leader responds with its version, which this member then waits for. */
+  #ask(request: object, isDone: () => boolean): Promise<boolean> {
+    const { members } = this.#group.status();
+    const address = members.find(({ id }) => id === this.#leader)?.address;
+    let version = Infinity;
+    if (address !== undefined) {
+      const data = Buffer.from(encodeCbor(request)).toString("base64");
+      this.#group.host.request(address, this.#requestName, data).then((it) => {
+        if (typeof it === "number") version = it;
+        this.#wake();
+      }, noop);
+    }
+    return this.#until(() =>
+      isDone() || this.#machine.summary.version >= version
+    );
+  }
+
+  async #grant(member: number, turnMs: number): Promise<number | null> {
+    const isGranted = await this.#turns.claim(member, turnMs) === "granted";
+    return isGranted ? this.#machine.summary.version : null;
+  }
+
+  async #followLeader(): Promise<void> {
+    const follow = (leader: number | null) => {
+      if (leader !== this.#leader) this.#turns.clear();
+      this.#leader = leader;
+      this.#wake();
+    };
+    for await (const _ of this.#group.events()) {
+      follow(this.#group.status().leader);
+    }
+    follow(null);
+  }
+}

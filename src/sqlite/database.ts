@@ -1,0 +1,271 @@
+/**
+ * The methods of a database and of its transactions.
+ *
+ * @module
+ */
+import { AsyncLocalStorage } from "node:async_hooks";
+import { messageOf } from "../contracts/errors.ts";
+import { WAIT_OPTIONS } from "../host/calls/pending_call.ts";
+import type { WaitOptions } from "../host/options.ts";
+import { checkCount, checkOptions, SWITCH } from "../util/option_checks.ts";
+import { sleep } from "../util/timers.ts";
+import type { Result } from "./connection.ts";
+import type { SqliteGroup } from "./coordinator.ts";
+import type { SqliteMachine } from "./machine.ts";
+import { migrate } from "./migrations.ts";
+import { Scope } from "./scope.ts";
+import {
+  dropsTable,
+  scriptOf,
+  type Statement,
+  statementOf,
+} from "./statements.ts";
+import type {
+  Database,
+  ExecOptions,
+  QueryOptions,
+  RunOptions,
+  RunResult,
+  SqlValues,
+  Transaction,
+  TransactionOptions,
+} from "./types.ts";
+import { Writer, type WriterSettings } from "./writer.ts";
+
+/** Default timeout of the calls that can rewrite the whole database. */
+const LONG_TIMEOUT_MS = 600_000;
+/** Default turn of a transaction that cannot run again. */
+const SINGLE_TURN_MS = 2_000;
+const IMPORT_TURN_MS = 30_000;
+const DRAIN_MS = 1_000;
+
+const WRITE = { ...WAIT_OPTIONS, foreignKeys: SWITCH };
+const RUN = { ...WRITE, arrays: SWITCH };
+const QUERY = { ...WAIT_OPTIONS, arrays: SWITCH, consistency: null };
+const TRANSACTION = { ...WRITE, retry: SWITCH, turnMs: null };
+
+/** What a database shares with its transactions. */
+interface Context extends WriterSettings {
+  readonly group: SqliteGroup;
+  readonly machine: SqliteMachine;
+  readonly writer: Writer;
+  /** The transaction in whose callback the program is running. */
+  readonly scopes: AsyncLocalStorage<Scope>;
+}
+
+/** Returns the database of a member that was started with `machine`. */
+export function databaseOf(
+  group: SqliteGroup,
+  machine: SqliteMachine,
+  settings: WriterSettings,
+): Database & { importOnce(path: string, wait: WaitOptions): Promise<void> } {
+  const writer = new Writer(group, machine, settings);
+  const scopes = new AsyncLocalStorage<Scope>();
+  return new MemberDatabase({ ...settings, group, machine, writer, scopes });
+}
+
+class Handle implements Transaction {
+  readonly #context: Context;
+  readonly #own: Scope | undefined;
+
+  constructor(context: Context, scope?: Scope) {
+    this.#context = context;
+    this.#own = scope;
+  }
+
+  async run<T>(
+    sql: string,
+    values?: SqlValues,
+    options: RunOptions = {},
+  ): Promise<RunResult<T>> {
+    checkOptions("Cannot run the statement", options, RUN);
+    const [result] = await this.#write([statementOf(sql, values)], options);
+    return present(result as Result, options);
+  }
+
+  async all<T>(
+    sql: string,
+    values?: SqlValues,
+    options: QueryOptions = {},
+  ): Promise<T[]> {
+    checkOptions("Cannot run the query", options, QUERY);
+    const { arrays, ...read } = options;
+    if (this.#scope) return (await this.run<T>(sql, values, { arrays })).rows;
+    const answer = await this.#context.group
+      .read(statementOf(sql, values), read);
+    if ("error" in answer) throw answer.error;
+    return present<T>(answer.value as Result, options).rows;
+  }
+
+  async get<T>(
+    sql: string,
+    values?: SqlValues,
+    options?: QueryOptions,
+  ): Promise<T | undefined> {
+    return (await this.all<T>(sql, values, options))[0];
+  }
+
+  async batch<T>(
+    statements: readonly (readonly [string, SqlValues?])[],
+    options: RunOptions = {},
+  ): Promise<RunResult<T>[]> {
+    const action = "Cannot run the batch";
+    checkOptions(action, options, RUN);
+    if (!Array.isArray(statements) || !statements.every(Array.isArray)) {
+      throw new TypeError(`${action}: expected an array of [sql, values]`);
+    }
+    const checked = statements.map(([sql, values]) => statementOf(sql, values));
+    const results = await this.#write(checked, options);
+    return results.map((result) => present(result, options));
+  }
+
+  async exec(script: string, options: ExecOptions = {}): Promise<void> {
+    if (Array.isArray(options)) {
+      throw new TypeError(
+        "Cannot run a script with values. Use run() or batch()",
+      );
+    }
+    checkOptions("Cannot run the script", options, WRITE);
+    await this.#write(scriptOf(script), options);
+  }
+
+  async transaction<T>(
+    callback: (tx: Transaction) => T | Promise<T>,
+    options: TransactionOptions = {},
+  ): Promise<T> {
+    const action = "Cannot run the transaction";
+    checkOptions(action, options, TRANSACTION);
+    checkCount(action, "turnMs", options.turnMs ?? 1);
+    const context = this.#context;
+    // Without `bind`, the callback would see the async context of another caller.
+    const enter = AsyncLocalStorage.bind((scope: Scope) =>
+      context.scopes.run(scope, callback, new Handle(context, scope))
+    );
+    const outer = this.#enclosing;
+    if (outer !== undefined) return await outer.nest(enter, options);
+    const {
+      // The writes behind a callback that hangs still meet their deadlines.
+      timeoutMs = context.timeoutMs / 2,
+      turnMs = Math.max(
+        context.turnMs,
+        options.retry === false ? SINGLE_TURN_MS : 0,
+      ),
+    } = options;
+    return await context.writer.submit(async (caller) => {
+      const { connection } = context.machine.scratch;
+      try {
+        connection.begin(options);
+        const value = await new Scope(connection, caller).enter(enter);
+        caller.check();
+        connection.commit();
+        return value;
+      } finally {
+        connection.end();
+      }
+    }, { ...options, timeoutMs, turnMs }) as T;
+  }
+
+  /** The transaction or savepoint inside which this handle is being used. */
+  get #enclosing(): Scope | undefined {
+    const current = this.#context.scopes.getStore();
+    if (!this.#own) return current?.root.isRunning ? current : undefined;
+    return current?.isWithin(this.#own) ? current : this.#own;
+  }
+
+  /**
+   * A statement on `db` can neither wait for the enclosing transaction, which would
+   * deadlock, nor join it: it may be another request's, and would be rolled back.
+   */
+  get #scope(): Scope | undefined {
+    const scope = this.#enclosing;
+    if (this.#own || !scope) return scope;
+    throw new TypeError(
+      "Cannot use the database inside its own transaction. Use the callback's argument, or start independent work outside the callback",
+    );
+  }
+
+  #write(statements: Statement[], options: ExecOptions): Promise<Result[]> {
+    const scope = this.#scope;
+    if (scope !== undefined) return scope.run(statements, options);
+    const { foreignKeys = !statements.some(dropsTable) } = options;
+    return this.#context.writer.submit(statements, {
+      ...options,
+      foreignKeys,
+    }) as Promise<Result[]>;
+  }
+}
+
+class MemberDatabase extends Handle implements Database {
+  readonly group: Database["group"];
+  readonly #context: Context;
+
+  constructor(context: Context) {
+    super(context);
+    this.#context = context;
+    this.group = context.group as Database["group"];
+  }
+
+  async migrate(
+    scripts: readonly string[],
+    options: ExecOptions = {},
+  ): Promise<void> {
+    checkOptions("Cannot migrate", options, WRITE);
+    await migrate(this, scripts, this.#longCall("migrate", options));
+  }
+
+  async vacuum(options: WaitOptions = {}): Promise<void> {
+    checkOptions("Cannot vacuum", options, WAIT_OPTIONS);
+    const { machine: { scratch }, writer } = this.#context;
+    const vacuum = () => scratch.connection.control("VACUUM");
+    await writer.submit(vacuum, this.#longCall("vacuum", options));
+  }
+
+  /** Must be the member's first call, because an import replaces the scratch copy. */
+  async importOnce(path: string, wait: WaitOptions): Promise<void> {
+    const { group, machine, writer } = this.#context;
+    const options = this.#longCall("import", wait);
+    if (!machine.summary.wasImported) await group.barrier(options);
+    if (machine.summary.wasImported) return;
+    await writer.submit(async () => {
+      if (machine.summary.wasImported) return;
+      const action = `Cannot import "${path}"`;
+      if (machine.state.blockCount > 0) {
+        throw new RangeError(
+          `${action}: the group already has a database. Remove importFrom, or set it on all members of a new group`,
+        );
+      }
+      await machine.scratch.import(path).catch((cause) => {
+        throw new RangeError(`${action}: ${messageOf(cause)}`, { cause });
+      });
+    }, { ...options, turnMs: IMPORT_TURN_MS });
+  }
+
+  async close(): Promise<void> {
+    const { clock, group, writer } = this.#context;
+    const drained = new AbortController();
+    writer.drain().then(() => drained.abort());
+    await sleep(DRAIN_MS, { clock, signal: drained.signal });
+    await group.stop();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #longCall(name: string, options: ExecOptions): ExecOptions {
+    if (this.#context.scopes.getStore()?.root.isRunning) {
+      throw new TypeError(`Cannot ${name} inside a transaction`);
+    }
+    return { ...options, timeoutMs: options.timeoutMs ?? LONG_TIMEOUT_MS };
+  }
+}
+
+function present<T>(
+  [columns, lists, changes, lastInsertRowid]: Result,
+  { arrays }: Pick<RunOptions, "arrays">,
+): RunResult<T> {
+  const toObject = (row: unknown[]) =>
+    Object.fromEntries(columns.map((name, at) => [name, row[at]]));
+  const rows = (arrays ? lists : lists.map(toObject)) as T[];
+  return { rows, changes, lastInsertRowid };
+}

@@ -1,0 +1,89 @@
+/**
+ * Lets the leader run the calls of all members in one round, which is several times
+ * faster than taking turns.
+ *
+ * Nothing can interrupt SQLite, so a runaway statement would freeze the leader, and
+ * its retry the next member. A follower therefore forwards only plain statements
+ * that it has seen finish quickly, and runs everything else itself.
+ *
+ * @module
+ */
+import { decodeOwnCbor, encodeCbor } from "../codec/cbor.ts";
+import type { Connection, Outcome, Result } from "./connection.ts";
+import type { Batch } from "./coordinator.ts";
+import { SqlError } from "./sql_error.ts";
+import type { Statement } from "./statements.ts";
+
+const MAX_KNOWN_COUNT = 1_024;
+const MAX_KNOWN_LENGTH = 8_192;
+
+/** The results of a call, or the constraint that it has violated. */
+type Reply = readonly Result[] | { errcode: number; message: string };
+
+/** The texts of the statements that may be forwarded. */
+export class QuickStatements {
+  readonly #texts = new Set<string>();
+
+  has(statements: readonly Statement[]): boolean {
+    return statements.every(([sql]) => this.#texts.has(sql));
+  }
+
+  add(statements: readonly Statement[]): void {
+    for (const [sql] of statements) {
+      if (this.#texts.size >= MAX_KNOWN_COUNT) this.#texts.clear();
+      if (sql.length <= MAX_KNOWN_LENGTH) this.#texts.add(sql);
+    }
+  }
+
+  delete(statements: readonly Statement[]): void {
+    for (const [sql] of statements) this.#texts.delete(sql);
+  }
+}
+
+/**
+ * Runs the first calls of a batch, and returns their encoded results. It stops at a
+ * call whose result is too large, or whose error may be due to this member, such as
+ * a missing function. The sender runs the rest itself.
+ */
+export function runBatch(
+  connection: Connection,
+  { calls }: Batch,
+  maxBytes: number,
+  hasTime: () => boolean,
+): Uint8Array {
+  const replies: Reply[] = [];
+  let room = maxBytes;
+  const reserve = (reply: Reply) => {
+    room -= encodeCbor(reply).length;
+    if (room < 0) throw new RangeError("The results do not fit in the entry");
+    return reply;
+  };
+  const run = (statements: readonly Statement[]): Reply => {
+    try {
+      return connection.runAll(statements, { isForwarded: true }, reserve);
+    } catch (error) {
+      const isAboutData = error instanceof SqlError &&
+        error.code === "SQLITE_CONSTRAINT";
+      if (!isAboutData) throw error;
+      return reserve({ errcode: error.errcode, message: error.message });
+    }
+  };
+  try {
+    for (const statements of calls) {
+      replies.push(run(statements));
+      if (!hasTime()) break;
+    }
+  } catch {
+    // The call was rolled back.
+  }
+  return encodeCbor(replies);
+}
+
+/** Decodes what {@linkcode runBatch} has returned. */
+export function outcomesIn(results: Uint8Array): Outcome[] {
+  return (decodeOwnCbor(results) as Reply[]).map((reply) =>
+    "errcode" in reply
+      ? { error: new SqlError(reply.errcode, reply.message) }
+      : { value: reply }
+  );
+}

@@ -1,0 +1,264 @@
+/**
+ * The state machine of a replicated database: a compare-and-swap on a file.
+ *
+ * `apply` runs no SQL, so members stay equal whichever SQLite their runtimes have.
+ * It accepts a round only if its base is the current version, which makes all
+ * transactions serializable. A counter suffices as the base because calls run only
+ * on applied states, never on top of a round that is still in flight.
+ *
+ * @module
+ */
+import { join } from "node:path";
+import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
+import { hashInteger } from "../codec/hash.ts";
+import { frameChunks, SnapshotFrameWriter } from "../codec/snapshot_frames.ts";
+import type {
+  CommittedCommand,
+  Schema,
+  SnapshotSource,
+  StateMachine,
+} from "../contracts/state_machine.ts";
+import { copyBytes, viewOf } from "../util/bytes.ts";
+import type { Clock } from "../util/clock.ts";
+import { Connection, type Outcome } from "./connection.ts";
+import {
+  CacheDirectory,
+  type CacheFile,
+  closedError,
+  pause,
+  PREFETCH_BLOCKS,
+  StateFile,
+} from "./files.ts";
+import {
+  PART,
+  type Part,
+  type Patch,
+  readSnapshot,
+  RUN_BLOCKS,
+  SNAPSHOT_FORMAT,
+  type Summary,
+} from "../codec/sqlite_format.ts";
+import { Scratch } from "./scratch.ts";
+import type { Statement } from "./statements.ts";
+import type { DatabaseOptions } from "./types.ts";
+
+/** Offset of the number in SQLite's header that changes with the schema. */
+const SCHEMA_COOKIE = 40;
+
+export interface MachineOptions
+  extends Pick<DatabaseOptions, "directory" | "setup"> {
+  readonly clock: Clock;
+}
+
+/** The parts of an unfinished round. They can be as large as the database. */
+interface Staged {
+  readonly file: CacheFile;
+  readonly parts: (() => Uint8Array)[];
+}
+
+/** The result of a part is true if it was accepted. */
+export class SqliteMachine
+  implements StateMachine<Part, boolean, Statement, Outcome, never> {
+  readonly command: Schema<Part> = PART;
+  readonly copiesBytes = true;
+  readonly scratch: Scratch;
+  summary: Summary = {
+    version: 0,
+    wasImported: false,
+    receipts: new Map(),
+    stagedRound: 0,
+  };
+  /** True while the file is between two versions. */
+  isApplying = false;
+  /** Called after each part, and without a part after a restore. */
+  onApplied: ((part?: Part, isAccepted?: boolean) => void) | undefined;
+  readonly #directory: CacheDirectory;
+  readonly #setup: MachineOptions["setup"];
+  #state: StateFile | undefined;
+  #staged: Staged | undefined;
+  #reader: Connection | undefined;
+
+  constructor({ clock, directory, setup }: MachineOptions) {
+    this.#directory = new CacheDirectory(
+      join(directory, "sqlite-cache"),
+      clock,
+    );
+    this.#setup = setup;
+    this.scratch = new Scratch(this, this.#directory, setup);
+  }
+
+  get state(): StateFile {
+    if (this.#state === undefined) throw closedError();
+    return this.#state;
+  }
+
+  open(): void | Promise<void> {
+    const create = () => {
+      this.#state = new StateFile(this.#directory);
+    };
+    return this.#directory.open()?.then(create) ?? create();
+  }
+
+  close(): void | Promise<void> {
+    this.#state = undefined;
+    this.#closeReader();
+    this.scratch.discard();
+    return this.#directory.close();
+  }
+
+  async apply(entries: readonly CommittedCommand<Part>[]): Promise<boolean[]> {
+    const results = [];
+    for (const { command: part } of entries) {
+      const isAccepted = this.#fits(part);
+      if (isAccepted) {
+        if (part.position === 0) this.#unstage();
+        if (part.commit !== undefined) await this.#commit(part, part.commit);
+        else {
+          this.summary.stagedRound = part.round;
+          this.#stage(encodeCbor(part.patches));
+        }
+      }
+      results.push(isAccepted);
+      this.onApplied?.(part, isAccepted);
+    }
+    return results;
+  }
+
+  /** Changed bytes mean nothing to a reader of the change feed. */
+  eventsOf(): readonly never[] {
+    return [];
+  }
+
+  query(statement: Statement): Outcome {
+    // FTS5 would check the file against its outdated cache, and report damage.
+    if (/(?:integrity|quick)_check/i.test(statement[0])) this.#closeReader();
+    try {
+      this.#reader ??= new Connection(
+        this.state.file.path,
+        "read",
+        this.#setup,
+      );
+      return { value: this.#reader.run(statement) };
+    } catch (error) {
+      return { error };
+    }
+  }
+
+  checksum(): number {
+    return hashInteger(this.summary.version, this.state.checksum);
+  }
+
+  snapshot(): SnapshotSource {
+    const { clock } = this.#directory;
+    const { state } = this;
+    const capture = state.capture();
+    const summary = structuredClone(this.summary);
+    const stagedFile = this.#staged?.file;
+    const parts = [...this.#staged?.parts ?? []];
+    stagedFile?.retain();
+    async function* frames(): AsyncGenerator<Uint8Array> {
+      const writer = new SnapshotFrameWriter();
+      yield writer.frame([SNAPSHOT_FORMAT]);
+      for (let at = 0; at < capture.blockCount; at += RUN_BLOCKS) {
+        if (at % PREFETCH_BLOCKS === 0) await state.prefetch(at);
+        yield writer.frame(["blocks", capture.next(RUN_BLOCKS)]);
+      }
+      for (const read of parts) yield writer.frame(["staged", read()]);
+      yield writer.frame(["summary", summary]);
+    }
+    return {
+      async *chunks(): AsyncGenerator<Uint8Array> {
+        for await (const frame of frames()) {
+          yield* frameChunks([frame]);
+          await pause(clock);
+        }
+      },
+      release: () => {
+        capture.release();
+        stagedFile?.release();
+      },
+    };
+  }
+
+  /** Builds a new file, because snapshots and the writer still read the old one. */
+  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    const state = new StateFile(this.#directory);
+    let { summary } = this;
+    this.#unstage();
+    for await (const [kind, content] of readSnapshot(chunks)) {
+      if (kind === "summary") summary = content;
+      else if (kind === "staged") this.#stage(content);
+      else state.write(state.blockCount, content);
+      await pause(this.#directory.clock);
+    }
+    this.#closeReader();
+    this.state.file.release();
+    this.#state = state;
+    this.summary = summary;
+    this.scratch.invalidateFrom(0);
+    this.onApplied?.();
+  }
+
+  #fits({ base, position, round }: Part): boolean {
+    const { stagedRound, version } = this.summary;
+    if (base !== version) return false;
+    return position === 0 ||
+      round === stagedRound && position === this.#staged?.parts.length;
+  }
+
+  async #commit(
+    { patches }: Part,
+    { blockCount, isImport, receipts }: NonNullable<Part["commit"]>,
+  ): Promise<void> {
+    const { state, summary } = this;
+    this.isApplying = true;
+    for (const read of this.#staged?.parts ?? []) {
+      this.#patch(decodeCbor(read()) as Patch[]);
+      await pause(this.#directory.clock);
+    }
+    this.#unstage();
+    this.#patch(patches);
+    while (state.blockCount > blockCount) {
+      state.truncate(Math.max(blockCount, state.blockCount - RUN_BLOCKS));
+      this.scratch.invalidateFrom(state.blockCount);
+      await pause(this.#directory.clock);
+    }
+    const version = ++summary.version;
+    summary.wasImported ||= isImport;
+    for (const [member, batch, bytes] of receipts) {
+      const results = copyBytes(bytes);
+      summary.receipts.set(member, { version, batch, results });
+    }
+    this.isApplying = false;
+  }
+
+  #patch(patches: readonly Patch[]): void {
+    for (const [block, ranges] of patches) {
+      const content = this.state.read(block);
+      const schema = () =>
+        block === 0 && viewOf(content).getInt32(SCHEMA_COOKIE);
+      const oldSchema = schema();
+      for (const [offset, bytes] of ranges) content.set(bytes, offset);
+      // The reader's prepared statements know the old columns.
+      if (schema() !== oldSchema) this.#closeReader();
+      this.state.write(block, content);
+      this.scratch.invalidate(block);
+    }
+  }
+
+  #stage(patches: Uint8Array): void {
+    this.#staged ??= { file: this.#directory.create("staged"), parts: [] };
+    this.#staged.parts.push(this.#staged.file.append(patches));
+  }
+
+  #unstage(): void {
+    this.#staged?.file.release();
+    this.#staged = undefined;
+    this.summary.stagedRound = 0;
+  }
+
+  #closeReader(): void {
+    this.#reader?.close();
+    this.#reader = undefined;
+  }
+}

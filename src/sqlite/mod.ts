@@ -1,0 +1,83 @@
+/**
+ * A highly available SQLite database with serializable transactions, on Deno, Bun
+ * and Node 24. SQL runs once, and the group replicates the changed pages.
+ *
+ * @example A group of one member; list three to survive the loss of a server
+ * ```ts
+ * import { openDatabase } from "@balsa/raft/sqlite";
+ * import { assertEquals } from "@std/assert";
+ *
+ * await using db = await openDatabase({
+ *   address: "127.0.0.1:7141",
+ *   members: ["127.0.0.1:7141"],
+ *   directory: await Deno.makeTempDir(),
+ * });
+ * await db.migrate(["CREATE TABLE users (id INTEGER PRIMARY KEY, name TEXT)"]);
+ * await db.run("INSERT INTO users (name) VALUES (?)", ["Ada"]);
+ * assertEquals(await db.all("SELECT * FROM users"), [{ id: 1, name: "Ada" }]);
+ * ```
+ *
+ * @experimental The API may change in any release.
+ * @module
+ */
+import * as z from "zod/mini";
+import { callback, parseOptions, text, wholeNumber } from "../codec/options.ts";
+import { startMember } from "../service/mod.ts";
+import { systemClock } from "../util/clock.ts";
+import { noop } from "../util/tasks.ts";
+import { Connection } from "./connection.ts";
+import { databaseOf } from "./database.ts";
+import { SqliteMachine } from "./machine.ts";
+import type { Database, DatabaseOptions } from "./types.ts";
+
+export { SqlError } from "./sql_error.ts";
+export type * from "./types.ts";
+
+const MAX_PART_BYTES = 512 << 10;
+
+// `startMember` checks all other options.
+const OPTIONS = z.object({
+  directory: text(),
+  machine: z.optional(z.never("no machine, because the database has its own")),
+  importFrom: z.optional(text()),
+  setup: z.optional(callback()),
+  turnMs: z.optional(wholeNumber(0)),
+  limits: z.optional(z.object({
+    maxEntryBytes: z.optional(wholeNumber(16 << 10)),
+  })),
+});
+
+/**
+ * Starts this process's member of a replicated database. It bootstraps, joins or
+ * resumes as `startMember` does, and every member accepts reads and writes.
+ *
+ * @throws {TypeError | RangeError} If an option is wrong, or the import is refused.
+ * @throws {RaftError} The codes of `startMember`; `unsupported` before Node 24.10.
+ * @experimental
+ */
+export async function openDatabase(
+  options: DatabaseOptions,
+): Promise<Database> {
+  parseOptions("Cannot open the database", OPTIONS, options);
+  const { importFrom, setup, turnMs = 200, ...member } = options;
+  const { clock = systemClock(), directory, limits, signal, transport } =
+    member;
+  // An old runtime or a faulty `setup` fails the start instead of every call.
+  new Connection(":memory:", "read", setup).close();
+  const machine = new SqliteMachine({ clock, directory, setup });
+  const group = await startMember({ ...member, clock, machine });
+  const entryBytes = limits?.maxEntryBytes ?? transport?.maxCommandBytes;
+  const db = databaseOf(group, machine, {
+    clock,
+    turnMs,
+    timeoutMs: limits?.timeoutMs ?? 10_000,
+    partBytes: Math.min(MAX_PART_BYTES, (entryBytes ?? Infinity) / 4),
+  });
+  try {
+    if (importFrom !== undefined) await db.importOnce(importFrom, { signal });
+    return db;
+  } catch (error) {
+    await group.stop().catch(noop);
+    throw error;
+  }
+}

@@ -1,0 +1,143 @@
+/**
+ * An open transaction or savepoint on the scratch copy.
+ *
+ * @module
+ */
+import { noop } from "../util/tasks.ts";
+import type { Connection, Result, Rules } from "./connection.ts";
+import { SqlError, SQLITE } from "./sql_error.ts";
+import type { Statement } from "./statements.ts";
+import type { Caller } from "./writer.ts";
+
+/** All transactions share a connection, so an ended scope must never reach it. */
+export class Scope {
+  readonly #connection: Connection;
+  readonly #caller: Caller;
+  readonly #parent: Scope | undefined;
+  /** Savepoints form a stack, so everything else waits for a nested transaction. */
+  #queue: Promise<void> = Promise.resolve();
+  #hasEnded = false;
+  #isRunning = true;
+
+  constructor(connection: Connection, caller: Caller, parent?: Scope) {
+    this.#connection = connection;
+    this.#caller = caller;
+    this.#parent = parent;
+  }
+
+  get root(): Scope {
+    return this.#parent?.root ?? this;
+  }
+
+  get isOpen(): boolean {
+    return !this.#hasEnded && (this.#parent?.isOpen ?? true);
+  }
+
+  /** True until the callback returns, which may be long after a timeout. */
+  get isRunning(): boolean {
+    return this.#isRunning;
+  }
+
+  isWithin(other: Scope): boolean {
+    return this === other || this.#parent?.isWithin(other) === true;
+  }
+
+  /** Runs the scope's callback. If this resolves, the scope may commit. */
+  async enter<T>(callback: (scope: Scope) => T | Promise<T>): Promise<T> {
+    const complete = async () => {
+      try {
+        const value = await callback(this);
+        // Statements that the callback has not awaited are part of the transaction.
+        await this.#enqueue(() => this.#hasEnded = true);
+        return value;
+      } finally {
+        this.#isRunning = false;
+      }
+    };
+    try {
+      return await Promise.race([complete(), this.#caller.promise as never]);
+    } finally {
+      this.#hasEnded = true;
+    }
+  }
+
+  /** Runs all statements or none, even with `OR FAIL`. */
+  run(statements: readonly Statement[], rules: Rules): Promise<Result[]> {
+    checkNested(rules);
+    return this.#enqueue(() => {
+      const connection = this.#connection;
+      connection.control("SAVEPOINT statements");
+      try {
+        const results = connection.runEach(statements);
+        connection.control("RELEASE statements");
+        return results;
+      } catch (error) {
+        this.#rollBack("statements");
+        throw error;
+      }
+    });
+  }
+
+  nest<T>(
+    callback: (scope: Scope) => T | Promise<T>,
+    rules: Rules,
+  ): Promise<T> {
+    checkNested(rules);
+    return this.#enqueue(async () => {
+      const name = `depth${this.#depth}`;
+      this.#connection.control(`SAVEPOINT ${name}`);
+      try {
+        const child = new Scope(this.#connection, this.#caller, this);
+        const value = await child.enter(callback);
+        this.#check();
+        this.#connection.control(`RELEASE ${name}`);
+        return value;
+      } catch (error) {
+        this.#rollBack(name);
+        throw error;
+      }
+    });
+  }
+
+  get #depth(): number {
+    return this.#parent === undefined ? 0 : this.#parent.#depth + 1;
+  }
+
+  #enqueue<T>(step: () => T | Promise<T>): Promise<T> {
+    const result = this.#queue.then(() => {
+      this.#check();
+      return step();
+    });
+    this.#queue = result.then(noop, noop);
+    // A new promise, so that the runtime still reports an unhandled rejection.
+    return result.then();
+  }
+
+  #rollBack(savepoint: string): void {
+    if (!this.isOpen || !this.#connection.isInTransaction) return;
+    this.#connection.control(`ROLLBACK TO ${savepoint}`);
+    this.#connection.control(`RELEASE ${savepoint}`);
+  }
+
+  #check(): void {
+    if (!this.isOpen) {
+      throw new SqlError(
+        SQLITE.misuse,
+        "Cannot run the statement: its transaction has ended. Await all work in the callback of transaction()",
+      );
+    }
+    this.#caller.check();
+    if (this.#connection.isInTransaction) return;
+    throw new SqlError(
+      SQLITE.abort,
+      "Cannot continue the transaction: SQLite has rolled it back after an earlier error",
+    );
+  }
+}
+
+function checkNested({ foreignKeys }: Rules): void {
+  if (foreignKeys === undefined) return;
+  throw new TypeError(
+    "Cannot change foreignKeys inside a transaction. Set it for the outermost one",
+  );
+}

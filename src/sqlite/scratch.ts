@@ -1,0 +1,214 @@
+/**
+ * The private copy of the database on which a member runs writes. It is in WAL
+ * mode, because the WAL names the pages that SQLite has changed.
+ *
+ * The offsets are from https://sqlite.org/fileformat2.html, sections 1.3 and 4.1.
+ *
+ * @module
+ */
+import { closeSync, openSync } from "node:fs";
+import { backup, DatabaseSync } from "node:sqlite";
+import { viewOf } from "../util/bytes.ts";
+import { Connection } from "./connection.ts";
+import {
+  type CacheDirectory,
+  type CacheFile,
+  PREFETCH_BLOCKS,
+  readAt,
+  type StateFile,
+} from "./files.ts";
+import {
+  BLOCK_BYTES,
+  changedRanges,
+  type Patch,
+  RUN_BLOCKS,
+} from "../codec/sqlite_format.ts";
+import type { DatabaseOptions } from "./types.ts";
+
+const HEADER = { journalMode: 18, changeCounter: 24, validFor: 92 } as const;
+const JOURNAL_MODE = { rollback: 0x0101, wal: 0x0202 } as const;
+const WAL = {
+  pageSize: 8,
+  salts: 16,
+  headerBytes: 32,
+  frameBytes: 24,
+} as const;
+
+/** A copy of the state file that is brought up to date only when it is needed. */
+export class Scratch {
+  /** True if the current round has replaced the whole database. */
+  isImport = false;
+  readonly #source: { readonly state: StateFile };
+  readonly #directory: CacheDirectory;
+  readonly #setup: DatabaseOptions["setup"];
+  #created: CacheFile | undefined;
+  #connection: Connection | undefined;
+  /** The blocks below this number equal the state, except the stale ones. */
+  #copiedCount = 0;
+  readonly #stale = new Set<number>();
+  /** SQLite draws new salts when it writes the first frame after a checkpoint. */
+  #salts: bigint | undefined;
+
+  constructor(
+    source: { readonly state: StateFile },
+    directory: CacheDirectory,
+    setup: DatabaseOptions["setup"],
+  ) {
+    this.#source = source;
+    this.#directory = directory;
+    this.#setup = setup;
+  }
+
+  get connection(): Connection {
+    this.#connection ??= new Connection(this.#file.path, "write", this.#setup);
+    return this.#connection;
+  }
+
+  invalidate(block: number): void {
+    if (block < this.#copiedCount) this.#stale.add(block);
+  }
+
+  invalidateFrom(block: number): void {
+    this.#copiedCount = Math.min(this.#copiedCount, block);
+  }
+
+  /** Called when the state is exactly the result of this copy's last round. */
+  confirm(): void {
+    this.#stale.clear();
+    this.#copiedCount = this.#source.state.blockCount;
+  }
+
+  /** Copies some outdated blocks. Returns true if the copy equals the state. */
+  refresh(): boolean {
+    const { blockCount } = this.#source.state;
+    const size = blockCount * BLOCK_BYTES;
+    this.isImport = false;
+    let budget = PREFETCH_BLOCKS;
+    for (; this.#copiedCount < blockCount; budget -= RUN_BLOCKS) {
+      if (budget <= 0) return false;
+      const count = Math.min(RUN_BLOCKS, blockCount - this.#copiedCount);
+      this.#copy(this.#copiedCount, count);
+      this.#copiedCount += count;
+    }
+    for (const block of this.#stale) {
+      if (budget-- <= 0) return false;
+      if (block < blockCount) this.#copy(block, 1);
+      this.#stale.delete(block);
+    }
+    if (this.#file.size <= size) return true;
+    this.#disconnect();
+    return this.#file.shrink(size);
+  }
+
+  /** Pauses before the next {@linkcode refresh}. */
+  prefetch(): Promise<void> {
+    return this.#source.state.prefetch(this.#copiedCount);
+  }
+
+  /** Fills the copy of an empty database from an SQLite file. */
+  async import(path: string): Promise<void> {
+    this.discard();
+    const source = new DatabaseSync(path, { readOnly: true });
+    try {
+      const { quick_check: verdict } = {
+        ...source.prepare("PRAGMA quick_check(1)").get(),
+      };
+      if (verdict !== "ok") throw new Error(`The file is damaged: ${verdict}`);
+      // Unlike a file copy, a backup includes the content of the source's WAL.
+      await backup(source, this.#file.path);
+      this.isImport = true;
+    } catch (error) {
+      this.discard();
+      throw error;
+    } finally {
+      source.close();
+    }
+  }
+
+  /**
+   * Ends a round, and returns the new size and the blocks that may have changed,
+   * in ascending order. They count as stale until {@linkcode confirm}.
+   *
+   * @param oldCount Number of blocks when the round began.
+   */
+  collect(oldCount: number): { blockCount: number; blocks: Uint32Array } {
+    const touched = this.#blocksInWal(this.connection.checkpoint());
+    let blockCount = oldCount;
+    if (touched.size > 0 || this.isImport) {
+      blockCount = Math.ceil(this.#file.size / BLOCK_BYTES);
+      // With small pages, SQLite can truncate the file inside a block.
+      touched.add(0).add(blockCount - 1);
+      for (let at = oldCount; at < blockCount; at++) touched.add(at);
+    }
+    for (const block of touched) this.invalidate(block);
+    this.invalidateFrom(blockCount);
+    const blocks = Uint32Array.from(touched).filter((it) => it < blockCount);
+    return { blockCount, blocks: blocks.sort() };
+  }
+
+  /** Returns the patches that turn these blocks of the state into `version`. */
+  diff(blocks: Uint32Array, version: number): Patch[] {
+    const { state } = this.#source;
+    return Array.from(blocks, (block): Patch => {
+      const content = this.#file.read(block * BLOCK_BYTES, BLOCK_BYTES);
+      if (block === 0) {
+        // In rollback mode, a reader drops its cache when the counter changes.
+        const header = viewOf(content);
+        header.setUint16(HEADER.journalMode, JOURNAL_MODE.rollback);
+        header.setUint32(HEADER.changeCounter, version);
+        header.setUint32(HEADER.validFor, version);
+      }
+      return [block, changedRanges(state.read(block), content)];
+    }).filter(([block, { length }]) => length > 0 || block >= state.blockCount);
+  }
+
+  /** Deletes the copy, for example because an error has left its content unknown. */
+  discard(): void {
+    this.#disconnect();
+    this.#created?.release();
+    this.#created = undefined;
+    this.#copiedCount = 0;
+    this.#stale.clear();
+  }
+
+  get #file(): CacheFile {
+    return this.#created ??= this.#directory.create("scratch");
+  }
+
+  #copy(first: number, count: number): void {
+    // A connection with an exclusive lock would keep its cached pages.
+    this.#disconnect();
+    const bytes = this.#source.state.read(first, count);
+    if (first === 0) {
+      viewOf(bytes).setUint16(HEADER.journalMode, JOURNAL_MODE.wal);
+    }
+    this.#file.write(first * BLOCK_BYTES, bytes);
+  }
+
+  #blocksInWal(frameCount: number): Set<number> {
+    const blocks = new Set<number>();
+    if (frameCount === 0) return blocks;
+    const wal = openSync(`${this.#file.path}-wal`, "r");
+    try {
+      const header = viewOf(readAt(wal, 0, WAL.headerBytes));
+      if (header.getBigUint64(WAL.salts) === this.#salts) return blocks;
+      this.#salts = header.getBigUint64(WAL.salts);
+      const pageBytes = header.getUint32(WAL.pageSize);
+      for (let frame = 0; frame < frameCount; frame++) {
+        const offset = WAL.headerBytes + frame * (WAL.frameBytes + pageBytes);
+        const end = viewOf(readAt(wal, offset, 4)).getUint32(0) * pageBytes;
+        for (let at = end - pageBytes; at < end; at += BLOCK_BYTES) {
+          blocks.add(Math.floor(at / BLOCK_BYTES));
+        }
+      }
+      return blocks;
+    } finally {
+      closeSync(wal);
+    }
+  }
+
+  #disconnect(): void {
+    this.#connection?.close();
+    this.#connection = this.#salts = undefined;
+  }
+}

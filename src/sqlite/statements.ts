@@ -1,0 +1,138 @@
+/**
+ * Checks SQL text and values before SQLite gets them. `node:sqlite` would silently
+ * ignore a second statement, bind NULL for a missing value, and store 1 as `1.0`.
+ *
+ * @module
+ */
+import { copyBytes } from "../util/bytes.ts";
+import { describeFound } from "../util/option_checks.ts";
+import type { SqlValue, SqlValues } from "./types.ts";
+
+/** One statement with all its values. Integers are bigints. */
+export type Statement = readonly [
+  sql: string,
+  positional: readonly SqlValue[],
+  named: Readonly<Record<string, SqlValue>>,
+];
+
+const COMMENT = /--[^\n]*|\/\*[^]*?(?:\*\/|$)/;
+const QUOTED = /'[^']*'?|"[^"]*"?|`[^`]*`?|\[[^\]]*\]?/;
+const WORD = /\?\d*|[:@]?[\w$\x80-\ufefe\uff00-\uffff]+|\S/;
+const TOKEN = new RegExp(
+  `${COMMENT.source}|(${QUOTED.source}|${WORD.source})`,
+  "g",
+);
+const TRIGGER = /^(?:explain )?create (?:temp\w* )?trigger\b/i;
+const ACTION = "Cannot run the statement";
+
+/** @throws {TypeError | RangeError} Unless `sql` is one statement that fits `values`. */
+export function statementOf(sql: string, values: SqlValues = []): Statement {
+  const [first, ...others] = split(sql);
+  if (first !== undefined && others.length === 0) return bind(...first, values);
+  throw new TypeError(
+    first === undefined
+      ? `${ACTION}: the SQL is empty`
+      : `${ACTION}: the SQL has several statements. Use batch() or exec()`,
+  );
+}
+
+/** Returns the statements of a script, which has no parameters. */
+export function scriptOf(sql: string): Statement[] {
+  return Array.from(split(sql), (statement) => bind(...statement, []));
+}
+
+/** With foreign keys on, rebuilding a table would delete the rows of its children. */
+export function dropsTable([sql]: Statement): boolean {
+  return /^drop\b/i.test(sql) && /^drop table\b/i.test(normalize(sql));
+}
+
+/** Returns a script without its comments and layout. */
+export function normalize(sql: string): string {
+  return Array.from(split(sql), ([, tokens]) => tokens.join(" ")).join("; ");
+}
+
+/** Yields the text and the tokens of each statement, as `sqlite3_complete` would. */
+function* split(sql: string): Generator<[string, string[]]> {
+  if (typeof sql !== "string") {
+    throw new TypeError(
+      `${ACTION}: the SQL is ${describeFound(sql)}, expected a string`,
+    );
+  }
+  checkText(sql, "the SQL");
+  let tokens: string[] = [];
+  let start = 0;
+  const isInTrigger = () =>
+    TRIGGER.test(tokens.slice(0, 4).join(" ")) &&
+    tokens.slice(-2).join("").toUpperCase() !== ";END";
+  for (const { 1: token, index } of sql.matchAll(TOKEN)) {
+    if (token === undefined) continue;
+    if (tokens.length === 0) start = index;
+    if (token !== ";" || isInTrigger()) tokens.push(token);
+    else if (tokens.length > 0) {
+      yield [sql.slice(start, index), tokens];
+      tokens = [];
+    }
+  }
+  if (tokens.length > 0) yield [sql.slice(start), tokens];
+}
+
+function bind(sql: string, tokens: string[], values: SqlValues): Statement {
+  if (Object(values) !== values || ArrayBuffer.isView(values)) {
+    throw new TypeError(
+      `${ACTION}: the values are ${
+        describeFound(values)
+      }, expected an array or an object`,
+    );
+  }
+  const named: Record<string, SqlValue> = {};
+  const list: readonly unknown[] = Array.isArray(values) ? values : [];
+  let count = 0;
+  for (const token of tokens) {
+    if (token[0] === "?") {
+      count = Math.max(count, Number(token.slice(1)) || count + 1);
+    } else if (/^[:@$]./.test(token)) {
+      if (list === values) {
+        throw new TypeError(
+          `${ACTION}: ${token} is a named parameter. Pass the values as an object, or use ?`,
+        );
+      }
+      const name = token in values ? token : token.slice(1);
+      named[token] = valueOf(Reflect.get(values, name), token);
+    }
+  }
+  if (count !== list.length) {
+    throw new TypeError(
+      `${ACTION}: found ${list.length} values, expected an array of ${count}`,
+    );
+  }
+  return [sql, Array.from(list, (it, at) => valueOf(it, `?${at + 1}`)), named];
+}
+
+function valueOf(value: unknown, name: string): SqlValue {
+  if (value === null) return null;
+  if (value instanceof Uint8Array) return copyBytes(value);
+  if (typeof value === "string") return checkText(value, name);
+  if (typeof value === "boolean") return BigInt(value);
+  if (typeof value === "number" && !Number.isNaN(value)) {
+    return Number.isSafeInteger(value) ? BigInt(value) : value;
+  }
+  if (typeof value === "bigint") {
+    if (BigInt.asIntN(64, value) === value) return value;
+    throw new RangeError(`${ACTION}: ${name} does not fit in 64 bits`);
+  }
+  throw new TypeError(
+    value instanceof Date
+      ? `${ACTION}: ${name} is a Date. Pass its toISOString() or getTime()`
+      : `${ACTION}: ${name} is ${
+        describeFound(value)
+      }, expected null, a number, bigint, boolean, string or Uint8Array`,
+  );
+}
+
+/** Not every runtime would read such text back unchanged. */
+function checkText(text: string, name: string): string {
+  if (!text.includes("\0") && text.isWellFormed()) return text;
+  throw new RangeError(
+    `${ACTION}: ${name} contains a NUL character or a lone surrogate. Store such data as a Uint8Array`,
+  );
+}

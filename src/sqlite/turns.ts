@@ -1,0 +1,69 @@
+/**
+ * The line in which members wait to write. The leader keeps it in memory, and it
+ * only avoids conflicts: safety rests on the machine's base check alone.
+ *
+ * @module
+ */
+import type { MemberId } from "../core/types.ts";
+import type { TimerClock } from "../util/clock.ts";
+
+interface Claim {
+  readonly turnMs: number;
+  readonly resolve: (answer: "granted" | "dropped") => void;
+}
+
+export class Turns {
+  readonly #clock: TimerClock;
+  readonly #line = new Map<MemberId, Claim>();
+  #current: { member: MemberId; turnMs: number; timer: number } | undefined;
+
+  constructor(clock: TimerClock) {
+    this.#clock = clock;
+  }
+
+  /**
+   * Resolves when the member's turn begins. A repeated claim takes the
+   * place of the earlier one, which is dropped.
+   */
+  claim(member: MemberId, turnMs: number): Promise<"granted" | "dropped"> {
+    return new Promise((resolve) => {
+      this.#line.get(member)?.resolve("dropped");
+      this.#line.set(member, { turnMs, resolve });
+      if (this.#current === undefined) this.#next();
+      else this.end(member);
+    });
+  }
+
+  /** Restarts the time of a member that is making progress. */
+  extend(member: MemberId): void {
+    if (this.#current?.member !== member) return;
+    this.#clock.clearTimer(this.#current.timer);
+    this.#begin(member, this.#current.turnMs);
+  }
+
+  end(member: MemberId): void {
+    if (this.#current?.member === member) this.#next();
+  }
+
+  clear(): void {
+    for (const { resolve } of this.#line.values()) resolve("dropped");
+    this.#line.clear();
+    this.#next();
+  }
+
+  #next(): void {
+    if (this.#current) this.#clock.clearTimer(this.#current.timer);
+    this.#current = undefined;
+    const [first] = this.#line;
+    if (first === undefined) return;
+    const [member, { resolve, turnMs }] = first;
+    this.#line.delete(member);
+    this.#begin(member, turnMs);
+    resolve("granted");
+  }
+
+  #begin(member: MemberId, turnMs: number): void {
+    const timer = this.#clock.setTimer(() => this.#next(), turnMs);
+    this.#current = { member, turnMs, timer };
+  }
+}

@@ -1,0 +1,186 @@
+/**
+ * The public types of a replicated database.
+ *
+ * @module
+ */
+import type { DatabaseSync } from "node:sqlite";
+import type { ReadConsistency, WaitOptions } from "../host/options.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import type { ServerMemberOptions } from "../service/mod.ts";
+
+/** A value in a row. An integer is a `bigint` only if a number would round it. */
+export type SqlValue = null | number | bigint | string | Uint8Array;
+
+/**
+ * The parameters of a statement: an array for `?`, or an object for `:name`,
+ * `@name` and `$name`. Safe integers bind as INTEGER, and booleans as 0 or 1.
+ */
+export type SqlValues =
+  | readonly (SqlValue | boolean)[]
+  | Readonly<Record<string, SqlValue | boolean>>;
+
+/** The values of a row by the names of their columns. */
+export type Row = Record<string, SqlValue>;
+
+/** Defines SQL functions, with the two methods of `DatabaseSync` in `node:sqlite`. */
+export type SqlFunctions = Pick<DatabaseSync, "aggregate" | "function">;
+
+/** Options of `openDatabase`: those of `startMember`, and a few more. */
+export interface DatabaseOptions extends
+  Omit<
+    ServerMemberOptions<unknown, unknown, unknown, unknown>,
+    "machine" | "storage"
+  > {
+  /** The directory for this member's log, snapshots and database files. */
+  readonly directory: string;
+  /**
+   * Path of an SQLite file from which a new group starts. It is imported once and
+   * never changed, so the option can stay. `openDatabase` then waits for a quorum,
+   * and fails if the group has a database that was not imported.
+   */
+  readonly importFrom?: string | undefined;
+  /**
+   * Defines your own SQL functions; called for each new connection. They need not
+   * be deterministic, but a write outside a transaction may use those of the leader.
+   */
+  readonly setup?: ((connection: SqlFunctions) => void) | undefined;
+  /**
+   * Milliseconds for which the other members wait for one that is writing. If it
+   * takes longer and another member writes, it runs again with a longer turn.
+   * Choose at least twice the round trip between members.
+   *
+   * @default {200}
+   */
+  readonly turnMs?: number | undefined;
+}
+
+/** Options of a write. Inside a transaction, its timeout and signal apply instead. */
+export interface ExecOptions extends WaitOptions {
+  /**
+   * If `false`, foreign keys do not cascade, and all of them are checked before the
+   * commit. Rebuilding a table needs this.
+   *
+   * @default {true, unless a call other than `transaction` drops a table}
+   */
+  readonly foreignKeys?: boolean | undefined;
+}
+
+/** Options of `run` and `batch`. */
+export interface RunOptions extends ExecOptions {
+  /**
+   * Returns each row as an array, in the order of the columns. Name its type as in
+   * `all<[number, string]>(…)`.
+   *
+   * @default {false}
+   */
+  readonly arrays?: boolean | undefined;
+}
+
+/** Options of `all` and `get`. */
+export interface QueryOptions extends Omit<RunOptions, "foreignKeys"> {
+  /**
+   * A `stale` read needs no other member, and may miss their recent writes.
+   *
+   * @default {"linearizable"}
+   */
+  readonly consistency?: ReadConsistency | undefined;
+}
+
+/** Options of `transaction`. Its default timeout is half of `limits.timeoutMs`. */
+export interface TransactionOptions extends ExecOptions {
+  /**
+   * If `false`, the callback runs at most once, and the call rejects with the
+   * `RaftError` `conflict` if another member has written meanwhile.
+   *
+   * @default {true}
+   */
+  readonly retry?: boolean | undefined;
+  /**
+   * Milliseconds for which the other members wait for this transaction.
+   *
+   * @default {`turnMs` of the database, and at least 2_000 with `retry: false`}
+   */
+  readonly turnMs?: number | undefined;
+}
+
+/** The result of one statement. */
+export interface RunResult<T = Row> {
+  /** The rows of a `RETURNING` clause or a query. */
+  readonly rows: T[];
+  /** Number of rows that were inserted, updated or deleted, without triggers. */
+  readonly changes: number;
+  /** Meaningful only if the statement has inserted a row that has a rowid. */
+  readonly lastInsertRowid: number | bigint;
+}
+
+/**
+ * The methods that a database and a transaction share. On a database, a write
+ * resolves when a quorum has it on disk, and takes effect exactly once, even across
+ * a failover. All methods reject with:
+ *
+ * - `SqlError` if SQLite refuses a statement. The call has changed nothing.
+ * - `TypeError` or `RangeError` if a value or an option is wrong or missing.
+ * - `RaftError`, for example `timeout` without a quorum. For a write, its `outcome`
+ *   is `notAppended`, or `unknown` if the write may still take effect.
+ */
+export interface Transaction {
+  /** Runs one statement that may write. */
+  run<T = Row>(
+    sql: string,
+    values?: SqlValues,
+    options?: RunOptions,
+  ): Promise<RunResult<T>>;
+  /** Returns the rows of a query. Outside a transaction, it cannot write. */
+  all<T = Row>(
+    sql: string,
+    values?: SqlValues,
+    options?: QueryOptions,
+  ): Promise<T[]>;
+  /** Returns the first row that {@linkcode Transaction.all} would return. */
+  get<T = Row>(
+    sql: string,
+    values?: SqlValues,
+    options?: QueryOptions,
+  ): Promise<T | undefined>;
+  /** Runs statements atomically, and returns a result for each. */
+  batch<T = Row>(
+    statements: readonly (readonly [sql: string, values?: SqlValues])[],
+    options?: RunOptions,
+  ): Promise<RunResult<T>[]>;
+  /** Runs a script of statements without parameters atomically. */
+  exec(script: string, options?: ExecOptions): Promise<void>;
+  /**
+   * Runs a serializable transaction, and resolves with the callback's result. It is
+   * rolled back if the callback throws or exceeds the timeout (5 s by default).
+   *
+   * The callback may run more than once, and its reads are confirmed only when the
+   * call resolves, so act on them afterwards. Inside the callback, statements must
+   * run on `tx`, and a nested transaction is a savepoint.
+   */
+  transaction<T>(
+    callback: (tx: Transaction) => T | Promise<T>,
+    options?: TransactionOptions,
+  ): Promise<T>;
+}
+
+/** This process's member of a replicated SQLite database. */
+export interface Database extends Transaction, AsyncDisposable {
+  /** The member, for its status, backups, membership changes and the admin app. */
+  readonly group: AnyGroup;
+  /**
+   * Applies the scripts that the database has not seen yet, each in a transaction.
+   * Call it on every member at every start, and only ever append to the list; a
+   * release with a shorter list still starts. The default timeout is 10 minutes,
+   * and a script that drops a table defaults to `foreignKeys: false`.
+   *
+   * @throws {RangeError} If a script differs from the one that was applied.
+   */
+  migrate(scripts: readonly string[], options?: ExecOptions): Promise<void>;
+  /**
+   * Rebuilds the database without its free pages, which blocks this process and
+   * sends most of the file through the log. The default timeout is 10 minutes.
+   */
+  vacuum(options?: WaitOptions): Promise<void>;
+  /** Waits up to a second for pending writes, and stops the member. */
+  close(): Promise<void>;
+}

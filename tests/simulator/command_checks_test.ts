@@ -1,0 +1,39 @@
+import { describe, it } from "node:test";
+import { assertEquals, assertThrows } from "@std/assert";
+import { Violation } from "../../src/simulator/base/violation.ts";
+import { TrackedCommand } from "../../src/simulator/checks/command_checks.ts";
+
+const EFFECT = { index: 5, result: { value: 1 } };
+
+function sendCommand(): TrackedCommand {
+  const command = new TrackedCommand({ name: "add", input: 1 }, 0);
+  command.sent();
+  return command;
+}
+
+describe("TrackedCommand", () => {
+  it("reports a second effect, even after a retry", () => {
+    const command = sendCommand();
+    command.applied(EFFECT);
+    command.sent();
+    const second = { ...EFFECT, index: 6 };
+    assertThrows(() => command.applied(second), Violation, "again at 6");
+  });
+
+  it("reports an effect before or after the outcome `notAppended`", () => {
+    const [early, late] = [sendCommand(), sendCommand()];
+    early.applied(EFFECT);
+    assertThrows(() => early.notAppended(), Violation, "notAppended");
+    late.notAppended();
+    assertThrows(() => late.applied(EFFECT), Violation, "notAppended");
+  });
+
+  it("accepts only the result of the command's effect", () => {
+    const command = sendCommand();
+    const acknowledge = (value: number) => command.acknowledged(1, { value });
+    assertThrows(() => acknowledge(1), Violation, "has not taken effect");
+    command.applied(EFFECT);
+    assertThrows(() => acknowledge(2), Violation, "its result at index 5");
+    assertEquals(acknowledge(1), EFFECT);
+  });
+});

@@ -1,0 +1,370 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import type { AppendEntries } from "../../src/core/message.ts";
+import type { RawNode } from "../../src/core/raw_node.ts";
+import type { Ready } from "../../src/core/ready.ts";
+import type { CoreStatus, ProgressStatus } from "../../src/core/status.ts";
+import {
+  type ConfState,
+  EMPTY_CONF,
+  type MemberId,
+} from "../../src/core/types.ts";
+import { MarkCounter } from "../../src/simulator/base/marks.ts";
+import { SimRandom } from "../../src/simulator/base/prng.ts";
+import {
+  isMajority,
+  rolesAfter,
+} from "../../src/simulator/checks/conf_model.ts";
+import {
+  PreferenceChecks,
+  WitnessChecks,
+} from "../../src/simulator/checks/leader_checks.ts";
+import { BoundChecks } from "../../src/simulator/checks/member_checks.ts";
+import type { MemberView } from "../../src/simulator/checks/member_view.ts";
+import {
+  drawJointPlan,
+  tellsOfCommit,
+} from "../../src/simulator/faults/schedules.ts";
+import { drawOptions } from "../../src/simulator/options/draw_options.ts";
+import { assertViolation } from "../verification/simulator/bench.ts";
+
+/** Members 1 and 2 are data voters. Member 3 is a witness. */
+const CONF: ConfState = { ...EMPTY_CONF, voters: [1, 2, 3], witnesses: [3] };
+
+const ELECTION_TICKS = 4;
+
+/** The leader's view of a member that keeps up. */
+function inStep(id: MemberId, matchIndex: number): ProgressStatus {
+  return {
+    id,
+    state: "replicate",
+    matchIndex,
+    nextIndex: matchIndex + 1,
+    pendingSnapshotIndex: 0,
+    inflightCount: 0,
+    batchBytes: 0,
+    recentActive: true,
+    paused: false,
+    learner: false,
+    lostLog: false,
+    lagging: false,
+    priority: 0,
+  };
+}
+
+/** The parts of a leader (member 1) that the checkers read. */
+class Leader {
+  readonly id = 1;
+  readonly role = "leader";
+  readonly term = 5;
+  conf = CONF;
+  commitIndex = 0;
+  lastIndex = 10;
+  progress = [inStep(1, 10), inStep(2, 10), inStep(3, 0)];
+  transferTarget: MemberId | null = null;
+  stalled = false;
+
+  status(): Partial<CoreStatus> {
+    const { id, conf, progress, transferTarget, stalled } = this;
+    return {
+      id,
+      conf,
+      progress,
+      transferTarget,
+      stalled,
+      uncommittedBytes: 0,
+      pendingReads: 0,
+    };
+  }
+
+  /** This object, with the type that the checkers expect. */
+  get core(): RawNode {
+    return this as unknown as RawNode;
+  }
+}
+
+describe("WitnessChecks (thesis §11.7.2, H89)", () => {
+  function watch(leader: Leader): WitnessChecks {
+    const checks = new WitnessChecks(ELECTION_TICKS, new MarkCounter());
+    checks.stepped(leader.core);
+    checks.ticked(leader.core);
+    return checks;
+  }
+
+  function sent(to: MemberId, last: number): Ready {
+    const message: AppendEntries = {
+      type: "appendEntries",
+      from: 1,
+      to,
+      term: 5,
+      prevLogIndex: last - 1,
+      prevLogTerm: 5,
+      commitIndex: 0,
+      entries: [{ type: "omitted", term: 5, index: last }],
+    };
+    return {
+      messages: [message],
+      messagesAfterPersist: [],
+    } as unknown as Ready;
+  }
+
+  it("rejects an entry for a witness while a data voter lacks this entry", () => {
+    const leader = new Leader();
+    const checks = watch(leader);
+    leader.progress = [inStep(1, 11), inStep(2, 10), inStep(3, 0)];
+    leader.lastIndex = 11;
+    checks.readyTaken(leader.core, sent(3, 10));
+    checks.readyTaken(leader.core, sent(2, 11));
+    assertViolation(
+      () => checks.readyTaken(leader.core, sent(3, 11)),
+      "sends entry 11 to the witness 3",
+    );
+  });
+
+  it("rejects an entry for a witness if no data voter has this entry", () => {
+    const leader = new Leader();
+    const checks = watch(leader);
+    leader.progress = [inStep(1, 10), inStep(3, 0)];
+    assertViolation(
+      () => checks.readyTaken(leader.core, sent(3, 11)),
+      "only hold entries up to 10",
+    );
+  });
+
+  it("ignores a data voter that has lagged for an election timeout", () => {
+    const leader = new Leader();
+    const checks = watch(leader);
+    leader.progress = [inStep(1, 11), inStep(2, 10), inStep(3, 0)];
+    leader.lastIndex = 11;
+    for (let i = 0; i < ELECTION_TICKS; i++) checks.ticked(leader.core);
+    checks.stepped(leader.core);
+    checks.readyTaken(leader.core, sent(3, 11));
+  });
+
+  it("ignores a data voter that already lagged before the witness joined", () => {
+    const leader = new Leader();
+    const checks = watch(leader);
+    const without = { ...CONF, voters: [1, 2, 4], witnesses: [] };
+    leader.conf = without;
+    leader.progress = [inStep(1, 12), inStep(2, 11), inStep(4, 12)];
+    leader.lastIndex = 12;
+    for (let i = 0; i <= ELECTION_TICKS; i++) checks.ticked(leader.core);
+    leader.conf = { ...without, voters: [1, 2, 4, 5], witnesses: [5] };
+    leader.progress = [...leader.progress, inStep(5, 0)];
+    checks.ticked(leader.core);
+    checks.stepped(leader.core);
+    checks.readyTaken(leader.core, sent(5, 12));
+  });
+
+  it("rejects an entry that the leader sends to a new witness before it has sent it to the data voters", () => {
+    const leader = new Leader();
+    leader.conf = { ...CONF, voters: [1, 2], witnesses: [] };
+    leader.progress = [inStep(1, 10), inStep(2, 10)];
+    const checks = watch(leader);
+    leader.conf = CONF;
+    leader.progress = [inStep(1, 11), inStep(2, 10), inStep(3, 0)];
+    leader.lastIndex = 11;
+    checks.stepped(leader.core);
+    assertViolation(
+      () => checks.readyTaken(leader.core, sent(3, 11)),
+      "only hold entries up to 10",
+    );
+  });
+
+  it("rejects a commit that counts a witness while a data voter lacks the entry", () => {
+    const leader = new Leader();
+    const checks = watch(leader);
+    leader.progress = [inStep(1, 11), inStep(2, 10), inStep(3, 11)];
+    leader.lastIndex = 11;
+    leader.commitIndex = 10;
+    checks.stepped(leader.core);
+    leader.commitIndex = 11;
+    assertViolation(
+      () => checks.stepped(leader.core),
+      "commits 11 with the help of witnesses",
+    );
+  });
+});
+
+describe("PreferenceChecks", () => {
+  const WAIT = 8;
+
+  /** A leader after some ticks. Member 2 has just responded to it. */
+  function lead(ticks: number): { leader: Leader; checks: PreferenceChecks } {
+    const leader = new Leader();
+    leader.conf = { ...EMPTY_CONF, voters: [1, 2, 3] };
+    leader.progress = [
+      inStep(1, 10),
+      { ...inStep(2, 10), priority: 2 },
+      inStep(3, 10),
+    ];
+    const config = { electionTicks: ELECTION_TICKS, priorityTicks: WAIT };
+    const checks = new PreferenceChecks(config, new MarkCounter());
+    for (let i = 0; i < ticks; i++) {
+      checks.ticked(leader.core, 1);
+      checks.hears({
+        type: "heartbeatResponse",
+        from: 2,
+        to: 1,
+        term: 5,
+        round: 0,
+        sentAt: 0,
+        leaseMs: 0,
+        priority: 2,
+      });
+    }
+    return { leader, checks };
+  }
+
+  /** Makes the checker see a response, so that the member is not silent. */
+  function acknowledge(checks: PreferenceChecks, from: MemberId): void {
+    checks.hears({
+      type: "appendEntriesResponse",
+      from,
+      to: 1,
+      term: 5,
+      reject: false,
+      index: 10,
+      hintIndex: 0,
+      hintTerm: 0,
+    });
+  }
+
+  it("accepts a handover to a preferred voter that is up to date", () => {
+    const { leader, checks } = lead(WAIT);
+    leader.transferTarget = 2;
+    checks.ticked(leader.core, 1);
+  });
+
+  it("rejects a handover to a member with a lower priority", () => {
+    const { leader, checks } = lead(WAIT);
+    leader.transferTarget = 3;
+    assertViolation(() => checks.ticked(leader.core, 1), "whose priority is 0");
+  });
+
+  it("rejects a handover to a member that lags (H112)", () => {
+    const { leader, checks } = lead(WAIT);
+    leader.progress = [inStep(1, 10), { ...inStep(2, 9), priority: 2 }];
+    leader.transferTarget = 2;
+    assertViolation(
+      () => checks.ticked(leader.core, 1),
+      "which holds 9 of 10 entries",
+    );
+  });
+
+  it("rejects a handover to a silent member (H113)", () => {
+    const { leader, checks } = lead(WAIT);
+    for (let i = 0; i < ELECTION_TICKS; i++) checks.ticked(leader.core, 1);
+    leader.transferTarget = 2;
+    assertViolation(() => checks.ticked(leader.core, 1), "silent");
+  });
+
+  it("rejects a handover that begins too early, and doubles the required wait after a failed handover (H120)", () => {
+    const { leader, checks } = lead(WAIT - 2);
+    leader.transferTarget = 2;
+    assertViolation(() => checks.ticked(leader.core, 1), "expected at least 8");
+    const again = lead(WAIT);
+    again.leader.transferTarget = 2;
+    again.checks.ticked(again.leader.core, 1);
+    again.leader.transferTarget = null;
+    for (let i = 0; i < WAIT; i++) again.checks.ticked(again.leader.core, 1);
+    acknowledge(again.checks, 2);
+    again.leader.transferTarget = 2;
+    assertViolation(
+      () => again.checks.ticked(again.leader.core, 1),
+      "expected at least 16",
+    );
+  });
+
+  it("resets the back-off when the target of the failed handover is removed", () => {
+    const { leader, checks } = lead(WAIT);
+    leader.transferTarget = 2;
+    checks.ticked(leader.core, 1);
+    leader.transferTarget = null;
+    leader.progress = [inStep(1, 10), { ...inStep(3, 10), priority: 2 }];
+    for (let i = 0; i < WAIT; i++) checks.ticked(leader.core, 1);
+    acknowledge(checks, 3);
+    leader.transferTarget = 3;
+    checks.ticked(leader.core, 1);
+  });
+
+  it("ignores transfers that a user requested or a hanging disk caused", () => {
+    const asked = lead(2);
+    asked.leader.transferTarget = 3;
+    asked.checks.stepped(asked.leader.core);
+    asked.checks.ticked(asked.leader.core, 1);
+    const stalled = lead(2);
+    stalled.leader.transferTarget = 3;
+    stalled.leader.stalled = true;
+    stalled.checks.ticked(stalled.leader.core, 1);
+  });
+});
+
+describe("BoundChecks (H36)", () => {
+  it("adds up the bytes on their way to a follower", () => {
+    const options = drawOptions(1);
+    const checks = new BoundChecks({
+      ...options,
+      core: { maxAppendBytes: 100, maxInflightBytes: 200 },
+    }, new MarkCounter());
+    const entry = {
+      type: "command",
+      term: 5,
+      index: 0,
+      data: new Uint8Array(90),
+    } as const;
+    const written = { entryAt: () => entry };
+    const member = { id: 1, disk: { written } } as unknown as MemberView;
+    const leader = new Leader();
+    const look = (nextIndex: number) => {
+      leader.progress = [{ ...inStep(2, 0), nextIndex }];
+      for (let i = 0; i < 10; i++) checks.check(member, leader.core);
+    };
+    look(3);
+    assertViolation(() => look(6), "bytes in flight to 2");
+  });
+});
+
+describe("drawJointPlan() (thesis §4.3)", () => {
+  const conf: ConfState = { ...EMPTY_CONF, voters: [1, 2, 3, 4, 5] };
+
+  it("puts a majority of the new voters on the leader's side and a majority of the old ones on the other side", () => {
+    const random = new SimRandom(1).fork("plan");
+    for (let i = 0; i < 50; i++) {
+      const plan = drawJointPlan(conf, 1, [6, 7], random);
+      assert(plan !== undefined);
+      const isOutside = (id: MemberId) => plan.outside.includes(id);
+      const after = rolesAfter(conf, plan.change);
+      assertEquals(isOutside(1), false);
+      assert(isMajority(after.votersOutgoing, isOutside));
+      assert(isMajority(after.voters, (id) => !isOutside(id)));
+    }
+  });
+
+  it("returns undefined in a joint configuration or if every majority includes the leader", () => {
+    const random = new SimRandom(1).fork("plan");
+    const small = { ...conf, voters: [1, 2] };
+    assertEquals(drawJointPlan(small, 1, [], random), undefined);
+    const joint = { ...conf, votersOutgoing: [1, 2, 3] };
+    assertEquals(drawJointPlan(joint, 1, [], random), undefined);
+  });
+
+  it("returns a plan that cuts the leader off when it reports the commit of the change", () => {
+    const plan = drawJointPlan(conf, 1, [], new SimRandom(1));
+    assert(plan !== undefined);
+    const trap = { ...plan, leader: 1, term: 5, index: 8 };
+    const append = {
+      type: "appendEntries",
+      from: 1,
+      to: 2,
+      term: 5,
+      prevLogIndex: 8,
+      prevLogTerm: 5,
+      entries: [],
+    } as const;
+    assertEquals(tellsOfCommit(trap, { ...append, commitIndex: 7 }), false);
+    assertEquals(tellsOfCommit(trap, { ...append, commitIndex: 8 }), true);
+    const later = { ...append, term: 6, commitIndex: 8 };
+    assertEquals(tellsOfCommit(trap, later), false);
+  });
+});

@@ -1,0 +1,122 @@
+/** Tests the ways in which a database gets its schema. */
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
+import { DatabaseSync } from "node:sqlite";
+import { describe, it } from "node:test";
+import { openDatabase, SqlError } from "@balsa/raft/sqlite";
+import { temporaryDirectory } from "../support/temporary_directory.ts";
+import { alone, assertValues, openThree } from "./members.ts";
+
+const TABLE = "CREATE TABLE t (a)";
+const ROW = "INSERT INTO t VALUES (1)";
+
+describe("migrate", () => {
+  it("applies each script once when all members call it", async () => {
+    await using three = await openThree();
+    await Promise.all(three.all.map((db) => db.migrate([TABLE, ROW])));
+    await assertValues(three.follower, [1]);
+  });
+
+  it("accepts a shorter list and new comments, but no edit", async () => {
+    await using db = await openDatabase(alone());
+    await db.migrate([TABLE, ROW]);
+    await db.migrate([`-- A comment\r\n${TABLE};`]);
+    await assertRejects(
+      () => db.migrate([TABLE, `${ROW}, (2)`, ROW]),
+      RangeError,
+      "migration 2 differs",
+    );
+    await assertValues(db, [1]);
+  });
+
+  it("rolls back only the failed script, which can be corrected", async () => {
+    await using db = await openDatabase(alone());
+    await assertRejects(
+      () => db.migrate([TABLE, `${ROW}; ${TABLE}`]),
+      SqlError,
+      "migration 2",
+    );
+    await assertValues(db, []);
+    await db.migrate([TABLE, ROW]);
+    await assertValues(db, [1]);
+  });
+
+  it("keeps the children of a rebuilt table, and checks their keys", async () => {
+    await using db = await openDatabase(alone());
+    const rebuild = (condition: string) =>
+      db.migrate([
+        `CREATE TABLE p (id PRIMARY KEY); INSERT INTO p VALUES (1);
+      CREATE TABLE t (a REFERENCES p ON DELETE CASCADE); ${ROW}`,
+        `PRAGMA foreign_keys=OFF; CREATE TABLE q (id PRIMARY KEY);
+      INSERT INTO q SELECT * FROM p WHERE ${condition};
+      DROP TABLE p; ALTER TABLE q RENAME TO p; PRAGMA foreign_keys=ON`,
+      ]);
+    await assertRejects(() => rebuild("false"), SqlError, "FOREIGN KEY");
+    await rebuild("true");
+    await assertValues(db, [1]);
+    await db.run("DELETE FROM p");
+    await assertValues(db, []);
+  });
+});
+
+/** Returns a database as its program would leave it in a crash. */
+function fileWith(pragma: string, suffixes = [""]): string {
+  const path = `${temporaryDirectory()}/db`;
+  const plain = new DatabaseSync(`${path}.live`);
+  plain.exec(`PRAGMA ${pragma}; ${TABLE}; ${ROW}`);
+  for (const end of suffixes) copyFileSync(`${path}.live${end}`, path + end);
+  plain.close();
+  return path;
+}
+
+describe("importFrom", () => {
+  for (
+    const pragma of [
+      "page_size = 1024",
+      "page_size = 65536",
+      "auto_vacuum = FULL",
+    ]
+  ) {
+    it(`gives all members a writable database with ${pragma}`, async () => {
+      await using three = await openThree({ importFrom: fileWith(pragma) });
+      for (const db of three.all) {
+        await db.run("INSERT INTO t VALUES (2), (randomblob(70000))");
+        await db.run("DELETE FROM t WHERE a > 2");
+        await db.vacuum();
+      }
+      for (const db of three.all) await assertValues(db, [1, 2, 2, 2]);
+    });
+  }
+
+  it("includes a hot WAL, leaves the source alone, and imports once", async () => {
+    const importFrom = fileWith("journal_mode = WAL", ["", "-wal"]);
+    const before = readFileSync(importFrom);
+    const directory = temporaryDirectory();
+    for (const expected of [[1], [1, 1]]) {
+      await using db = await openDatabase(alone({ directory, importFrom }));
+      await assertValues(db, expected);
+      await db.run(ROW);
+    }
+    assert(before.equals(readFileSync(importFrom)));
+  });
+
+  it("refuses a missing file, another format, and a group with data", async () => {
+    const directory = temporaryDirectory();
+    const refuses = (importFrom: string, why: string) =>
+      assertRejects(
+        () => openDatabase(alone({ directory, importFrom })),
+        RangeError,
+        why,
+      );
+    const path = `${temporaryDirectory()}/text`;
+    await refuses(path, path);
+    writeFileSync(path, TABLE.repeat(100));
+    await refuses(path, "not a database");
+    {
+      await using db = await openDatabase(alone({ directory }));
+      assertEquals(await db.all("SELECT * FROM sqlite_schema"), []);
+      await db.exec(TABLE);
+    }
+    await refuses(fileWith("user_version = 1"), "already has a database");
+  });
+});
