@@ -52,8 +52,6 @@ jobs:
       - uses: ./.github/actions/setup
       # Deno skips versions that are already published.
       - run: deno publish
-      - run: deno publish
-        working-directory: examples/kv
 
   npm:
     needs: [ci, executables]

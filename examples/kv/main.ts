@@ -15,10 +15,9 @@
  *
  * @module
  */
-import { prepareProcess } from "@balsa/raft/internal";
-import { runProgram } from "@balsa/raft/internal/cli";
 import process from "node:process";
 import { format } from "node:util";
+import { prepareProcess, runProgram } from "./internal/cli.ts";
 import { KV } from "./cli/commands.ts";
 import { processIo } from "./util/process_io.ts";
 import { prepareSignals } from "./util/signals.ts";

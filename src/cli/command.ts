@@ -9,7 +9,7 @@ import type * as z from "zod";
 import { messageOf } from "../contracts/errors.ts";
 import { escapeControls } from "../util/log.ts";
 import {
-  parseCertificates,
+  normalizeCertificates,
   parsePair,
   parseTokens,
 } from "./credential_files.ts";
@@ -284,7 +284,7 @@ export class Call {
       const missing = cert === undefined ? "--cert" : "--cert-key";
       throw usage(`Cannot use ${given.name} without ${missing}`);
     }
-    const ca = this.#read(parseCertificates, this.#find("ca"));
+    const ca = this.#read(normalizeCertificates, this.#find("ca"));
     const pair = this.#read(parsePair, cert, key);
     return () => ({ ca: ca?.(), ...pair?.() });
   }

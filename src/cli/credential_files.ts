@@ -30,7 +30,7 @@ export function parseTokens(text = ""): readonly string[] {
  *
  * @throws {Error} If a certificate is damaged, or there is none.
  */
-export function parseCertificates(text = ""): string {
+export function normalizeCertificates(text = ""): string {
   const [, ...certificates] = text.split(BEGIN)
     .map((rest) => `${BEGIN}${rest.trimEnd()}\n`);
   if (certificates.length === 0) throw new Error("There is no certificate");
@@ -57,7 +57,7 @@ export function parsePair(
   certificates: string = "",
   key: string = "",
 ): { readonly cert: string; readonly key: string } {
-  const cert = parseCertificates(certificates);
+  const cert = normalizeCertificates(certificates);
   const own = new X509Certificate(cert);
   if (own.checkPrivateKey(createPrivateKey(key))) return { cert, key };
   throw new Error("The certificate and the key do not belong together");

@@ -12,7 +12,6 @@ import { CORES, denoRun, finish, refuse, runJobs } from "./jobs.ts";
 
 const deno = process.execPath;
 const config = `--config=${chooseConfig()}`;
-const publish = [deno, "publish", "--dry-run", "--allow-dirty"];
 
 /** The slowest come first, so that the cores finish together. */
 const CHECKS: Readonly<Record<string, readonly string[]>> = {
@@ -22,8 +21,7 @@ const CHECKS: Readonly<Record<string, readonly string[]>> = {
     ...["tools", "tests", "examples", "bench", ...globSync("docs/*/*.ts")],
   ],
   "lint": [deno, "lint"],
-  "publish": publish,
-  "publish:kv": [...publish, "--config=examples/kv/deno.json"],
+  "publish": [deno, "publish", "--dry-run", "--allow-dirty"],
   "types:playground": [deno, "check", "docs/playground/view/main.tsx"],
   // This configuration declares no runtime's API.
   "types:core": [deno, "check", "--config=tools/core.json", "src/core/mod.ts"],

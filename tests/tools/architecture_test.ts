@@ -174,16 +174,6 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
     types: ["core"],
   },
-  internal: {
-    code: [
-      ...common,
-      "rsm",
-      "machines",
-      "admin",
-      "transports/http",
-      "transports/node",
-    ],
-  },
   root: { code: [...common, "core", "rsm", "host", "service", "machines"] },
 };
 
@@ -224,6 +214,7 @@ const kvOrder: readonly string[] = [
   "config/",
   "util/",
   "client/",
+  "internal/",
 ];
 
 /**
@@ -462,12 +453,19 @@ function isPublic(path: string): boolean {
 describe("Examples", () => {
   before(load);
 
-  it("import the library only by its public name", () => {
+  it("import the library only by its public name, except in examples/kv/internal", () => {
     const wrong = graph.imports.filter(({ from, to, isLocal, specifier }) =>
       unitOf(from) === "examples" && isLocal && unitOf(to) !== "examples" &&
+      !from.startsWith("examples/kv/internal/") &&
       !/^@balsa\/raft(?:\/|$)/.test(specifier)
     );
     assertEquals(wrong.map(describeImport), []);
+  });
+
+  it("load Hono in the kv program only on demand", () => {
+    const imports = graph.imports.filter(({ isDynamic }) => !isDynamic);
+    const loaded = [...loadedBy({ ...graph, imports }, "examples/kv/main.ts")];
+    assertEquals(loaded.filter((name) => /^npm:@?hono/.test(name)), []);
   });
 
   it("have no imports from lower to higher folders in examples/kv", () => {

@@ -33,7 +33,6 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft/durable-object": { maxKb: 167 },
   "@balsa/raft/metrics": { maxKb: 14 },
   "@balsa/raft/testing": { maxKb: 236 },
-  "@balsa/raft/internal": { maxKb: 39 },
   "@balsa/kv/client": { maxKb: 43 },
 };
 
@@ -48,11 +47,7 @@ const NOT_PORTABLE: readonly string[] = [
   "@balsa/raft/admin",
   "@balsa/raft/tools",
   "@balsa/raft/cli",
-  "@balsa/raft/internal/admin",
-  "@balsa/raft/internal/cli",
-  "@balsa/raft/internal/node",
   "@balsa/kv",
-  "@balsa/kv/etcd",
 ];
 
 function bundle(program: string): string {

@@ -1,7 +1,6 @@
 /**
  * Compares the exports of all entry points with `public_api.json`, so that the
- * public API changes only on purpose. `@balsa/raft/internal` is not part of it,
- * and `deno doc` ignores that module.
+ * public API changes only on purpose.
  */
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";

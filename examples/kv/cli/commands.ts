@@ -17,7 +17,7 @@ import {
   TLS_FILES,
   TOKEN_FILE,
   WAIT,
-} from "@balsa/raft/internal/cli";
+} from "../internal/cli.ts";
 import {
   type ClusterConfig,
   readClusterConfig,

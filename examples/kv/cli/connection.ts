@@ -8,7 +8,7 @@ import {
   EXIT,
   type ExitError,
   unreachable,
-} from "@balsa/raft/internal/cli";
+} from "../internal/cli.ts";
 import {
   KvClient,
   type KvClientOptions,

@@ -5,7 +5,7 @@
  * @module
  */
 import { spawn } from "node:child_process";
-import { sleep } from "@balsa/raft/internal";
+import { sleep } from "../internal/cli.ts";
 
 /** Delay before a script that has failed is started again. */
 const RETRY_MS = 200;

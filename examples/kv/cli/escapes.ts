@@ -4,9 +4,8 @@
  * @module
  */
 import { Buffer, isUtf8 } from "node:buffer";
-import { escapeControls } from "@balsa/raft/internal";
-import { type Call, usage } from "@balsa/raft/internal/cli";
 import { keyFromBytes, keyToBytes } from "@balsa/raft/machines/kv";
+import { type Call, escapeControls, usage } from "../internal/cli.ts";
 
 /**
  * Returns bytes as one line of text, with escaped backslashes and control

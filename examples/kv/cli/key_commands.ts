@@ -7,15 +7,15 @@ import { Buffer } from "node:buffer";
 import { readFileSync } from "node:fs";
 import process from "node:process";
 import { buffer } from "node:stream/consumers";
-import { messageOf } from "@balsa/raft/internal";
+import { KV_LIMITS, type KvOperationResult } from "@balsa/raft/machines/kv";
+import * as z from "zod";
 import {
   type Call,
+  messageOf,
   tableOf,
   usage,
   writeOutput,
-} from "@balsa/raft/internal/cli";
-import { KV_LIMITS, type KvOperationResult } from "@balsa/raft/machines/kv";
-import * as z from "zod";
+} from "../internal/cli.ts";
 import type { KvClient, KvExpectation, KvItem } from "../client/mod.ts";
 import { binary, itemBody } from "../http/schemas.ts";
 import { txnBody, txnSchema } from "../http/txn_format.ts";

@@ -3,14 +3,14 @@
  *
  * @module
  */
+import { type KvLeaseId, lockKey } from "@balsa/raft/machines/kv";
 import {
   type Call,
   formatMs,
   parseTime,
   tableOf,
   usage,
-} from "@balsa/raft/internal/cli";
-import { type KvLeaseId, lockKey } from "@balsa/raft/machines/kv";
+} from "../internal/cli.ts";
 import type { KvClient } from "../client/mod.ts";
 import { binaries, holderBody, idBody, leaseId } from "../http/schemas.ts";
 import { consistencyOf, refusal } from "./connection.ts";

@@ -5,8 +5,7 @@
  */
 import { hostname } from "node:os";
 import process from "node:process";
-import { messageOf } from "@balsa/raft/internal";
-import { type Call, EXIT, ExitError } from "@balsa/raft/internal/cli";
+import { type Call, EXIT, ExitError, messageOf } from "../internal/cli.ts";
 import { type KvClient, KvError } from "../client/mod.ts";
 import { exitCodeFor, onSignal } from "../util/signals.ts";
 import { GuardedProcess } from "./guarded_process.ts";

@@ -4,13 +4,8 @@
  * @module
  */
 import { Buffer } from "node:buffer";
-import {
-  type Call,
-  unreachable,
-  usage,
-  writeOutput,
-} from "@balsa/raft/internal/cli";
 import { lockKey } from "@balsa/raft/machines/kv";
+import { type Call, unreachable, usage, writeOutput } from "../internal/cli.ts";
 import type { KvClient, KvWatchEvent } from "../client/mod.ts";
 import { lockOf } from "../http/schemas.ts";
 import { changeBody } from "../http/watch_events.ts";

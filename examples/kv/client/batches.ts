@@ -4,13 +4,13 @@
  *
  * @module
  */
+import { KV_LIMITS } from "@balsa/raft/machines/kv";
 import {
   addOnAbort,
   messageOf,
   removeOnAbort,
   uniqueWords,
-} from "@balsa/raft/internal";
-import { KV_LIMITS } from "@balsa/raft/machines/kv";
+} from "../internal/client.ts";
 import {
   BATCH_TYPE,
   type BatchRequest,

@@ -4,16 +4,6 @@
  * @module
  */
 import {
-  checkOptions,
-  interruptible,
-  joinSignals,
-  KeptLease,
-  type LockGroup,
-  noop,
-  type OptionTable,
-  unlessAborted,
-} from "@balsa/raft/internal";
-import {
   KV_LIMITS,
   type KvDelete,
   type KvExpectation,
@@ -32,6 +22,16 @@ import {
   withLock,
   type WithLockOptions,
 } from "@balsa/raft/machines/kv";
+import {
+  checkOptions,
+  interruptible,
+  joinSignals,
+  KeptLease,
+  type LockGroup,
+  noop,
+  type OptionTable,
+  unlessAborted,
+} from "../internal/client.ts";
 import { Batches, type BatchesOptions } from "./batches.ts";
 import type { BatchRequest, KvLeaseStatus, KvOutcome } from "./format.ts";
 import {

@@ -11,19 +11,6 @@
  */
 import * as z from "zod/mini";
 import {
-  decodeCbor,
-  decodeStrictCbor,
-  encodeCbor,
-  encodeCborBriefly,
-  messageOf,
-  object,
-  parseKvCommand,
-  parseKvQuery,
-  parseWith,
-  scanCbor,
-  Slab,
-} from "@balsa/raft/internal";
-import {
   isKvKey,
   KV_LIMITS,
   type KvCommand,
@@ -36,6 +23,19 @@ import {
   type KvSingleCommand,
   type KvSingleResult,
 } from "@balsa/raft/machines/kv";
+import {
+  decodeCbor,
+  decodeStrictCbor,
+  encodeCbor,
+  encodeCborBriefly,
+  messageOf,
+  object,
+  parseKvCommand,
+  parseKvQuery,
+  parseWith,
+  scanCbor,
+  Slab,
+} from "../internal/client.ts";
 import { KvError } from "./members.ts";
 
 /**

@@ -5,6 +5,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import type { ProposalOutcome } from "@balsa/raft";
 import {
   callback,
   messageOf,
@@ -12,8 +13,7 @@ import {
   parseOptions,
   sleep,
   wholeNumber,
-} from "@balsa/raft/internal";
-import type { ProposalOutcome } from "@balsa/raft";
+} from "../internal/client.ts";
 
 /** An HTTP request of the client. */
 export interface KvRequest {

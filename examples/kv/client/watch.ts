@@ -3,13 +3,13 @@
  *
  * @module
  */
+import { createParser } from "eventsource-parser";
 import {
   type JoinedSignal,
   joinSignals,
   sleep,
   unlessAborted,
-} from "@balsa/raft/internal";
-import { createParser } from "eventsource-parser";
+} from "../internal/client.ts";
 import { KvError, type KvRequest, type Members } from "./members.ts";
 
 /** A change of one key. */

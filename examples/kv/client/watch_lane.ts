@@ -7,7 +7,7 @@
  *
  * @module
  */
-import { noop, unlessAborted } from "@balsa/raft/internal";
+import { noop, unlessAborted } from "../internal/client.ts";
 import { KvError, type Members } from "./members.ts";
 import {
   badStream,

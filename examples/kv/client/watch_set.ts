@@ -13,7 +13,11 @@
  *
  * @module
  */
-import { addOnAbort, removeOnAbort, unlessAborted } from "@balsa/raft/internal";
+import {
+  addOnAbort,
+  removeOnAbort,
+  unlessAborted,
+} from "../internal/client.ts";
 import { MAX_WATCH_COUNT, MAX_WATCHES_BYTES } from "./format.ts";
 import { KvError, type Members } from "./members.ts";
 import type { KvClientWatchOptions, KvWatchEvent } from "./watch.ts";

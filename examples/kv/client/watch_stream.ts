@@ -4,6 +4,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import { lockKey } from "@balsa/raft/machines/kv";
 import {
   checkOptions,
   describeFound,
@@ -12,8 +13,7 @@ import {
   type OptionTable,
   parseWith,
   toSortKey,
-} from "@balsa/raft/internal";
-import { lockKey } from "@balsa/raft/machines/kv";
+} from "../internal/client.ts";
 import { KvError } from "./members.ts";
 import {
   badStream,

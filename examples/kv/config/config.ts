@@ -7,9 +7,13 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { DnsMembers, MemberAddress } from "@balsa/raft";
-import { isWebSocketUrl } from "@balsa/raft/internal";
-import { type ExitError, usage, variableOf } from "@balsa/raft/internal/cli";
 import type * as z from "zod";
+import {
+  type ExitError,
+  isWebSocketUrl,
+  usage,
+  variableOf,
+} from "../internal/cli.ts";
 import { formatHostPort, isWildcard } from "../util/address.ts";
 import { REACHABLE } from "./forms.ts";
 import {

@@ -5,9 +5,8 @@
  * @module
  */
 import type { MemberAddress } from "@balsa/raft";
-import { isWebSocketUrl } from "@balsa/raft/internal";
-import { parseTime } from "@balsa/raft/internal/cli";
 import * as z from "zod";
+import { isWebSocketUrl, parseTime } from "../internal/cli.ts";
 import { formatHostPort, isWildcard, parseHostPort } from "../util/address.ts";
 
 /** How the help and the error messages name a form. */

@@ -5,9 +5,13 @@
  * @module
  */
 import { readFileSync } from "node:fs";
-import { messageOf } from "@balsa/raft/internal";
-import { type FlagSpec, usage, variableOf } from "@balsa/raft/internal/cli";
 import type * as z from "zod";
+import {
+  type FlagSpec,
+  messageOf,
+  usage,
+  variableOf,
+} from "../internal/cli.ts";
 import { type Form, FORMS } from "./forms.ts";
 
 /** The flags and the environment variables of the process. */

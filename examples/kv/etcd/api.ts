@@ -5,7 +5,7 @@
  */
 import type { Hono } from "hono";
 import * as z from "zod/mini";
-import { parseOptions, wholeNumber } from "@balsa/raft/internal";
+import { parseOptions, wholeNumber } from "../internal/server.ts";
 import { authMethods, type AuthOptions } from "./auth.ts";
 import { EtcdError, etcdError } from "./errors.ts";
 import { healthMethods, healthRoutes } from "./health.ts";

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { HeldData } from "@balsa/raft/internal";
+import { HeldData } from "../internal/server.ts";
 
 const MIB = 1024 * 1024;
 

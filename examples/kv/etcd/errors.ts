@@ -4,7 +4,7 @@
  * @module
  */
 import { isRaftError } from "@balsa/raft";
-import { messageOf } from "@balsa/raft/internal";
+import { messageOf } from "../internal/server.ts";
 
 /** The codes of gRPC that this server uses, with their names. */
 export const CODE_NAMES = {

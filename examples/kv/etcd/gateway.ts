@@ -3,9 +3,9 @@
  *
  * @module
  */
-import { ByteBuffer } from "@balsa/raft/internal";
 import { type Context, Hono } from "hono";
 import type { ContentfulStatusCode } from "hono/utils/http-status";
+import { ByteBuffer } from "../internal/server.ts";
 import type { FetchHandler, RequestEnv } from "../http/listen.ts";
 import type { Api } from "./api.ts";
 import {

@@ -5,12 +5,6 @@
  */
 import type { Duplex } from "node:stream";
 import { gunzipSync } from "node:zlib";
-import type { Api, OpenStream } from "./api.ts";
-import {
-  type ClientBudgets,
-  MAX_OPEN_REQUEST_BYTES,
-  REQUEST_BYTES,
-} from "./clients.ts";
 import {
   ByteBuffer,
   type CallHandler,
@@ -20,7 +14,13 @@ import {
   type HeldData,
   type Http2Call,
   Http2Connection,
-} from "@balsa/raft/internal";
+} from "../internal/server.ts";
+import type { Api, OpenStream } from "./api.ts";
+import {
+  type ClientBudgets,
+  MAX_OPEN_REQUEST_BYTES,
+  REQUEST_BYTES,
+} from "./clients.ts";
 import { CANCELED, EtcdError, toEtcdError } from "./errors.ts";
 import { checkRequestBytes } from "./limits.ts";
 import type { CountCall } from "./metrics.ts";

@@ -3,8 +3,8 @@
  *
  * @module
  */
-import { hashBytes, hashText } from "@balsa/raft/internal";
 import type { KvItem } from "@balsa/raft/machines/kv";
+import { hashBytes, hashText } from "../internal/server.ts";
 import { etcdError } from "./errors.ts";
 import { compactedAt } from "./kv.ts";
 import type { EtcdStore } from "./store.ts";

@@ -15,7 +15,7 @@ import {
   type KvItem,
   type KvOperation,
 } from "@balsa/raft/machines/kv";
-import { noop } from "@balsa/raft/internal";
+import { noop } from "../internal/server.ts";
 import { EtcdError, etcdError } from "./errors.ts";
 import { keyOf } from "./keys.ts";
 import { newLease } from "./leases.ts";

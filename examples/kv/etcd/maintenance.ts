@@ -4,7 +4,7 @@
  * @module
  */
 import { isRaftError } from "@balsa/raft";
-import { sleep } from "@balsa/raft/internal";
+import { sleep } from "../internal/server.ts";
 import { EtcdError, etcdError } from "./errors.ts";
 import { hashAt } from "./hash.ts";
 import { compactedAt } from "./kv.ts";

@@ -8,7 +8,7 @@ import {
   isRaftError,
   type MembershipChange,
 } from "@balsa/raft";
-import { isWebSocketUrl, sleep } from "@balsa/raft/internal";
+import { isWebSocketUrl, sleep } from "../internal/server.ts";
 import { EtcdError, etcdError } from "./errors.ts";
 import type { Message, Reply } from "./messages.ts";
 import { forAdmins, type Method, unary } from "./service.ts";

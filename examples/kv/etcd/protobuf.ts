@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { joinBytes } from "../internal/server.ts";
 import {
   type Field,
   fieldsOf,
@@ -13,7 +14,6 @@ import {
   missing,
   type Reply,
 } from "./messages.ts";
-import { joinBytes } from "@balsa/raft/internal";
 import { EtcdError, etcdError } from "./errors.ts";
 import type { Format } from "./service.ts";
 

@@ -7,7 +7,6 @@ import type { RaftGroup } from "@balsa/raft";
 import {
   keyToBytes,
   type KvAnswer,
-  KvBatcher,
   type KvCommand,
   type KvItem,
   type KvMachine,
@@ -15,6 +14,7 @@ import {
   type KvResult,
   type KvSingleCommand,
 } from "@balsa/raft/machines/kv";
+import { KvBatcher } from "../util/batcher.ts";
 import { etcdError } from "./errors.ts";
 import type { Reply } from "./messages.ts";
 

@@ -3,13 +3,13 @@
  *
  * @module
  */
+import { KV_LIMITS } from "@balsa/raft/machines/kv";
 import {
   contains,
   type SortRange,
   toSortKey,
   toSortRange,
-} from "@balsa/raft/internal";
-import { KV_LIMITS } from "@balsa/raft/machines/kv";
+} from "../internal/server.ts";
 import { etcdError } from "./errors.ts";
 import { keyOf, rangeOf } from "./keys.ts";
 import type { Message } from "./messages.ts";

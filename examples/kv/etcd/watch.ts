@@ -4,18 +4,18 @@
  * @module
  */
 import {
-  contains,
-  type KvWatcher,
-  type SortRange,
-  toSortKey,
-  toSortRange,
-} from "@balsa/raft/internal";
-import {
   keyToBytes,
   type KvChange,
   type KvRange,
   type KvRevision,
 } from "@balsa/raft/machines/kv";
+import {
+  contains,
+  type KvWatcher,
+  type SortRange,
+  toSortKey,
+  toSortRange,
+} from "../internal/server.ts";
 import { etcdError } from "./errors.ts";
 import { rangeOf } from "./keys.ts";
 import { compactedAt } from "./kv.ts";

@@ -6,9 +6,8 @@
  */
 import type { GroupHost } from "@balsa/raft";
 import { adminApp, type Traffic } from "@balsa/raft/admin";
-import { SAFE_METHODS } from "@balsa/raft/internal";
-import { GROUP_PARAMETER } from "@balsa/raft/internal/admin";
 import { Hono, type MiddlewareHandler } from "hono";
+import { GROUP_PARAMETER, SAFE_METHODS } from "../internal/server.ts";
 import { withoutTags } from "./conditions.ts";
 import type { KvEnv, Services } from "./context.ts";
 import { forAdmin, withStore } from "./middleware.ts";

@@ -4,8 +4,13 @@
  *
  * @module
  */
-import { messageOf, Problem, sleep } from "@balsa/raft/internal";
-import { refuseOtherMethods, streams } from "@balsa/raft/internal/admin";
+import {
+  messageOf,
+  Problem,
+  refuseOtherMethods,
+  sleep,
+  streams,
+} from "../internal/server.ts";
 import {
   BATCH_TYPE,
   type BatchAnswer,

@@ -4,8 +4,8 @@
  *
  * @module
  */
-import { Problem, unavailable } from "@balsa/raft/internal";
 import { Readable } from "node:stream";
+import { Problem, unavailable } from "../internal/server.ts";
 import type { RequestEnv } from "./listen.ts";
 import { MAX_VALUE_BYTES } from "./schemas.ts";
 

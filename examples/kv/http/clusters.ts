@@ -4,11 +4,15 @@
  *
  * @module
  */
-import { noSuchGroup } from "@balsa/raft/internal";
-import { json, refuseOtherMethods, streams } from "@balsa/raft/internal/admin";
 import { keyToBytes } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import * as z from "zod";
+import {
+  json,
+  noSuchGroup,
+  refuseOtherMethods,
+  streams,
+} from "../internal/server.ts";
 import { conditionHeaders, conditionOf, withoutTags } from "./conditions.ts";
 import { GROUP_NUMBER } from "./group_stores.ts";
 import { createGroup, groupNumber } from "./groups.ts";

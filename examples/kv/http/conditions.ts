@@ -4,12 +4,11 @@
  *
  * @module
  */
-import { Problem, SAFE_METHODS } from "@balsa/raft/internal";
-import { refuseInvalid } from "@balsa/raft/internal/admin";
 import type { KvExpectation } from "@balsa/raft/machines/kv";
 import type { MiddlewareHandler } from "hono";
 import { createMiddleware } from "hono/factory";
 import * as z from "zod";
+import { Problem, refuseInvalid, SAFE_METHODS } from "../internal/server.ts";
 
 /** The revisions that a header lists, or `*` for any revision. */
 type Tags = readonly number[] | "*";

@@ -3,8 +3,8 @@
  *
  * @module
  */
-import type { AccessTokens } from "@balsa/raft/internal";
 import type { Context } from "hono";
+import type { AccessTokens } from "../internal/server.ts";
 import type { BodyReader } from "./body.ts";
 import type { GroupStores } from "./group_stores.ts";
 import type { RequestEnv } from "./listen.ts";

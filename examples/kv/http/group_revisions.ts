@@ -11,8 +11,8 @@
  * @module
  */
 import { isRaftError } from "@balsa/raft";
-import { Problem, reservedKey } from "@balsa/raft/internal";
 import { Buffer } from "node:buffer";
+import { Problem, reservedKey } from "../internal/server.ts";
 import { expect } from "./problems.ts";
 import type { KvStore } from "./store.ts";
 

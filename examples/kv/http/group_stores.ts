@@ -5,13 +5,13 @@
  * @module
  */
 import type { Catalog } from "@balsa/raft/catalog";
+import type { KvMachine } from "@balsa/raft/machines/kv";
 import {
   noSuchGroup,
   type Problem,
   sleep,
   unavailable,
-} from "@balsa/raft/internal";
-import type { KvMachine } from "@balsa/raft/machines/kv";
+} from "../internal/server.ts";
 import { hasStarted, startRevisions } from "./group_revisions.ts";
 import { clusterOf } from "./receiver.ts";
 import { type KvGroup, KvStore } from "./store.ts";

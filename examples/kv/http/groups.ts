@@ -5,9 +5,14 @@
  * @module
  */
 import { isRaftError } from "@balsa/raft";
-import { noSuchGroup, Problem, requireQuorum } from "@balsa/raft/internal";
-import { json, returns } from "@balsa/raft/internal/admin";
 import * as z from "zod";
+import {
+  json,
+  noSuchGroup,
+  Problem,
+  requireQuorum,
+  returns,
+} from "../internal/server.ts";
 import { withoutTags } from "./conditions.ts";
 import type { KvContext } from "./context.ts";
 import { retireRevisions, startRevisions } from "./group_revisions.ts";

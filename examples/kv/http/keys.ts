@@ -3,10 +3,9 @@
  *
  * @module
  */
-import { Problem } from "@balsa/raft/internal";
-import { refuseOtherMethods, returns } from "@balsa/raft/internal/admin";
 import { KV_LIMITS, type KvPut } from "@balsa/raft/machines/kv";
 import * as z from "zod";
+import { Problem, refuseOtherMethods, returns } from "../internal/server.ts";
 import { nextTask } from "../util/pause.ts";
 import { conditionHeaders, conditionOf, matches } from "./conditions.ts";
 import { withStore } from "./middleware.ts";

@@ -3,8 +3,8 @@
  *
  * @module
  */
-import { json, refuseOtherMethods, returns } from "@balsa/raft/internal/admin";
 import * as z from "zod";
+import { json, refuseOtherMethods, returns } from "../internal/server.ts";
 import { withoutTags } from "./conditions.ts";
 import { withStore } from "./middleware.ts";
 import { read, write } from "./operations.ts";

@@ -15,15 +15,16 @@ import { createServer as createTcpServer, type Socket } from "node:net";
 import type { Readable } from "node:stream";
 import { finished } from "node:stream/promises";
 import { setImmediate } from "node:timers/promises";
+import { getRequestListener, type HttpBindings } from "@hono/node-server";
 import {
+  allowKeepAlive,
   describeFailure,
+  listenOn,
   messageOf,
   NOT_CACHED,
   Problem,
   sleep,
-} from "@balsa/raft/internal";
-import { allowKeepAlive, listenOn } from "@balsa/raft/internal/node";
-import { getRequestListener, type HttpBindings } from "@hono/node-server";
+} from "../internal/server.ts";
 import {
   type ConnectionLimits,
   Connections,

@@ -4,7 +4,6 @@
  * @module
  */
 import { isRaftError } from "@balsa/raft";
-import { Problem, sleep, unavailable } from "@balsa/raft/internal";
 import {
   KV_LIMITS,
   type KvCommand,
@@ -12,6 +11,7 @@ import {
   type KvResult,
   lockKey,
 } from "@balsa/raft/machines/kv";
+import { Problem, sleep, unavailable } from "../internal/server.ts";
 import { withLimit } from "../util/pause.ts";
 import { expect, withOutcome } from "./problems.ts";
 import type { IdempotencyKey } from "./schemas.ts";

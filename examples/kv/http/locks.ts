@@ -3,10 +3,15 @@
  *
  * @module
  */
-import { joinSignals, Problem } from "@balsa/raft/internal";
-import { json, refuseOtherMethods, returns } from "@balsa/raft/internal/admin";
 import { KV_LIMITS, type KvLockHolder, lockKey } from "@balsa/raft/machines/kv";
 import * as z from "zod";
+import {
+  joinSignals,
+  json,
+  Problem,
+  refuseOtherMethods,
+  returns,
+} from "../internal/server.ts";
 import { withoutTags } from "./conditions.ts";
 import type { KvContext } from "./context.ts";
 import { formerHolders, lockLost, takeLock } from "./lock_queue.ts";

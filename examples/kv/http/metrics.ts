@@ -3,9 +3,9 @@
  *
  * @module
  */
-import { codeOf } from "@balsa/raft/internal";
 import type { MiddlewareHandler } from "hono";
 import { Counter, Gauge, Histogram, Registry } from "prom-client";
+import { codeOf } from "../internal/server.ts";
 import type { KvEnv } from "./context.ts";
 import { isOpen } from "./middleware.ts";
 

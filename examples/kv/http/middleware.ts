@@ -3,16 +3,16 @@
  *
  * @module
  */
+import type { MiddlewareHandler } from "hono";
+import { createMiddleware } from "hono/factory";
 import {
   checkAccess,
+  GROUP_PARAMETER,
   NOT_CACHED,
   Problem,
   refuseForeignPage,
   SAFE_METHODS,
-} from "@balsa/raft/internal";
-import { GROUP_PARAMETER } from "@balsa/raft/internal/admin";
-import type { MiddlewareHandler } from "hono";
-import { createMiddleware } from "hono/factory";
+} from "../internal/server.ts";
 import type { KvContext, KvEnv } from "./context.ts";
 import { FIRST_GROUP, GROUP_NUMBER } from "./group_stores.ts";
 import {

@@ -9,7 +9,6 @@ import {
   RaftError,
   type ReadConsistency,
 } from "@balsa/raft";
-import { Problem } from "@balsa/raft/internal";
 import type {
   KvAnswer,
   KvCommand,
@@ -17,6 +16,7 @@ import type {
   KvQuery,
   KvResult,
 } from "@balsa/raft/machines/kv";
+import { Problem } from "../internal/server.ts";
 import { SCHEME } from "../util/address.ts";
 import type { KvContext } from "./context.ts";
 import { expect } from "./problems.ts";

@@ -4,7 +4,6 @@
  * @module
  */
 import { isRaftError, type ProposalOutcome, RaftError } from "@balsa/raft";
-import { Problem } from "@balsa/raft/internal";
 import {
   KV_LIMITS,
   type KvAnswer,
@@ -12,6 +11,7 @@ import {
   type KvOperationResult,
   type KvResult,
 } from "@balsa/raft/machines/kv";
+import { Problem } from "../internal/server.ts";
 
 /** What the store returns for a query or a command. */
 type Outcome = KvAnswer | KvResult | KvOperationResult;

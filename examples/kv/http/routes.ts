@@ -3,8 +3,6 @@
  *
  * @module
  */
-import { messageOf, Problem } from "@balsa/raft/internal";
-import { refuseInvalid } from "@balsa/raft/internal/admin";
 import {
   OpenAPIHono,
   type RouteConfig,
@@ -13,6 +11,7 @@ import {
 import type { MiddlewareHandler, ValidationTargets } from "hono";
 import type { H } from "hono/types";
 import * as z from "zod";
+import { messageOf, Problem, refuseInvalid } from "../internal/server.ts";
 import { parseJson } from "../util/json.ts";
 import type { KvContext, KvEnv } from "./context.ts";
 import { redirectToLeader } from "./operations.ts";

@@ -4,14 +4,14 @@
  * @module
  */
 import type { GroupStatus, RaftGroup } from "@balsa/raft";
-import {
-  type KvAnswer,
-  KvBatcher,
-  type KvCommand,
-  type KvMachine,
-  type KvQuery,
-  type KvResult,
+import type {
+  KvAnswer,
+  KvCommand,
+  KvMachine,
+  KvQuery,
+  KvResult,
 } from "@balsa/raft/machines/kv";
+import { KvBatcher } from "../util/batcher.ts";
 import { storeFull } from "./problems.ts";
 import type { IdempotencyKey } from "./schemas.ts";
 

@@ -4,9 +4,9 @@
  *
  * @module
  */
-import { Problem } from "@balsa/raft/internal";
 import { keyFromBytes } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
+import { Problem } from "../internal/cli.ts";
 import type { RequestEnv } from "./listen.ts";
 import { RECEIVER } from "./receiver.ts";
 

@@ -5,11 +5,7 @@
  */
 import type { Socket } from "node:net";
 import { createServer, type Server, type TLSSocket } from "node:tls";
-import {
-  includesAll,
-  PeerTrust,
-  trustOptions,
-} from "@balsa/raft/internal/node";
+import { includesAll, PeerTrust, trustOptions } from "../internal/server.ts";
 
 /** A certificate and its private key. */
 export interface ServerCertificate {

@@ -3,13 +3,17 @@
  *
  * @module
  */
-import { Problem } from "@balsa/raft/internal";
-import { json, refuseOtherMethods, returns } from "@balsa/raft/internal/admin";
 import {
   isKvKey,
   type KvKeyOperation,
   type KvTxn,
 } from "@balsa/raft/machines/kv";
+import {
+  json,
+  Problem,
+  refuseOtherMethods,
+  returns,
+} from "../internal/server.ts";
 import { withoutTags } from "./conditions.ts";
 import { withStore } from "./middleware.ts";
 import { write } from "./operations.ts";

@@ -3,9 +3,9 @@
  *
  * @module
  */
-import { NOT_CACHED, sleep, unavailable } from "@balsa/raft/internal";
 import type { KvMachine, KvWatchFilter } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
+import { NOT_CACHED, sleep, unavailable } from "../internal/server.ts";
 import { nextTask } from "../util/pause.ts";
 import { EventEncoder, eventText } from "./watch_events.ts";
 import type { Selection } from "./watch_selection.ts";

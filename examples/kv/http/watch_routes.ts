@@ -3,10 +3,14 @@
  *
  * @module
  */
-import { Problem } from "@balsa/raft/internal";
-import { json, refuseOtherMethods, streams } from "@balsa/raft/internal/admin";
 import { type KvMachine, lockKey } from "@balsa/raft/machines/kv";
 import * as z from "zod";
+import {
+  json,
+  Problem,
+  refuseOtherMethods,
+  streams,
+} from "../internal/server.ts";
 import { MAX_WATCH_COUNT, MAX_WATCHES_BYTES } from "../client/format.ts";
 import type { KvContext } from "./context.ts";
 import { tokenCheck, withStore } from "./middleware.ts";

@@ -4,8 +4,8 @@
  * @module
  */
 import { createHash } from "node:crypto";
-import { toSortKey } from "@balsa/raft/internal";
 import type { KvWatchFilter } from "@balsa/raft/machines/kv";
+import { toSortKey } from "../internal/server.ts";
 import { lockOf } from "./schemas.ts";
 
 /** One watch of a stream. Without `key` and `prefix`, it selects all keys. */

@@ -7,19 +7,21 @@
 import type { GroupHost } from "@balsa/raft";
 import { Traffic } from "@balsa/raft/admin";
 import type { Catalog, StartedGroup } from "@balsa/raft/catalog";
-import { type AccessTokens, otherMethod, Problem } from "@balsa/raft/internal";
-import {
-  describeRoutes,
-  GROUP_PARAMETER,
-  refuseOtherMethods,
-  respondToError,
-  returns,
-  streams,
-} from "@balsa/raft/internal/admin";
 import type { KvMachine } from "@balsa/raft/machines/kv";
 import { OpenAPIHono } from "@hono/zod-openapi";
 import { Hono } from "hono";
 import * as z from "zod";
+import {
+  type AccessTokens,
+  describeRoutes,
+  GROUP_PARAMETER,
+  otherMethod,
+  Problem,
+  refuseOtherMethods,
+  respondToError,
+  returns,
+  streams,
+} from "../internal/server.ts";
 import { beforeAdmin, countTraffic, createAdmin } from "../http/admin.ts";
 import { batches } from "../http/batch.ts";
 import { type BodyLimits, BodyReader } from "../http/body.ts";

@@ -3,12 +3,11 @@
  *
  * @module
  */
-import { messageOf } from "@balsa/raft/internal";
-import { parseCertificates } from "@balsa/raft/internal/node";
 import {
   checkTlsCredentials,
   type TlsProblem,
 } from "@balsa/raft/transports/tcp";
+import { messageOf, parseCertificates } from "../internal/server.ts";
 import type { ServeConfig } from "../config/config.ts";
 import type { ServerCertificate } from "../http/tls.ts";
 import { parseHostPort } from "../util/address.ts";

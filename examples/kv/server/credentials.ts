@@ -4,17 +4,18 @@
  * @module
  */
 import type { Transport } from "@balsa/raft";
+import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import {
+  type AccessTokens,
   linesOf,
-  parseCertificates,
+  messageOf,
+  normalizeCertificates,
   parsePair,
   parseTokens,
   ReloadedFiles,
   type ReloadedFilesOptions,
   usage,
-} from "@balsa/raft/internal/cli";
-import type { TlsCredentials } from "@balsa/raft/transports/tcp";
-import { type AccessTokens, messageOf } from "@balsa/raft/internal";
+} from "../internal/server.ts";
 import type { CredentialFile, CredentialFiles } from "../config/config.ts";
 import type { ServerCertificate } from "../http/tls.ts";
 import { HttpCertificate } from "./certificate.ts";
@@ -86,15 +87,15 @@ export function readCredentials(
   // `HttpCertificate` and the transport decide whether to use these files.
   const httpPair = read(["http-tls-cert", "http-tls-key"], parsePair, "checks");
   const pair = read(["tls-cert", "tls-key"], parsePair, "checks");
-  const authorities = read(["tls-ca"], parseCertificates, "checks");
-  const ca = read(["ca"], parseCertificates) ?? authorities;
+  const authorities = read(["tls-ca"], normalizeCertificates, "checks");
+  const ca = read(["ca"], normalizeCertificates) ?? authorities;
   const http = httpPair && new HttpCertificate({
     read: () => ({ ...httpPair(), ca: ca?.() }),
     file: files["http-tls-cert"] ?? "",
     hosts: httpHosts,
     log,
   });
-  const clientCa = read(["client-ca"], parseCertificates);
+  const clientCa = read(["client-ca"], normalizeCertificates);
   const token = read(["token-file"], parseTokens);
   const secret = read(["secret-file"], parseSecrets);
   if (clientCa !== undefined && token !== undefined) {

@@ -4,16 +4,21 @@
  * @module
  */
 import type { KvMachine } from "@balsa/raft/machines/kv";
-import { EtcdServer } from "../etcd/mod.ts";
+import {
+  EXIT,
+  ExitError,
+  messageOf,
+  parseOrNull,
+  Throttle,
+} from "../internal/server.ts";
+import { EtcdServer } from "../etcd/server.ts";
 import { fetchWithCa } from "@balsa/raft/tools";
 import * as z from "zod";
-import { messageOf, Throttle } from "@balsa/raft/internal";
 import type { ServeConfig } from "../config/config.ts";
 import { hasAccess } from "../http/middleware.ts";
 import { formatHostPort, SCHEME } from "../util/address.ts";
 import type { Credentials } from "./credentials.ts";
 import type { KvGroup } from "../http/store.ts";
-import { EXIT, ExitError, parseOrNull } from "@balsa/raft/internal/cli";
 import { askMember, clusterOf } from "../http/receiver.ts";
 
 /** The route with which members ask each other for {@linkcode etcdUrl}. */

@@ -8,7 +8,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { join } from "node:path";
 import process from "node:process";
 import type { Readable } from "node:stream";
-import { EXIT, type ExitCode } from "@balsa/raft/internal/cli";
+import { EXIT, type ExitCode } from "../internal/cli.ts";
 import type { ClusterConfig } from "../config/config.ts";
 import { CLUSTER_SIZE, SHARED } from "../config/settings.ts";
 import { type ProcessIo, stopRequested } from "../util/process_io.ts";

@@ -4,7 +4,7 @@
  * @module
  */
 import { lookup } from "node:dns/promises";
-import { isExposed } from "@balsa/raft/internal";
+import { isExposed, usage } from "../internal/server.ts";
 import type { ServeConfig } from "../config/config.ts";
 import {
   formatHostPort,
@@ -12,7 +12,6 @@ import {
   parseHostPort,
 } from "../util/address.ts";
 import type { Credentials } from "./credentials.ts";
-import { usage } from "@balsa/raft/internal/cli";
 
 /**
  * Returns the addresses at which clients on other hosts need no

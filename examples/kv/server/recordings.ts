@@ -7,7 +7,7 @@
 import type { RaftErrorCode } from "@balsa/raft";
 import { existsSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { messageOf } from "@balsa/raft/internal";
+import { messageOf } from "../internal/server.ts";
 import type { KvGroup } from "../http/store.ts";
 
 /** Why a member stops without an error. */

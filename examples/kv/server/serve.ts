@@ -20,11 +20,19 @@ import {
   startCatalog,
 } from "@balsa/raft/catalog";
 import { DEFAULT_CONFIG } from "@balsa/raft/core";
-import { messageOf, sleep, Throttle } from "@balsa/raft/internal";
 import { exitCodeOf, shutDownOnSignal } from "@balsa/raft/member";
 import { KvMachine, type KvOptions } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
 import { TcpTransport, TlsCredentialsError } from "@balsa/raft/transports/tcp";
+import {
+  EXIT,
+  type ExitCode,
+  ExitError,
+  messageOf,
+  sleep,
+  Throttle,
+  usage,
+} from "../internal/server.ts";
 import type { KvGroup } from "../http/store.ts";
 import { KvApp } from "./app.ts";
 import { lacksAddress, type ServeConfig } from "../config/config.ts";
@@ -35,14 +43,8 @@ import {
   type Credentials,
   readCredentials,
 } from "./credentials.ts";
-import { MAX_ENTRY_BYTES } from "../etcd/mod.ts";
+import { MAX_ENTRY_BYTES } from "../etcd/limits.ts";
 import { startEtcd } from "./etcd.ts";
-import {
-  EXIT,
-  type ExitCode,
-  ExitError,
-  usage,
-} from "@balsa/raft/internal/cli";
 import { FIRST_GROUP } from "../http/group_stores.ts";
 import { httpHostsOf } from "./certificate.ts";
 import { MemberStorage } from "./member_storage.ts";

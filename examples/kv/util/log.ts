@@ -4,7 +4,7 @@
  * @module
  */
 import type { LogFields, Logger } from "@balsa/raft";
-import { escapeControls } from "@balsa/raft/internal";
+import { escapeControls } from "../internal/cli.ts";
 
 /** The levels of log lines, from the most to the least important one. */
 export const LOG_LEVELS = ["error", "warn", "info"] as const;

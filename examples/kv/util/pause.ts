@@ -4,7 +4,7 @@
  * @module
  */
 import { setImmediate } from "node:timers";
-import { joinSignals } from "@balsa/raft/internal";
+import { joinSignals } from "../internal/server.ts";
 
 /**
  * Runs `work` with a signal that aborts after `ms` or with `signal`. On Node 20,

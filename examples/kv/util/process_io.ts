@@ -7,13 +7,13 @@
 import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import process from "node:process";
-import { onStopRequest } from "@balsa/raft/internal";
 import {
   type CommandIo,
   EXIT,
   ExitError,
+  onStopRequest,
   openProcessIo,
-} from "@balsa/raft/internal/cli";
+} from "../internal/cli.ts";
 import { Log } from "./log.ts";
 
 /**

@@ -6,7 +6,7 @@
 import { readFileSync } from "node:fs";
 import { constants } from "node:os";
 import process from "node:process";
-import { onStopSignal } from "@balsa/raft/internal";
+import { onStopSignal } from "../internal/cli.ts";
 
 /**
  * True after `nohup`. This is known only on Linux, and not on Node, which

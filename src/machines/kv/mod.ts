@@ -18,7 +18,6 @@
  * @module
  */
 export { KvMachine, type KvOptions } from "./machine.ts";
-export { KvBatcher, type KvBatcherOptions } from "./batcher.ts";
 export { withLock, type WithLockOptions } from "./with_lock.ts";
 export {
   isKvKey,

@@ -16,7 +16,7 @@ import { mkdirSync, rmSync } from "node:fs";
 import process from "node:process";
 import { parseArgs } from "node:util";
 import * as z from "zod";
-import { messageOf } from "../../../src/internal/mod.ts";
+import { messageOf } from "../../../src/contracts/errors.ts";
 import { requires } from "../../support/requires.ts";
 import { buildProgram } from "../kv/program.ts";
 import { ControlPlane } from "./control_plane.ts";

@@ -4,7 +4,7 @@ import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { afterEach, beforeEach, describe, it } from "node:test";
-import { ExitError } from "@balsa/raft/internal/cli";
+import { ExitError } from "../../../../src/cli/exit.ts";
 import { KV } from "../../../../examples/kv/cli/commands.ts";
 import { runLocked } from "../../../../examples/kv/cli/lock_command.ts";
 import {

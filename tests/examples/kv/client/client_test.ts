@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
-import { reservedKey } from "@balsa/raft/internal";
 import { lockKey } from "@balsa/raft/machines/kv";
 import { after, before, describe, it } from "node:test";
+import { reservedKey } from "../../../../src/machines/kv/key_order.ts";
 import { decodeRequest } from "../../../../examples/kv/client/format.ts";
 import {
   KvClient,

@@ -3,7 +3,7 @@ import { writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
-import { EXIT, ExitError } from "@balsa/raft/internal/cli";
+import { EXIT, ExitError } from "../../../../src/cli/exit.ts";
 import { KV } from "../../../../examples/kv/cli/commands.ts";
 import {
   readClusterConfig,

@@ -1,10 +1,10 @@
 /** Starts members in this process that serve etcd clients, for tests. */
 import { assert } from "@std/assert";
+import { MAX_ENTRY_BYTES } from "../../../../examples/kv/etcd/limits.ts";
 import {
   EtcdServer,
   type EtcdServerOptions,
-  MAX_ENTRY_BYTES,
-} from "@balsa/kv/etcd";
+} from "../../../../examples/kv/etcd/server.ts";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine, type KvOptions } from "@balsa/raft/machines/kv";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";

@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
-import { EtcdServer } from "@balsa/kv/etcd";
+import { EtcdServer } from "../../../../examples/kv/etcd/server.ts";
 import { encodeFrame } from "../../../../examples/kv/etcd/protobuf.ts";
 import { outcomeOf, put, type TestClient, watch } from "./client.ts";
 import { onOneMember } from "./cluster.ts";

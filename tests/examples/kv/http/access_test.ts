@@ -8,8 +8,8 @@ import {
 import { rmSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it, mock } from "node:test";
-import { ExitError } from "@balsa/raft/internal/cli";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
+import { ExitError } from "../../../../src/cli/exit.ts";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
 import { readCredentials } from "../../../../examples/kv/server/credentials.ts";
 import { ReloadedFiles } from "../../../../src/cli/reloaded_files.ts";

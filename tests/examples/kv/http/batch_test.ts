@@ -1,7 +1,7 @@
 import { assert, assertEquals } from "@std/assert";
-import { reservedKey } from "@balsa/raft/internal";
 import { after, before, describe, it } from "node:test";
 import { setImmediate } from "node:timers";
+import { reservedKey } from "../../../../src/machines/kv/key_order.ts";
 import { encodeCbor } from "../../../../src/codec/cbor.ts";
 import {
   type BatchRequest,

@@ -12,6 +12,8 @@ import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { Readable } from "node:stream";
 import { after, before, describe, it } from "node:test";
 import { setImmediate } from "node:timers";
+import { respondToError } from "../../../../src/admin/middleware.ts";
+import { Problem } from "../../../../src/admin/problem.ts";
 import { KvApp } from "../../../../examples/kv/server/app.ts";
 import { BodyReader } from "../../../../examples/kv/http/body.ts";
 import {
@@ -20,8 +22,6 @@ import {
   listen,
   type RequestEnv,
 } from "../../../../examples/kv/http/listen.ts";
-import { Problem } from "@balsa/raft/internal";
-import { respondToError } from "@balsa/raft/internal/admin";
 import { Hono } from "hono";
 import { RawClient } from "../support/raw_client.ts";
 import { until } from "../../../support/waiting.ts";

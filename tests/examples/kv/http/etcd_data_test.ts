@@ -1,7 +1,7 @@
 /** Clients of etcd may write more than those of HTTP, which must still read it. */
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { KvClient } from "@balsa/kv/client";
-import { EtcdServer } from "@balsa/kv/etcd";
+import { EtcdServer } from "../../../../examples/kv/etcd/server.ts";
 import { keyFromBytes, KV_LIMITS } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import { after, before, describe, it } from "node:test";

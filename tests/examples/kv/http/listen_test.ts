@@ -7,13 +7,13 @@ import {
 } from "@std/assert";
 import { connect } from "node:net";
 import { after, before, describe, it } from "node:test";
+import { respondToError } from "../../../../src/admin/middleware.ts";
+import { Problem } from "../../../../src/admin/problem.ts";
 import {
   type HttpServer,
   listen,
   type RequestEnv,
 } from "../../../../examples/kv/http/listen.ts";
-import { Problem } from "@balsa/raft/internal";
-import { respondToError } from "@balsa/raft/internal/admin";
 import { Hono } from "hono";
 import { BodyReader } from "../../../../examples/kv/http/body.ts";
 import { decode, getPath } from "../../../../examples/kv/http/target.ts";

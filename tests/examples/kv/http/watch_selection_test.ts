@@ -1,7 +1,7 @@
 import { assertEquals, assertNotEquals, assertThrows } from "@std/assert";
 import { describe, it } from "node:test";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { Problem } from "@balsa/raft/internal";
+import { Problem } from "../../../../src/admin/problem.ts";
 import { Watches } from "../../../../examples/kv/http/watch.ts";
 import {
   type SelectedKeys,

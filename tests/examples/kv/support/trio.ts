@@ -5,7 +5,7 @@
  */
 import { setImmediate } from "node:timers";
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { MAX_ENTRY_BYTES } from "@balsa/kv/etcd";
+import { MAX_ENTRY_BYTES } from "../../../../examples/kv/etcd/limits.ts";
 import { RaftHost } from "@balsa/raft";
 import { type Catalog, startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";

@@ -1,15 +1,15 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { RaftError } from "../../../src/contracts/errors.ts";
+import { KvBatcher } from "../../../../examples/kv/util/batcher.ts";
+import { RaftError } from "../../../../src/contracts/errors.ts";
 import {
-  KvBatcher,
   type KvCommand,
   KvMachine,
   type KvResult,
   type KvSingleCommand,
-} from "../../../src/machines/kv/mod.ts";
-import type { KvListAnswer } from "../../../src/machines/kv/queries.ts";
-import type { KvPut } from "../../../src/machines/kv/types.ts";
+} from "../../../../src/machines/kv/mod.ts";
+import type { KvListAnswer } from "../../../../src/machines/kv/queries.ts";
+import type { KvPut } from "../../../../src/machines/kv/types.ts";
 
 /** A group of one member that applies each command at once. */
 class Group {

@@ -3,9 +3,7 @@
  *
  * @module
  */
-import { isRaftError } from "../../contracts/errors.ts";
-import { scheduler } from "../../util/scheduler.ts";
-import { Slab } from "../../codec/slab.ts";
+import { isRaftError } from "@balsa/raft";
 import type {
   KvCommand,
   KvDelete,
@@ -13,7 +11,8 @@ import type {
   KvRenew,
   KvResult,
   KvSingleCommand,
-} from "./types.ts";
+} from "@balsa/raft/machines/kv";
+import { scheduler, Slab } from "../internal/server.ts";
 
 /** Maximum number of writes in a batch. All members wait while it is applied. */
 const MAX_COUNT = 256;
@@ -23,7 +22,7 @@ const MAX_SHARED_BYTES = 4 << 10;
 const SLAB_SIZES = { maxBytes: 64 << 10, maxShared: MAX_SHARED_BYTES };
 
 /** The group of a `KvMachine`, as `startGroup` returns it. */
-export interface KvBatcherGroup {
+interface KvBatcherGroup {
   /** Proposes a command, see `RaftGroup`. */
   propose(
     command: KvCommand,
@@ -32,7 +31,7 @@ export interface KvBatcherGroup {
 }
 
 /** Options of {@linkcode KvBatcher}. */
-export interface KvBatcherOptions {
+interface KvBatcherOptions {
   /** See `propose` of `RaftGroup`. */
   readonly timeoutMs?: number | undefined;
 }
@@ -52,15 +51,6 @@ interface Write {
  * Each command still succeeds or fails on its own and has its own revision, see
  * `KvBatch`. Commands that wait at the same time are usually applied in the
  * order of the calls. If the order matters, await each call.
- *
- * @example
- * ```ts ignore
- * const batcher = new KvBatcher(group);
- * await Promise.all([
- *   batcher.propose({ type: "put", key: "a", value }),
- *   batcher.propose({ type: "put", key: "b", value }),
- * ]);
- * ```
  */
 export class KvBatcher {
   readonly #group: KvBatcherGroup;
