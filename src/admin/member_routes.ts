@@ -58,7 +58,7 @@ export function memberRoutes(parts: Parts): OpenAPIHono {
   const app = new OpenAPIHono({ defaultHook: refuseInvalid });
   addStatusRoutes(app, parts);
   addChangeRoutes(app, parts);
-  addDataRoutes(app, parts);
+  addBackupRoute(app, parts);
   addClientRoute(app, parts);
   return app;
 }
@@ -158,16 +158,13 @@ function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
   });
 }
 
-function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
+function addBackupRoute(app: OpenAPIHono, parts: Parts): void {
   const { guard, settings: { timeoutMs }, view } = parts;
   const backups = new Backups();
   void view.closed.then(() => backups.close());
-  const responses = streams("application/octet-stream");
-  // A server may add the length of a response to the object with its headers.
-  const init = () => ({ headers: { ...BACKUP_HEADERS } });
   app.openapi({
     ...route("get", "/backup", guard, "operate"),
-    responses,
+    responses: streams("application/octet-stream"),
     summary:
       "Streams a backup, by default of all groups. `consistency=stale` works without a quorum",
     request: {
@@ -184,7 +181,10 @@ function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
         `Cannot back up only group ${group}: /backup contains all groups`,
       );
     }
-    if (c.req.method === "HEAD") return new Response(null, init());
+    if (c.req.method === "HEAD") {
+      // A server may add the content length to the object that it is given.
+      return new Response(null, { headers: { ...BACKUP_HEADERS } });
+    }
     const backup = (options?: BackupOptions) =>
       backUpGroups(view, { ...options, timeoutMs });
     const source = group === view.first ? { backup } : view.get(group);
@@ -192,15 +192,6 @@ function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
       ...c.req.valid("query"),
       timeoutMs,
     });
-  });
-  app.openapi({
-    ...route("get", "/record", guard, "operate"),
-    responses,
-    summary: "Returns this member's latest inputs from the flight recorder",
-    request: NO_PARAMETERS,
-  }, async (c) => {
-    const recording = await view.get(groupOf(c, view)).recording();
-    return new Response(new Uint8Array(recording), init());
   });
 }
 

@@ -59,7 +59,7 @@ export {
  * transport, for example for the dashboard. It needs no cleanup.
  *
  * Without the option `token`, the app shows the state of the cluster, but changes
- * nothing and hands out neither backups nor recordings.
+ * nothing and hands out no backups.
  *
  * @throws {TypeError | RangeError} If an option is wrong, or for a `WorkerHost`.
  * @throws {RaftError} `unsupported` for a group of a `WorkerHost`.

@@ -1,5 +1,5 @@
 /**
- * The commands for backups and recordings.
+ * The commands for backups.
  *
  * @module
  */
@@ -170,36 +170,6 @@ function ownMember(
       members.map(({ address, id }) => `${id}=${address}`).join(", ")
     }`,
   );
-}
-
-/** `record FILE` */
-export async function runRecord(call: Call): Promise<ExitCode> {
-  const { args: [file = ""], servers } = call;
-  const response = await servers.call("/record");
-  // The response of a proxy has another content type.
-  const type = response.headers.get("content-type");
-  if (!response.ok || type !== "application/octet-stream") {
-    return await call.fail(response);
-  }
-  const recording = new Uint8Array(await response.arrayBuffer());
-  writeNewFile(file, recording);
-  const bytes = recording.length;
-  call.print({ file, bytes }, [`wrote ${file} (${formatBytes(bytes)})`]);
-  return EXIT.ok;
-}
-
-/**
- * Writes a file that does not exist yet. If this fails, for example because the
- * disk is full, there is no file.
- */
-function writeNewFile(file: string, content: Uint8Array): void {
-  fs.closeSync(fs.openSync(file, "wx", 0o600));
-  try {
-    fs.writeFileSync(file, content);
-  } catch (error) {
-    fs.rmSync(file);
-    throw error;
-  }
 }
 
 /**

@@ -180,13 +180,6 @@ function stateCommands(
       examples: ["", "| grep leader"],
       run: showMetrics,
     },
-    record: {
-      takes: "FILE",
-      help: "save a member's flight recording for replay",
-      flags: ofGroup,
-      examples: ["fault.recording --endpoint 127.0.0.1:8002"],
-      run: tool("record"),
-    },
   };
 }
 

@@ -9,7 +9,6 @@ import { isRaftError } from "../contracts/errors.ts";
 import {
   runBackup,
   runExportSqlite,
-  runRecord,
   runRestore,
   runVerifyBackup,
 } from "./backup_commands.ts";
@@ -25,7 +24,6 @@ export type ToolName =
   | "exportSqlite"
   | "force"
   | "inspect"
-  | "record"
   | "repair"
   | "restore"
   | "verify"
@@ -37,7 +35,6 @@ const TOOLS: Readonly<Record<ToolName, (call: Call) => Promise<ExitCode>>> = {
   exportSqlite: runExportSqlite,
   force: runForce,
   inspect: runInspect,
-  record: runRecord,
   repair: runRepair,
   restore: runRestore,
   verify: runVerify,

@@ -3,7 +3,6 @@
  *
  * @module
  */
-import type { StateVisitor } from "./state_dump.ts";
 
 /** Watches whether this member's disk completes its writes. */
 export class DiskWatch {
@@ -50,13 +49,6 @@ export class DiskWatch {
     this.#durable = number;
     if (this.#first > 0 && number >= this.#first) this.holdsTerm = true;
     this.ticks = 0;
-  }
-
-  /** Includes the private fields in a state dump. */
-  saveOrRestore(visitor: StateVisitor): void {
-    this.#first = visitor("first", this.#first);
-    this.#awaited = visitor("awaited", this.#awaited);
-    this.#durable = visitor("durable", this.#durable);
   }
 
   /** Called at every tick. */

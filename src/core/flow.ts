@@ -4,7 +4,6 @@
  *
  * @module
  */
-import type { StateVisitor } from "./state_dump.ts";
 import { type CoreConfig, profileOf } from "./config.ts";
 import { assertInvariant } from "./invariant.ts";
 import type { LogIndex } from "./types.ts";
@@ -100,15 +99,6 @@ export class Inflights {
     this.#bytes = 0;
   }
 
-  /** Includes the private fields in a state dump. */
-  saveOrRestore(visitor: StateVisitor): void {
-    this.#indexes = visitor("indexes", this.#indexes);
-    this.#sizes = visitor("sizes", this.#sizes);
-    this.#start = visitor("start", this.#start);
-    this.#count = visitor("count", this.#count);
-    this.#bytes = visitor("bytes", this.#bytes);
-  }
-
   #grow(): void {
     const old = this.#indexes.length;
     const slots = Math.min(Math.max(old * 2, INITIAL_SLOTS), this.#maxCount);
@@ -182,11 +172,6 @@ export class BatchSize {
   /** Called when appends in flight will not be acknowledged. */
   forget(): void {
     this.#cutAt = 0;
-  }
-
-  /** Includes the private fields in a state dump. */
-  saveOrRestore(visitor: StateVisitor): void {
-    this.#cutAt = visitor("cutAt", this.#cutAt);
   }
 }
 
@@ -277,11 +262,5 @@ export class Delivery {
   /** Called at every tick of the leader. */
   tick(): void {
     this.bytes = Math.max(0, this.bytes - this.#bytesPerTick);
-  }
-
-  /** Includes the private fields in a state dump. */
-  saveOrRestore(visitor: StateVisitor): void {
-    this.#lastIndex = visitor("lastIndex", this.#lastIndex);
-    this.#bytesPerTick = visitor("bytesPerTick", this.#bytesPerTick);
   }
 }

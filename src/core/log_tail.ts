@@ -53,11 +53,6 @@ export class Tail {
     return this.#bytes;
   }
 
-  /** The entries in memory, from `firstIndex` on. */
-  get entries(): Entry[] {
-    return this.#slots.slice(this.#head) as Entry[];
-  }
-
   /** Index of the newest entry; `firstIndex - 1` if there is none. */
   get lastIndex(): LogIndex {
     return this.firstIndex + this.#slots.length - this.#head - 1;

@@ -4,8 +4,6 @@
  * @module
  */
 
-import type { StateVisitor } from "./state_dump.ts";
-
 /**
  * Collects values and returns the newest valid one. Each value becomes valid at
  * its level, which is a time or an index. For example, a leader sends a
@@ -44,14 +42,6 @@ export class Milestones {
       this.value = this.#newestValue;
       this.#waitingLevel = Infinity;
     }
-  }
-
-  /** Includes the private fields in a state dump. */
-  saveOrRestore(visitor: StateVisitor): void {
-    this.#waitingLevel = visitor("waitingLevel", this.#waitingLevel);
-    this.#waitingValue = visitor("waitingValue", this.#waitingValue);
-    this.#newestLevel = visitor("newestLevel", this.#newestLevel);
-    this.#newestValue = visitor("newestValue", this.#newestValue);
   }
 
   #waitForNewest(): void {

@@ -4,7 +4,6 @@
  *
  * @module
  */
-import type { StateVisitor } from "./state_dump.ts";
 import type { CoreConfig } from "./config.ts";
 import { BatchSize, Delivery, Inflights } from "./flow.ts";
 import { assertInvariant } from "./invariant.ts";
@@ -352,12 +351,6 @@ export class CatchUpTracker {
     this.silentTicks++;
     this.lagTicks = matchIndex < lastIndex ? this.lagTicks + 1 : 0;
     this.#tickRound(matchIndex, lastIndex, electionTicks);
-  }
-
-  /** Includes the private fields in a state dump. */
-  saveOrRestore(visitor: StateVisitor): void {
-    this.#roundEnd = visitor("roundEnd", this.#roundEnd);
-    this.#roundTicks = visitor("roundTicks", this.#roundTicks);
   }
 
   #tickRound(

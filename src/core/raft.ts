@@ -10,7 +10,6 @@
  *
  * @module
  */
-import type { StateVisitor } from "./state_dump.ts";
 import { type CoreConfig, profileOf, resolveConfig } from "./config.ts";
 import { assertInvariant, assertOrder } from "./invariant.ts";
 import { RemovalState } from "./state/removal.ts";
@@ -419,11 +418,6 @@ export class Raft {
     const { electionTicks } = this.config;
     this.electionTimeout = electionTicks +
       Math.floor(this.#random() * electionTicks);
-  }
-
-  /** Includes the private fields in a state dump. */
-  saveOrRestore(visitor: StateVisitor): void {
-    this.#lastLoadId = visitor("lastLoadId", this.#lastLoadId);
   }
 
   #reset(term: Term): void {

@@ -4,7 +4,6 @@
  *
  * @module
  */
-import type { StateVisitor } from "./state_dump.ts";
 import { assertInvariant, assertOrder, InvariantError } from "./invariant.ts";
 import type { Load, RestoredState } from "./ready.ts";
 import { type Slice, Tail } from "./log_tail.ts";
@@ -546,47 +545,6 @@ export class RaftLog {
       tail.lastIndex === lastIndex,
       "the entries in memory do not end at lastIndex",
     );
-  }
-
-  /** Passes the private fields and all entries in memory to a visitor. */
-  saveOrRestore(visitor: StateVisitor): void {
-    this.#confIndexes = visitor("confIndexes", this.#confIndexes);
-    this.#writes = visitor("writes", this.#writes);
-    this.#applying = visitor("applying", this.#applying);
-    this.#applyingBytes = visitor("applyingBytes", this.#applyingBytes);
-    this.#loadId = visitor("loadId", this.#loadId);
-    const next = this.applyingIndex + 1;
-    this.#loaded = this.#saveOrRestoreEntries(visitor, next, this.#loaded);
-    const { entries, firstIndex } = this.tail;
-    const restored = this.#saveOrRestoreEntries(visitor, firstIndex, entries);
-    if (restored === entries) return;
-    this.tail.reset(firstIndex);
-    for (const entry of restored) this.tail.push(entry);
-  }
-
-  /**
-   * Passes entries to a visitor, from the index `first` on. Replaces commands by
-   * their sizes, because the core does not read their content, and omitted
-   * commands by `null`.
-   */
-  #saveOrRestoreEntries(
-    visitor: StateVisitor,
-    first: LogIndex,
-    entries: readonly Entry[],
-  ): readonly Entry[] {
-    const sizes = entries.map((entry) => {
-      if (entry.type === "omitted") return null;
-      return entry.type === "command" ? entry.data.length : entry;
-    });
-    const saved = visitor("entries", sizes);
-    if (saved === sizes) return entries;
-    return saved.map((entry, at) => {
-      if (typeof entry === "object" && entry !== null) return entry;
-      const index = first + at;
-      const term = this.runs.termAt(index) ?? 0;
-      if (entry === null) return { type: "omitted", term, index };
-      return { type: "command", term, index, data: new Uint8Array(entry) };
-    });
   }
 
   #truncate(from: LogIndex): void {

@@ -6,7 +6,6 @@
  */
 import { assertOrder } from "./invariant.ts";
 import { assertConsistent, assertSuccessor, checkRaft } from "./check.ts";
-import { saveOrRestoreFields, type StateVisitor } from "./state_dump.ts";
 import { confirmRemovals } from "./removal.ts";
 import { timeoutCampaign } from "./election.ts";
 import { forgetLeader, suspectLeader } from "./failover.ts";
@@ -125,6 +124,11 @@ export class RawNode {
   /** Like `leader`, but `null` if it has been silent for an election timeout. */
   get liveLeader(): MemberId | null {
     return this.#raft.liveLeader;
+  }
+  /** The ticks since the election timer was reset, and its randomized timeout. */
+  get electionTimer(): { readonly elapsed: number; readonly timeout: number } {
+    const { electionElapsed, electionTimeout } = this.#raft;
+    return { elapsed: electionElapsed, timeout: electionTimeout };
   }
   /** Highest index that is known to be committed. */
   get commitIndex(): LogIndex {
@@ -572,21 +576,6 @@ export class RawNode {
    */
   check(): void {
     checkRaft(this.#raft);
-  }
-
-  /**
-   * Passes the whole state to a visitor, see `state_dump.ts`.
-   *
-   * @ignore
-   */
-  saveOrRestore(visitor: StateVisitor): void {
-    this.#number = visitor("number", this.#number);
-    this.#persisted = visitor("persisted", this.#persisted);
-    this.#hardState = visitor("hardState", this.#hardState);
-    this.#softState = visitor("softState", this.#softState);
-    this.#flushes = visitor("flushes", this.#flushes);
-    this.#own = visitor("own", this.#own);
-    saveOrRestoreFields(this.#raft, visitor);
   }
 
   /**

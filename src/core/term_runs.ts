@@ -3,7 +3,6 @@
  *
  * @module
  */
-import type { StateVisitor } from "./state_dump.ts";
 import { assertInvariant, InvariantError } from "./invariant.ts";
 import type { EntryId, LogIndex, Term, TermRun } from "./types.ts";
 
@@ -116,11 +115,6 @@ export class TermRuns {
     }
     if (this.prev.term <= term) return this.prev;
     return { index: Math.max(this.prev.index - 1, 0), term: 0 };
-  }
-
-  /** Includes the private fields in a state dump. */
-  saveOrRestore(visitor: StateVisitor): void {
-    this.#runs = visitor("runs", this.#runs);
   }
 
   /** A copy of the runs. */

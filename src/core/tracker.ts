@@ -4,7 +4,6 @@
  *
  * @module
  */
-import { saveOrRestoreFields, type StateVisitor } from "./state_dump.ts";
 import type { CoreConfig } from "./config.ts";
 import { Progress } from "./progress.ts";
 import type { ConfState, LogIndex, MemberId } from "./types.ts";
@@ -180,20 +179,6 @@ export class Tracker {
       return id === self ||
         progress?.recentActive === true && !progress.lostLog;
     }) === "won";
-  }
-
-  /** Passes the private fields and the fields of all members to a visitor. */
-  saveOrRestore(visitor: StateVisitor): void {
-    this.#self = visitor("self", this.#self);
-    const votes = visitor("votes", [...this.votes]);
-    for (const [id, granted] of votes) this.votes.set(id, granted);
-    for (const id of visitor("ids", [...this.progress.keys()])) {
-      const progress = this.progress.get(id) ?? this.#newProgress(id, 0, 1);
-      // Also restore the order of the members.
-      this.progress.delete(id);
-      this.progress.set(id, progress);
-      saveOrRestoreFields(progress, visitor);
-    }
   }
 
   #newProgress(

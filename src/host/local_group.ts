@@ -64,7 +64,6 @@ import {
   type SessionContext,
 } from "./calls/session.ts";
 import { type LeaderWork, whileLeading } from "./calls/while_leading.ts";
-import { RecordedCore, recorderIsOff } from "./engine/flight_recorder.ts";
 import type { HostEngine } from "./engine/turns.ts";
 import type { Feed } from "./feed/feed.ts";
 import { type FeedSource, watchFeed } from "./feed/watch.ts";
@@ -372,14 +371,6 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     const capture = await member.snapshots.taker.capture(wait);
     const { deployment, engine: { clock } } = this.#options;
     return backupOf(capture, { clock, deployment, group: member.group });
-  }
-
-  recording(): Promise<Uint8Array> {
-    const { core, group } = this.#member;
-    if (core instanceof RecordedCore) {
-      return Promise.resolve(core.recording(group, this.status().stopped));
-    }
-    return Promise.reject(recorderIsOff());
   }
 
   async changeMembership(

@@ -109,15 +109,6 @@ export interface RaftHostOptions {
      * @default {true}
      */
     readonly spreadLeaders?: boolean | undefined;
-    /**
-     * Whether the members keep their latest inputs in memory, so that
-     * `RaftGroup.recording` can return them after a fault. The recorder needs 8
-     * MiB per host. It adds about a third to the CPU time of a proposal,
-     * and less if the host uses a disk and a network.
-     *
-     * @default {false}
-     */
-    readonly flightRecorder?: boolean | undefined;
   } | undefined;
   /** Options for a start after a move or an incident. */
   readonly recovery?: {

@@ -323,21 +323,6 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   backup(options?: BackupOptions): Promise<GroupBackup>;
 
   /**
-   * Returns the latest inputs of this member's core as a file: messages, ticks,
-   * results of the storage and calls. `replayRecording` of `@balsa/raft/testing`
-   * reproduces them, so that a fault can be examined and tested elsewhere. The
-   * file contains the size of each command, but not its content.
-   *
-   * This call also works after the member has stopped, for example because of
-   * an error. All members of a host share 8 MiB for their inputs. With
-   * hundreds of groups, some recordings are empty.
-   *
-   * @throws {RaftError} `unsupported` unless the host has the option
-   * `tuning.flightRecorder`.
-   */
-  recording(): Promise<Uint8Array>;
-
-  /**
    * Changes the members of the group. All parts of a change take effect
    * together. You can call this on any member: it asks the leader to make the
    * change. A change of more than one voter uses a joint configuration (thesis

@@ -45,7 +45,6 @@ import {
   WAIT_OPTIONS,
 } from "./calls/pending_call.ts";
 import type { Transfers } from "./calls/transfers.ts";
-import { FlightRecorder, RecordedCore } from "./engine/flight_recorder.ts";
 import { Discovery } from "./discovery/discovery.ts";
 import type { Responder } from "./engine/host_requests.ts";
 import { memberEventLog } from "./engine/event_log.ts";
@@ -234,7 +233,6 @@ export class LocalHost implements RaftHost {
   readonly #options: HostSettings;
   readonly #use: HostUse;
   readonly #seams: HostSeams | undefined;
-  readonly #recorder: FlightRecorder | undefined;
   readonly #engine: HostEngine;
   /** Groups found in the storage that have not started yet. */
   readonly #stored = new Map<GroupId, StoredGroup>();
@@ -263,7 +261,6 @@ export class LocalHost implements RaftHost {
     this.#options = options;
     this.#use = use;
     this.#seams = seams;
-    if (options.tuning.flightRecorder) this.#recorder = new FlightRecorder();
     this.#engine = engine;
     this.#tombstones = new Tombstones((write) => this.#write(write));
     this.#discovery = new Discovery({
@@ -710,7 +707,7 @@ export class LocalHost implements RaftHost {
     this.#receivedRequests.set(settings.group, receivedRequests);
     const wake = () => this.#engine.wake(member);
     const core = this.#seams?.newNode(settings.group, coreOptions, wake) ??
-      this.#newCore(coreOptions);
+      new RawNode(coreOptions);
     const member: Member<C, R, Q, A> = new Member({
       engine: this.#engine,
       settings,
@@ -726,12 +723,6 @@ export class LocalHost implements RaftHost {
       verdict,
     });
     return member;
-  }
-
-  #newCore(options: RawNodeOptions): RawNode {
-    return this.#recorder === undefined
-      ? new RawNode(options)
-      : new RecordedCore(options, this.#recorder);
   }
 
   #run<C, R, Q, A, E>(

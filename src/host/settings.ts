@@ -100,7 +100,6 @@ export const CLOCK: z.ZodMiniType<Clock, Clock> = withMethods<Clock>(
 export const HOST_TUNING: OptionShape<HostTuning, HostSettings["tuning"]> = {
   tickMs: z._default(wholeNumber(), 50),
   spreadLeaders: z._default(z.boolean(), true),
-  flightRecorder: z._default(z.boolean(), false),
 };
 
 export const HOST_RECOVERY: OptionShape<

@@ -50,7 +50,6 @@ export {
   replayTrace,
   type TraceDifference,
 } from "./trace.ts";
-export { type ReplayedRecording, replayRecording } from "./recording.ts";
 export { MARKS } from "./base/marks.ts";
 export type { CheckName, FailureKind } from "./base/violation.ts";
 export type { Happening } from "./base/virtual_time.ts";

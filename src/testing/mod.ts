@@ -46,7 +46,6 @@ export {
   type MemoryNetworkOptions,
   type MemoryTransportOptions,
 } from "../../transports/memory.ts";
-export type { RecordedMember } from "../host/engine/flight_recorder.ts";
 
 // Contract suites
 export {

@@ -71,7 +71,6 @@ import {
   type GroupView,
   type SentBackup,
 } from "./served_group.ts";
-import { recorderIsOff } from "../host/engine/flight_recorder.ts";
 
 /** Dependencies of {@linkcode RemoteGroup}. */
 export interface RemoteGroupOptions {
@@ -290,11 +289,6 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       sent.then(({ source }) => rpc.release(source)).catch(() => {});
       throw error;
     }
-  }
-
-  async recording(): Promise<Uint8Array> {
-    if (this.#view.recording === null) throw recorderIsOff();
-    return this.#view.recording ?? await this.call("recording", []);
   }
 
   changeMembership(

@@ -46,11 +46,6 @@ export interface GroupView {
    * before.
    */
   readonly lastEvents: readonly GroupEvent[];
-  /**
-   * The recording of a member that has stopped, or `null` if the host has no
-   * flight recorder.
-   */
-  readonly recording: Uint8Array | null | undefined;
 }
 
 /** A backup whose data the other thread can read. */
@@ -107,8 +102,6 @@ export class ServedGroup {
   readonly group: AnyGroup;
   /** See {@linkcode GroupView}. Set when the member has stopped. */
   lastEvents: readonly GroupEvent[] = [];
-  /** See {@linkcode GroupView}. */
-  recording: Uint8Array | null | undefined;
   readonly #options: ServedGroupOptions;
   /** The open sessions by client, the least recently used one first. */
   readonly #sessions = new Map<string, Session<unknown, unknown>>();
@@ -120,7 +113,7 @@ export class ServedGroup {
 
   /** Sends the current state of the group to the other thread. */
   tell(): void {
-    const { group, lastEvents, recording } = this;
+    const { group, lastEvents } = this;
     const { now, notify } = this.#options;
     const at = now();
     const status = group.status();
@@ -129,7 +122,7 @@ export class ServedGroup {
       commands: Object.keys(group.commands),
       queries: Object.keys(group.queries),
     };
-    notify({ status, explanation, names, at, lastEvents, recording });
+    notify({ status, explanation, names, at, lastEvents });
   }
 
   /** Sends all events of the group to the caller. */

@@ -145,7 +145,6 @@ class GroupRunner<D> {
    */
   #shift = -Infinity;
   #host: Promise<LocalHost> | undefined;
-  #isRecording = false;
   /** Handles the messages from other hosts. */
   #handler: TransportHandler | undefined;
 
@@ -162,7 +161,6 @@ class GroupRunner<D> {
     worker: number,
     options: SharedOptions & { readonly data: D },
   ): Promise<WorkerStarted> {
-    this.#isRecording = options.tuning.flightRecorder;
     this.#host = this.#start(worker, options);
     const host = await this.#host;
     const { address } = host;
@@ -202,7 +200,6 @@ class GroupRunner<D> {
       now: () => this.#clock.now() + this.#shift,
       notify,
     });
-    if (!this.#isRecording) served.recording = null;
     this.#groups.set(number, served);
     this.#numbers.set(options.group, number);
     served.tell();
@@ -210,7 +207,6 @@ class GroupRunner<D> {
     const lastEvents: GroupEvent[] = [];
     for await (const event of group.events()) lastEvents.push(event);
     served.lastEvents = lastEvents;
-    if (this.#isRecording) served.recording = await group.recording();
     served.tell();
     // The other thread may call the group until it has received the last state.
     await this.#report();

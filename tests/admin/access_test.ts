@@ -21,7 +21,6 @@ const OPERATE = [
   "POST /groups/1/snapshot",
   "GET /backup",
   "GET /groups/1/backup",
-  "GET /record",
   "DELETE /clients/:client",
   "POST /groups",
   "DELETE /groups/:name",

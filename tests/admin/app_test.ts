@@ -81,7 +81,6 @@ describe("adminApp()", () => {
     assertEquals((await call(app, "GET /livez")).status, 200);
     await member.propose("throw").catch(() => {});
     assertMentions((await call(app, "GET /explain")).text, "machine broke");
-    assertEquals((await call(app, "GET /record")).status, 200);
   });
 
   it("says why a host waits for its id", async () => {

@@ -125,7 +125,7 @@ export class Cluster {
       address: `host-${id}:1`,
       storage,
       transport: this.network.transport(),
-      tuning: { tickMs: 20, flightRecorder: true },
+      tuning: { tickMs: 20 },
       log: false,
     });
     this.#hosts.push(host);

@@ -53,7 +53,6 @@ describe("balsa with the admin app", () => {
         ["restart-plan host-3:1 --wait 1m", /^3 +\w+ +yes +yes$/m],
         ["snapshot", /^stored a snapshot/],
         [`backup ${directory}/backup`, /^wrote and verified .* of "admin"/],
-        [`record ${directory}/recording`, /^wrote /],
       ] as const;
       for (const [line, output] of cases) {
         assertMatch(await operate(line), output);

@@ -1,6 +1,6 @@
 /** Tests which requests the commands send, and what they print. */
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { text } from "node:stream/consumers";
@@ -139,22 +139,6 @@ describe("The commands of balsa", () => {
     const changed = { version: 2, voters: [3], addresses: [] };
     const { err } = await run("remove 1 2", changed);
     assertMentions(err, "member 3 is the only voter", "balsa add");
-  });
-
-  it("write a recording only to a new file, and only if it comes from a member", async () => {
-    const file = join(temporaryDirectory(), "recording");
-    const page = await run(`record ${file}`);
-    assertEquals([page.code, existsSync(file)], [1, false]);
-    await withServer((_, response) => {
-      response.setHeader("content-type", "application/octet-stream");
-      response.end("recording");
-    }, async (address) => {
-      const record = () =>
-        balsa("record", file, "--json", "--endpoint", address);
-      assertEquals(JSON.parse((await record()).out), { file, bytes: 9 });
-      assertEquals(readFileSync(file, "utf8"), "recording");
-      assertEquals((await record()).code, 1);
-    });
   });
 
   it("skip an endpoint that does not respond", async () => {

@@ -100,7 +100,6 @@ const calls: Calls = {
     const { chunks, manifest } = await group.backup();
     return [Object.keys(manifest), (await all(chunks())).length > 0];
   },
-  recording: async (group) => (await group.recording()).length > 1_000,
   changeMembership: (group) => group.changeMembership({}),
   "changeMembership with a wrong part": (group) =>
     group.changeMembership(wrong),
@@ -159,46 +158,44 @@ async function outcomeOf(call: () => unknown): Promise<string> {
 }
 
 describe("RaftGroup in a worker", () => {
-  for (const flightRecorder of [false, true]) {
-    it(`behaves like a group without workers if flightRecorder is ${flightRecorder}`, async () => {
-      const address = "127.0.0.1:1";
-      const shared = {
-        deployment: "workers",
-        address,
-        tuning: { flightRecorder, tickMs: 10 },
-      };
-      const members = [{ id: 1, address }];
-      const options = { group: 1, id: 1, members };
-      const plainHost = await RaftHost.start({
-        log: false,
-        ...shared,
-        storage: new MemoryStorage(),
-        transport: new SilentTransport(),
-      });
-      const storage = () => new MemoryStorage();
-      const transport = () => new SilentTransport();
-      const host = await WorkerHost.start<typeof machines>({
-        log: false,
-        ...shared,
-        workers: 1,
-        transport: transport(),
-        newWorker: () => new LocalThread({ machines, storage, transport }),
-      });
-      const machine = machines.journal();
-      const groups = [
-        await plainHost.startGroup({ ...options, machine }),
-        await host.startGroup({ ...options, machine: "journal" }),
-      ];
-      await Promise.all(groups.map(({ ready }) => ready));
-      for (const table of [calls, endings, calls]) {
-        for (const [name, call] of Object.entries(table)) {
-          const [expected, found] = await Promise.all(
-            groups.map((group) => outcomeOf(() => call(group))),
-          );
-          assertEquals(`${name}: ${found}`, `${name}: ${expected}`);
-        }
-      }
-      await Promise.all([host.stop(), plainHost.stop()]);
+  it("behaves like a group without workers", async () => {
+    const address = "127.0.0.1:1";
+    const shared = {
+      deployment: "workers",
+      address,
+      tuning: { tickMs: 10 },
+    };
+    const members = [{ id: 1, address }];
+    const options = { group: 1, id: 1, members };
+    const plainHost = await RaftHost.start({
+      log: false,
+      ...shared,
+      storage: new MemoryStorage(),
+      transport: new SilentTransport(),
     });
-  }
+    const storage = () => new MemoryStorage();
+    const transport = () => new SilentTransport();
+    const host = await WorkerHost.start<typeof machines>({
+      log: false,
+      ...shared,
+      workers: 1,
+      transport: transport(),
+      newWorker: () => new LocalThread({ machines, storage, transport }),
+    });
+    const machine = machines.journal();
+    const groups = [
+      await plainHost.startGroup({ ...options, machine }),
+      await host.startGroup({ ...options, machine: "journal" }),
+    ];
+    await Promise.all(groups.map(({ ready }) => ready));
+    for (const table of [calls, endings, calls]) {
+      for (const [name, call] of Object.entries(table)) {
+        const [expected, found] = await Promise.all(
+          groups.map((group) => outcomeOf(() => call(group))),
+        );
+        assertEquals(`${name}: ${found}`, `${name}: ${expected}`);
+      }
+    }
+    await Promise.all([host.stop(), plainHost.stop()]);
+  });
 });

@@ -143,15 +143,9 @@ function roleOf({ id, role, conf }: RawNode): MemberFrame["role"] {
   return conf.learners.includes(id) ? "learner" : "joining";
 }
 
-/** Reads the election timer from the core's state dump. */
+/** The remaining fraction of the election timeout, from 0 to 1. */
 function timeLeftOf(core: RawNode): number {
   if (core.role === "leader" || !core.conf.voters.includes(core.id)) return 0;
-  let elapsed = 0;
-  let timeout = 0;
-  core.saveOrRestore((name, value) => {
-    if (name === "electionElapsed") elapsed = Number(value);
-    if (name === "electionTimeout") timeout = Number(value);
-    return value;
-  });
+  const { elapsed, timeout } = core.electionTimer;
   return Math.max(0, 1 - elapsed / timeout);
 }

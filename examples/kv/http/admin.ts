@@ -18,7 +18,6 @@ const GROUP_PATHS = [
   "/leader",
   "/snapshot",
   "/backup",
-  "/record",
   "/clients/*",
 ];
 /** Requests for keys, as opposed to those of operators. */

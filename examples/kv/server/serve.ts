@@ -30,7 +30,6 @@ import {
   ExitError,
   messageOf,
   sleep,
-  Throttle,
   usage,
 } from "../internal/server.ts";
 import type { KvGroup } from "../http/store.ts";
@@ -55,7 +54,6 @@ import {
   shareFiles,
   stopRequested,
 } from "../util/process_io.ts";
-import { keepRecording, PLANNED_STOPS } from "./recordings.ts";
 import { compareHistory } from "./history.ts";
 import {
   findOpenAddresses,
@@ -277,7 +275,6 @@ export async function serve(
   host.drain();
   connections.drain();
   if (typeof reason !== "string") {
-    void keepRecording(group, config.data, warn);
     // Wait a moment before the server closes, so that the other members can
     // still learn the reason.
     await sleep(LAST_REPORT_MS);
@@ -322,7 +319,6 @@ async function startHost(
         tickMs: Math.round(
           config["election-timeout"] / DEFAULT_CONFIG.electionTicks,
         ),
-        flightRecorder: true,
       },
       address: config.raft,
       recovery: { moved: config.moved },
@@ -400,10 +396,6 @@ async function startMember(
       maxBytes: config["max-store-bytes"],
       shareValues: true,
     });
-  // If the disk fails, thousands of groups can stop at once.
-  const recordings = new Throttle((line) =>
-    io.log.warn(`member ${ownId}: ${line}`)
-  );
   try {
     const machine = newMachine(config.history);
     const catalog = await startCatalog(host, {
@@ -421,13 +413,8 @@ async function startMember(
       onStart(group) {
         const { member, name } = group;
         app.attachGroup(group);
-        void keepRecording(
-          member,
-          config.data,
-          (line) => recordings.line(line),
-        );
         void member.closed.then((reason) => {
-          if (PLANNED_STOPS.has(reason.code)) return;
+          if (reason.code === "stopped" || reason.code === "removed") return;
           fail({ ...reason, message: `group ${name}: ${reason.message}` });
         });
       },

@@ -3,7 +3,6 @@
  *
  * @module
  */
-import type { StateVisitor } from "../state_dump.ts";
 import type { LogIndex, MemberId } from "../types.ts";
 
 /** A read and the member that requested it. */
@@ -112,15 +111,6 @@ export class ReadOnly {
     const held = this.held;
     this.held = [];
     return held;
-  }
-
-  /** Includes the private fields in a state dump. */
-  saveOrRestore(visitor: StateVisitor): void {
-    this.#pending = visitor("pending", this.#pending);
-    this.#round = visitor("round", this.#round);
-    this.#isRoundDue = visitor("isRoundDue", this.#isRoundDue);
-    const acked = visitor("acked", [...this.#acked]);
-    for (const [id, round] of acked) this.#acked.set(id, round);
   }
 
   /** Discards all reads because the term has ended. */

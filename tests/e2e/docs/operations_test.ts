@@ -19,7 +19,6 @@ import { temporaryDirectory } from "../../support/temporary_directory.ts";
  * of each section.
  */
 const SITUATIONS: Readonly<Record<string, string>> = {
-  "Record a fault": "cluster",
   "The balsa command": "",
   "Backups": "",
   "Graceful shutdown and rolling restarts": "choose_leader 2",
@@ -94,7 +93,6 @@ const SITUATIONS: Readonly<Record<string, string>> = {
 
 /** Sections that use the same members, one section after the other. */
 const SHARED: readonly string[] = [
-  "Record a fault",
   "The balsa command",
   "Backups",
   "Graceful shutdown and rolling restarts",
@@ -117,7 +115,6 @@ const PROGRAMS = {
   ORDERS: `${DENO} ${bundleOf("tests/e2e/docs/orders.ts")}`,
   KV: `${DENO} ${bundleOf("examples/kv/main.ts")}`,
   BALSA: `${DENO} ${bundleOf("src/cli/main.ts")}`,
-  SIMULATOR: `${DENO} ${ROOT}/tests/verification/simulator/main.ts`,
 };
 
 /** Number of sites that run at the same time. */

@@ -1,6 +1,6 @@
 # Shell functions for the commands in the runbooks and deployment pages. All
 # servers share the current directory. operations_test.ts sets the variables with
-# the real programs: ORDERS, KV, BALSA and SIMULATOR.
+# the real programs: ORDERS, KV and BALSA.
 
 exec 2>&1 </dev/null
 mkdir -p data logs pids units
@@ -13,9 +13,8 @@ balsa() {
     BALSA_TOKEN_FILE=${BALSA_TOKEN_FILE:-admin-token} $BALSA "$@"
 }
 
-deno() {
-  if [ "$2" = sim ]; then shift 2; $SIMULATOR "$@"; fi
-}
+# Skips the build commands.
+deno() { :; }
 
 kv() {
   if [ "$1" = serve ]; then launch $KV "$@" --exit-with-stdin; else $KV "$@"; fi

@@ -81,7 +81,6 @@ const member = await startMember({
   machine: new Orders(),
   recovery: { moved: env.MOVED },
   snapshots: { entries: env.SNAPSHOT_ENTRIES },
-  tuning: { flightRecorder: true },
 }).catch(exitWithError);
 if (env.AUTOPILOT) {
   void runAutopilot(member, { voters: 3, goneMs: 10_000, dryRun: true });

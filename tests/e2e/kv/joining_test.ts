@@ -192,7 +192,6 @@ describe("serve without --id", () => {
     const { code, err } = await second.end();
     assertEquals(code, 3, err);
     assertStringIncludes(err, "It was removed from group 1");
-    assert(!err.includes("recording"), err);
     await wipe(second, 1);
     const empty = serve(1, [0]);
     await empty.line(/was removed from the group/, "err");

@@ -81,8 +81,6 @@ export class World {
   readonly places: Place[] = [];
   /** The option `log` of hosts that start from now on. */
   log: RaftHostOptions["log"] = false;
-  /** The option of the hosts that start from now on. */
-  flightRecorder = false;
 
   /** Creates a world with `count` hosts. */
   static async of(count: number): Promise<World> {
@@ -117,7 +115,7 @@ export class World {
       storage: disk.storage(),
       transport: this.network.transport(),
       clock: this.clock,
-      tuning: { tickMs: TICK_MS, flightRecorder: this.flightRecorder },
+      tuning: { tickMs: TICK_MS },
     });
     recordEvents(host, events);
     return host;

@@ -16,8 +16,7 @@ export const USAGE: string =
 
   --seed N       run one seed and print the options it drew
   --seeds A..B   run a range of seeds and print a summary
-  --replay FILE  replay a recorded trace and compare all events, or replay the
-                 recording of a member (kv record) and compare its states
+  --replay FILE  replay a recorded trace and compare all events
   --ticks N      length of the phase with faults (default: the seed's)
   --options JSON override options of the seed; --seed prints all of them
   --workers N    worker processes for several seeds (default 2)
@@ -29,12 +28,11 @@ export const USAGE: string =
                  tenth seed runs all but sqlite after its main run)
   --bug NAME     enable a deliberate bug; --bug list prints all of them
   --shrink       search for a smaller run with the first failure
-  --trace FILE   with --seed: record the run as lines of JSON; with --replay
-                 and the recording of a member: write a line for each input
+  --trace FILE   with --seed: record the run as lines of JSON
 
 Exit codes: 0 success, 1 safety violation, 2 liveness violation, 3 crash,
 4 coverage marks missing after 2000 seeds or more, 5 the replay differs from
-the recording, 64 invalid arguments.`;
+the trace, 64 invalid arguments.`;
 
 /** The parsed command line. */
 export interface SimArguments {

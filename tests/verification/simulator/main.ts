@@ -4,7 +4,6 @@
  *
  * @module
  */
-import type { Buffer } from "node:buffer";
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import process from "node:process";
 import { messageOf } from "../../../src/contracts/errors.ts";
@@ -13,13 +12,11 @@ import type { FailureKind } from "../../../src/simulator/base/violation.ts";
 import {
   MARKS,
   recordTrace,
-  replayRecording,
   replayTrace,
   shrink,
   type SimResult,
 } from "../../../src/simulator/mod.ts";
 import { overridden } from "../../../src/simulator/options/overrides.ts";
-import { isRecording } from "../../../src/simulator/recording.ts";
 import { parseArguments, type SimArguments, USAGE } from "./arguments.ts";
 import { BUGS, runSeed, startBug } from "./bugs.ts";
 import {
@@ -104,43 +101,16 @@ async function runOrRecord(
   }
 }
 
-/** Replays the recording of a member, and compares the states of the core. */
-function replayMember(bytes: Uint8Array, { trace }: SimArguments): number {
-  const file = trace === undefined ? undefined : openSync(trace, "w");
-  try {
-    const { difference, error, inputCount, member } = replayRecording(
-      bytes,
-      file === undefined ? undefined : (line) => writeSync(file, `${line}\n`),
-    );
-    const { group, id, stopped } = member;
-    console.log(
-      `replayed ${inputCount} inputs of member ${id}, group ${group}`,
-    );
-    if (stopped !== null) {
-      console.log(`the member stopped: ${stopped.code}: ${stopped.message}`);
-    }
-    if (error !== undefined) console.log("the core threw", error);
-    console.log(difference ?? "reached the same state");
-    return difference === undefined ? EXIT.ok : EXIT.difference;
-  } catch (error) {
-    console.error(messageOf(error));
-    return EXIT.usage;
-  } finally {
-    if (file !== undefined) closeSync(file);
-  }
-}
-
 /** Replays a recorded trace and prints the first difference. */
 async function replay(path: string, args: SimArguments): Promise<number> {
-  let bytes: Buffer;
+  let text: string;
   try {
-    bytes = readFileSync(path);
+    text = readFileSync(path, "utf8");
   } catch (error) {
     console.error(`Cannot read "${path}": ${messageOf(error)}`);
     return EXIT.usage;
   }
-  if (isRecording(bytes)) return replayMember(bytes, args);
-  const lines = bytes.toString("utf8").trimEnd().split("\n");
+  const lines = text.trimEnd().split("\n");
   const { hooks, stop } = startBug(args.bug);
   const { result, difference } = await replayTrace(lines, {
     hooks,

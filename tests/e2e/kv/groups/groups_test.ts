@@ -185,7 +185,6 @@ describe("groups of the KV server", () => {
       ["POST", "/leader", '{"to":1}'],
       ["POST", "/snapshot"],
       ["GET", "/backup"],
-      ["GET", "/record"],
       ["GET", "/explain"],
     ];
     for (const [method, path, body] of routes) {

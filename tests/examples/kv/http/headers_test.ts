@@ -151,7 +151,6 @@ describe("Cache-Control", () => {
 /** Reads that foreign pages must not cause. */
 const costly = [
   "/backup",
-  "/record",
   "/explain",
   "/restart-plan",
   "/dashboard/stream",

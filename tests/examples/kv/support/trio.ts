@@ -107,7 +107,7 @@ export class Trio {
         clientAddress: clientAddress(id),
         storage: new MemoryStorage(),
         transport: network.transport(),
-        tuning: { tickMs: 10, flightRecorder: true },
+        tuning: { tickMs: 10 },
       });
       app.serve(host);
       const machine = new KvMachine({ history, maxBytes, shareValues: true });
