@@ -1,6 +1,6 @@
 /**
  * The hash of values. Sessions use it to recognise a retried command, and
- * members to compare their states. It is replicated state, so it depends only
+ * the simulator to compare states. It is replicated state, so it depends only
  * on the value, not on the runtime or the release.
  *
  * The hash ignores the order of an object's fields, and fields with the value
@@ -43,11 +43,6 @@ export function digestOf(value: unknown): number {
   addValue(hashes, value);
   const { high, low } = hashes;
   return (high >>> 11) * 2 ** 32 + (low >>> 0);
-}
-
-/** Returns the low 32 bits of {@linkcode digestOf}. */
-export function hashValue(value: unknown): number {
-  return digestOf(value) >>> 0;
 }
 
 function addValue(hashes: HashPair, value: unknown): void {

@@ -343,16 +343,6 @@ export interface StateMachine<Command, Result, Query, Answer, Event = Command> {
    * too large. The member reports this as `stateProblem` in its status.
    */
   checksum?(): number | undefined;
-  /**
-   * Returns the state as pairs of a key and a value. If the checksum of a member
-   * is wrong, the member uses these pairs to name the first key that differs.
-   * A machine without `checksum` does not need this method.
-   *
-   * Values are plain data (rule 5). Equal states give the same pairs in the same
-   * order. The pairs are read later, possibly twice, while further commands are
-   * applied. So return a copy, or references to data that never changes.
-   */
-  items?(): Iterable<readonly [key: string, value: unknown]>;
 }
 
 /**

@@ -93,50 +93,6 @@ export interface ChecksumEntry {
   readonly copiedFrom: readonly MemberId[];
 }
 
-/**
- * Makes `member` and `other` capture the items of their state at this entry. The
- * checksum of `member` is wrong, and `other` helps to find out why. See
- * `src/host/member/difference_search.ts`.
- */
-export interface CompareEntry {
-  readonly type: "compare";
-  readonly member: MemberId;
-  readonly other: MemberId;
-}
-
-/**
- * Describes the wrong state, as captured at the {@linkcode CompareEntry} at
- * `index`.
- */
-export interface BlocksEntry {
-  readonly type: "blocks";
-  readonly index: LogIndex;
-  /** The checksum of each block of items, an unsigned 32-bit integer. */
-  readonly checksums: readonly number[];
-}
-
-/**
- * The first block of the other member that differs. If no block differs, the
- * last block of the other member.
- */
-export interface ItemsEntry {
-  readonly type: "items";
-  /** Index of the {@linkcode CompareEntry}. */
-  readonly index: LogIndex;
-  /** Number of items before the block. */
-  readonly from: number;
-  /** The key and the checksum of each item. */
-  readonly items: readonly (readonly [key: string, checksum: number])[];
-}
-
-/** The entries with which the members compare their states. */
-export type StateControlEntry =
-  | CheckEntry
-  | ChecksumEntry
-  | CompareEntry
-  | BlocksEntry
-  | ItemsEntry;
-
 /** The error codes with which a leader can decline a request. */
 const DECLINED_CODES = [
   "invalidCommand",
@@ -182,7 +138,8 @@ export type ControlEntry =
   | FeaturesEntry
   | SkipEntry
   | FenceEntry
-  | StateControlEntry
+  | CheckEntry
+  | ChecksumEntry
   | UnexecutedEntry;
 
 /** The type codes in the log. They must never change. */
@@ -193,13 +150,10 @@ const CODES = {
   check: 4,
   checksum: 5,
   clear: 6,
-  compare: 7,
-  blocks: 8,
-  items: 9,
+  deferred: 7,
+  declined: 8,
+  fence: 9,
   features: 10,
-  deferred: 11,
-  declined: 12,
-  fence: 13,
 } as const;
 
 const count = z.int().check(z.minimum(0));
@@ -245,31 +199,6 @@ const CONTENTS: Readonly<Record<number, z.ZodMiniType<ControlEntry>>> = {
     z.transform((client) => ({
       type: "clear" as const,
       client,
-    })),
-  ),
-  [CODES.compare]: z.pipe(
-    z.tuple([count, count]),
-    z.transform(([member, other]) => ({
-      type: "compare" as const,
-      member,
-      other,
-    })),
-  ),
-  [CODES.blocks]: z.pipe(
-    z.tuple([count, z.array(count)]),
-    z.transform(([index, checksums]) => ({
-      type: "blocks" as const,
-      index,
-      checksums,
-    })),
-  ),
-  [CODES.items]: z.pipe(
-    z.tuple([count, count, z.array(z.tuple([z.string(), count]))]),
-    z.transform(([index, from, items]) => ({
-      type: "items" as const,
-      index,
-      from,
-      items,
     })),
   ),
   [CODES.features]: z.pipe(
@@ -344,12 +273,6 @@ function contentOf(entry: ControlEntry): unknown {
       return [entry.index, entry.member, entry.checksum, ...entry.copiedFrom];
     case "clear":
       return entry.client;
-    case "compare":
-      return [entry.member, entry.other];
-    case "blocks":
-      return [entry.index, entry.checksums];
-    case "items":
-      return [entry.index, entry.from, entry.items];
     case "features":
       return entry.names;
     case "declined":

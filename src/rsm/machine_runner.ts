@@ -632,9 +632,14 @@ export class MachineRunner<C, R, Q, A> {
       case "deferred":
       case "declined":
         return control;
-      default:
+      case "check":
+      case "checksum":
         if (machine.checksum !== undefined && this.checks !== undefined) {
-          batch?.after(() => this.checks?.reached(control, entry, machine));
+          batch?.after(() =>
+            control.type === "check"
+              ? this.checks?.applyCheck(entry, machine.checksum?.())
+              : this.checks?.applyReport(control)
+          );
         }
         return CONTROL_STEP;
     }

@@ -11,7 +11,7 @@ import { copyBytes } from "../util/bytes.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../core/types.ts";
 import type { SessionRef } from "./session_ref.ts";
-import type { StateControlEntry, UnexecutedEntry } from "./control_entries.ts";
+import type { ChecksumEntry, UnexecutedEntry } from "./control_entries.ts";
 import type { Admission } from "./sessions.ts";
 import type { StoredResults } from "./stored_results.ts";
 import type {
@@ -50,24 +50,14 @@ const NO_OUTCOME = { type: "none" } as const;
 const RESULT_NOT_KEPT =
   "the command was already applied, but its result is not stored";
 
-/** The methods with which the members compare their machines. */
-export type ComparableMachine = Pick<
-  StateMachine<unknown, unknown, unknown, unknown>,
-  "checksum" | "items"
->;
-
 /** Compares the machines of the members. */
 export interface StateObserver {
   /** True if nothing may depend on the state, because it may be wrong. */
   readonly isSuspect: boolean;
-  /**
-   * Called when the machine has reached the log entry that contains `control`.
-   */
-  reached(
-    control: StateControlEntry,
-    entry: EntryId,
-    machine: ComparableMachine,
-  ): void;
+  /** Takes the machine's checksum at a `check` entry. */
+  applyCheck(entry: EntryId, checksum: number | undefined): void;
+  /** Takes the checksum that a voter has reported. */
+  applyReport(report: ChecksumEntry): void;
 }
 
 /** An applied entry that has at least one event. */

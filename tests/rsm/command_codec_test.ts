@@ -125,23 +125,13 @@ describe("CommandCodec.encode()", () => {
         "8205" + "85" + "09" + "02" + "07" + "01" + "03",
       ],
       [{ type: "clear", client: "c" }, "8206" + "6163"],
-      [{ type: "deferred" }, "820b" + "f6"],
-      [{ type: "fence" }, "820d" + "f6"],
+      [{ type: "deferred" }, "8207" + "f6"],
+      [{ type: "fence" }, "8209" + "f6"],
       [
         { type: "declined", code: "tooLarge", message: "m" },
-        "820c" + "82" + "68746f6f4c61726765" + "616d",
+        "8208" + "82" + "68746f6f4c61726765" + "616d",
       ],
       [{ type: "features", names: ["a"] }, "820a" + "81" + "6161"],
-      [{ type: "compare", member: 2, other: 1 }, "8207" + "82" + "02" + "01"],
-      [
-        { type: "blocks", index: 9, checksums: [0xffff_ffff, 7] },
-        "8208" + "82" + "09" + "82" + "1affffffff" + "07",
-      ],
-      [
-        { type: "items", index: 9, from: 256, items: [["a", 5], ["b", 6]] },
-        "8209" + "83" + "09" + "190100" + "82" + "82" + "616105" + "82" +
-        "616206",
-      ],
     ];
     for (const [control, golden] of controls) {
       const data = encodeControlEntry(control);

@@ -169,7 +169,7 @@ export class Member<C, R, Q, A> implements Participant {
 
   /**
    * `stopping` after `stop` was called. Also `stopping` while a member with a
-   * wrong state searches for the first key that differs.
+   * wrong state waits to stop.
    */
   get phase(): "running" | "stopping" | "stopped" {
     if (this.isStopped) return "stopped";

@@ -8,8 +8,7 @@
  * each member compares its own checksum with them (see `opinions.ts`).
  *
  * A member that loses the comparison immediately refuses all calls, and so do
- * all voters if nobody wins. The member stores this verdict, finds out which
- * key differs if its machine has the method `items`, and then stops. It starts
+ * all voters if nobody wins. The member stores this verdict and stops. It starts
  * again only with the option `recovery.recheck`, and then serves only after a
  * later comparison has confirmed its state.
  *
@@ -20,16 +19,11 @@
  */
 import { type ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { EntryId, LogIndex, MemberId } from "../../core/types.ts";
-import type {
-  ChecksumEntry,
-  StateControlEntry,
-} from "../../rsm/control_entries.ts";
-import type { ComparableMachine } from "../../rsm/outcomes.ts";
+import type { ChecksumEntry } from "../../rsm/control_entries.ts";
 import { noop } from "../../util/tasks.ts";
 import type { OwnCalls } from "../calls/calls.ts";
 import { DEFAULT_STATE_CHECK_MS } from "../options.ts";
 import type { MemberContext } from "../context/context.ts";
-import { DifferenceSearch } from "./difference_search.ts";
 import { type Report, tally } from "./opinions.ts";
 import {
   type Conviction,
@@ -79,8 +73,6 @@ export class StateChecks {
   /** False if the machine has no checksum, or had none at the last check. */
   #isComparable: boolean;
   #standing: "trusted" | "rechecking" | "wrong" = "trusted";
-  /** Created for the first search in which this member takes part. */
-  #search: DifferenceSearch | undefined;
 
   constructor(context: MemberContext, calls: OwnCalls, verdict: VerdictRecord) {
     this.#context = context;
@@ -161,24 +153,58 @@ export class StateChecks {
     this.#schedule();
   }
 
-  /**
-   * Called when the machine has reached the log entry that contains `control`.
-   */
-  reached(
-    control: StateControlEntry,
-    entry: EntryId,
-    machine: ComparableMachine,
-  ): void {
-    switch (control.type) {
-      case "check":
-        return this.#reached(entry, machine.checksum?.());
-      case "checksum":
-        return this.#reported(control, machine);
-      default:
-        if (this.#isOld(entry)) return;
-        this.#search ??= new DifferenceSearch(this.#context, this.#calls);
-        this.#search.reached(control, entry, machine);
+  /** Called when this member has applied a `check` entry. */
+  applyCheck(entry: EntryId, checksum: number | undefined): void {
+    const { core } = this.#context;
+    const { index } = entry;
+    // A machine in plain JavaScript may return anything.
+    this.#isComparable = Number.isInteger(checksum);
+    if (index <= this.#disregarded) return;
+    const isOld = this.#isOld(entry);
+    // Nobody reports for an old check. It counts only if the log has reports.
+    if (!isOld) this.#checkedAt = index;
+    if (!this.#isComparable) return;
+    const own = Number(checksum) >>> 0;
+    const isReported = !isOld && this.#voters.includes(core.id);
+    this.#checks.push({ index, own, isReported, reports: new Map() });
+    if (this.#checks.length > MAX_CHECKS) this.#checks.shift();
+    if (!isReported) return;
+    const report = { member: core.id, copiedFrom: this.#copiedFrom };
+    this.#calls.proposeControlEntry({
+      type: "checksum",
+      index,
+      checksum: own,
+      ...report,
+    });
+  }
+
+  /** Called when this member has applied an entry with a voter's checksum. */
+  applyReport(control: ChecksumEntry): void {
+    const check = this.#checks.find((one) => one.index === control.index);
+    if (check === undefined || this.isWrong) return;
+    const { index, own } = check;
+    check.reports.set(control.member, control);
+    if (index >= (this.#dissenters.get(control.member) ?? 0)) {
+      if (control.checksum === own) this.#dissenters.delete(control.member);
+      else this.#dissenters.set(control.member, index);
     }
+    if (index <= this.#agreedAt) return;
+    const voters = this.#voters;
+    const reports = [...check.reports.values()]
+      .filter(({ member }) => voters.includes(member));
+    const result = tally(reports, voters.length);
+    if (result.type === "open") return;
+    if (result.type === "decided" && result.checksum === own) {
+      return this.#confirmed(index);
+    }
+    const { id } = this.#context.core;
+    // A tie says nothing about a member that took no part, such as one that was
+    // added later and now replays the log.
+    if (result.type === "tied" && !voters.includes(id)) return;
+    // The old reports may be from the machine before its correction.
+    if (this.#standing === "rechecking" && !check.isReported) return;
+    const from = this.#agreedAt + 1;
+    this.#convict({ from, id, index, own, reports, result });
   }
 
   /** Called when a snapshot has replaced the state. */
@@ -189,13 +215,8 @@ export class StateChecks {
     this.#schedule();
   }
 
-  /** Stops all timers. */
+  /** Cancels the timer. */
   stop(): void {
-    this.#search?.stop();
-    this.#clearTimer();
-  }
-
-  #clearTimer(): void {
     if (this.#timer !== undefined) this.#context.clock.clearTimer(this.#timer);
     this.#timer = undefined;
   }
@@ -203,7 +224,7 @@ export class StateChecks {
   /** Replaces the timer by one that runs `work` in a turn. */
   #later(delayMs: number, work: () => void): void {
     const { clock } = this.#context;
-    this.#clearTimer();
+    this.stop();
     this.#timer = clock.setTimer(() => {
       this.#timer = undefined;
       this.#context.inTurn(work);
@@ -268,60 +289,6 @@ export class StateChecks {
     return [...this.#dissenters].filter(([id]) => voters.includes(id));
   }
 
-  /** Called when this member has applied a `check` entry. */
-  #reached(entry: EntryId, checksum: number | undefined): void {
-    const { core } = this.#context;
-    const { index } = entry;
-    // A machine in plain JavaScript may return anything.
-    this.#isComparable = Number.isInteger(checksum);
-    if (index <= this.#disregarded) return;
-    const isOld = this.#isOld(entry);
-    // Nobody reports for an old check. It counts only if the log has reports.
-    if (!isOld) this.#checkedAt = index;
-    if (!this.#isComparable) return;
-    const own = Number(checksum) >>> 0;
-    const isReported = !isOld && this.#voters.includes(core.id);
-    this.#checks.push({ index, own, isReported, reports: new Map() });
-    if (this.#checks.length > MAX_CHECKS) this.#checks.shift();
-    if (!isReported) return;
-    const report = { member: core.id, copiedFrom: this.#copiedFrom };
-    this.#calls.proposeControlEntry({
-      type: "checksum",
-      index,
-      checksum: own,
-      ...report,
-    });
-  }
-
-  /** Called when this member has applied an entry with a voter's checksum. */
-  #reported(control: ChecksumEntry, machine: ComparableMachine): void {
-    const check = this.#checks.find((one) => one.index === control.index);
-    if (check === undefined || this.isWrong) return;
-    const { index, own } = check;
-    check.reports.set(control.member, control);
-    if (index >= (this.#dissenters.get(control.member) ?? 0)) {
-      if (control.checksum === own) this.#dissenters.delete(control.member);
-      else this.#dissenters.set(control.member, index);
-    }
-    if (index <= this.#agreedAt) return;
-    const voters = this.#voters;
-    const reports = [...check.reports.values()]
-      .filter(({ member }) => voters.includes(member));
-    const result = tally(reports, voters.length);
-    if (result.type === "open") return;
-    if (result.type === "decided" && result.checksum === own) {
-      return this.#confirmed(index);
-    }
-    const { id } = this.#context.core;
-    // A tie says nothing about a member that took no part, such as one that was
-    // added later and now replays the log.
-    if (result.type === "tied" && !voters.includes(id)) return;
-    // The old reports may be from the machine before its correction.
-    if (this.#standing === "rechecking" && !check.isReported) return;
-    const from = this.#agreedAt + 1;
-    this.#convict({ from, id, index, own, reports, result }, machine);
-  }
-
   /** Called when the check at `index` has confirmed this member's state. */
   #confirmed(index: LogIndex): void {
     const { core, runner } = this.#context;
@@ -338,35 +305,20 @@ export class StateChecks {
   }
 
   /** Refuses all calls, and stops the member when the verdict is durable. */
-  #convict(conviction: Conviction, machine: ComparableMachine): void {
+  #convict(conviction: Conviction): void {
     const { electionMs } = this.#context;
-    const { index, own, reports, result } = conviction;
+    const { index, result } = conviction;
     this.#standing = "wrong";
     this.#calls.rejectAll();
-    let isStopping = false;
-    const stop = (difference: string) => {
-      if (isStopping) return;
-      isStopping = true;
-      const message = describeConviction(conviction, difference);
-      const error = new RaftError("diverged", message, { index });
-      const fail = () => this.#context.fail(error);
+    const message = describeConviction(conviction);
+    const fail = () =>
+      this.#context.fail(new RaftError("diverged", message, { index }));
+    this.#store(index, message, () => {
       // After a tie, the group loses its quorum. Before that, all voters must
       // learn that the last report is committed, or they would keep serving.
-      const end = result.type === "tied"
-        ? () => this.#later(electionMs, fail)
-        : fail;
-      this.#store(index, message, end);
-    };
-    const other = reports.find(({ checksum }) =>
-      result.type === "decided"
-        ? checksum === result.checksum
-        : checksum !== own
-    );
-    if (machine.items === undefined || other === undefined) return stop("");
-    // The process may end during the search.
-    this.#store(index, describeConviction(conviction, ""), noop);
-    this.#search ??= new DifferenceSearch(this.#context, this.#calls);
-    this.#search.start(other.member, stop);
+      if (result.type === "tied") this.#later(electionMs, fail);
+      else fail();
+    });
   }
 
   /** Stores a verdict, and calls `then` in a turn when it is durable. */

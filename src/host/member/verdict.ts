@@ -48,25 +48,18 @@ export interface Conviction {
   readonly result: Tally;
 }
 
-/**
- * Explains a verdict, and what the operator can do.
- *
- * @param difference A sentence about the first key that differs, or "".
- */
+/** Explains a verdict, and what the operator can do. */
 export function describeConviction(
   { from, id, index, own, reports, result }: Conviction,
-  difference: string,
 ): string {
   const others = reports.filter(({ checksum }) => checksum !== own)
     .map(({ member }) => member).sort((a, b) => a - b);
-  const cause = `because of an entry from ${from} to ${index}. ${
-    difference && `${difference}. `
-  }`;
+  const cause = `because of an entry from ${from} to ${index}.`;
   const recheck =
     `When the cause is removed, start the member with \`recheck\` set to ${index}`;
   // After a restart, a member applies old entries again.
   if (others.includes(id)) {
-    return `The state of member ${id} differs from its state before a restart, ${cause}Check whether the new release changes the initial state or the effect of a command. ${recheck}`;
+    return `The state of member ${id} differs from its state before a restart, ${cause} Check whether the new release changes the initial state or the effect of a command. ${recheck}`;
   }
   // A single opinion is no better than that of this member.
   const advice = result.type === "decided" && result.opinions > 1
@@ -76,5 +69,5 @@ export function describeConviction(
     }), so keep the data of all members`;
   return `The state of member ${id} differs from the state of member ${
     others.join(" and ")
-  }, ${cause}Check whether the state machine is deterministic. ${advice}. ${recheck}`;
+  }, ${cause} Check whether the state machine is deterministic. ${advice}. ${recheck}`;
 }

@@ -4,7 +4,6 @@
  *
  * @module
  */
-import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import type {
   CallNames,
@@ -34,9 +33,9 @@ import { assertReadable, lacksFields, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { readSnapshot, snapshotOf } from "./snapshot.ts";
 import { StateView, withoutPromise } from "./state_view.ts";
-import { Store, versionOf } from "./store.ts";
+import { Store } from "./store.ts";
 import { scheduleOf } from "./timers.ts";
-import { describeRecord, Transaction } from "./transaction.ts";
+import { Transaction } from "./transaction.ts";
 import { containsBytes, copyValue } from "./values.ts";
 import { Warnings } from "./warnings.ts";
 
@@ -181,20 +180,6 @@ export class TableMachine
 
   checksum(): number {
     return this.#own.store.checksum;
-  }
-
-  items(): Iterable<readonly [key: string, value: unknown]> {
-    const tables = this.#own.store.capture();
-    return {
-      *[Symbol.iterator]() {
-        for (const [name, records] of tables) {
-          for (const [key, record] of records.entries()) {
-            const value = [versionOf(record), decodeOwnCbor(record.value)];
-            yield [describeRecord(name, key), value];
-          }
-        }
-      },
-    };
   }
 
   snapshot(): SnapshotSource {

@@ -239,7 +239,7 @@ export class Rows {
 }
 
 /** Names a record as the user knows it, such as `state.jobs[7]`. */
-export function describeRecord(table: string, key: string): string {
+function describeRecord(table: string, key: string): string {
   return table === FIELDS
     ? `state.${decodeKey(key)}`
     : `state.${table}[${JSON.stringify(decodeKey(key))}]`;

@@ -430,21 +430,6 @@ export class KvMachine
     };
   }
 
-  /**
-   * Returns each key with its value, version and lease. Leaves out the
-   * revisions, because after one wrong write, all later revisions differ too.
-   */
-  items(): Iterable<readonly [key: string, value: unknown]> {
-    const keys = this.#store.captureKeys();
-    return {
-      *[Symbol.iterator]() {
-        for (const [sortKey, { lease, value, version }] of keys.entries()) {
-          yield [fromSortKey(sortKey), [value, version, lease]];
-        }
-      },
-    };
-  }
-
   /** Executes the commands until their results could be too large. */
   #runBatch({ commands }: KvBatch): KvResult {
     const results: KvSingleResult[] = [];

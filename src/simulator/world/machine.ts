@@ -68,7 +68,6 @@ export class WatchedMachine
   readonly fork?: () => MachineFork<unknown>;
   readonly eventsOf?: (command: unknown) => readonly unknown[];
   readonly checksum?: () => number;
-  readonly items?: () => Iterable<readonly [key: string, value: unknown]>;
   readonly dueCommands?: (
     now: number,
     term: Term,
@@ -145,7 +144,6 @@ export class WatchedMachine
     if (fork !== undefined) this.fork = () => this.#watchFork(fork());
     const eventsOf = machine.eventsOf?.bind(machine);
     if (eventsOf !== undefined) this.eventsOf = eventsOf;
-    if (machine.items !== undefined) this.items = () => machine.items?.() ?? [];
     if (machine.dueCommands !== undefined) {
       const parse = parserOf(machine.command);
       this.dueCommands = (now, term, stalledMs, features) => {

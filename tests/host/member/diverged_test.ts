@@ -254,7 +254,7 @@ describe("describeConviction()", () => {
         copiedFrom: [],
       })),
       result: { type: "decided", checksum: 7, opinions: 2 },
-    }, "");
+    });
     assertStringIncludes(message, "the state of member 1 and 3,");
   });
 });

@@ -1,8 +1,13 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertMatch,
+  assertStringIncludes,
+} from "@std/assert";
 import { StateChecks } from "../../../src/host/member/state_checks.ts";
 import { Journal } from "../support/machines.ts";
-import { leaderAndFollower } from "../support/outcomes.ts";
+import { leaderAndFollower, tell } from "../support/outcomes.ts";
 import { type TestGroup, withWorld, type World } from "../support/world.ts";
 import { Calls } from "../../../src/host/calls/calls.ts";
 import { memberContext } from "../support/member_context.ts";
@@ -84,11 +89,32 @@ describe("members that compare their states", () => {
         assertEquals(codes(members), expected);
         const message = members[wrong - 1]?.status().stopped?.message ?? "";
         assertStringIncludes(message, `The state of member ${wrong} differs`);
+        assertMatch(message, /an entry from \d+ to \d+\./);
         const others = members.filter(({ id }) => id !== wrong);
         const [leader] = await leaderAndFollower(world, others);
         await world.value(leader.propose("b"));
       }));
   }
+
+  it("reject pending and new calls between the verdict and the stop", () =>
+    withWorld(3, async (world) => {
+      const query = () => new Promise<never>(() => {});
+      const { leader } = await world.ledGroup({
+        machines: [1, 2, 3].map((fault) =>
+          Object.assign(new Checked(fault), { query })
+        ),
+        tuning: { stateCheckMs: INTERVAL_MS },
+      });
+      await world.value(leader.propose("a"));
+      const read = () =>
+        leader.read(null, { consistency: "stale", timeoutMs: 60_000 });
+      // The query hangs, so the first read is pending at the verdict.
+      assertEquals(tell(await world.error(read())), ["stopped", undefined]);
+      assertEquals(tell(await world.error(read())), ["stopped", undefined]);
+      const write = leader.propose("b");
+      assertEquals(tell(await world.error(write)), ["stopped", "notAppended"]);
+      assertEquals(leader.status().stopped, null);
+    }));
 
   it("stop if all states differ, even if the group then has no quorum", () =>
     withWorld(3, async (world) => {
@@ -157,9 +183,9 @@ describe("StateChecks", () => {
       stored: { index: 0, message: null },
       save: () => Promise.resolve(),
     });
-    checks.reached({ type: "check" }, { index: 5, term: 1 }, new Checked(0));
+    checks.applyCheck({ index: 5, term: 1 }, 0);
     context.fail(new Error("The member broke"));
-    checks.reached({ type: "check" }, { index: 6, term: 1 }, new Checked(0));
+    checks.applyCheck({ index: 6, term: 1 }, 0);
     assertEquals(calls.pendingCount, 1);
   });
 });

@@ -189,14 +189,4 @@ describe("the state check of a defined machine", () => {
       assertNotEquals(other.machine.checksum(), machine.checksum());
     }
   });
-
-  it("names records as the user does, and keeps them while commands are applied", () => {
-    const leader = leaderWith(["a", "1"]);
-    const items = leader.machine.items();
-    const before = new Map(items);
-    leader.call("write", [["a", "2"]]);
-    assertEquals(new Map(items), before);
-    assertEquals(before.get('state.files["a"]'), [1, "1"]);
-    assertEquals(before.get("state.writes"), [1, 1]);
-  });
 });

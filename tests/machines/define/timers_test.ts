@@ -2,6 +2,7 @@ import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, HandlerError } from "../../../mod.ts";
+import { readSnapshot } from "../../../src/machines/define/snapshot.ts";
 import { assertEachMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
 import {
@@ -61,20 +62,23 @@ function runAfter(ms: number, leader: Leader, clock: { now: number }): void {
   assertEquals(leader.runDue(), 1);
 }
 
-function assertNoTimerRows({ machine }: Leader): void {
-  const names = Array.from(machine.items(), ([name]) => name);
+async function assertNoTimerRows({ machine }: Leader): Promise<void> {
+  const store = await readSnapshot(machine.snapshot().chunks());
+  const names = store.capture().flatMap(([name, rows]) =>
+    Array.from(rows.entries(), () => name)
+  );
   assertEquals(names.filter((name) => /\$timers|\$postponed/.test(name)), []);
 }
 
 describe("a timer", () => {
   it("fires when it is due, and can start the next one", () =>
-    withWallClock((clock) => {
+    withWallClock(async (clock) => {
       const leader = new Leader(alarms());
       start(leader, 499.5, "snooze");
       runAfter(500, leader, clock);
       runAfter(100, leader, clock);
       assertEquals(leader.events, ["snooze", "again"]);
-      assertNoTimerRows(leader);
+      await assertNoTimerRows(leader);
     }));
 
   it("wakes the host when it is due", () =>
@@ -125,7 +129,7 @@ describe("a timer", () => {
     }));
 
   it("can be cancelled until it fires, even when its request is on the way", () =>
-    withWallClock(() => {
+    withWallClock(async () => {
       const leader = new Leader(alarms());
       const [one, other] = [start(leader, 0, "a"), start(leader, 0, "b")];
       const { commands } = present(leader.machine.dueCommands(0));
@@ -136,10 +140,10 @@ describe("a timer", () => {
         assertEquals(leader.call("cancel", id), false);
       }
       assertEquals(leader.events, ["b"]);
-      assertNoTimerRows(leader);
+      await assertNoTimerRows(leader);
     }));
 
-  it("fails the call that starts or cancels it with a wrong argument", () => {
+  it("fails the call that starts or cancels it with a wrong argument", async () => {
     const leader = new Leader(alarms());
     for (const delayMs of [NaN, Infinity, "5", undefined, null]) {
       const error = assertThrows(() => start(leader, delayMs, "a"));
@@ -148,13 +152,13 @@ describe("a timer", () => {
     const error = assertThrows(() => start(leader, 0, 7));
     assertCode(error, "TypeError", "ring refuses its input");
     assertCode(assertThrows(() => leader.call("cancel")), "TypeError", "id");
-    assertNoTimerRows(leader);
+    await assertNoTimerRows(leader);
   });
 });
 
 describe("a timer whose command fails", () => {
   it("is reported, backs off up to a minute, and changes nothing until it succeeds", () =>
-    withWallClock((clock) => {
+    withWallClock(async (clock) => {
       const warnings = new WarningLog();
       const leader = new Leader(alarms(warnings));
       start(leader, 1, "bad");
@@ -165,18 +169,18 @@ describe("a timer whose command fails", () => {
       leader.call("repair");
       runAfter(60_000, leader, clock);
       assertEquals([leader.events, leader.ask("rings")], [["bad"], 1]);
-      assertNoTimerRows(leader);
+      await assertNoTimerRows(leader);
     }));
 
   it("blocks no other timer, and can still be cancelled by its id", () =>
-    withWallClock(() => {
+    withWallClock(async () => {
       const leader = new Leader(alarms());
       const ids = [start(leader, 0, "bad"), start(leader, 0, "huge")];
       start(leader, 0, "a");
       leader.runAllDue();
       assertEquals(leader.events, ["a"]);
       for (const id of ids) assertEquals(leader.call("cancel", id), true);
-      assertNoTimerRows(leader);
+      await assertNoTimerRows(leader);
     }));
 
   it("can be postponed with the largest input that a timer accepts", () =>

@@ -120,30 +120,6 @@ describe("the command identify", () => {
   });
 });
 
-describe("KvMachine.items()", () => {
-  it("returns the keys in order, as they were at the call", () => {
-    const machine = new KvMachine();
-    run(machine, put("b", "1"), put("\u{1f600}", "2"), put("\uffff", "3"));
-    const items = machine.items();
-    run(machine, put("a", "4"), put("b", "5"), remove("\uffff"));
-    for (let count = 0; count < 2; count++) {
-      assertEquals([...items], [
-        ["b", [utf8("1"), 1, 0]],
-        ["\uffff", [utf8("3"), 1, 0]],
-        ["\u{1f600}", [utf8("2"), 1, 0]],
-      ]);
-    }
-  });
-
-  it("returns equal items for equal writes after another number of revisions", () => {
-    const [one, other] = [new KvMachine(), new KvMachine()];
-    run(one, put("a", "1"), put("b", "2"));
-    run(other, put("a", "1"), put("lost", ""), remove("lost"), put("b", "2"));
-    assert(one.checksum() !== other.checksum());
-    assertEquals([...one.items()], [...other.items()]);
-  });
-});
-
 describe("KvMachine contract", () => {
   const random = seededRandom(11);
   const commands = Array.from({ length: 200 }, (): KvCommand => {

@@ -1,10 +1,5 @@
 import { describe, it } from "node:test";
-import {
-  assert,
-  assertEquals,
-  assertMatch,
-  assertStringIncludes,
-} from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { type KvCommand, KvMachine } from "../../../src/machines/kv/mod.ts";
 import { simulate } from "../../../src/simulator/mod.ts";
 import { findFailure } from "./bench.ts";
@@ -93,10 +88,10 @@ describe("KvMachine in the simulator", () => {
     assert(counts.expired > 10, `${counts.expired} leases have expired`);
   });
 
-  it("names the first key that differs if the memory of a member is damaged", async () => {
+  it("stops a member whose memory is damaged", async () => {
     const machines = new Map<number, KvMachine>();
     let operations = 0;
-    let damaged: string | undefined;
+    let isDamaged = false;
     const { failure } = await simulate({
       seed: 1,
       overrides: {
@@ -127,18 +122,13 @@ describe("KvMachine in the simulator", () => {
         );
         const isQuiet = operations > WRITES + 10 &&
           new Set(revisions).size === 1;
-        if (damaged !== undefined || !isQuiet) return;
-        const machine = machines.get(2);
-        damaged = [...machine?.items() ?? []].map(([key]) => key)[5] ?? "";
-        machine?.apply([{ index: 0, term: 0, command: put(damaged) }]);
+        if (isDamaged || !isQuiet) return;
+        isDamaged = true;
+        machines.get(2)?.apply([{ index: 0, term: 0, command: put("key 5") }]);
       },
     });
     const { message = "" } = failure ?? {};
     assertMatch(message, /^Member 2 stopped: diverged: /);
-    assertStringIncludes(
-      message,
-      `The first key that differs is "${damaged}": it has another value here than on member `,
-    );
   });
 });
 
