@@ -270,7 +270,6 @@ const LAYOUTS: {
     round: natural,
     sentAt: natural,
     leaseMs: natural,
-    priority: natural,
     timestamp: optional,
   }],
   installSnapshot: [9, { snapshot }],

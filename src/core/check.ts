@@ -67,12 +67,11 @@ function assertRole(raft: Raft): void {
     (role !== "leader" && role !== "candidate") || vote === id,
     "a leader or candidate has not voted for itself",
   );
-  const { preference, readOnly, lease, transferTarget } = raft;
+  const { readOnly, lease, transferTarget } = raft;
   assertInvariant(
     role === "leader" ||
       (transferTarget === null && readOnly.count === 0 &&
-        raft.uncommittedBytes === 0 && !lease.isForfeited &&
-        !preference.isSought && preference.target === null),
+        raft.uncommittedBytes === 0 && !lease.isForfeited),
     "a member that does not lead has the state of a leader",
   );
 }

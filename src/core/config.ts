@@ -135,20 +135,6 @@ export interface CoreConfig {
    */
   readonly leaseMs: number;
   /**
-   * This member's priority for becoming leader. Leaders transfer leadership to
-   * members of higher priority.
-   *
-   * @default {0}
-   */
-  readonly priority: number;
-  /**
-   * How many ticks a member of higher priority must stay eligible before
-   * leadership is transferred to it.
-   *
-   * @default {40}
-   */
-  readonly priorityTicks: number;
-  /**
    * Number of idle ticks after which a leader quiesces its group. 0 turns this
    * off. Must be at least `electionTicks`, so that the leader has heard from a
    * quorum in the meantime. The group can quiesce even if some members do not
@@ -198,8 +184,6 @@ export const DEFAULT_CONFIG: CoreConfig = {
   forwardProposals: true,
   guardEmptyLog: true,
   leaseMs: 0,
-  priority: 0,
-  priorityTicks: 40,
   quiesceTicks: 0,
   stallTicks: 20,
 };
@@ -212,7 +196,6 @@ const COUNTS = [
   "maxUncommittedBytes",
   "maxEntryBytes",
   "maxPendingReads",
-  "priorityTicks",
 ] as const;
 
 const COUNTS_OR_ZERO = [
@@ -220,7 +203,6 @@ const COUNTS_OR_ZERO = [
   "maxCommittedBytes",
   "maxTailBytes",
   "leaseMs",
-  "priority",
   "quiesceTicks",
   "stallTicks",
 ] as const;

@@ -215,8 +215,6 @@ export interface HeartbeatResponse extends MessageHeader {
    * if it grants no lease.
    */
   readonly leaseMs: number;
-  /** Priority of the sender as leader. 0 by default, or if it cannot lead now. */
-  readonly priority: number;
   /**
    * Time of the response, in a form that only the sender interprets. The leader
    * returns it in {@linkcode Heartbeat.echoedTimestamp}. Absent or 0 if the sender wants

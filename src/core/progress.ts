@@ -105,8 +105,6 @@ export class Progress {
   readonly timestamps: Milestones = new Milestones();
   /** Measures whether the member is alive and keeps up. */
   readonly catchUp: CatchUpTracker = new CatchUpTracker();
-  /** Priority that the member reported to this leader; 0 before that. */
-  priority = 0;
 
   constructor(options: ProgressOptions) {
     this.matchIndex = options.matchIndex;

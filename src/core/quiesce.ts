@@ -78,7 +78,7 @@ export function isSettled(raft: Raft): boolean {
   const { conf } = tracker;
   if (!config.checkQuorum || raft.transferTarget !== null) return false;
   // This leader is about to transfer leadership to another member.
-  if (raft.preference.target !== null || isHandingOver(raft)) return false;
+  if (isHandingOver(raft)) return false;
   if (readOnly.count > 0 || log.appliedIndex < log.lastIndex) return false;
   // A staging member that responds will soon become a voter.
   const isStaging = conf.staging.some((id) => !isSilent(raft, id));
@@ -187,16 +187,14 @@ export function isWaking(raft: Raft, message: Message): boolean {
   }
 }
 
-/** The parts of a member that {@linkcode ping} uses. */
-type Pinger = Pick<Raft, "id" | "send" | "term"> & {
-  readonly config: Pick<Raft["config"], "priority">;
-};
-
 /**
  * Wakes another member, usually the leader. The message has the type of a
  * heartbeat response, but responds to no heartbeat.
  */
-export function ping(raft: Pinger, to: MemberId): void {
+export function ping(
+  raft: Pick<Raft, "id" | "send" | "term">,
+  to: MemberId,
+): void {
   raft.send({
     type: "heartbeatResponse",
     from: raft.id,
@@ -205,6 +203,5 @@ export function ping(raft: Pinger, to: MemberId): void {
     round: 0,
     sentAt: 0,
     leaseMs: 0,
-    priority: raft.config.priority,
   });
 }

@@ -16,7 +16,6 @@ import { RemovalState } from "./state/removal.ts";
 import { DiskWatch } from "./disk_watch.ts";
 import { LeaderLease, ReadOnly } from "./state/reads.ts";
 import { WitnessFilter } from "./witness_filter.ts";
-import { Preference } from "./state/priority.ts";
 import { Quiescence } from "./state/quiesce.ts";
 import { FailureDetector } from "./state/failover.ts";
 import type { Message, ProposeResponse } from "./message.ts";
@@ -131,8 +130,6 @@ export class Raft {
   readonly lease: LeaderLease;
   /** The report that the leader's process has ended, if there is one. */
   readonly failureDetector: FailureDetector = new FailureDetector();
-  /** The search for a voter of higher priority. */
-  readonly preference: Preference = new Preference();
   /** Detects a disk that does not complete its writes. */
   readonly disk: DiskWatch;
   /** Whether the host cannot do a leader's work, as of the last tick. */
@@ -434,7 +431,6 @@ export class Raft {
     this.transferTarget = null;
     this.lease.isForfeited = false;
     this.failureDetector.clear();
-    this.preference.reset();
     this.quiescence.end();
     this.removal.reset();
     this.pendingConfIndex = 0;

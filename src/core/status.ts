@@ -40,8 +40,6 @@ export interface ProgressStatus {
    * storing them as fast as they arrive.
    */
   readonly lagging: boolean;
-  /** Priority that the member reported to this leader; 0 before that. */
-  readonly priority: number;
 }
 
 /** The state of a member at one moment. */
@@ -155,7 +153,6 @@ function progressOf(raft: Raft): ProgressStatus[] {
       lagging: progress.matchIndex < raft.log.lastIndex &&
         !progress.catchUp.isForeign &&
         progress.catchUp.lagTicks >= 2 * raft.config.electionTicks,
-      priority: progress.priority,
     });
   }
   return all;

@@ -28,7 +28,6 @@ import {
   type RequestVote,
   type StepResult,
 } from "./message.ts";
-import { takePriority } from "./priority.ts";
 import { handleQuiesce, isWaking, wake } from "./quiesce.ts";
 import type { Raft } from "./raft.ts";
 import {
@@ -298,7 +297,6 @@ function stepLeader(raft: Raft, message: Message): StepResult {
       progress.catchUp.heard();
       recordLeaseGrant(raft, progress, message);
       recordResponseTime(raft, progress, message);
-      takePriority(raft, progress, message);
       handleHeartbeatResponse(raft, progress, message);
       if (message.round > 0) confirmReads(raft, message.from, message.round);
       return "accepted";
@@ -418,9 +416,6 @@ function handleHeartbeat(raft: Raft, message: Heartbeat): void {
     round: message.round,
     sentAt: message.sentAt,
     leaseMs: grantLease(raft, message.from),
-    // If this member cannot lead, report priority 0. Otherwise, the leader
-    // would try to transfer its leadership to this member, and fail.
-    priority: raft.promotable ? raft.config.priority : 0,
     timestamp: raft.timestamp,
   });
 }

@@ -7,7 +7,6 @@ import { notifyRemoved, tickRemoval } from "./removal.ts";
 import { retryPreVotes, timeoutCampaign } from "./election.ts";
 import { tickFailureDetector } from "./failover.ts";
 import { maybeLeaveJoint, maybePromote } from "./membership.ts";
-import { tickPreferred, tickPriority } from "./priority.ts";
 import { maybeQuiesce, ping } from "./quiesce.ts";
 import type { Raft } from "./raft.ts";
 import { beginRound } from "./reads.ts";
@@ -38,7 +37,6 @@ export function tick(raft: Raft, now: number, isHostStalled: boolean): void {
 function tickElection(raft: Raft): void {
   tickRemoval(raft);
   tickFailureDetector(raft);
-  tickPreferred(raft);
   if (raft.pendingTransferTicks > 0) raft.pendingTransferTicks--;
   raft.electionElapsed++;
   if (raft.role === "preCandidate") retryPreVotes(raft);
@@ -74,7 +72,6 @@ function tickLeader(raft: Raft): void {
   tickStall(raft);
   tickMembers(raft);
   if (raft.role !== "leader") return;
-  tickPriority(raft);
   if (maybeQuiesce(raft)) return;
   if (raft.heartbeatElapsed >= raft.config.heartbeatTicks) {
     raft.heartbeatElapsed = 0;

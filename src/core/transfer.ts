@@ -71,7 +71,7 @@ export function takeTransferRequest(
  * target must be another voter, must not be a witness and must not have lost
  * its log.
  */
-export function isTransferable(raft: Raft, target: MemberId): boolean {
+function isTransferable(raft: Raft, target: MemberId): boolean {
   const progress = raft.tracker.progress.get(target);
   return progress !== undefined && !progress.learner && !progress.lostLog &&
     target !== raft.id &&
@@ -83,7 +83,7 @@ export function isTransferable(raft: Raft, target: MemberId): boolean {
  * until the target leads or an election timeout has passed (H112, H113). If
  * `target` is this leader itself, cancels the current transfer.
  */
-export function transfer(raft: Raft, target: MemberId): void {
+function transfer(raft: Raft, target: MemberId): void {
   assertInvariant(raft.role === "leader", "only a leader may start a transfer");
   if (target === raft.id) raft.transferTarget = null;
   const progress = raft.tracker.progress.get(target);

@@ -104,7 +104,7 @@ export interface RaftHostOptions {
     /**
      * Whether this host transfers the leadership of some of its groups to hosts
      * that have restarted. So after a rolling restart, all hosts lead some
-     * groups again. Groups whose members have a `priority` keep their leaders.
+     * groups again.
      *
      * @default {true}
      */
@@ -145,8 +145,6 @@ export type CoreOptions = {
       | "maxTailBytes"
       | "maxUncommittedBytes"
       | "preVote"
-      | "priority"
-      | "priorityTicks"
       | "quiesceTicks"
       | "stallTicks"
     >

@@ -180,8 +180,6 @@ export const GROUP_TUNING: OptionShape<GroupTuning, Checked<GroupTuning>> = {
   heartbeatTicks: z._default(wholeNumber(), DEFAULT_CONFIG.heartbeatTicks),
   preVote: z._default(z.boolean(), DEFAULT_CONFIG.preVote),
   checkQuorum: z._default(z.boolean(), DEFAULT_CONFIG.checkQuorum),
-  priority: z._default(wholeNumber(0), DEFAULT_CONFIG.priority),
-  priorityTicks: z._default(wholeNumber(), DEFAULT_CONFIG.priorityTicks),
   quiesceTicks: z.optional(wholeNumber(0)),
   stallTicks: z._default(wholeNumber(0), DEFAULT_CONFIG.stallTicks),
   maxAppendBytes: z.optional(wholeNumber(0, MAX_APPEND_BYTES)),

@@ -12,7 +12,6 @@ import type { SimRandom } from "./base/prng.ts";
 import { type CheckName, fail } from "./base/violation.ts";
 import { votesIn } from "./checks/conf_model.ts";
 import { isWritten } from "./checks/confs_in_play.ts";
-import { MAX_WAIT_FACTOR } from "./checks/leader_checks.ts";
 import type { SimOptions, TailShape } from "./options/options.ts";
 import { allLinks, CALM_NETWORK, linksOf } from "./platform/network.ts";
 import type { Simulation } from "./simulation.ts";
@@ -60,7 +59,6 @@ export async function runLiveness(
   await awaitAnswers(world);
   if (tailShape(options) === "hungLeader") await serveWithHungMachine(world);
   await converge(world, "after a write");
-  await awaitPreferred(world);
   await quiesceWithoutOne(world);
   await converge(world, "after quiescing, without a write");
   await serveAfterHibernation(world, random);
@@ -518,60 +516,6 @@ async function askAll(
     if (left.length < waiting.length) deadline = time.now + limitMs;
     waiting = left;
   }
-}
-
-/**
- * Waits until each group has a leader with the highest priority among the
- * voters that run and have not lost their log. A leader waits `priorityTicks`
- * before it hands over, and up to 64 times as long after failed attempts.
- */
-async function awaitPreferred(world: Simulation): Promise<void> {
-  const { groups, options: { clock, core, flags } } = world;
-  if (flags.flat().every(({ priority = 0 }) => priority === 0)) return;
-  const { priorityTicks } = resolveConfig(core);
-  const waitMs = MAX_WAIT_FACTOR * priorityTicks * clock.tickMs;
-  const isLedByPreferred = (group: SimGroup) => {
-    const leader = group.leader();
-    return leader !== undefined &&
-      fitVoters(group).every((one) => priorityOf(one) <= priorityOf(leader));
-  };
-  await until(world, () => groups.every(isLedByPreferred), {
-    check: "preference",
-    limitMs: onSlowestClock(world, waitMs) + patienceMs(world),
-    describe: () => {
-      const wrong = groups.filter((group) => !isLedByPreferred(group));
-      return `the member with the highest priority does not lead: ${
-        wrong.map(describePreferred).join("; ")
-      }`;
-    },
-  });
-  world.marks.hit("preferredLeads");
-}
-
-/**
- * Members that could lead: data voters that run and have not lost their log.
- */
-function fitVoters(group: SimGroup): SimMember[] {
-  const { conf } = group.oracle.committed.lastConf;
-  const lost = group.leader()?.core?.status().progress
-    .filter(({ lostLog }) => lostLog).map(({ id }) => id) ?? [];
-  return group.settledMembers().filter(({ id, isRunning }) =>
-    isRunning && conf.voters.includes(id) && !conf.witnesses.includes(id) &&
-    !lost.includes(id)
-  );
-}
-
-function priorityOf({ config }: SimMember): number {
-  return config.priority ?? 0;
-}
-
-function describePreferred(group: SimGroup): string {
-  const others = fitVoters(group).map((member) =>
-    `${member.id} of priority ${priorityOf(member)}`
-  );
-  return `group ${group.group} is led by ${group.leader()?.id} among ${
-    others.join(", ")
-  }`;
 }
 
 /**

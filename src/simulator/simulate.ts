@@ -198,7 +198,6 @@ export interface SimResult {
 const LIVENESS_CHECKS: ReadonlySet<CheckName> = new Set<CheckName>([
   "convergence",
   "progress",
-  "preference",
 ]);
 
 type AnyOptions = SimulateOptions<

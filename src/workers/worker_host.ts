@@ -361,7 +361,7 @@ export class WorkerHost<M extends Machines = Machines>
       if (id === self) continue;
       const send = (message: Message) =>
         this.#outbox.add(address, { ...head, message });
-      ping({ id: self, term, config: { priority: 0 }, send }, id);
+      ping({ id: self, term, send }, id);
     }
     this.#clock.schedule(() => this.#outbox.flush());
   }

@@ -294,7 +294,6 @@ describe("a lease grant", () => {
       round: 0,
       sentAt: time.now,
       leaseMs: 0,
-      priority: 0,
     });
     assertEquals(cluster.node(1).leaseUntil, -Infinity);
   });
@@ -323,7 +322,6 @@ describe("a leader that receives a timestamp in a response to a heartbeat (H95)"
       round: 0,
       sentAt: time.now,
       leaseMs: 0,
-      priority: 0,
       timestamp: 77,
     });
     pass(true);

@@ -126,10 +126,6 @@ describe("an idle group", () => {
     time.pass(8);
     assertEquals(cluster.node(1).status().transferTarget, 3);
     assertEquals(quiescedIds(cluster), []);
-    const [other, timeOfOther] = idle(3, { configs: { 3: { priority: 1 } } });
-    timeOfOther.pass(100);
-    assertEquals(leaders(other), [3]);
-    assertEquals(quiescedIds(other), [1, 2, 3]);
   });
 
   it("restarts its idle time after every write and read", () => {
@@ -332,7 +328,6 @@ describe("a quiesced group (H107)", () => {
       round: 0,
       sentAt: time.now,
       leaseMs: 0,
-      priority: 0,
     };
     cluster.node(1).step(response);
     assert(cluster.node(1).quiesced, "a late answer woke it");
@@ -480,7 +475,6 @@ describe("a group with a member that does not respond (H107)", () => {
       round: 0,
       sentAt: time.now - 10,
       leaseMs: 0,
-      priority: 0,
     });
     assertEquals(cluster.node(1).quiesced, false);
   });

@@ -56,7 +56,7 @@ class Forger {
       { type: "appendEntriesResponse", ...head, reject: true, index, ...hint },
       { type: "appendEntriesResponse", ...head, reject: false, index, ...hint },
       { type: "heartbeat", ...times, commitIndex: index, leaderCommit: other },
-      { type: "heartbeatResponse", ...times, leaseMs: index, priority: other },
+      { type: "heartbeatResponse", ...times, leaseMs: index },
       { type: "installSnapshot", ...head, snapshot },
       { type: "timeoutNow", ...head },
       { type: "transferLeadership", ...head, target: this.#id() },

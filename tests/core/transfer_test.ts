@@ -56,16 +56,9 @@ describe("leadership transfer (§3.10)", () => {
   });
 
   it("waits until the target has restored its state machine from a snapshot", () => {
-    const priorities: number[] = [];
-    const configs = { 3: { priority: 1 } };
-    const cluster = new Cluster(3, { configs });
+    const cluster = new Cluster(3);
     cluster.elect(1);
-    cluster.drop = (message) => {
-      if (message.type === "heartbeatResponse" && message.from === 3) {
-        priorities.push(message.priority);
-      }
-      return message.to === 3 && message.type === "appendEntries";
-    };
+    cluster.drop = ({ to, type }) => to === 3 && type === "appendEntries";
     cluster.node(1).propose([bytes("a")]);
     cluster.settle();
     const { conf, term } = cluster.node(1);
@@ -75,7 +68,6 @@ describe("leadership transfer (§3.10)", () => {
     cluster.settle();
     cluster.tick(1, 1);
     cluster.settle();
-    assertEquals(priorities, [0]);
     cluster.node(3).step({ ...head, type: "timeoutNow" });
     cluster.settle();
     assertEquals(leaders(cluster), [1]);

@@ -2,6 +2,7 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { LeaderBalance } from "../../src/host/leader_balance.ts";
 import type { PeerState } from "../../src/contracts/transport.ts";
+import { FOUND, LOST } from "./support/fake_network.ts";
 import { Journal } from "./support/machines.ts";
 import { ManualClock } from "./support/manual_clock.ts";
 import {
@@ -11,13 +12,6 @@ import {
   withWorld,
   type World,
 } from "./support/world.ts";
-
-const LOST = { type: "unreachable", refused: true, reason: "refused" } as const;
-const FOUND = {
-  type: "connected",
-  clientAddress: null,
-  storageId: null,
-} as const;
 
 /** Tells all other hosts that the connection to `address` has changed. */
 function report(world: World, address: string, state: PeerState): void {
@@ -30,8 +24,6 @@ function report(world: World, address: string, state: PeerState): void {
 interface Options {
   /** Number of groups. */
   readonly count: number;
-  /** Priority of member 1. */
-  readonly priority: number;
   readonly quiesceTicks: number;
 }
 
@@ -39,14 +31,14 @@ interface Options {
 async function startAll(
   world: World,
   id: number,
-  { count, priority, quiesceTicks }: Options,
+  { count, quiesceTicks }: Options,
 ): Promise<TestGroup[]> {
   const members: TestGroup[] = [];
   for (let group = 1; group <= count; group++) {
     const options = {
       group,
       members: INITIAL_MEMBERS,
-      tuning: { priority: id === 1 ? priority : 0, quiesceTicks },
+      tuning: { quiesceTicks },
     };
     members.push(await world.member(id, new Journal(), options));
   }
@@ -87,27 +79,17 @@ describe("a rolling restart", () => {
     const which = quiesceTicks === 0 ? "many groups" : "many quiesced groups";
     it(`leaves the leaders of ${which} spread over the hosts`, () =>
       withWorld(3, async (world) => {
-        const options = { count: 6, priority: 0, quiesceTicks };
+        const options = { count: 6, quiesceTicks };
         const counts = await countsAfterRollingRestart(world, options);
         assertEquals(counts, [2, 2, 2]);
       }));
   }
-
-  it("ends with every leader on the host that its group prefers", () =>
-    withWorld(3, async (world) => {
-      const counts = await countsAfterRollingRestart(world, {
-        count: 4,
-        priority: 1,
-        quiesceTicks: 0,
-      });
-      assertEquals(counts, [4, 0, 0]);
-    }));
 });
 
 describe("a stopping host", () => {
   it("hands over its idle groups to different hosts", () =>
     withWorld(3, async (world) => {
-      const options = { count: 4, priority: 0, quiesceTicks: 0 };
+      const options = { count: 4, quiesceTicks: 0 };
       const [first = [], second = []] = [
         await startAll(world, 1, options),
         await startAll(world, 2, options),

@@ -15,10 +15,7 @@ import {
   isMajority,
   rolesAfter,
 } from "../../src/simulator/checks/conf_model.ts";
-import {
-  PreferenceChecks,
-  WitnessChecks,
-} from "../../src/simulator/checks/leader_checks.ts";
+import { WitnessChecks } from "../../src/simulator/checks/leader_checks.ts";
 import { BoundChecks } from "../../src/simulator/checks/member_checks.ts";
 import type { MemberView } from "../../src/simulator/checks/member_view.ts";
 import {
@@ -48,7 +45,6 @@ function inStep(id: MemberId, matchIndex: number): ProgressStatus {
     learner: false,
     lostLog: false,
     lagging: false,
-    priority: 0,
   };
 }
 
@@ -61,17 +57,13 @@ class Leader {
   commitIndex = 0;
   lastIndex = 10;
   progress = [inStep(1, 10), inStep(2, 10), inStep(3, 0)];
-  transferTarget: MemberId | null = null;
-  stalled = false;
 
   status(): Partial<CoreStatus> {
-    const { id, conf, progress, transferTarget, stalled } = this;
+    const { id, conf, progress } = this;
     return {
       id,
       conf,
       progress,
-      transferTarget,
-      stalled,
       uncommittedBytes: 0,
       pendingReads: 0,
     };
@@ -183,120 +175,6 @@ describe("WitnessChecks (thesis §11.7.2, H89)", () => {
       () => checks.stepped(leader.core),
       "commits 11 with the help of witnesses",
     );
-  });
-});
-
-describe("PreferenceChecks", () => {
-  const WAIT = 8;
-
-  /** A leader after some ticks. Member 2 has just responded to it. */
-  function lead(ticks: number): { leader: Leader; checks: PreferenceChecks } {
-    const leader = new Leader();
-    leader.conf = { ...EMPTY_CONF, voters: [1, 2, 3] };
-    leader.progress = [
-      inStep(1, 10),
-      { ...inStep(2, 10), priority: 2 },
-      inStep(3, 10),
-    ];
-    const config = { electionTicks: ELECTION_TICKS, priorityTicks: WAIT };
-    const checks = new PreferenceChecks(config, new MarkCounter());
-    for (let i = 0; i < ticks; i++) {
-      checks.ticked(leader.core, 1);
-      checks.hears({
-        type: "heartbeatResponse",
-        from: 2,
-        to: 1,
-        term: 5,
-        round: 0,
-        sentAt: 0,
-        leaseMs: 0,
-        priority: 2,
-      });
-    }
-    return { leader, checks };
-  }
-
-  /** Makes the checker see a response, so that the member is not silent. */
-  function acknowledge(checks: PreferenceChecks, from: MemberId): void {
-    checks.hears({
-      type: "appendEntriesResponse",
-      from,
-      to: 1,
-      term: 5,
-      reject: false,
-      index: 10,
-      hintIndex: 0,
-      hintTerm: 0,
-    });
-  }
-
-  it("accepts a handover to a preferred voter that is up to date", () => {
-    const { leader, checks } = lead(WAIT);
-    leader.transferTarget = 2;
-    checks.ticked(leader.core, 1);
-  });
-
-  it("rejects a handover to a member with a lower priority", () => {
-    const { leader, checks } = lead(WAIT);
-    leader.transferTarget = 3;
-    assertViolation(() => checks.ticked(leader.core, 1), "whose priority is 0");
-  });
-
-  it("rejects a handover to a member that lags (H112)", () => {
-    const { leader, checks } = lead(WAIT);
-    leader.progress = [inStep(1, 10), { ...inStep(2, 9), priority: 2 }];
-    leader.transferTarget = 2;
-    assertViolation(
-      () => checks.ticked(leader.core, 1),
-      "which holds 9 of 10 entries",
-    );
-  });
-
-  it("rejects a handover to a silent member (H113)", () => {
-    const { leader, checks } = lead(WAIT);
-    for (let i = 0; i < ELECTION_TICKS; i++) checks.ticked(leader.core, 1);
-    leader.transferTarget = 2;
-    assertViolation(() => checks.ticked(leader.core, 1), "silent");
-  });
-
-  it("rejects a handover that begins too early, and doubles the required wait after a failed handover (H120)", () => {
-    const { leader, checks } = lead(WAIT - 2);
-    leader.transferTarget = 2;
-    assertViolation(() => checks.ticked(leader.core, 1), "expected at least 8");
-    const again = lead(WAIT);
-    again.leader.transferTarget = 2;
-    again.checks.ticked(again.leader.core, 1);
-    again.leader.transferTarget = null;
-    for (let i = 0; i < WAIT; i++) again.checks.ticked(again.leader.core, 1);
-    acknowledge(again.checks, 2);
-    again.leader.transferTarget = 2;
-    assertViolation(
-      () => again.checks.ticked(again.leader.core, 1),
-      "expected at least 16",
-    );
-  });
-
-  it("resets the back-off when the target of the failed handover is removed", () => {
-    const { leader, checks } = lead(WAIT);
-    leader.transferTarget = 2;
-    checks.ticked(leader.core, 1);
-    leader.transferTarget = null;
-    leader.progress = [inStep(1, 10), { ...inStep(3, 10), priority: 2 }];
-    for (let i = 0; i < WAIT; i++) checks.ticked(leader.core, 1);
-    acknowledge(checks, 3);
-    leader.transferTarget = 3;
-    checks.ticked(leader.core, 1);
-  });
-
-  it("ignores transfers that a user requested or a hanging disk caused", () => {
-    const asked = lead(2);
-    asked.leader.transferTarget = 3;
-    asked.checks.stepped(asked.leader.core);
-    asked.checks.ticked(asked.leader.core, 1);
-    const stalled = lead(2);
-    stalled.leader.transferTarget = 3;
-    stalled.leader.stalled = true;
-    stalled.checks.ticked(stalled.leader.core, 1);
   });
 });
 

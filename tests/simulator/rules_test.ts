@@ -62,7 +62,6 @@ describe("QuorumContactChecks (H10)", () => {
     round: 0,
     sentAt: 0,
     leaseMs: 0,
-    priority: 0,
   } as const;
 
   function lead(from: number, core: RawNode): void {

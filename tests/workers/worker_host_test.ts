@@ -491,18 +491,15 @@ describe("WorkerHost with one member", () => {
       const plain = await Promise.all(others.map((one) => startPlain(one)));
       const options = { group: 1, members, tuning: { quiesceTicks: 10 } };
       const machine = "journal";
-      await host.startGroup({
-        ...options,
-        id: 1,
-        machine,
-        tuning: { ...options.tuning, priority: 1 },
-      });
+      const first = await host.startGroup({ ...options, id: 1, machine });
       const groups = await Promise.all(plain.map((one, at) => {
         const machine = machines.journal();
         return one.startGroup({ ...options, id: at + 2, machine });
       }));
       const all = (holds: (status: GroupStatus) => boolean) =>
         until(() => groups.every((group) => holds(group.status())));
+      await first.ready;
+      await first.transferLeadership(1);
       await all(({ leader, quiesced }) => leader === 1 && quiesced);
       if (failing === "thread") {
         // A thread that has ended does not stop its groups in order.

@@ -11,7 +11,7 @@ type Message = Flight["message"];
 const TERM_COLOURS = 6;
 /** The heading shows these, or they matter only to leases and bootstrapping. */
 const HIDDEN_FIELDS =
-  /^(?:type|from|to|sentAt|leaseMs|priority|bootstrapConf)$|timestamp/i;
+  /^(?:type|from|to|sentAt|leaseMs|bootstrapConf)$|timestamp/i;
 
 export function termClass(term: number): string {
   return term === 0 ? "" : `term-${term % TERM_COLOURS}`;

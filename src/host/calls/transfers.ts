@@ -83,16 +83,12 @@ export class Transfers {
 
   /**
    * Returns the voters that could lead instead of this member, and whether they
-   * could do so immediately. The list is empty if this member does not lead, or
-   * if any member has a `priority`.
+   * could do so immediately. The list is empty if this member does not lead.
    */
   successors(): Successor[] {
     const { core } = this.#context;
     if (core.role !== "leader") return [];
-    const { progress } = core.status();
-    const { priority } = this.#context.settings.core;
-    if (priority > 0 || progress.some((one) => one.priority > 0)) return [];
-    return progress.flatMap(({ id }) => {
+    return core.status().progress.flatMap(({ id }) => {
       const address = this.#context.peers.addressOf(id);
       if (id === core.id || !this.#mayLead(id) || address === undefined) {
         return [];

@@ -284,7 +284,7 @@ export class Member<C, R, Q, A> implements Participant {
     }
     this.context.upgrades.heard(message.from);
     if (message.type === "propose") this.#forwarded.receive(message);
-    else core.step(this.#withTruePriority(message), this.#freshness.stamp(now));
+    else core.step(message, this.#freshness.stamp(now));
     if (message.type === "appendEntriesResponse" && message.reject) {
       this.#gate.appendRejected(message.from);
     }
@@ -426,13 +426,6 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   // Steps of a turn.
-
-  /** Hides the priority of a member that would return the leadership at once. */
-  #withTruePriority(message: Message): Message {
-    const isUnfit = message.type === "heartbeatResponse" &&
-      message.priority > 0 && this.context.upgrades.wouldHandOver(message.from);
-    return isUnfit ? { ...message, priority: 0 } : message;
-  }
 
   /** Handles the leader's response to a proposal that this member forwarded. */
   #responded(response: ForwardResponse): void {

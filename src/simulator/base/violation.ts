@@ -40,7 +40,6 @@ export type CheckName =
   | "statusTruth"
   | "witnessPayload"
   | "witnessOrder"
-  | "preference"
   | "exactlyOnce"
   | "sessionAgreement"
   | "changeFeed"

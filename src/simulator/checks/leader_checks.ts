@@ -7,15 +7,14 @@
  *
  * @module
  */
-import type { AppendEntries, Message } from "../../core/message.ts";
+import type { AppendEntries } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { Ready } from "../../core/ready.ts";
-import type { CoreStatus, ProgressStatus } from "../../core/status.ts";
+import type { ProgressStatus } from "../../core/status.ts";
 import type { ConfState, LogIndex, MemberId, Term } from "../../core/types.ts";
-import { isQuorum, votesIn } from "./conf_model.ts";
+import { isQuorum } from "./conf_model.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import { fail } from "../base/violation.ts";
-import { type CoreConfig, resolveConfig } from "../../core/config.ts";
 
 /** State that a checker keeps for each leader during one term. */
 export class LeaderStates<Office> {
@@ -213,152 +212,4 @@ function dataLimit(
     )
   );
   return Math.min(...held);
-}
-
-/**
- * Each failed handover to a preferred member doubles the time until the next
- * attempt, at most this many times.
- */
-const MAX_DOUBLINGS = 6;
-
-/**
- * The longest time before a leader hands over to a preferred member, as a
- * multiple of `priorityTicks`.
- */
-export const MAX_WAIT_FACTOR: number = 2 ** MAX_DOUBLINGS;
-
-interface Handover {
-  /**
-   * Ticks since the leader last began a handover to a preferred member. If it
-   * has not begun one, ticks since its election.
-   */
-  waitTicks: number;
-  /** Ticks since each member last responded. */
-  readonly silentTicks: Map<MemberId, number>;
-  lastIndex: LogIndex;
-  /**
-   * Target of the transfer that was in progress after the last step, if any.
-   */
-  target: MemberId | null;
-  /**
-   * Whether the leader began the transfer to `target` because of a priority.
-   */
-  isOwnIdea: boolean;
-  failures: number;
-  /** Target of the last handover. Its removal resets the back-off. */
-  lastTarget: MemberId | null;
-}
-
-export class PreferenceChecks {
-  readonly #offices = new LeaderStates<Handover>(() => ({
-    waitTicks: 0,
-    silentTicks: new Map(),
-    lastIndex: 0,
-    target: null,
-    isOwnIdea: false,
-    failures: 0,
-    lastTarget: null,
-  }));
-  readonly #limits: CoreConfig;
-  readonly #marks: MarkCounter;
-
-  constructor(core: Partial<CoreConfig>, marks: MarkCounter) {
-    this.#limits = resolveConfig(core);
-    this.#marks = marks;
-  }
-
-  hears({ from, to, term, type }: Message): void {
-    const office = this.#offices.at(to, term);
-    if (office === undefined) return;
-    if (type === "appendEntriesResponse" || type === "heartbeatResponse") {
-      office.silentTicks.set(from, 0);
-    }
-  }
-
-  stepped(core: RawNode): void {
-    const office = this.#offices.of(core);
-    if (office === undefined) return;
-    const { transferTarget } = core.status();
-    if (transferTarget === office.target) return;
-    office.target = transferTarget;
-    office.isOwnIdea = false;
-  }
-
-  /** Called for each tick of a member, before any further step. */
-  ticked(core: RawNode, priority: number): void {
-    const office = this.#offices.of(core);
-    if (office === undefined) return;
-    office.waitTicks++;
-    for (const [id, ticks] of office.silentTicks) {
-      office.silentTicks.set(id, ticks + 1);
-    }
-    const status = core.status();
-    const { transferTarget: target } = status;
-    if (target !== office.target) {
-      if (office.isOwnIdea) office.failures++;
-      // Count only transfers that are due to priorities. A leader also starts
-      // one if its disk or its host is stalled, or if it is no longer a voter.
-      office.isOwnIdea = target !== null && !status.stalled &&
-        !status.hostStalled &&
-        votesIn(core.conf, core.id);
-      if (office.isOwnIdea) this.#began(status, office, priority);
-      office.target = target;
-    }
-    if (office.waitTicks >= this.#limits.priorityTicks) {
-      this.#markPassedOver(status, office, priority);
-    }
-    office.lastIndex = core.lastIndex;
-  }
-
-  #began(
-    { id, progress, transferTarget }: CoreStatus,
-    office: Handover,
-    priority: number,
-  ): void {
-    const target = progress.find((one) => one.id === transferTarget);
-    const deed =
-      `Leader ${id} of priority ${priority} hands over to ${transferTarget}`;
-    if (target === undefined || target.priority <= priority) {
-      return refuse(`${deed}, whose priority is ${target?.priority}`);
-    }
-    if (target.matchIndex < office.lastIndex) {
-      refuse(
-        `${deed}, which holds ${target.matchIndex} of ${office.lastIndex} entries`,
-      );
-    }
-    const silentTicks = office.silentTicks.get(target.id) ?? Infinity;
-    if (silentTicks > this.#limits.electionTicks) {
-      refuse(`${deed}, which was silent for ${silentTicks} ticks`);
-    }
-    if (!progress.some(({ id }) => id === office.lastTarget)) {
-      office.failures = 0;
-    }
-    office.lastTarget = target.id;
-    const doublings = Math.min(office.failures, MAX_DOUBLINGS);
-    const least = this.#limits.priorityTicks * 2 ** doublings;
-    if (office.waitTicks < least) {
-      refuse(
-        `${deed} after ${office.waitTicks} ticks, expected at least ${least}`,
-      );
-    }
-    office.waitTicks = 0;
-    this.#marks.hit("handedToPreferred");
-    if (doublings > 0) this.#marks.hit("handedToPreferredAgain");
-  }
-
-  #markPassedOver(
-    { conf, progress }: CoreStatus,
-    { lastIndex }: Handover,
-    priority: number,
-  ): void {
-    const isUnfit = progress.some((one) =>
-      one.priority > priority && one.matchIndex < lastIndex &&
-      conf.voters.includes(one.id)
-    );
-    if (isUnfit) this.#marks.hit("preferredPassedOver");
-  }
-}
-
-function refuse(what: string): never {
-  return fail("preference", what);
 }

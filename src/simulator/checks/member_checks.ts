@@ -23,11 +23,7 @@ import type { VirtualTime } from "../base/virtual_time.ts";
 import type { SimOptions } from "../options/options.ts";
 import { PromotionChecks } from "./conf_checks.ts";
 import { isQuorum } from "./conf_model.ts";
-import {
-  LeaderStates,
-  PreferenceChecks,
-  WitnessChecks,
-} from "./leader_checks.ts";
+import { LeaderStates, WitnessChecks } from "./leader_checks.ts";
 import type { TrackedQuery } from "./machine_checks.ts";
 import type { MemberView } from "./member_view.ts";
 import type { Oracle } from "./oracle.ts";
@@ -61,8 +57,6 @@ export class MemberChecks {
   readonly #promotions = new PromotionChecks();
   readonly #witnesses: WitnessChecks;
   readonly #statuses: StatusChecks;
-  /** `undefined` if no member has a priority. */
-  readonly #preferences: PreferenceChecks | undefined;
 
   constructor({ options, members, oracle, marks, time }: MemberCheckParts) {
     const { electionTicks = 10 } = options.core;
@@ -73,11 +67,6 @@ export class MemberChecks {
     this.#witnesses = new WitnessChecks(electionTicks, marks);
     const electionMs = electionTicks * options.clock.tickMs;
     this.#statuses = new StatusChecks({ electionMs, marks, oracle, time });
-    const isAnyPreferred = options.flags.flat()
-      .some(({ priority = 0 }) => priority > 0);
-    this.#preferences = isAnyPreferred
-      ? new PreferenceChecks(options.core, marks)
-      : undefined;
   }
 
   stepped(member: CheckedMember, core: RawNode): void {
@@ -85,12 +74,10 @@ export class MemberChecks {
     this.#leases.stepped();
     this.#statuses.stepped();
     this.#witnesses.stepped(core);
-    this.#preferences?.stepped(core);
   }
 
   hears(message: Message): void {
     this.#leaderships.heard(message);
-    this.#preferences?.hears(message);
   }
 
   heard(core: RawNode, message: Message): void {
@@ -104,8 +91,7 @@ export class MemberChecks {
    */
   ticked(member: CheckedMember, core: RawNode, before: LogIndex): void {
     this.#promotions.ticked(core, before);
-    const { checkQuorum, priority = 0 } = member.config;
-    this.#preferences?.ticked(core, priority);
+    const { checkQuorum } = member.config;
     this.stepped(member, core);
     this.#bounds.check(member, core);
     this.#oracle.confs.ticked(member, core);

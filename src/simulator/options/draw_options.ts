@@ -59,10 +59,7 @@ export function drawOptions(seed: number): SimOptions {
     groups,
     ticks: ticksFor(members, groups),
     core: drawCore(random, electionTicks),
-    flags: withPriorities(
-      new SimRandom(seed).fork("priorities"),
-      drawFlags(random, members, electionTicks),
-    ),
+    flags: drawFlags(random, members, electionTicks),
     network: drawNetwork(random),
     disk: drawDisk(random),
     host: {
@@ -178,7 +175,6 @@ function drawCore(
     maxTailBytes: random.pick([0, 200, 1_000, 4_000]),
     maxPendingReads: random.pick([1, 4, 65_536]),
     quiesceTicks: random.chance(200) ? electionTicks * random.between(1, 6) : 0,
-    priorityTicks: electionTicks * random.pick([1, 4]),
   };
 }
 
@@ -200,18 +196,6 @@ function drawFlags(
       { length: starts },
       () => drawMemberFlags(random, electionTicks),
     );
-  });
-}
-
-/** Gives each member one priority, which stays the same over all its starts. */
-function withPriorities(
-  random: SimRandom,
-  flags: readonly (readonly MemberFlags[])[],
-): MemberFlags[][] {
-  const isAnyPreferred = random.chance(300);
-  return flags.map((starts) => {
-    const priority = isAnyPreferred ? random.pick([0, 0, 1, 2]) : 0;
-    return starts.map((own) => ({ ...own, priority }));
   });
 }
 

@@ -291,7 +291,6 @@ export type MemberFlags = Partial<
     | "checkQuorum"
     | "forwardProposals"
     | "stallTicks"
-    | "priority"
   >
 >;
 

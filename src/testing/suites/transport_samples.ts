@@ -105,7 +105,6 @@ export const SAMPLES: {
     round: 2 ** 53 - 1,
     sentAt: 1_000,
     leaseMs: 360,
-    priority: 3,
     timestamp: 2 ** 31 + 60,
   },
   installSnapshot: {

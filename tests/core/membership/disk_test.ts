@@ -465,7 +465,6 @@ describe("a follower that lost acknowledged entries (H80, H27)", () => {
         round: 0,
         sentAt: 1_000,
         leaseMs: 0,
-        priority: 0,
       });
       cluster.process(1);
     }

@@ -13,10 +13,11 @@ import type {
 } from "../../../src/contracts/state_machine.ts";
 import type { Message } from "../../../src/core/message.ts";
 import { PATIENCE_TIMEOUTS } from "../../../src/host/context/upgrades.ts";
+import { FOUND, LOST } from "../support/fake_network.ts";
 import { Journal } from "../support/machines.ts";
 import { isolate } from "../support/outcomes.ts";
 import {
-  collectEvents,
+  addressOf,
   type TestGroup,
   type TestOptions,
   TICK_MS,
@@ -79,11 +80,11 @@ class Fleet {
     return this.running.map((one) => one.status().versions?.stored);
   }
 
-  async run(id: number, version: number, priority = 0): Promise<TestGroup> {
+  async run(id: number, version: number): Promise<TestGroup> {
     const { tuning, ...options } = this.#options;
     const member = await this.world.restart(id, new Release(version), {
       ...options,
-      tuning: { electionTicks: ELECTION_TICKS, priority, ...tuning },
+      tuning: { electionTicks: ELECTION_TICKS, ...tuning },
     });
     return this.members[id - 1] = member;
   }
@@ -312,16 +313,28 @@ describe("a leader whose release is newer than the state", () => {
 });
 
 describe("a voter whose release is newer than that of its leader", () => {
-  it("does not get the leadership because of its priority until all are new", () =>
-    withFleet([1, 1, 1], async (fleet, world) => {
-      await fleet.run(2, 2, 5);
-      const { term } = fleet.at(1).status();
-      await world.advance(20 * ELECTION_MS);
-      assertEquals(fleet.at(1).status().term, term);
-      await fleet.run(1, 2);
-      await fleet.run(3, 2);
-      await fleet.raisedTo(2);
-      await fleet.ledBy(2);
+  it("gets no groups from the leader balance, unlike an old voter", () =>
+    withWorld(3, async (world) => {
+      const groups: TestGroup[] = [];
+      for (let group = 1; group <= 4; group++) {
+        const machines = [1, 2, 1].map((version) => new Release(version));
+        const { follower } = await world.ledGroup({ group, machines });
+        await world.advance(5 * ELECTION_MS);
+        await world.value(follower.transferLeadership(1));
+        groups.push(follower);
+      }
+      const terms = () => groups.map((one) => one.status().term);
+      const reconnect = async (id: number) => {
+        for (const state of [LOST, FOUND]) {
+          world.network.peerState(addressOf(1), addressOf(id), state);
+          await world.advance(15_000);
+        }
+      };
+      const before = terms();
+      await reconnect(2);
+      assertEquals(terms(), before);
+      await reconnect(3);
+      assert(groups.some((one) => one.status().leader === 3));
     }));
 
   for (const versions of [[1, 1, 2], [1, 2, 1]]) {
@@ -421,15 +434,6 @@ describe("a member whose release is older than the state", () => {
       await fleet.run(2, 1);
       const error = await world.error(fleet.at(3).propose("b"));
       assert(isRaftError(error, "outdated"));
-    }));
-
-  it("does not get the leadership because of its priority", () =>
-    withOutdated(async (fleet, world) => {
-      const { events } = collectEvents(await fleet.run(1, 1, 5));
-      await world.advance(20 * ELECTION_MS);
-      assert(
-        !events.some((one) => one.type === "role" && one.role === "leader"),
-      );
     }));
 });
 

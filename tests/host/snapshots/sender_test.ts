@@ -69,7 +69,6 @@ const NEW_PEER = {
   learner: false,
   lostLog: false,
   lagging: false,
-  priority: 0,
 };
 
 /** A leader's snapshot sender with fake dependencies. */

@@ -204,3 +204,14 @@ export class FakeNetwork {
     this.peerState(from, to, { type: "connected", clientAddress, storageId });
   }
 }
+
+export const LOST = {
+  type: "unreachable",
+  refused: true,
+  reason: "refused",
+} as const;
+export const FOUND = {
+  type: "connected",
+  clientAddress: null,
+  storageId: null,
+} as const;

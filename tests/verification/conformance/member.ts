@@ -53,7 +53,6 @@ export function coreConfigOf(config: KitConfig): ConfigOverrides {
     maxTailBytes: UNLIMITED,
     maxPendingReads: UNLIMITED,
     leaseMs: readOnly === "lease-based" ? leaseMs : 0,
-    priority: 0,
     quiesceTicks: 0,
     stallTicks: 0,
     [PROFILE]: {

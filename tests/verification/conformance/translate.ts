@@ -258,9 +258,8 @@ export class Translator {
           ...noLease,
         };
       case "heartbeat-response": {
-        const promise = { leaseMs: 0, priority: 0 };
         const type = "heartbeatResponse";
-        return { type, ...header, ...noLease, ...promise };
+        return { type, ...header, ...noLease, leaseMs: 0 };
       }
       case "snapshot": {
         if (message.snapshot === undefined) {

@@ -27,13 +27,12 @@ const LEFT_OUT: ReadonlySet<string> = new Set([
   "heartbeatElapsed",
   "electionTimeout",
   // These features are off in a search: reads, the detection of hanging disks,
-  // quiescing, priorities and witnesses.
+  // quiescing and witnesses.
   "readOnly",
   "disk",
   "isHostStalled",
   "hasHandedOver",
   "quiescence",
-  "preference",
   "witnessFilter",
 ]);
 

@@ -7,7 +7,6 @@ import type { Mutant } from "../mutant.ts";
 
 const MEMBERSHIP = "src/core/membership.ts";
 const READ_STATE = "src/core/state/reads.ts";
-const PRIORITY = "src/core/priority.ts";
 const READS = "src/core/reads.ts";
 const REPLICATION = "src/core/replication.ts";
 const STEP = "src/core/step.ts";
@@ -327,89 +326,9 @@ const TRANSFER_MUTANTS: readonly Mutant[] = [
   },
 ];
 
-/** Preferred leaders. */
-const PREFERENCE_MUTANTS: readonly Mutant[] = [
-  {
-    id: "preferred-never-leads",
-    hazard: "–",
-    what: "a leader never transfers leadership to a member of higher priority",
-    patches: [{
-      file: PRIORITY,
-      find: `preference.fitTicks = 0;
-  transfer(raft, target);`,
-      replace: `preference.fitTicks = 0;`,
-    }],
-  },
-  {
-    id: "preferred-though-it-lags",
-    hazard: "H112",
-    what: "a leader starts a transfer to a preferred member that lacks entries",
-    tests: ["tests/core/priority_test.ts"],
-    patches: [{
-      file: PRIORITY,
-      find: `if (progress.matchIndex < raft.preference.lastIndex) continue;`,
-      replace: ``,
-    }],
-  },
-  {
-    id: "preferred-though-silent",
-    hazard: "H113",
-    what:
-      "a leader starts a transfer to a preferred member that does not respond",
-    tests: ["tests/core/priority_test.ts"],
-    patches: [{
-      file: PRIORITY,
-      find:
-        `if (progress.catchUp.silentTicks >= raft.config.electionTicks) continue;`,
-      replace: ``,
-    }],
-  },
-  {
-    id: "preferred-at-once",
-    hazard: "H120",
-    what: "a leader does not wait before it transfers to a preferred member",
-    patches: [{
-      file: PRIORITY,
-      find:
-        `if (preference.fitTicks < priorityTicks * preference.backOff) return;`,
-      replace: `if (priorityTicks * preference.backOff < 0) return;`,
-    }],
-  },
-  {
-    id: "preferred-asked-for-ever",
-    hazard: "H120",
-    what: "a failed transfer does not lengthen the wait before the next one",
-    tests: ["tests/core/priority_test.ts"],
-    patches: [{
-      file: PRIORITY,
-      find:
-        `preference.backOff = Math.min(2 * preference.backOff, MAX_BACK_OFF);`,
-      replace: `preference.backOff = Math.min(1, MAX_BACK_OFF);`,
-    }],
-  },
-  {
-    id: "equal-is-preferred",
-    hazard: "–",
-    what: "a leader transfers its leadership to a member of equal priority",
-    patches: [
-      {
-        file: PRIORITY,
-        find: `progress.priority <= highest) continue;`,
-        replace: `progress.priority < highest) continue;`,
-      },
-      {
-        file: PRIORITY,
-        find: `if (message.priority > raft.config.priority) raft`,
-        replace: `if (message.priority >= raft.config.priority) raft`,
-      },
-    ],
-  },
-];
-
 /** All mutants of this file. */
 export const SERVICES: readonly Mutant[] = [
   ...SNAPSHOT_MUTANTS,
   ...READ_MUTANTS,
   ...TRANSFER_MUTANTS,
-  ...PREFERENCE_MUTANTS,
 ];
