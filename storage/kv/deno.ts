@@ -1,14 +1,5 @@
 /**
- * Uses Deno KV as the engine of a storage. It works with a separate database
- * file or with an existing instance, including one of `@deno/kv` on Node.
- *
- * A database file is locked while it is open. An existing instance has no lock.
- * If a second process then opens the same data, it takes over, and the members
- * of the first process stop with `locked`.
- *
- * Use a remote instance only for trials, because it can lose acknowledged
- * writes. After a network error, the client of Deno KV sends a commit again. If
- * the first copy arrives late, it replaces newer data.
+ * Uses a local Deno KV database as the engine of a storage.
  *
  * Deno needs the flag `--unstable-kv`.
  *
@@ -25,8 +16,6 @@
  *
  * @module
  */
-import * as z from "zod/mini";
-import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import { closedError, fencedError, fullError, lockedError } from "./errors.ts";
 import { failed } from "../common/errors.ts";
@@ -43,18 +32,13 @@ import type {
 import { toOwnBytes } from "./own_bytes.ts";
 import { sleep } from "../../src/util/timers.ts";
 
-/**
- * A part of a Deno KV key that can be used in a prefix.
- *
- * @internal
- */
-export type DenoKvKeyPart = string | number | bigint | boolean | Uint8Array;
+type DenoKvKey = (string | Uint8Array)[];
 
 /**
  * A row of Deno KV. `value` and `versionstamp` are null if the row does not
  * exist.
  */
-export interface DenoKvEntry {
+interface DenoKvEntry {
   /** Key of the row. */
   readonly key: readonly unknown[];
   /** Value of the row. */
@@ -64,35 +48,31 @@ export interface DenoKvEntry {
 }
 
 /** The part of a Deno KV atomic operation that the engine uses. */
-export interface DenoKvAtomic {
+interface DenoKvAtomic {
   /** Requires that a row still has the given version. */
   check(
     check: {
-      readonly key: DenoKvKeyPart[];
+      readonly key: DenoKvKey;
       readonly versionstamp: string | null;
     },
   ): unknown;
   /** Sets a row. */
-  set(key: DenoKvKeyPart[], value: unknown): unknown;
+  set(key: DenoKvKey, value: unknown): unknown;
   /** Removes a row. */
-  delete(key: DenoKvKeyPart[]): unknown;
+  delete(key: DenoKvKey): unknown;
   /** Applies all operations or none. */
   commit(): Promise<{ readonly ok: boolean; readonly versionstamp?: string }>;
 }
 
-/**
- * The part of `Deno.Kv` that the engine uses.
- *
- * @internal
- */
-export interface DenoKvInstance {
+/** The part of `Deno.Kv` that the engine uses. */
+interface DenoKvInstance {
   /** Reads a row. */
-  get(key: DenoKvKeyPart[]): Promise<DenoKvEntry>;
+  get(key: DenoKvKey): Promise<DenoKvEntry>;
   /** Lists the rows of a range. The end is exclusive. */
   list(
     selector: {
-      readonly start: DenoKvKeyPart[];
-      readonly end: DenoKvKeyPart[];
+      readonly start: DenoKvKey;
+      readonly end: DenoKvKey;
     },
     options: { readonly limit?: number; readonly reverse?: boolean },
   ): AsyncIterable<DenoKvEntry>;
@@ -102,52 +82,25 @@ export interface DenoKvInstance {
   close(): void;
 }
 
-/** Options of {@linkcode useDenoKv}. */
-export interface DenoKvOptions {
-  /**
-   * Prefix of every key, so that other applications can use the same instance.
-   * Keep it short, because it counts towards the size limit of every commit.
-   *
-   * @default ["balsa"]
-   */
-  readonly prefix?: readonly DenoKvKeyPart[] | undefined;
-}
-
-const OPTIONS = z.strictObject(
-  {
-    prefix: z._default(
-      z.readonly(z.array(
-        z.union([
-          z.string(),
-          z.number(),
-          z.bigint(),
-          z.boolean(),
-          z.instanceof(Uint8Array),
-        ], { error: "a string, number, bigint, boolean or Uint8Array" }),
-      )),
-      ["balsa"],
-    ),
-  } satisfies OptionShape<DenoKvOptions>,
-);
-
+const PREFIX = "balsa";
 const VALUE_BYTES = 65_536;
 const BATCH_BYTES = 819_200;
 const BATCH_OPS = 1000;
 /** Maximum size of all keys in a commit, including the guard's key. */
 const BATCH_KEY_BYTES = 81_920;
 /**
- * Maximum size of a row key in Deno KV, which encodes each zero byte as two
- * bytes.
+ * Upper bound for an encoded key. Deno KV escapes zero bytes, and adds two bytes
+ * to each part.
  */
-const ENCODED_KEY_BYTES = 2 * MAX_KEY_BYTES + 2;
-const MAX_PREFIX_BYTES = 256;
+const ENCODED_KEY_BYTES = 2 * (PREFIX.length + MAX_KEY_BYTES) + 4;
+const BATCH_KEYS = Math.min(
+  BATCH_OPS,
+  Math.floor(BATCH_KEY_BYTES / ENCODED_KEY_BYTES),
+);
 /** Number of attempts to commit while another connection locks the database. */
 const MAX_ATTEMPTS = 50;
 /** Milliseconds between two attempts to commit. */
 const RETRY_MS = 100;
-
-/** Prefixes in use in this process, by instance. */
-const inUse = new WeakMap<DenoKvInstance, Set<string>>();
 
 /**
  * Opens a Deno KV database file and locks it through a separate lock file.
@@ -180,16 +133,7 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
       throw new TypeError("Deno.openKv did not return a Deno KV instance");
     };
     emptyLog(await openFile(), path);
-    const opened = await openFile();
-    return new DenoKv(opened, {
-      name: path,
-      prefix: ["balsa"],
-      isExclusive: true,
-      release: () => {
-        opened.close();
-        lock.close();
-      },
-    });
+    return new DenoKv(path, await openFile(), lock);
   } catch (error) {
     lock.close();
     throw failed(`open "${path}"`, error);
@@ -210,53 +154,23 @@ function emptyLog(database: DenoKvInstance, path: string): void {
   );
 }
 
-/**
- * Uses an open instance. Closing the engine does not close the instance.
- *
- * If the instance uses a file, open this file, close it and open it again before
- * the call. Otherwise, a power loss can remove acknowledged commits if the
- * previous process was killed after a failed flush. {@linkcode openDenoKv} does
- * this itself.
- *
- * @throws {RaftError} `locked` if this process already uses the instance with
- * the same prefix.
- */
-// deno-lint-ignore require-await -- a rejection, never a throw
-export async function useDenoKv(
-  kv: DenoKvInstance,
-  options: DenoKvOptions = {},
-): Promise<OrderedKv> {
-  const { prefix } = parseOptions("Cannot use Deno KV", OPTIONS, options);
-  const text = describePrefix(prefix);
-  const name = `deno-kv:${text}`;
-  const prefixes = inUse.get(kv) ?? new Set();
-  if (prefixes.has(text)) {
-    throw lockedError(name, "this process already has it open");
-  }
-  const engine = new DenoKv(kv, {
-    name,
-    prefix,
-    isExclusive: false,
-    release: () => void prefixes.delete(text),
-  });
-  inUse.set(kv, prefixes.add(text));
-  return engine;
-}
-
-/** How an engine was opened. */
-interface Opening {
-  readonly name: string;
-  readonly prefix: readonly DenoKvKeyPart[];
-  readonly isExclusive: boolean;
-  readonly release: () => void;
+interface FileLock {
+  close(): void;
 }
 
 class DenoKv implements OrderedKv {
   readonly name: string;
-  readonly limits: KvLimits;
-  readonly isExclusive: boolean;
+  readonly limits: KvLimits = {
+    keyBytes: 1024,
+    valueBytes: VALUE_BYTES,
+    // Deno KV counts every key twice.
+    batchBytes: BATCH_BYTES - 2 * BATCH_KEYS * ENCODED_KEY_BYTES,
+    // One of the keys is reserved for the guard.
+    batchOps: BATCH_KEYS - 1,
+  };
+  readonly isExclusive = true;
   readonly #kv: DenoKvInstance;
-  readonly #opening: Opening;
+  readonly #lock: FileLock;
   /** The last {@linkcode KvGuard} that held, and the version of its row. */
   #known:
     | { readonly guard: KvGuard; readonly versionstamp: string }
@@ -265,40 +179,23 @@ class DenoKv implements OrderedKv {
   #queue: Promise<unknown> = Promise.resolve();
   #isClosed = false;
 
-  constructor(kv: DenoKvInstance, opening: Opening) {
+  constructor(name: string, kv: DenoKvInstance, lock: FileLock) {
+    this.name = name;
     this.#kv = kv;
-    this.#opening = opening;
-    this.name = opening.name;
-    this.isExclusive = opening.isExclusive;
-    const prefixBytes = sizeOf(opening.prefix);
-    if (prefixBytes > MAX_PREFIX_BYTES) {
-      throw new RangeError(
-        `Cannot use Deno KV: the prefix has ${prefixBytes} bytes, expected at most ${MAX_PREFIX_BYTES}`,
-      );
-    }
-    const keyBytes = prefixBytes + ENCODED_KEY_BYTES;
-    // One of the keys is reserved for the guard.
-    const keys = Math.min(BATCH_OPS, Math.floor(BATCH_KEY_BYTES / keyBytes));
-    this.limits = {
-      keyBytes: 1024,
-      valueBytes: VALUE_BYTES,
-      // Deno KV counts every key twice.
-      batchBytes: BATCH_BYTES - 2 * keys * keyBytes,
-      batchOps: keys - 1,
-    };
+    this.#lock = lock;
   }
 
   async get(key: Uint8Array): Promise<Uint8Array | undefined> {
     this.#requireOpen();
-    const { value } = await this.#kv.get(this.#keyOf(key));
+    const { value } = await this.#kv.get([PREFIX, key]);
     return value === null ? undefined : toOwnBytes(this.name, value);
   }
 
   async *list(range: RowRange): AsyncGenerator<KvRow> {
     this.#requireOpen();
     const selector = {
-      start: this.#keyOf(range.start),
-      end: this.#keyOf(range.end),
+      start: [PREFIX, range.start],
+      end: [PREFIX, range.end],
     };
     const options = {
       ...range.limit === undefined ? {} : { limit: range.limit },
@@ -319,7 +216,8 @@ class DenoKv implements OrderedKv {
     if (this.#isClosed) return;
     this.#isClosed = true;
     await this.#queue;
-    this.#opening.release();
+    this.#kv.close();
+    this.#lock.close();
   }
 
   async #commit(
@@ -347,11 +245,11 @@ class DenoKv implements OrderedKv {
     this.#requireOpen();
     const atomic = this.#kv.atomic();
     if (guard !== undefined) {
-      const versionstamp = await this.#look(guard);
-      atomic.check({ key: this.#keyOf(guard.key), versionstamp });
+      const versionstamp = await this.#checkGuard(guard);
+      atomic.check({ key: [PREFIX, guard.key], versionstamp });
     }
     for (const operation of operations) {
-      const key = this.#keyOf(operation.key);
+      const key = [PREFIX, operation.key];
       if (operation.type === "delete") atomic.delete(key);
       else atomic.set(key, operation.value);
     }
@@ -360,9 +258,9 @@ class DenoKv implements OrderedKv {
   }
 
   /** Returns the version of the guard's row after checking its value. */
-  async #look(guard: KvGuard): Promise<string | null> {
+  async #checkGuard(guard: KvGuard): Promise<string | null> {
     if (this.#known?.guard === guard) return this.#known.versionstamp;
-    const found = await this.#kv.get(this.#keyOf(guard.key));
+    const found = await this.#kv.get([PREFIX, guard.key]);
     const value = found.value === null
       ? undefined
       : toOwnBytes(this.name, found.value);
@@ -372,17 +270,13 @@ class DenoKv implements OrderedKv {
     return versionstamp;
   }
 
-  #keyOf(key: Uint8Array): DenoKvKeyPart[] {
-    return [...this.#opening.prefix, key];
-  }
-
   #requireOpen(): void {
     if (this.#isClosed) throw closedError(this.name);
   }
 }
 
 /** Locks a file next to the database. The lock ends with the process. */
-function takeLock(path: string): { readonly close: () => void } {
+function takeLock(path: string): FileLock {
   const file = `${path}.lock`;
   const open = denoFunction("openSync");
   if (open === undefined) {
@@ -452,25 +346,4 @@ function isInstance(value: unknown): value is DenoKvInstance {
     ["get", "list", "atomic", "close"].every(
       (name) => typeof Reflect.get(value, name) === "function",
     );
-}
-
-function describePrefix(prefix: readonly DenoKvKeyPart[]): string {
-  return prefix.map((part) =>
-    part instanceof Uint8Array ? `[${part.join()}]` : `${typeof part} ${part}`
-  ).join(", ");
-}
-
-/**
- * Returns an upper bound for the number of bytes that a prefix takes in Deno
- * KV.
- */
-function sizeOf(prefix: readonly DenoKvKeyPart[]): number {
-  let bytes = 0;
-  for (const part of prefix) {
-    if (typeof part === "string") {
-      bytes += 2 * new TextEncoder().encode(part).length + 2;
-    } else if (part instanceof Uint8Array) bytes += 2 * part.length + 2;
-    else bytes += 2 + String(part).length;
-  }
-  return bytes;
 }

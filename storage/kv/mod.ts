@@ -2,7 +2,7 @@
  * Provides a storage for any ordered key-value engine with atomic commits.
  *
  * The engines are {@linkcode openSqliteKv}, {@linkcode openDenoKv},
- * {@linkcode useDenoKv}, {@linkcode useDurableObjectKv} and {@linkcode MemoryKv}.
+ * {@linkcode useDurableObjectKv} and {@linkcode MemoryKv}.
  * For any other engine, implement {@linkcode OrderedKv}. No `node:` module is
  * loaded until an engine opens a file.
  *
@@ -31,7 +31,7 @@ export type {
   RowRange,
   RowSet,
 } from "./ordered_kv.ts";
-export { type DenoKvOptions, openDenoKv, useDenoKv } from "./deno.ts";
+export { openDenoKv } from "./deno.ts";
 export {
   type DurableObjectKvOptions,
   useDurableObjectKv,

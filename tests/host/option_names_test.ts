@@ -17,7 +17,6 @@ import { EMPTY_CONF, INITIAL_HARD_STATE } from "../../src/core/types.ts";
 import { RawNode } from "../../src/core/raw_node.ts";
 import { RaftMetrics } from "../../src/admin/metrics/mod.ts";
 import { simulate } from "../../src/simulator/mod.ts";
-import { useDenoKv } from "../../storage/kv/deno.ts";
 import { useDurableObjectKv } from "../../storage/kv/durable_object.ts";
 import { KvStorage, MemoryKv } from "../../storage/kv/mod.ts";
 import { openSqliteKv } from "../../storage/kv/sqlite.ts";
@@ -226,10 +225,6 @@ const takers: readonly Taker[] = [
       new KvStorage({ open: () => new MemoryKv().open(), ...options }),
   },
   { name: "MemoryKv", call: (options) => new MemoryKv(options) },
-  {
-    name: "useDenoKv()",
-    call: (options) => useDenoKv(Object.create(null), options),
-  },
   {
     name: "useDurableObjectKv()",
     call: (options) => useDurableObjectKv(Object.create(null), options),
