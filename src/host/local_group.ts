@@ -5,12 +5,7 @@
  */
 import type { GroupId, LogIndex, MemberId, Term } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
-import type { MeasuredWrite } from "../contracts/host_metrics.ts";
-import {
-  checkCount,
-  checkOptions,
-  describeFound,
-} from "../util/option_checks.ts";
+import { checkCount, checkOptions } from "../util/option_checks.ts";
 import { assertClientId } from "../rsm/command_codec.ts";
 import { encodeControlEntry } from "../rsm/control_entries.ts";
 import { outdatedError } from "../rsm/versions.ts";
@@ -57,6 +52,7 @@ import {
   queriesOf,
 } from "./calls/named_calls.ts";
 import type { ProposalWait } from "./calls/proposal.ts";
+import { proposeAll } from "./calls/propose_all.ts";
 import {
   clientNameIn,
   MemberSession,
@@ -169,26 +165,9 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 
   proposeAll(
     commands: readonly C[],
-    options: ProposeOptions = {},
-  ): Promise<Committed<R>[]> {
-    const { proposals, runner } = this.#member;
-    try {
-      this.#assertRunning("notAppended");
-      checkProposeOptions(options);
-      this.#assertServes("propose", "notAppended");
-      if (!Array.isArray(commands)) {
-        throw new TypeError(
-          `Cannot propose: the commands are ${
-            describeFound(commands)
-          }, expected an array`,
-        );
-      }
-      const data = commands.map((command) => runner.encode(command));
-      const wait = this.#wait(options);
-      return this.#submit((measured) => proposals.addAll(data, wait, measured));
-    } catch (error) {
-      return Promise.reject(error);
-    }
+    options?: ProposeOptions,
+  ): Promise<PromiseSettledResult<Committed<R>>[]> {
+    return proposeAll(this, commands, options);
   }
 
   read(query: Q, options: ReadOptions = {}): Promise<A> {
@@ -527,24 +506,11 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   /** Proposes encoded data: a command or a control entry. */
   #proposeEntry(data: Uint8Array, wait: ProposalWait): Promise<Committed<R>> {
     this.#assertRunning("notAppended");
-    const { proposals } = this.#member;
-    return this.#submit((measured) => proposals.add(data, wait, measured));
-  }
-
-  /**
-   * Passes a proposal to the member and measures it.
-   *
-   * @param add Queues the proposal.
-   */
-  #submit<T>(add: (measured: MeasuredWrite | null) => Promise<T>): Promise<T> {
-    const { metrics } = this.#options.engine;
-    // Most proposals are not measured.
-    const measured = metrics?.startWrite(this.group) ?? null;
-    const committed = add(measured);
-    this.#member.context.wake();
-    if (measured !== null) {
-      committed.then(() => measured.ended(), (error) => measured.ended(error));
-    }
+    const { context, meter, proposals } = this.#member;
+    const committed = meter.measure((listener) =>
+      proposals.add(data, wait, listener)
+    );
+    context.wake();
     return committed;
   }
 

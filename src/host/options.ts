@@ -430,7 +430,7 @@ export interface ProposeOptions extends WaitOptions {
    * If another leader replaces the entry, the command is proposed again, and
    * the function is called again. When the proposal resolves, the last call has
    * reported the index and the term of the applied entry. `proposeAll` calls
-   * the function once for each command, in order.
+   * the function for each command.
    *
    * If a follower forwards the command, it calls the function when the leader's
    * response arrives, or at the latest when it applies the command.

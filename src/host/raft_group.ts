@@ -114,8 +114,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    *
    * Commands that wait at the same time are usually applied in the order of the
    * calls. A new leader or a slow connection can change their order. If the order
-   * matters, await each call before the next one, or use
-   * {@linkcode RaftGroup.proposeAll}.
+   * matters, await each call before the next one.
    *
    * The `outcome` of every rejection tells what happened to the command:
    * - `notAppended`: this attempt will never be applied. Propose it again.
@@ -132,28 +131,20 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   propose(command: C, options?: ProposeOptions): Promise<Committed<R>>;
 
   /**
-   * Replicates several commands together. The leader appends either all of
-   * them, next to each other, or none. This costs little more than one command
-   * (thesis §10.2). Resolves with the results in the order of the commands when
-   * the last one is applied.
+   * Calls {@linkcode RaftGroup.propose} for each command. The commands share one
+   * disk flush and one message, as far as the size limits allow (thesis §10.2).
    *
-   * A call takes at most 16 384 commands. Their total size is limited to the
-   * maximum size of one command (`limits.maxEntryBytes`).
+   * Like `Promise.allSettled`, resolves with one outcome per command, **even if
+   * some or all of them fail**. The commands are independent, and a failover can
+   * reorder them. For an atomic change, use a single command.
    *
-   * After a rejection with `notAppended` no command will ever be applied. After
-   * `unknown`, the group may apply only the first few commands, because a new
-   * leader may have received only these commands.
-   *
-   * If the machine has the method `fork`, a batch can also be applied in part
-   * without a failover: if the leader declines one of its commands, or if their
-   * effects together exceed `limits.maxEntryBytes`. The outcome is then `unknown`.
-   *
-   * @throws {RaftError} The same codes as {@linkcode RaftGroup.propose}.
+   * @throws {TypeError | RangeError} If `commands` is not an array or an option
+   * is invalid.
    */
   proposeAll(
     commands: readonly C[],
     options?: ProposeOptions,
-  ): Promise<Committed<R>[]>;
+  ): Promise<PromiseSettledResult<Committed<R>>[]>;
 
   /**
    * Answers a query on any member. By default the read is linearizable: the

@@ -195,18 +195,15 @@ export class CommandCodec<C> {
   }
 
   /**
-   * Returns the entries that a leader appends for forwarded commands. If the
-   * schema refuses one, it is declined. The other commands are then deferred,
-   * because they may belong to the same batch.
+   * Returns the entries that a leader appends for forwarded commands, declining
+   * those that its schema refuses.
    */
   screen(entries: readonly Uint8Array[]): readonly Uint8Array[] {
-    const refusals = entries.map((data) => this.#refusalIn(data));
-    if (refusals.every((refusal) => refusal === undefined)) return entries;
-    return entries.map((data, at) => {
-      if (decodeEntry(data).control !== undefined) return data;
-      const refusal = refusals[at];
+    return entries.map((data) => {
+      const refusal = this.#refusalIn(data);
+      if (refusal === undefined) return data;
       const entry = encodeControlEntry(
-        refusal === undefined ? { type: "deferred" } : declinedEntry(
+        declinedEntry(
           new RaftError(
             "unknownCommand",
             `Cannot propose a command: the leader runs another release, whose schema refuses it (${refusal})`,

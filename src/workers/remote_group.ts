@@ -31,6 +31,7 @@ import {
   queriesOf,
 } from "../host/calls/named_calls.ts";
 import { AppendNotices } from "../host/calls/proposal.ts";
+import { proposeAll } from "../host/calls/propose_all.ts";
 import {
   clientNameIn,
   newClientName,
@@ -88,7 +89,6 @@ export interface RemoteGroupOptions {
 /** Methods whose errors have an outcome. */
 const PROPOSALS: ReadonlySet<string> = new Set([
   "propose",
-  "proposeAll",
   "clearClient",
   "changeMembership",
   "admit",
@@ -182,8 +182,8 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   proposeAll(
     commands: readonly C[],
     options?: ProposeOptions,
-  ): Promise<Committed<R>[]> {
-    return this.call("proposeAll", [commands], options);
+  ): Promise<PromiseSettledResult<Committed<R>>[]> {
+    return proposeAll(this, commands, options);
   }
 
   read(query: Q, options?: ReadOptions): Promise<A> {

@@ -60,11 +60,7 @@ export interface SentBackup {
  * gets the new state of the group later. The other thread limits the number of
  * these calls.
  */
-export const FREQUENT: ReadonlySet<string> = new Set([
-  "propose",
-  "proposeAll",
-  "read",
-]);
+export const FREQUENT: ReadonlySet<string> = new Set(["propose", "read"]);
 
 /**
  * Maximum number of open sessions of a group. If a session was closed because

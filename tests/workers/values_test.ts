@@ -4,12 +4,13 @@ import { RaftError } from "../../src/contracts/errors.ts";
 import { Echo } from "../host/support/machines.ts";
 import { assertSameData, plainSamples } from "../support/plain_data.ts";
 import { withWorkerGroup } from "./worker_group.ts";
+import { fulfilled } from "../host/support/outcomes.ts";
 
 describe("commands for a group in a worker", () => {
   it("arrive unchanged, and so do their results", () =>
     withWorkerGroup(new Echo(), {}, async ({ group }) => {
       const values = plainSamples(300);
-      const committed = await group.proposeAll(values);
+      const committed = await fulfilled(group.proposeAll(values));
       assertSameData(committed.map(({ result }) => result), values);
     }));
 

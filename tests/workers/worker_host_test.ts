@@ -18,6 +18,7 @@ import { LocalThread, SilentTransport } from "./local_thread.ts";
 import { machines } from "./machines.ts";
 import { until } from "../support/waiting.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
+import { fulfilled } from "../host/support/outcomes.ts";
 
 type Machines = typeof machines;
 
@@ -258,7 +259,7 @@ describe("WorkerHost on virtual time", () => {
 
     const appended: number[] = [];
     const onAppended = ({ index }: { index: number }) => appended.push(index);
-    const both = await first.proposeAll(["a", "b"], { onAppended });
+    const both = await fulfilled(first.proposeAll(["a", "b"], { onAppended }));
     assertEquals(appended, both.map(({ index }) => index));
 
     const session = first.session("client");

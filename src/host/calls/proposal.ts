@@ -5,8 +5,6 @@
  * @module
  */
 import type { EntryId, LogIndex, Term } from "../../core/types.ts";
-import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import type { MeasuredWrite } from "../../contracts/host_metrics.ts";
 import type { Committed, ProposeOptions } from "../options.ts";
 import { type ForwardableWait, PendingCall } from "./pending_call.ts";
 
@@ -68,18 +66,9 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
    * (H105).
    */
   nextWaiter: Proposal<R> | null = null;
-  /**
-   * All proposals that must be passed to the core in the same call, oldest
-   * first and including this one. `null` if this proposal is independent.
-   */
-  atomicBatch: readonly Proposal<R>[] | null = null;
-  /**
-   * Tells the caller where the leader has appended the command. `null` if the
-   * caller did not ask for this.
-   */
-  notices: AppendNotices | null = null;
-  /** `null` if the progress of the proposal is not measured. */
-  measured: MeasuredWrite | null = null;
+  /** Set if the caller has passed `onAppended`. */
+  notices: AppendNotices | undefined;
+  listener: AppendListener | undefined;
 
   constructor(
     data: Uint8Array,
@@ -94,37 +83,19 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
     this.resendMs = wait.isRetryable === true ? RESEND_MS : Infinity;
   }
 
-  /** False if the proposal must stay with the previous one of its batch. */
-  get beginsCall(): boolean {
-    return this.atomicBatch === null || this.atomicBatch[0] === this;
-  }
-
   /** True if the command is certainly in no log. */
   get isNotAppended(): boolean {
     return this.stage === "queued" && !this.hasCopies;
   }
 }
 
-/**
- * Reports that the measured proposals up to the index `through` have reached a
- * stage.
- *
- * @returns The proposals that have not reached it yet.
- */
-export function reportStage<R>(
-  stage: "stored" | "committed",
-  proposals: Proposal<R>[],
-  through: LogIndex,
-): Proposal<R>[] {
-  if (proposals.length === 0) return proposals;
-  return proposals.filter((proposal) => {
-    // The entry was replaced. The proposal will get a new index.
-    if (proposal.stage === "queued") return false;
-    if (proposal.index > through) return true;
-    proposal.measured?.reached(stage);
-    return false;
-  });
-}
+/** A live view of how far a proposal has come. */
+export type ProposalProgress = Readonly<
+  Pick<Proposal<never>, "index" | "stage">
+>;
+
+/** Called within the turn, each time a leader appends a proposal. */
+export type AppendListener = (progress: ProposalProgress) => void;
 
 /** Calls the option `onAppended` of one call. */
 export class AppendNotices {
@@ -165,73 +136,5 @@ export class AppendNotices {
     await Promise.allSettled([call]);
     if (this.#failure !== undefined) throw this.#failure.error;
     return await call;
-  }
-}
-
-/** Returns the notices for the options of a call, or `null`. */
-export function noticesOf({ onAppended }: ProposalWait): AppendNotices | null {
-  return onAppended === undefined ? null : new AppendNotices(onAppended);
-}
-
-/** Collects the results of the commands of an atomic batch. */
-export class BatchResults<R> {
-  readonly #resolve: (committed: Committed<R>[]) => void;
-  readonly #reject: (error: unknown) => void;
-  readonly #committed: Committed<R>[] = [];
-  readonly #errors: unknown[] = [];
-  readonly #size: number;
-
-  constructor(
-    size: number,
-    resolve: (committed: Committed<R>[]) => void,
-    reject: (error: unknown) => void,
-  ) {
-    this.#size = size;
-    this.#resolve = resolve;
-    this.#reject = reject;
-  }
-
-  /** Adds the result of the next command. The results must arrive in order. */
-  applied(committed: Committed<R>): void {
-    this.#committed.push(committed);
-    this.#check();
-  }
-
-  /** Adds an error. The command failed or its outcome is unknown. */
-  failed(error: unknown): void {
-    this.#errors.push(error);
-    this.#check();
-  }
-
-  #check(): void {
-    const { length } = this.#committed;
-    if (length + this.#errors.length < this.#size) return;
-    if (length === this.#size) this.#resolve(this.#committed);
-    else this.#reject(length === 0 ? this.#worst : this.#partial());
-  }
-
-  /**
-   * Returns the first error with an unknown outcome. Otherwise prefers the error
-   * of a declined command to those of the commands that were deferred with it.
-   */
-  get #worst(): unknown {
-    return this.#errors.find((error) =>
-      !isRaftError(error) || error.outcome === "unknown"
-    ) ?? this.#errors.find((error) => !isRaftError(error, "overloaded")) ??
-      this.#errors[0];
-  }
-
-  /**
-   * Returns the error for a partly applied batch. This happens if a new leader
-   * has received only the first commands.
-   */
-  #partial(): unknown {
-    const cause = this.#worst;
-    if (!isRaftError(cause)) return cause;
-    return new RaftError(
-      cause.code,
-      `Cannot commit all ${this.#size} proposals: only ${this.#committed.length} were applied: ${cause.message}`,
-      { outcome: "unknown", leader: cause.leader, cause },
-    );
   }
 }

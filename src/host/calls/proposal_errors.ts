@@ -73,17 +73,6 @@ export function notLeader(leader: MemberId | null): RaftError {
 }
 
 /**
- * Returns the error for a proposal whose log entry a later leader has replaced.
- */
-export function overwritten(entry: EntryId): RaftError {
-  return new RaftError(
-    "leadershipLost",
-    `Cannot commit the proposal: its log entry of term ${entry.term} was overwritten by a later leader`,
-    { outcome: "notAppended" },
-  );
-}
-
-/**
  * Returns the error for a forwarded proposal if neither the leader's response nor
  * the log has shown what became of it.
  */

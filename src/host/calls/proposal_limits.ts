@@ -5,7 +5,6 @@
  * @module
  */
 import type { RaftError } from "../../contracts/errors.ts";
-import type { Proposal } from "./proposal.ts";
 import { notAppended } from "./proposal_errors.ts";
 
 /** Largest number of commands passed to the core in one call. */
@@ -40,28 +39,15 @@ const COMMAND_COST_BYTES = 1_024;
  */
 export const BYTES_PER_COMMAND = 20_000;
 
-/**
- * Returns true if a chunk has no room for a proposal. If the proposal belongs
- * to an atomic batch, the chunk needs room for the whole batch.
- */
-export function isFull<R>(
-  chunk: readonly Proposal<R>[],
+/** Returns true if `count` commands with `bytes` in total fit into one chunk. */
+export function fitsChunk(
+  count: number,
   bytes: number,
-  { bytes: own, atomicBatch }: Proposal<R>,
   { maxMessageBytes }: ProposalLimits,
 ): boolean {
-  if (chunk.length === 0) return false;
-  const count = chunk.length + (atomicBatch?.length ?? 1);
-  let total = bytes;
-  if (atomicBatch === null) total += own;
-  else for (const proposal of atomicBatch) total += proposal.bytes;
-  return count > MAX_CHUNK_COUNT || total > MAX_CHUNK_BYTES ||
-    messageBytes({ bytes: total, count }) > maxMessageBytes;
-}
-
-/** Returns the size of commands in a message. */
-function messageBytes({ bytes, count }: CommandCount): number {
-  return bytes + COMMAND_HEAD_BYTES * (count - 1);
+  if (count === 1) return true;
+  return count <= MAX_CHUNK_COUNT && bytes <= MAX_CHUNK_BYTES &&
+    bytes + COMMAND_HEAD_BYTES * (count - 1) <= maxMessageBytes;
 }
 
 /**
@@ -74,12 +60,6 @@ export function writeCost(entries: readonly Uint8Array[]): number {
   return cost;
 }
 
-/**
- * Largest number of commands in one batch. It must not exceed
- * `MAX_MESSAGE_COMMANDS`, because a batch is sent in one message.
- */
-const MAX_BATCH_COUNT = 16_384;
-
 /** The limits on the proposals of one member. */
 export interface ProposalLimits {
   readonly maxPendingCount: number;
@@ -89,48 +69,23 @@ export interface ProposalLimits {
   readonly maxMessageBytes: number;
 }
 
-/** A number of commands and their total size. */
-interface CommandCount {
-  readonly count: number;
-  readonly bytes: number;
-}
-
 /**
- * Returns the error if a member does not accept further commands, or `null`.
+ * Returns the error if a command of `bytes` bytes would exceed a limit.
  *
  * @param pending The unsettled proposals of the member.
  */
 export function limitError(
-  { bytes, count }: CommandCount,
-  pending: CommandCount,
-  limits: ProposalLimits,
+  bytes: number,
+  pending: { readonly count: number; readonly bytes: number },
+  { maxEntryBytes, maxPendingBytes, maxPendingCount }: ProposalLimits,
 ): RaftError | null {
-  const { maxEntryBytes, maxMessageBytes, maxPendingBytes, maxPendingCount } =
-    limits;
-  const maxCount = Math.min(MAX_BATCH_COUNT, maxPendingCount);
-  if (count > maxCount) {
-    return notAppended(
-      "tooLarge",
-      `the batch has ${count} commands, expected at most ${maxCount}${
-        maxCount < MAX_BATCH_COUNT ? " (maxPendingCount)" : ""
-      }`,
-    );
-  }
   if (bytes > maxEntryBytes) {
-    const what = count === 1 ? "the command has" : "the batch has";
     return notAppended(
       "tooLarge",
-      `${what} ${bytes} bytes, expected at most ${maxEntryBytes} (maxEntryBytes)`,
+      `the command has ${bytes} bytes, expected at most ${maxEntryBytes} (maxEntryBytes)`,
     );
   }
-  const needed = messageBytes({ bytes, count });
-  if (needed > maxMessageBytes) {
-    return notAppended(
-      "tooLarge",
-      `the batch needs ${needed} bytes in a message, expected at most ${maxMessageBytes} (maxFrameBytes of the transport)`,
-    );
-  }
-  if (pending.count + count > maxPendingCount) {
+  if (pending.count >= maxPendingCount) {
     return notAppended(
       "overloaded",
       `${pending.count} proposals are waiting already, the limit is ${maxPendingCount} (maxPendingCount)`,

@@ -3,6 +3,10 @@
  * command was applied, it was *not appended*, or its *outcome is unknown*
  * (H104, H124).
  *
+ * `add` queues a proposal, `flush` submits the queue to the core in chunks, and
+ * `applied` settles the proposals whose entries the machine has applied. In
+ * between, a proposal returns to the queue whenever a retry is safe.
+ *
  * @module
  */
 import {
@@ -19,7 +23,6 @@ import type {
   Term,
 } from "../../core/types.ts";
 import type { RaftError } from "../../contracts/errors.ts";
-import type { MeasuredWrite } from "../../contracts/host_metrics.ts";
 import type { ApplyOutcome } from "../../rsm/machine_runner.ts";
 import type { Committed } from "../options.ts";
 import { PendingCalls, type StopError } from "./pending_call.ts";
@@ -31,27 +34,24 @@ import {
   expired,
   isTransient,
   noResponse,
-  notAppended,
   notLeader,
-  overwritten,
   resultGone,
   withOutcome,
 } from "./proposal_errors.ts";
 import {
   BYTES_PER_COMMAND,
-  isFull,
+  fitsChunk,
   limitError,
   MAX_WRITE_BYTES,
   type ProposalLimits,
   writeCost,
 } from "./proposal_limits.ts";
 import {
-  BatchResults,
+  type AppendListener,
+  AppendNotices,
   NO_BYTES,
-  noticesOf,
   Proposal,
   type ProposalWait,
-  reportStage,
 } from "./proposal.ts";
 import type { MemberContext } from "../context/context.ts";
 import { requestNumberBase } from "../../util/random.ts";
@@ -79,10 +79,6 @@ export class Proposals<R> {
   readonly #forwarded: ForwardedRequests<R> = new ForwardedRequests();
   /** Proposals of stage `appended`. */
   readonly #appended: AppendedProposals<R> = new AppendedProposals();
-  /** Measured proposals that this member has not written to its disk. */
-  #unstored: Proposal<R>[] = [];
-  /** Measured proposals that are not known to be committed. */
-  #uncommitted: Proposal<R>[] = [];
   #lastRequestId: number;
   #appliedIndex: LogIndex;
   /** Term of the last applied entry, or 0 if there is none. */
@@ -100,7 +96,7 @@ export class Proposals<R> {
       maxPendingCount,
     };
     this.#calls = new PendingCalls({
-      onSettled: (proposal) => this.#settled(proposal),
+      onSettled: (proposal) => this.#release(proposal),
       measured: { kind: "write", engine },
     });
     this.#lastRequestId = requestNumberBase(clock);
@@ -130,7 +126,7 @@ export class Proposals<R> {
    * @param bytes Size of the encoded command.
    */
   async hold<T>(bytes: number, prepare: () => Promise<T>): Promise<T> {
-    const refusal = this.#refusal(1, bytes);
+    const refusal = this.#checkLimits(bytes);
     if (refusal !== null) return await this.#calls.refuse(refusal);
     this.#heldCount++;
     this.#bytes += bytes;
@@ -145,101 +141,29 @@ export class Proposals<R> {
   /** Queues an encoded command, unless a limit is exceeded. */
   add(
     data: Uint8Array,
-    options: ProposalWait,
-    measured: MeasuredWrite | null = null,
+    wait: ProposalWait,
+    listener?: AppendListener,
   ): Promise<Committed<R>> {
-    const refusal = this.#refusal(1, data.length, options);
+    const { isUnlimited, onAppended, signal } = wait;
+    if (signal?.aborted) return this.#calls.refuse(signal.reason);
+    const refusal = this.#checkLimits(data.length, isUnlimited);
     if (refusal !== null) return this.#calls.refuse(refusal);
-    const notices = noticesOf(options);
+    const notices = onAppended && new AppendNotices(onAppended);
     const committed = new Promise<Committed<R>>((resolve, reject) => {
-      const proposal = new Proposal<R>(data, options, resolve, reject);
+      const proposal = new Proposal<R>(data, wait, resolve, reject);
       proposal.notices = notices;
-      proposal.measured = measured;
+      proposal.listener = listener;
       this.#enqueue(proposal);
     });
-    return notices === null ? committed : notices.settle(committed);
+    return notices?.settle(committed) ?? committed;
   }
 
-  /**
-   * Queues commands that the leader appends either all together or not at all.
-   * Rejects them if a limit is exceeded.
-   */
-  addAll(
-    commands: readonly Uint8Array[],
-    options: ProposalWait,
-    measured: MeasuredWrite | null = null,
-  ): Promise<Committed<R>[]> {
-    if (commands.length === 0) return Promise.resolve([]);
-    let bytes = 0;
-    for (const { length } of commands) bytes += length;
-    const refusal = this.#refusal(commands.length, bytes, options);
-    if (refusal !== null) return this.#calls.refuse(refusal);
-    const notices = noticesOf(options);
-    const committed = new Promise<Committed<R>[]>((resolve, reject) => {
-      const results = new BatchResults<R>(commands.length, resolve, reject);
-      const applied = (committed: Committed<R>) => results.applied(committed);
-      const failed = (error: unknown) => results.failed(error);
-      const batch = commands.map((data) =>
-        new Proposal<R>(data, options, applied, failed)
-      );
-      // All commands of a batch reach each stage together.
-      const [first] = batch;
-      if (first !== undefined) first.measured = measured;
-      for (const proposal of batch) {
-        proposal.atomicBatch = batch;
-        proposal.notices = notices;
-        this.#enqueue(proposal);
-      }
-    });
-    return notices === null ? committed : notices.settle(committed);
-  }
-
-  /**
-   * Passes the queue to the core in order, in as few calls as possible.
-   * Commands that exceed a limit wait.
-   */
+  /** Submits queued proposals in order, until backpressure stops it. */
   flush(): void {
-    if (!this.canFlush) return;
-    const limits = this.#limits;
-    const queue = this.#queue;
-    this.#queue = [];
-    let chunk: Proposal<R>[] = [];
-    let bytes = 0;
-    let freeCount = this.#freeCount;
-    for (const [position, proposal] of queue.entries()) {
-      if (proposal.isSettled) continue;
-      // Never split an atomic batch.
-      const mayCut = proposal.beginsCall && !this.#blocked;
-      const isLast = chunk.length >= freeCount;
-      if (mayCut && (isLast || isFull(chunk, bytes, proposal, limits))) {
-        this.#submit(chunk);
-        freeCount = this.#freeCount;
-        if (this.#isWriteFull || freeCount <= 0) {
-          // The core may have returned the chunk to the queue.
-          this.#queue = this.#queue.concat(queue.slice(position));
-          return;
-        }
-        chunk = [];
-        bytes = 0;
-      }
-      if (this.#blocked) this.#queue.push(proposal);
-      else if (this.#mayLeave(proposal)) {
-        chunk.push(proposal);
-        bytes += proposal.bytes;
-      }
+    while (this.canFlush) {
+      const chunk = this.#takeChunk();
+      if (chunk.length > 0) this.#submit(chunk);
     }
-    if (chunk.length > 0) this.#submit(chunk);
-  }
-
-  /**
-   * Called in every turn, before {@linkcode flush}. Reports the progress of
-   * measured proposals.
-   */
-  report(): void {
-    const { core } = this.#context;
-    const [unstored, uncommitted] = [this.#unstored, this.#uncommitted];
-    this.#unstored = reportStage("stored", unstored, core.stableIndex);
-    this.#uncommitted = reportStage("committed", uncommitted, core.commitIndex);
   }
 
   /** Returns a request id that no other proposal of this member has. */
@@ -249,10 +173,12 @@ export class Proposals<R> {
 
   /** Handles the leader's response to a forwarded proposal. */
   responded({ outcome, requestId }: ForwardResponse): void {
-    if (outcome.type === "appended") return this.#found(requestId, outcome);
+    if (outcome.type === "appended") {
+      return this.#locateRequest(requestId, outcome);
+    }
     const proposals = this.#forwarded.takeRefused(requestId);
     if (proposals.length > 0) {
-      this.#dropped(proposals, "forwarded", outcome.reason);
+      this.#handleDrop(proposals, "forwarded", outcome.reason);
     }
   }
 
@@ -284,7 +210,7 @@ export class Proposals<R> {
     for (const proposal of this.#calls) {
       const isReplaced = proposal.stage === "appended" &&
         proposal.index <= last.index;
-      if (isReplaced) this.#lost(proposal, resultGone(proposal));
+      if (isReplaced) this.#retryOrReject(proposal, resultGone(proposal));
     }
     if (last.term > this.#appliedTerm) this.#enterTerm(last.term);
   }
@@ -296,7 +222,7 @@ export class Proposals<R> {
     for (const proposal of overdue) {
       if (proposal.stage !== "forwarded") continue;
       proposal.resendMs *= 2;
-      this.#lost(proposal, noResponse());
+      this.#retryOrReject(proposal, noResponse());
     }
     const hasExpired = this.#calls.expire(
       now,
@@ -326,8 +252,6 @@ export class Proposals<R> {
       stopError(isNotAppended ? "notAppended" : "unknown")
     );
     this.#queue = [];
-    this.#unstored = [];
-    this.#uncommitted = [];
     this.#forwarded.clear();
   }
 
@@ -338,17 +262,11 @@ export class Proposals<R> {
     this.#calls.add(proposal);
   }
 
-  /** Returns the error if these commands cannot be queued, or `null`. */
-  #refusal(
-    count: number,
-    bytes: number,
-    { isUnlimited, signal }: Partial<ProposalWait> = {},
-  ): unknown {
-    if (signal?.aborted === true) return signal.reason;
-    const pending = isUnlimited === true
+  #checkLimits(bytes: number, isUnlimited = false): RaftError | null {
+    const pending = isUnlimited
       ? { count: 0, bytes: 0 }
       : { count: this.#calls.count + this.#heldCount, bytes: this.#bytes };
-    return limitError({ count, bytes }, pending, this.#limits);
+    return limitError(bytes, pending, this.#limits);
   }
 
   /** True if further commands have to wait for the next storage write. */
@@ -370,30 +288,47 @@ export class Proposals<R> {
     return pipeline.maxCommands - load;
   }
 
-  /**
-   * Returns true if a proposal can be passed to the core now. Otherwise queues
-   * or rejects it.
-   */
-  #mayLeave(proposal: Proposal<R>): boolean {
-    const { core, idleLinks: { isLeaderInDoubt } } = this.#context;
-    if (proposal.forward && !isLeaderInDoubt || core.role === "leader") {
-      return true;
+  /** Dequeues as many proposals as one call of the core can take. */
+  #takeChunk(): Proposal<R>[] {
+    const freeCount = this.#freeCount;
+    const chunk: Proposal<R>[] = [];
+    let bytes = 0;
+    let takenCount = 0;
+    for (const proposal of this.#queue) {
+      if (!proposal.isSettled && !this.#canSubmit(proposal)) {
+        this.#redirect(proposal);
+        if (this.#blocked) break;
+      }
+      if (!proposal.isSettled) {
+        bytes += proposal.bytes;
+        if (chunk.length >= freeCount) break;
+        if (!fitsChunk(chunk.length + 1, bytes, this.#limits)) break;
+        chunk.push(proposal);
+      }
+      takenCount++;
     }
+    this.#queue.splice(0, takenCount);
+    return chunk;
+  }
+
+  #canSubmit({ forward }: Proposal<R>): boolean {
+    const { core, idleLinks } = this.#context;
+    return core.role === "leader" || (forward && !idleLinks.isLeaderInDoubt);
+  }
+
+  /** Refers the caller to the leader, or blocks the queue until one is known. */
+  #redirect(proposal: Proposal<R>): void {
+    const { core, idleLinks: { isLeaderInDoubt } } = this.#context;
     // A quiesced follower would name a failed leader forever.
     core.wake();
-    if (core.leader === null || isLeaderInDoubt) {
-      // Block the queue until the next tick or the next leader. Before that,
-      // another attempt would fail as well.
-      this.#blocked = true;
-      this.#queue.push(proposal);
-    } else this.#refuse(proposal, notLeader(core.leader));
-    return false;
+    if (core.leader === null || isLeaderInDoubt) this.#blocked = true;
+    else this.#refuse(proposal, notLeader(core.leader));
   }
 
   #submit(chunk: readonly Proposal<R>[]): void {
     const { core, engine: { pipeline }, executor } = this.#context;
     if (executor.isWaiting || executor.isPaused) {
-      return this.#queueInOrder(takeBack(chunk, "queued"));
+      return this.#requeue(takeBack(chunk, "queued"));
     }
     const requestId = this.newRequestId();
     const commands = chunk.map((proposal) => proposal.data);
@@ -404,7 +339,6 @@ export class Proposals<R> {
     }
     const [outcome, entries] = executor.submitSome(
       commands,
-      (count) => chunk[count]?.beginsCall ?? true,
       (entries) => [core.propose(entries, requestId), entries] as const,
     );
     switch (outcome.type) {
@@ -413,9 +347,9 @@ export class Proposals<R> {
         if (write !== this.#write) this.#writeBytes = 0;
         this.#write = write;
         this.#writeBytes += writeCost(entries);
-        this.#place(chunk.slice(0, entries.length), "queued", outcome);
+        this.#markAppended(chunk.slice(0, entries.length), "queued", outcome);
         if (entries.length < chunk.length) {
-          this.#queueInOrder(chunk.slice(entries.length));
+          this.#requeue(chunk.slice(entries.length));
         }
         return;
       }
@@ -428,7 +362,7 @@ export class Proposals<R> {
         });
         return;
       case "dropped":
-        this.#dropped(chunk, "queued", outcome.reason);
+        this.#handleDrop(chunk, "queued", outcome.reason);
         return;
       default: {
         const unreachable: never = outcome;
@@ -438,17 +372,17 @@ export class Proposals<R> {
   }
 
   /** Called when a response or an entry shows where a request was appended. */
-  #found(requestId: number, first: EntryId): void {
+  #locateRequest(requestId: number, first: EntryId): void {
     const applied = this.#appliedIndex;
     const proposals = this.#forwarded.takeAppended(requestId, first, applied);
-    this.#place(proposals, "forwarded", first);
+    this.#markAppended(proposals, "forwarded", first);
   }
 
   /**
    * Records that a leader appended a chunk, beginning with the entry `first`.
    * Skips proposals that are no longer in `stage`.
    */
-  #place(
+  #markAppended(
     chunk: readonly Proposal<R>[],
     stage: "queued" | "forwarded",
     first: EntryId,
@@ -460,15 +394,11 @@ export class Proposals<R> {
         proposal.index = index;
         proposal.term = term;
         proposal.notices?.send(proposal);
-        if (proposal.measured !== null) {
-          proposal.measured.reached("appended");
-          this.#unstored.push(proposal);
-          this.#uncommitted.push(proposal);
-        }
+        proposal.listener?.(proposal);
         // The member has skipped this entry, usually by installing a snapshot.
         if (index <= this.#appliedIndex) {
-          this.#lost(proposal, resultGone(proposal));
-        } else if (term < this.#appliedTerm) this.#replaced(proposal);
+          this.#retryOrReject(proposal, resultGone(proposal));
+        } else if (term < this.#appliedTerm) this.#retry(proposal);
         else {
           proposal.stage = "appended";
           this.#appended.add(proposal);
@@ -483,7 +413,7 @@ export class Proposals<R> {
    * later attempt can succeed. Otherwise rejects them. Skips proposals that are
    * no longer in `stage`.
    */
-  #dropped(
+  #handleDrop(
     chunk: readonly Proposal<R>[],
     stage: "queued" | "forwarded",
     reason: DropReason,
@@ -491,18 +421,12 @@ export class Proposals<R> {
     const waiting = takeBack(chunk, stage);
     if (isTransient(reason)) {
       this.#blocked = true;
-      return this.#queueInOrder(waiting);
+      return this.#requeue(waiting);
     }
-    if (
-      reason === "tooLarge" && stage === "forwarded" &&
-      chunk.length > (chunk[0]?.atomicBatch?.length ?? 1)
-    ) {
+    if (reason === "tooLarge" && stage === "forwarded" && chunk.length > 1) {
       // The leader has a lower limit than this member. Send each command alone,
       // because only some of them may exceed the limit.
-      for (const proposal of waiting) {
-        const batch = proposal.atomicBatch ?? [proposal];
-        if (batch[0] === proposal) this.#submit(batch);
-      }
+      for (const proposal of waiting) this.#submit([proposal]);
       return;
     }
     const { leader } = this.#context.core;
@@ -512,7 +436,7 @@ export class Proposals<R> {
   }
 
   /** Chunks can come back in any order, so restores the order of the calls. */
-  #queueInOrder(proposals: readonly Proposal<R>[]): void {
+  #requeue(proposals: readonly Proposal<R>[]): void {
     this.#queue = [...proposals, ...this.#queue].sort((one, other) =>
       one.number - other.number
     );
@@ -529,11 +453,11 @@ export class Proposals<R> {
    * Handles a proposal that may be in a log, but whose result will not arrive.
    * Sends the command again if it is retryable, and otherwise rejects it.
    */
-  #lost(proposal: Proposal<R>, error: RaftError): void {
+  #retryOrReject(proposal: Proposal<R>, error: RaftError): void {
     const { resendMs } = proposal;
     if (resendMs === Infinity) return this.#calls.reject(proposal, error);
     proposal.hasCopies = true;
-    this.#queueAgain(proposal);
+    this.#retry(proposal);
   }
 
   #settleApplied(
@@ -544,7 +468,7 @@ export class Proposals<R> {
     for (const entry of entries) {
       const { index, term } = entry;
       if (term > this.#appliedTerm) this.#enterTerm(term);
-      if (this.#forwarded.size > 0) this.#lookForRequest(entry);
+      if (this.#forwarded.size > 0) this.#matchRequest(entry);
       const outcome = outcomes[position++];
       if (outcome === undefined) continue;
       let waiter = this.#appended.at(index);
@@ -556,12 +480,12 @@ export class Proposals<R> {
   }
 
   /** Checks whether an entry is the first one of a request of this member. */
-  #lookForRequest(entry: Entry): void {
+  #matchRequest(entry: Entry): void {
     if (entry.type === "omitted") this.#forwarded.skipped(entry);
     if (entry.type !== "command") return;
     const header = requestHeaderOf(entry.data);
     if (header?.member !== this.#context.core.id) return;
-    this.#found(header.requestId, entry);
+    this.#locateRequest(header.requestId, entry);
   }
 
   /**
@@ -574,11 +498,11 @@ export class Proposals<R> {
     this.#appliedTerm = term;
     for (const proposal of this.#calls) {
       const isLost = proposal.stage === "appended" && proposal.term < term;
-      if (isLost) this.#replaced(proposal);
+      if (isLost) this.#retry(proposal);
     }
     const superseded = this.#forwarded.takeSuperseded(term);
     if (superseded.length === 0) return;
-    this.#queueInOrder(takeBack(superseded, "forwarded"));
+    this.#requeue(takeBack(superseded, "forwarded"));
   }
 
   /**
@@ -590,64 +514,39 @@ export class Proposals<R> {
     term: Term,
     outcome: ApplyOutcome<R>,
   ): void {
-    if (proposal.term !== term) return this.#replaced(proposal);
-    this.#leaveIndex(proposal);
+    // Another leader has overwritten the entry, so a retry is safe.
+    if (proposal.term !== term) return this.#retry(proposal);
+    this.#untrack(proposal);
     proposal.stage = "applied";
     if (outcome.type === "refused") {
       this.#calls.reject(proposal, outcome.error);
     } else if (outcome.type === "declined") {
       this.#refuse(proposal, declined(outcome.code, outcome.message));
-    } else if (outcome.type === "deferred") this.#deferred(proposal);
+    } else if (outcome.type === "deferred") this.#retry(proposal);
     else if (outcome.type === "none") {
       // The machine has its own disk and had already applied this command
       // before a restart. The result is lost.
-      this.#lost(proposal, resultGone(proposal));
+      this.#retryOrReject(proposal, resultGone(proposal));
     } else {
       const { result } = outcome;
       this.#calls.resolve(proposal, { result, index: proposal.index, term });
     }
   }
 
-  /**
-   * Called when the entry of another leader has replaced the entry of a
-   * proposal. The old entry will never be applied, so the command is proposed
-   * again. The commands of a batch must stay next to each other, so they are
-   * rejected instead.
-   */
-  #replaced(proposal: Proposal<R>): void {
-    if (proposal.atomicBatch !== null) {
-      return this.#calls.reject(proposal, overwritten(proposal));
-    }
-    this.#queueAgain(proposal);
-  }
-
-  /**
-   * Called if the leader has not executed a request, usually because the effects
-   * before it were too large. Only a command outside a batch can be sent again.
-   */
-  #deferred(proposal: Proposal<R>): void {
-    if (proposal.atomicBatch === null) return this.#queueAgain(proposal);
-    this.#refuse(
-      proposal,
-      notAppended("overloaded", "the leader could not execute the whole batch"),
-    );
-  }
-
-  #queueAgain(proposal: Proposal<R>): void {
-    this.#leaveIndex(proposal);
+  #retry(proposal: Proposal<R>): void {
+    this.#untrack(proposal);
     proposal.stage = "queued";
     this.#queue.push(proposal);
   }
 
-  /** Cleans up before the promise of a proposal is settled. */
-  #settled(proposal: Proposal<R>): void {
+  /** A forwarded request may outlive its proposals, and must not retain their data. */
+  #release(proposal: Proposal<R>): void {
     this.#bytes -= proposal.bytes;
     proposal.data = NO_BYTES;
-    this.#leaveIndex(proposal);
+    this.#untrack(proposal);
   }
 
-  /** Removes a proposal from those that wait at its index. */
-  #leaveIndex(proposal: Proposal<R>): void {
+  #untrack(proposal: Proposal<R>): void {
     if (proposal.stage === "appended") this.#appended.remove(proposal);
   }
 }

@@ -1,6 +1,8 @@
 /**
- * The reads of one member (thesis §6.4). No read waits beyond its deadline
- * (H98, H124).
+ * The reads of one member (thesis §6.4). `add` queues a read, `flush` requests one
+ * read index for the whole queue, `confirm` receives it, and `serve` runs the
+ * queries once that index is applied. Lease reads and stale reads go straight to
+ * `serve`. No read waits beyond its deadline (H98, H124).
  *
  * @module
  */
@@ -29,17 +31,17 @@ const SERVE_BUDGET_MS = 2;
  * After this many reads, `serve` checks the clock again. A check takes about as
  * long as a fast query.
  */
-const READS_PER_LOOK = 8;
+const READS_PER_CLOCK_CHECK = 8;
 
 /** A query, and the index that the member must apply before it answers. */
-interface Question<Q> {
+interface Query<Q> {
   readonly value: Q;
   readonly minIndex: LogIndex;
 }
 
 /** One read. A barrier is a read without a query. */
 class Read<Q, A> extends PendingCall<A> {
-  readonly query: Question<Q> | null;
+  readonly query: Query<Q> | null;
   readonly forward: boolean;
   /**
    * True if the read relies on a lease. The lease must still be valid after the
@@ -48,7 +50,7 @@ class Read<Q, A> extends PendingCall<A> {
   isLeased = false;
 
   constructor(
-    query: Question<Q> | null,
+    query: Query<Q> | null,
     wait: ForwardableWait,
     resolve: (answer: A) => void,
     reject: (error: unknown) => void,
@@ -68,7 +70,7 @@ interface Round<Q, A> {
    * first request.
    */
   readonly contexts: number[];
-  askedAt: number;
+  requestedAt: number;
 }
 
 /** Reads that are answered when their confirmed index is applied (H101). */
@@ -95,9 +97,9 @@ export class Reads<Q, A> {
    * Unsettled reads that wait only for their `minIndex`. They are not in
    * `#confirmed`, which every read searches, because they can wait for long.
    */
-  #early: Set<Read<Q, A>> | undefined;
-  /** No read in `#early` waits for a lower index. */
-  #earlyIndex: LogIndex = Infinity;
+  #parked: Set<Read<Q, A>> | undefined;
+  /** No read in `#parked` waits for a lower index. */
+  #lowestParkedIndex: LogIndex = Infinity;
   /** The number that identifies the newest request of a round to the core. */
   #lastContext: number;
   /**
@@ -110,7 +112,7 @@ export class Reads<Q, A> {
   constructor(context: MemberContext<unknown, unknown, Q, A>) {
     this.#context = context;
     this.#calls = new PendingCalls({
-      onSettled: (read) => this.#early?.delete(read),
+      onSettled: (read) => this.#parked?.delete(read),
       measured: { kind: "read", engine: context.engine },
     });
     this.#lastContext = requestNumberBase(context.clock);
@@ -134,7 +136,7 @@ export class Reads<Q, A> {
   get canServe(): boolean {
     const { appliedIndex, pending } = this.#context.runner;
     if (pending !== undefined) return false;
-    if (this.#earlyIndex <= appliedIndex) return true;
+    if (this.#lowestParkedIndex <= appliedIndex) return true;
     for (const { index } of this.#confirmed) {
       if (index <= appliedIndex) return true;
     }
@@ -147,12 +149,12 @@ export class Reads<Q, A> {
     wait: ForwardableWait,
     { consistency = "linearizable", minIndex = 0 }: ReadOptions = {},
   ): Promise<A> {
-    const question = { value: query, minIndex };
-    const answer = consistency === "stale"
-      ? this.#open(question, wait, (read) => this.#addConfirmed(read, 0))
-      : consistency === "lease" && this.#holdsLease()
-      ? this.#open(question, wait, (read) => this.#addLeased(read))
-      : this.#open(question, wait, (read) => this.#enqueue(read));
+    const answer = this.#admit({ value: query, minIndex }, wait, (read) => {
+      if (consistency === "stale") this.#addConfirmed(read, 0);
+      else if (consistency === "lease" && this.#holdsLease()) {
+        this.#addLeased(read);
+      } else this.#enqueue(read);
+    });
     if (consistency !== "linearizable") this.serve();
     // A quiesced member does not check deadlines. So wake it while reads are
     // pending, for example during a slow query.
@@ -164,7 +166,7 @@ export class Reads<Q, A> {
    * Resolves when this member has applied all previously acknowledged writes.
    */
   barrier(wait: ForwardableWait): Promise<unknown> {
-    const reached = this.#open(null, wait, (read) => this.#enqueue(read));
+    const reached = this.#admit(null, wait, (read) => this.#enqueue(read));
     this.#context.wake();
     return reached;
   }
@@ -173,7 +175,8 @@ export class Reads<Q, A> {
   flush(now: number): void {
     if (!this.canFlush) return;
     const { core } = this.#context;
-    const reads = this.#queue.filter((read) => this.#mayLeave(read));
+    this.#redirectUnforwardable();
+    const reads = this.#queue.filter((read) => !read.isSettled);
     this.#queue = [];
     if (reads.length === 0) return;
     if (core.role !== "leader" && core.leader === null) {
@@ -181,9 +184,9 @@ export class Reads<Q, A> {
       this.#blocked = true;
       return;
     }
-    const round: Round<Q, A> = { reads, contexts: [], askedAt: now };
+    const round: Round<Q, A> = { reads, contexts: [], requestedAt: now };
     this.#rounds.push(round);
-    this.#ask(round, now);
+    this.#requestIndex(round, now);
   }
 
   /**
@@ -222,11 +225,11 @@ export class Reads<Q, A> {
     this.leaderChanged();
     if (this.#calls.count === 0) return;
     for (const round of this.#rounds) {
-      if (now - round.askedAt < this.#context.electionMs / 2) continue;
+      if (now - round.requestedAt < this.#context.electionMs / 2) continue;
       if (round.reads.every((read) => read.isSettled)) this.#drop(round);
-      else this.#ask(round, now);
+      else this.#requestIndex(round, now);
     }
-    if (!this.#calls.expire(now, (read) => this.#expired(read))) return;
+    if (!this.#calls.expire(now, (read) => this.#timeoutError(read))) return;
     this.#confirmed = this.#confirmed.map(({ index, reads }) => ({
       index,
       reads: reads.filter((read) => !read.isSettled),
@@ -241,18 +244,20 @@ export class Reads<Q, A> {
   serve(): void {
     const { clock, runner: { appliedIndex, pending } } = this.#context;
     if (pending !== undefined) return;
-    if (this.#earlyIndex <= appliedIndex) this.#releaseEarly(appliedIndex);
+    if (this.#lowestParkedIndex <= appliedIndex) this.#unpark(appliedIndex);
     const endsAt = clock.now() + SERVE_BUDGET_MS;
     const waiting: Confirmed<Q, A>[] = [];
     const confirmed = this.#confirmed;
     this.#confirmed = [];
-    let isOver = false;
+    let isOverBudget = false;
     let count = 0;
     for (const { index, reads } of confirmed) {
       let next = 0;
       for (const read of index <= appliedIndex ? reads : []) {
-        if (count++ % READS_PER_LOOK === 1) isOver = clock.now() >= endsAt;
-        if (isOver) break;
+        if (count++ % READS_PER_CLOCK_CHECK === 1) {
+          isOverBudget = clock.now() >= endsAt;
+        }
+        if (isOverBudget) break;
         next++;
         this.#answer(read);
       }
@@ -271,8 +276,8 @@ export class Reads<Q, A> {
     this.#confirmed = [];
   }
 
-  #open(
-    query: Question<Q> | null,
+  #admit(
+    query: Query<Q> | null,
     wait: ForwardableWait,
     enqueue: (read: Read<Q, A>) => void,
   ): Promise<A> {
@@ -323,19 +328,19 @@ export class Reads<Q, A> {
     else this.#confirmed.push({ reads: [read], index });
   }
 
-  #addEarly(read: Read<Q, A>, minIndex: LogIndex): void {
-    (this.#early ??= new Set()).add(read);
-    this.#earlyIndex = Math.min(this.#earlyIndex, minIndex);
+  #park(read: Read<Q, A>, minIndex: LogIndex): void {
+    (this.#parked ??= new Set()).add(read);
+    this.#lowestParkedIndex = Math.min(this.#lowestParkedIndex, minIndex);
   }
 
   /** Lets `serve` answer the reads whose `minIndex` is applied. */
-  #releaseEarly(appliedIndex: LogIndex): void {
-    const early = this.#early ?? [];
-    this.#early = undefined;
-    this.#earlyIndex = Infinity;
-    for (const read of early) {
+  #unpark(appliedIndex: LogIndex): void {
+    const parked = this.#parked ?? [];
+    this.#parked = undefined;
+    this.#lowestParkedIndex = Infinity;
+    for (const read of parked) {
       const minIndex = read.query?.minIndex ?? 0;
-      if (minIndex > appliedIndex) this.#addEarly(read, minIndex);
+      if (minIndex > appliedIndex) this.#park(read, minIndex);
       else this.#addConfirmed(read, 0);
     }
   }
@@ -352,34 +357,32 @@ export class Reads<Q, A> {
     );
   }
 
-  #mayLeave(read: Read<Q, A>): boolean {
-    if (read.isSettled) return false;
-    const { leader, role } = this.#context.core;
-    if (read.forward || role === "leader" || leader === null) return true;
-    // A quiesced follower would name a failed leader forever.
-    this.#context.core.wake();
-    this.#calls.reject(
-      read,
-      new RaftError(
-        "notLeader",
-        `Cannot read: member ${leader} is the leader, and forward is false`,
-        { leader },
-      ),
-    );
-    return false;
+  /** Refers the callers that passed `forward: false` to the leader. */
+  #redirectUnforwardable(): void {
+    const { core } = this.#context;
+    const { leader, role } = core;
+    if (role === "leader" || leader === null) return;
+    for (const read of this.#queue) {
+      if (read.isSettled || read.forward) continue;
+      // A quiesced follower would name a failed leader forever.
+      core.wake();
+      const message =
+        `Cannot read: member ${leader} is the leader, and forward is false`;
+      this.#calls.reject(read, new RaftError("notLeader", message, { leader }));
+    }
   }
 
   /**
    * Asks the core to confirm the reads of a round. Each request gets a new
    * context. If there is no leader, a later tick retries the request.
    */
-  #ask(round: Round<Q, A>, now: number): void {
+  #requestIndex(round: Round<Q, A>, now: number): void {
     const { core } = this.#context;
     const context = ++this.#lastContext;
     this.#term = core.term;
     this.#leader = core.leader;
     round.contexts.push(context);
-    round.askedAt = now;
+    round.requestedAt = now;
     core.readIndex(context);
   }
 
@@ -388,14 +391,14 @@ export class Reads<Q, A> {
   }
 
   #answer(read: Read<Q, A>): void {
-    if (read.isSettled || this.#hasLostLease(read)) return;
+    if (read.isSettled || this.#requeueIfLeaseExpired(read)) return;
     if (read.query === null) {
       // A barrier has no value.
       return this.#calls.resolve(read, undefined as A);
     }
     const { runner } = this.#context;
     const { minIndex, value: query } = read.query;
-    if (minIndex > runner.appliedIndex) return this.#addEarly(read, minIndex);
+    if (minIndex > runner.appliedIndex) return this.#park(read, minIndex);
     try {
       const result = runner.query(query);
       if (!(result instanceof Promise)) return this.#finish(read, result);
@@ -410,15 +413,12 @@ export class Reads<Q, A> {
 
   /** Resolves the read, unless its lease has ended meanwhile (H95). */
   #finish(read: Read<Q, A>, answer: A): void {
-    if (read.isSettled || this.#hasLostLease(read)) return;
+    if (read.isSettled || this.#requeueIfLeaseExpired(read)) return;
     this.#calls.resolve(read, answer);
   }
 
-  /**
-   * Returns true if the read relied on a lease that has ended. The read then
-   * waits for a round of heartbeats.
-   */
-  #hasLostLease(read: Read<Q, A>): boolean {
+  /** Returns true if the read now needs a read index instead. */
+  #requeueIfLeaseExpired(read: Read<Q, A>): boolean {
     if (!read.isLeased || this.#holdsLease()) return false;
     read.isLeased = false;
     this.#queue.push(read);
@@ -432,10 +432,10 @@ export class Reads<Q, A> {
     return engine.clocksAgree() && clock.now() < core.leaseUntil;
   }
 
-  #expired(read: Read<Q, A>): RaftError {
+  #timeoutError(read: Read<Q, A>): RaftError {
     const { core: { leader }, engine, group, machineWatch, runner } =
       this.#context;
-    if (this.#early?.has(read) === true) {
+    if (this.#parked?.has(read) === true) {
       return new RaftError(
         "timeout",
         `Cannot read: minIndex is ${read.query?.minIndex}, but this member has applied only index ${runner.appliedIndex} before the deadline`,

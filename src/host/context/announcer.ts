@@ -65,7 +65,7 @@ export class Announcer {
    *
    * @returns True if the role or the leader was announced.
    */
-  look(): boolean {
+  announceLeadership(): boolean {
     const { role, liveLeader: leader, term } = this.#core;
     const newTerm = term !== this.#term;
     const roleChanged = role !== this.#role || (newTerm && role !== "follower");

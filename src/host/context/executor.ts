@@ -83,8 +83,7 @@ export class Executor {
     return this.#paused !== undefined && this.#hasFork;
   }
 
-  /** Begins a new slice of time. */
-  renew(): void {
+  startSlice(): void {
     this.#sliceEndsAt = undefined;
     this.#isSliceOver = false;
   }
@@ -94,16 +93,14 @@ export class Executor {
    * returns its result. Only allowed while {@linkcode isWaiting} and
    * {@linkcode isPaused} are false.
    *
-   * @param mayEnd Returns true if the entries may end after so many requests.
    * @param append Passes the entries to the core, which may refuse them.
    */
   submitSome<T>(
     requests: readonly Uint8Array[],
-    mayEnd: (count: number) => boolean,
     append: (entries: readonly Uint8Array[]) => T,
   ): T {
     if (!this.isActive) return append(requests);
-    return this.#append(this.#execute(requests, mayEnd), append);
+    return this.#append(this.#execute(requests), append);
   }
 
   /**
@@ -120,7 +117,7 @@ export class Executor {
       return true;
     }
     const wasPaused = this.isPaused;
-    const chunk = this.#execute(requests, () => true);
+    const chunk = this.#execute(requests);
     const isComplete = chunk.entries.length === requests.length;
     this.#paused = isComplete ? undefined : chunk;
     if (isComplete) this.#append(chunk, append);
@@ -134,17 +131,13 @@ export class Executor {
     if (!this.#hasFork) this.drop();
   }
 
-  /** Drops the fork, if there is one. */
   drop(): void {
     this.#speculation = undefined;
     this.#paused = undefined;
   }
 
-  /** Executes requests until the slice is over and the chunk may end. */
-  #execute(
-    requests: readonly Uint8Array[],
-    mayEnd: (count: number) => boolean,
-  ): Chunk {
+  /** Executes requests until the slice is over. */
+  #execute(requests: readonly Uint8Array[]): Chunk {
     const { lastIndex, term } = this.#core;
     this.dropOutdated();
     const speculation = this.#speculation ??= this.#runner.fork(term);
@@ -164,7 +157,7 @@ export class Executor {
     for (const request of requests.slice(chunk.entries.length)) {
       speculation.execute(request, chunk, refusal);
       if (this.#clock.now() >= endsAt) this.#isSliceOver = true;
-      if (this.#isSliceOver && mayEnd(chunk.entries.length)) break;
+      if (this.#isSliceOver) break;
     }
     return chunk;
   }

@@ -134,7 +134,7 @@ export class Upgrades {
   }
 
   /** Starts or cancels a handover. Called in every turn. */
-  look(): void {
+  updateHandover(): void {
     const { core, runner: { versions } } = this.#options;
     if (versions === null) return;
     if (core.role === "leader") return this.#lead(versions);

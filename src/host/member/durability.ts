@@ -33,7 +33,7 @@ export class Durability implements WriteOwner {
   readonly #confIndex: LogIndex;
   /** Readys that have not been reported as durable yet, oldest first. */
   #outstanding: Outstanding[] = [];
-  /** `number` of the last Ready passed to {@linkcode take}. */
+  /** `number` of the last Ready passed to {@linkcode persist}. */
   #lastNumber = 0;
   /** The writes of all Readys up to this number are durable. */
   #durableNumber = 0;
@@ -51,7 +51,7 @@ export class Durability implements WriteOwner {
   }
 
   /** Adds the write of a Ready to the pipeline. */
-  take(ready: Ready, onDurable?: () => void): void {
+  persist(ready: Ready, onDurable?: () => void): void {
     this.#lastNumber = ready.number;
     if (ready.hardState !== undefined) this.#unwritten = ready.hardState;
     const written = ready.mustSync;
@@ -68,7 +68,7 @@ export class Durability implements WriteOwner {
     const messages = ready.messagesAfterPersist;
     const { number } = ready;
     this.#outstanding.push({ number, written, messages, onDurable });
-    if (!written) this.release();
+    if (!written) this.acknowledgeDurable();
   }
 
   /**
@@ -125,7 +125,7 @@ export class Durability implements WriteOwner {
   }
 
   /** Sends the messages of durable Readys. Called in every turn. */
-  release(): void {
+  acknowledgeDurable(): void {
     let released = 0;
     for (const ready of this.#outstanding) {
       const { number, written } = ready;

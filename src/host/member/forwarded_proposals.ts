@@ -26,8 +26,8 @@ export class ForwardedProposals {
     this.#step = step;
   }
 
-  /** True if {@linkcode release} has something to do. */
-  get canRelease(): boolean {
+  /** True if {@linkcode flush} has something to do. */
+  get canFlush(): boolean {
     return this.#held.length > 0 && !this.#context.executor.isWaiting;
   }
 
@@ -47,13 +47,13 @@ export class ForwardedProposals {
     this.#held.push(message);
     this.#count += message.commands.length;
     this.#bytes += bytesOf(message);
-    this.release();
+    this.flush();
   }
 
   /** Passes on the held proposals in order, as far as the executor is ready. */
-  release(): void {
+  flush(): void {
     const { core, executor } = this.#context;
-    while (this.canRelease) {
+    while (this.canFlush) {
       const [message] = this.#held;
       if (message === undefined) return;
       // The core refuses a proposal for another term. Executing it first would

@@ -33,6 +33,7 @@ import type { Memberships } from "../calls/memberships.ts";
 import type { Proposals } from "../calls/proposals.ts";
 import type { Reads } from "../calls/reads.ts";
 import type { Transfers } from "../calls/transfers.ts";
+import { WriteMeter } from "../calls/write_meter.ts";
 import type { Sender } from "../engine/relay.ts";
 import type { HostEngine, Participant } from "../engine/turns.ts";
 import { Feed } from "../feed/feed.ts";
@@ -94,6 +95,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly snapshots: Snapshots;
   readonly checks: StateChecks;
   readonly feed: Feed;
+  readonly meter: WriteMeter;
   /**
    * Resolves when the member has stopped, its background work is done, all
    * its writes are durable and its machine is closed. A call of the machine that
@@ -138,6 +140,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.reads = calls.reads;
     this.transfers = calls.transfers;
     this.memberships = calls.memberships;
+    this.meter = new WriteMeter(context);
     this.#gate = new MessageGate(context);
     this.#forwarded = new ForwardedProposals(
       context,
@@ -341,38 +344,12 @@ export class Member<C, R, Q, A> implements Participant {
 
   collect(now: number): void {
     if (this.isStopped) return;
-    const { core, proposals, reads } = this;
-    this.#durability.release();
-    this.context.runWork();
+    this.#handleCompletedWork();
     if (this.isStopped) return;
-    if (!this.#hasMachine) assertNeedsNoMachine(core);
-    this.#noticeChanges();
-    for (const response of core.takeForwardResponses()) {
-      this.#responded(response);
-    }
-    proposals.report();
-    this.context.upgrades.look();
-    // Forwarded and own requests get a slice each, so neither starves the other.
-    this.#forwarded.release();
-    this.context.executor.renew();
-    if (proposals.canFlush) proposals.flush();
-    this.context.executor.renew();
-    if (reads.canFlush) reads.flush(now);
-    for (let count = 0; count < MAX_READYS_PER_TURN; count++) {
-      if (!core.hasReady()) break;
-      this.#carryOut(core.ready());
-    }
-    this.#noticeChanges();
-    if (!this.context.announcer.isReady && this.#describe().ready) {
-      this.context.announcer.caughtUp();
-    }
-    this.#shutdown?.check(now);
-    if (core.removal !== null) {
-      return this.#finish(removalReason(this.group, core.removal));
-    }
-    const mayContinue = core.hasReady() || proposals.canFlush ||
-      reads.canFlush || this.#forwarded.canRelease;
-    if (mayContinue) this.context.wake();
+    this.#handleCoreChanges();
+    this.#submitCalls(now);
+    this.#dispatchReadys();
+    this.#endTurn(now);
   }
 
   applySlice(now: number): void {
@@ -382,9 +359,10 @@ export class Member<C, R, Q, A> implements Participant {
     if (this.context.applier.hasWork) this.#applyNext();
     if (this.reads.canServe) this.reads.serve();
     this.#shutdown?.check(now);
-    const mayContinue = this.core.hasReady() || this.proposals.canFlush ||
-      this.#forwarded.canRelease || this.context.upgrades.isHolding;
-    if (mayContinue || !this.context.announcer.isReady) this.context.wake();
+    const { announcer, upgrades } = this.context;
+    if (this.#hasOutput || upgrades.isHolding || !announcer.isReady) {
+      this.context.wake();
+    }
   }
 
   undelivered(message: Message): void {
@@ -425,7 +403,58 @@ export class Member<C, R, Q, A> implements Participant {
     if (!this.isStopped) this.#finish(stopReasonOf(error));
   }
 
-  // Steps of a turn.
+  // The phases of `collect`, in order.
+
+  /** Resumes whatever was waiting for the disk or for a background task. */
+  #handleCompletedWork(): void {
+    this.#durability.acknowledgeDurable();
+    this.context.runWork();
+  }
+
+  /** Reacts to what this turn's messages and ticks have done to the core. */
+  #handleCoreChanges(): void {
+    if (!this.#hasMachine) assertNeedsNoMachine(this.core);
+    this.#handleLeaderChange();
+    for (const response of this.core.takeForwardResponses()) {
+      this.#responded(response);
+    }
+    this.meter.recordProgress();
+    this.context.upgrades.updateHandover();
+  }
+
+  #submitCalls(now: number): void {
+    const { context: { executor }, proposals, reads } = this;
+    // Forwarded and local commands get a time slice each, so neither starves.
+    // That of forwarded commands began before this turn's messages arrived.
+    this.#forwarded.flush();
+    executor.startSlice();
+    proposals.flush();
+    executor.startSlice();
+    reads.flush(now);
+  }
+
+  /** Passes the core's output to the network, the disk and the machine. */
+  #dispatchReadys(): void {
+    for (let count = 0; count < MAX_READYS_PER_TURN; count++) {
+      if (!this.core.hasReady()) break;
+      this.#dispatch(this.core.ready());
+    }
+  }
+
+  /** Announces the new state, and requests another turn if work remains. */
+  #endTurn(now: number): void {
+    const { context: { announcer }, core: { removal } } = this;
+    this.#handleLeaderChange();
+    if (!announcer.isReady && this.#describe().ready) announcer.caughtUp();
+    this.#shutdown?.check(now);
+    if (removal !== null) this.#finish(removalReason(this.group, removal));
+    else if (this.#hasOutput || this.reads.canFlush) this.context.wake();
+  }
+
+  get #hasOutput(): boolean {
+    return this.core.hasReady() || this.proposals.canFlush ||
+      this.#forwarded.canFlush;
+  }
 
   /** Handles the leader's response to a proposal that this member forwarded. */
   #responded(response: ForwardResponse): void {
@@ -433,12 +462,12 @@ export class Member<C, R, Q, A> implements Participant {
     this.memberships.responded(response);
   }
 
-  #carryOut(ready: Ready): void {
+  #dispatch(ready: Ready): void {
     for (const message of ready.messages) {
       if (message.type === "installSnapshot") this.snapshots.send(message);
       else if (!this.#notices.hold(message)) this.context.send(message);
     }
-    if (ready.snapshot === undefined) this.#durability.take(ready);
+    if (ready.snapshot === undefined) this.#durability.persist(ready);
     else this.#install(ready, ready.snapshot);
     this.snapshots.written(ready.entries);
     this.context.applier.push(ready.committedEntries);
@@ -450,7 +479,7 @@ export class Member<C, R, Q, A> implements Participant {
   #install(ready: Ready, meta: SnapshotMeta): void {
     this.peers.update(meta.conf, meta.index);
     const idle = this.snapshots.install(meta);
-    this.#durability.take(
+    this.#durability.persist(
       ready,
       () => this.context.tasks.start(this.#restore(meta, idle)),
     );
@@ -475,13 +504,13 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   /** Announces a new role or leader, and settles affected calls. */
-  #noticeChanges(): void {
-    if (!this.context.announcer.look()) return;
+  #handleLeaderChange(): void {
+    if (!this.context.announcer.announceLeadership()) return;
     this.context.engine.connections.prepare(this.peers.addresses);
     this.context.executor.dropOutdated();
     this.#calls.leaderChanged();
     this.snapshots.leaderChanged();
-    this.checks.look();
+    this.checks.scheduleCheck();
     this.#timeouts.check();
   }
 
@@ -539,7 +568,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.snapshots.taker.applied(entries);
     this.context.announcer.applied(last);
     this.#timeouts.check();
-    this.checks.look();
+    this.checks.scheduleCheck();
     this.feed.wake();
   }
 

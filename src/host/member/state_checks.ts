@@ -144,7 +144,7 @@ export class StateChecks {
   }
 
   /** Called after entries were applied, and when the leader has changed. */
-  look(): void {
+  scheduleCheck(): void {
     const { core, runner } = this.#context;
     if (core.liveLeader === null || runner.checkableIndex === undefined) return;
     if (this.#awaitsConfirmation && this.#timer === undefined) {

@@ -35,7 +35,7 @@ export const REFUSAL_MARK = {
 /** Marks for errors that callers receive, by method and error code. */
 const CALL_MARK = {
   propose: {
-    leadershipLost: "writeOverwritten",
+    leadershipLost: "writeUnanswered",
     noLeader: "writeDroppedNoLeader",
     notLeader: "writeNotForwarded",
     outdated: "writeRefusedByOutdated",
@@ -299,7 +299,6 @@ const OTHER_MARKS = [
   "sessionUnanchored",
   "sessionResumed",
   "sessionSequenceReused",
-  "writeUnanswered",
   "writesJoined",
   "batchAcknowledged",
   "callAborted",
@@ -420,11 +419,8 @@ export class MarkCounter {
   }
 
   /** Counts an error that a caller received. */
-  refused(kind: CallKind, { code, outcome }: RaftError): void {
-    const isUnanswered = kind === "propose" && code === "leadershipLost" &&
-      outcome === "unknown";
-    if (isUnanswered) this.hit("writeUnanswered");
-    else this.hitBy<RaftErrorCode>(CALL_MARK[kind], code);
+  refused(kind: CallKind, { code }: RaftError): void {
+    this.hitBy<RaftErrorCode>(CALL_MARK[kind], code);
   }
 
   /** All counts, in the order of {@linkcode MARKS}. */

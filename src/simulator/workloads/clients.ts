@@ -273,42 +273,40 @@ export class SimClients {
     if (isDefined && commands.length > 1) {
       this.#group.marks.hit("commandsInOneTurn");
     }
-    if (client.isNumbered || isDefined) {
-      const sent = requests.map((request, at) =>
-        this.#sendNumbered(client, member, { request, command: commands[at] })
-      );
-      await Promise.all(sent);
-      return;
+    await Promise.all(requests.map((request, at) => {
+      const call = { request, command: commands[at] };
+      return client.isNumbered || isDefined
+        ? this.#sendNumbered(client, member, call)
+        : this.#sendOnce(client, member, call);
+    }));
+    if (
+      commands.length > 1 && requests.every(({ outcome }) => outcome === "ok")
+    ) {
+      this.#group.marks.hit("batchAcknowledged");
     }
-    const counts = commands.map((command) => this.#group.writes.sent(command));
+  }
+
+  async #sendOnce(
+    client: Client,
+    member: SimMember,
+    { command, request }: { command: unknown; request: Request },
+  ): Promise<void> {
+    const count = this.#group.writes.sent(command);
     const forward = !this.#random.chance(DIRECT_PERMILLE) &&
       member.config.forwardProposals !== false;
     const reply = await this.#connections.call(
       member,
       "propose",
-      async (handle, signal) =>
-        commands.length === 1
-          ? [await handle.propose(commands[0], { forward, signal })]
-          : await handle.proposeAll(commands, { forward, signal }),
+      (handle, signal) => handle.propose(command, { forward, signal }),
     );
-    if (reply.outcome === "ok" && commands.length > 1) {
-      this.#group.marks.hit("batchAcknowledged");
+    if (reply.outcome === "ok") {
+      this.#checkWrite(member, command, reply.value);
+      return this.#end(client, request, reply.outcome, reply.value);
     }
-    for (const [at, request] of requests.entries()) {
-      const count = counts[at];
-      if (count !== undefined && reply.outcome === "notAppended") {
-        this.#group.writes.notAppended(member.id, count);
-      }
-      if (count !== undefined && reply.outcome === "unknown") {
-        count.isUnknown = true;
-      }
-      const committed = reply.outcome === "ok" ? reply.value[at] : undefined;
-      request.isServed = reply.outcome !== "ok" && reply.isServed === true;
-      if (committed !== undefined) {
-        this.#checkWrite(member, commands[at], committed);
-      }
-      this.#end(client, request, reply.outcome, committed);
-    }
+    if (reply.outcome === "unknown") count.isUnknown = true;
+    else this.#group.writes.notAppended(member.id, count);
+    request.isServed = reply.isServed === true;
+    this.#end(client, request, reply.outcome, undefined);
   }
 
   async #sendQuery(

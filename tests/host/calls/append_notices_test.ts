@@ -7,7 +7,7 @@ import {
   assertStrictEquals,
 } from "@std/assert";
 import type { FakeFrame } from "../support/fake_network.ts";
-import { isolate, lose, tell } from "../support/outcomes.ts";
+import { fulfilled, isolate, lose, tell } from "../support/outcomes.ts";
 import {
   type TestGroup,
   watch,
@@ -93,7 +93,7 @@ describe("onAppended", () => {
       const appended: Place[] = [];
       const onAppended = (entry: Place) => void appended.push(entry);
       const results = await world.value(
-        follower.proposeAll(["a", "b", "c"], { onAppended }),
+        fulfilled(follower.proposeAll(["a", "b", "c"], { onAppended })),
       );
       assertEquals(
         appended,
@@ -156,7 +156,7 @@ describe("onAppended", () => {
       for (
         const propose of [
           () => member.propose("a", options),
-          () => member.proposeAll(["a"], options),
+          () => fulfilled(member.proposeAll(["a"], options)),
           () => member.session("client").propose("a", options),
         ]
       ) {

@@ -1,21 +1,14 @@
 import { describe, it } from "node:test";
-import {
-  assert,
-  assertEquals,
-  assertInstanceOf,
-  assertStringIncludes,
-} from "@std/assert";
-import { withRequestHeader } from "../../../src/codec/request_header.ts";
+import { assert, assertEquals } from "@std/assert";
 import type {
   ForwardResponse,
   ProposeOutcome,
 } from "../../../src/core/ready.ts";
 import type { Entry, MemberId, Role } from "../../../src/core/types.ts";
-import { RaftError } from "../../../src/contracts/errors.ts";
 import type { Committed } from "../../../src/host/options.ts";
 import { Proposals } from "../../../src/host/calls/proposals.ts";
 import type { ApplyOutcome } from "../../../src/rsm/machine_runner.ts";
-import { isolate, lose, tell } from "../support/outcomes.ts";
+import { isolate, tell } from "../support/outcomes.ts";
 import {
   type Fate,
   microtasks,
@@ -37,11 +30,9 @@ class FakeLeader implements Partial<RawNode> {
   readonly stableIndex = 0;
   readonly calls: number[] = [];
   outcome: ProposeOutcome | null = null;
-  lastRequestId = 0;
   #lastIndex = 0;
 
-  propose(commands: readonly Uint8Array[], requestId = 0): ProposeOutcome {
-    this.lastRequestId = requestId;
+  propose(commands: readonly Uint8Array[]): ProposeOutcome {
     this.calls.push(commands.length);
     if (this.outcome !== null) return this.outcome;
     const index = this.#lastIndex + 1;
@@ -84,16 +75,6 @@ function countUp(): () => number {
   return () => ++count;
 }
 
-function addAll(
-  proposals: Proposals<string>,
-  count: number,
-  bytes = 10,
-): () => Fate<Committed<string>[]> {
-  const commands = Array.from({ length: count }, () => new Uint8Array(bytes));
-  const wait = { deadline: 1_000, forward: true, signal: undefined };
-  return watch(proposals.addAll(commands, wait));
-}
-
 function addOne(
   proposals: Proposals<string>,
   bytes = 10,
@@ -120,11 +101,6 @@ function apply(
     result: `${index}`,
   }));
   proposals.applied(entries, outcomes);
-}
-
-function rejection(fate: Fate<unknown>): readonly [string, string | undefined] {
-  assert(fate.type === "rejected");
-  return tell(fate.error);
 }
 
 describe("Proposals.flush()", () => {
@@ -185,41 +161,11 @@ describe("Proposals.flush()", () => {
     proposals.flush();
     assertEquals(core.calls, [1, 1]);
   });
-});
 
-describe("Proposals.addAll()", () => {
-  it("never splits a batch, even if it is large or other proposals wait", () => {
-    for (
-      const [sizes, calls] of [
-        [[3, 3], [8]],
-        [[1_000, 1_000], [1_001, 1_001]],
-        [[3_000], [1, 3_000, 1]],
-      ] as const
-    ) {
-      const core = new FakeLeader();
-      const proposals = registry(core);
-      addOne(proposals);
-      for (const size of sizes) addAll(proposals, size);
-      addOne(proposals);
-      proposals.flush();
-      assertEquals(core.calls, [...calls]);
-    }
-  });
-
-  it("never splits a batch, whatever its size in bytes", () => {
+  it("resubmits a refused chunk together with later commands", () => {
     const core = new FakeLeader();
     const proposals = registry(core);
-    addOne(proposals);
-    addAll(proposals, 4, 1 << 19);
-    addOne(proposals);
-    proposals.flush();
-    assertEquals(core.calls, [1, 4, 1]);
-  });
-
-  it("keeps a batch together if the leader first refuses it", () => {
-    const core = new FakeLeader();
-    const proposals = registry(core);
-    addAll(proposals, 3);
+    for (let count = 0; count < 3; count++) addOne(proposals);
     core.outcome = { type: "dropped", reason: "transferring" };
     proposals.flush();
     addOne(proposals);
@@ -228,157 +174,56 @@ describe("Proposals.addAll()", () => {
     proposals.flush();
     assertEquals(core.calls, [3, 4]);
   });
-
-  it("resolves with all results in order when the last command is applied", async () => {
-    const proposals = registry();
-    const fate = addAll(proposals, 3);
-    proposals.flush();
-    apply(proposals, 1, [1, 2]);
-    await microtasks();
-    assertEquals(fate().type, "pending");
-    apply(proposals, 1, [3]);
-    await microtasks();
-    assertEquals(fate(), {
-      type: "resolved",
-      value: [1, 2, 3].map((index) => ({ result: `${index}`, index, term: 1 })),
-    });
-    assertEquals(proposals.pendingCount, 0);
-  });
-
-  it("returns all results of a forwarded batch with the maximum size, even without the leader's response", async () => {
-    const size = 16_384;
-    const follower = new FakeLeader();
-    const proposals = registry(follower, undefined, size);
-    follower.role = "follower";
-    follower.outcome = { type: "forwarded", to: 2 };
-    const fate = addAll(proposals, size);
-    proposals.flush();
-    const index = 501;
-    const data = withRequestHeader(new Uint8Array(1), {
-      member: 1,
-      requestId: follower.lastRequestId,
-    });
-    proposals.applied([{ type: "command", term: 1, index, data }], [{
-      type: "result",
-      result: "first",
-    }]);
-    const slice = Array.from({ length: 1_024 }, (_, at) => at + 1);
-    for (let end = index; end < index + size; end += slice.length) {
-      apply(proposals, 1, slice.map((at) => end + at));
-    }
-    await microtasks();
-    const settled = fate();
-    assert(settled.type === "resolved", settled.type);
-    const { length, 0: first, [size - 1]: last } = settled.value;
-    assertEquals(length, size);
-    assertEquals([first?.index, last?.index], [index, index + size - 1]);
-  });
-
-  it("rejects with outcome notAppended if another leader's entries replaced the batch", async () => {
-    const proposals = registry();
-    const fate = addAll(proposals, 3);
-    proposals.flush();
-    apply(proposals, 2, [1]);
-    await microtasks();
-    assertEquals(rejection(fate()), ["leadershipLost", "notAppended"]);
-    assertEquals(proposals.pendingCount, 0);
-  });
-
-  it("rejects with outcome unknown if only the first commands were applied, and reports their number (H104)", async () => {
-    const proposals = registry();
-    const fate = addAll(proposals, 3);
-    proposals.flush();
-    apply(proposals, 1, [1, 2]);
-    apply(proposals, 2, [3]);
-    await microtasks();
-    const settled = fate();
-    assertEquals(rejection(settled), ["leadershipLost", "unknown"]);
-    assert(settled.type === "rejected");
-    assertInstanceOf(settled.error, Error);
-    assert(settled.error.message.includes("3 proposals: only 2 were applied"));
-  });
-
-  it("rejects with outcome unknown if a snapshot contains only the first commands (H71)", async () => {
-    const proposals = registry();
-    const fate = addAll(proposals, 3);
-    proposals.flush();
-    proposals.installed({ term: 2, index: 2 });
-    await microtasks();
-    assertEquals(rejection(fate())[1], "unknown");
-    assertEquals(proposals.pendingCount, 0);
-  });
-
-  it("rejects the whole batch if it exceeds a limit", async () => {
-    const proposals = registry();
-    const tooMany = addAll(proposals, 5_001);
-    const tooLarge = addAll(proposals, 5, 1 << 20);
-    addOne(proposals);
-    const overloaded = addAll(proposals, 5_000);
-    await microtasks();
-    assertEquals(rejection(tooMany()), ["tooLarge", "notAppended"]);
-    const fate = tooMany();
-    assertStringIncludes(
-      `${fate.type === "rejected" && fate.error}`,
-      "the batch has 5001 commands, expected at most 5000 (maxPendingCount)",
-    );
-    assertEquals(rejection(tooLarge()), ["tooLarge", "notAppended"]);
-    assertEquals(rejection(overloaded()), ["overloaded", "notAppended"]);
-    assertEquals(proposals.pendingCount, 1);
-  });
-
-  it("settles the whole batch at its deadline, on abort and on stop", async () => {
-    const ends: ((proposals: Proposals<string>) => void)[] = [
-      (proposals) => proposals.expire(1_000),
-      (proposals) =>
-        proposals.stop((outcome) =>
-          new RaftError("stopped", "The member stopped", { outcome })
-        ),
-    ];
-    for (const end of ends) {
-      const proposals = registry();
-      const fate = addAll(proposals, 3);
-      end(proposals);
-      await microtasks();
-      assertEquals(rejection(fate())[1], "notAppended");
-      assertEquals(proposals.pendingCount, 0);
-    }
-    const proposals = registry();
-    const controller = new AbortController();
-    const { signal } = controller;
-    const data = [new Uint8Array(1), new Uint8Array(1)];
-    const wait = { deadline: 1_000, forward: true, signal };
-    const fate = watch(proposals.addAll(data, wait));
-    controller.abort("enough");
-    await microtasks();
-    assertEquals(fate(), { type: "rejected", error: "enough" });
-    assertEquals(proposals.pendingCount, 0);
-  });
 });
 
-describe("group.proposeAll()", () => {
-  it("applies no other command between its commands, on leader and follower", () =>
-    withGroup(3, async ({ world, leader, follower }) => {
-      for (const member of [leader, follower]) {
-        const before = leader.status().lastIndex;
-        const all = await world.value(member.proposeAll(["a", "b", "c"]));
-        const indexes = all.map(({ index }) => index);
-        assertEquals(indexes, [1, 2, 3].map((at) => before + at));
-      }
-      const lines = await world.value(follower.read(null));
-      assertEquals(lines, ["a", "b", "c", "a", "b", "c"]);
-    }));
+function summarize(
+  outcomes: PromiseSettledResult<Committed<number>>[],
+): unknown[] {
+  return outcomes.map((one) =>
+    one.status === "fulfilled" ? one.value.result : tell(one.reason)
+  );
+}
 
-  it("appends nothing if one command is invalid", () =>
-    withGroup(1, async ({ world, leader: member }) => {
-      const { lastIndex } = member.status();
-      const wrong: unknown[] = ["a", 7];
-      const error = await world.error(
-        Reflect.apply(member.proposeAll, member, [wrong]),
-      );
-      assertEquals(tell(error), ["invalidCommand", "notAppended"]);
-      await world.advance(200);
-      assertEquals(member.status().lastIndex, lastIndex);
-      assertEquals(member.pendingCount, 0);
+describe("group.proposeAll()", () => {
+  for (const role of ["leader", "follower"] as const) {
+    it(`uses one flush and one message per member when called on a ${role}`, () =>
+      withGroup(3, async (group) => {
+        const { members, world } = group;
+        await world.advance(1_000);
+        const disks = members.map(({ id }) => world.place(id).disk);
+        for (const disk of disks) disk.writes.length = 0;
+        const sent: number[] = [];
+        world.network.drop = ({ envelopes }) => {
+          for (const { message } of envelopes) {
+            if (message.type === "propose") sent.push(message.commands.length);
+            if (
+              message.type === "appendEntries" && message.entries.length > 0
+            ) {
+              sent.push(message.entries.length);
+            }
+          }
+          return false;
+        };
+        const outcomes = await world.value(
+          group[role].proposeAll(["a", "b", "c"]),
+        );
+        await world.settle();
+        assertEquals(summarize(outcomes), [1, 2, 3]);
+        for (const { writes } of disks) {
+          assertEquals(writes.filter(({ sync }) => sync).length, 1);
+        }
+        assertEquals(sent, role === "leader" ? [3, 3] : [3, 3, 3]);
+      }));
+  }
+
+  it("applies the other commands if one is invalid", () =>
+    withGroup(1, async ({ world, leader }) => {
+      const commands = ["a", 7, "b"] as string[];
+      assertEquals(summarize(await world.value(leader.proposeAll(commands))), [
+        1,
+        ["invalidCommand", "notAppended"],
+        2,
+      ]);
     }));
 
   it("resolves with an empty array for no commands", () =>
@@ -387,21 +232,24 @@ describe("group.proposeAll()", () => {
       assertEquals(await world.value(member.proposeAll([])), []);
     }));
 
-  it("rejects all commands with outcome unknown if the leader is cut off (H104)", () =>
-    withGroup(3, async ({ world, leader }) => {
-      lose(world, leader, "appendEntries");
-      const fate = watch(leader.proposeAll(["a", "b"], { timeoutMs: 5_000 }));
-      await world.settle();
-      isolate(world, leader);
-      await world.outcome(fate);
-      assertEquals(rejection(fate())[1], "unknown");
-      assertEquals(leader.pendingCount, 0);
+  it("retries the commands that a new leader has overwritten (H105)", () =>
+    withGroup(3, async ({ world, members, leader: old }) => {
+      isolate(world, old);
+      const outcomes = watch(old.proposeAll(["a", "b"]));
+      await world.advance(100);
+      await world.leader(members.filter((member) => member !== old));
+      world.network.heal();
+      assertEquals(summarize(await world.value(outcomes)), [1, 2]);
+      assertEquals(await world.value(old.read(null)), ["a", "b"]);
     }));
 
-  it("rejects after the member has stopped", () =>
-    withGroup(1, async ({ world, leader: member }) => {
-      await world.value(member.stop());
-      const error = await world.error(member.proposeAll(["a"]));
-      assertEquals(tell(error), ["stopped", "notAppended"]);
+  it("reports unknown outcomes if the leader is cut off (H104)", () =>
+    withGroup(3, async ({ world, leader }) => {
+      isolate(world, leader);
+      const outcomes = await world.value(
+        leader.proposeAll(["a", "b"], { timeoutMs: 1_000 }),
+      );
+      assertEquals(summarize(outcomes), Array(2).fill(["timeout", "unknown"]));
+      assertEquals(leader.pendingCount, 0);
     }));
 });

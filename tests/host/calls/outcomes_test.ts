@@ -17,7 +17,7 @@ import {
   withGroup,
   withWorld,
 } from "../support/world.ts";
-import { isolate, lose, tell } from "../support/outcomes.ts";
+import { fulfilled, isolate, lose, tell } from "../support/outcomes.ts";
 
 describe("propose() errors with the outcome notAppended (H104)", () => {
   it("invalidCommand: the machine's schema refuses the command", () =>
@@ -87,26 +87,6 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
       assertEquals(tell(error), ["notLeader", "notAppended"]);
       assertInstanceOf(error, RaftError);
       assertEquals(error.leader, leader.id);
-    }));
-
-  it("leadershipLost: a new leader has replaced the entries of a batch (H105)", () =>
-    withGroup(3, async ({ world, members, leader: old }) => {
-      isolate(world, old);
-      const lost = watch(old.proposeAll(["lost", "also lost"]));
-      const repeated = watch(old.propose("repeated"));
-      await world.advance(100);
-      const rest = members.filter((member) => member !== old);
-      const next = await world.leader(rest);
-      // The first entry of the new leader has the same index as the command
-      // "lost".
-      assertEquals(next.status().lastIndex, 2);
-      world.network.heal();
-      await world.leader(members);
-      await world.value(repeated);
-      const fate = lost();
-      assert(fate.type === "rejected");
-      assertEquals(tell(fate.error), ["leadershipLost", "notAppended"]);
-      assertEquals(await world.value(old.read(null)), ["repeated"]);
     }));
 
   it("stopped: the member stops while the proposal is queued", () =>
@@ -268,7 +248,9 @@ describe("a forwarded proposal", () => {
     withGroup(3, async ({ world, leader, follower }) => {
       lose(world, leader, "proposeResponse");
       const one = await world.value(follower.propose("a"));
-      const batch = await world.value(follower.proposeAll(["b", "c"]));
+      const batch = await world.value(
+        fulfilled(follower.proposeAll(["b", "c"])),
+      );
       assertEquals([one, ...batch].map(({ result }) => result), [1, 2, 3]);
       assertEquals(await world.value(leader.read(null)), ["a", "b", "c"]);
     }));
@@ -276,7 +258,9 @@ describe("a forwarded proposal", () => {
   it("is sent to the next leader if the replaced leader has not committed it", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       isolate(world, leader);
-      await world.value(follower.proposeAll(["a", "b"], { timeoutMs: 60_000 }));
+      await world.value(
+        fulfilled(follower.proposeAll(["a", "b"], { timeoutMs: 60_000 })),
+      );
       assertEquals(await world.value(follower.read(null)), ["a", "b"]);
     }));
 
@@ -411,7 +395,9 @@ describe("AbortSignal", () => {
       const commands = lines("a", 100);
       const fates = [
         ...commands.map((line) => watch(member.propose(line, { signal }))),
-        watch(member.proposeAll(commands, { signal, timeoutMs: 60_000 })),
+        watch(
+          fulfilled(member.proposeAll(commands, { signal, timeoutMs: 60_000 })),
+        ),
         watch(member.read(null, { signal, timeoutMs: 60_000 })),
       ];
       const stream = member.events({ signal })[Symbol.asyncIterator]();

@@ -158,6 +158,7 @@ describe("Proposals.applied()", () => {
       "pending",
       "pending",
     ]);
+    core.lead(2, 6);
     proposals.flush();
     assertEquals(core.calls, [3, 3]);
   });

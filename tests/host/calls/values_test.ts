@@ -161,19 +161,6 @@ describe("commands, queries and results", () => {
       assertMentions(error.message, "propose", "items.1.price", "URL");
     }));
 
-  it("are all refused by proposeAll() if one command is invalid", () => {
-    const machine = new Echo();
-    return withEcho(machine, async (group) => {
-      assertRefused(
-        await assertRejects(() => group.proposeAll([1, /a/, 2])),
-      );
-      const values = [5n, { date: new Date(7) }];
-      const committed = await group.proposeAll(values);
-      assertSameData(committed.map(({ result }) => result), values);
-      assertSameData(machine.applied, values);
-    });
-  });
-
   it("are neither copied nor checked by read()", () =>
     withEcho(new Echo(), async (group) => {
       for (const value of SUSPECTS) {

@@ -1,9 +1,8 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { freeAddress } from "../../support/ports.ts";
-import { tell } from "../support/outcomes.ts";
 import { type RealMember, startReal } from "../support/real_members.ts";
 
 /** Runs a group with three members and a small `maxFrameBytes`. */
@@ -46,21 +45,15 @@ async function write(
   assertEquals(length, 1 + count);
 }
 
-describe("A batch of many small commands", () => {
-  it("is refused if it does not fit into one frame", () =>
-    withSmallFrames(8 << 10, async (_leader, { group }) => {
-      const lines = Array.from({ length: 2_300 }, () => "x");
-      const error = await assertRejects(() => group.proposeAll(lines));
-      assertEquals(tell(error), ["tooLarge", "notAppended"]);
-    }));
-});
-
 describe("Concurrent writes that do not fit into one frame", () => {
   it("are committed on a follower", () =>
     withSmallFrames(
       1 << 20,
       (_leader, follower) => write(follower, 1_024, 1_024),
     ));
+
+  it("are committed if only their headers overflow the frame", () =>
+    withSmallFrames(8 << 10, (_leader, follower) => write(follower, 2_300, 5)));
 
   it("are committed on the leader", () =>
     withSmallFrames(8 << 10, (leader) => write(leader, 100, 1_000)));

@@ -7,7 +7,7 @@ import type { GroupOf } from "../../../src/host/raft_group.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { FeedReader } from "../support/feeds.ts";
 import { Journal } from "../support/machines.ts";
-import { isolate, tell } from "../support/outcomes.ts";
+import { fulfilled, isolate, tell } from "../support/outcomes.ts";
 import {
   type GroupSetup,
   type LedGroup,
@@ -45,7 +45,9 @@ describe("watch()", () => {
       await write(world, leader, ["before"]);
       await world.advance(200);
       const readers = members.map((member) => new FeedReader(member.watch()));
-      const written = await world.value(leader.proposeAll(["a", "b"]));
+      const written = await world.value(
+        fulfilled(leader.proposeAll(["a", "b"])),
+      );
       await world.advance(200);
       for (const { events, items } of readers) {
         assertEquals(events, ["a", "b"]);
@@ -94,7 +96,9 @@ describe("watch()", () => {
   it("waits on a member that has not reached the position", () =>
     withGroup(3, async ({ follower, leader, world }) => {
       isolate(world, follower);
-      const [, b] = await world.value(leader.proposeAll(["a", "b", "c"]));
+      const [, b] = await world.value(
+        fulfilled(leader.proposeAll(["a", "b", "c"])),
+      );
       const reader = new FeedReader(follower.watch({ after: b?.index }));
       await world.advance(100);
       assertEquals([reader.state, reader.events], ["open", []]);
@@ -190,7 +194,7 @@ describe("watch() after a restart", () => {
   it("yields the entries that replace the end of the stored log", () =>
     withGroup(3, async ({ follower, leader, members, world }) => {
       isolate(world, leader);
-      watch(leader.proposeAll(lines("lost", 20)));
+      watch(fulfilled(leader.proposeAll(lines("lost", 20))));
       await world.leader(members.filter((member) => member !== leader));
       const restarted = await world.restart(leader.id);
       const reader = new FeedReader(restarted.watch());
@@ -222,7 +226,9 @@ describe("watch() after a restart", () => {
 
   it("reports a gap only if the snapshot contains a later event", () =>
     withWords(1, {}, async ({ leader, world }) => {
-      const [a, b] = await world.value(leader.proposeAll(["a", "b", "", ""]));
+      const [a, b] = await world.value(
+        fulfilled(leader.proposeAll(["a", "b", "", ""])),
+      );
       await world.value(leader.snapshot());
       const member = await world.restart(1, new Words());
       const behind = new FeedReader(member.watch({ after: a?.index }));
@@ -240,7 +246,7 @@ describe("the history of the change feed", () => {
     it(`keeps the newest entries with events within ${name}`, () =>
       withWords(1, { limits }, async ({ leader, world }) => {
         const written = lines("line", 5, 100);
-        const [a, b] = await world.value(leader.proposeAll(written));
+        const [a, b] = await world.value(fulfilled(leader.proposeAll(written)));
         await write(world, leader, ["", "", "", ""]);
         const late = new FeedReader(leader.watch({ after: a?.index }));
         const timely = new FeedReader(leader.watch({ after: b?.index }));
@@ -268,7 +274,8 @@ describe("the history of the change feed", () => {
         const feed = leader.watch();
         const reader = new FeedReader(feed);
         const written = ["a", "b".repeat(5_000), ...lines("c", 1_000, 0)];
-        const last = (await world.value(leader.proposeAll(written))).at(-1);
+        const last = (await world.value(fulfilled(leader.proposeAll(written))))
+          .at(-1);
         assertEquals(reader.events, written);
         const late = leader.watch({ after: (last?.index ?? 0) - 50 });
         const next = late[Symbol.asyncIterator]().next();

@@ -3,7 +3,7 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { isRaftError, RaftError } from "../../../src/contracts/errors.ts";
 import type { MachineFork } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
-import { isolate } from "../support/outcomes.ts";
+import { fulfilled, isolate } from "../support/outcomes.ts";
 import {
   type GroupSetup,
   type LedGroup,
@@ -70,7 +70,7 @@ describe("a machine with the method fork", () => {
     withTrio({}, async ({ follower, leader, machines, members, world }) => {
       await world.value(Promise.all([
         leader.propose("a"),
-        leader.proposeAll(["b", "c"]),
+        fulfilled(leader.proposeAll(["b", "c"])),
         follower.session().propose("d"),
       ]));
       for (const member of members) {
@@ -215,7 +215,7 @@ describe("a machine with the method fork", () => {
         await world.advance(100);
         const third = members.find((one) => one !== leader && one !== follower);
         assert(third !== undefined);
-        const held = watch(leader.proposeAll(["a", "b"]));
+        const held = watch(fulfilled(leader.proposeAll(["a", "b"])));
         await world.settle();
         const { code, outcome } = await failureOf(world, third.propose("c"));
         assertEquals([code, outcome], ["overloaded", "notAppended"]);
@@ -224,24 +224,6 @@ describe("a machine with the method fork", () => {
         assertEquals((await world.value(third.propose("c"))).result, 3);
       },
     ));
-
-  for (
-    const [what, batch, outcome, count] of [
-      ["one declined request", ["a", "a", "b"], "unknown", 2],
-      ["too large effects", ["601", "602", "603"], "unknown", 2],
-      ["only failed requests", ["bug", "a"], "notAppended", 0],
-    ] as const
-  ) {
-    it(`reports the outcome ${outcome} for a batch with ${what}`, () =>
-      withTrio(
-        { limits: { maxEntryBytes: 1_000 } },
-        async ({ follower, world }) => {
-          const error = await failureOf(world, follower.proposeAll(batch));
-          assertEquals(error.outcome, outcome);
-          assertEquals((await world.value(follower.read(null))).length, count);
-        },
-      ));
-  }
 
   it("stops a member whose machine lacks the method, instead of applying an effect as a command", () =>
     withTrio({}, async ({ follower, leader, world }) => {

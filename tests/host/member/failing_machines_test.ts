@@ -8,7 +8,7 @@ import {
 } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { Journal } from "../support/machines.ts";
-import { tell } from "../support/outcomes.ts";
+import { fulfilled, tell } from "../support/outcomes.ts";
 import {
   collectEvents,
   watch,
@@ -97,7 +97,7 @@ describe("a machine that throws", () => {
   it("causes an error that names all entries of the failed apply() call", () =>
     withGroup(1, async ({ world, leader: member }) => {
       const { lastIndex } = member.status();
-      const batch = member.proposeAll(["a", "throw", "b"]);
+      const batch = fulfilled(member.proposeAll(["a", "throw", "b"]));
       const error = await world.error(batch);
       assertInstanceOf(error, RaftError);
       assertEquals(error.index, lastIndex + 1);

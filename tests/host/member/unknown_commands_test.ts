@@ -63,14 +63,6 @@ describe("a command that the schema of another release refuses", () => {
       assertEquals(await world.value(leader.read(null)), ["pay", "pay"]);
     }));
 
-  it("makes an old leader refuse its whole batch", () =>
-    withUpgraded(async ({ leader, world }, upgraded) => {
-      const error = await world.error(upgraded.proposeAll(["pay", "refund"]));
-      assert(isRaftError(error, "unknownCommand"));
-      assertEquals(error.outcome, "notAppended");
-      assertEquals(await world.value(leader.read(null)), []);
-    }));
-
   it("stops a release with a stricter schema, unless it sets checksCommands", () =>
     withWorld(1, async (world) => {
       const { leader } = await world.ledGroup({ machines: [journal(NEW)] });

@@ -371,7 +371,6 @@ describe("a member whose release is older than the state", () => {
           [() => member.read(null), undefined],
           [() => member.read(null, { consistency: "stale" }), undefined],
           [() => member.propose("b"), "notAppended"],
-          [() => member.proposeAll(["b"]), "notAppended"],
           [() => member.session().propose("b"), "notAppended"],
         ] as const
       ) {

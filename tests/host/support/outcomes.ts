@@ -56,3 +56,13 @@ export function lose(
       message.from === from.id && message.type === type
     );
 }
+
+/** Returns the results of `proposeAll`, or throws its first error. */
+export async function fulfilled<T>(
+  outcomes: Promise<PromiseSettledResult<T>[]>,
+): Promise<T[]> {
+  return (await outcomes).map((outcome) => {
+    if (outcome.status === "rejected") throw outcome.reason;
+    return outcome.value;
+  });
+}

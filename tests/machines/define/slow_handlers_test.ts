@@ -101,24 +101,6 @@ describe("a leader with slow handlers", () => {
       assertEquals(runs.longest, 2);
     }));
 
-  it("keeps the commands of a batch together", () =>
-    withSlowTrio(async ({ follower, leader, world }) => {
-      const batch = Array.from(
-        { length: 9 },
-        () => ({ name: "work" } as const),
-      );
-      const [own, , forwarded] = await world.value(Promise.all([
-        leader.proposeAll(batch),
-        workOn(leader, 9),
-        follower.proposeAll(batch),
-      ]));
-      for (const results of [own, forwarded]) {
-        const first = results[0]?.index ?? 0;
-        assertEquals(results.map(({ index }) => index - first + 1), upTo(9));
-      }
-      assertEquals(await world.value(leader.queries.count()), 27);
-    }));
-
   it("runs its own calls between two forwarded messages", () =>
     withSlowTrio(async ({ follower, leader, runs, world }) => {
       const own = runs.inNext(() => workOn(leader, 1));

@@ -7,7 +7,6 @@
 import type { Mutant } from "../mutant.ts";
 
 const CHANGES = "src/host/calls/memberships.ts";
-const PROPOSAL = "src/host/calls/proposal.ts";
 const ERRORS = "src/host/calls/proposal_errors.ts";
 const FORWARDING = "src/host/calls/forwarding.ts";
 const NAMED_CALLS = "src/host/calls/named_calls.ts";
@@ -65,7 +64,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     tests: PROPOSAL_TESTS,
     patches: [{
       file: PROPOSALS,
-      find: `this.#lost(proposal, noResponse());`,
+      find: `this.#retryOrReject(proposal, noResponse());`,
       replace: `proposal.stage = "queued";
       this.#queue.push(proposal);`,
     }],
@@ -102,7 +101,8 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     ],
     patches: [{
       file: PROPOSALS,
-      find: `if (isReplaced) this.#lost(proposal, resultGone(proposal));`,
+      find:
+        `if (isReplaced) this.#retryOrReject(proposal, resultGone(proposal));`,
       replace: ``,
     }],
   },
@@ -116,31 +116,10 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     ],
     patches: [{
       file: PROPOSALS,
-      find: `if (isReplaced) this.#lost(proposal, resultGone(proposal));`,
+      find:
+        `if (isReplaced) this.#retryOrReject(proposal, resultGone(proposal));`,
       replace:
-        `if (isReplaced) this.#calls.reject(proposal, overwritten(proposal));`,
-    }],
-  },
-  {
-    id: "batch-cut-in-two",
-    hazard: "H104",
-    what: "a batch of commands is split into two calls to the core",
-    tests: ["tests/host/calls/batches_test.ts"],
-    patches: [{
-      file: PROPOSALS,
-      find: `const mayCut = proposal.beginsCall && !this.#blocked;`,
-      replace: `const mayCut = proposal.beginsCall || !this.#blocked;`,
-    }],
-  },
-  {
-    id: "half-batch-says-not-appended",
-    hazard: "H104",
-    what: "a partly applied batch is reported as not appended",
-    tests: ["tests/host/calls/batches_test.ts"],
-    patches: [{
-      file: PROPOSAL,
-      find: `{ outcome: "unknown", leader: cause.leader, cause },`,
-      replace: `{ outcome: cause.outcome, leader: cause.leader, cause },`,
+        `if (isReplaced) this.#calls.reject(proposal, withOutcome(resultGone(proposal), "notAppended"));`,
     }],
   },
   {
@@ -162,7 +141,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     tests: PROPOSAL_TESTS,
     patches: [{
       file: PROPOSALS,
-      find: `this.#found(header.requestId, entry);`,
+      find: `this.#locateRequest(header.requestId, entry);`,
       replace: ``,
     }],
   },
@@ -298,7 +277,7 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     ],
     patches: [{
       file: READS,
-      find: `if (read.isSettled || this.#hasLostLease(read)) return;
+      find: `if (read.isSettled || this.#requeueIfLeaseExpired(read)) return;
     this.#calls.resolve(read, answer);`,
       replace: `this.#calls.resolve(read, answer);`,
     }],
@@ -343,7 +322,7 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     tests: ["tests/host/calls/reads_test.ts"],
     patches: [{
       file: READS,
-      find: `else this.#ask(round, now);`,
+      find: `else this.#requestIndex(round, now);`,
       replace: ``,
     }],
   },

@@ -118,8 +118,10 @@ export const EFFECTS: readonly Mutant[] = [
 export class Proposals`,
     }, {
       file: PROPOSALS,
-      find: `this.#place(chunk.slice(0, entries.length), "queued", outcome);`,
-      replace: `this.#place(chunk.slice(0, entries.length), "queued", outcome);
+      find:
+        `this.#markAppended(chunk.slice(0, entries.length), "queued", outcome);`,
+      replace:
+        `this.#markAppended(chunk.slice(0, entries.length), "queued", outcome);
         entries.forEach((entry, at) => {
           const { control } = decodeEntry(entry);
           const proposal = chunk[at];

@@ -238,8 +238,8 @@ const PEER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/host/calls/membership_test.ts"],
     patches: [{
       file: MEMBER,
-      find: `return this.#finish(removalReason(this.group, core.removal));`,
-      replace: `removalReason(this.group, core.removal);`,
+      find: `this.#finish(removalReason(this.group, removal));`,
+      replace: `removalReason(this.group, removal);`,
     }],
   },
 ];

@@ -1,0 +1,26 @@
+/**
+ * `proposeAll`, shared by local groups and groups on worker threads.
+ *
+ * @module
+ */
+import { describeFound } from "../../util/option_checks.ts";
+import type { ProposeOptions } from "../options.ts";
+import { checkProposeOptions } from "./pending_call.ts";
+
+/** Proposes all commands before the next turn, which batches them. */
+export async function proposeAll<C, T>(
+  group: { propose(command: C, options: ProposeOptions): Promise<T> },
+  commands: readonly C[],
+  options: ProposeOptions = {},
+): Promise<PromiseSettledResult<T>[]> {
+  checkProposeOptions(options);
+  if (!Array.isArray(commands)) {
+    const found = describeFound(commands);
+    throw new TypeError(
+      `Cannot propose: the commands are ${found}, expected an array`,
+    );
+  }
+  return await Promise.allSettled(
+    Array.from(commands, (command) => group.propose(command, options)),
+  );
+}
