@@ -216,7 +216,6 @@ export type {
   Envelope,
   HostMessage,
   PeerState,
-  Relay,
   SnapshotTransfer,
   Transport,
   TransportHandler,

@@ -240,7 +240,8 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
   }
   const member = view.get(group);
   // If the leader has failed behind a closed connection, the next check shows it.
-  LocalGroup.memberOf(member)?.context.idleLinks.probe();
+  const context = LocalGroup.memberOf(member)?.context;
+  context?.idleLinks.probe();
   const { appliedIndex, commitIndex, conf, leader, ready, stopped } = member
     .status();
   if (stopped !== null) {
@@ -258,6 +259,8 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
       "notReady",
       leader === null
         ? "no leader is known"
+        : context?.isLeaderUnreachable
+        ? "the leader is unreachable"
         : isJoining(conf, member.id)
         ? "the member is not a voter yet"
         : `the member is not ready, applied index ${appliedIndex}, commit index ${commitIndex}`,

@@ -8,7 +8,6 @@ import * as z from "zod/mini";
 import { $ZodError } from "zod/v4/core";
 import type { ConfChange, ConfState } from "../core/types.ts";
 import { messageOf } from "../contracts/errors.ts";
-import type { Relay } from "../contracts/transport.ts";
 import { parseWith } from "./parse.ts";
 
 const MAX_MEMBERS = 1_000;
@@ -165,15 +164,6 @@ const proposedChange: z.ZodMiniType<WireChange | null> = z.nullable(z.tuple([
   flag,
 ]));
 
-/** The kinds of relays in the order of their codes, which never change. */
-const RELAYS = ["to", "from", "back"] as const;
-/** Kind, address, and the data directory of the original sender. */
-const relay = z.tuple([
-  z.int().check(z.minimum(0), z.maximum(RELAYS.length - 1)),
-  address,
-  z.nullable(storageId),
-]);
-
 /**
  * Validates an id in a message. This function and some others run for
  * every message. So they check the value without the schema, which is ten times
@@ -210,22 +200,6 @@ export function parseEntryList(input: unknown): WireEntries {
 /** Validates an item of a message: a proposed membership change. */
 export function parseProposedChange(input: unknown): WireChange | null {
   return input === null ? null : parseWith(proposedChange, input);
-}
-
-/** Converts a relay to an array. */
-export function relayToArray(value: Relay): unknown[] {
-  const disk = value.type === "from" ? value.storageId : null;
-  return [RELAYS.indexOf(value.type), value.address, disk];
-}
-
-/** Validates the relay of a message or a snapshot, which may be `null`. */
-export function parseRelay(input: unknown): Relay | undefined {
-  if (input === null) return undefined;
-  const [code, at, disk] = parseWith(relay, input);
-  const type = RELAYS[code] ?? "to";
-  return type === "from"
-    ? { type, address: at, storageId: disk }
-    : { type, address: at };
 }
 
 /** Validates an item of a message: the cluster id, or 0. */
@@ -334,8 +308,6 @@ export interface SnapshotStart {
   readonly token: string | undefined;
   /** Size of the data in bytes. `undefined` if the sender did not send it. */
   readonly bytes: number | undefined;
-  /** Missing if the sender's host sends the snapshot directly. */
-  readonly relay?: Relay | undefined;
 }
 
 /** First item of a hello. Shows that the dialler uses Balsa's protocol. */
@@ -387,7 +359,6 @@ const snapshotStart = z.tuple([
   z.unknown(),
   z.nullable(snapshotToken),
   z.nullable(natural),
-  z.unknown(),
 ]);
 const snapshotChunk = z.tuple([natural, bytes, crc]);
 const snapshotEnd = z.tuple([natural, crc]);
@@ -463,13 +434,11 @@ export function parseRefusal(input: unknown): HelloRefusal {
 
 /** Validates the start of a snapshot transfer. */
 export function parseSnapshotStart(input: unknown): SnapshotStart {
-  const [group, from, to, term, index, snapshotTerm, conf, token, bytes, way] =
+  const [group, from, to, term, index, snapshotTerm, conf, token, bytes] =
     parseWith(snapshotStart, input);
   const meta = { index, term: snapshotTerm, conf: parseConfState(conf) };
   const data = { token: token ?? undefined, bytes: bytes ?? undefined };
-  const start = { group, from, to, term, meta, ...data };
-  const relay = parseRelay(way);
-  return relay === undefined ? start : { ...start, relay };
+  return { group, from, to, term, meta, ...data };
 }
 
 /** Validates the offset from which a receiver wants to get a snapshot. */

@@ -1,9 +1,8 @@
 /**
  * The form of messages on the network:
- * `[tag, group, from, to, term, cluster id, relay, …]`. The cluster id is 0 if it
- * is unknown, and the relay is `null` for a direct message. {@linkcode LAYOUTS}
- * lists the remaining items of every message. If the sender's machine has a
- * version above 1, this version follows as the last item.
+ * `[tag, group, from, to, term, cluster id, …]`. The cluster id is 0 if it is
+ * unknown. {@linkcode LAYOUTS} lists the remaining items of every message. If the
+ * sender's machine has a version above 1, this version follows as the last item.
  *
  * @module
  */
@@ -37,9 +36,7 @@ import {
   parseId,
   parseNatural,
   parseProposedChange,
-  parseRelay,
   parseStorageId,
-  relayToArray,
   type WireEntries,
 } from "./schema.ts";
 import type { Envelope } from "../contracts/transport.ts";
@@ -47,7 +44,7 @@ import type { Envelope } from "../contracts/transport.ts";
 type Message = Envelope["message"];
 
 /** Number of items before the fields in {@linkcode LAYOUTS}. */
-const HEAD_WIDTH = 7;
+const HEAD_WIDTH = 6;
 
 /** How one field of a message is written and read. */
 interface Field<T> {
@@ -354,7 +351,7 @@ const BY_TAG = new Map<unknown, Form>(FORMS.map((form) => [form.tag, form]));
  */
 export function writeEnvelope(
   writer: CborWriter,
-  { group, clusterId = 0, machineVersion = 1, message, relay }: Envelope,
+  { group, clusterId = 0, machineVersion = 1, message }: Envelope,
 ): boolean {
   const form = BY_TYPE.get(message.type);
   if (form === undefined) fail(`unknown type ${message.type}`);
@@ -367,8 +364,6 @@ export function writeEnvelope(
   writer.uint(message.to);
   writer.uint(message.term);
   writer.uint(clusterId);
-  if (relay === undefined) writer.null();
-  else writer.value(relayToArray(relay));
   for (const [name, field] of form.fields) field.write(writer, values[name]);
   if (machineVersion > 1) writer.uint(machineVersion);
   if (message.type === "appendEntries") {
@@ -394,7 +389,6 @@ export function readEnvelope(items: readonly unknown[]): Envelope {
   }
   const group = parseId(items[1]);
   const clusterId = parseClusterId(items[5]);
-  const relay = parseRelay(items[6]);
   const parseMember = type === "host" ? parseNatural : parseId;
   const values: Record<string, unknown> = {
     type,
@@ -414,15 +408,13 @@ export function readEnvelope(items: readonly unknown[]): Envelope {
   }
   // The cast is safe, because the layout has every field of the message.
   const message = values as unknown as Message;
-  let envelope: Envelope = clusterId === 0
+  const envelope: Envelope = clusterId === 0
     ? { group, message }
     : { group, clusterId, message };
-  if (items.length > width) {
-    const machineVersion = parseNatural(items[width]);
-    if (machineVersion < 2) fail(`its machine version is ${machineVersion}`);
-    envelope = { ...envelope, machineVersion };
-  }
-  return relay === undefined ? envelope : { ...envelope, relay };
+  if (items.length === width) return envelope;
+  const machineVersion = parseNatural(items[width]);
+  if (machineVersion < 2) fail(`its machine version is ${machineVersion}`);
+  return { ...envelope, machineVersion };
 }
 
 function readEntries(

@@ -128,7 +128,7 @@ export interface GroupStatus {
    */
   readonly staleMs: number | null;
   /**
-   * True if the member knows a leader and has applied everything that was
+   * True if the member can reach a leader and has applied everything that was
    * committed when the leader sent its last message. A member that is slightly
    * behind is also ready if its `staleMs` is below the election timeout. A member
    * whose release is older than the state (see `versions`) is never ready, and

@@ -8,35 +8,6 @@ import type { Message, MessageHeader } from "../core/message.ts";
 import type { GroupId, MemberId, SnapshotMeta, Term } from "../core/types.ts";
 
 /**
- * Shows that a third host passes on a message or a snapshot, because the sender
- * cannot reach the receiver.
- */
-export type Relay =
-  | {
-    /**
-     * The receiver must pass on the message or snapshot to the host at
-     * `address`.
-     */
-    readonly type: "to";
-    readonly address: string;
-  }
-  | {
-    /** The host at `address` is the original sender. */
-    readonly type: "from";
-    readonly address: string;
-    /** Id of the original sender's data directory, or `null` if unknown. */
-    readonly storageId: string | null;
-  }
-  | {
-    /**
-     * The message comes back to its sender without its data, because the third
-     * host cannot reach the host at `address` either.
-     */
-    readonly type: "back";
-    readonly address: string;
-  };
-
-/**
  * A part of a request between two hosts, see `RaftHost.request`. No members are
  * involved, so `from`, `to` and `term` are 0.
  */
@@ -66,8 +37,6 @@ export interface Envelope<M = Message | HostMessage> {
    * machine has no versions.
    */
   readonly machineVersion?: number | undefined;
-  /** Missing if the sender's host sends the message directly. */
-  readonly relay?: Relay | undefined;
   /**
    * Set by the sending host if it will not send the message again. A transport
    * with several connections to a peer sends such envelopes on the connection
@@ -101,10 +70,9 @@ export type PeerState =
      */
     readonly refused: boolean;
     /**
-     * True if the connection is still open, but the peer responds late. If
-     * possible, the host then sends messages through a third host. The host
-     * reports no event, because this is normal on a distant link that loses
-     * packets.
+     * True if the connection is still open, but the peer responds late. The host
+     * then holds back proposals for the peer. It reports no event, because this
+     * is normal on a distant link that loses packets.
      *
      * @default {false}
      */
@@ -178,8 +146,6 @@ export interface SnapshotTransfer {
   readonly token?: string | undefined;
   /** Size of the whole data in bytes, if it is known. */
   readonly bytes?: number | undefined;
-  /** Missing if the sender's host sends the snapshot directly. */
-  readonly relay?: Relay | undefined;
   /**
    * Yields the data from an offset on, by default from the start. Can be called
    * only once. The reader determines the speed.

@@ -15,7 +15,6 @@ import {
   parseSnapshotChunk,
   parseSnapshotStart,
   parseSnapshotWanted,
-  relayToArray,
 } from "../../src/codec/schema.ts";
 import {
   decodeControl,
@@ -27,35 +26,34 @@ import {
   RECEIVING,
 } from "../../src/codec/wire.ts";
 import type { Message } from "../../src/core/message.ts";
-import type { Envelope } from "../../src/contracts/transport.ts";
 import { CONF, SAMPLES } from "../../src/testing/suites/transport_samples.ts";
 import { unhex } from "../rsm/support.ts";
 
 /** Each sample in its own frame, for group 1. */
 const GOLDEN: { readonly [T in Message["type"]]: string } = {
-  requestVote: "00000010119900018a010101020300f6186402f5",
-  requestVoteResponse: "0000000f119900018a020101020300f6f40000",
-  requestPreVote: "000000101199000189030101020300f619012c02",
-  requestPreVoteResponse: "00000011119900018a040101020300f6f519012a02",
+  requestVote: "0000000f1199000189010101020300186402f5",
+  requestVoteResponse: "0000000e1199000189020101020300f40000",
+  requestPreVote: "0000000f119900018803010102030019012c02",
+  requestPreVoteResponse: "000000101199000189040101020300f519012a02",
   appendEntries:
-    "0000004f119900018d050101020300f60701068c0202400102430102030402400303582d82646175746f838368616464566f7465720463643a34826672656d6f7665018368726567697374657202623066f6f4",
+    "0000004e119900018c0501010203000701068c0202400102430102030402400303582d82646175746f838368616464566f7465720463643a34826672656d6f7665018368726567697374657202623066f6f4",
   appendEntriesResponse:
-    "00000019119900018c060101020300f6f51a000111701a0001116f02f4",
+    "00000018119900018b060101020300f51a000111701a0001116f02f4",
   heartbeat:
-    "00000027119900018c070101020300f61b0000000100000000091903e81b00000001000000011a80000001",
+    "00000026119900018b0701010203001b0000000100000000091903e81b00000001000000011a80000001",
   heartbeatResponse:
-    "00000020119900018b080101020300f61b001fffffffffffff1903e81901681a8000003c",
+    "0000001f119900018a0801010203001b001fffffffffffff1903e81901681a8000003c",
   installSnapshot:
-    "0000003b119900018a090101020300f61832028c83010203820102810481028103f5810582820163613a31820263623a320781048182016230661affffffff",
-  timeoutNow: "0000000c11990001870a0101020300f6",
-  transferLeadership: "0000000d11990001880b0101020300f603",
+    "0000003a11990001890901010203001832028c83010203820102810481028103f5810582820163613a31820263623a320781048182016230661affffffff",
+  timeoutNow: "0000000b11990001860a0101020300",
+  transferLeadership: "0000000c11990001870b010102030003",
   propose:
-    "00000026119900018b0c0101020000f60c0382410740835082646175746f81826672656d6f76650307f4",
-  proposeResponse: "00000010119900018b0d0101020000f60c030000",
-  readIndex: "0000000e11990001880e0101020000f6182c",
-  readIndexResponse: "0000001011990001890f0101020000f6182c1863",
-  removed: "0000000f119900018a100101020000f60207f6",
-  quiesce: "0000000d1199000188110101020300f60c",
+    "00000025119900018a0c01010200000c0382410740835082646175746f81826672656d6f76650307f4",
+  proposeResponse: "0000000f119900018a0d01010200000c030000",
+  readIndex: "0000000d11990001870e0101020000182c",
+  readIndexResponse: "0000000f11990001880f0101020000182c1863",
+  removed: "0000000e11990001891001010200000207f6",
+  quiesce: "0000000c11990001871101010203000c",
 };
 
 const NONE = new Uint8Array(0);
@@ -94,7 +92,7 @@ describe("Wire format", () => {
       bootstrapConf: CONF,
     };
     const golden =
-      "0000003d119900018d050101020300f6000006808c83010203820102810481028103f5810582820163613a31820263623a320781048182016230661afffffffff4";
+      "0000003c119900018c050101020300000006808c83010203820102810481028103f5810582820163613a31820263623a320781048182016230661afffffffff4";
     assertEquals(toHex(encodeFrame([{ group: 1, message }])), golden);
     assertEquals(decodeFrame(unhex(golden)), [{ group: 1, message }]);
   });
@@ -117,7 +115,7 @@ describe("Wire format", () => {
       clusterId: 0xffff_fffe,
       message: SAMPLES.requestVote,
     };
-    const golden = "00000014119900018a01010102031afffffffef6186402f5";
+    const golden = "00000013119900018901010102031afffffffe186402f5";
     assertEquals(toHex(encodeFrame([envelope])), golden);
     assertEquals(decodeFrame(unhex(golden)), [envelope]);
   });
@@ -125,29 +123,9 @@ describe("Wire format", () => {
   it("encodes the version of a machine as the last item, and decodes it", () => {
     const message = SAMPLES.timeoutNow;
     const envelope = { group: 1, machineVersion: 7, message };
-    const golden = "0000000d11990001880a0101020300f607";
+    const golden = "0000000c11990001870a010102030007";
     assertEquals(toHex(encodeFrame([envelope])), golden);
     assertEquals(decodeFrame(unhex(golden)), [envelope]);
-  });
-
-  it("encodes relays as the golden bytes, and decodes them", () => {
-    const message = SAMPLES.timeoutNow;
-    const [address, storageId] = ["a:1", "0f"];
-    const envelopes: readonly Envelope[] = [
-      { group: 1, relay: { type: "to", address }, message },
-      { group: 1, relay: { type: "back", address }, message },
-      { group: 1, relay: { type: "from", address, storageId }, message },
-      {
-        group: 1,
-        clusterId: 0xffff_fffe,
-        relay: { type: "from", address, storageId: null },
-        message,
-      },
-    ];
-    const golden =
-      "0000004211990004870a0101020300830063613a31f6870a0101020300830263613a31f6870a0101020300830163613a31623066870a010102031afffffffe830163613a31f6";
-    assertEquals(toHex(encodeFrame(envelopes)), golden);
-    assertEquals(decodeFrame(unhex(golden)), envelopes);
   });
 
   it("encodes a hello as the golden bytes, and decodes them", () => {
@@ -174,8 +152,7 @@ describe("Wire format", () => {
 
   it("encodes the frames of a snapshot as the golden bytes, and decodes them", () => {
     const conf = [[1], [], [], [], [], false, [], [], 0, [], []];
-    const relay = { type: "from", address: "a:1", storageId: "0f" } as const;
-    const start = [1, 2, 3, 4, 5, 6, conf, "token", 9, relayToArray(relay)];
+    const start = [1, 2, 3, 4, 5, 6, conf, "token", 9];
     const chunk = [5, new Uint8Array([1]), 0xffff_ffff] as const;
     const frames = [
       encodeControlFrame(FRAME_KIND.snapshotStart, start),
@@ -185,7 +162,7 @@ describe("Wire format", () => {
       encodeControlFrame(FRAME_KIND.snapshotAck, [true, ""]),
     ];
     assertEquals(frames.map(toHex), [
-      "00000025148a0102030405068b810180808080f4808000808065746f6b656e09830163613a31623066",
+      "0000001c14890102030405068b810180808080f4808000808065746f6b656e09",
       "00000006181a000493e0",
       "0000000a15830541011affffffff",
       "000000081682061affffffff",
@@ -195,7 +172,7 @@ describe("Wire format", () => {
     const [first = NONE, second = NONE, third = NONE] = bodies;
     const { meta, ...rest } = decodeControl(first, parseSnapshotStart);
     assertEquals([meta.index, meta.term, meta.conf.voters], [5, 6, [1]]);
-    const route = { group: 1, from: 2, to: 3, term: 4, relay };
+    const route = { group: 1, from: 2, to: 3, term: 4 };
     assertEquals(rest, { ...route, token: "token", bytes: 9 });
     assertEquals(decodeControl(second, parseSnapshotWanted), 300_000);
     assertEquals(decodeControl(third, parseSnapshotChunk), chunk);

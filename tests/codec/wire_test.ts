@@ -107,18 +107,18 @@ describe("decodeFrame()", () => {
 
   it("rejects 0 as the id of a group or a member (H15)", () => {
     for (const at of [1, 2, 3]) {
-      const fields = [7, 1, 1, 2, 3, 0, null, 0, 0, 0, 0, 0];
+      const fields = [7, 1, 1, 2, 3, 0, 0, 0, 0, 0, 0];
       fields[at] = 0;
       assertMalformed(framed([fields]));
     }
     assertEquals(
-      decodeFrame(framed([[7, 1, 1, 2, 3, 0, null, 0, 0, 0, 0, 0]])).length,
+      decodeFrame(framed([[7, 1, 1, 2, 3, 0, 0, 0, 0, 0, 0]])).length,
       1,
     );
   });
 
   it("rejects unknown tags, missing or additional fields, and fields of the wrong type (H136)", () => {
-    const heartbeat = [7, 1, 1, 2, 3, 0, null, 0, 0, 0, 0, 0];
+    const heartbeat = [7, 1, 1, 2, 3, 0, 0, 0, 0, 0, 0];
     assertMalformed(framed([[0, ...heartbeat.slice(1)]]));
     assertMalformed(framed([[99, ...heartbeat.slice(1)]]));
     assertMalformed(framed([heartbeat.slice(0, -1)]));
@@ -127,23 +127,21 @@ describe("decodeFrame()", () => {
     assertMalformed(framed([[...heartbeat, 2, 2]]));
     assertMalformed(framed([[...heartbeat.slice(0, -1), true]]));
     assertMalformed(framed([[...heartbeat.slice(0, -1), "0"]]));
-    assertMalformed(framed([[13, 1, 1, 2, 0, 0, null, 5, 99, 0, 0]]));
+    assertMalformed(framed([[13, 1, 1, 2, 0, 0, 5, 99, 0, 0]]));
     assertMalformed(framed([[]]));
-    for (
-      const route of [[2 ** 32, null], [null, null], [0, 0], [0, [
-        3,
-        "a:1",
-        null,
-      ]]]
-    ) {
-      const items = [...heartbeat.slice(0, 5), ...route, ...heartbeat.slice(7)];
+    for (const clusterId of [2 ** 32, null]) {
+      const items = [
+        ...heartbeat.slice(0, 5),
+        clusterId,
+        ...heartbeat.slice(6),
+      ];
       assertMalformed(framed([items]));
     }
     assertMalformed(framed(7));
   });
 
   it("rejects entries that cannot be in a leader's log (H136)", () => {
-    const start = [5, 1, 1, 2, 3, 0, null, 0, 0, 0];
+    const start = [5, 1, 1, 2, 3, 0, 0, 0, 0];
     const end = [null, false];
     const none = new Uint8Array(0);
     const some = new Uint8Array(1);
@@ -165,7 +163,7 @@ describe("decodeFrame()", () => {
       decodeFrame(framed([[...start, [2, 3, none], ...end]])).length,
       1,
     );
-    const behind = [5, 1, 1, 2, 3, 0, null, 4, 2, 0];
+    const behind = [5, 1, 1, 2, 3, 0, 4, 2, 0];
     assertMalformed(framed([[...behind, [2, 1, none], ...end]]));
     assertEquals(
       decodeFrame(framed([[...behind, [2, 2, none], ...end]])).length,

@@ -16,7 +16,6 @@ import {
   parseSnapshotEnd,
   parseSnapshotStart,
   parseSnapshotWanted,
-  relayToArray,
 } from "../../src/codec/schema.ts";
 import {
   decodeControl,
@@ -224,14 +223,13 @@ async function write(
 }
 
 function startToArray(
-  { group, from, to, term, meta, token, bytes, relay }: SnapshotTransfer,
+  { group, from, to, term, meta, token, bytes }: SnapshotTransfer,
 ): unknown[] {
   return [
     ...[group, from, to, term],
     ...[meta.index, meta.term, confStateToArray(meta.conf)],
     token ?? null,
     bytes ?? null,
-    relay === undefined ? null : relayToArray(relay),
   ];
 }
 

@@ -30,11 +30,7 @@ import type {
   TransportIdentity,
 } from "../../src/contracts/transport.ts";
 
-/**
- * Maximum size of everything in a message with one command, except the command.
- * The largest part is the address of a host, if a third host passes the message
- * on.
- */
+/** Room for everything in a message with one command, except the command. */
 const MESSAGE_OVERHEAD_BYTES = 1 << 10;
 
 /**

@@ -58,8 +58,8 @@ export interface LinkOptions {
   readonly handshakeTimeoutMs?: number | undefined;
   /**
    * Milliseconds between pings on a connection. After three consecutive pings
-   * without a response, the peer counts as unreachable. The host then sends its
-   * messages through a third host, if possible. Default 250.
+   * without a response, the peer counts as unreachable. The host then holds back
+   * proposals for it. Default 250.
    */
   readonly keepaliveMs?: number | undefined;
   /**

@@ -40,16 +40,13 @@ const HANGING_MS = 250;
 const PROVEN_AFTER_MS = 1_000;
 /**
  * After this many consecutive pings without a response, the peer is reported as
- * unreachable. The host can then send messages through a third host. The
+ * unreachable, so that the host stops forwarding proposals to it. The
  * connection stays open, because the peer may only be busy.
  */
 const LATE_PINGS = 3;
 /**
  * If the peer responds only on the second connection, the link replaces the
- * main connection after this many consecutive pings without a response. Until
- * then, the host can send large messages through a third host. This is
- * necessary if the network loses only large packets, because a new connection
- * would stall too.
+ * main connection after this many consecutive pings without a response.
  */
 const DEAD_PINGS = 6;
 const FIRST_BUFFER_BYTES = 16 << 10;

@@ -107,6 +107,18 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     return this.announcer.stopped !== null;
   }
 
+  /**
+   * True if the connection to the leader has failed. The leader's messages may
+   * still arrive, because each direction has its own connection.
+   */
+  get isLeaderUnreachable(): boolean {
+    const { leader } = this.core;
+    if (leader === null || leader === this.id) return false;
+    const address = this.peers.addressOf(leader) ?? "";
+    const state = this.engine.connections.states.get(address);
+    return state !== undefined && state.type !== "connected";
+  }
+
   /** Requests a turn. */
   wake(): void {
     this.engine.wake(this.#member);

@@ -92,7 +92,7 @@ export class IdleLinks {
     for (const id of voters) {
       if (id === self || witnesses.includes(id)) continue;
       const address = this.#peers.addressOf(id);
-      if (address) this.#engine.connections.sendDirectly(address, []);
+      if (address) this.#engine.connections.send(address, []);
     }
   }
 

@@ -17,7 +17,7 @@ import type {
   MemberId,
   Term,
 } from "../../core/types.ts";
-import type { Sender } from "../engine/relay.ts";
+import type { Sender } from "../engine/connections.ts";
 import { conflictOf, Conflicts, isVoteRequest } from "./conflicts.ts";
 import type { MemberLocations } from "./locations.ts";
 import type { ReceivedRequests } from "./received_requests.ts";
@@ -402,7 +402,7 @@ export class Peers {
       message.type === "appendEntriesResponse" && !message.reject &&
       message.index > 0
     ) peer.proved = storageId;
-    return this.takeRequest(message) ? null : "repeated";
+    return this.#takeRequest(message) ? null : "repeated";
   }
 
   /**
@@ -413,7 +413,7 @@ export class Peers {
    * proposal the first time, the sender may have sent the command again. So the
    * second delivery must not append it (H102, H104).
    */
-  takeRequest(message: Message): boolean {
+  #takeRequest(message: Message): boolean {
     return message.type !== "propose" || message.requestId === 0 ||
       this.#receivedRequests.take(message.from, message.requestId);
   }

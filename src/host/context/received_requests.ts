@@ -53,8 +53,8 @@ export class ReceivedRequests {
    * Records the request id of a received proposal. Returns false if the same
    * proposal has already arrived, or if it arrives far too late.
    *
-   * An earlier proposal can arrive after a later one, for example if a third
-   * host has passed on only one of them. Do not ignore the earlier proposal:
+   * An earlier proposal can arrive after a later one, because a transport may
+   * reorder messages. Do not ignore the earlier proposal:
    * nobody would respond to it, and its caller would wait until the deadline.
    */
   take(from: MemberId, requestId: number): boolean {

@@ -1,69 +1,66 @@
 /**
- * The connections of a host to other hosts. If a host cannot be reached, its
- * messages go through a third host that has a member of the same group.
+ * The connections of a host to other hosts.
  *
  * @module
  */
-import type { GroupId } from "../../core/types.ts";
+import type { GroupId, MemberId } from "../../core/types.ts";
 import type {
   Envelope,
   PeerState,
-  SnapshotTransfer,
   Transport,
 } from "../../contracts/transport.ts";
 import type { Clock } from "../../util/clock.ts";
-import type { FrameDropped } from "./outbox.ts";
 import { type PeerChange, PeerStates } from "./peer_states.ts";
-import { type RelayPeers, RelayService } from "./relay.ts";
-import { RelayRoutes } from "./relay_routes.ts";
+
+/**
+ * A transport redials a lost host only while it gets frames for that host. After
+ * this many milliseconds without one, it may have given up.
+ */
+const REDIAL_MS = 5_000;
+
+/** The host that sent a message, as verified by the connection. */
+export interface Sender {
+  readonly address: string;
+  /** Id of the sender's data directory, or `null` if unknown. */
+  readonly storageId: string | null;
+}
+
+/** The members of a group, as the member on this host knows them. */
+export interface GroupPeers {
+  /** Addresses of the other members. */
+  readonly addresses: readonly string[];
+  /** True until the initial members have elected their first leader. */
+  readonly isBootstrapping: boolean;
+  addressOf(id: MemberId): string | undefined;
+}
 
 /** Dependencies of {@linkcode Connections}. */
 export interface ConnectionsOptions {
   /** The address of this host. */
   readonly address: string;
   readonly clock: Pick<Clock, "now">;
-  readonly transport: Pick<Transport, "send" | "sendSnapshot">;
+  readonly transport: Pick<Transport, "send">;
   /** Returns the members of a group that runs on this host. */
-  readonly peersOf: (group: GroupId) => RelayPeers | undefined;
-  /** Called with this host's own messages that could not be sent. */
-  readonly onDropped: FrameDropped;
+  readonly peersOf: (group: GroupId) => GroupPeers | undefined;
 }
 
-/**
- * Sends messages and snapshots, either directly or through a third host. It
- * never sends the same message in both ways, because a proposal could then be
- * applied twice.
- */
+/** Sends frames, and tracks which hosts are reachable. */
 export class Connections {
   readonly #options: ConnectionsOptions;
+  /** The hosts that are unreachable or respond late, and when each was last tried. */
+  readonly #lost = new Map<string, number>();
+  readonly #peers = new PeerStates((address) => this.#lost.delete(address));
   /** Last reported connection state of each host. */
-  readonly states: ReadonlyMap<string, PeerState>;
-  readonly relay: RelayService;
-  readonly #peers: PeerStates;
-  readonly #routes: RelayRoutes;
+  readonly states: ReadonlyMap<string, PeerState> = this.#peers.byAddress;
 
   constructor(options: ConnectionsOptions) {
     this.#options = options;
-    const routes = this.#routes = new RelayRoutes({
-      ...options,
-      connect: (address) => this.sendDirectly(address, []),
-    });
-    this.#peers = new PeerStates((address) => routes.forget(address));
-    this.states = this.#peers.byAddress;
-    this.relay = new RelayService({
-      ...options,
-      routes,
-      transport: {
-        send: (address, envelopes) => this.sendDirectly(address, envelopes),
-        sendSnapshot: (...args) => options.transport.sendSnapshot(...args),
-      },
-    });
   }
 
   /** Returns true if a host is connected and does not respond late. */
   isConnected(address: string | undefined): boolean {
     return address !== undefined && this.states.has(address) &&
-      !this.#routes.isLost(address);
+      !this.#lost.has(address);
   }
 
   /** Returns the client address of another host, or `null` if unknown. */
@@ -101,8 +98,10 @@ export class Connections {
 
   /** Called with each state that the transport reports. */
   update(address: string, state: PeerState): PeerChange {
-    this.#routes.update(address, state);
-    return this.#peers.update(address, state, this.#options.clock.now());
+    const now = this.#options.clock.now();
+    if (state.type === "connected") this.#lost.delete(address);
+    else this.#lost.set(address, now);
+    return this.#peers.update(address, state, now);
   }
 
   /**
@@ -116,77 +115,34 @@ export class Connections {
   prepare(addresses: readonly string[]): void {
     for (const address of addresses) {
       const isOwn = address === this.#options.address;
-      if (!isOwn && !this.states.has(address)) this.sendDirectly(address, []);
+      if (!isOwn && !this.states.has(address)) this.send(address, []);
     }
   }
 
-  /** See {@linkcode RelayRoutes.heard}. */
+  /** Called for each incoming frame, which shows that a lost host is back. */
   heard(address: string): void {
-    this.#routes.heard(address);
+    const triedAt = this.#lost.get(address);
+    if (triedAt === undefined) return;
+    if (this.#options.clock.now() - triedAt >= REDIAL_MS) {
+      this.send(address, []);
+    }
   }
 
-  /** Sends messages of this host. Like `send` of the transport. */
+  /** Like `Transport.send`, but never throws. */
   send(address: string, envelopes: readonly Envelope[]): boolean {
-    if (!this.#routes.isLost(address)) {
-      return this.sendDirectly(address, envelopes);
+    const { clock, transport } = this.#options;
+    let frame = envelopes;
+    if (this.#lost.has(address)) {
+      this.#lost.set(address, clock.now());
+      // The transport may silently drop what waits for a lost host. The outcome
+      // of a proposal would then be unknown, so report it as dropped right away.
+      frame = envelopes.filter(({ isOrdered }) => !isOrdered);
     }
-    const { onDropped } = this.#options;
-    const isTrying = this.#routes.noteAttempt(address);
-    const direct: Envelope[] = [];
-    const unsent: Envelope[] = [];
-    const frames = new Map<string, Envelope[]>();
-    for (const envelope of envelopes) {
-      const { isOrdered = false } = envelope;
-      const relay = isTrying || isOrdered
-        ? this.#relayFor(address, envelope.group)
-        : undefined;
-      if (relay !== undefined) {
-        const frame = frames.get(relay) ?? [];
-        frame.push({ ...envelope, relay: { type: "to", address } });
-        frames.set(relay, frame);
-      } else if (isOrdered) unsent.push(envelope);
-      else direct.push(envelope);
-    }
-    // The transport may silently drop what waits for a lost host. The outcome of
-    // a proposal would then be unknown, so report it as dropped right away.
-    if (unsent.length > 0) onDropped(address, unsent);
-    // Send this frame even if it is empty, so that the transport connects to
-    // the host as soon as possible.
-    if (!this.sendDirectly(address, direct)) onDropped(address, direct);
-    for (const [relay, frame] of frames) {
-      if (this.sendDirectly(relay, frame)) continue;
-      this.#routes.failed(address, relay);
-      onDropped(relay, frame);
-    }
-    return true;
-  }
-
-  /** Sends a snapshot. Like `sendSnapshot` of the transport. */
-  sendSnapshot(
-    address: string,
-    transfer: SnapshotTransfer,
-    signal: AbortSignal,
-  ): Promise<void> {
-    const { transport } = this.#options;
-    const relay = this.#relayFor(address, transfer.group);
-    if (relay === undefined) {
-      return transport.sendSnapshot(address, transfer, signal);
-    }
-    const detour = { ...transfer, relay: { type: "to", address } } as const;
-    return transport.sendSnapshot(relay, detour, signal);
-  }
-
-  /** Uses no third host. Treats an exception of the transport as "not sent". */
-  sendDirectly(address: string, envelopes: readonly Envelope[]): boolean {
     try {
-      return this.#options.transport.send(address, envelopes);
+      return transport.send(address, frame) &&
+        frame.length === envelopes.length;
     } catch {
       return false;
     }
-  }
-
-  #relayFor(address: string, group: GroupId): string | undefined {
-    const members = this.#options.peersOf(group)?.addresses ?? [];
-    return this.#routes.relayFor(address, members);
   }
 }

@@ -170,7 +170,7 @@ export class HostRequests {
     const envelope = { group, message: { ...header, ...content } };
     // A transport does not connect to its own host.
     if (address === this.#address) this.receive(address, envelope);
-    else this.#connections.sendDirectly(address, [envelope]);
+    else this.#connections.send(address, [envelope]);
   }
 
   #silence(address: string): RaftError {

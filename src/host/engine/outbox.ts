@@ -23,7 +23,7 @@ interface OutboundFrame {
 }
 
 /** Called with the messages of a frame that could not be sent. */
-export type FrameDropped = (
+type FrameDropped = (
   address: string,
   envelopes: readonly Envelope[],
 ) => void;

@@ -28,10 +28,9 @@ import { BulkLane } from "./bulk_lane.ts";
 import type { Clock } from "../../util/clock.ts";
 import { LeaseGuard } from "./lease_guard.ts";
 import { Ticker } from "../../util/timers.ts";
-import { Connections } from "./connections.ts";
+import { Connections, type GroupPeers, type Sender } from "./connections.ts";
 import { HostRequests } from "./host_requests.ts";
 import { Outbox } from "./outbox.ts";
-import type { RelayPeers, Sender } from "./relay.ts";
 import { HostEventLog } from "./event_log.ts";
 import type { Log } from "../../util/log.ts";
 import { EventStream } from "./event_stream.ts";
@@ -88,7 +87,7 @@ type StorageFinding = HostEvent & { readonly type: "repaired" | "damaged" };
 export interface Participant {
   readonly group: GroupId;
   readonly id: MemberId;
-  readonly peers: RelayPeers;
+  readonly peers: GroupPeers;
   /** True if the next turn calls {@linkcode collect}. Set by the engine. */
   marked: boolean;
   /** True if a turn will call {@linkcode applySlice}. Set by the engine. */
@@ -255,16 +254,16 @@ export class HostEngine implements TransportHandler {
       tasks: this.tasks,
       onFailure: (error) => this.storageFailed(error),
     });
-    const onDropped = (_: string, envelopes: readonly Envelope[]) =>
-      this.#undelivered(envelopes);
     this.connections = new Connections({
       ...options,
       peersOf: (group) => this.#members.get(group)?.peers,
-      onDropped,
     });
     this.requests = new HostRequests(options.address, clock, this.connections);
-    this.outbox = new Outbox(this.connections, onDropped);
-    this.bulk = new BulkLane(this.connections, clock);
+    this.outbox = new Outbox(
+      this.connections,
+      (_, envelopes) => this.#undelivered(envelopes),
+    );
+    this.bulk = new BulkLane(options.transport, clock);
     this.#ticker = new Ticker({
       clock: options.clock,
       tickMs: options.tickMs,
@@ -456,12 +455,7 @@ export class HostEngine implements TransportHandler {
     const sender = { address, storageId };
     const member = this.#members.get(group);
     if (member !== undefined) {
-      const source = await this.connections.relay.snapshotSenderOf(
-        sender,
-        transfer,
-      );
-      if (source !== null) await member.receiveSnapshot(source, transfer);
-      return;
+      return await member.receiveSnapshot(sender, transfer);
     }
     this.ignored(sender, group, transfer.from, "unknownGroup");
     throw new RaftError(
@@ -488,7 +482,6 @@ export class HostEngine implements TransportHandler {
     const maxSettled = Math.max(MAX_SETTLED_PER_TURN, this.#marked.length);
     this.#collect(now);
     this.outbox.flush();
-    this.connections.relay.flush();
     this.pipeline.flush();
     this.#apply(now, maxSettled);
   }
@@ -506,10 +499,6 @@ export class HostEngine implements TransportHandler {
         const member = this.#members.get(envelope.group);
         if (member === undefined) {
           const { group, message } = envelope;
-          // This host cannot pass on messages of an unknown group. `senderOf`
-          // tells the sender if the message was for another host and is not a
-          // proposal.
-          this.connections.relay.senderOf(sender, envelope);
           this.ignored(sender, group, message.from, "unknownGroup");
         } else this.#receive(member, sender, envelope, now);
       }
@@ -523,11 +512,7 @@ export class HostEngine implements TransportHandler {
     now: number,
   ): void {
     try {
-      const source = this.connections.relay.senderOf(sender, envelope);
-      if (source === null) return;
-      const ignored = typeof source === "string"
-        ? source
-        : member.receive(source, envelope, now);
+      const ignored = member.receive(sender, envelope, now);
       if (ignored !== null) {
         this.ignored(sender, member.group, envelope.message.from, ignored);
       } else this.#mark(member);

@@ -92,7 +92,7 @@ export function explain(
   } else if (missingEntries !== null) {
     reasons.push(missingEntries);
   } else if (!hasQuorum && !isElecting) {
-    reasons.push(`${describeSilent(silent)}: no quorum`);
+    reasons.push(...describeLostQuorum(status, silent, observations));
   } else if (leader === null) {
     reasons.push(ELECTING);
   } else if (leads && silent.length > 0) reasons.push(describeSilent(silent));
@@ -120,6 +120,23 @@ export function explain(
     reasons.push(`member ${self} lacks entries that the leader has committed`);
   }
   return { serving: ready && hasQuorum && !isWitness, reasons };
+}
+
+function describeLostQuorum(
+  { id, leader }: GroupStatus,
+  silent: readonly MemberStatus[],
+  { connections }: Observations,
+): string[] {
+  const reasons = [`${describeSilent(silent)}: no quorum`];
+  if (
+    leader === null &&
+    silent.some(({ address }) => connections.isConnected(address))
+  ) {
+    reasons.push(
+      `member ${id} may just be cut off from the leader: members that still have a leader ignore its vote requests`,
+    );
+  }
+  return reasons;
 }
 
 /**

@@ -34,7 +34,7 @@ import type { Proposals } from "../calls/proposals.ts";
 import type { Reads } from "../calls/reads.ts";
 import type { Transfers } from "../calls/transfers.ts";
 import { WriteMeter } from "../calls/write_meter.ts";
-import type { Sender } from "../engine/relay.ts";
+import type { Sender } from "../engine/connections.ts";
 import type { HostEngine, Participant } from "../engine/turns.ts";
 import { Feed } from "../feed/feed.ts";
 import type { GroupSettings } from "../options.ts";
@@ -295,6 +295,8 @@ export class Member<C, R, Q, A> implements Participant {
     if (message.from === core.leader && message.term === core.term) {
       this.#freshness.heard(message, this.runner.appliedIndex, now);
       if (this.context.idleLinks.heardLeader()) this.proposals.unblock();
+      // A quiesced member would stop redialing, and so stay unready.
+      if (core.quiesced && this.context.isLeaderUnreachable) core.wake();
     }
     return null;
   }

@@ -22,10 +22,11 @@ export interface StatusSources {
 
 /** See `ready` of `GroupStatus`. */
 export function isReady(
-  { announcer, core, electionMs, runner: { appliedIndex } }: MemberContext,
+  context: MemberContext,
   { checks, freshness }: Pick<StatusSources, "checks" | "freshness">,
   now: number,
 ): boolean {
+  const { announcer, core, electionMs, runner: { appliedIndex } } = context;
   if (announcer.stopped !== null || checks.isSuspect) return false;
   // Under load, a healthy member is always a few entries behind.
   const isRecent = (freshness.staleMs(now) ?? Infinity) < electionMs;
@@ -34,7 +35,7 @@ export function isReady(
     // everything that earlier leaders had committed.
     ? core.termAt(appliedIndex) === core.term &&
       (isRecent || appliedIndex >= core.commitIndex)
-    : core.liveLeader !== null &&
+    : core.liveLeader !== null && !context.isLeaderUnreachable &&
       (isRecent || freshness.caughtUp(appliedIndex));
 }
 

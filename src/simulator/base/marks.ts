@@ -99,12 +99,6 @@ export const IGNORED_MARK = {
   wrongAddress: "ignoredWrongAddress",
 } as const;
 
-/** Marks for messages that a third host has passed on or returned. */
-export const RELAY_MARK = {
-  from: "messageRelayed",
-  back: "messageReturned",
-} as const;
-
 /** Marks that are in none of the tables above. */
 const OTHER_MARKS = [
   "leaderElected",
@@ -371,8 +365,7 @@ type TableMark =
   | ValueOf<typeof REFUSAL_MARK>
   | ValueOf<ValueOf<typeof CALL_MARK>>
   | ValueOf<typeof SHAPE_MARK>
-  | ValueOf<typeof IGNORED_MARK>
-  | ValueOf<typeof RELAY_MARK>;
+  | ValueOf<typeof IGNORED_MARK>;
 
 /**
  * The name of a situation that a run may reach.
@@ -385,7 +378,7 @@ export type Mark = TableMark;
 export const MARKS: readonly Mark[] = [
   ...OTHER_MARKS,
   ...SCENARIO_MARKS,
-  ...[CHANGE_MARK, REFUSAL_MARK, SHAPE_MARK, IGNORED_MARK, RELAY_MARK].flatMap(
+  ...[CHANGE_MARK, REFUSAL_MARK, SHAPE_MARK, IGNORED_MARK].flatMap(
     (table) => Object.values<Mark>(table),
   ),
   ...Object.values(CALL_MARK).flatMap((table) => Object.values<Mark>(table)),

@@ -23,8 +23,8 @@ export interface Packet {
   readonly group: GroupId;
   readonly message: Envelope["message"];
   /**
-   * The hosts between which the packet travels. They differ from those of the
-   * message if a third host passes the message on.
+   * The hosts between which the packet travels. A message between hosts names
+   * no members.
    */
   readonly link: Link;
   /** Packets are numbered in the order in which the network accepts them. */

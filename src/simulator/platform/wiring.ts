@@ -14,7 +14,7 @@ import type {
   TransportHandler,
   TransportIdentity,
 } from "../../contracts/transport.ts";
-import { type MarkCounter, RELAY_MARK } from "../base/marks.ts";
+import type { MarkCounter } from "../base/marks.ts";
 import { SimIdleLinks } from "./idle_links.ts";
 import type { Link, Packet, SimNetwork } from "./network.ts";
 import type { SimOptions } from "../options/options.ts";
@@ -173,7 +173,7 @@ export class Wiring implements HostNetwork {
 
   /** Called when a packet has reached the end of its link. */
   #arrive(packet: Packet): void {
-    const { marks, network, time } = this.#parts;
+    const { network, time } = this.#parts;
     const { link: { from, to }, message } = packet;
     const sent = this.#sent.get(message);
     if (sent?.wakes && !packet.copy) {
@@ -202,11 +202,7 @@ export class Wiring implements HostNetwork {
         refused: true,
       });
     }
-    const { relay } = sent.envelope;
-    if (relay === undefined || relay.type === "from") {
-      this.#parts.onArrival(packet);
-    }
-    if (relay !== undefined) marks.hitBy(RELAY_MARK, relay.type);
+    this.#parts.onArrival(packet);
     sent.hasArrived = true;
     const { address, storageId = null } = sent.from.identity;
     target.process.enter(() =>
@@ -221,12 +217,9 @@ export class Wiring implements HostNetwork {
     link: Link,
   ): void {
     const { network, onSend, time } = this.#parts;
-    const { group, relay } = envelope;
-    if (relay === undefined || relay.type === "to") {
-      onSend(envelope.message.from, envelope);
-    }
+    onSend(envelope.message.from, envelope);
     const copy = copyEnvelope(envelope);
-    const { message } = copy;
+    const { group, message } = copy;
     const to = this.#endpointAt(address);
     this.#sent.set(message, {
       address,

@@ -5,11 +5,7 @@
  */
 import type { Message } from "../../core/message.ts";
 import type { ConfState, Entry } from "../../core/types.ts";
-import type {
-  Envelope,
-  Relay,
-  SnapshotTransfer,
-} from "../../contracts/transport.ts";
+import type { Envelope, SnapshotTransfer } from "../../contracts/transport.ts";
 
 /** A joint configuration with a value in every list. */
 export const CONF: ConfState = {
@@ -145,34 +141,22 @@ export const SAMPLES: {
   quiesce: { type: "quiesce", ...HEAD, commitIndex: 12 },
 };
 
-const RELAYS: readonly Relay[] = [
-  { type: "to", address: "a:1" },
-  { type: "from", address: "a:1", storageId: "0f" },
-  { type: "from", address: "a:1", storageId: null },
-  { type: "back", address: "a:1" },
-];
-
 /**
  * Returns one frame for each message, a frame with all messages, a frame with
- * relays, and a frame with a large entry.
+ * cluster ids and versions, and a frame with a large entry.
  */
 export function sampleFrames(): readonly (readonly Envelope[])[] {
   const messages = Object.values(SAMPLES);
   const alone = messages.map((message) => [{ group: 1, message }]);
   const together = messages.map((message, at) => ({ group: at + 1, message }));
-  const relayed = messages.slice(0, RELAYS.length).map((message, at) => ({
-    group: at + 1,
-    clusterId: at + 1,
-    relay: RELAYS[at],
-    message,
-  }));
   const versioned = messages.map((message, at) => ({
     group: 1,
+    clusterId: at + 1,
     machineVersion: at + 2,
     message,
   }));
   const data = multiplesOf(31, 3_000_000);
-  return [...alone, together, relayed, versioned, [appendOf(8, data)]];
+  return [...alone, together, versioned, [appendOf(8, data)]];
 }
 
 /** A message with one command. */

@@ -16,9 +16,7 @@ import { sampleSnapshot } from "./transport_samples.ts";
 export const SNAPSHOT_CASES: TransportCases = {
   async "a snapshot arrives completely, in order and with its metadata"(bench) {
     const [a, b] = await bench.pair();
-    const { transfer: direct, bytes } = sampleSnapshot();
-    const relay = { type: "from", address: "a:1", storageId: "0f" } as const;
-    const transfer = { ...direct, relay };
+    const { transfer, bytes } = sampleSnapshot();
     await a.sendSnapshot(b, transfer);
     const [arrived] = b.snapshots;
     check(arrived !== undefined, "no snapshot arrived");

@@ -198,9 +198,6 @@ async function inject(fault: Fault, run: Run): Promise<void> {
     limitMs,
     sinceMs,
   });
-  const relayMs = fault.needsRelay
-    ? await clients.untilServed([one], { limitMs })
-    : undefined;
   await sleep(fault.holdMs);
   const during = await cluster.term();
   await end();
@@ -209,11 +206,8 @@ async function inject(fault: Fault, run: Run): Promise<void> {
   if (!options.isBusy) await sleep(CALM_MS);
   const after = await cluster.term();
 
-  const relay = fault.needsRelay
-    ? `, through the separated member after ${describe(relayMs)}`
-    : "";
   options.report(
-    `${fault.name}: writes after ${describe(servedMs)}${relay}, ${
+    `${fault.name}: writes after ${describe(servedMs)}, ${
       during - before
     } elections; healed: writes after ${describe(healedMs)}, ${
       after - during
@@ -233,8 +227,6 @@ async function inject(fault: Fault, run: Run): Promise<void> {
   const keepsLeader = fault.keepsLeader && !isBusy;
   check(!keepsLeader || during === before, "the leader changed");
   check(isBusy || after === during, "the leader changed after the fault");
-  if (fault.needsRelay !== true) return;
-  check(isServed(relayMs), "the separated member did not serve its clients");
 }
 
 function describe(ms: number | undefined): string {

@@ -43,11 +43,6 @@ export interface Fault<S = Stage> {
   readonly maxOutageMs?: number;
   /** True if the leader can reach a quorum all the time, so it must stay. */
   readonly keepsLeader: boolean;
-  /**
-   * True if the first follower can reach the leader only through the other
-   * follower.
-   */
-  readonly needsRelay?: boolean;
 }
 
 /** The election timeout of the members: 10 ticks of 50 ms. */
@@ -114,12 +109,12 @@ export const NETWORK_FAULTS: readonly Fault<NetworkStage>[] = [
   losing(
     "packets from the leader to one follower are lost",
     ({ leader, followers: [to] }) => [{ from: leader, to, share: 1 }],
-    { keepsLeader: true, needsRelay: true },
+    { keepsLeader: true },
   ),
   losing(
     "the leader and one follower do not see each other",
     ({ leader, followers: [follower] }) => cut(leader, follower),
-    { keepsLeader: true, needsRelay: true },
+    { keepsLeader: true },
   ),
   losing(
     "the followers do not see each other",

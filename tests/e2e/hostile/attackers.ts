@@ -299,10 +299,9 @@ function strangeFrame(draw: Draw, clusterId?: number): Uint8Array {
 }
 
 /** Returns true if a member must ignore the message. */
-function isHarmless({ message, clusterId = 0, relay }: Envelope): boolean {
+function isHarmless({ message, clusterId = 0 }: Envelope): boolean {
   const { from, type } = message;
-  return relay === undefined &&
-    (clusterId !== 0 || from <= MEMBERS || HARMLESS.has(type));
+  return clusterId !== 0 || from <= MEMBERS || HARMLESS.has(type);
 }
 
 /**

@@ -36,7 +36,6 @@ function participant(group: number, parts: Partial<Participant>): Participant {
       addresses: [],
       addressOf: () => undefined,
       isBootstrapping: false,
-      takeRequest: () => true,
     },
     marked: false,
     applying: false,

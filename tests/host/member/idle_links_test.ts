@@ -158,7 +158,8 @@ describe("A group whose transport has `idleMs` (H107)", () => {
       await world.crash(leader.id);
       await world.crash(3);
       world.network.onSend = () => reportLoss(world, follower.id, leader.id);
-      assertEquals((await call(app, "GET /readyz")).status, 200);
+      assert(follower.status().ready);
+      assertEquals((await call(app, "GET /readyz")).status, 503);
       await world.advance(25 * TICK_MS);
       assertEquals((await call(app, "GET /readyz")).status, 503);
     }));

@@ -109,29 +109,6 @@ describe("a snapshot whose connection breaks repeatedly", () => {
       assert(sent <= total + CHUNKS_PER_LINE, `${sent} of ${total} chunks`);
     }));
 
-  it("continues through a third member if the leader can no longer reach the receiver", () =>
-    withWorld(3, async (world) => {
-      const scene = await behind(world);
-      const { leader, follower, written } = scene;
-      const { bulk } = world.network;
-      const total = await chunkCount(world, scene);
-      const [near, far] = [addressOf(leader.id), addressOf(follower.id)];
-      bulk.breaks = ({ chunkCount, from }) =>
-        from === near && chunkCount >= CHUNKS_PER_LINE;
-      world.network.heal();
-      await failures(world, 1);
-      world.network.breakLink(near, far);
-      world.network.breakLink(far, near);
-      await caughtUp(world, leader, follower);
-      await assertHolds(world, follower, written);
-      const received = bulk.transfers.filter(({ to }) => to === far);
-      const [direct, ...relayed] = received;
-      assertEquals(direct?.from, near);
-      assert(relayed.length > 1 && relayed.every(({ from }) => from !== near));
-      const count = received.reduce((sum, it) => sum + it.chunkCount, 0);
-      assertEquals(count, total);
-    }));
-
   it("is sent completely, even if the leader takes a newer snapshot (H66)", () =>
     withWorld(3, async (world) => {
       const scene = await behind(world);

@@ -39,7 +39,7 @@ function start(): Uint8Array {
   const head = [group, from, to, term, ...what];
   return encodeControlFrame(
     FRAME_KIND.snapshotStart,
-    [...head, token, null, null],
+    [...head, token, null],
   );
 }
 

@@ -87,8 +87,6 @@ describe("a peer", () => {
     await network.run(1_000, send);
     for (const end of network.dials) end.weather = "lost";
     const states = () => from.states(to.address).map(describeState);
-    // For a while, the host sends large frames through a third host. This is the
-    // only way if the network loses large packets.
     await network.run(1_500, send);
     assertEquals(states(), ["connected", "late responses to pings"]);
     await network.run(500, send);

@@ -361,18 +361,11 @@ describe("the options of a network transport", () => {
   it("leave enough room in a frame for a command of `maxCommandBytes`", () => {
     const options = { maxFrameBytes: 4_096 };
     const { maxCommandBytes } = new TcpTransport(options);
-    const address = "a".repeat(512);
-    const relay = {
-      type: "from",
-      address,
-      storageId: "0".repeat(32),
-    } as const;
     const index = Number.MAX_SAFE_INTEGER;
     const data = new Uint8Array(maxCommandBytes + REQUEST_HEADER_BYTES);
     const envelope = {
       group: index,
       clusterId: 2 ** 32 - 1,
-      relay,
       message: {
         type: "appendEntries",
         from: index,

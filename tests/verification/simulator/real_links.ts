@@ -15,10 +15,7 @@ import type {
   TransportIdentity,
 } from "../../../src/contracts/transport.ts";
 import type { MemberId } from "../../../src/core/types.ts";
-import {
-  type MarkCounter,
-  RELAY_MARK,
-} from "../../../src/simulator/base/marks.ts";
+import type { MarkCounter } from "../../../src/simulator/base/marks.ts";
 import type { SimOptions } from "../../../src/simulator/options/options.ts";
 import {
   type Carried,
@@ -408,10 +405,7 @@ class WatchedTransport implements Transport {
     for (const envelope of envelopes) {
       // The transport may send the other messages of a refused frame.
       if (!isQueued && !isUrgent(envelope)) continue;
-      const { message, relay } = envelope;
-      if (relay === undefined || relay.type === "to") {
-        parts.onSend(message.from, envelope);
-      }
+      parts.onSend(envelope.message.from, envelope);
     }
     return isQueued;
   }
@@ -441,10 +435,8 @@ class WatchedTransport implements Transport {
     return this.#link.close();
   }
 
-  #arrives({ group, message, relay }: Envelope): void {
+  #arrives({ group, message }: Envelope): void {
     const { lifeOf, parts } = this.#watch;
-    if (relay !== undefined) this.#marks.hitBy(RELAY_MARK, relay.type);
-    if (relay !== undefined && relay.type !== "from") return;
     parts.onArrival({
       group,
       message,

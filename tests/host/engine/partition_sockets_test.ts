@@ -5,6 +5,7 @@ import { MemoryStorage } from "../../../storage/memory.ts";
 import { parseAddress } from "../../../transports/link/channel.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { freeAddress } from "../../support/ports.ts";
+import { until } from "../../support/waiting.ts";
 import { type RealMember, startReal } from "../support/real_members.ts";
 
 /**
@@ -76,7 +77,7 @@ async function start(
 }
 
 describe("A member whose packets to the leader vanish", () => {
-  it("writes and reads through a third member, and the leader stays", async () => {
+  it("is unready until they arrive again, and the leader stays", async () => {
     const addresses = [];
     for (let id = 1; id <= 3; id++) addresses.push(await freeAddress());
     const members: Member[] = [];
@@ -90,10 +91,14 @@ describe("A member whose packets to the leader vanish", () => {
       await follower.group.propose("b");
       leader.filter.blocked = follower.address;
       follower.filter.blocked = leader.address;
-      // The first call can get lost before the hosts notice the problem.
-      await retry(() => follower.group.read(null, { timeoutMs: 1_000 }));
-      await follower.group.propose("c");
-      await leader.group.propose("d");
+      await until(() => !follower.group.status().ready);
+      await leader.group.propose("c");
+      await until(() =>
+        follower.group.explain().reasons.join().includes("cannot connect")
+      );
+      leader.filter.blocked = follower.filter.blocked = undefined;
+      await until(() => follower.group.status().ready);
+      await follower.group.propose("d");
       assertEquals(await follower.group.read(null), ["a", "b", "c", "d"]);
       assertEquals(leader.group.status().role, "leader");
       assertEquals(leader.group.status().term, term);
@@ -103,15 +108,3 @@ describe("A member whose packets to the leader vanish", () => {
     }
   });
 });
-
-/** Retries a call until it succeeds, but at most 20 times. */
-async function retry(call: () => Promise<unknown>): Promise<void> {
-  for (let count = 1;; count++) {
-    try {
-      await call();
-      return;
-    } catch (error) {
-      if (count === 20) throw error;
-    }
-  }
-}
