@@ -180,8 +180,12 @@ export {
 export type { CommandOptions } from "./src/host/calls/named_calls.ts";
 export type {
   CommittedCommand,
+  DiskMachine,
   DueCommands,
+  ExtendedMachine,
+  ForkingMachine,
   MachineFork,
+  MachineHooks,
   MachineVersions,
   Schema,
   SnapshotSource,

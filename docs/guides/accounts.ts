@@ -2,6 +2,7 @@
 import { DatabaseSync } from "node:sqlite";
 import type {
   CommittedCommand,
+  DiskMachine,
   Schema,
   SnapshotSource,
   StateMachine,
@@ -10,7 +11,8 @@ import * as z from "zod";
 
 type Command = { name: string; amount: number };
 
-export class Accounts implements StateMachine<Command, number, string, number> {
+export class Accounts
+  implements StateMachine<Command, number, string, number>, DiskMachine {
   readonly command: Schema<Command> = z.strictObject({
     name: z.string(),
     amount: z.int(),

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { StateMachine } from "../contracts/state_machine.ts";
+import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { GroupId } from "../core/types.ts";
 import type { GroupOptions, WaitOptions } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
@@ -40,7 +40,7 @@ export interface CatalogOptions<C, R, Q, A, E = C, M = unknown> extends
   readonly newMachine: (
     name: string,
     group: GroupId,
-  ) => StateMachine<C, R, Q, A, E> & M;
+  ) => ExtendedMachine<C, R, Q, A, E> & M;
   /**
    * Returns the options for each start of a group on this host.
    *

@@ -18,7 +18,7 @@ export interface CommittedCommand<Command> {
   readonly command: Command;
 }
 
-/** The result of `dueCommands` of {@linkcode StateMachine}. */
+/** The result of `dueCommands` of {@linkcode MachineHooks}. */
 export interface DueCommands<Command> {
   /** The commands that the leader proposes now. */
   readonly commands: readonly Command[];
@@ -41,7 +41,7 @@ export interface DueCommands<Command> {
 
 /**
  * A leader's private view of a machine: its state, plus the effects that the
- * fork has returned so far. See `fork` of {@linkcode StateMachine}.
+ * fork has returned so far. See {@linkcode ForkingMachine}.
  */
 export interface MachineFork<Command> {
   /**
@@ -76,7 +76,7 @@ export interface MachineFork<Command> {
 
 /**
  * The versions of a machine's data format, see `versions` of
- * {@linkcode StateMachine}. All are whole numbers.
+ * {@linkcode ForkingMachine}. All are whole numbers.
  */
 export interface MachineVersions {
   /** The version that this release writes, at least 1. It never changes. */
@@ -106,7 +106,8 @@ export interface SnapshotSource {
 
 /**
  * The state that a group replicates. Every member applies the same commands in
- * log order.
+ * log order. {@linkcode DiskMachine}, {@linkcode ForkingMachine} and
+ * {@linkcode MachineHooks} add optional capabilities.
  *
  * A correct machine follows these rules. `machineCases` of
  * `@balsa/raft/testing` tests them:
@@ -170,9 +171,8 @@ export interface SnapshotSource {
  * @typeParam Result Result of a command
  * @typeParam Query Question about the state
  * @typeParam Answer Answer to a query
- * @typeParam Event Item of the change feed
  */
-export interface StateMachine<Command, Result, Query, Answer, Event = Command> {
+export interface StateMachine<Command, Result, Query, Answer> {
   /**
    * Validates a command before it enters the log. `apply` gets the value that the
    * schema returned then. This value must be plain data (rule 5). If a new release
@@ -188,80 +188,12 @@ export interface StateMachine<Command, Result, Query, Answer, Event = Command> {
    */
   readonly command: Schema<Command>;
   /**
-   * True if `apply` itself refuses commands that it does not know, by throwing a
-   * `RaftError` with the code `unsupportedFormat`. The schema then runs only when
-   * a command is proposed. This saves time, and allows a schema that transforms its
-   * input, depends on the clock, or has become stricter. Default: `false`.
-   */
-  readonly checksCommands?: boolean | undefined;
-  /**
-   * True if the machine never changes the byte fields of a command, and copies
-   * the bytes that it keeps. The commands that `apply` gets may then share their
-   * bytes with the log. This saves memory and a copy of each command. The requests
-   * that a fork gets are always its own. Default: `false`.
-   */
-  readonly copiesBytes?: boolean | undefined;
-  /**
-   * Opens the machine's own files or connections. The host calls it once per
-   * start, when it has opened its storage and locked the data directory, and
-   * before it calls any other method or uses the value of `appliedIndex`. So a
-   * process that was started twice by mistake fails before it touches the files.
-   */
-  open?(): void | Promise<void>;
-  /**
-   * Closes what `open` has opened, while the data directory is still locked. The
-   * host calls it once when the member stops for any reason, or when its start
-   * fails after `open`. `stop()` and `closed` of the group wait for it, at most
-   * 10 seconds.
-   *
-   * The host first waits for a pending `apply`, `skipRevisions` or `restore`,
-   * but only for 5 seconds, because such a call may never return. It does not
-   * wait for the promises of queries.
-   */
-  close?(): void | Promise<void>;
-  /**
    * Applies committed commands in order and returns one result for each. An
    * error stops the member.
    */
   apply(
     entries: readonly CommittedCommand<Command>[],
   ): Result[] | Promise<Result[]>;
-  /**
-   * Makes the leader execute each proposed command once, and replicate its effect
-   * instead. `apply` then gets only effects, so members and releases have to
-   * agree on data, but not on the code that computes it. Either all members of a
-   * group have this method, or none.
-   *
-   * The leader calls `fork` when it has applied its whole log, and uses one fork
-   * at a time. While the fork is in use, `apply` gets exactly the fork's effects,
-   * in order. So a fork needs no copy of the state: it can keep the writes that
-   * are not applied yet, and read everything else from the machine.
-   */
-  fork?(): MachineFork<Command>;
-  /**
-   * The methods of `member.commands` and `member.queries`. A machine with names
-   * takes {@linkcode NamedCall}s, and returns a {@linkcode Reply} for each.
-   */
-  readonly names?: CallNames | undefined;
-  /**
-   * The current versions, for a machine with `fork` whose format can change. The
-   * host reads them after `open`, `apply` and `restore`. If they are malformed or
-   * the machine lacks `fork`, the start fails with a `TypeError`.
-   *
-   * The first effect of a leader whose `own` is above `stored` should raise
-   * `stored`. The host lets that happen only when no voter with an older release
-   * is left to lead. A member whose `own` is below `stored` still gets `apply` and
-   * `restore`, but no query, no request and no call of `dueCommands`.
-   */
-  readonly versions?: MachineVersions | undefined;
-  /**
-   * Returns the events that an applied command or effect adds to the change
-   * feed, see `RaftGroup.watch`. They must be plain data and depend only on the
-   * argument, which the method must not change. The host calls it before `apply`,
-   * and again for each reader, also while another call is pending. Default: the
-   * command itself is the only event.
-   */
-  eventsOf?(command: Command): readonly Event[];
   /**
    * Answers a query from the current state without changing it.
    *
@@ -279,24 +211,71 @@ export interface StateMachine<Command, Result, Query, Answer, Event = Command> {
    * of any size. An error stops the member.
    */
   restore(chunks: AsyncIterable<Uint8Array>): Promise<void>;
+}
+
+/** Extends a {@linkcode StateMachine} that has its own files or connections. */
+export interface DiskMachine {
   /**
-   * Advances all counters from which the machine creates unique numbers:
-   * revisions, lease ids, fencing tokens. A machine without such numbers does
-   * not need this method.
-   *
-   * The host calls `skipRevisions` after an operator has restored a backup or
-   * created a new cluster from one survivor. The state may then lack the latest
-   * commands, so the next `count` numbers may already have been used. All
-   * members call `skipRevisions` at the same log index, `index`. The method
-   * must be as deterministic as `apply`. A machine with its own disk must then
-   * store `index` as its `appliedIndex`.
-   */
-  skipRevisions?(count: number, index: LogIndex): void | Promise<void>;
-  /**
-   * For a machine with its own disk: index of the last log entry whose effect
-   * is stored there. `open` may set it. Other machines omit it.
+   * Index of the last log entry whose effect is stored, so that a restart replays
+   * only later commands. `open` may set it. Omit it if the state does not survive
+   * a restart.
    */
   readonly appliedIndex?: LogIndex | undefined;
+  /**
+   * Opens the machine's own files or connections. The host calls it once per
+   * start, when it has opened its storage and locked the data directory, and
+   * before it calls any other method or uses the value of `appliedIndex`. So a
+   * process that was started twice by mistake fails before it touches the files.
+   */
+  open(): void | Promise<void>;
+  /**
+   * Closes what `open` has opened, while the data directory is still locked. The
+   * host calls it once when the member stops for any reason, or when its start
+   * fails after `open`. `stop()` and `closed` of the group wait for it, at most
+   * 10 seconds.
+   *
+   * The host first waits for a pending `apply`, `skipRevisions` or `restore`,
+   * but only for 5 seconds, because such a call may never return. It does not
+   * wait for the promises of queries.
+   */
+  close(): void | Promise<void>;
+}
+
+/** Extends a {@linkcode StateMachine} that replicates effects, not commands. */
+export interface ForkingMachine<Command> {
+  /**
+   * Makes the leader execute each proposed command once, and replicate its effect
+   * instead. `apply` then gets only effects, so members and releases have to
+   * agree on data, but not on the code that computes it. Either all members of a
+   * group have this method, or none.
+   *
+   * The leader calls `fork` when it has applied its whole log, and uses one fork
+   * at a time. While the fork is in use, `apply` gets exactly the fork's effects,
+   * in order. So a fork needs no copy of the state: it can keep the writes that
+   * are not applied yet, and read everything else from the machine.
+   */
+  fork(): MachineFork<Command>;
+  /**
+   * The current versions, for a machine with `fork` whose format can change. The
+   * host reads them after `open`, `apply` and `restore`. If they are malformed or
+   * the machine lacks `fork`, the start fails with a `TypeError`.
+   *
+   * The first effect of a leader whose `own` is above `stored` should raise
+   * `stored`. The host lets that happen only when no voter with an older release
+   * is left to lead. A member whose `own` is below `stored` still gets `apply` and
+   * `restore`, but no query, no request and no call of `dueCommands`.
+   */
+  readonly versions?: MachineVersions | undefined;
+  /** Not allowed, because the schema never checks effects. */
+  readonly checksCommands?: undefined;
+}
+
+/**
+ * The extensions of a {@linkcode StateMachine} that are independent of each other.
+ *
+ * @typeParam Event Item of the change feed
+ */
+export interface MachineHooks<Command, Event = Command> {
   /**
    * Returns the commands that are due because time has passed, for example to
    * end expired leases. A machine without timeouts does not need this method.
@@ -343,7 +322,61 @@ export interface StateMachine<Command, Result, Query, Answer, Event = Command> {
    * too large. The member reports this as `stateProblem` in its status.
    */
   checksum?(): number | undefined;
+  /**
+   * Returns the events that an applied command or effect adds to the change
+   * feed, see `RaftGroup.watch`. They must be plain data and depend only on the
+   * argument, which the method must not change. The host calls it before `apply`,
+   * and again for each reader, also while another call is pending. Default: the
+   * command itself is the only event.
+   */
+  eventsOf?(command: Command): readonly Event[];
+  /**
+   * Advances all counters from which the machine creates unique numbers:
+   * revisions, lease ids, fencing tokens. A machine without such numbers does
+   * not need this method.
+   *
+   * The host calls `skipRevisions` after an operator has restored a backup or
+   * created a new cluster from one survivor. The state may then lack the latest
+   * commands, so the next `count` numbers may already have been used. All
+   * members call `skipRevisions` at the same log index, `index`. The method
+   * must be as deterministic as `apply`. A machine with its own disk must then
+   * store `index` as its `appliedIndex`.
+   */
+  skipRevisions?(count: number, index: LogIndex): void | Promise<void>;
+  /**
+   * The methods of `member.commands` and `member.queries`. A machine with names
+   * takes {@linkcode NamedCall}s, and returns a {@linkcode Reply} for each.
+   */
+  readonly names?: CallNames | undefined;
+  /**
+   * True if `apply` itself refuses commands that it does not know, by throwing a
+   * `RaftError` with the code `unsupportedFormat`. The schema then runs only when
+   * a command is proposed. This saves time, and allows a schema that transforms its
+   * input, depends on the clock, or has become stricter. Default: `false`.
+   */
+  readonly checksCommands?: boolean | undefined;
+  /**
+   * True if the machine never changes the byte fields of a command, and copies
+   * the bytes that it keeps. The commands that `apply` gets may then share their
+   * bytes with the log. This saves memory and a copy of each command. The requests
+   * that a fork gets are always its own. Default: `false`.
+   */
+  readonly copiesBytes?: boolean | undefined;
 }
+
+/**
+ * What a host accepts: a {@linkcode StateMachine} with any valid combination of
+ * extensions. `versions` requires `fork`, and `fork` excludes `checksCommands`.
+ * Use this type for variables and parameters; a class implements the interfaces.
+ */
+export type ExtendedMachine<Command, Result, Query, Answer, Event = Command> =
+  & StateMachine<Command, Result, Query, Answer>
+  & MachineHooks<Command, Event>
+  & Partial<DiskMachine>
+  & (
+    | ForkingMachine<Command>
+    | { readonly fork?: undefined; readonly versions?: undefined }
+  );
 
 /**
  * Checks an unknown value. You can use a schema of zod, valibot, arktype or any

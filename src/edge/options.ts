@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { StateMachine } from "../contracts/state_machine.ts";
+import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { Term } from "../core/types.ts";
 import type { ListedMember } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
@@ -49,7 +49,7 @@ export interface DurableGroupOptions<C, R, Q, A, E = C> extends DurableOptions {
    */
   readonly members: readonly string[];
   /** Creates an empty state machine, as the result of `defineMachine` does. */
-  readonly machine: () => StateMachine<C, R, Q, A, E>;
+  readonly machine: () => ExtendedMachine<C, R, Q, A, E>;
   /**
    * The `wss://` URL at which the Worker passes requests to `fetch` of the group.
    * Servers list an object as this URL, a slash and the object's name. An object

@@ -17,7 +17,7 @@ import {
 import { clusterIdOf } from "../codec/hash.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { isSame } from "../util/is_same.ts";
-import type { StateMachine } from "../contracts/state_machine.ts";
+import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { GroupStatus } from "../contracts/status.ts";
 import {
   newestConf,
@@ -310,7 +310,7 @@ export async function withUncommitted(
  * machine would miss their commands.
  */
 export function checkMachineIndex<C, R, Q, A>(
-  { appliedIndex = 0 }: StateMachine<C, R, Q, A, unknown>,
+  { appliedIndex = 0 }: ExtendedMachine<C, R, Q, A, unknown>,
   { group, lastIndex }: StoredGroup,
 ): void {
   if (appliedIndex <= lastIndex) return;

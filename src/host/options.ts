@@ -13,7 +13,7 @@ import type {
 } from "../core/types.ts";
 import type { HostMetrics } from "../contracts/host_metrics.ts";
 import type { SessionLimitOptions, SessionLimits } from "../rsm/limits.ts";
-import type { StateMachine } from "../contracts/state_machine.ts";
+import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
 import type { Clock } from "../util/clock.ts";
@@ -253,7 +253,7 @@ export interface GroupOptions<C, R, Q, A, E = C> {
    * `join`. If the group has another role for a member without a machine, the
    * member stops with `identityMismatch`.
    */
-  readonly machine?: StateMachine<C, R, Q, A, E> | undefined;
+  readonly machine?: ExtendedMachine<C, R, Q, A, E> | undefined;
   /** Limits of the calls that this member accepts, and of its change feed. */
   readonly limits?: {
     /**

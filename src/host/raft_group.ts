@@ -32,7 +32,7 @@ import type {
   WaitOptions,
   WatchOptions,
 } from "./options.ts";
-import type { StateMachine } from "../contracts/state_machine.ts";
+import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { GroupBackup } from "./snapshots/backup.ts";
 
 /**
@@ -490,7 +490,8 @@ export interface GroupHost {
  * example, if `defineMachine` returned `newQueue`: `GroupOf<typeof newQueue>`.
  */
 export type GroupOf<NewMachine> = NewMachine extends
-  () => StateMachine<infer C, infer R, infer Q, infer A, infer E> ? RaftGroup<
+  () => ExtendedMachine<infer C, infer R, infer Q, infer A, infer E>
+  ? RaftGroup<
     C,
     R,
     Q,

@@ -9,7 +9,7 @@ import type { GroupId } from "../core/types.ts";
 import { RaftError } from "../contracts/errors.ts";
 import { combineMetrics, type HostMetrics } from "../contracts/host_metrics.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
-import type { StateMachine } from "../contracts/state_machine.ts";
+import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import {
   type GroupWrite,
   newestConf,
@@ -205,7 +205,7 @@ export interface HostSeams {
   newNode(group: GroupId, options: RawNodeOptions, wake: () => void): RawNode;
   /** Creates the runner of a state machine. */
   newRunner<C, R, Q, A>(
-    machine: StateMachine<C, R, Q, A, unknown>,
+    machine: ExtendedMachine<C, R, Q, A, unknown>,
   ): MachineRunner<C, R, Q, A>;
 }
 
@@ -429,7 +429,7 @@ export class LocalHost implements RaftHost {
   /** Like `startGroup`, for callers that have checked the options already. */
   async startWithSettings<C, R, Q, A, E>(
     settings: StartSettings,
-    machine: StateMachine<C, R, Q, A, E> | undefined,
+    machine: ExtendedMachine<C, R, Q, A, E> | undefined,
   ): Promise<LocalGroup<C, R, Q, A, E>> {
     const start = () => this.#start(settings, machine);
     if (machine !== undefined) return await withNewMachine(machine, start);
@@ -439,7 +439,7 @@ export class LocalHost implements RaftHost {
 
   async #start<C, R, Q, A, E>(
     given: StartSettings,
-    givenMachine: StateMachine<C, R, Q, A, E> | undefined,
+    givenMachine: ExtendedMachine<C, R, Q, A, E> | undefined,
   ): Promise<LocalGroup<C, R, Q, A, E>> {
     const hasMachine = givenMachine !== undefined;
     const machine = givenMachine ?? absentMachine();

@@ -16,7 +16,7 @@ import { MAX_MEMBERS } from "../core/validate_change.ts";
 import type { Clock } from "../util/clock.ts";
 import type { Logger } from "../util/log.ts";
 import type { HostMetrics } from "../contracts/host_metrics.ts";
-import type { StateMachine } from "../contracts/state_machine.ts";
+import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
 import {
@@ -327,7 +327,7 @@ const usedMachines = new WeakSet<object>();
  * `appliedIndex`.
  */
 export async function withNewMachine<T, C, R, Q, A>(
-  machine: StateMachine<C, R, Q, A, unknown>,
+  machine: ExtendedMachine<C, R, Q, A, unknown>,
   start: () => Promise<T>,
 ): Promise<T> {
   if (usedMachines.has(machine) && machine.appliedIndex === undefined) {

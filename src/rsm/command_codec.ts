@@ -22,8 +22,8 @@
 import { describePlace, NotPlainError } from "../codec/cbor_writer.ts";
 import {
   describeRefusal,
+  type ExtendedMachine,
   parserOf,
-  type StateMachine,
 } from "../contracts/state_machine.ts";
 import { decodeCbor, decodeOwnCbor, encodeCborBriefly } from "../codec/cbor.ts";
 import type { MemberId } from "../core/types.ts";
@@ -86,7 +86,7 @@ const LOG_SLABS: SlabSizes = {
 
 /** The parts of a state machine that decide how its commands are checked. */
 export type CommandRules<C> = Pick<
-  StateMachine<C, unknown, unknown, unknown>,
+  ExtendedMachine<C, unknown, unknown, unknown>,
   "checksCommands" | "command" | "copiesBytes" | "fork"
 >;
 

@@ -55,7 +55,7 @@ export interface FeaturesEntry {
 /**
  * Written to the log after the group was restored from an earlier state. The
  * next `count` revisions may already have been used, so the machines skip them.
- * See `skipRevisions` of `StateMachine`.
+ * See `skipRevisions` of `MachineHooks`.
  */
 export interface SkipEntry {
   readonly type: "skip";

@@ -50,9 +50,9 @@ import type {
 } from "../core/types.ts";
 import type {
   DueCommands,
+  ExtendedMachine,
   MachineVersions,
   SnapshotSource,
-  StateMachine,
 } from "../contracts/state_machine.ts";
 import { noop } from "../util/tasks.ts";
 
@@ -71,7 +71,7 @@ const APPLY_STEP: Step = { type: "apply" };
  * until a `restore` replaces the state.
  */
 export class MachineRunner<C, R, Q, A> {
-  readonly #machine: StateMachine<C, R, Q, A, unknown>;
+  readonly #machine: ExtendedMachine<C, R, Q, A, unknown>;
   readonly #codec: CommandCodec<C>;
   /** Compares this machine with those of the other members. */
   checks: StateObserver | undefined;
@@ -121,7 +121,7 @@ export class MachineRunner<C, R, Q, A> {
    * @throws {RangeError} If a limit is out of range.
    */
   constructor(
-    machine: StateMachine<C, R, Q, A, unknown>,
+    machine: ExtendedMachine<C, R, Q, A, unknown>,
     limits: SessionLimitOptions = {},
   ) {
     this.#machine = machine;

@@ -5,8 +5,8 @@
  */
 import { RaftError, type RaftErrorOptions } from "../contracts/errors.ts";
 import type {
+  ExtendedMachine,
   MachineVersions,
-  StateMachine,
 } from "../contracts/state_machine.ts";
 import { describeFound } from "../util/option_checks.ts";
 
@@ -17,9 +17,10 @@ import { describeFound } from "../util/option_checks.ts";
  * @throws {TypeError} If they are malformed, or if the machine lacks `fork`.
  */
 export function readVersions(
-  machine: Pick<StateMachine<never, never, never, never>, "versions"> & {
-    readonly fork?: unknown;
-  },
+  machine: Pick<
+    ExtendedMachine<unknown, unknown, unknown, unknown>,
+    "fork" | "versions"
+  >,
   before: MachineVersions | null,
 ): MachineVersions | null {
   const { versions } = machine;

@@ -5,7 +5,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import type { StateMachine } from "../contracts/state_machine.ts";
+import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import { type OptionShape, parseOptions } from "../codec/options.ts";
 import { startReloadable } from "../host/hot_reload.ts";
 import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
@@ -135,7 +135,7 @@ export function addressIn(
  */
 export function startWithParts<C, R, Q, A, E>(
   options: MemberSettings,
-  machine: StateMachine<C, R, Q, A, E> | undefined,
+  machine: ExtendedMachine<C, R, Q, A, E> | undefined,
   serve?: (host: GroupHost) => Promise<() => Promise<void>>,
 ): Promise<RaftGroup<C, R, Q, A, E>> {
   const hostSettings = { ...options, address: addressIn(options) };

@@ -6,7 +6,7 @@
 import * as z from "zod/mini";
 import { describeFound } from "../util/option_checks.ts";
 import { messageOf } from "../contracts/errors.ts";
-import type { StateMachine } from "../contracts/state_machine.ts";
+import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { MachineWarning } from "../machines/define/types.ts";
 import { resolveConfig } from "../core/config.ts";
 import { InvariantError } from "../core/invariant.ts";
@@ -73,7 +73,7 @@ export interface SimulateOptions<
   readonly machine?: (
     disk: MachineDisk,
     owner?: MachineOwner,
-  ) => StateMachine<Command, Result, Query, Answer, unknown> & Machine;
+  ) => ExtendedMachine<Command, Result, Query, Answer, unknown> & Machine;
   /** Draws the next operation of a client, see {@linkcode Workload}. */
   readonly next?: (
     random: SimRandom,
@@ -147,7 +147,7 @@ export type Literals = "" | 0 | { readonly [key: string]: Literals };
 
 /** @internal */
 export type PartsOf<Machine> = Machine extends
-  StateMachine<infer C, infer R, infer Q, infer A, unknown> ? [C, R, Q, A]
+  ExtendedMachine<infer C, infer R, infer Q, infer A, unknown> ? [C, R, Q, A]
   : never;
 
 /** Why a run failed. */

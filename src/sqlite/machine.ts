@@ -14,6 +14,8 @@ import { hashInteger } from "../codec/hash.ts";
 import { frameChunks, SnapshotFrameWriter } from "../codec/snapshot_frames.ts";
 import type {
   CommittedCommand,
+  DiskMachine,
+  MachineHooks,
   Schema,
   SnapshotSource,
   StateMachine,
@@ -58,7 +60,10 @@ interface Staged {
 
 /** The result of a part is true if it was accepted. */
 export class SqliteMachine
-  implements StateMachine<Part, boolean, Statement, Outcome, never> {
+  implements
+    StateMachine<Part, boolean, Statement, Outcome>,
+    DiskMachine,
+    MachineHooks<Part, never> {
   readonly command: Schema<Part> = PART;
   readonly copiesBytes = true;
   readonly scratch: Scratch;

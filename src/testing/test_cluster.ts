@@ -8,7 +8,10 @@ import { MemoryStorage } from "../../storage/memory.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
 import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
 import { RaftError } from "../contracts/errors.ts";
-import type { DueCommands, StateMachine } from "../contracts/state_machine.ts";
+import type {
+  DueCommands,
+  ExtendedMachine,
+} from "../contracts/state_machine.ts";
 import type { MemberId } from "../core/types.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { GroupOf, RaftGroup } from "../host/raft_group.ts";
@@ -21,7 +24,7 @@ import { systemClock } from "../util/clock.ts";
 import { describeFound } from "../util/option_checks.ts";
 import { withVirtualGlobals } from "./virtual_globals.ts";
 
-type AnyMachine = StateMachine<unknown, unknown, unknown, unknown>;
+type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;
 
 /** Options of {@linkcode startTestCluster}. All members get the same options. */
 export interface TestClusterOptions extends

@@ -18,7 +18,7 @@ import {
 } from "../host/settings.ts";
 import { callback, type OptionShape, parseOptions } from "../codec/options.ts";
 import { describeFound } from "../util/option_checks.ts";
-import type { StateMachine } from "../contracts/state_machine.ts";
+import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { GroupEvent } from "../contracts/status.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { StorageSet } from "../codec/host_records.ts";
@@ -318,7 +318,9 @@ class GroupRunner<D> {
     }
   }
 
-  #newMachine(name: string): StateMachine<unknown, unknown, unknown, unknown> {
+  #newMachine(
+    name: string,
+  ): ExtendedMachine<unknown, unknown, unknown, unknown> {
     const { machines } = this.#options;
     if (Object.hasOwn(machines, name)) return Object(machines[name]?.());
     throw new TypeError(

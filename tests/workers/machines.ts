@@ -2,7 +2,7 @@
 import process from "node:process";
 import type {
   CommittedCommand,
-  StateMachine,
+  ExtendedMachine,
 } from "../../src/contracts/state_machine.ts";
 import { Journal } from "../host/support/machines.ts";
 
@@ -22,5 +22,5 @@ class FatalJournal extends Journal {
 }
 
 export const machines: {
-  readonly journal: () => StateMachine<string, number, null, string[]>;
+  readonly journal: () => ExtendedMachine<string, number, null, string[]>;
 } = { journal: () => new FatalJournal() };

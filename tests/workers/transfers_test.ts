@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftHost } from "../../src/host/raft_host.ts";
-import type { StateMachine } from "../../src/contracts/state_machine.ts";
+import type { ExtendedMachine } from "../../src/contracts/state_machine.ts";
 import type { Transport } from "../../src/contracts/transport.ts";
 import { WorkerHost } from "../../src/workers/mod.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
@@ -68,7 +68,7 @@ function breakingTransport(offsets: number[]): Transport {
 }
 
 /** Counts how many captured states are in use. */
-function countingJournal(used: Set<object>): () => StateMachine<
+function countingJournal(used: Set<object>): () => ExtendedMachine<
   string,
   number,
   null,

@@ -1,5 +1,5 @@
 /** A group of one member in a worker, for tests that need no network. */
-import type { StateMachine } from "../../src/contracts/state_machine.ts";
+import type { ExtendedMachine } from "../../src/contracts/state_machine.ts";
 import type { GroupOptions } from "../../src/host/options.ts";
 import type { GroupOf } from "../../src/host/raft_group.ts";
 import { WorkerHost } from "../../src/workers/mod.ts";
@@ -7,7 +7,7 @@ import { MemoryStorage } from "../../storage/memory.ts";
 import { RecordingLogger } from "../support/logger.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
 
-type AnyMachine = StateMachine<unknown, unknown, unknown, unknown, unknown>;
+type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown, unknown>;
 
 export interface WorkerScene<Machine extends AnyMachine> {
   readonly group: GroupOf<() => Machine>;

@@ -119,7 +119,7 @@ export function methodsOf<Call, Options>(
 
 /** @throws {HandlerError} If the reply has an error. */
 export function valueOf(reply: unknown): unknown {
-  const { error, value } = reply as Reply; // See `names` of `StateMachine`.
+  const { error, value } = reply as Reply; // See `names` of `MachineHooks`.
   if (error === undefined) return value;
   throw new HandlerError(error.code, error.message);
 }

@@ -40,7 +40,7 @@ interface Leadership {
   pausedUntil: number;
 }
 
-/** Calls `dueCommands` of the state machine; see `StateMachine`. */
+/** Calls `dueCommands` of the state machine; see `MachineHooks`. */
 export class Timeouts {
   readonly #context: MemberContext;
   readonly #proposals: Pick<Proposals<unknown>, "add">;

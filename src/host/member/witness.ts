@@ -5,13 +5,13 @@
  * @module
  */
 import { RaftError } from "../../contracts/errors.ts";
-import type { StateMachine } from "../../contracts/state_machine.ts";
+import type { ExtendedMachine } from "../../contracts/state_machine.ts";
 import type { Message } from "../../core/message.ts";
 import { allMembers, isWitness } from "../../core/tracker.ts";
 import type { ConfState, MemberId } from "../../core/types.ts";
 
 /** Takes the place of the machine. A witness calls none of its methods. */
-export function absentMachine<C, R, Q, A, E>(): StateMachine<C, R, Q, A, E> {
+export function absentMachine<C, R, Q, A, E>(): ExtendedMachine<C, R, Q, A, E> {
   const refuse = (): never => {
     throw new Error("The member was started without the option `machine`");
   };

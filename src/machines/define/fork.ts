@@ -60,7 +60,7 @@ const REBASE_WRITES = 1_024;
  */
 const IDLE_REBASE_WRITES = 256;
 
-/** See `fork` of `StateMachine`. */
+/** See `ForkingMachine`. */
 export class Fork implements MachineFork<unknown> {
   readonly #source: ForkSource;
   /** The state after all effects so far. `undefined` before the first request. */

@@ -13,7 +13,9 @@ import type {
 import type {
   CommittedCommand,
   DueCommands,
+  ForkingMachine,
   MachineFork,
+  MachineHooks,
   MachineVersions,
   Schema,
   SnapshotSource,
@@ -46,7 +48,10 @@ const MIGRATION_RETRY_MS = 60_000;
 
 /** See `DefinedMachine`, which adds the types of one definition. */
 export class TableMachine
-  implements StateMachine<unknown, Reply, unknown, Reply, unknown> {
+  implements
+    StateMachine<unknown, Reply, unknown, Reply>,
+    ForkingMachine<unknown>,
+    MachineHooks<unknown> {
   readonly command: Schema<unknown> = { parse: parseCall };
   readonly copiesBytes = true;
   readonly names: CallNames;

@@ -5,7 +5,12 @@
  * @module
  */
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
-import type { Schema, StateMachine } from "../../contracts/state_machine.ts";
+import type {
+  ForkingMachine,
+  MachineHooks,
+  Schema,
+  StateMachine,
+} from "../../contracts/state_machine.ts";
 import type { LogIndex, Term } from "../../core/types.ts";
 import type { ReadonlyTable, Table } from "./table.ts";
 
@@ -217,9 +222,12 @@ export interface DefinedMachine<
     CallOf<Commands>,
     ReplyOf<Commands>,
     CallOf<Queries>,
-    ReplyOf<Queries>,
-    Event
-  > {
+    ReplyOf<Queries>
+  >,
+  ForkingMachine<CallOf<Commands>>,
+  MachineHooks<CallOf<Commands>, Event> {
+  /** See {@linkcode ForkingMachine}. */
+  readonly checksCommands?: undefined;
   /** For tests: calls `read` like a query, and passes on what it throws. */
   inspect<T>(read: (state: ReadonlyState<State>) => T): T;
 }

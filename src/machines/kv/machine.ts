@@ -49,6 +49,7 @@ import {
 import type {
   CommittedCommand,
   DueCommands,
+  MachineHooks,
   SnapshotSource,
   StateMachine,
 } from "../../contracts/state_machine.ts";
@@ -133,7 +134,9 @@ const encoder = new TextEncoder();
  * O(log n).
  */
 export class KvMachine
-  implements StateMachine<KvCommand, KvResult, KvQuery, KvAnswer> {
+  implements
+    StateMachine<KvCommand, KvResult, KvQuery, KvAnswer>,
+    MachineHooks<KvCommand> {
   readonly command: { parse(input: unknown): KvCommand } = {
     parse: parseKvCommand,
   };

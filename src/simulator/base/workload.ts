@@ -6,7 +6,7 @@
  */
 import type { EntryId, GroupId, LogIndex, MemberId } from "../../core/types.ts";
 import type { ReadConsistency } from "../../host/options.ts";
-import type { StateMachine } from "../../contracts/state_machine.ts";
+import type { ExtendedMachine } from "../../contracts/state_machine.ts";
 import type { SimRandom } from "./prng.ts";
 
 /** An operation of a client. */
@@ -74,7 +74,7 @@ export interface Workload<Command, Result, Query, Answer> {
   machine(
     disk: MachineDisk,
     owner?: MachineOwner,
-  ): StateMachine<Command, Result, Query, Answer, unknown>;
+  ): ExtendedMachine<Command, Result, Query, Answer, unknown>;
   /**
    * Draws the next operation of a client.
    *
@@ -98,7 +98,7 @@ export interface Workload<Command, Result, Query, Answer> {
 }
 
 /** A machine with any types. */
-export type AnyMachine = StateMachine<unknown, unknown, unknown, unknown>;
+export type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;
 
 /** A workload with any types. */
 export interface AnyWorkload

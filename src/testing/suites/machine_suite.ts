@@ -10,8 +10,8 @@ import { copyBytes, joinBytes } from "../../util/bytes.ts";
 import { parserOf } from "../../contracts/state_machine.ts";
 import type {
   CommittedCommand,
+  ExtendedMachine,
   SnapshotSource,
-  StateMachine,
 } from "../../contracts/state_machine.ts";
 import { describeBoth } from "../../util/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
@@ -24,7 +24,7 @@ export interface MachineSuiteOptions<Command, Result, Query, Answer> {
    * the same time, so each one needs its own files. The case calls `open` and
    * `close` of the machines.
    */
-  create(): StateMachine<Command, Result, Query, Answer>;
+  create(): ExtendedMachine<Command, Result, Query, Answer>;
   /**
    * At least four commands, which are applied in this order. The first one has
    * the index 1, the next one 2, and the term is 1. Use as many features of the
@@ -119,7 +119,7 @@ class MachineSuite<C, R, Q, A> {
   #parsed: readonly C[] | undefined;
   /** The next byte to overwrite a command with. */
   #filler = 0;
-  readonly #opened: StateMachine<C, R, Q, A>[] = [];
+  readonly #opened: ExtendedMachine<C, R, Q, A>[] = [];
 
   constructor(options: MachineSuiteOptions<C, R, Q, A>) {
     this.#options = options;
@@ -326,7 +326,7 @@ class MachineSuite<C, R, Q, A> {
    * compares their results and states.
    */
   async #assertGoesOn(
-    original: StateMachine<C, R, Q, A>,
+    original: ExtendedMachine<C, R, Q, A>,
     from: number,
   ): Promise<void> {
     const restored = await this.#open();
@@ -358,14 +358,14 @@ class MachineSuite<C, R, Q, A> {
     );
   }
 
-  async #open(): Promise<StateMachine<C, R, Q, A>> {
+  async #open(): Promise<ExtendedMachine<C, R, Q, A>> {
     const machine = this.#options.create();
     await machine.open?.();
     this.#opened.push(machine);
     return machine;
   }
 
-  async #machineAfter(count: number): Promise<StateMachine<C, R, Q, A>> {
+  async #machineAfter(count: number): Promise<ExtendedMachine<C, R, Q, A>> {
     const machine = await this.#open();
     await this.#applyRange(machine, 0, count);
     return machine;
@@ -376,7 +376,7 @@ class MachineSuite<C, R, Q, A> {
   }
 
   /** All observable state of a machine. */
-  async #state(machine: StateMachine<C, R, Q, A>): Promise<unknown> {
+  async #state(machine: ExtendedMachine<C, R, Q, A>): Promise<unknown> {
     const answers: A[] = [];
     for (const query of this.#options.queries) {
       answers.push(await machine.query(query));
@@ -402,7 +402,7 @@ class MachineSuite<C, R, Q, A> {
 
   /** Applies a range of the commands as one batch. */
   async #applyRange(
-    machine: StateMachine<C, R, Q, A>,
+    machine: ExtendedMachine<C, R, Q, A>,
     from: number,
     to: number = this.#options.commands.length,
   ): Promise<R[]> {

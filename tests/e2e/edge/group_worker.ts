@@ -2,9 +2,9 @@
 import * as z from "zod";
 import {
   defineMachine,
+  type ExtendedMachine,
   HandlerError,
   isRaftError,
-  type StateMachine,
   Table,
 } from "../../../mod.ts";
 import {
@@ -62,7 +62,7 @@ const group = durableGroup((
   env: Env,
 ): DurableGroupOptions<unknown, unknown, unknown, unknown> => ({
   members: ["weur", "enam", "wnam"],
-  machine: (env.MODE === "kv" ? newStore : newCounter) as () => StateMachine<
+  machine: (env.MODE === "kv" ? newStore : newCounter) as () => ExtendedMachine<
     unknown,
     unknown,
     unknown,

@@ -3,8 +3,8 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import {
   defineMachine,
+  type ExtendedMachine,
   RaftError,
-  type StateMachine,
   Table,
 } from "../../../mod.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
@@ -145,7 +145,13 @@ describe("the data of a defined machine", () => {
 });
 
 describe("a data directory of another kind of machine", () => {
-  type AnyMachine = StateMachine<unknown, unknown, unknown, unknown, unknown>;
+  type AnyMachine = ExtendedMachine<
+    unknown,
+    unknown,
+    unknown,
+    unknown,
+    unknown
+  >;
   const kinds: Record<string, [() => AnyMachine, unknown]> = {
     "a class": [() => new KvMachine(), { type: "delete", key: "a" }],
     "defineMachine": [newQueue, { name: "touch" }],

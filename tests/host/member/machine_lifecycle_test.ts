@@ -58,7 +58,7 @@ function broken(): Promise<never> {
   return Promise.reject(new Error("the file is broken"));
 }
 
-describe("StateMachine.open() and close()", () => {
+describe("DiskMachine.open() and close()", () => {
   it("run while the directory is locked, and not in a second process", async () => {
     const directory = temporaryDirectory();
     const start = (machine: Opened) =>

@@ -101,7 +101,7 @@ function assertBetween(value: number, low: number, high: number): void {
   assert(value >= low && value <= high, `${value} is not ${low} to ${high}`);
 }
 
-describe("The commands that StateMachine.dueCommands returns", () => {
+describe("The commands that MachineHooks.dueCommands returns", () => {
   it("are proposed by the leader when they are due, and only once", () =>
     withWorld(3, async (world) => {
       const players = await start(world);
@@ -232,7 +232,7 @@ describe("The commands that StateMachine.dueCommands returns", () => {
     }));
 });
 
-describe("StateMachine.dueCommands", () => {
+describe("MachineHooks.dueCommands", () => {
   it("is not called while the group has no leader", () =>
     withWorld(3, async (world) => {
       const players = await start(world);

@@ -14,7 +14,7 @@ import type {
 import type { GroupEvent, HostEvent } from "../../../src/contracts/status.ts";
 import type { RaftGroup } from "../../../src/host/raft_group.ts";
 import { RaftHost } from "../../../src/host/raft_host.ts";
-import type { StateMachine } from "../../../src/contracts/state_machine.ts";
+import type { ExtendedMachine } from "../../../src/contracts/state_machine.ts";
 import { RecordingLogger } from "../../support/logger.ts";
 import { FakeNetwork } from "./fake_network.ts";
 import { MemoryDisk } from "./memory_disk.ts";
@@ -22,7 +22,7 @@ import { Journal, SlowJournal } from "./machines.ts";
 import { ManualClock } from "./manual_clock.ts";
 
 export type TestGroup = RaftGroup<string, number, null, string[]>;
-export type TestMachine = StateMachine<string, number, null, string[]>;
+export type TestMachine = ExtendedMachine<string, number, null, string[]>;
 export type TestOptions = Partial<GroupOptions<string, number, null, string[]>>;
 
 export const TICK_MS = 50;

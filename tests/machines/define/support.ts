@@ -8,8 +8,8 @@ import type { GroupOf, MachineWarning } from "../../../mod.ts";
 import { decodeOwnCbor, encodeCbor } from "../../../src/codec/cbor.ts";
 import type { NamedCall, Reply } from "../../../src/contracts/named_calls.ts";
 import type {
+  ExtendedMachine,
   MachineFork,
-  StateMachine,
 } from "../../../src/contracts/state_machine.ts";
 import { valueOf } from "../../../src/host/calls/named_calls.ts";
 import type { GroupOptions } from "../../../src/host/options.ts";
@@ -210,7 +210,7 @@ export class Trio<NewMachine extends () => unknown> {
         group: 1,
         id,
         members: [1, 2, 3].map(memberAt),
-        machine: machine as StateMachine<unknown, unknown, unknown, unknown>,
+        machine: machine as ExtendedMachine<unknown, unknown, unknown, unknown>,
       }),
     );
     this.#members.set(id, member);

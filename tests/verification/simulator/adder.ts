@@ -6,6 +6,7 @@
  */
 import type {
   CommittedCommand,
+  ExtendedMachine,
   Schema,
   SnapshotSource,
   StateMachine,
@@ -76,7 +77,7 @@ export type AdderHistory = readonly HistoryEntry<
 
 /** A workload whose clients add numbers and query the sum. */
 export function adding(
-  machine: () => StateMachine<number, number, "sum", number> = () =>
+  machine: () => ExtendedMachine<number, number, "sum", number> = () =>
     new Adder(),
 ): Workload<number, number, "sum", number> {
   return {

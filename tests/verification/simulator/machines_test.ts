@@ -9,8 +9,8 @@ import {
 import type {
   CommittedCommand,
   DueCommands,
+  ExtendedMachine,
   SnapshotSource,
-  StateMachine,
 } from "../../../src/contracts/state_machine.ts";
 import type { SimFailure } from "../../../src/simulator/simulate.ts";
 import {
@@ -59,7 +59,7 @@ const FIRST_BAD_INDEX = 20;
 
 /** Returns the failure of the first seed that fails. */
 function failureOf(
-  machine: () => StateMachine<number, number, "sum", number>,
+  machine: () => ExtendedMachine<number, number, "sum", number>,
 ): Promise<SimFailure> {
   const run = { ...adding(machine), overrides: BUSY };
   return findFailure(6, (seed) => simulate({ ...run, seed }));
