@@ -1,9 +1,34 @@
 /**
- * {@linkcode simulate} runs your state machine in a deterministic simulation of
- * whole clusters. The same seed gives the same run on every runtime. Time is
- * virtual, and the seed determines the behaviour of the network, disks, clocks
- * and clients, and all faults. Checkers examine every member after every step.
- * At the end, the faults stop, and the cluster must recover within a limit.
+ * Deterministic simulation testing for your state machine.
+ *
+ * {@linkcode simulate} runs whole clusters in virtual time, injects crashes,
+ * partitions and disk faults, and checks safety after every event. When the
+ * faults stop, the cluster must recover. A seed produces the same run on every
+ * runtime, and {@linkcode shrink} reduces a failing run to a smaller one.
+ *
+ * @example Find a bug, and reproduce it from the seed
+ * ```ts
+ * import { defineMachine } from "@balsa/raft";
+ * import { simulate } from "@balsa/raft/simulator";
+ * import { assertEquals } from "@std/assert";
+ *
+ * const newDice = defineMachine({
+ *   state: { last: 1 },
+ *   // A bug: this can roll a 0.
+ *   commands: { roll: { run: (state) => state.last = Math.random() * 7 | 0 } },
+ * });
+ * const run = (seed: number) =>
+ *   simulate({
+ *     seed,
+ *     machine: newDice,
+ *     next: () => ({ type: "command", command: { name: "roll" } }),
+ *     invariant: ({ last }) => last >= 1 && last <= 6,
+ *   });
+ *
+ * const { failure, hash } = await run(1);
+ * assertEquals(failure?.check, "invariant");
+ * assertEquals((await run(1)).hash, hash);
+ * ```
  *
  * @module
  */
@@ -13,44 +38,12 @@ export {
   simulate,
   type SimulateOptions,
 } from "./simulate.ts";
-export type {
-  ClientOptions,
-  ClockOptions,
-  DiskOptions,
-  FaultOptions,
-  HostOptions,
-  LimitOptions,
-  MemberFlags,
-  NetworkOptions,
-  ProtocolOptions,
-  SessionOptions,
-  SimOptions,
-  SimOverrides,
-  SnapshotOptions,
-} from "./options/options.ts";
-export type {
-  HistoryEntry,
-  MachineDisk,
-  MachineOwner,
-  Operation,
-  Outcome,
-  Workload,
-} from "./base/workload.ts";
+export type { SimOptions, SimOverrides } from "./options/options.ts";
+export type { HistoryEntry, Operation, Workload } from "./base/workload.ts";
 export { SimRandom } from "./base/prng.ts";
-export { shrink, type ShrinkOptions, type Shrunk } from "./shrink.ts";
+export { shrink, type ShrinkOptions, type ShrinkResult } from "./shrink.ts";
 export {
   checkLinearizable,
-  type Linearizability,
   type SequentialModel,
   type TimedOperation,
 } from "./checks/linearizability.ts";
-export {
-  recordTrace,
-  type Replay,
-  replayTrace,
-  type TraceDifference,
-} from "./trace.ts";
-export { MARKS } from "./base/marks.ts";
-export type { CheckName, FailureKind } from "./base/violation.ts";
-export type { Happening } from "./base/virtual_time.ts";
-export type { MemberState, TraceLine } from "./world/world.ts";

@@ -37,7 +37,7 @@ const OPTIONS = z.strictObject(
 );
 
 /** A smaller failing run. */
-export interface Shrunk {
+export interface ShrinkResult {
   /** The overrides that reproduce the run. */
   readonly overrides: SimOverrides;
   /** The result of the run. */
@@ -63,7 +63,7 @@ const DEFAULT_MAX_RUNS = 400;
  */
 export async function shrink(
   options: ShrinkOptions,
-): Promise<Shrunk | undefined> {
+): Promise<ShrinkResult | undefined> {
   parseOptions("Cannot shrink", OPTIONS, options);
   const first = await options.run(options.overrides ?? {});
   return first.failure === undefined
@@ -87,7 +87,7 @@ class Search {
     this.#best = first;
   }
 
-  async run(): Promise<Shrunk> {
+  async run(): Promise<ShrinkResult> {
     let before = -1;
     while (before !== this.#shrinkings) {
       before = this.#shrinkings;

@@ -17,7 +17,7 @@ import {
   wholeNumber,
 } from "../codec/options.ts";
 import type { MarkCounts } from "./base/marks.ts";
-import { SimRandom } from "./base/prng.ts";
+import type { SimRandom } from "./base/prng.ts";
 import {
   type CheckName,
   type FailureKind,
@@ -40,19 +40,11 @@ import {
 } from "./options/options.ts";
 import { overridden } from "./options/overrides.ts";
 import { Simulation } from "./simulation.ts";
-import { BANK_ENTRY_BYTES, bankWorkload } from "./workloads/bank_workload.ts";
-import { forkingRegisters } from "./workloads/forking_registers.ts";
-import {
-  drawRegisterShares,
-  registerWorkload,
-} from "./workloads/register_workload.ts";
-import type { SimHooks, SimParts } from "./world/context.ts";
-import type { TraceLine } from "./world/world.ts";
+import type { TraceLine, WorldExtras } from "./world/world.ts";
 
 /**
  * Options of {@linkcode simulate}. `machine` is the state machine under test,
- * and `next` draws the operations of its clients. Without these two options,
- * the clients use a built-in state machine.
+ * and `next` draws the operations of its clients.
  *
  * @typeParam Machine The machine under test
  * @typeParam Upgrade Its next release
@@ -70,12 +62,12 @@ export interface SimulateOptions<
    * owner that get no commands. Pass the result of `defineMachine`, or a function
    * such as `() => new MyMachine()`.
    */
-  readonly machine?: (
+  readonly machine: (
     disk: MachineDisk,
     owner?: MachineOwner,
   ) => ExtendedMachine<Command, Result, Query, Answer, unknown> & Machine;
   /** Draws the next operation of a client, see {@linkcode Workload}. */
-  readonly next?: (
+  readonly next: (
     random: SimRandom,
     serial: number,
     seen: readonly (Result | Answer | PartsOf<Upgrade>[1 | 3])[],
@@ -114,13 +106,6 @@ export interface SimulateOptions<
   readonly seed: number;
   /** Fixed values for some options. The seed determines the others. */
   readonly overrides?: SimOverrides | undefined;
-  /** Hooks for tests of the simulator itself. */
-  readonly hooks?: SimHooks | undefined;
-  /**
-   * Production code that replaces simulated parts in runs with
-   * `host.realParts`.
-   */
-  readonly parts?: SimParts | undefined;
   /** Called after each event. If it throws, the run fails with this error. */
   readonly onEvent?: ((line: TraceLine) => void) | undefined;
 }
@@ -214,17 +199,15 @@ const OPTIONS = z.strictObject(
     seed: wholeNumber(0),
     // `overridden` checks them against the options of the seed.
     overrides: z.optional(z.custom<SimOverrides>()),
-    machine: z.optional(plainFunction<AnyOptions["machine"]>(
+    machine: plainFunction<AnyOptions["machine"]>(
       "a function that returns a new state machine",
-    )),
+    ),
     upgrade: z.optional(plainFunction<AnyOptions["upgrade"]>(
       "a function that returns a new state machine",
     )),
     invariant: z.optional(plainFunction<AnyOptions["invariant"]>()),
-    next: z.optional(plainFunction<AnyOptions["next"]>()),
+    next: plainFunction<AnyOptions["next"]>(),
     checkHistory: z.optional(plainFunction<AnyOptions["checkHistory"]>()),
-    hooks: z.optional(z.custom<SimHooks>()),
-    parts: z.optional(z.custom<SimParts>()),
     onEvent: z.optional(plainFunction<AnyOptions["onEvent"]>()),
   } satisfies OptionShape<AnyOptions>,
 );
@@ -235,40 +218,10 @@ const OPTIONS = z.strictObject(
  * run fails, the promise still resolves, and the result contains the failure.
  *
  * @throws {RangeError} If an option does not allow the value.
- * @throws {TypeError} If an option does not exist or has the wrong type, if the
- * machine lacks a method, or if only one of `machine` and `next` is given.
- *
- * @example A machine with an invariant
- * ```ts
- * import { defineMachine } from "@balsa/raft";
- * import { simulate } from "@balsa/raft/simulator";
- * import { assertEquals } from "@std/assert";
- *
- * const newDice = defineMachine({
- *   state: { last: 1 },
- *   commands: { roll: { run: (state) => state.last = Math.random() * 7 | 0 } },
- * });
- * const { failure } = await simulate({
- *   seed: 1,
- *   machine: newDice,
- *   next: () => ({ type: "command", command: { name: "roll" } }),
- *   invariant: ({ last }) => last >= 1 && last <= 6,
- * });
- * assertEquals(failure?.check, "invariant");
- * ```
- *
- * @example The same seed gives the same run
- * ```ts
- * import { simulate } from "@balsa/raft/simulator";
- * import { assertEquals } from "@std/assert";
- *
- * const first = await simulate({ seed: 7, overrides: { ticks: 200 } });
- * const again = await simulate({ seed: 7, overrides: { ticks: 200 } });
- * assertEquals(first.failure, undefined);
- * assertEquals(again.hash, first.hash);
- * ```
+ * @throws {TypeError} If an option is unknown, missing or of the wrong type, or
+ * if the machine lacks a method.
  */
-export async function simulate<
+export function simulate<
   Command,
   Result,
   Query,
@@ -276,16 +229,59 @@ export async function simulate<
   Machine = unknown,
   Upgrade = never,
 >(
+  options: SimulateOptions<Command, Result, Query, Answer, Machine, Upgrade>,
+): Promise<SimResult> {
+  return simulateWith({}, options);
+}
+
+/** Like {@linkcode simulate}, with the extras that only our own tests use. */
+export async function simulateWith<
+  Command,
+  Result,
+  Query,
+  Answer,
+  Machine = unknown,
+  Upgrade = never,
+>(
+  extras: Omit<WorldExtras, "onEvent">,
   given: SimulateOptions<Command, Result, Query, Answer, Machine, Upgrade>,
 ): Promise<SimResult> {
-  const options = parseSimulateOptions(given);
-  const { seed } = options;
-  const drawn = optionsOf(options);
-  for (const flags of [{}, ...drawn.flags.flat()]) {
-    resolveConfig({ ...drawn.core, ...flags });
+  const {
+    checkHistory,
+    invariant,
+    machine,
+    next,
+    onEvent,
+    overrides = {},
+    seed,
+    upgrade,
+  } = parseOptions("Cannot simulate", OPTIONS, given);
+  for (const create of [machine, upgrade]) {
+    if (create) checkMachine("Cannot start a simulation", create(new Map()));
   }
-  const workload = workloadOf(options, drawn);
-  const simulation = new Simulation(drawn, workload, options);
+  const options = overridden(fitAnyMachine(drawOptions(seed)), overrides);
+  const workload: AnyWorkload = {
+    // A machine without an owner parses the commands of both releases.
+    machine: (disk, owner) =>
+      (owner?.release === 1 ? machine : upgrade ?? machine)(disk, owner),
+    releaseCount: upgrade === undefined ? 1 : 2,
+    next,
+    invariant,
+    ...checkHistory && { checkHistory },
+  };
+  return await runWorkload(options, workload, { ...extras, onEvent });
+}
+
+/** Runs the fault phase and the recovery phase, then checks the histories. */
+export async function runWorkload(
+  options: SimOptions,
+  workload: AnyWorkload,
+  extras: WorldExtras,
+): Promise<SimResult> {
+  for (const flags of [{}, ...options.flags.flat()]) {
+    resolveConfig({ ...options.core, ...flags });
+  }
+  const simulation = new Simulation(options, workload, extras);
   let failure: SimFailure | undefined;
   try {
     await simulation.runFaults();
@@ -299,8 +295,8 @@ export async function simulate<
   }
   const { clients, groups } = simulation;
   return {
-    seed,
-    options: drawn,
+    seed: options.seed,
+    options,
     failure,
     hash: simulation.hash,
     steps: simulation.time.steps,
@@ -313,60 +309,25 @@ export async function simulate<
   };
 }
 
-/** Returns the options of a run: the randomly chosen ones and the overrides. */
-export function optionsOf(
-  { machine, overrides = {}, parts, seed }:
-    & Pick<AnyOptions, "overrides" | "parts" | "seed">
-    & { readonly machine?: unknown },
-): SimOptions {
-  const drawn = drawOptions(seed);
-  const { core, faults, host, limits } = drawn;
-  const isBank = overrides?.host?.definedMachine ?? host.definedMachine;
-  const maxEntryBytes = Math.max(core.maxEntryBytes ?? 0, BANK_ENTRY_BYTES);
-  return overridden({
-    ...drawn,
-    core: isBank ? { ...core, maxEntryBytes } : core,
-    host: { ...host, realParts: host.realParts && parts !== undefined },
-    // The commands of the caller's machine may be larger than the smallest
-    // limits.
-    ...(machine === undefined ? {} : {
-      core: { ...core, maxEntryBytes: 8 << 20 },
-      limits: { ...limits, maxPendingBytes: 32 << 20 },
-      // Injected differences would hide those that the machine itself causes.
-      faults: {
-        ...faults,
-        kinds: faults.kinds.filter((kind) =>
-          !STATE_KINDS.some((one) => one === kind)
-        ),
-      },
-    }),
-  }, overrides);
+function fitAnyMachine(options: SimOptions): SimOptions {
+  const { core, faults, limits } = options;
+  return {
+    ...options,
+    // Its commands may exceed the smallest limits that a seed draws.
+    core: { ...core, maxEntryBytes: 8 << 20 },
+    limits: { ...limits, maxPendingBytes: 32 << 20 },
+    // Injected divergence would hide any that the machine itself causes.
+    faults: {
+      ...faults,
+      kinds: faults.kinds.filter((kind) =>
+        !STATE_KINDS.some((one) => one === kind)
+      ),
+    },
+  };
 }
 
 function sum<T>(items: readonly T[], count: (item: T) => number): number {
   return items.reduce((total, item) => total + count(item), 0);
-}
-
-/** Checks all options except the content of `overrides`. */
-function parseSimulateOptions(given: object): z.output<typeof OPTIONS> {
-  const options = parseOptions("Cannot simulate", OPTIONS, given);
-  const { invariant, machine, next, upgrade } = options;
-  if ((machine === undefined) !== (next === undefined)) {
-    throw new TypeError(
-      `Cannot simulate: ${
-        machine === undefined ? "machine" : "next"
-      } is missing, expected both machine and next`,
-    );
-  }
-  if (machine === undefined && (invariant ?? upgrade) !== undefined) {
-    throw new TypeError(
-      "Cannot simulate: machine is missing, expected it with invariant or upgrade",
-    );
-  }
-  for (const create of [machine, upgrade]) {
-    if (create) checkMachine("Cannot start a simulation", create(new Map()));
-  }
-  return options;
 }
 
 /** A function, and not the class or the instance that is easily passed for it. */
@@ -388,32 +349,6 @@ function describeKind(value: unknown): string {
   if (typeof value !== "object" || value === null) return describeFound(value);
   const { name = "Object" } = value.constructor ?? {};
   return name === "Object" ? "an object" : `an instance of ${name}`;
-}
-
-function workloadOf(
-  options: z.output<typeof OPTIONS>,
-  { host, seed }: SimOptions,
-): AnyWorkload {
-  const { checkHistory, invariant, machine, next, upgrade } = options;
-  if (machine !== undefined && next !== undefined) {
-    return {
-      // A machine without an owner parses the commands of both releases.
-      machine: (disk, owner) =>
-        (owner?.release === 1 ? machine : upgrade ?? machine)(disk, owner),
-      releaseCount: upgrade === undefined ? 1 : 2,
-      next,
-      invariant,
-      ...checkHistory && { checkHistory },
-    };
-  }
-  const { releaseCount } = host;
-  if (host.definedMachine) return bankWorkload(releaseCount);
-  const random = new SimRandom(seed).fork("workload");
-  const shares = drawRegisterShares(random, host.durableMachine);
-  const workload = registerWorkload(shares);
-  return (host.forkingMachine
-    ? { ...workload, ...forkingRegisters(shares, releaseCount), releaseCount }
-    : workload) as AnyWorkload;
 }
 
 /** Describes the error that has ended a run. */

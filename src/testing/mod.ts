@@ -8,6 +8,8 @@
  *   {@linkcode transportCases} return the rules of a contract as test cases. Run
  *   them on your own implementation with any test runner.
  *
+ * To search for bugs under random faults, use `@balsa/raft/simulator`.
+ *
  * @example The state survives a failover
  * ```ts
  * import { defineMachine } from "@balsa/raft";

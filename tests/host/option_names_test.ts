@@ -33,6 +33,7 @@ import { MemoryNetwork } from "../../transports/memory.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
 import { Journal } from "./support/machines.ts";
 import { type TestGroup, withGroup, type World } from "./support/world.ts";
+import { adding } from "../verification/simulator/adder.ts";
 
 /**
  * A function with options. The tests call it with valid options plus the tested
@@ -288,7 +289,10 @@ const takers: readonly Taker[] = [
         ...options,
       }),
   },
-  { name: "simulate()", call: (overrides) => simulate({ seed: 1, overrides }) },
+  {
+    name: "simulate()",
+    call: (overrides) => simulate({ ...adding(), seed: 1, overrides }),
+  },
 ];
 
 /** Returns the error of a call that throws or rejects. */

@@ -2,11 +2,12 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { RawNode } from "../../src/core/raw_node.ts";
 import type { Entry } from "../../src/core/types.ts";
-import { type SimOverrides, simulate } from "../../src/simulator/mod.ts";
+import type { SimOverrides } from "../../src/simulator/mod.ts";
 import type { CheckName } from "../../src/simulator/base/violation.ts";
 import type { SimFailure } from "../../src/simulator/simulate.ts";
 import type { SimHooks } from "../../src/simulator/world/context.ts";
 import { findFailure } from "../verification/simulator/bench.ts";
+import { runBuiltin } from "../verification/simulator/run_builtin.ts";
 
 /** One group without membership changes. */
 const SHORT: SimOverrides = {
@@ -21,7 +22,7 @@ function failureWith(
   hooks: SimHooks,
   isWanted?: (failure: SimFailure) => boolean,
 ): Promise<SimFailure> {
-  const run = (seed: number) => simulate({ seed, hooks, overrides: SHORT });
+  const run = (seed: number) => runBuiltin({ seed, hooks, overrides: SHORT });
   return findFailure(12, run, isWanted);
 }
 

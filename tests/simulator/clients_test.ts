@@ -8,6 +8,7 @@ import { type SimOverrides, simulate } from "../../src/simulator/mod.ts";
 import { adding } from "../verification/simulator/adder.ts";
 import { findFailure } from "../verification/simulator/bench.ts";
 import { replace } from "../verification/simulator/bugs.ts";
+import { runBuiltin } from "../verification/simulator/run_builtin.ts";
 
 /** Clients that write one command at a time, without sessions. */
 const WRITERS: SimOverrides = {
@@ -72,7 +73,7 @@ describe("Simulated clients", () => {
           return propose(() => original.call(this, command, options));
         },
       );
-      const run = (seed: number) => simulate({ seed, overrides: WRITERS });
+      const run = (seed: number) => runBuiltin({ seed, overrides: WRITERS });
       await findFailure(5, run, (failure) => failure.check === check)
         .finally(restore);
     });

@@ -148,7 +148,7 @@ describe("options of simulate()", () => {
     );
   });
 
-  it("are rejected if `machine` is given without `next`, or `next` without `machine`", async () => {
+  it("are rejected if `machine` or `next` is missing", async () => {
     await assertRejects(
       () => start({ next: undefined }),
       TypeError,

@@ -1,9 +1,10 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { RawNode } from "../../src/core/raw_node.ts";
-import { SimRandom, simulate } from "../../src/simulator/mod.ts";
+import { SimRandom } from "../../src/simulator/mod.ts";
 import { SimClock } from "../../src/simulator/platform/process.ts";
 import { newProcess, newTime } from "../verification/simulator/bench.ts";
+import { runBuiltin } from "../verification/simulator/run_builtin.ts";
 
 describe("SimProcess", () => {
   it("keeps the order of scheduled callbacks", async () => {
@@ -179,7 +180,7 @@ describe("Ticks of a simulated host", () => {
         super.tick(now);
       }
     }
-    const { failure } = await simulate({
+    const { failure } = await runBuiltin({
       seed: 3,
       overrides: {
         members: 3,

@@ -4,9 +4,9 @@ import {
   shrink,
   type SimOverrides,
   type SimResult,
-  simulate,
 } from "../../src/simulator/mod.ts";
 import type { SimHooks } from "../../src/simulator/world/context.ts";
+import { runBuiltin } from "../verification/simulator/run_builtin.ts";
 
 /** A bug for the tests: the last entry of each batch is not written. */
 const BROKEN: SimHooks = {
@@ -17,7 +17,7 @@ async function run(
   overrides: SimOverrides,
   hooks: SimHooks = {},
 ): Promise<SimResult> {
-  return await simulate({ seed: 4, overrides, hooks });
+  return await runBuiltin({ seed: 4, overrides, hooks });
 }
 
 describe("shrink()", () => {

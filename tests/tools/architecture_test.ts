@@ -219,7 +219,7 @@ const kvOrder: readonly string[] = [
 
 /**
  * The layers of the simulator, from the highest to the lowest. The files that
- * are in none of these folders run and replay seeds, and are above all layers.
+ * are in none of these folders run and shrink seeds, and are above all layers.
  */
 const simulatorOrder: readonly string[] = [
   "faults/",
@@ -375,11 +375,12 @@ describe("A program", () => {
     assertEquals(loaded.filter((name) => unitOf(name) !== "core"), []);
   });
 
-  it("loads neither hono nor a node: module if it imports only the client, machines/kv, metrics or testing", () => {
+  it("loads neither hono nor a node: module if it imports only the client, machines/kv, metrics, testing or simulator", () => {
     const entries = [
       "examples/kv/client/mod.ts",
       "src/admin/metrics/mod.ts",
       "src/machines/kv/mod.ts",
+      "src/simulator/mod.ts",
       "src/testing/mod.ts",
     ];
     for (const entry of entries) {
@@ -388,6 +389,12 @@ describe("A program", () => {
       );
       assertEquals(foreign, []);
     }
+  });
+
+  it("does not load the simulator if it imports testing", () => {
+    const loaded = [...loadedBy(graph, "src/testing/mod.ts")];
+    assert(loaded.includes("src/testing/test_cluster.ts"));
+    assertEquals(loaded.filter((name) => unitOf(name) === "simulator"), []);
   });
 
   it("loads no storage and no transport if it imports member but brings its own", () => {

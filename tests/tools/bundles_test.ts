@@ -32,7 +32,8 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft/transports/link": { maxKb: 46 },
   "@balsa/raft/durable-object": { maxKb: 167 },
   "@balsa/raft/metrics": { maxKb: 14 },
-  "@balsa/raft/testing": { maxKb: 236 },
+  "@balsa/raft/testing": { maxKb: 155 },
+  "@balsa/raft/simulator": { maxKb: 208 },
   "@balsa/kv/client": { maxKb: 43 },
 };
 

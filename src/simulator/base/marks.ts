@@ -327,30 +327,6 @@ const OTHER_MARKS = [
   "silentConnectionEnded",
 ] as const;
 
-/** Marks that only the scenarios reach. */
-export const SCENARIO_MARKS = [
-  // The catalog.
-  "catalogDeleted",
-  "catalogAttemptGivenUp",
-  "catalogJoinedLate",
-  "catalogResumedDeleted",
-  "catalogSnapshotInstalled",
-  "catalogHostRemoved",
-  "catalogDiskReplaced",
-  // Hosts without ids.
-  "hostJoined",
-  "listedWitnessRejoined",
-  "voterRejoined",
-  "nonVoterRejoined",
-  "leaderWiped",
-  "wipedBeforeCommit",
-  "wipedWhileJoining",
-  "removedAddressWaited",
-  "removedAddressAdmitted",
-  "placeGivenUp",
-  "waitedForQuorum",
-] as const;
-
 type ValueOf<Table> = Table extends unknown ? Table[keyof Table] : never;
 
 /**
@@ -360,7 +336,6 @@ type ValueOf<Table> = Table extends unknown ? Table[keyof Table] : never;
  */
 type TableMark =
   | (typeof OTHER_MARKS)[number]
-  | (typeof SCENARIO_MARKS)[number]
   | ValueOf<typeof CHANGE_MARK>
   | ValueOf<typeof REFUSAL_MARK>
   | ValueOf<ValueOf<typeof CALL_MARK>>
@@ -377,7 +352,6 @@ export type Mark = TableMark;
 /** All marks, in the order in which reports list them. */
 export const MARKS: readonly Mark[] = [
   ...OTHER_MARKS,
-  ...SCENARIO_MARKS,
   ...[CHANGE_MARK, REFUSAL_MARK, SHAPE_MARK, IGNORED_MARK].flatMap(
     (table) => Object.values<Mark>(table),
   ),
@@ -394,11 +368,16 @@ export type CallKind = keyof typeof CALL_MARK;
  */
 export type MarkCounts = Readonly<Record<Mark, number>>;
 
-/** Counts marks during a run. */
-export class MarkCounter {
-  readonly #counts: Record<Mark, number> = { ...noMarks() };
+/** @typeParam Extra Marks that a scenario adds. */
+export class MarkCounter<Extra extends string = never> {
+  readonly #counts: Record<Mark | Extra, number>;
 
-  hit(mark: Mark): void {
+  constructor(extra: readonly Extra[] = []) {
+    const zeros = [...MARKS, ...extra].map((mark) => [mark, 0]);
+    this.#counts = Object.fromEntries(zeros);
+  }
+
+  hit(mark: Mark | Extra): void {
     this.#counts[mark]++;
   }
 
@@ -417,23 +396,7 @@ export class MarkCounter {
   }
 
   /** All counts, in the order of {@linkcode MARKS}. */
-  counts(): MarkCounts {
+  counts(): Record<Mark | Extra, number> {
     return { ...this.#counts };
   }
-}
-
-/** Sums the counts of several runs. */
-export function addMarks(left: MarkCounts, right: MarkCounts): MarkCounts {
-  return countsOf((mark) => left[mark] + right[mark]);
-}
-
-/** Returns a count of 0 for every mark. */
-export function noMarks(): MarkCounts {
-  return countsOf(() => 0);
-}
-
-function countsOf(count: (mark: Mark) => number): MarkCounts {
-  const counts: Partial<Record<Mark, number>> = {};
-  for (const mark of MARKS) counts[mark] = count(mark);
-  return counts as MarkCounts; // every key of MARKS was just set
 }

@@ -4,7 +4,11 @@
  * @module
  */
 
-/** The properties that a run checks. */
+/**
+ * The properties that a run checks.
+ *
+ * @internal
+ */
 export type CheckName =
   | "electionSafety"
   | "oneVotePerTerm"
@@ -52,7 +56,11 @@ export type CheckName =
   | "convergence"
   | "progress";
 
-/** Kinds of failures. The command line has an exit code for each. */
+/**
+ * Kinds of failures. The command line has an exit code for each.
+ *
+ * @internal
+ */
 export type FailureKind = "safety" | "liveness" | "crash";
 
 /** Thrown by a failed check. Ends the run. */

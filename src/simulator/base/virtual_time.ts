@@ -7,7 +7,11 @@ import { systemClock } from "../../util/clock.ts";
 import { scheduler } from "../../util/scheduler.ts";
 import { fail } from "./violation.ts";
 
-/** An event, as plain data for the trace. */
+/**
+ * An event, as plain data for the trace.
+ *
+ * @internal
+ */
 export interface Happening {
   /** The type of the event. */
   readonly type: string;

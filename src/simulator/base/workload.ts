@@ -14,7 +14,11 @@ export type Operation<Command, Query> =
   | { readonly type: "command"; readonly command: Command }
   | { readonly type: "query"; readonly query: Query };
 
-/** The outcome of an operation, as its client knows it. */
+/**
+ * The outcome of an operation, as its client knows it.
+ *
+ * @internal
+ */
 export type Outcome = "ok" | "notAppended" | "unknown";
 
 /** An operation in the history, as its client saw it. */
@@ -47,10 +51,16 @@ export interface HistoryEntry<Command, Result, Query, Answer> {
 /**
  * Data that a state machine stores on its own disk. The data survives crashes
  * of the process. It is empty after the disk was replaced.
+ *
+ * @internal
  */
 export type MachineDisk = Map<string, unknown>;
 
-/** The member that a state machine belongs to. */
+/**
+ * The member that a state machine belongs to.
+ *
+ * @internal
+ */
 export interface MachineOwner {
   /** Number of the group. The first group is 1. */
   readonly group: GroupId;

@@ -48,6 +48,8 @@ export interface SequentialModel<State, Input, Output> {
 
 /**
  * Result of the search. `undecided` means that the search reached its limit.
+ *
+ * @internal
  */
 export type Linearizability = "linearizable" | "violated" | "undecided";
 

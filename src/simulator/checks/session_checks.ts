@@ -45,14 +45,12 @@ export interface ReplicaView {
  * a session.
  */
 export function sessionChecksOf(
-  { sessions, host }: SimOptions,
+  { sessions }: SimOptions,
   marks: MarkCounter,
   isDefined: boolean,
 ): SessionChecks | undefined {
   if (sessions.clientPermille === 0) {
-    return isDefined
-      ? new SessionChecks(parseLimits({}), false, marks)
-      : undefined;
+    return isDefined ? new SessionChecks(parseLimits({}), marks) : undefined;
   }
   const { maxClients, maxRetiredClients, maxResultsPerClient, maxResults } =
     sessions;
@@ -62,7 +60,7 @@ export function sessionChecksOf(
     maxResultsPerClient,
     maxResults,
   });
-  return new SessionChecks(limits, host.durableMachine, marks);
+  return new SessionChecks(limits, marks);
 }
 
 export class SessionChecks {
@@ -71,7 +69,7 @@ export class SessionChecks {
    * Whether the state machines have their own disks. After a restart, a member
    * may then be unable to repeat earlier results (H57).
    */
-  isDurable: boolean;
+  isDurable = false;
   readonly limits: SessionLimits;
   /** Uses the default limits until an entry of the log sets new ones. */
   readonly #model: SessionModel = new SessionModel(parseLimits({}));
@@ -89,10 +87,9 @@ export class SessionChecks {
   readonly #tables = new Map<LogIndex, number>();
   #firstNumbered: LogIndex = Infinity;
 
-  constructor(limits: SessionLimits, isDurable: boolean, marks: MarkCounter) {
+  constructor(limits: SessionLimits, marks: MarkCounter) {
     this.limits = limits;
     this.#marks = marks;
-    this.isDurable = isDurable;
   }
 
   applied(view: ReplicaView, entry: Entry, effect: EntryEffect): void {

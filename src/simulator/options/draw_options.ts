@@ -64,9 +64,6 @@ export function drawOptions(seed: number): SimOptions {
     disk: drawDisk(random),
     host: {
       ...drawHost(random),
-      forkingMachine: new SimRandom(seed).fork("effects").chance(400),
-      definedMachine: new SimRandom(seed).fork("bank").chance(200),
-      releaseCount: new SimRandom(seed).fork("releases").pick([1, 1, 2, 3]),
       witnessCount: drawWitnessCount(new SimRandom(seed).fork("witnesses")),
     },
     clock: {
@@ -236,12 +233,7 @@ function drawDisk(random: SimRandom): DiskOptions {
   };
 }
 
-function drawHost(
-  random: SimRandom,
-): Omit<
-  HostOptions,
-  "definedMachine" | "forkingMachine" | "releaseCount" | "witnessCount"
-> {
+function drawHost(random: SimRandom): Omit<HostOptions, "witnessCount"> {
   return {
     turnMs: random.pick([0, 0, 1, 10, 60]),
     applyMs: random.pick([0, 0, 20, 300]),

@@ -69,7 +69,11 @@ export const PARTITION_SHAPES = [
   "random",
 ] as const;
 
-/** How packets travel. */
+/**
+ * How packets travel.
+ *
+ * @internal
+ */
 export interface NetworkOptions {
   /** Shortest travel time. */
   readonly minDelayMs: number;
@@ -92,7 +96,11 @@ export interface NetworkOptions {
   readonly duplicateProposals: boolean;
 }
 
-/** How disks behave. */
+/**
+ * How disks behave.
+ *
+ * @internal
+ */
 export interface DiskOptions {
   /** Shortest duration of a flush. */
   readonly minFlushMs: number;
@@ -111,7 +119,11 @@ export interface DiskOptions {
   readonly keepPrefixPermille: number;
 }
 
-/** How processes run. */
+/**
+ * How processes run.
+ *
+ * @internal
+ */
 export interface HostOptions {
   /** Longest time from an event until the host processes it. */
   readonly turnMs: number;
@@ -123,34 +135,21 @@ export interface HostOptions {
   /** Maximum bytes of log entries that a group loads at a restart. */
   readonly restoreTailBytes: number;
   /**
-   * Whether the built-in state machine keeps its state when the process
-   * crashes. A machine of the caller does so if it has an `appliedIndex`.
+   * Whether the machine of our own workloads keeps its state across a crash.
+   * `simulate` ignores it.
+   *
+   * @ignore
    */
   readonly durableMachine: boolean;
   /**
-   * Whether leaders execute the commands of the built-in state machine and
-   * replicate their effects. For a machine of the caller, they do so if it has
-   * the method `fork`.
-   */
-  readonly forkingMachine: boolean;
-  /**
-   * Whether the built-in state machine is a bank from `defineMachine`. Then
-   * `durableMachine` and `forkingMachine` have no effect.
-   */
-  readonly definedMachine: boolean;
-  /**
-   * With `forkingMachine` or `definedMachine`, the number of releases of the
-   * built-in state machine. Restarts upgrade and roll back the members.
-   */
-  readonly releaseCount: number;
-  /**
-   * Whether hosts run the real write-ahead log and the real connection
-   * protocol. The caller must provide them as `parts`.
+   * Whether hosts use the `SimParts` of the run. `simulate` has none.
+   *
+   * @ignore
    */
   readonly realParts: boolean;
   /**
    * Milliseconds without messages after which a link closes unreported, or 0 if
-   * links stay open. Such runs simulate the connections even with `realParts`.
+   * links stay open.
    */
   readonly idleMs: number;
   /**
@@ -165,7 +164,11 @@ export interface HostOptions {
   readonly witnessCount: number;
 }
 
-/** How clocks run. */
+/**
+ * How clocks run.
+ *
+ * @internal
+ */
 export interface ClockOptions {
   /** Nominal length of a tick. */
   readonly tickMs: number;
@@ -181,7 +184,11 @@ export interface ClockOptions {
   readonly roundsDown: boolean;
 }
 
-/** What clients do. */
+/**
+ * What clients do.
+ *
+ * @internal
+ */
 export interface ClientOptions {
   /**
    * Number of clients. Each client waits for its operations before it starts
@@ -203,7 +210,11 @@ export interface ClientOptions {
   readonly batchCount: number;
 }
 
-/** The faults of a run. */
+/**
+ * The faults of a run.
+ *
+ * @internal
+ */
 export interface FaultOptions {
   /**
    * Kinds of faults that may occur, all with the same probability. If the list
@@ -283,7 +294,11 @@ export type TailShape = (typeof TAIL_SHAPES)[number];
 /** All values of {@linkcode TailShape}. */
 export const TAIL_SHAPES = ["all", "quorum", "clique", "hungLeader"] as const;
 
-/** Options that may differ between the members of a group. */
+/**
+ * Options that may differ between the members of a group.
+ *
+ * @internal
+ */
 export type MemberFlags = Partial<
   Pick<
     CoreConfig,
@@ -340,7 +355,11 @@ export const OTHER_KINDS = [
   "figureEight",
 ] as const;
 
-/** When members take snapshots and how snapshots travel. */
+/**
+ * When members take snapshots and how snapshots travel.
+ *
+ * @internal
+ */
 export interface SnapshotOptions {
   /** Entries between two automatic snapshots; 0: no automatic snapshots. */
   readonly everyCount: number;
@@ -350,7 +369,11 @@ export interface SnapshotOptions {
   readonly sendMs: number;
 }
 
-/** Protocol events and reads of a run. */
+/**
+ * Protocol events and reads of a run.
+ *
+ * @internal
+ */
 export interface ProtocolOptions {
   /**
    * Events that may occur, all with the same probability. If the list is empty,
@@ -416,7 +439,11 @@ export interface ProtocolOptions {
   readonly snapshots: SnapshotOptions;
 }
 
-/** How clients use sessions, and the limits of the session table. */
+/**
+ * How clients use sessions, and the limits of the session table.
+ *
+ * @internal
+ */
 export interface SessionOptions {
   /**
    * Share of clients that open sessions. With a defined machine, the others rely
@@ -444,7 +471,11 @@ export interface SessionOptions {
   readonly maxResults: number;
 }
 
-/** Limits for the proposals and snapshots of each member. */
+/**
+ * Limits for the proposals and snapshots of each member.
+ *
+ * @internal
+ */
 export interface LimitOptions {
   /** Maximum number of waiting proposals. */
   readonly maxPendingCount: number;

@@ -27,14 +27,14 @@ import {
  * where an object is expected.
  * @throws {RangeError} If an option does not allow the value.
  */
-export function overridden(
-  drawn: SimOptions,
+export function overridden<Options extends SimOptions>(
+  drawn: Options,
   overrides: SimOverrides,
-): SimOptions {
+): Options {
   const { seed, ...options } = drawn;
   const schema = z.object({ overrides: schemaOf([], options) });
   parseOptions("Cannot simulate", schema, { overrides });
-  const all: SimOptions = { ...drawn, ...merged(drawn, overrides), seed };
+  const all: Options = { ...drawn, ...merged(drawn, overrides), seed };
   return all.protocol.leaseReads && overrides.clock?.ratePermille === undefined
     ? { ...all, clock: withSmallDrift(all.clock) }
     : all;
@@ -99,7 +99,6 @@ const POSITIVE: readonly string[] = [
   "maxPendingCount",
   "maxResults",
   "maxResultsPerClient",
-  "releaseCount",
   "sendCount",
   "snapshotBytes",
   "thinkMs",

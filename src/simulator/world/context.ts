@@ -29,8 +29,6 @@ import type { HostNetwork, WiringParts } from "../platform/wiring.ts";
 /**
  * Hooks for tests. A test can observe the parts of a member, or break something
  * on purpose and check that the simulator detects it.
- *
- * @internal
  */
 export interface SimHooks {
   /** Creates the core of a member; default: `new RawNode(options)`. */
@@ -49,17 +47,13 @@ export interface SimHooks {
 
 /**
  * Production parts for runs with `host.realParts`. Missing parts are simulated.
- *
- * @internal
  */
 export interface SimParts {
   /** Creates the data of a disk. Default: a storage in memory. */
   readonly newDiskContent?: NewDiskContent | undefined;
   /**
    * Creates the network between the hosts. Default: a network without a
-   * connection protocol. The type `WiringParts` is not part of the public API.
-   *
-   * @ignore
+   * connection protocol.
    */
   readonly newNetwork?: ((parts: WiringParts) => HostNetwork) | undefined;
 }

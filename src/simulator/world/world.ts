@@ -46,6 +46,8 @@ export interface WorldListener {
 /**
  * Group, id, role, term, commit index, applied index and last index of a
  * member.
+ *
+ * @internal
  */
 export type MemberState = readonly [
   GroupId,
@@ -57,7 +59,11 @@ export type MemberState = readonly [
   number,
 ];
 
-/** One line of the trace: an event and the state of the members after it. */
+/**
+ * One line of the trace: an event and the state of the members after it.
+ *
+ * @internal
+ */
 export interface TraceLine {
   /** Virtual time in milliseconds. */
   readonly at: number;

@@ -7,10 +7,10 @@
  */
 import process from "node:process";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
-import { simulate } from "../../../src/simulator/mod.ts";
 import { REAL_PARTS } from "../simulator/real_links.ts";
 import { simulateNamed } from "../simulator/scenarios.ts";
 import type { SimulatorCheck } from "./plan.ts";
+import { runBuiltin } from "../simulator/run_builtin.ts";
 
 const { from, through, stride, runs }: SimulatorCheck = JSON.parse(
   process.argv[2] ?? "",
@@ -22,7 +22,7 @@ for (let seed = from; seed <= through; seed++) {
   console.log(`seed ${seed}`);
   const options = { seed, parts: REAL_PARTS };
   const { failure } = runs === "main" || runs === "real"
-    ? await simulate(options)
+    ? await runBuiltin(options)
     : await simulateNamed(runs, options);
   if (failure === undefined) continue;
   console.log(`FAILED ${failure.check ?? failure.kind}: ${failure.message}`);

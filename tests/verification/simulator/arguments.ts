@@ -5,10 +5,8 @@
  */
 import { parseArgs } from "node:util";
 import { messageOf } from "../../../src/contracts/errors.ts";
-import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
-import { overridden } from "../../../src/simulator/options/overrides.ts";
 import { SCENARIO_NAMES, type ScenarioName } from "./scenarios.ts";
-import type { SimOverrides } from "../../../src/simulator/mod.ts";
+import { type BuiltinOverrides, resolveOptions } from "./run_builtin.ts";
 
 /** Printed for `--help` and for invalid arguments. */
 export const USAGE: string =
@@ -38,7 +36,7 @@ the trace, 64 invalid arguments.`;
 export interface SimArguments {
   readonly seeds: SeedChoice;
   /** Fixed values for some options. The seed determines the others. */
-  readonly overrides: SimOverrides;
+  readonly overrides: BuiltinOverrides;
   readonly workers: number;
   readonly bug: string | undefined;
   /** The state machine. */
@@ -183,11 +181,11 @@ function parseCount(name: string, text: string): number {
 function parseOverrides(
   text: string | undefined,
   ticks: string | undefined,
-): SimOverrides {
-  let given: SimOverrides;
+): BuiltinOverrides {
+  let given: BuiltinOverrides;
   try {
     given = JSON.parse(text ?? "{}");
-    overridden(drawOptions(1), given);
+    resolveOptions({ seed: 1, overrides: given });
   } catch (error) {
     throw new TypeError(
       `Cannot parse --options ${text}: ${messageOf(error)}`,

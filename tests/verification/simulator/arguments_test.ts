@@ -1,9 +1,8 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
-import { MARKS } from "../../../src/simulator/mod.ts";
-import { noMarks } from "../../../src/simulator/base/marks.ts";
 import { parseArguments } from "./arguments.ts";
 import { type SeedReport, summarize } from "./campaign.ts";
+import { ALL_MARKS, noMarks } from "./marks.ts";
 
 describe("parseArguments()", () => {
   it("parses one seed, a range and a trace", () => {
@@ -106,7 +105,7 @@ describe("summarize()", () => {
       summarize(Array.from({ length: seeds }, (_, i) => report(i)));
     assertEquals(summaryOf(1_999).needsAllMarks, false);
     assertEquals(summaryOf(2_000).needsAllMarks, true);
-    assertEquals(summaryOf(1).missingMarks.length, MARKS.length - 1);
+    assertEquals(summaryOf(1).missingMarks.length, ALL_MARKS.length - 1);
   });
 
   it("sorts failures by seed", () => {

@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
 import { CALM_NETWORK } from "../../../src/simulator/platform/network.ts";
 import { reachMarks } from "./bench.ts";
+import { type BuiltinOverrides, runBuiltin } from "./run_builtin.ts";
 
 /** Many requests, changes of the leader and restarts, in a short time. */
-function busyBank(releaseCount: number): SimOverrides {
+function busyBank(releaseCount: number): BuiltinOverrides {
   return {
     ticks: 400,
     members: 3,
@@ -22,7 +22,7 @@ describe("The simulated bank", () => {
   // The mutants of the leader's rules rely on this test to find them.
   for (let seed = 1; seed <= 8; seed++) {
     it(`has only effects that follow from the state before their entry (seed ${seed})`, async () => {
-      const { failure } = await simulate({ seed, overrides: busyBank(1) });
+      const { failure } = await runBuiltin({ seed, overrides: busyBank(1) });
       assertEquals(failure, undefined);
     });
   }
@@ -30,7 +30,7 @@ describe("The simulated bank", () => {
   // A run rebases the fork only a few times, so one seed can miss a lost effect.
   for (let seed = 1; seed <= 4; seed++) {
     it(`has correct effects if one leader makes thousands of writes (seed ${seed})`, async () => {
-      const { failure, committedCount } = await simulate({
+      const { failure, committedCount } = await runBuiltin({
         seed,
         overrides: {
           ...busyBank(1),
@@ -77,7 +77,7 @@ describe("The simulated bank", () => {
         "commandAborted",
         "sessionCopyCommitted",
       ],
-      (seed) => simulate({ seed, overrides }),
+      (seed) => runBuiltin({ seed, overrides }),
     );
   });
 
@@ -85,7 +85,7 @@ describe("The simulated bank", () => {
     await reachMarks(
       12,
       ["effectRepeated", "requestDeclined", "rolledBack"],
-      (seed) => simulate({ seed, overrides: busyBank(2) }),
+      (seed) => runBuiltin({ seed, overrides: busyBank(2) }),
     );
   });
 
@@ -94,7 +94,7 @@ describe("The simulated bank", () => {
     await reachMarks(
       20,
       ["versionRaised", "readRefusedByOutdated", "writeRefusedByOutdated"],
-      (seed) => simulate({ seed, overrides: { ...busyBank(3), faults } }),
+      (seed) => runBuiltin({ seed, overrides: { ...busyBank(3), faults } }),
     );
   });
 });

@@ -14,11 +14,9 @@ import {
 import { GroupDisk } from "../../../src/simulator/world/disk.ts";
 import { LogPrefix } from "../../../src/simulator/checks/logs.ts";
 import {
-  addMarks,
   type Mark,
   MarkCounter,
   type MarkCounts,
-  noMarks,
 } from "../../../src/simulator/base/marks.ts";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import type { NetworkOptions } from "../../../src/simulator/options/options.ts";
@@ -40,6 +38,7 @@ import {
   type WiringParts,
 } from "../../../src/simulator/platform/wiring.ts";
 import { restored } from "../../core/cluster.ts";
+import { addMarks, noMarks } from "./marks.ts";
 
 /** Creates virtual time without an observer and without a limit. */
 export function newTime(): VirtualTime {

@@ -15,13 +15,14 @@ import type { RawNodeOptions } from "../../../src/core/raft.ts";
 import type { Ready } from "../../../src/core/ready.ts";
 import type { Entry, EntryId, LogIndex } from "../../../src/core/types.ts";
 import { Sessions } from "../../../src/rsm/sessions.ts";
-import { type SimResult, simulate } from "../../../src/simulator/mod.ts";
+import type { SimResult } from "../../../src/simulator/mod.ts";
 import type { FailureKind } from "../../../src/simulator/base/violation.ts";
 import type { SimHooks } from "../../../src/simulator/world/context.ts";
 import { simulateNamed } from "./scenarios.ts";
 import type { SimArguments } from "./arguments.ts";
 import { simulateKv } from "./kv/run.ts";
 import { REAL_PARTS } from "./real_links.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 /** A bug that can be enabled. */
 export interface Bug {
@@ -318,7 +319,7 @@ export async function runSeed(
   try {
     return machine === "kv"
       ? (await simulateKv(options)).result
-      : await simulate(options);
+      : await runBuiltin(options);
   } finally {
     stop();
   }

@@ -7,12 +7,7 @@
 import { spawn } from "node:child_process";
 import process from "node:process";
 import { createInterface } from "node:readline";
-import {
-  addMarks,
-  type MarkCounts,
-  noMarks,
-} from "../../../src/simulator/base/marks.ts";
-import { MARKS, type SimResult } from "../../../src/simulator/mod.ts";
+import type { SimResult } from "../../../src/simulator/mod.ts";
 import type { SimFailure } from "../../../src/simulator/simulate.ts";
 import {
   CAMPAIGN_SCENARIOS,
@@ -21,6 +16,7 @@ import {
 } from "./scenarios.ts";
 import type { SimArguments } from "./arguments.ts";
 import { REAL_PARTS } from "./real_links.ts";
+import { addMarks, ALL_MARKS, type Coverage, noMarks } from "./marks.ts";
 
 /** The result of one seed, as a worker reports it. */
 export type SeedReport =
@@ -123,7 +119,7 @@ export interface CampaignSummary {
   readonly committedCount: number;
   readonly okCount: number;
   readonly unknownCount: number;
-  readonly marks: MarkCounts;
+  readonly marks: Coverage;
   readonly missingMarks: readonly string[];
   /**
    * True if a missing coverage mark is a failure, because the campaign is long
@@ -162,7 +158,7 @@ export function summarize(
     seeds: ordered.length,
     failures: ordered.filter(({ failure }) => failure !== undefined),
     marks,
-    missingMarks: MARKS.filter((mark) => marks[mark] === 0),
+    missingMarks: ALL_MARKS.filter((mark) => marks[mark] === 0),
     needsAllMarks: machine === "lists" && scenario === undefined &&
       ordered.length >= MARKED_CAMPAIGN_SEEDS,
     hash: hash.toString(16).padStart(16, "0"),

@@ -9,14 +9,13 @@ import {
 import * as z from "zod";
 import { defineMachine, HandlerError, Table } from "../../../mod.ts";
 import {
-  recordTrace,
-  replayTrace,
   shrink,
   type SimOverrides,
   simulate,
 } from "../../../src/simulator/mod.ts";
 import { Adder, adding } from "./adder.ts";
 import { findFailure, reachMarks } from "./bench.ts";
+import { createReplacer } from "./trace.ts";
 
 const overrides: SimOverrides = {
   ticks: 200,
@@ -66,9 +65,17 @@ describe("simulate() with a defined machine", () => {
 
   it("replays a run whose handlers draw random numbers", async () => {
     const drawing = storing(() => "x".repeat(500 * Math.random()));
-    const lines: string[] = [];
-    await recordTrace({ seed: 1, ...drawing }, (line) => lines.push(line));
-    assertEquals((await replayTrace(lines, drawing)).difference, undefined);
+    const record = async () => {
+      const lines: string[] = [];
+      const replacer = createReplacer();
+      const { failure, hash } = await simulate({
+        seed: 1,
+        ...drawing,
+        onEvent: (line) => lines.push(JSON.stringify(line, replacer)),
+      });
+      return { check: failure?.check, hash, lines };
+    };
+    assertEquals(await record(), await record());
   });
 
   it("fails a run in which a handler throws an error of the runtime", async () => {
@@ -252,6 +259,7 @@ describe("simulate() with an upgrade", () => {
 
   it("refuses an upgrade without a machine", async () => {
     await assertRejects(
+      // @ts-expect-error: `machine` and `next` are required.
       () => simulate({ seed: 1, upgrade: newFirst }),
       TypeError,
       "machine is missing",

@@ -4,9 +4,9 @@ import { RETURN_MS } from "../../../src/host/leader_balance.ts";
 import { Violation } from "../../../src/simulator/base/violation.ts";
 import { runLiveness } from "../../../src/simulator/liveness.ts";
 import { CALM_NETWORK } from "../../../src/simulator/platform/network.ts";
-import { optionsOf } from "../../../src/simulator/simulate.ts";
 import { Simulation } from "../../../src/simulator/simulation.ts";
 import { Adder, adding } from "./adder.ts";
+import { resolveOptions } from "./run_builtin.ts";
 
 const LOST = { type: "unreachable", refused: true, reason: "refused" } as const;
 const CONNECTED = {
@@ -20,7 +20,7 @@ type Outage = readonly [lostAt: number, connectedAt: number];
 
 /** Runs one host with two groups until it has hibernated and serves again. */
 async function hibernateAfter(outages: readonly Outage[], ratePermille = 1000) {
-  const options = optionsOf({
+  const options = resolveOptions({
     seed: 1,
     overrides: {
       members: 1,

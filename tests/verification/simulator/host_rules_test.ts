@@ -3,9 +3,10 @@ import { RaftError } from "../../../src/contracts/errors.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
 import { Tombstones } from "../../../src/host/tombstones.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
-import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
+import type { SimOverrides } from "../../../src/simulator/mod.ts";
 import { findFailure } from "./bench.ts";
 import { replace } from "./bugs.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 /**
  * Operators that use the public API. The only faults are pauses and isolated
@@ -149,7 +150,7 @@ describe("Simulator", () => {
       const restore = patch();
       await findFailure(
         10,
-        (seed) => simulate({ seed, overrides }),
+        (seed) => runBuiltin({ seed, overrides }),
         (failure) => failure.message.includes(message),
       ).finally(restore);
     });

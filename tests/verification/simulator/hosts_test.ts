@@ -3,16 +3,13 @@ import { assert, assertEquals, assertGreater } from "@std/assert";
 import type { Message } from "../../../src/core/mod.ts";
 import { RawNode } from "../../../src/core/raw_node.ts";
 import type { RawNodeOptions } from "../../../src/core/raft.ts";
-import {
-  type SimOverrides,
-  type SimResult,
-  simulate,
-} from "../../../src/simulator/mod.ts";
+import type { SimOverrides, SimResult } from "../../../src/simulator/mod.ts";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import type { FaultKind } from "../../../src/simulator/options/options.ts";
 import type { SimHooks } from "../../../src/simulator/world/context.ts";
 import type { TraceLine } from "../../../src/simulator/world/world.ts";
 import { reachMarks } from "./bench.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 async function run(
   seed: number,
@@ -20,7 +17,7 @@ async function run(
   onEvent?: (line: TraceLine) => void,
   hooks: SimHooks = {},
 ): Promise<SimResult> {
-  return await simulate({ seed, overrides, onEvent, hooks });
+  return await runBuiltin({ seed, overrides, onEvent, hooks });
 }
 
 /** Options with three groups on three hosts and only the given faults. */

@@ -2,7 +2,6 @@ import { describe, it } from "node:test";
 import { assertExists } from "@std/assert";
 import type { RequestVoteResponse } from "../../../src/core/message.ts";
 import { EMPTY_CONF } from "../../../src/core/mod.ts";
-import { simulate } from "../../../src/simulator/mod.ts";
 import { MarkCounter } from "../../../src/simulator/base/marks.ts";
 import { CommittedLog, LogMirror } from "../../../src/simulator/checks/logs.ts";
 import {
@@ -16,6 +15,7 @@ import {
 import { Oracle } from "../../../src/simulator/checks/oracle.ts";
 import { log } from "../../core/cluster.ts";
 import { assertViolation, newView, reachMarks } from "./bench.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 const CONF = { ...EMPTY_CONF, voters: [1, 2, 3] };
 
@@ -102,7 +102,7 @@ describe("Members with a lost disk (H80)", () => {
       "replacedDiskRefused",
       "replacedDiskRefilled",
     ], (count) =>
-      simulate({
+      runBuiltin({
         // With most seeds, members rarely refill a replaced disk. With these
         // seeds, they often do.
         seed: 130 + count,
@@ -123,7 +123,7 @@ describe("Members with a lost disk (H80)", () => {
 
 describe("A majority with empty disks (H80)", () => {
   const run = (seed: number) =>
-    simulate({
+    runBuiltin({
       seed,
       overrides: {
         members: 3,

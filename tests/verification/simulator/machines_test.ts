@@ -22,7 +22,7 @@ import {
   drawRegisterShares,
   RegisterMachine,
   registerWorkload,
-} from "../../../src/simulator/workloads/register_workload.ts";
+} from "./workloads/registers.ts";
 import { Adder, type AdderHistory, adding } from "./adder.ts";
 import { findFailure } from "./bench.ts";
 
@@ -149,7 +149,7 @@ describe("simulate() with a user's state machine", () => {
     assert(reads > 0);
   });
 
-  it("runs a machine with its own disk even if the option durableMachine is false (H57)", async () => {
+  it("runs a machine with its own disk (H57)", async () => {
     const { machine, next } = registerWorkload(
       drawRegisterShares(new SimRandom(1), true),
     );
@@ -160,7 +160,6 @@ describe("simulate() with a user's state machine", () => {
         seed,
         overrides: {
           ...BUSY,
-          host: { durableMachine: false },
           sessions: { clientPermille: 1_000 },
         },
       });

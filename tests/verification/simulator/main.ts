@@ -7,16 +7,8 @@
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import process from "node:process";
 import { messageOf } from "../../../src/contracts/errors.ts";
-import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import type { FailureKind } from "../../../src/simulator/base/violation.ts";
-import {
-  MARKS,
-  recordTrace,
-  replayTrace,
-  shrink,
-  type SimResult,
-} from "../../../src/simulator/mod.ts";
-import { overridden } from "../../../src/simulator/options/overrides.ts";
+import { shrink, type SimResult } from "../../../src/simulator/mod.ts";
 import { parseArguments, type SimArguments, USAGE } from "./arguments.ts";
 import { BUGS, runSeed, startBug } from "./bugs.ts";
 import {
@@ -28,6 +20,9 @@ import {
   withScenarios,
 } from "./campaign.ts";
 import { REAL_PARTS } from "./real_links.ts";
+import { addMarks, ALL_MARKS } from "./marks.ts";
+import { recordTrace, replayTrace } from "./trace.ts";
+import { resolveOptions } from "./run_builtin.ts";
 
 const EXIT = {
   ok: 0,
@@ -74,7 +69,7 @@ async function main(words: readonly string[]): Promise<number> {
 }
 
 async function runOne(seed: number, args: SimArguments): Promise<number> {
-  const drawn = overridden(drawOptions(seed), args.overrides);
+  const drawn = resolveOptions({ seed, overrides: args.overrides });
   console.log(`options ${JSON.stringify(drawn, null, 1)}`);
   const exit = printResult(await runOrRecord(seed, args), args);
   if (args.shrink) await printShrunk(seed, args);
@@ -130,7 +125,8 @@ async function replay(path: string, args: SimArguments): Promise<number> {
 
 function printResult(result: SimResult, args: SimArguments): number {
   const { seed, failure } = result;
-  const reached = MARKS.filter((mark) => result.marks[mark] > 0);
+  const marks = addMarks(result.marks);
+  const reached = ALL_MARKS.filter((mark) => marks[mark] > 0);
   console.log(`reached ${reached.join(" ")}`);
   console.log(
     `seed ${seed}: ${result.steps} events in ${result.elapsedMs} virtual ms, ${result.committedCount} entries committed, ${result.okCount} operations ok, ${result.unknownCount} with an unknown outcome`,
@@ -231,7 +227,7 @@ function printFailure(report: SeedReport, given: SimArguments): void {
   if (failure === undefined) return;
   console.log(`seed ${seed}: ${failure.kind} ${failure.check ?? ""}`);
   console.log(`  ${failure.message}`);
-  const options = overridden(drawOptions(seed), args.overrides);
+  const options = resolveOptions({ seed, overrides: args.overrides });
   console.log(`  options ${JSON.stringify(options)}`);
   console.log(`  repeat with: ${commandFor(seed, args)}`);
 }
@@ -239,15 +235,15 @@ function printFailure(report: SeedReport, given: SimArguments): void {
 function printSummary(summary: CampaignSummary): number {
   const { marks, missingMarks, needsAllMarks, failures } = summary;
   console.log(
-    MARKS.map((mark) => `${mark}=${marks[mark]}`).join(" "),
+    ALL_MARKS.map((mark) => `${mark}=${marks[mark]}`).join(" "),
   );
   if (missingMarks.length > 0) {
     console.log(`never reached: ${missingMarks.join(" ")}`);
   }
   console.log(
     `${summary.seeds} seeds: ${failures.length} failed, ${summary.steps} events, ${summary.committedCount} commits, ${summary.okCount} ok, ${summary.unknownCount} unknown, ${
-      MARKS.filter((mark) => marks[mark] > 0).length
-    } of ${MARKS.length} marks, hash ${summary.hash}`,
+      ALL_MARKS.filter((mark) => marks[mark] > 0).length
+    } of ${ALL_MARKS.length} marks, hash ${summary.hash}`,
   );
   const first = failures[0]?.failure;
   if (first !== undefined) return EXIT[first.kind];

@@ -31,9 +31,10 @@ import {
   RegisterMachine,
   type RegisterQuery,
   registerWorkload,
-} from "../../../src/simulator/workloads/register_workload.ts";
+} from "./workloads/registers.ts";
 import { findFailure, newCoreOptions, newView } from "./bench.ts";
 import { startBug } from "./bugs.ts";
+import { type BuiltinRun, runBuiltin } from "./run_builtin.ts";
 
 const SEEDS = 25;
 
@@ -63,11 +64,14 @@ const WORKLOAD = registerWorkload({
 /** Runs seeds until one violates `check`. */
 async function assertFinds<C, R, Q, A>(
   check: CheckName,
-  run: Omit<SimulateOptions<C, R, Q, A>, "seed">,
+  run: Omit<BuiltinRun, "seed"> | Omit<SimulateOptions<C, R, Q, A>, "seed">,
 ): Promise<void> {
   await findFailure(
     SEEDS,
-    (seed) => simulate({ overrides: BUSY, ...run, seed }),
+    (seed) =>
+      "machine" in run
+        ? simulate({ overrides: BUSY, ...run, seed })
+        : runBuiltin({ overrides: BUSY, ...run, seed }),
     (failure) => failure.check === check,
   );
 }

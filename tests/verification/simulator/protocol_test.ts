@@ -2,9 +2,10 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import type { Mark } from "../../../src/simulator/base/marks.ts";
-import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
+import type { SimOverrides } from "../../../src/simulator/mod.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
 import { reachMarks } from "./bench.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 /** The coverage marks that runs with a protocol event must reach, by event. */
 const REACHED: Readonly<Record<ProtocolFaultKind, readonly Mark[]>> = {
@@ -95,7 +96,7 @@ describe("Protocol events", () => {
     it(`${kind} reaches the coverage marks ${marks.join(", ")}`, async () => {
       const kinds = [kind, ...COMPANY[kind] ?? []];
       const overrides = asked(kinds, false);
-      await reachMarks(SEEDS, marks, (seed) => simulate({ seed, overrides }));
+      await reachMarks(SEEDS, marks, (seed) => runBuiltin({ seed, overrides }));
     });
   }
 
@@ -108,7 +109,7 @@ describe("Protocol events", () => {
       "transferDone",
       "snapshotGiven",
       "backupTaken",
-    ], (seed) => simulate({ seed, overrides }));
+    ], (seed) => runBuiltin({ seed, overrides }));
   });
 
   it("are enabled for most seeds, and each kind is enabled for some seeds (H138)", () => {

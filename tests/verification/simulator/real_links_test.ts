@@ -3,14 +3,15 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals, assertGreater, assertNotEquals } from "@std/assert";
-import { addMarks, noMarks } from "../../../src/simulator/base/marks.ts";
 import type { Entry } from "../../../src/core/types.ts";
 import type { Message } from "../../../src/core/message.ts";
-import { type SimResult, simulate } from "../../../src/simulator/mod.ts";
+import type { SimResult } from "../../../src/simulator/mod.ts";
 import type { Transport } from "../../../src/contracts/transport.ts";
 import { newNetwork, newProcess, newTime } from "./bench.ts";
 import { newRealLinks } from "./real_links.ts";
 import { REAL_PARTS } from "./real_links.ts";
+import { addMarks, noMarks } from "./marks.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 /**
  * Hashes of runs, which must be equal on every runtime. They change with the
@@ -25,7 +26,7 @@ const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
 
 function run(seed: number, realParts = true): Promise<SimResult> {
   const overrides = { ticks: 400, host: { realParts } };
-  return simulate({ seed, overrides, parts: REAL_PARTS });
+  return runBuiltin({ seed, overrides, parts: REAL_PARTS });
 }
 
 describe("Simulated hosts with real connections", () => {

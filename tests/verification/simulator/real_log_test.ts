@@ -5,7 +5,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { EMPTY_CONF, type Entry } from "../../../src/core/mod.ts";
 import type { PendingOperation } from "../../../src/simulator/platform/disk_content.ts";
-import { SimRandom, simulate } from "../../../src/simulator/mod.ts";
+import { SimRandom } from "../../../src/simulator/mod.ts";
 import {
   storageCases,
   type StorageUnderTest,
@@ -16,6 +16,7 @@ import type {
   Storage,
 } from "../../../src/contracts/storage.ts";
 import { LogContent, newLogContent } from "./real_log.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 const IDENTITY = { deployment: "simulation" };
 const CONF = { ...EMPTY_CONF, voters: [1] };
@@ -186,7 +187,7 @@ describe("Simulated hosts with the production log", () => {
   it("pass all checks and give the same run on every runtime (H137)", async () => {
     const hashes: string[] = [];
     for (const seed of [3, 3, 7]) {
-      const { failure, hash } = await simulate({
+      const { failure, hash } = await runBuiltin({
         seed,
         overrides: { ticks: 200, host: { realParts: true } },
         parts: { newDiskContent: newLogContent },

@@ -8,7 +8,6 @@ import { parseLimits } from "../../../src/rsm/limits.ts";
 import { MAX_RESULT_BYTES } from "../../../src/rsm/outcomes.ts";
 import { Sessions } from "../../../src/rsm/sessions.ts";
 import {
-  MARKS,
   type SimOverrides,
   SimRandom,
   simulate,
@@ -17,6 +16,7 @@ import {
   type Mark,
   MarkCounter,
   type MarkCounts,
+  MARKS,
 } from "../../../src/simulator/base/marks.ts";
 import type { EntryEffect } from "../../../src/simulator/checks/machine_checks.ts";
 import type { MemberView } from "../../../src/simulator/checks/member_view.ts";
@@ -29,6 +29,7 @@ import type { SessionOptions } from "../../../src/simulator/options/options.ts";
 import { refOf } from "../../rsm/runner_support.ts";
 import { Adder, type AdderHistory, adding } from "./adder.ts";
 import { assertViolation, reachMarks } from "./bench.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 const OPTIONS: SessionOptions = {
   clientPermille: 1000,
@@ -113,7 +114,9 @@ describe("SessionChecks", () => {
   );
 
   function checks(isDurable = false): SessionChecks {
-    return new SessionChecks(parseLimits({}), isDurable, new MarkCounter());
+    const sessions = new SessionChecks(parseLimits({}), new MarkCounter());
+    sessions.isDurable = isDurable;
+    return sessions;
   }
 
   function command(index: LogIndex, name?: string): Entry {
@@ -182,7 +185,7 @@ describe("SessionChecks", () => {
       ];
     for (const [results, maxResultBytes, isOk] of cases) {
       const limits = parseLimits({ maxResultBytes });
-      const session = new SessionChecks(limits, false, new MarkCounter());
+      const session = new SessionChecks(limits, new MarkCounter());
       for (const [at, result] of results.entries()) {
         session.applied(view, command(at + 1, `a/${at}`), applied(result));
       }
@@ -297,7 +300,7 @@ function marksOf(
     protocol: { snapshots: SNAPSHOTS },
     sessions: { ...OPTIONS, ...sessions },
   };
-  return reachMarks(12, wanted, (seed) => simulate({ seed, overrides }));
+  return reachMarks(12, wanted, (seed) => runBuiltin({ seed, overrides }));
 }
 
 describe("Simulated clients with sessions", () => {
@@ -350,7 +353,6 @@ describe("Simulated clients with sessions", () => {
           ticks: 200,
           members: 3,
           groups: 1,
-          host: { durableMachine: false },
           sessions: { ...OPTIONS, ...AMPLE, forgetPermille: 1000 },
         },
       }));

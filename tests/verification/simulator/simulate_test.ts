@@ -1,17 +1,9 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
-import {
-  addMarks,
-  noMarks,
-  SCENARIO_MARKS,
-} from "../../../src/simulator/base/marks.ts";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
-import {
-  MARKS,
-  type SimOverrides,
-  type SimResult,
-  simulate,
-} from "../../../src/simulator/mod.ts";
+import type { SimOverrides, SimResult } from "../../../src/simulator/mod.ts";
+import { addMarks, ALL_MARKS, noMarks, SCENARIO_MARKS } from "./marks.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 const TICKS = 200;
 
@@ -31,7 +23,7 @@ async function run(
   seed: number,
   overrides: SimOverrides = {},
 ): Promise<SimResult> {
-  return await simulate({ seed, overrides: { ticks: TICKS, ...overrides } });
+  return await runBuiltin({ seed, overrides: { ticks: TICKS, ...overrides } });
 }
 
 describe("simulate()", () => {
@@ -43,7 +35,7 @@ describe("simulate()", () => {
   it("gives the same run with and without an observer", async () => {
     let events = 0;
     const [[seed, hash] = [0, ""]] = RECORDED;
-    const watched = await simulate({
+    const watched = await runBuiltin({
       seed,
       overrides: { ticks: TICKS },
       onEvent: () => events++,
@@ -83,8 +75,8 @@ describe("simulate()", () => {
       assertEquals(failure, undefined, `seed ${seed}`);
       reached = addMarks(reached, marks);
     }
-    const count = MARKS.filter((mark) => reached[mark] > 0).length;
-    const reachable = MARKS.length - SCENARIO_MARKS.length;
+    const count = ALL_MARKS.filter((mark) => reached[mark] > 0).length;
+    const reachable = ALL_MARKS.length - SCENARIO_MARKS.length;
     assert(count > 0.5 * reachable, `${count} of ${reachable} marks`);
   });
 });

@@ -1,6 +1,6 @@
 /**
  * Clients use a replicated database through all members. SQLite and its files are
- * real, so this scenario is not part of `@balsa/raft/testing`.
+ * real, so a run is reproducible only with the same SQLite version.
  *
  * @module
  */

@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { FaultKind } from "../../../src/simulator/options/options.ts";
 import type { Mark } from "../../../src/simulator/base/marks.ts";
-import { simulate } from "../../../src/simulator/mod.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 /** Largest number of seeds that may be necessary to reach the marks. */
 const MAX_SEEDS = 12;
@@ -21,7 +21,7 @@ describe("runs with wrong states", () => {
     it(name, async () => {
       let missing = wanted;
       for (let seed = 1; seed <= MAX_SEEDS && missing.length > 0; seed++) {
-        const { failure, marks } = await simulate({
+        const { failure, marks } = await runBuiltin({
           seed,
           overrides: {
             members: 3,

@@ -12,11 +12,9 @@ import { RawNode } from "../../../../src/core/raw_node.ts";
 import type { RawNodeOptions } from "../../../../src/core/raft.ts";
 import type { MemberId } from "../../../../src/core/types.ts";
 import {
-  type KvAnswer,
   type KvCommand,
   KvMachine,
   type KvOptions as MachineOptions,
-  type KvQuery,
   type KvResult,
   lockKey,
 } from "../../../../src/machines/kv/mod.ts";
@@ -24,8 +22,6 @@ import {
   type SimOverrides,
   SimRandom,
   type SimResult,
-  simulate,
-  type SimulateOptions,
 } from "../../../../src/simulator/mod.ts";
 import type { MachineOwner } from "../../../../src/simulator/base/workload.ts";
 import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
@@ -37,6 +33,9 @@ import { checkTokens, type KvHistory } from "./locks.ts";
 import { drawOperation } from "./operations.ts";
 import { checkTransactions } from "./transactions.ts";
 import { expectEqual, WatchClients } from "./watches.ts";
+import { simulateWith } from "../../../../src/simulator/simulate.ts";
+import type { SimHooks } from "../../../../src/simulator/world/context.ts";
+import type { BuiltinRun } from "../run_builtin.ts";
 
 type History = NonNullable<MachineOptions["history"]>;
 
@@ -67,11 +66,9 @@ export interface KvRun {
   readonly counts: KvCounts;
 }
 
-type KvOptions = SimulateOptions<KvCommand, KvResult, KvQuery, KvAnswer>;
-
 /** Runs a seed with one group, and checks the key-value store. */
 export async function simulateKv(
-  options: Pick<KvOptions, "hooks" | "overrides" | "parts" | "seed">,
+  options: Omit<BuiltinRun, "onEvent">,
 ): Promise<KvRun> {
   const { overrides = {}, seed } = options;
   const { clients, ...others } = overrides;
@@ -82,10 +79,13 @@ export async function simulateKv(
   };
   const { clock } = overridden(drawOptions(seed), all);
   const store = new SimulatedStore(seed, clock.ratePermille);
-  const result = await simulate({
-    ...options,
+  const hooks: SimHooks = {
+    createCore: (core) => store.newCore(core),
+    ...options.hooks,
+  };
+  const result = await simulateWith({ hooks, parts: options.parts }, {
+    seed,
     overrides: all,
-    hooks: { createCore: (core) => store.newCore(core), ...options.hooks },
     machine: (_, owner) => store.newMachine(owner),
     next: drawOperation,
     onEvent: (line) => store.check(line),

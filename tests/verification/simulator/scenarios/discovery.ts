@@ -18,7 +18,7 @@ import {
   type RegisterQuery,
   type RegisterResult,
   registerWorkload,
-} from "../../../../src/simulator/workloads/register_workload.ts";
+} from "../workloads/registers.ts";
 import type { SimParts } from "../../../../src/simulator/world/context.ts";
 import { Deployment, type Server } from "./deployment.ts";
 import {

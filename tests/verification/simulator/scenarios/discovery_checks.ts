@@ -14,6 +14,7 @@ import type {
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import type { Server } from "./deployment.ts";
+import type { ScenarioMark } from "../marks.ts";
 
 /** A disk, from the first start of a member on it until it is wiped. */
 interface Disk {
@@ -31,7 +32,7 @@ export class DiscoveryChecks {
   readonly barred: Set<string> = new Set();
   /** The address that `members` lists as a witness. Its host has no machine. */
   listedWitness: string | undefined;
-  readonly #marks: MarkCounter;
+  readonly #marks: MarkCounter<ScenarioMark>;
   readonly #disks = new Map<Server, Disk>();
   /** The disk that has voted or stored entries under each id. */
   readonly #owners = new Map<MemberId, Disk>();
@@ -41,7 +42,7 @@ export class DiscoveryChecks {
   readonly #usedConfs = new WeakMap<RawNode, Map<ConfState, LogIndex>>();
   #clusterId: number | undefined;
 
-  constructor(marks: MarkCounter) {
+  constructor(marks: MarkCounter<ScenarioMark>) {
     this.#marks = marks;
   }
 

@@ -13,7 +13,7 @@ import type { AnyGroup } from "../../../../src/host/raft_group.ts";
 import type { LocalHost } from "../../../../src/host/raft_host.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { linksOf } from "../../../../src/simulator/platform/network.ts";
-import { RegisterMachine } from "../../../../src/simulator/workloads/register_workload.ts";
+import { RegisterMachine } from "../workloads/registers.ts";
 import type { Deployment, Server } from "./deployment.ts";
 import { DiscoveryChecks } from "./discovery_checks.ts";
 import { SimDns } from "./discovery_dns.ts";

@@ -4,28 +4,28 @@
  *
  * @module
  */
-import { isSame } from "../../util/is_same.ts";
+import { isSame } from "../../../../src/util/is_same.ts";
 import {
   checkLinearizable,
   type SequentialModel,
   type TimedOperation,
-} from "../checks/linearizability.ts";
-import type { SimRandom } from "../base/prng.ts";
-import { fail } from "../base/violation.ts";
+} from "../../../../src/simulator/checks/linearizability.ts";
+import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
+import { fail } from "../../../../src/simulator/base/violation.ts";
 import type {
   HistoryEntry,
   MachineDisk,
   Operation,
   Workload,
-} from "../base/workload.ts";
-import type { LogIndex } from "../../core/types.ts";
+} from "../../../../src/simulator/base/workload.ts";
+import type { LogIndex } from "../../../../src/core/types.ts";
 import type {
   CommittedCommand,
   Schema,
   SnapshotSource,
   StateMachine,
-} from "../../contracts/state_machine.ts";
-import { mix32 } from "../base/trace_hash.ts";
+} from "../../../../src/contracts/state_machine.ts";
+import { mix32 } from "../../../../src/simulator/base/trace_hash.ts";
 
 export interface RegisterShares {
   readonly keyCount: number;

@@ -6,16 +6,23 @@
  * @module
  */
 import * as z from "zod/mini";
-import { HandlerError, type NamedCall } from "../../contracts/named_calls.ts";
-import { defineMachine } from "../../machines/define/define_machine.ts";
-import { Table } from "../../machines/define/table.ts";
+import {
+  HandlerError,
+  type NamedCall,
+} from "../../../../src/contracts/named_calls.ts";
+import { defineMachine } from "../../../../src/machines/define/define_machine.ts";
+import { Table } from "../../../../src/machines/define/table.ts";
 import type {
   CommandContext,
   Migration,
   ReadonlyState,
-} from "../../machines/define/types.ts";
-import type { SimRandom } from "../base/prng.ts";
-import type { AnyMachine, AnyWorkload, Operation } from "../base/workload.ts";
+} from "../../../../src/machines/define/types.ts";
+import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
+import type {
+  AnyMachine,
+  AnyWorkload,
+  Operation,
+} from "../../../../src/simulator/base/workload.ts";
 
 /** The least `maxEntryBytes` for the bank. Only its longest notes exceed it. */
 export const BANK_ENTRY_BYTES = 1_500;

@@ -3,17 +3,20 @@
  *
  * @module
  */
-import { RaftError } from "../../contracts/errors.ts";
+import { RaftError } from "../../../../src/contracts/errors.ts";
 import type {
   CommittedCommand,
   DueCommands,
   MachineFork,
   MachineVersions,
-} from "../../contracts/state_machine.ts";
-import type { LogIndex } from "../../core/types.ts";
-import { isSame } from "../../util/is_same.ts";
-import { fail } from "../base/violation.ts";
-import type { MachineDisk, Workload } from "../base/workload.ts";
+} from "../../../../src/contracts/state_machine.ts";
+import type { LogIndex } from "../../../../src/core/types.ts";
+import { isSame } from "../../../../src/util/is_same.ts";
+import { fail } from "../../../../src/simulator/base/violation.ts";
+import type {
+  MachineDisk,
+  Workload,
+} from "../../../../src/simulator/base/workload.ts";
 import {
   lastId,
   nextList,
@@ -23,7 +26,7 @@ import {
   type RegisterQuery,
   type RegisterResult,
   type RegisterShares,
-} from "./register_workload.ts";
+} from "./registers.ts";
 
 /** A write, together with what its leader assumed when it executed the write. */
 interface RegisterEffect extends RegisterCommand {

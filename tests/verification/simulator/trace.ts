@@ -4,15 +4,11 @@
  *
  * @module
  */
-import { toHex } from "../util/bytes.ts";
-import type { SimOverrides } from "./options/options.ts";
-import { isGroup } from "./options/overrides.ts";
-import {
-  optionsOf,
-  type SimResult,
-  simulate,
-  type SimulateOptions,
-} from "./simulate.ts";
+import { toHex } from "../../../src/util/bytes.ts";
+import type { SimOverrides } from "../../../src/simulator/options/options.ts";
+import { isGroup } from "../../../src/simulator/options/overrides.ts";
+import type { SimResult } from "../../../src/simulator/simulate.ts";
+import { type BuiltinRun, resolveOptions, runBuiltin } from "./run_builtin.ts";
 
 /** Version of the trace format, stored in the first line. */
 export const TRACE_VERSION = 2;
@@ -41,25 +37,18 @@ export interface Replay {
  *
  * @param write Called with each line, without a line break.
  */
-export async function recordTrace<
-  Command,
-  Result,
-  Query,
-  Answer,
-  Machine = unknown,
-  Upgrade = never,
->(
-  options: SimulateOptions<Command, Result, Query, Answer, Machine, Upgrade>,
+export async function recordTrace(
+  options: BuiltinRun,
   write: (line: string) => void,
 ): Promise<SimResult> {
-  const header = { version: TRACE_VERSION, options: optionsOf(options) };
+  const header = { version: TRACE_VERSION, options: resolveOptions(options) };
   write(JSON.stringify(header));
-  const plainValue = plainValues();
-  const result = await simulate({
+  const replacer = createReplacer();
+  const result = await runBuiltin({
     ...options,
     onEvent(line) {
       const { at, event, states } = line;
-      write(JSON.stringify({ at, event, states }, plainValue));
+      write(JSON.stringify({ at, event, states }, replacer));
       options.onEvent?.(line);
     },
   });
@@ -75,22 +64,12 @@ export async function recordTrace<
 /**
  * Replays a recorded run with its options and compares all lines.
  *
- * @param options Machine and hooks of the recorded run.
+ * @param options Hooks and parts of the recorded run.
  * @throws {TypeError} If the first line is not a header of this version.
  */
-export async function replayTrace<
-  Command,
-  Result,
-  Query,
-  Answer,
-  Machine = unknown,
-  Upgrade = never,
->(
+export async function replayTrace(
   lines: readonly string[],
-  options: Omit<
-    SimulateOptions<Command, Result, Query, Answer, Machine, Upgrade>,
-    "seed" | "overrides"
-  > = {},
+  options: Omit<BuiltinRun, "seed" | "overrides"> = {},
 ): Promise<Replay> {
   const { seed, overrides } = readHeader(lines[0] ?? "");
   let count = 0;
@@ -136,7 +115,7 @@ function readHeader(line: string): { seed: number; overrides: SimOverrides } {
  * Converts byte arrays to hexadecimal text and bigints to decimal text. Disk
  * ids are random, so the trace numbers them instead.
  */
-function plainValues(): (key: string, value: unknown) => unknown {
+export function createReplacer(): (key: string, value: unknown) => unknown {
   const disks = new Map<unknown, string>();
   return (key, value) => {
     if (key === "storageId" && typeof value === "string") {

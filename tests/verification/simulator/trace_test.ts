@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { recordTrace, replayTrace, simulate } from "../../src/simulator/mod.ts";
-import { TRACE_VERSION } from "../../src/simulator/trace.ts";
+import { recordTrace, replayTrace, TRACE_VERSION } from "./trace.ts";
+import { runBuiltin } from "./run_builtin.ts";
 
 const RUN = { seed: 6, overrides: { ticks: 100, members: 3, groups: 1 } };
 
@@ -14,7 +14,7 @@ async function record(): Promise<string[]> {
 describe("recordTrace()", () => {
   it("writes the version and all options, then the events, then the result", async () => {
     const lines = await record();
-    const result = await simulate(RUN);
+    const result = await runBuiltin(RUN);
     assertEquals(lines.length, result.steps + 2);
     assert(lines[0]?.startsWith(`{"version":${TRACE_VERSION},`));
     assertEquals(
@@ -38,7 +38,7 @@ describe("replayTrace()", () => {
   it("reproduces a recorded run exactly", async () => {
     const { result, difference } = await replayTrace(await record());
     assertEquals(difference, undefined);
-    assertEquals(result.hash, (await simulate(RUN)).hash);
+    assertEquals(result.hash, (await runBuiltin(RUN)).hash);
   });
 
   it("uses the recorded options, not the options that the seed would give", async () => {

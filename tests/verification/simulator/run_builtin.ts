@@ -1,0 +1,79 @@
+/**
+ * Runs a seed with one of our own workloads: the registers or the bank.
+ *
+ * @module
+ */
+import { SimRandom } from "../../../src/simulator/base/prng.ts";
+import type { AnyWorkload } from "../../../src/simulator/base/workload.ts";
+import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
+import type {
+  Overrides,
+  SimOptions,
+} from "../../../src/simulator/options/options.ts";
+import { overridden } from "../../../src/simulator/options/overrides.ts";
+import {
+  runWorkload,
+  type SimResult,
+} from "../../../src/simulator/simulate.ts";
+import type { WorldExtras } from "../../../src/simulator/world/world.ts";
+import { BANK_ENTRY_BYTES, bankWorkload } from "./workloads/bank.ts";
+import { forkingRegisters } from "./workloads/forking_registers.ts";
+import { drawRegisterShares, registerWorkload } from "./workloads/registers.ts";
+
+interface BuiltinOptions extends SimOptions {
+  readonly host: SimOptions["host"] & {
+    /** Runs the bank instead of the registers. */
+    readonly definedMachine: boolean;
+    /** Makes the leader execute register commands and replicate their effects. */
+    readonly forkingMachine: boolean;
+    /** Number of releases of the bank or the forking registers. */
+    readonly releaseCount: number;
+  };
+}
+
+export type BuiltinOverrides = Overrides<Omit<BuiltinOptions, "seed">>;
+
+export interface BuiltinRun extends WorldExtras {
+  readonly seed: number;
+  readonly overrides?: BuiltinOverrides | undefined;
+}
+
+export async function runBuiltin(run: BuiltinRun): Promise<SimResult> {
+  const options = resolveOptions(run);
+  return await runWorkload(options, createWorkload(options), run);
+}
+
+/** Draws the options of the seed, and applies the overrides. */
+export function resolveOptions(
+  { overrides = {}, seed }: BuiltinRun,
+): BuiltinOptions {
+  const drawn = drawOptions(seed);
+  const host = {
+    ...drawn.host,
+    forkingMachine: new SimRandom(seed).fork("effects").chance(400),
+    definedMachine: new SimRandom(seed).fork("bank").chance(200),
+    releaseCount: new SimRandom(seed).fork("releases").pick([1, 1, 2, 3]),
+  };
+  const core = { ...drawn.core };
+  if (overrides?.host?.definedMachine ?? host.definedMachine) {
+    core.maxEntryBytes = Math.max(core.maxEntryBytes ?? 0, BANK_ENTRY_BYTES);
+  }
+  const options = overridden({ ...drawn, core, host }, overrides);
+  if (options.host.releaseCount === 0) {
+    throw new RangeError(
+      "Cannot simulate: releaseCount is 0, expected at least 1",
+    );
+  }
+  return options;
+}
+
+function createWorkload({ host, seed }: BuiltinOptions): AnyWorkload {
+  const { releaseCount } = host;
+  if (host.definedMachine) return bankWorkload(releaseCount);
+  const random = new SimRandom(seed).fork("workload");
+  const shares = drawRegisterShares(random, host.durableMachine);
+  const workload = registerWorkload(shares);
+  return host.forkingMachine
+    ? { ...workload, ...forkingRegisters(shares, releaseCount), releaseCount }
+    : workload;
+}
