@@ -134,6 +134,11 @@ function completeManifest(folder: string, fields: object): void {
     sideEffects: false,
     ...fields,
   };
+  if (complete.dependencies?.hono !== undefined) {
+    // Share the application's Hono. `@hono/zod-validator` sets the lower bound.
+    delete complete.dependencies.hono;
+    (complete.peerDependencies ??= {}).hono = "^4.11.2 || ^5";
+  }
   writeFileSync(path, `${JSON.stringify(complete, null, 2)}\n`);
 }
 

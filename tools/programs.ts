@@ -42,7 +42,7 @@ export function findBun(): string {
   // The variable saves this process and its children further calls of npx.
   return process.env["TEST_BUN"] ||= run("npx", [
     "-y",
-    "bun@1.4.5",
+    "bun@1.5.0",
     "-e",
     script,
   ]).trim();

@@ -4,11 +4,10 @@ import process from "node:process";
 import { defineMachine, isRaftError } from "@balsa/raft";
 import { shutDownOnSignal, startMember } from "@balsa/raft/member";
 import {
-  honoHandler,
+  bunHandler,
   WebSocketTransport,
 } from "@balsa/raft/transports/websocket";
 import { Hono } from "hono";
-import { HTTPException } from "hono/http-exception";
 import * as z from "zod";
 import { clusterOf } from "./cluster.ts";
 
@@ -42,24 +41,29 @@ app.post("/", async (c) => c.json(await (await counter).commands.add(1)));
 app.get("/explain", async (c) => c.json((await counter).explain()));
 app.get("/status", async (c) => c.json((await counter).status()));
 app.onError((error, c) => {
-  if (error instanceof HTTPException) return error.getResponse();
   const { message } = error;
   if (!isRaftError(error)) return c.json({ message }, 500);
   return c.json({ message, outcome: error.outcome }, error.httpStatus);
 });
 
+app.use("/raft", async (c, next) => {
+  if (!transport.isAuthorized(c.req.url)) return c.body(null, 403);
+  await next();
+});
 const listen = { hostname: "127.0.0.1", port: env.PORT };
 if ("Deno" in globalThis) {
-  const { upgradeWebSocket } = await import("hono/deno");
-  app.get("/raft", upgradeWebSocket(honoHandler(transport)));
+  app.get("/raft", (c) => {
+    const { socket, response } = Deno.upgradeWebSocket(c.req.raw);
+    transport.accept(socket);
+    return response;
+  });
   Deno.serve(listen, app.fetch);
 } else {
-  const { upgradeWebSocket, websocket } = await import("hono/bun");
-  app.get("/raft", upgradeWebSocket(honoHandler(transport)));
-  Reflect.get(globalThis, "Bun").serve({
+  app.get("/raft", (c) => c.body(null, server.upgrade(c.req.raw) ? 200 : 426));
+  const server = Reflect.get(globalThis, "Bun").serve({
     ...listen,
     fetch: app.fetch,
-    websocket,
+    websocket: bunHandler(transport),
     idleTimeout: 30,
   });
 }

@@ -1,11 +1,13 @@
 /**
  * Puts the admin app together, and adds the routes that concern the whole host.
  *
+ * The app may be mounted in another copy of Hono, whose contexts the handlers then
+ * receive. The helpers of `hono/route` fail on those.
+ *
  * @module
  */
 import { OpenAPIHono } from "@hono/zod-openapi";
 import type { Context, Env, Hono } from "hono";
-import { basePath } from "hono/route";
 import * as z from "zod";
 import { isRaftError } from "../contracts/errors.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
@@ -68,12 +70,9 @@ export function createApp(
   addDashboard(app, parts, { member, findRemote });
   addDocument(app, parts);
   refuseOtherMethods(app);
-  // Mounted at "/admin", the route "/" does not match "/admin/".
-  app.get(
-    "/*",
-    async (c, next) =>
-      c.req.path === `${basePath(c)}/` ? page(c) : await next(),
-  );
+  // Mounted at "/admin", the route "/" does not match "/admin/". The empty path
+  // does, but `app.get` would normalize it to "/".
+  app.routes.push({ basePath: "/", method: "GET", path: "", handler: page });
   app.notFound((c) => {
     const message = `Cannot find ${c.req.path}: there is no such route`;
     return respondToError(new Problem(404, "unknownRoute", message), c);
@@ -207,7 +206,8 @@ function addDocument(app: OpenAPIHono, { guard, settings }: Parts): void {
     responses: streams("application/json"),
   }, (c) => {
     document ??= describeRoutes(app, `${settings.title}: administration`);
-    return c.json({ ...document, servers: [{ url: basePath(c) }] });
+    const url = c.req.path.replace(/\/openapi\.json$/, "") || "/";
+    return c.json({ ...document, servers: [{ url }] });
   });
 }
 

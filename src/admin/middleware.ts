@@ -5,7 +5,7 @@
  * @module
  */
 import type { Context, MiddlewareHandler, ValidationTargets } from "hono";
-import { HTTPException } from "hono/http-exception";
+import type { HTTPException } from "hono/http-exception";
 import type { StatusCode } from "hono/utils/http-status";
 import * as z from "zod";
 import { joinBytes } from "../util/bytes.ts";
@@ -150,7 +150,7 @@ export function refuseInvalid(
 /** Creates the response for a failed request. */
 export function respondToError(error: Error, context: Context): Response {
   // The validator throws this if a body is not JSON.
-  const problem = error instanceof HTTPException
+  const problem = isHttpException(error)
     ? new Problem(error.status, malformedCode(context), error.message)
     : error;
   const { body, headers, status } = describeFailure(
@@ -165,6 +165,11 @@ export function respondToError(error: Error, context: Context): Response {
     "cache-control": NOT_CACHED,
     ...headers,
   });
+}
+
+/** `instanceof` would fail if the validator uses another copy of Hono. */
+function isHttpException(error: Error): error is HTTPException {
+  return "getResponse" in error;
 }
 
 function malformedCode({ req: { path } }: Context): string {

@@ -61,9 +61,17 @@ export {
  * Without the option `token`, the app shows the state of the cluster, but changes
  * nothing and hands out no backups.
  *
+ * @typeParam App Your `Hono` type, if it comes from another copy of Hono. This
+ * can happen with JSR, which has no peer dependencies.
  * @throws {TypeError | RangeError} If an option is wrong, or for a `WorkerHost`.
  * @throws {RaftError} `unsupported` for a group of a `WorkerHost`.
  */
+export function adminApp<
+  App extends { fetch(request: Request): unknown } = HonoApp,
+>(
+  owner: AnyGroup | GroupHost | Catalog<unknown>,
+  options?: AdminOptions,
+): NoInfer<App>;
 export function adminApp(
   owner: AnyGroup | GroupHost | Catalog<unknown>,
   options: AdminOptions = {},

@@ -4,6 +4,7 @@ import { afterEach, describe, it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
 import { WorkerHost } from "@balsa/raft/workers";
 import { Hono } from "hono";
+import { Hono as Hono4 } from "hono4";
 import { Journal } from "../host/support/machines.ts";
 import { assertMentions } from "../support/messages.ts";
 import { until } from "../support/waiting.ts";
@@ -34,6 +35,23 @@ describe("adminApp()", () => {
       const { json } = await call(service, `GET ${path}/openapi.json`);
       assertEquals(json.servers, [{ url: path || "/" }]);
     }
+  });
+
+  it("can be mounted in another version of Hono", async () => {
+    const { member } = (await cluster.start(1)).at(1);
+    const service = new Hono4();
+    service.route("/admin", adminApp<Hono4>(member, { token: TOKEN }));
+    for (const path of ["", "/", "/openapi.json", "/groups/1/status"]) {
+      assertEquals(
+        (await call(service, `GET /admin${path}`)).status,
+        200,
+        path,
+      );
+    }
+    const change = (body: unknown) =>
+      call(service, "POST /admin/members", body);
+    assertRefused(await change("{"), 400, "badChange");
+    assertRefused(await change({ remove: [7] }), 409, "unknownMember");
   });
 
   it("describes its routes in an OpenAPI document", async () => {

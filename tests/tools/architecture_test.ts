@@ -150,7 +150,7 @@ const walls: Readonly<Record<string, Wall>> = {
   },
   "transports/memory": { code: [...common, "npm:zod"], types: ["core"] },
   "transports/websocket": {
-    code: ["npm:hono", ...common, "transports/link", "npm:zod"],
+    code: [...common, "transports/link", "npm:zod"],
   },
   "transports/link": {
     code: [...common, "npm:@noble/hashes", "npm:zod"],

@@ -4,8 +4,8 @@
  * @module
  */
 import { existsSync } from "node:fs";
+import { serveStatic } from "@hono/node-server/serve-static";
 import { Hono } from "hono";
-import { serveStatic } from "hono/deno";
 import { readHosting, SITE } from "./build.ts";
 
 /** Serves the files in `root` under the path `base`, as a static host does. */

@@ -4,7 +4,6 @@
  *
  * @module
  */
-import { HTTPException } from "hono/http-exception";
 import { MAX_MESSAGE_BYTES, type WebSocketLike } from "./channel.ts";
 import type { AcceptOptions, WebSocketTransport } from "./transport.ts";
 
@@ -63,34 +62,43 @@ export function bunHandler(transport: WebSocketTransport): BunHandler {
 }
 
 /**
- * Returns the argument for Hono's `upgradeWebSocket` on Deno, Bun and Node. It
- * refuses peers without the secret with an `HTTPException` of status 403.
+ * Returns a Hono handler that passes WebSockets to the transport. It responds with
+ * 403 to peers without the secret.
+ *
+ * @param upgradeWebSocket The function of Hono's adapter for Deno, Bun or Node.
  *
  * @example
  * ```ts
  * import { honoHandler, WebSocketTransport } from "@balsa/raft/transports/websocket";
+ * import { upgradeWebSocket } from "@hono/node-server";
  * import { Hono } from "hono";
- * import { upgradeWebSocket } from "hono/deno";
  *
  * const transport = new WebSocketTransport({ secret: crypto.randomUUID() });
- * const app = new Hono().get("/raft", upgradeWebSocket(honoHandler(transport)));
+ * const app = new Hono().get("/raft", honoHandler(transport, upgradeWebSocket));
  * ```
  */
-export function honoHandler(
-  transport: WebSocketTransport,
-): (
-  context: {
+export function honoHandler<
+  Context extends {
     readonly req: {
       readonly url: string;
       header(name: string): string | undefined;
     };
   },
-) => HonoEvents {
-  return ({ req }) => {
-    if (!transport.isAuthorized(req.url)) throw new HTTPException(403);
+>(
+  transport: WebSocketTransport,
+  upgradeWebSocket: (context: Context, events: HonoEvents) => Promise<Response>,
+): (context: Context) => Response | Promise<Response> {
+  return (context) => {
+    const { req } = context;
+    if (!transport.isAuthorized(req.url)) {
+      return new Response(null, { status: 403 });
+    }
+    if (req.header("upgrade")?.toLowerCase() !== "websocket") {
+      return new Response(null, { status: 426 });
+    }
     const origin = req.header("origin");
     let adapter: Adapter | undefined;
-    return {
+    return upgradeWebSocket(context, {
       onOpen(_event, { raw }) {
         // Hono's wrapper hides the size of the send buffer.
         const socket = raw as WebSocketLike | ServerSocket;
@@ -102,7 +110,7 @@ export function honoHandler(
       },
       onMessage: (event) => adapter?.emit("message", event),
       onClose: () => adapter?.emit("close", {}),
-    };
+    });
   };
 }
 

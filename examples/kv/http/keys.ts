@@ -74,7 +74,8 @@ keys.define({
   const { items, next, revision: shown } = await read(c, list, query);
   const nextBase64 = binary(next ?? "");
   c.header("balsa-revision", `${shown}`);
-  return c.json({ items: items.map(itemBody), next, nextBase64 }, 200);
+  const page = { items: items.map(itemBody), next };
+  return c.json({ ...page, ...nextBase64 && { nextBase64 } }, 200);
 });
 
 keys.define({

@@ -87,12 +87,13 @@ leases.define({
   const { keys: [...keys], ttlMs } = found;
   const { machine } = c.get("store");
   const remainingMs = machine.remainingMs(lease, performance.now()) ?? 0;
+  const keysBase64 = binaries(keys);
   return c.json({
     lease: idBody(lease),
     ttlMs,
     remainingMs,
     keys,
-    keysBase64: binaries(keys),
+    ...keysBase64 && { keysBase64 },
   }, 200);
 });
 
@@ -127,7 +128,9 @@ leases.define({
   const once = c.req.valid("header")["idempotency-key"];
   const result = await write(c, revoke, c.req.valid("query"), once);
   const { deleted: [...deleted], revision } = expect(result, "revoke");
-  return c.json({ revision, deleted, deletedBase64: binaries(deleted) }, 200);
+  const deletedBase64 = binaries(deleted);
+  const body = { revision, deleted, ...deletedBase64 && { deletedBase64 } };
+  return c.json(body, 200);
 });
 
 refuseOtherMethods(leases);

@@ -1,8 +1,8 @@
 /** Tests the built playground in a browser. */
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
 import axe from "axe-core";
+import { serveStatic } from "@hono/node-server/serve-static";
 import { Hono } from "hono";
-import { serveStatic } from "hono/deno";
 import { after, before, describe, it } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import { buildPlayground } from "../../../tools/build_playground.ts";

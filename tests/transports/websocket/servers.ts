@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 import { createAdaptorServer, upgradeWebSocket } from "@hono/node-server";
 import { Hono } from "hono";
+import { Hono as Hono4 } from "hono4";
 // @ts-types="@types/ws"
 import { WebSocket as NodeWebSocket, WebSocketServer } from "ws";
 import type {
@@ -46,10 +47,10 @@ const ON_DENO: Record<string, Serve> = {
       return response;
     }),
   async Hono(transport, port) {
-    const { upgradeWebSocket } = await import("hono/deno");
-    const app = new Hono().get(
+    const { upgradeWebSocket } = await import("hono4/deno");
+    const app = new Hono4().get(
       "/raft",
-      upgradeWebSocket(honoHandler(transport)),
+      honoHandler(transport, upgradeWebSocket),
     );
     return serveOnDeno(port, app.fetch);
   },
@@ -65,10 +66,10 @@ const ON_BUN: Record<string, Serve> = {
       websocket: bunHandler(transport),
     }),
   async Hono(transport, port) {
-    const { upgradeWebSocket, websocket } = await import("hono/bun");
-    const app = new Hono().get(
+    const { upgradeWebSocket, websocket } = await import("hono4/bun");
+    const app = new Hono4().get(
       "/raft",
-      upgradeWebSocket(honoHandler(transport)),
+      honoHandler(transport, upgradeWebSocket),
     );
     return serveOnBun(port, { fetch: app.fetch, websocket });
   },
@@ -86,7 +87,7 @@ const ON_NODE: Record<string, Serve> = {
   Hono(transport, port) {
     const app = new Hono().get(
       "/raft",
-      upgradeWebSocket(honoHandler(transport)),
+      honoHandler(transport, upgradeWebSocket),
     );
     const server = new WebSocketServer({ noServer: true, maxPayload });
     // The types of the two packages disagree under `exactOptionalPropertyTypes`.
