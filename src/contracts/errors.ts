@@ -5,6 +5,7 @@
  * @module
  */
 import type { LogIndex, MemberId } from "../core/types.ts";
+import { brandClass } from "../util/brand.ts";
 
 /** All reasons why an operation of Balsa can fail. */
 export type RaftErrorCode =
@@ -255,6 +256,10 @@ export interface RaftErrorOptions {
 
 /** An error of Balsa itself. Use `code` to distinguish errors. */
 export class RaftError extends Error {
+  static {
+    brandClass(this, "RaftError");
+  }
+
   /** The reason for the error. */
   readonly code: RaftErrorCode;
   /** The state of the proposal, if the error concerns one. */

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { brandClass } from "../util/brand.ts";
 
 /**
  * A command or query as data. `member.commands.add(5)` proposes
@@ -55,6 +56,10 @@ export interface CallNames {
  * ```
  */
 export class HandlerError extends Error {
+  static {
+    brandClass(this, "HandlerError");
+  }
+
   /**
    * The `code` of the thrown error. If it has none, its `name`, such as
    * `"TypeError"`.

@@ -13,6 +13,19 @@
  * trusted, so the member must stop. The host process continues.
  */
 export class InvariantError extends Error {
+  // Repeats `util/brand.ts`, because the core has no imports.
+  static {
+    const brand = Symbol.for("@balsa/raft/InvariantError");
+    Object.defineProperty(this.prototype, brand, { value: true });
+    Object.defineProperty(this, Symbol.hasInstance, {
+      value(value: unknown) {
+        return this === InvariantError
+          ? brand in Object(value)
+          : Function.prototype[Symbol.hasInstance].call(this, value);
+      },
+    });
+  }
+
   /** Creates the error from a description of the broken invariant. */
   constructor(message: string) {
     super(message);

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { brandClass } from "../util/brand.ts";
 
 /** The primary result codes, in the order of https://sqlite.org/rescode.html. */
 const NAMES = `OK ERROR INTERNAL PERM ABORT BUSY LOCKED NOMEM READONLY INTERRUPT
@@ -33,6 +34,10 @@ export const SQLITE = {
  * ```
  */
 export class SqlError extends Error {
+  static {
+    brandClass(this, "SqlError");
+  }
+
   /** Name of the primary result code, such as `SQLITE_CONSTRAINT`. */
   readonly code: `SQLITE_${string}`;
   /** The extended result code, see https://sqlite.org/rescode.html. */

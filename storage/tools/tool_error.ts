@@ -3,12 +3,17 @@
  *
  * @module
  */
+import { brandClass } from "../../src/util/brand.ts";
 
 /**
  * Thrown if a tool refuses to run, for example because a process uses the
  * directory. Nothing was changed.
  */
 export class ToolError extends Error {
+  static {
+    brandClass(this, "ToolError");
+  }
+
   /** Creates the error. `message` is for people. */
   constructor(message: string) {
     super(message);

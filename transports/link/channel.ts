@@ -7,6 +7,7 @@
 import type { CredentialStatus } from "../../src/contracts/transport.ts";
 import { isUtf8Text } from "../../src/util/utf8_text.ts";
 import { WILDCARDS } from "../../src/util/websocket_url.ts";
+import { brandClass } from "../../src/util/brand.ts";
 
 /** A host and a port. */
 export interface HostPort {
@@ -157,6 +158,10 @@ export interface SocketCredentials {
 
 /** The host cannot be reached. */
 export class DialError extends Error {
+  static {
+    brandClass(this, "DialError");
+  }
+
   /** True if the server responded that no process listens on the port. */
   readonly refused: boolean;
 

@@ -21,6 +21,7 @@ import {
   trustOptions,
 } from "./certificates.ts";
 import { isUnsupported } from "./signatures.ts";
+import { brandClass } from "../../src/util/brand.ts";
 
 /** The certificates and the key of a host, as PEM texts. */
 export interface TlsCredentials {
@@ -44,6 +45,10 @@ export interface TlsCredentials {
 
 /** The peers of a host would refuse its TLS credentials. */
 export class TlsCredentialsError extends RangeError {
+  static {
+    brandClass(this, "TlsCredentialsError");
+  }
+
   /** The name of the class. */
   override readonly name = "TlsCredentialsError";
 

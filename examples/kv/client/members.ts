@@ -7,6 +7,7 @@
 import * as z from "zod/mini";
 import type { ProposalOutcome } from "@balsa/raft";
 import {
+  brandClass,
   callback,
   messageOf,
   type OptionShape,
@@ -109,6 +110,10 @@ export type KvErrorParts = Pick<
 
 /** The error of a failed call. */
 export class KvError extends Error {
+  static {
+    brandClass(this, "KvError");
+  }
+
   /**
    * The reason. A code of the HTTP interface, for example `preconditionFailed`,
    * `noSuchLease` or `unauthorized`, or one of these:

@@ -45,4 +45,5 @@ export {
 } from "../../../src/util/option_checks.ts";
 export { uniqueWords } from "../../../src/util/random.ts";
 export { noop } from "../../../src/util/tasks.ts";
+export { brandClass } from "../../../src/util/brand.ts";
 export { sleep } from "../../../src/util/timers.ts";

@@ -1,6 +1,6 @@
 /** Builds the npm form of the packages, installs it in a project and uses it. */
 import { spawnSync } from "node:child_process";
-import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { cpSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
@@ -176,6 +176,38 @@ describe("The npm packages", () => {
       KV_LIMITS.readonly;
     `;
     compile("counter.mts", imports.join("") + counter + constants, "--noEmit");
+  });
+
+  it("recognize every error class of another copy", () => {
+    const scope = "node_modules/@balsa";
+    const copy = join(project, "copy");
+    cpSync(join(project, scope), join(copy, scope), { recursive: true });
+    writeFileSync(join(copy, "load.mjs"), "export default (id) => import(id);");
+    const program = `
+      import assert from "node:assert";
+      import loadCopy from "./copy/load.mjs";
+      for (const specifier of ${JSON.stringify(IMPORTS)}) {
+        const copy = await loadCopy(specifier);
+        for (const [name, Own] of Object.entries(await import(specifier))) {
+          if (!(Own.prototype instanceof Error)) continue;
+          class Subclass extends Own {}
+          const error = Object.create(copy[name].prototype);
+          assert(Own !== copy[name] && error instanceof Own, name);
+          assert(Object.create(Subclass.prototype) instanceof Subclass, name);
+          assert(!(error instanceof Subclass || null instanceof Own), name);
+          assert(!(Object.assign(new Error(), { name }) instanceof Own), name);
+          console.log(name);
+        }
+      }
+    `;
+    writeFileSync(join(project, "errors.mjs"), program);
+    assertStringIncludes(run(findNode24(), "errors.mjs"), "HandlerError");
+  });
+
+  it("use the Hono of the application", () => {
+    const path = join(project, "node_modules/@balsa/raft/package.json");
+    const manifest = JSON.parse(readFileSync(path, "utf8"));
+    assert(manifest.peerDependencies.hono && !manifest.dependencies.hono);
   });
 
   it("let tools read their manifests", () => {
