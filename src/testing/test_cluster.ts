@@ -20,8 +20,9 @@ import {
   type MemberOptions,
   startCustomMember,
 } from "../service/start_member.ts";
-import { systemClock } from "../util/clock.ts";
+import { SystemClock } from "../util/clock.ts";
 import { describeFound } from "../util/option_checks.ts";
+import { getRealTime } from "./real_time.ts";
 import { withVirtualGlobals } from "./virtual_globals.ts";
 
 type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;
@@ -104,7 +105,7 @@ export interface TestCluster<NewMachine extends () => unknown>
  * The machines see a clock that stands still until you call `advance`. It is
  * behind `Date` and `performance.now` in handlers and queries, and behind `now`
  * of `dueCommands` in a class. Elections and the deadlines of calls use real time,
- * with a `tuning.tickMs` of 10.
+ * with a `tuning.tickMs` of 10, even under the fake timers of Vitest or Jest.
  *
  * @param newMachine Creates a machine: the result of `defineMachine`, or a
  * function such as `() => new KvMachine()`.
@@ -191,7 +192,7 @@ class Cluster<NewMachine extends () => unknown>
   implements TestCluster<NewMachine> {
   readonly network = new MemoryNetwork();
   readonly #settings: z.output<typeof OPTIONS>;
-  readonly #realClock = systemClock();
+  readonly #realClock = new SystemClock(getRealTime());
   readonly #starts: Start[] = [];
   /** Milliseconds by which the clock has advanced. */
   #elapsed = 0;
@@ -300,9 +301,7 @@ class Cluster<NewMachine extends () => unknown>
       id,
       members: Array.from({ length: size }, (_, at) => addressOf(at + 1)),
       // A handler may call its member, whose deadlines are in real time.
-      clock: Object.assign(systemClock(), {
-        now: performance.now.bind(performance),
-      }),
+      clock: new SystemClock(getRealTime()),
       // Tests crash members on purpose. The warnings of a defined machine still
       // appear, because the host sees only a proxy of the machine.
       log: false,

@@ -5,7 +5,7 @@
  * @module
  */
 import { entropicRandom } from "./random.ts";
-import { scheduler } from "./scheduler.ts";
+import { scheduler, type Timers } from "./scheduler.ts";
 
 /**
  * The clock of a host. Applications use {@linkcode systemClock}. Tests pass a
@@ -89,10 +89,18 @@ const MAX_BURST_MS = 5;
  * numbers are seeded with the runtime's entropy.
  */
 export function systemClock(): Clock {
-  return new SystemClock();
+  return new SystemClock(globalThis);
 }
 
-class SystemClock implements Clock {
+/** The globals that a {@linkcode SystemClock} uses. */
+export interface TimeGlobals extends Timers {
+  readonly Date: { now(): number };
+  readonly performance: { now(): number };
+}
+
+/** See {@linkcode systemClock}. */
+export class SystemClock implements Clock {
+  readonly #globals: TimeGlobals;
   // These two are created at their first use. Cloudflare Workers refuse to
   // provide entropy while a module loads, and a message channel costs resources.
   #random: (() => number) | undefined;
@@ -107,12 +115,16 @@ class SystemClock implements Clock {
   /** Number of the newest timer. */
   #lastTimer = 0;
 
+  constructor(globals: TimeGlobals) {
+    this.#globals = globals;
+  }
+
   now(): number {
-    return performance.now();
+    return this.#globals.performance.now();
   }
 
   wallNow(): number {
-    return Date.now();
+    return this.#globals.Date.now();
   }
 
   setTimer(callback: () => void, delayMs: number): number {
@@ -123,7 +135,7 @@ class SystemClock implements Clock {
     };
     // Runtimes drop the fraction of a delay, so the timer would fire early.
     const delay = Math.min(Math.ceil(Math.max(delayMs, 0)), MAX_TIMER_MS);
-    this.#timers.set(timer, setTimeout(fire, delay));
+    this.#timers.set(timer, this.#globals.setTimeout(fire, delay));
     return timer;
   }
 
@@ -131,18 +143,18 @@ class SystemClock implements Clock {
     const handle = this.#timers.get(timer);
     if (handle === undefined) return;
     this.#timers.delete(timer);
-    clearTimeout(handle);
+    this.#globals.clearTimeout(handle);
   }
 
   schedule(callback: () => void): void {
-    this.#schedule ??= scheduler();
+    this.#schedule ??= scheduler(this.#globals);
     this.#scheduled.push(callback);
     const now = this.now();
     if (!this.#isRunning) this.#burstSince = now;
     if (now - this.#burstSince < MAX_BURST_MS) this.#schedule(this.#runNext);
     else {
       this.#burstSince = now;
-      setTimeout(this.#runNext, 0);
+      this.#globals.setTimeout(this.#runNext, 0);
     }
   }
 

@@ -4,27 +4,47 @@
  * @module
  */
 
+/** The global timer functions, or saved references to them. */
+export interface Timers {
+  setTimeout(callback: () => void, ms: number): ReturnType<typeof setTimeout>;
+  clearTimeout(timer: ReturnType<typeof setTimeout>): void;
+  readonly setImmediate?: ((callback: () => void) => unknown) | undefined;
+}
+
 /**
  * Returns a function that runs callbacks in a later macrotask. Prefers
  * `setImmediate`, because its callbacks run directly after the runtime has
  * polled the sockets. A turn can then process everything that has arrived.
  * `setImmediate` is not a web standard, so it may be missing.
  */
-export function scheduler(): (callback: () => void) => void {
+export function scheduler(
+  timers: Timers = globalThis,
+): (callback: () => void) => void {
+  const runtime = Reflect.get(globalThis, "navigator")?.userAgent;
   // workerd delivers port messages as microtasks, and garbage-collects a port that
   // is only listening. Unlike browsers, it does not delay nested timers.
-  if (
-    Reflect.get(globalThis, "navigator")?.userAgent === "Cloudflare-Workers"
-  ) {
-    return (callback) => void setTimeout(callback, 0);
+  if (runtime === "Cloudflare-Workers") {
+    return (callback) => void timers.setTimeout(callback, 0);
   }
-  const immediate: unknown = Reflect.get(globalThis, "setImmediate");
-  if (typeof immediate === "function") {
-    return (callback) => {
-      immediate(callback);
+  const { setImmediate } = timers;
+  if (setImmediate === undefined) return channelScheduler();
+  // The version comes from `Bun`, because DOM test setups replace `navigator`.
+  if (!Reflect.get(globalThis, "Bun")?.version.startsWith("1.4.")) {
+    return (callback) => void setImmediate(callback);
+  }
+  // `expect().rejects` of Bun 1.4 waits in a nested event loop, which skips the
+  // immediates that were already queued. Timers still fire.
+  return (callback) => {
+    let hasRun = false;
+    const runOnce = () => {
+      if (hasRun) return;
+      hasRun = true;
+      timers.clearTimeout(fallback);
+      callback();
     };
-  }
-  return channelScheduler();
+    const fallback = timers.setTimeout(runOnce, 0);
+    setImmediate(runOnce);
+  };
 }
 
 /** Schedules with a message channel, for browsers. */

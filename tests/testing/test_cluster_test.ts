@@ -53,6 +53,23 @@ describe("startTestCluster", () => {
     assertEquals([Date, Date.now, performance.now], real);
   });
 
+  it("starts and fails over while the global timers are fake", async () => {
+    const names = ["setTimeout", "clearTimeout", "setImmediate"];
+    const real = names.map((name) => [name, Reflect.get(globalThis, name)]);
+    for (const name of names) Reflect.set(globalThis, name, () => {});
+    try {
+      const cluster = await start(newAlarm, { now: 0 });
+      const leader = await cluster.leader();
+      await leader.commands.set({ inMs: MINUTE });
+      await cluster.crash(leader.id);
+      await cluster.advance(MINUTE);
+      assertEquals(await (await cluster.leader()).queries.rings(), [MINUTE]);
+      await cluster.stop();
+    } finally {
+      Object.assign(globalThis, Object.fromEntries(real));
+    }
+  });
+
   it("fires timers in order and at their own time, on all members", async () => {
     const cluster = await start(newAlarm, { now: 0 });
     await cluster.member(1).commands.set({ inMs: MINUTE, repeats: true });

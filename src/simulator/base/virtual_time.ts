@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { systemClock } from "../../util/clock.ts";
+import { getRealTime } from "../../testing/real_time.ts";
 import { scheduler } from "../../util/scheduler.ts";
 import { fail } from "./violation.ts";
 
@@ -49,8 +49,8 @@ interface Work {
 export class VirtualTime {
   readonly #queue = new EventQueue<Planned>();
   readonly #options: TimeOptions;
-  readonly #clock = systemClock();
-  readonly #schedule = scheduler();
+  readonly #clock = getRealTime().performance;
+  readonly #schedule = scheduler(getRealTime());
   steps = 0;
   /** The work of state machines in progress, oldest first. */
   readonly #works = new Set<Work>();

@@ -204,6 +204,29 @@ describe("The npm packages", () => {
     assertStringIncludes(run(findNode24(), "errors.mjs"), "HandlerError");
   });
 
+  it("keep running inside expect().rejects, also on the oldest supported Bun", () => {
+    const test = `
+      import { expect } from "bun:test";
+      import { defineMachine } from "@balsa/raft";
+      import { startTestCluster } from "@balsa/raft/testing";
+      await using cluster = await startTestCluster(defineMachine({
+        state: { count: 0 },
+        commands: {
+          add: { run: (state) => ++state.count },
+          fail: { run() { throw new Error("refused"); } },
+        },
+      }));
+      const leader = await cluster.leader();
+      for (let round = 0; round < 10; round++) {
+        await leader.commands.add();
+        await expect(leader.commands.fail()).rejects.toThrow("refused");
+      }
+    `;
+    writeFileSync(join(project, "rejects.test.js"), test);
+    run(findBun(), "test", "./rejects.test.js");
+    run("npx", "-y", "bun@1.4.0", "test", "./rejects.test.js");
+  });
+
   it("use the Hono of the application", () => {
     const path = join(project, "node_modules/@balsa/raft/package.json");
     const manifest = JSON.parse(readFileSync(path, "utf8"));
