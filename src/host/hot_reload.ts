@@ -1,7 +1,7 @@
 /**
- * Restarts hosts when `bun --hot` reloads a program.
+ * Restarts hosts when `bun --hot` or `next dev` reloads a program.
  *
- * Bun evaluates all modules again in the same process, and stops nothing. So the
+ * Both evaluate modules again in the same process, and stop nothing. So the
  * host of the previous load still holds the lock and the port, and runs the old
  * state machine. It is stopped in order before its successor starts, which is
  * the same as a restart of the process.
@@ -34,18 +34,19 @@ const STARTS = Symbol.for("@balsa/raft/hot-starts");
 /**
  * Calls `start`. Under `bun --hot`, first stops the same host of an earlier load.
  * A host that the same load starts twice is not stopped, so that this mistake is
- * still refused.
+ * still refused. `next dev` does not reload libraries, so there every start
+ * replaces the previous one.
  */
 export function startReloadable<T extends Stoppable>(
   name: HostName,
   start: () => Promise<T>,
 ): Promise<T> {
-  if (!isHot()) return start();
+  if (!isBunHot() && !isNextDev()) return start();
   // `start` checks the options, which may not even be an object.
   const { address, deployment } = { ...name };
   const all: readonly Start[] = Reflect.get(globalThis, STARTS) ?? [];
   const isReplaced = (other: Start) =>
-    other.load !== LOAD && other.deployment === deployment &&
+    (other.load !== LOAD || isNextDev()) && other.deployment === deployment &&
     other.address === address;
   // If a stop fails, the lock of the storage still protects the data.
   const stops = all.filter(isReplaced)
@@ -61,7 +62,14 @@ export function startReloadable<T extends Stoppable>(
   return started;
 }
 
-function isHot(): boolean {
+function isBunHot(): boolean {
   const flags: unknown = Reflect.get(globalThis, "process")?.execArgv;
   return Array.isArray(flags) && flags.includes("--hot");
+}
+
+function isNextDev(): boolean {
+  const process = Reflect.get(globalThis, "process");
+  // The title comes first, because Deno needs a permission to read the environment.
+  return /^next-server/.test(process?.title) &&
+    process.env["NODE_ENV"] === "development";
 }

@@ -1,4 +1,4 @@
-/** Edits a program while `bun --hot` runs it. */
+/** Reloads programs without restarting their process. */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { bundle } from "../../tools/programs.ts";
@@ -32,8 +32,9 @@ function programOf(version: string, address: string): string {
     try {
       const group = await start();
       await group.propose(1);
+      const result = await group.read();
       const second = await start().then(() => "started", ({ code }) => code);
-      console.log(await group.read(), second);
+      console.log(result, second);
     } catch (error) {
       console.log("${version}", error.message);
     }
@@ -116,6 +117,25 @@ describe("bun --hot", () => {
       await save(version);
       await load(version);
       assertEquals(await ask("/a"), `200 {"url":"${url}"}`);
+    }
+  });
+});
+
+describe("a Next.js server", () => {
+  it("replaces a running member only in development", async () => {
+    const cwd = temporaryDirectory();
+    bundle("-o", `${cwd}/balsa.mjs`, "src/service/mod.ts");
+    const modes = { development: "1 started", production: "2 locked" };
+    const program = programOf("next", await freeAddress())
+      .replace('"balsa"', '"./balsa.mjs"');
+    await Deno.writeTextFile(`${cwd}/main.mjs`, program);
+    const command = commandFor("node", "--title=next-server", "main.mjs");
+    for (const [mode, expected] of Object.entries(modes)) {
+      const env = { NODE_ENV: mode };
+      await using next = new TestProcess(command, { cwd, env });
+      await next.line(/^next /);
+      const { err, out } = await next.signal("SIGKILL");
+      assertEquals(out.trim(), `next ${expected}`, err);
     }
   });
 });
