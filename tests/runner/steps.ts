@@ -33,6 +33,8 @@ const MUTANT_SHARDS = 4;
 const SIMULATOR = "tests/verification/simulator/main.ts";
 const CHAOS = "tests/e2e/chaos/main.ts";
 
+const ECOSYSTEM = "tests/e2e/ecosystem_test.ts";
+
 /** A file belongs to the first part that matches it, so each runs exactly once. */
 const TEST_PARTS = [
   ["searches", /^tests\/verification\//, "tests/verification"],
@@ -47,7 +49,7 @@ const TEST_PARTS = [
 
 function testSteps(runtime: Runtime): Step[] {
   const parts = Map.groupBy(
-    findTests(runtime),
+    findTests(runtime).filter((file) => file !== ECOSYSTEM),
     (file) => TEST_PARTS.find(([, pattern]) => pattern.test(file))?.[0],
   );
   return TEST_PARTS.toReversed().map(([part, , what]) => ({
@@ -74,6 +76,11 @@ function seedRange(first: number, count: number): string {
 /** All steps, in the order in which they run. */
 export const STEPS: readonly Step[] = [
   ...RUNTIMES.flatMap(testSteps),
+  {
+    name: "ecosystem",
+    description: "The tutorial, Vitest and Next.js with the newest packages",
+    run: () => runTests("deno", [ECOSYSTEM]),
+  },
   campaign({
     name: "sim:cluster",
     description: "2,000 fresh seeds, which must reach every coverage mark",
