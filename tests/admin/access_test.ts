@@ -83,7 +83,7 @@ describe("The admin app", () => {
   it("has no route that these tests leave out", () => {
     const { routes } = appWith({});
     for (const { method, path } of routes) {
-      if (method === "ALL" || path === "/*") continue;
+      if (method === "ALL" || path === "") continue;
       const end = path.replace("/groups/:groupNumber", "");
       const isOwn = (line: string) =>
         line.replace("HEAD", "GET").replace("/groups/1/", "/") ===

@@ -100,10 +100,11 @@ describe("the documents", () => {
 
   it("contain only code blocks that a test runs", async () => {
     // The documents of the blocks with `ignore`. examples_test.ts,
-    // groups_test.ts and service_test.ts run the code of these blocks.
+    // ecosystem_test.ts, groups_test.ts and service_test.ts run their code.
     const runElsewhere = [
       "README.md",
       "docs/getting-started/quick-start.md",
+      "docs/guides/hosts.md",
       "docs/guides/multi-raft.md",
       "docs/guides/multi-raft.md",
       "docs/getting-started/service.md",

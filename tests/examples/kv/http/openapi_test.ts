@@ -43,7 +43,6 @@ describe("GET /openapi.json", () => {
     );
     // Only the page of the dashboard uses these two.
     routes.delete("GET /dashboard/stream");
-    routes.delete("GET /*");
     assertEquals(documented().sort(), [...routes].sort());
   });
 
