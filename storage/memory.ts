@@ -1,8 +1,7 @@
 /**
- * Provides a storage in memory that behaves like one on a disk: writes are
- * durable only after a flush, and a crash loses unflushed writes. Use it in
- * tests of hosts and state machines, or for groups that may lose all their
- * data.
+ * Provides in-memory storage that simulates a disk: writes are durable only
+ * after a flush, and a crash loses unflushed writes. Use it in tests of hosts
+ * and state machines, or for groups that may lose all their data.
  *
  * ```ts
  * import { assertEquals } from "@std/assert";
@@ -65,9 +64,8 @@ import {
 /** Options of {@linkcode MemoryStorage}. */
 export interface MemoryStorageOptions {
   /**
-   * Called before every flush with its number: 1, 2, 3 …. The flush waits for
-   * the returned promise, which simulates a slow disk. The flush fails if the
-   * function throws or the promise rejects, which simulates a broken disk.
+   * Called before every flush with its number: 1, 2, 3 …. Return a slow promise
+   * to simulate a slow disk, or throw or reject to simulate a broken one.
    */
   readonly onFlush?: ((flush: number) => void | Promise<void>) | undefined;
   /**
@@ -136,7 +134,7 @@ interface Disk {
 /** The data of a snapshot. */
 interface SnapshotBytes {
   readonly bytes: Uint8Array;
-  /** Identifies the snapshot. No other snapshot has the same token. */
+  /** Unique to this snapshot. */
   readonly token: string;
 }
 
@@ -147,7 +145,7 @@ interface SuspendedSnapshot {
   readonly chunks: readonly Uint8Array[];
 }
 
-/** A checked change of one group. Nothing in it is ever modified. */
+/** An immutable, validated change to one group. */
 interface GroupChange {
   readonly group: GroupId;
   /** The new contents, or `undefined` if the group is destroyed. */
@@ -163,7 +161,7 @@ interface UnflushedCall {
   readonly isTooMuch: boolean;
 }
 
-/** A storage in memory that behaves like one on a disk. */
+/** In-memory storage that simulates a disk. */
 export class MemoryStorage implements Storage {
   readonly #options: z.output<typeof OPTIONS>;
   #disk: Disk;
@@ -551,7 +549,6 @@ class Image {
     });
   }
 
-  /** Returns an independent copy. */
   copy(): Image {
     const copy = new Image();
     copy.#bytes = this.#bytes;
@@ -631,7 +628,6 @@ class SnapshotCollector implements SnapshotWriter {
     this.#offset = chunks.reduce((sum, { length }) => sum + length, 0);
   }
 
-  /** Number of bytes written so far. */
   get offset(): number {
     return this.#offset;
   }

@@ -1,5 +1,5 @@
 /**
- * Creates the errors of the storages, and classifies those of file systems.
+ * Creates storage errors and classifies file system errors.
  *
  * @module
  */
@@ -64,14 +64,12 @@ export function isDamage(error: unknown): error is RaftError {
     (error.code === "corrupt" || errorCode(error.cause) === "EIO");
 }
 
-/** Codes that report a lack of file handles. */
 const NO_HANDLE: readonly (string | undefined)[] = ["EMFILE", "ENFILE"];
-/** Codes that report a lack of space or file handles, not a broken disk. */
 const SHORTAGES = ["ENOSPC", "EDQUOT", ...NO_HANDLE];
 
 /**
- * True if no file handle was free. A directory that was not opened was not
- * flushed either, so a later flush of this directory is reliable (H44).
+ * True if the process or system ran out of file handles. An fsync that failed
+ * this way never reached the disk, so it is safe to retry (H44).
  */
 export function lacksHandle(error: unknown): boolean {
   return NO_HANDLE.includes(errorCode(error));
@@ -116,7 +114,7 @@ export function reasonOf(error: unknown): string {
   return messageOf(error);
 }
 
-/** Creates the error for a call of a snapshot writer that has ended. */
+/** Creates the error for using a snapshot writer after it has ended. */
 export function writerEnded(): RangeError {
   return new RangeError(
     "Cannot write to the snapshot: it was already committed, suspended or aborted",

@@ -1,7 +1,7 @@
 /**
  * The model of a group in every storage: what it contains, and how a write, a
- * snapshot or a compaction changes it. The functions have no effects. A storage
- * first computes the new contents, which can fail, and then stores them.
+ * snapshot or a compaction changes it. The functions are pure, so a storage can
+ * compute and validate the new contents before it stores anything.
  *
  * @module
  */
@@ -27,8 +27,8 @@ export interface StoredSnapshot<Data> {
 }
 
 /**
- * Everything about a group except its entries. The values are replaced, never
- * modified, and a value that has not changed stays the same object.
+ * Everything about a group except its entries. Values are immutable, and
+ * unchanged ones keep their object identity.
  */
 export interface GroupContents<Data> {
   readonly bounds: LogBounds;
@@ -38,7 +38,7 @@ export interface GroupContents<Data> {
   readonly snapshot: SnapshotMeta;
   /** The data of `snapshot`. The snapshot of a new group has none. */
   readonly data: Data | undefined;
-  /** A newer snapshot that waits for the write that installs it. */
+  /** A newer snapshot that is stored but not yet installed. */
   readonly waiting: StoredSnapshot<Data> | undefined;
 }
 

@@ -1,7 +1,6 @@
 /**
- * Lets a storage change its data with one task at a time. The host has only one
- * write in flight, but compactions, snapshots and the storage's own cleanup run
- * beside it.
+ * Serializes the I/O of a storage. The host has only one write in flight, but
+ * compactions, snapshots and cleanup run concurrently with it.
  *
  * @module
  */
@@ -23,7 +22,7 @@ interface Outcome<Result> {
   readonly reject: (error: RaftError) => void;
 }
 
-/** Runs tasks in order. After one has failed, it runs no more (H44). */
+/** Runs tasks in order, and stops permanently at the first failure (H44). */
 export class IoQueue<Result = void> {
   readonly #options: IoQueueOptions;
   readonly #waiting = new Map<() => Promise<Result>, Outcome<Result>>();
@@ -31,7 +30,6 @@ export class IoQueue<Result = void> {
   #loop: Promise<void> = Promise.resolve();
   #failure: RaftError | undefined;
 
-  /** Creates an empty queue. */
   constructor(options: IoQueueOptions) {
     this.#options = options;
   }
@@ -41,15 +39,14 @@ export class IoQueue<Result = void> {
     return this.#failure;
   }
 
-  /** True while a task is running. */
   get isBusy(): boolean {
     return this.#running !== undefined;
   }
 
   /**
-   * Runs `task` after all earlier tasks, or synchronously if there are none. If
-   * the same function is already waiting, the callers share that run. So a write
-   * waits for one flush, even if a thousand groups have just been compacted.
+   * Runs `task` after all earlier tasks, or synchronously if there are none.
+   * Callers that queue the same function share one run, so a write waits for
+   * one flush even if a thousand groups have just been compacted.
    */
   run(task: () => Promise<Result>): Promise<Result> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
@@ -59,13 +56,13 @@ export class IoQueue<Result = void> {
     return outcome.promise;
   }
 
-  /** Resolves when the task that is running now has ended. */
+  /** Waits for the running task, if any. */
   async current(): Promise<void> {
     if (this.#failure !== undefined) throw this.#failure;
     await this.#running?.promise;
   }
 
-  /** Resolves when no task is running any more. Never rejects. */
+  /** Resolves when the queue has drained. Never rejects. */
   idle(): Promise<void> {
     return this.#loop;
   }

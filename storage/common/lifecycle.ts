@@ -1,5 +1,5 @@
 /**
- * The life of a storage: it is opened once, used, and closed once.
+ * Ensures that a storage is opened once, closed once, and used only in between.
  *
  * @module
  */

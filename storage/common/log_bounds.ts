@@ -23,7 +23,7 @@ export interface LogBounds {
   readonly lastIndex: LogIndex;
   /** Term of the entry before `firstIndex`. */
   readonly prevTerm: Term;
-  /** Terms of the entries. The array is never changed, only replaced. */
+  /** Terms of the entries. Never mutated in place. */
   readonly termRuns: readonly TermRun[];
 }
 

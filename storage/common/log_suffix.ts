@@ -22,7 +22,7 @@ export class LogSuffix<Value> {
   }
 
   /**
-   * Follows a change of the log. Returns the values of the entries that were
+   * Applies a change to the log. Returns the values of the entries that it
    * replaced or dropped.
    *
    * @param bounds The bounds after the change.
@@ -40,12 +40,10 @@ export class LogSuffix<Value> {
     return dropped.concat(replaced);
   }
 
-  /** Forgets all values. */
   clear(): void {
     this.#values = [];
   }
 
-  /** Returns an independent list of the same values. */
   copy(): LogSuffix<Value> {
     const copy = new LogSuffix<Value>();
     copy.#values = [...this.#values];

@@ -1,5 +1,5 @@
 /**
- * The options that several storages have.
+ * Options shared by the storage backends.
  *
  * @module
  */

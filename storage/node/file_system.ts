@@ -23,9 +23,9 @@ export type OpenMode = "read" | "update" | "create" | "durable";
 
 /**
  * The file system operations that the log uses. They fail with the errors of
- * `node:fs`, including `code`. Operations without a promise must be complete
- * when they return. `write` returns no promise, because a write to the page
- * cache takes less time than resolving a promise.
+ * `node:fs`, including `code`. Operations that return no promise are
+ * synchronous. `write` is one of them, because writing to the page cache is
+ * faster than resolving a promise.
  */
 export interface WalFileSystem {
   /**
@@ -45,7 +45,7 @@ export interface WalFileSystem {
   size(file: FileHandle): number;
   /** Writes `bytes` at `position`. Returns the number of bytes written. */
   write(file: FileHandle, bytes: Uint8Array, position: number): number;
-  /** Like `write`, but does not block the caller's thread. For long writes. */
+  /** Asynchronous version of `write`, for large writes. */
   writeLater(
     file: FileHandle,
     bytes: Uint8Array,
@@ -66,10 +66,7 @@ export interface WalFileSystem {
   rename(from: string, to: string): void;
   /** Removes a file. */
   unlink(path: string): void;
-  /**
-   * Like `unlink`, but does not block the caller's thread. Removing a large
-   * file can take long.
-   */
+  /** Asynchronous version of `unlink`, for large files. */
   unlinkLater(path: string): Promise<void>;
   /**
    * Locks a directory for this process.
@@ -187,7 +184,7 @@ export function isDenied(error: unknown): boolean {
 }
 
 /**
- * Resolves symbolic links, even if the target is missing. A replacement then
+ * Resolves symbolic links, even dangling ones, so that replacing a directory
  * renames the target and keeps the link.
  */
 export function realPathOf(path: string): string {
@@ -227,7 +224,7 @@ export function writeFully(
   }
 }
 
-/** Like {@linkcode writeFully}, but does not block the caller's thread. */
+/** Asynchronous version of {@linkcode writeFully}. */
 export async function writeFullyLater(
   fileSystem: WalFileSystem,
   file: FileHandle,

@@ -1,32 +1,29 @@
 /**
- * Lets only one process at a time use a data directory, on every runtime and
- * across containers.
+ * An exclusive lock on a data directory that works on every runtime and across
+ * containers.
  *
- * The holder listens on a Unix socket in the directory. Another process
- * connects to the socket to find out if the holder is alive. This also works
- * between containers. A paused holder still listens; a dead one does not. A
- * process id would not work, because another container can use the same id.
+ * The holder listens on a Unix socket in the directory, and other processes
+ * probe it by connecting: a paused holder still listens, a dead one does not. A
+ * PID file would not work, because PIDs are not unique across containers.
  *
  * If the lock was created under another kernel, a failed connection proves
- * nothing: the holder may run on another server that uses the same network
- * file system. The same is true if the server has mounted that file system
- * twice, because Linux finds a socket only through the mount that created it.
- * Every holder therefore renews the time of its lock file each second. A
- * process that finds a lock from another kernel or mount waits for a renewal.
- * If there is none, for example after a restart of the server, the process
- * deletes the lock file and waits a second time. A holder that was only paused
- * notices the loss, because it checks its lock file before its next write. On
- * systems without Unix sockets, processes use only the renewal times of the
- * lock files.
+ * nothing: the holder may run on another server that uses the same network file
+ * system. The same is true if the server has mounted that file system twice,
+ * because Linux finds a socket only through the mount that created it. The lock
+ * is therefore also a lease, which the holder renews every second by touching
+ * its lock file. A process that finds a lock from another kernel or mount waits
+ * for a renewal. If none comes, as after a reboot, it deletes the file and
+ * waits as long again. A holder that was only paused notices the loss, because
+ * it checks its lock file before its next write. Systems without Unix sockets
+ * rely on the lease alone.
  *
  * Deno may lack the permission for a socket. Its lock file is then a plain file
  * with an advisory lock (`flock`), which the kernel also releases when the holder
  * dies. Like a failed connection, a free advisory lock counts only under the same
  * kernel and mount.
  *
- * If two processes start at the same time, each process listens first and then
- * looks for other locks. At least one process finds the lock of the other
- * process and withdraws.
+ * Each process listens before it checks for other locks, so if two start at
+ * once, at least one sees the other and backs off.
  *
  * @module
  */
@@ -44,7 +41,7 @@ import { sleep } from "../../src/util/timers.ts";
 
 /** Name of a lock file: the holder's boot id, process id, random part. */
 const LOCK_NAME = /^lock-([0-9a-f]{8})-(\d{1,15})-[0-9a-f]{8}$/;
-/** Replaces the boot id if only the renewals show that a lock is held. */
+/** Placeholder boot id of a lock that relies on renewals alone. */
 const NO_BOOT_ID = "00000000";
 /**
  * Maximum length of a socket path on macOS. Linux allows 107 bytes. Node
@@ -95,8 +92,8 @@ export interface DirectoryLock {
    */
   confirm(): void;
   /**
-   * Sets a function that is called when this process notices that it has lost
-   * the lock. The process checks this every second, even if it writes nothing.
+   * Registers a callback for the loss of the lock, which is checked every
+   * second even if nothing is written.
    */
   observe?(onLoss: (error: RaftError) => void): void;
   /** Releases the lock. Idempotent. */
@@ -112,8 +109,8 @@ interface LockFile {
 }
 
 /**
- * Locks a directory. Usually, this takes almost no time. If a process under
- * another kernel has left a lock, it takes twice `patienceMs`.
+ * Locks a directory. Usually immediate, but breaking a stale lock from another
+ * kernel takes twice `patienceMs`.
  *
  * @throws {RaftError} `locked` if another process, or this one, holds the lock.
  * In this case, the call changes nothing else in the directory.
@@ -145,11 +142,10 @@ export async function lockDirectory(
 }
 
 /**
- * Returns the id of the process that holds the lock, as seen in its own
- * container. Returns `undefined` if no process holds it. Changes nothing and
- * does not wait. The answer may be outdated a moment later. If the lock was
- * taken on another server or before a restart of this one, the answer is only
- * a guess.
+ * Returns the PID of the lock holder within its own container, or `undefined`
+ * if the lock is free. Read-only, and may be outdated a moment later. For a
+ * lock taken on another server or before a reboot, it guesses from the last
+ * renewal instead of waiting for the next.
  */
 export async function lockHolder(folder: string): Promise<number | undefined> {
   for (const file of listLocks(folder)) {
@@ -235,7 +231,6 @@ function timeOf({ path }: LockFile): number | undefined {
   return fs.statSync(path, { throwIfNoEntry: false })?.mtimeMs;
 }
 
-/** Whether a process holds a lock, or has left its file behind. */
 type LockState = "held" | "left" | "unknown";
 
 /**
@@ -291,7 +286,6 @@ function heldError(folder: string, { path, pid }: LockFile): RaftError {
   );
 }
 
-/** See {@linkcode DirectoryLock}. */
 class HeldDirectoryLock implements DirectoryLock {
   readonly path: string;
   /** Closes the socket or the advisory lock, if there is one. */
@@ -300,7 +294,7 @@ class HeldDirectoryLock implements DirectoryLock {
   readonly #timer: ReturnType<typeof setInterval>;
   /** When the last successful renewal was started. */
   #renewedAtMs = Date.now();
-  /** The renewal that the timer has started, if it still runs. */
+  /** The background renewal in flight, if any. */
   #renewal: Promise<void> | undefined;
   #loss: RaftError | undefined;
   #onLoss: (error: RaftError) => void = () => {};
@@ -333,7 +327,8 @@ class HeldDirectoryLock implements DirectoryLock {
         return new HeldDirectoryLock(path, close, timing);
       }
     }
-    // If the errors had another cause than a missing feature, this fails too.
+    // Fall back to a plain file. This fails too if the cause was anything but a
+    // missing feature.
     const plain = pathFor(NO_BOOT_ID);
     fs.closeSync(fs.openSync(plain, "wx", 0o600));
     return new HeldDirectoryLock(plain, undefined, timing);
@@ -369,10 +364,7 @@ class HeldDirectoryLock implements DirectoryLock {
     }
   }
 
-  /**
-   * Renews the lock without blocking the process. Starts no second renewal
-   * while the file system does not respond.
-   */
+  /** Renews the lock asynchronously, with at most one renewal in flight. */
   #renewLater(): void {
     this.#renewal ??= this.#renewInBackground();
   }
@@ -382,8 +374,8 @@ class HeldDirectoryLock implements DirectoryLock {
     const now = new Date();
     try {
       await fs.promises.utimes(this.path, now, now);
-      // The file may have changed long before this process continues. So the
-      // renewal counts from its start.
+      // Count from the start of the renewal, because the process may have been
+      // paused since the file was touched.
       this.#renewedAtMs = now.getTime();
     } catch (error) {
       this.#checkLoss(error);
@@ -454,7 +446,7 @@ function readBootId(): string | undefined {
   }
 }
 
-/** Checking first avoids a prompt of Deno for a permission that is optional. */
+/** Queries first, so that Deno does not prompt for an optional permission. */
 function isGranted(name: "read" | "net"): boolean {
   return !("Deno" in globalThis) ||
     Deno.permissions.querySync({ name }).state === "granted";
@@ -513,7 +505,7 @@ function connect(path: string): Promise<void> {
   });
 }
 
-/** Listens on the socket. Returns a function that ends this. */
+/** Listens on the socket. Returns a function that closes it. */
 function listen(path: string): Promise<() => Promise<void>> {
   if ("Deno" in globalThis) return listenOnDeno(path);
   return new Promise((resolve, reject) => {
@@ -521,8 +513,8 @@ function listen(path: string): Promise<() => Promise<void>> {
       socket.on("error", () => {});
       socket.destroy();
     });
-    // Keep this listener after `listen` has succeeded. The server can still
-    // emit errors, and an error without a listener ends the process.
+    // Stays registered after `listen` succeeds, because an unhandled `error`
+    // event would crash the process.
     server.on("error", reject);
     const close = () =>
       new Promise<void>((done) => {
@@ -534,8 +526,8 @@ function listen(path: string): Promise<() => Promise<void>> {
 }
 
 /**
- * Listens without `node:net`. On Deno, child processes would get copies of its
- * socket, and keep the lock after the death of this process.
+ * Avoids `node:net`, whose sockets child processes inherit on Deno. They would
+ * hold the lock after this process has died.
  */
 // deno-lint-ignore require-await -- turns errors into rejections
 async function listenOnDeno(path: string): Promise<() => Promise<void>> {

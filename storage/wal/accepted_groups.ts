@@ -40,8 +40,8 @@ export interface AcceptedGroupsOptions {
 }
 
 /**
- * A group from its creation to its destruction. A group that is created again
- * with the same id gets a new `Life`.
+ * A group from its creation to its destruction. Recreating the id yields a new
+ * object.
  */
 interface Life {
   /** The data of a snapshot is just `true`, because the store knows its file. */
@@ -58,7 +58,6 @@ export class AcceptedGroups {
   readonly #remaining = new Map<GroupId, unknown>();
   readonly #contentsOf = (group: GroupId) => this.#lives.get(group)?.contents;
 
-  /** Creates a table without groups. */
   constructor(options: AcceptedGroupsOptions) {
     this.#options = options;
   }
@@ -83,7 +82,6 @@ export class AcceptedGroups {
     return { ...describeGroup(group, contents), damage };
   }
 
-  /** True if the group exists. */
   has(group: GroupId): boolean {
     return this.#lives.has(group);
   }
@@ -168,9 +166,9 @@ export class AcceptedGroups {
   }
 
   /**
-   * Forgets a destroyed group immediately. Deletes the files of the group after
-   * `isGone` has resolved. If the files cannot be removed, the group cannot be
-   * created again until another call has removed them.
+   * Forgets a destroyed group immediately, and deletes its files once `isGone`
+   * resolves. If that fails, the group cannot be recreated until a retry
+   * succeeds.
    */
   async end(group: GroupId, isGone: Promise<void>): Promise<void> {
     this.#lives.delete(group);
@@ -196,8 +194,7 @@ export class AcceptedGroups {
   async prune(group: GroupId): Promise<void> {
     const { retain, settled, store } = this.#options;
     const life = this.#lives.get(group);
-    // Wait until the log is durable. Until then, a restart may need an older
-    // snapshot.
+    // Until the log is durable, a restart may need an older snapshot.
     await settled();
     if (life === undefined || this.#lives.get(group) !== life) return;
     const counting = this.#files(group).map(({ meta }) => meta.index)
@@ -206,8 +203,8 @@ export class AcceptedGroups {
   }
 
   /**
-   * Waits until all pending removals have finished. After that, another process
-   * can safely take the lock. Never rejects.
+   * Waits for pending removals, so that the lock can safely be released. Never
+   * rejects.
    */
   async close(): Promise<void> {
     await Promise.allSettled(this.#leaving.values());
@@ -255,8 +252,7 @@ export class AcceptedGroups {
 
   async #remove(group: GroupId, isGone: Promise<void>): Promise<void> {
     const earlier = this.#leaving.get(group);
-    // Wait until the record that destroys the group is durable. Until then, a
-    // restart may still need the files.
+    // Until the destroy record is durable, a restart may still need the files.
     await isGone;
     await Promise.allSettled([earlier]);
     await this.#options.store.removeGroup(group);

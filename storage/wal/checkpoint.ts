@@ -1,7 +1,7 @@
 /**
- * Reads checkpoints. Every segment except the first begins with a checkpoint.
- * It holds the state of every group, but no entries. An older segment can
- * therefore be deleted as soon as no group needs its entries.
+ * Reads checkpoints. Every segment except the first begins with one, holding
+ * the state of all groups without their entries, so that older segments can be
+ * deleted as soon as no group needs their entries.
  *
  * @module
  */
@@ -54,9 +54,8 @@ export interface GroupCheckpoint extends CheckpointHead {
   readonly isInstalled: boolean;
   readonly conf: AppliedConf | undefined;
   /**
-   * Cached encoding of `snapshot`, `isInstalled` and `conf`. `undefined` after
-   * one of them has changed. The cache saves time, because these fields rarely
-   * change and there can be thousands of groups.
+   * Cached encoding of `snapshot`, `isInstalled` and `conf`, cleared when one
+   * of them changes. They rarely do, and there can be thousands of groups.
    */
   encoded: Uint8Array | undefined;
 }

@@ -1,14 +1,12 @@
 /**
- * Frees disk space. The compactor deletes the oldest segment as soon as no
- * group needs its entries. If the log gets too large, the compactor copies the
- * live entries of the oldest segment to the end of the log. It can then delete
- * that segment.
+ * Frees disk space by deleting the oldest segment once no group needs its
+ * entries. If the log grows too large, the compactor first relocates that
+ * segment's live entries to the end of the log.
  *
  * The log can grow to two full segments or to four times the size of its live
- * records, whichever is larger. Checkpoints do not count towards this limit.
- * The log can exceed the limit, because writes continue between two checks and
- * while the compactor copies. The compactor copies at most one byte for every
- * three bytes written.
+ * records, whichever is larger. Checkpoints do not count. The limit is soft,
+ * because writes continue between checks and during relocation. At most one
+ * byte is copied for every three written.
  *
  * The compactor works in the background, one step at a time. It deletes a
  * segment only if:
@@ -16,8 +14,8 @@
  * - the next segment begins with a checkpoint, and
  * - no read of the segment is in progress.
  *
- * It always deletes the oldest segment and syncs the directory before it
- * deletes the next one. A crash therefore never leaves a gap.
+ * Segments are deleted oldest first, with a directory sync after each, so a
+ * crash never leaves a gap.
  *
  * @module
  */
@@ -54,9 +52,9 @@ export interface CompactorOptions extends Pick<RelocationOptions, "compact"> {
   /** Number of obsolete segments to keep. */
   readonly retainSegments: number;
   /**
-   * Called if a segment must stay, because some of its entries can neither be
-   * read nor dropped. All newer segments stay too, so the log grows. Called once
-   * for each group with such entries, and again when another segment is full.
+   * Called if entries that can be neither read nor dropped pin a segment, and
+   * with it all newer ones, so that the log keeps growing. Called once per
+   * affected group, and again whenever a segment is sealed.
    */
   readonly onDamage: (damage: StorageDamage) => void;
 }
@@ -98,7 +96,7 @@ export class Compactor implements LogObserver {
     this.nudge();
   }
 
-  /** Starts a compaction. If one is running already, another one follows. */
+  /** Starts a compaction pass, or queues one if a pass is running. */
   nudge(): void {
     this.#isNudged = true;
     if (this.#isStopping) return;
@@ -172,9 +170,8 @@ export class Compactor implements LogObserver {
   }
 
   /**
-   * If the log is too large, copies the live entries of one segment to the end
-   * of the log. Chooses the oldest segment with live entries. Returns true if
-   * the segment has no live entries afterwards.
+   * If the log is too large, relocates the live entries of the oldest segment
+   * that has any. Returns true if none remain in it.
    */
   async #emptyOldest(): Promise<boolean> {
     const { compact, groups, segments, source, writer } = this.#options;

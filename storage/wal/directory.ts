@@ -207,9 +207,8 @@ async function isLeftOver(options: DirectoryOptions): Promise<boolean> {
 }
 
 /**
- * Creates the first segment, then the identity file. A directory with an
- * identity file must have a segment. `made` lists the directories that were
- * just created.
+ * Creates the first segment before the identity file, whose presence implies
+ * that a segment exists. `made` lists the newly created directories.
  */
 async function makeLog(
   options: DirectoryOptions,

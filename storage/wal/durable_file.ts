@@ -12,10 +12,7 @@ import {
   writeFullyLater,
 } from "../node/file_system.ts";
 
-/**
- * Writes `parts` to a file and replaces an existing one. The file is durable
- * when the promise resolves.
- */
+/** Atomically and durably creates or replaces a file. */
 export async function writeDurably(
   fileSystem: WalFileSystem,
   path: string,
@@ -42,10 +39,7 @@ export async function writeDurably(
   await fileSystem.syncDirectory(dirname(path));
 }
 
-/**
- * Removes a file if it exists. The removal is durable when the promise
- * resolves.
- */
+/** Durably removes a file if it exists. */
 export async function removeDurably(
   fileSystem: WalFileSystem,
   path: string,
@@ -79,7 +73,7 @@ export async function readIfThere(
   }
 }
 
-/** Removes a file if it exists, without blocking the caller's thread. */
+/** Asynchronously removes a file if it exists. */
 export async function removeLater(
   fileSystem: WalFileSystem,
   path: string,

@@ -29,8 +29,8 @@ export interface RecordPlace {
   readonly offset: number;
   readonly bytes: number;
   /**
-   * Checksum of the record. A read compares it, to detect another valid record
-   * at the same position.
+   * Checksum of the record, with which a read detects a different but valid
+   * record at the same position.
    */
   readonly checksum: number;
 }
@@ -42,10 +42,9 @@ export interface EntryRange {
 }
 
 /**
- * Maps log indexes to records. The rows are sorted by first index. The entries
- * of a row end where the next row begins. The record of a row can also contain
- * entries that were replaced, dropped or moved. Every row counts as one live
- * record.
+ * Maps log indexes to records. Rows are sorted by first index, and each ends
+ * where the next begins. A row counts as one live record, even if that record
+ * also contains entries that were replaced, dropped or moved.
  */
 export class EntryIndex {
   readonly #live: LiveBytes;
@@ -57,7 +56,6 @@ export class EntryIndex {
     this.#live = live;
   }
 
-  /** Number of rows. */
   get rows(): number {
     return this.#count;
   }
@@ -91,7 +89,6 @@ export class EntryIndex {
     this.#setFirst(0, index + 1);
   }
 
-  /** Drops all rows. */
   clear(): void {
     this.#discount(0, this.#count);
     this.#count = 0;

@@ -41,8 +41,8 @@ const RETAINED_BYTES = 8 << 20;
 /** Maximum size of a frame. The batches of a Raft group are far smaller. */
 const MAX_FRAME_BYTES = 1 << 30;
 /**
- * No entry is added to a record that has reached this size. Records must stay
- * small, because the log reads and verifies a whole record to read one entry.
+ * Soft limit on the size of a record. Records must stay small, because reading
+ * one entry means reading and verifying its whole record.
  */
 const RUN_BYTES = 64 << 10;
 
@@ -87,7 +87,7 @@ export class FrameBuilder {
     return this.#length === FRAME_HEADER_BYTES;
   }
 
-  /** Cuts the frame to an earlier length, which removes the later records. */
+  /** Rolls the frame back to an earlier length. */
   cutTo(length: number): void {
     this.#length = length;
   }
@@ -164,8 +164,7 @@ export class FrameBuilder {
   finish(link: FrameLink, place: FramePlace): FinishedFrame {
     const bytes = this.#bytes.subarray(0, this.#length);
     const bodyBytes = this.#length - FRAME_HEADER_BYTES;
-    // List the fields of `link`, because V8 is slow to spread an object and add
-    // fields. This code runs for every frame.
+    // Hot path: V8 is slow to spread `link` and then add fields.
     const head = {
       type: link.type,
       sequence: link.sequence,

@@ -1,7 +1,7 @@
 /**
  * Applies the records of the log to the state of all groups. Recovery and
- * normal operation use the same records and the same code. A restart therefore
- * recovers exactly the state that was in memory.
+ * normal operation share this code, so a restart reproduces exactly the state
+ * that was in memory.
  *
  * @module
  */
@@ -45,8 +45,8 @@ import {
 } from "./records.ts";
 
 /**
- * Used as the position of entries that recovery knows only from a checkpoint. A
- * checkpoint does not say where entries are stored.
+ * Placeholder for entries that recovery knows only from a checkpoint, which
+ * does not record positions.
  */
 const NOWHERE: RecordPlace = {
   segment: GONE,
@@ -83,7 +83,7 @@ export class GroupState implements GroupCheckpoint {
   lastIndex: LogIndex;
   /** Term of the entry before `firstIndex`. */
   prevTerm: Term;
-  /** The damage that opening found in the data of the group, if any. */
+  /** Damage found in the group's data when the log was opened, if any. */
   damage: RaftError | undefined;
 
   /** Creates the state of a new group. `live` counts its records. */
@@ -127,7 +127,6 @@ export class GroupTable {
   readonly live: LiveBytes = new LiveBytes();
   readonly #groups = new Map<GroupId, GroupState>();
 
-  /** Returns a group, or `undefined` if it does not exist. */
   get(group: GroupId): GroupState | undefined {
     return this.#groups.get(group);
   }
@@ -251,8 +250,8 @@ export class GroupTable {
       this.#groups.set(group, new GroupState(life, snapshot, this.live));
       return;
     }
-    // A joining member learns its initial configuration later. Its group then
-    // gets a second create record.
+    // A joining member writes a second create record once it learns its initial
+    // configuration.
     if (known.id !== id || known.lastIndex > 0 || snapshot.index > 0) {
       throw new Error(`Cannot apply a record: group ${group} already exists`);
     }
@@ -335,7 +334,7 @@ function compact(
   dropEntries(state, compactBounds(state, through));
 }
 
-/** Shortens the log to `bounds`, which keep its end or contain no entries. */
+/** Drops a prefix of the log, or all of it, to match `bounds`. */
 function dropEntries(state: GroupState, bounds: LogBounds): void {
   const { firstIndex, lastIndex } = bounds;
   if (firstIndex <= lastIndex) state.index.dropThrough(firstIndex - 1);

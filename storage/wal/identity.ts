@@ -1,7 +1,7 @@
 /**
- * Reads and writes the file `identity`. It contains the deployment and the
- * storage id of the log in the directory. A new log writes this file last and
- * never changes it. A directory that has the file must therefore have segments.
+ * Reads and writes the `identity` file, which holds the deployment and storage
+ * id. It is written once, as the last step of creating a log, so a directory
+ * that has it must have segments.
  *
  * @module
  */
@@ -100,7 +100,7 @@ export function requireDeployment(
   );
 }
 
-/** Writes the identity file. It is durable when the promise resolves. */
+/** Durably writes the identity file. */
 export async function writeIdentity(
   fileSystem: WalFileSystem,
   directory: string,

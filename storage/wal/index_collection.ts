@@ -1,6 +1,5 @@
 /**
- * Collects index files while a log is opened: the damaged ones, and the content
- * of those that must be written.
+ * Tracks which index files recovery finds damaged, and which it must rebuild.
  *
  * @module
  */
@@ -44,7 +43,6 @@ export class IndexCollection {
     return this.#repairs;
   }
 
-  /** Records a damaged index file. */
   noteDamage(file: string, bytes: number): void {
     this.#repairs.push({ type: "damagedIndex", file, offset: 0, bytes });
   }

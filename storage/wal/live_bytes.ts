@@ -6,7 +6,7 @@
  * @module
  */
 
-/** Used instead of the segment number of a record whose segment was deleted. */
+/** Placeholder for the number of a deleted segment. */
 export const GONE = 0;
 
 /** The live records of one segment. */
@@ -32,7 +32,6 @@ export class LiveBytes {
   #last = GONE;
   #lastUsage: Usage = { records: 0, bytes: 0 };
 
-  /** Creates an empty count. */
   constructor() {
     this.#segments.set(GONE, this.#lastUsage);
   }
@@ -52,7 +51,6 @@ export class LiveBytes {
     return this.#segments.get(segment)?.records ?? 0;
   }
 
-  /** Adds a live record. */
   add(segment: number, bytes: number): void {
     const usage = this.#usage(segment);
     usage.records++;
@@ -60,7 +58,6 @@ export class LiveBytes {
     this.#bytes += bytes;
   }
 
-  /** Removes a record that is no longer live. */
   remove(segment: number, bytes: number): void {
     const usage = this.#usage(segment);
     usage.records--;

@@ -1,7 +1,6 @@
 /**
- * Writes frames to the end of the log. It changes to the next segment when the
- * current one is full. It updates the group table and notifies observers of
- * each frame.
+ * Writes frames to the end of the log, rotating segments as they fill up. Each
+ * frame is applied to the group table and passed to the observers.
  *
  * @module
  */
@@ -66,9 +65,7 @@ export interface LogObserver {
   sealed?(segment: Segment): void;
 }
 
-/**
- * Writes frames. A caller must wait for each call to settle before the next.
- */
+/** Writes frames. Calls must not overlap. */
 export class LogTail {
   /** Number of bytes written since the log was opened. */
   writtenBytes = 0;
@@ -78,7 +75,6 @@ export class LogTail {
   readonly #observers: LogObserver[] = [];
   #active: Segment;
   #chain: FrameChain;
-  /** True if the directory contains a clean-shutdown marker. */
   #hasShutdownMarker: boolean;
 
   /** Continues a recovered log. */
@@ -121,19 +117,18 @@ export class LogTail {
     if (this.#options.flush === "fdatasync") await this.#sync();
   }
 
-  /** Creates the next segment in advance if it will be needed soon. */
+  /** Preallocates the next segment if it will be needed soon. */
   prepareAhead(): void {
     this.#supply.prepareAhead(this.#active);
   }
 
   /**
-   * Writes the clean-shutdown marker, so that the next opening can distinguish
-   * a lost end of the log from an unfinished write.
+   * Writes the clean-shutdown marker, so that recovery can distinguish a lost
+   * tail from a torn write.
    */
   async markShutdown(): Promise<void> {
-    // The first write after an open removes the old clean-shutdown marker. If
-    // the marker still exists, nothing was written, and the marker is still
-    // correct.
+    // The first write removes the marker, so one that still exists is up to
+    // date.
     if (this.#hasShutdownMarker) return;
     if (lacksCheckpoint(this.#active)) await this.#writeCheckpoint();
     const { sequence, type } = this.#chain;
@@ -204,9 +199,7 @@ export class LogTail {
     for (const observer of this.#observers) observer.written?.(frame);
   }
 
-  /**
-   * Writes a frame without records. It is durable when the promise resolves.
-   */
+  /** Durably writes a frame without records. */
   #putMark(type: FrameType): Promise<void> {
     return this.#putFlushed(new FrameBuilder(this.#options.recordSeed), type);
   }
@@ -221,21 +214,19 @@ export class LogTail {
   }
 
   /**
-   * Switches to the next segment. First, the next segment becomes durable. Then
-   * the current one gets its sealing frame and becomes durable. Only after that
-   * are frames written to the next segment (H52).
+   * Switches to the next segment. The order matters (H52): create the next
+   * segment durably, seal the current one durably, and only then write to the
+   * next.
    */
   async #rotate(): Promise<void> {
     const next = await this.#supply.take(this.#active);
     try {
-      // After a failed flush of the directory, later flushes can succeed without
-      // an effect (H44). A power failure may then remove the next segment, so
-      // the log must not continue there.
+      // After a failed directory sync, later ones may falsely succeed (H44), so
+      // the next segment could vanish in a power failure.
       this.#options.assertReliable();
       await this.#putMark(FRAME.sealed);
     } catch (error) {
-      // Return the unused segment to the supply, which closes its file when the
-      // log is closed.
+      // The supply closes the file when the log is closed.
       this.#supply.giveBack(next);
       throw error;
     }

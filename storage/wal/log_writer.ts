@@ -1,7 +1,7 @@
 /**
- * Appends records to the log, one frame at a time. Records wait in the pending
- * frame until a flush writes it: those of an unsynced batch, and those that
- * arrive while the disk is busy with a compaction or another frame.
+ * Appends records to the log with group commit. Unsynced batches, and records
+ * that arrive while the disk is busy, accumulate in the pending frame until the
+ * next flush.
  *
  * @module
  */
@@ -23,8 +23,8 @@ const LAZY_BYTES = 1 << 20;
 export interface LogWriterOptions
   extends Omit<LogTailOptions, "assertReliable" | "onFailure"> {
   /**
-   * The lock of the directory. The writer checks it before and after each
-   * write. If the lock is lost, the writer fails and writes nothing more.
+   * The directory lock, checked before and after each write. Losing it is fatal
+   * to the writer.
    */
   readonly lock: Pick<DirectoryLock, "confirm" | "observe">;
   /** Called once if the writer fails. */
@@ -180,8 +180,8 @@ export class LogWriter {
     await this.#queue.idle();
     try {
       if (this.failure === undefined) {
-        // If another process has taken the lock, that process may have appended
-        // to the log. The marker would then be wrong.
+        // If another process has taken the lock and appended to the log, the
+        // marker would be wrong.
         this.#lock.confirm();
         await this.#tail.markShutdown();
       }
@@ -196,7 +196,7 @@ export class LogWriter {
     this.#queue.stop(
       new RaftError("stopped", "Cannot write: the log was closed"),
     );
-    // After an error here, the files still contain everything that was written.
+    // Failing to close a file loses no data.
     await this.#tail.close().catch(noop);
   }
 
@@ -219,8 +219,7 @@ export class LogWriter {
     if (builder.isEmpty) return groups.clear();
     this.#lock.confirm();
     await this.#tail.write(builder, () => groups.clear());
-    // Another process may have taken the lock and read the log without this
-    // write. The write must then fail.
+    // Do not acknowledge a write that a new lock holder may have missed.
     this.#lock.confirm();
     builder.clear();
     this.#tail.prepareAhead();

@@ -1,5 +1,5 @@
 /**
- * Provides a storage in files: one write-ahead log for all groups of a host.
+ * Provides file-based storage: one write-ahead log for all groups of a host.
  *
  * ```ts
  * import { assertEquals } from "@std/assert";

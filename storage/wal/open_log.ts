@@ -69,7 +69,7 @@ export async function closeLog(log: OpenLog): Promise<void> {
   await log.writer.close();
   await log.accepted.close();
   await log.indexer.close();
-  // Ignore an error. The lock ends when the process exits.
+  // If this fails, the lock is released when the process exits.
   await log.lock.release().catch(() => {});
 }
 
@@ -109,9 +109,8 @@ async function openLocked(
   let tails: Tails["entries"] = new Map();
   const recovered = await recoverLog(place, async (groups) => {
     await choices.choose(groups);
-    // Recovery reads only the index files of full segments. So read the newest
-    // entries here, to detect damaged ones before opening changes any file of
-    // their groups.
+    // Recovery reads only the indexes of sealed segments. Reading the newest
+    // entries now reveals damage before any file of the group is modified.
     const source = { ...place, recordSeed: owner.recordSeed };
     tails = await readNewest(settings, source, { groups, choices });
   });

@@ -23,10 +23,9 @@ export interface WalStorageOptions {
    */
   readonly directory: string;
   /**
-   * Size of a full segment in bytes, at least 256. Segments are allocated in
-   * advance. The first segments of a log are smaller. Each segment begins with
-   * the states of all groups, about 500 bytes for each group. So choose larger
-   * segments for more than 10,000 groups.
+   * Size of a full segment in bytes, at least 256. Segments are preallocated,
+   * and the first few are smaller. Each begins with a checkpoint of about 500
+   * bytes per group, so choose larger segments for more than 10,000 groups.
    *
    * @default 64 MiB
    */

@@ -28,8 +28,8 @@ import {
 import { type LogPlace, segmentPath } from "./segment.ts";
 
 /**
- * Nearby records are read together, up to this total size. The read includes
- * any records of other groups between them.
+ * Reads of nearby records are coalesced up to this size, including any records
+ * of other groups between them.
  */
 const SPAN_BYTES = 1 << 20;
 
@@ -47,7 +47,7 @@ export interface WantedRun extends WantedRecord {
 
 /** Where to read records. */
 export interface RecordSource extends LogPlace {
-  /** Checksums of records depend on this value. */
+  /** Seed of the record checksums. */
   readonly recordSeed: number;
 }
 
@@ -111,9 +111,8 @@ function planRuns(
     const last = Math.min(through, end - 1);
     const place = index.placeOf(row);
     runs.push({ group, from, through: last, place });
-    // Estimate how much the entries count towards `maxBytes`. The estimate is
-    // usually too low. The plan then contains too many records, which is
-    // harmless.
+    // This usually underestimates what the entries count towards `maxBytes`,
+    // which only means that a few extra records are planned.
     const share = (last + 1 - from) / (end - index.firstOf(row));
     bytes += share * (place.bytes - RUN_RECORD_HEAD_BYTES);
     from = last + 1;
@@ -139,8 +138,7 @@ export function takeSpan<R extends WantedRecord>(
     if (first !== undefined) {
       const { segment, offset, bytes } = record.place;
       const end = offset + bytes - first.place.offset;
-      // Relocation copies entries to the end of the log. So a record with
-      // higher indexes can have a lower offset.
+      // After relocation, a record with higher indexes can have a lower offset.
       const isBehind = segment === first.place.segment &&
         offset >= first.place.offset;
       if (!isBehind || end > SPAN_BYTES) break;

@@ -1,6 +1,6 @@
 /**
- * Recovers an existing log. It finds the end of the log, distinguishes an
- * unfinished write from damage, and makes the recovered data durable.
+ * Recovers an existing log: finds its end, distinguishes a torn write from
+ * corruption, and makes the recovered data durable.
  *
  * @module
  */
@@ -53,7 +53,7 @@ export interface RecoveredLog {
   readonly sealed: readonly SealedSegment[];
   /** The segment that takes the next frame. */
   readonly active: Segment;
-  /** The segment that was created in advance, if any. */
+  /** The preallocated segment, if any. */
   readonly spare: Segment | undefined;
   /** The last frame. */
   readonly chain: FrameChain;
@@ -91,15 +91,15 @@ interface LogEnd {
   readonly last: Stretch;
   /** Numbers of the segments after the end of the log. */
   readonly behind: readonly number[];
-  /** The segment that was created in advance, if any. */
+  /** The preallocated segment, if any. */
   readonly spare: ScanTarget | undefined;
-  /** Offset at which an unfinished write ends, or the end of the last frame. */
+  /** End of the torn write if there is one, otherwise of the last frame. */
   readonly dirtyEnd: number;
 }
 
 /**
- * Reads all segments. Before `recoverLog` changes any file, it calls `accept`
- * with the recovered groups. `accept` can throw to reject them.
+ * Replays all segments. Before any file is modified, `accept` receives the
+ * recovered groups and can reject them by throwing.
  *
  * @throws {RaftError} `corrupt`, `unsupportedFormat`, `identityMismatch`. All
  * files are then unchanged. Errors of `accept` and of the file system pass
@@ -132,8 +132,7 @@ async function findEnd(
   const sequences = listSegments(place.fileSystem, place.directory);
   const groups = new GroupTable();
   const open = async (sequence: number): Promise<ScanTarget> => {
-    // Close full segments after reading them: there may be more segments than
-    // the process can have open files.
+    // Close segments once they are read, to stay below the open file limit.
     for (const { file } of files.splice(0, files.length - 1)) {
       place.fileSystem.close(file);
     }
@@ -197,8 +196,8 @@ async function scanAll(
   },
 ): Promise<Scanned> {
   const oldest = sequences[0] ?? 1;
-  // If segment 1 was deleted, the oldest segment begins with a checkpoint. The
-  // checkpoint replaces all deleted segments.
+  // If segment 1 is gone, the oldest segment's checkpoint stands in for the
+  // deleted ones.
   let chain = oldest === 1 ? CHAIN_START : undefined;
   let last: Stretch = { path: "", from: 0, to: 0 };
   const sealed: SealedSegment[] = [];
@@ -235,8 +234,8 @@ async function scanWithOrWithoutIndex(
 }
 
 /**
- * Checks that no entries are missing. The first checkpoint lists entries of
- * deleted segments. Later records must have relocated or dropped all of them.
+ * Checks that the entries of deleted segments, which the first checkpoint
+ * lists, were all relocated or dropped by later records.
  */
 function requireEntries(place: LogPlace, groups: GroupTable): void {
   if (groups.live.recordsIn(GONE) === 0) return;
@@ -292,8 +291,8 @@ async function openSegment(
 }
 
 /**
- * Checks the header of a segment. A segment gets its name only after its header
- * is durable. An invalid header is therefore damage.
+ * Checks the header of a segment. Segments are renamed into place only once
+ * they are durable, so an invalid header is corruption.
  */
 function requireOwn(
   found: Uint8Array,
@@ -324,7 +323,7 @@ function requireOwn(
   return reading;
 }
 
-/** A segment gets its name only at its full size, so a short one is damaged. */
+/** Segments are renamed into place at full size, so a short one is corrupt. */
 function requireWhole(path: string, size: number, header: Header): void {
   if (size >= header.capacity) return;
   throw corruption(
@@ -334,9 +333,8 @@ function requireWhole(path: string, size: number, header: Header): void {
 }
 
 /**
- * Examines the bytes after the last frame. Returns the offset at which an
- * unfinished write ends. Without such a write, returns the end of the last
- * frame.
+ * Examines the bytes after the last frame. Returns the end of the torn write if
+ * there is one, otherwise the end of that frame.
  *
  * @throws {RaftError} `corrupt` if valid frames follow.
  */
@@ -360,9 +358,8 @@ async function checkBytesAfterEnd(
     );
   }
   if (spare === undefined) return remains.dirtyEnd;
-  // This segment was not sealed, so the next one must be empty. If this segment
-  // ends with an unfinished write, check the whole next segment. Otherwise,
-  // check only its start.
+  // This segment is not sealed, so the next must be empty. Check all of it
+  // after a torn write, otherwise only its start.
   const isTorn = remains.dirtyEnd > from;
   const to = isTorn ? spare.size : Math.min(spare.size, 1 << 20);
   const ahead = await findRemains(spare, spare.headerBytes - 1, to);
@@ -396,10 +393,7 @@ async function rewrite(place: LogPlace, frame: Stretch): Promise<void> {
   }
 }
 
-/**
- * Overwrites an unfinished write with zeros, so that no part of it can reappear
- * (H47).
- */
+/** Zeroes a torn write, so that no part of it can reappear (H47). */
 async function repairTail(
   target: ScanTarget,
   tail: {

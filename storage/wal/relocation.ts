@@ -1,7 +1,6 @@
 /**
- * Moves live entries out of a segment, so that the segment can be deleted. The
- * entries are written again at the end of the log. The log of the group does
- * not change, only the positions of its entries.
+ * Copies the live entries of a segment to the end of the log, so that the
+ * segment can be deleted. Only the positions of the entries change.
  *
  * @module
  */
@@ -17,15 +16,12 @@ import { type ReadSource, readSpan, takeSpan } from "./reader.ts";
 import { readRunHead, type RecordView, sliceRun } from "./records.ts";
 import { segmentPath } from "./segment.ts";
 
-/**
- * The log writes waiting batches before it writes moved entries. The moved
- * entries wait for at most this many flushes.
- */
+/** Relocation yields to foreground writes for at most this many flushes. */
 const PATIENCE = 16;
 /**
- * The moved entries also stop waiting when the log has grown by this many times
- * their size since the last step. Otherwise, large batches could fill the log
- * faster than the compactor frees segments.
+ * A step also stops yielding once the log has grown by this multiple of the
+ * step's size. Otherwise, large batches could fill the log faster than the
+ * compactor frees it.
  */
 const MAX_GROWTH = 3;
 
@@ -70,9 +66,8 @@ export async function relocate(
   const { source, groups, writer, isStopping } = options;
   const records = plan(segment, groups);
   const release = source.hold([segment]);
-  // Largest number of records per step. After a read with a damaged record, the
-  // next step has half as many records, down to one. After an intact read, the
-  // next step may have twice as many.
+  // Records per step: halved after a damaged read to isolate the bad record,
+  // and doubled after an intact one.
   let maxCount = Infinity;
   let writtenBytes = writer.writtenBytes;
   try {
@@ -88,7 +83,7 @@ export async function relocate(
       maxCount *= 2;
       const bytes = span.reduce((sum, { place }) => sum + place.bytes, 0);
       const enough = writtenBytes + MAX_GROWTH * bytes;
-      // If other batches are waiting, let the log write them first.
+      // Yield to foreground writes.
       for (let i = 0; i < PATIENCE && writer.isBusy; i++) {
         if (writer.writtenBytes >= enough) break;
         await writer.flushed();

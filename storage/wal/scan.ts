@@ -92,9 +92,9 @@ class Window {
 
 /**
  * Applies the frames of a segment to `groups`, up to the sealing frame or the
- * first invalid one. `before` is the last frame of the previous segment. It is
- * `undefined` if that segment was deleted. In this case, `groups` is loaded
- * from the checkpoint at the start of the segment.
+ * first invalid one. `before` is the last frame of the previous segment, or
+ * `undefined` if that was deleted, in which case `groups` is loaded from this
+ * segment's checkpoint.
  *
  * @throws {RaftError} `corrupt` or `unsupportedFormat`.
  */
@@ -137,8 +137,8 @@ export async function scanSegment(
 }
 
 /**
- * Called for the oldest segment if earlier segments were deleted. Checks that
- * it begins with a checkpoint, which replaces the deleted segments.
+ * Once earlier segments are deleted, the oldest remaining one must begin with a
+ * checkpoint.
  */
 function requireCheckpoint(
   target: ScanTarget,
@@ -281,10 +281,10 @@ export interface Remains {
 }
 
 /**
- * Searches for a valid frame header after the last valid frame. A frame is
- * written only when all earlier bytes are durable. So if such a header exists,
- * the bytes before it are damaged and not just an unfinished write (H48). The
- * frame that begins with this header may be unfinished.
+ * Searches for a valid frame header after the last valid frame. Frames are
+ * written only once all earlier bytes are durable, so any such header, even
+ * that of a torn frame, proves that the bytes before it are corrupt rather than
+ * torn (H48).
  */
 export async function findRemains(
   target: ScanTarget,
@@ -310,8 +310,7 @@ export async function findRemains(
       dirtyEnd = at + lastNonZero(chunk) + 1;
     }
     if (at + length >= to) break;
-    // A frame header can span two chunks. So the next chunk begins with the
-    // last bytes of this one.
+    // Overlap the chunks, because a frame header can span two.
     at += Math.max(1, length - FRAME_HEADER_BYTES + 1);
   }
   return { frameAt: undefined, dirtyEnd };

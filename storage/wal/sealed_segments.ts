@@ -16,7 +16,6 @@ export class SealedSegments {
   /** Called when the last read of the oldest segment ends. */
   readonly #onReleased: () => void;
 
-  /** Creates the list from the full segments that recovery found. */
   constructor(sealed: readonly SealedSegment[], onReleased: () => void) {
     this.#sealed = [...sealed];
     this.#onReleased = onReleased;
@@ -27,7 +26,6 @@ export class SealedSegments {
     return this.#sealed;
   }
 
-  /** Adds a segment that is now full. */
   add(segment: SealedSegment): void {
     this.#sealed.push(segment);
   }

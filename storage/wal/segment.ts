@@ -31,8 +31,8 @@ const FILL_STEP_BYTES = 4 << 20;
 /** Size of the first segment. It is small, so that a new log starts quickly. */
 const FIRST_SEGMENT_BYTES = 4 << 20;
 /**
- * Each new segment is at most this many times as large as the previous one. So
- * a busy log soon has full-size segments.
+ * Growth factor between segments, so that a busy log soon reaches full-size
+ * ones.
  */
 const SEGMENT_GROWTH = 4;
 
@@ -42,7 +42,7 @@ export interface Segment {
   readonly path: string;
   /** Open for reading and writing. Closed when the segment is full. */
   readonly file: FileHandle;
-  /** The checksums of the segment's frames depend on this value. */
+  /** Seed of the frame checksums. */
   readonly seed: number;
   readonly headerBytes: number;
   /** Size of the file when it was created. */
@@ -148,9 +148,8 @@ export interface SegmentPlan {
 }
 
 /**
- * Creates a segment. It is durable under its final name when the promise
- * resolves (H51). The file is filled in steps, without blocking the caller's
- * thread.
+ * Durably creates a segment under its final name (H51), filling it
+ * asynchronously in steps.
  */
 export async function createSegment(
   place: LogPlace,

@@ -1,9 +1,8 @@
 /**
- * Encodes and decodes index files. An index file contains the records of a full
- * segment, but not the payloads of the entries. With index files, a log can be
- * opened without reading all its segments. `0000000000000007.idx` belongs to
- * segment 7. An index file is optional and can always be created again from its
- * segment. It is used only if it matches the segment and the frames before it.
+ * Encodes and decodes index files, which let a log open without scanning every
+ * segment. `0000000000000007.idx` holds the records of sealed segment 7 without
+ * the entry payloads. An index is optional, can always be rebuilt, and is used
+ * only if it matches its segment and the preceding frames.
  *
  * ```text
  *  0  8  magic "BALSAIDX"
@@ -66,7 +65,7 @@ interface Chunk {
 
 /** Describes the frames of a full segment. */
 export interface IndexedSegment {
-  /** Checksums of the frames depend on this value. */
+  /** Seed of the frame checksums. */
   readonly seed: number;
   /** The frame before the first frame of the segment. */
   readonly before: Omit<FrameChain, "type">;

@@ -92,7 +92,6 @@ export class SegmentIndexer implements LogObserver {
     return this.#work;
   }
 
-  /** Writes index files one after the other. */
   #schedule(sequence: number, finish: () => Uint8Array[]): void {
     this.#work = this.#work.then(() => this.#write(sequence, finish));
   }
@@ -111,8 +110,8 @@ export class SegmentIndexer implements LogObserver {
         removeIfThere(fileSystem, path);
       }
     } catch (error) {
-      // A missing index file only makes the next opening of the log slower. But
-      // after a failed flush, the disk is no longer reliable (H44).
+      // A missing index only slows the next startup, but a failed flush means
+      // that the disk is no longer reliable (H44).
       if (!isShortage(error)) onFailure(error);
     }
   }

@@ -1,5 +1,5 @@
 /**
- * Creates the next segment in advance, so that no batch has to wait for it.
+ * Preallocates the next segment, so that no batch has to wait for it.
  *
  * @module
  */
@@ -12,8 +12,8 @@ import {
 } from "./segment.ts";
 
 /**
- * If the average frame is larger than this, the next segment is not filled with
- * zeros in advance. Filling it would take more time than it saves later.
+ * Above this average frame size, zero-filling the next segment costs more time
+ * than it saves.
  */
 const LARGE_FRAME_BYTES = 256 << 10;
 
@@ -59,8 +59,7 @@ export class SegmentSupply {
   /** Starts to create the next segment when `active` is half full. */
   prepareAhead(active: Segment): void {
     const isNeeded = active.end > active.capacity / 2;
-    // After a failure, do not try again here. `take` tries again when it needs
-    // the segment.
+    // After a failure, leave the retry to `take`.
     const isHopeless = this.#error !== undefined;
     if (!isNeeded || isHopeless || this.#spare !== undefined) return;
     this.#spare = this.#make(active);
@@ -84,10 +83,7 @@ export class SegmentSupply {
     throw this.#error;
   }
 
-  /**
-   * Takes back a segment that the caller got from `take` but did not use. The
-   * next call of `take` returns it again.
-   */
+  /** Undoes `take` for a segment that was not used. */
   giveBack(segment: Segment): void {
     this.#spare = Promise.resolve(segment);
   }

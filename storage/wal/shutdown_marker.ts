@@ -70,7 +70,6 @@ export function endOf(
   };
 }
 
-/** Encodes a clean-shutdown marker. */
 function encodeShutdownMarker(
   identity: LogIdentity,
   marker: ShutdownMarker,
@@ -87,7 +86,7 @@ function encodeShutdownMarker(
   return bytes;
 }
 
-/** Writes the clean-shutdown marker. It is durable when the promise resolves. */
+/** Durably writes the clean-shutdown marker. */
 export async function writeShutdownMarker(
   place: LogPlace,
   marker: ShutdownMarker,
@@ -97,10 +96,7 @@ export async function writeShutdownMarker(
   await writeDurably(place.fileSystem, path, bytes);
 }
 
-/**
- * Removes the clean-shutdown marker. The removal is durable when the promise
- * resolves.
- */
+/** Durably removes the clean-shutdown marker. */
 export async function removeShutdownMarker(place: LogPlace): Promise<void> {
   await removeDurably(place.fileSystem, shutdownMarkerPath(place.directory));
 }

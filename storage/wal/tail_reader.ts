@@ -1,8 +1,7 @@
 /**
- * Reads the newest entries of all groups when a log is opened. Near the end of
- * the log, the entries of all groups are mixed. A separate read for each of
- * thousands of groups would take long, so one pass over the segments reads the
- * entries of all groups.
+ * Reads the newest entries of all groups when a log is opened. The entries of
+ * thousands of groups can be interleaved, so one pass over the segments is much
+ * faster than a read per group.
  *
  * @module
  */
@@ -81,8 +80,7 @@ export async function readTails(
     });
   }
   for (const [group, tail] of tails) {
-    // The storage copies old entries to the end of the log, so they can come
-    // after newer entries here.
+    // Relocated entries can follow newer ones in the file.
     tail.sort((a, b) => a.index - b.index);
     tails.set(group, newest(tail, maxBytes));
   }
@@ -90,8 +88,8 @@ export async function readTails(
 }
 
 /**
- * Examines records. If the disk cannot read them together, examines them one by
- * one, to find out which groups are damaged.
+ * Examines records, falling back to one read per record after an I/O error to
+ * find out which groups are affected.
  */
 async function examineEach(
   source: RecordSource,

@@ -35,9 +35,8 @@ import {
 import { readEntries } from "./reader.ts";
 
 /**
- * A storage in files, for every runtime with `node:fs`. It has one write-ahead
- * log for all groups of a host, and separate files for the snapshots of each
- * group.
+ * File-based storage for every runtime with `node:fs`. All groups of a host
+ * share one write-ahead log, and each snapshot has its own file.
  *
  * A write is on stable storage when its promise resolves.
  * `open` removes an unfinished write at the end of the log and
@@ -56,8 +55,8 @@ import { readEntries } from "./reader.ts";
  *
  * A complete snapshot becomes the current one if the log holds its last entry,
  * or when a write installs it. If the current snapshot is damaged, `open`
- * renames it and continues with an older one. This is possible only if the log
- * still has all entries after the older snapshot.
+ * quarantines it and falls back to an older one, provided that the log still
+ * has all entries after that one.
  */
 export class WalStorage implements Storage {
   readonly #settings: WalSettings;
@@ -118,7 +117,7 @@ export class WalStorage implements Storage {
       options,
     );
     for (const group of installing) {
-      // If the log fails meanwhile, the observer is told.
+      // A log failure is reported through the observer.
       accepted.prune(group).then(() => compactor.nudge(), noop);
     }
   }
@@ -154,9 +153,9 @@ export class WalStorage implements Storage {
   }
 
   /**
-   * Drops entries up to and including `through`. This is durable when the
-   * promise resolves. Does nothing if the entries are already dropped. Files
-   * without live entries are deleted soon after.
+   * Durably drops entries up to and including `through`. Does nothing if the
+   * entries are already dropped. Files without live entries are deleted soon
+   * after.
    *
    * @throws {RangeError} If `through` is after the group's current snapshot.
    */
@@ -197,10 +196,9 @@ export class WalStorage implements Storage {
   }
 
   /**
-   * Destroys a group. This is durable when the promise resolves. Does nothing
-   * if the group does not exist. If the files of its snapshots cannot be
-   * removed, the promise rejects, and the group cannot be created again until
-   * another call has removed them.
+   * Durably destroys a group, if it exists. Rejects if its snapshot files
+   * cannot be removed, in which case the group cannot be recreated until a
+   * retry succeeds.
    */
   async destroyGroup(group: GroupId): Promise<void> {
     const { accepted, compactor, writer } = this.#lifecycle.require();

@@ -35,8 +35,8 @@ export interface ChunkStart {
 
 /**
  * Reads the chunks and the footer of an open file. Holds at most one chunk in
- * memory, even if a length field is damaged (H132). Reads do not block the
- * caller's thread, so other work can run between two chunks (H74).
+ * memory, even if a length field is damaged (H132). Reads are asynchronous, so
+ * other work can run between chunks (H74).
  */
 export class ChunkReader {
   readonly #fileSystem: WalFileSystem;
@@ -51,7 +51,6 @@ export class ChunkReader {
   #offset = 0;
   #checksum = 0;
 
-  /** Creates a reader whose next item is the first chunk. */
   constructor(
     fileSystem: WalFileSystem,
     file: FileHandle,

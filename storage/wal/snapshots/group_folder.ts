@@ -50,7 +50,6 @@ export class GroupFolder {
   readonly #spoilt = new Set<string>();
   #isClosed = false;
 
-  /** Creates the object without reading the directory. */
   constructor(fileSystem: WalFileSystem, path: string) {
     this.#fileSystem = fileSystem;
     this.path = path;
@@ -100,10 +99,7 @@ export class GroupFolder {
     };
   }
 
-  /**
-   * Removes a file from the known files. The file is removed from the disk when
-   * its last reader is released.
-   */
+  /** Forgets a file, and deletes it once its last reader is released. */
   drop({ path }: StoredSnapshotFile): void {
     this.forget(path);
     if (this.#readers.has(path)) this.#doomed.add(path);
@@ -111,8 +107,8 @@ export class GroupFolder {
   }
 
   /**
-   * Renames a file before returning, then removes it in the background, because
-   * removing a large file can take long. Resolves when the file is removed.
+   * Renames a file synchronously, then deletes it in the background, which is
+   * slow for large files. Resolves when it is deleted.
    *
    * @throws Any file system error of the rename.
    */

@@ -38,7 +38,6 @@ export class SnapshotFileReader implements SnapshotReader {
     this.#onRelease = onRelease;
   }
 
-  /** The metadata of the snapshot. */
   get meta(): SnapshotMeta {
     return structuredClone(this.#source.meta);
   }
@@ -48,7 +47,7 @@ export class SnapshotFileReader implements SnapshotReader {
     return this.#source.bytes;
   }
 
-  /** Identifies the data. No other data has the same token. */
+  /** Uniquely identifies the data. */
   get token(): string {
     return this.#source.token;
   }

@@ -41,7 +41,7 @@ export interface WholeSnapshotFile {
   readonly meta: SnapshotMeta;
   /** Number of data bytes. */
   readonly bytes: number;
-  /** Identifies the data. No other data on any member has the same token. */
+  /** Uniquely identifies the data across all members. */
   readonly token: string;
 }
 
@@ -66,7 +66,7 @@ export type StoredSnapshotFile = WholeSnapshotFile | DamagedSnapshotFile;
 
 const NAME = /^(\d{16})-(\d+)\.snap$/;
 
-/** The content of a file name. */
+/** The fields encoded in a file name. */
 export interface SnapshotName {
   readonly index: LogIndex;
   readonly term: Term;
@@ -85,8 +85,7 @@ export function parseSnapshotName(name: string): SnapshotName | undefined {
   const match = NAME.exec(name);
   if (match === null) return undefined;
   const said = { index: Number(match[1]), term: Number(match[2]) };
-  // Reject names that `snapshotStem` does not create, for example if the term
-  // has leading zeros.
+  // Reject non-canonical names, such as a term with leading zeros.
   return name === `${snapshotStem(said)}.snap` ? said : undefined;
 }
 

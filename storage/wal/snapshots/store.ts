@@ -2,9 +2,9 @@
  * Stores the snapshots of all groups of a data directory in files. See
  * `format.ts` for their bytes.
  *
- * A file gets the name of a snapshot only when it is complete and durable. An
- * incomplete file with such a name is therefore damaged. The store does not
- * decide which snapshot a group uses: that depends on the log.
+ * Files are renamed into place only when complete and durable, so an incomplete
+ * `.snap` file is corrupt. The log, not the store, determines which snapshot a
+ * group uses.
  *
  * @module
  */
@@ -101,15 +101,14 @@ export class SnapshotStore {
   /** Settles when the directories created so far are durable. Never rejects. */
   #foldersMade: Promise<void> = Promise.resolve();
   /**
-   * Directories that still have to be synced, because no file handle was free.
-   * The values are the errors.
+   * Directories whose sync must be retried because no file handle was free,
+   * with the errors.
    */
   readonly #unsynced = new Map<string, unknown>();
   /** Set when a directory could not be synced. */
   #failure: RaftError | undefined;
   #isClosed = false;
 
-  /** Creates the store without accessing any file. */
   constructor(options: SnapshotStoreOptions) {
     this.#fileSystem = options.fileSystem;
     this.#root = join(options.directory, "snapshots");
@@ -206,8 +205,8 @@ export class SnapshotStore {
   /**
    * Removes old snapshots, except the newest `retain` ones and those with an
    * index in `keep`. A file that is being read is removed when its last reader
-   * is released. The removal is not durable: after a power loss, removed files
-   * may exist again. The next call removes them.
+   * is released. Removal is not durable: files may reappear after a power loss,
+   * until the next call.
    */
   prune(group: GroupId, keep: Iterable<LogIndex> = []): void {
     if (this.#isClosed) return;
@@ -220,7 +219,7 @@ export class SnapshotStore {
   }
 
   /**
-   * Removes a file. The removal is durable when the promise resolves.
+   * Durably removes a file.
    *
    * @throws {RaftError} `storageFailed`.
    */
@@ -250,10 +249,9 @@ export class SnapshotStore {
   }
 
   /**
-   * Removes all files of a group. The removal is durable when the promise
-   * resolves. Until then, no new snapshot of the group may be stored. Can be
-   * called after `close` if the caller keeps the lock until the promise
-   * resolves.
+   * Durably removes all files of a group. Until the promise resolves, no new
+   * snapshot of the group may be stored. Can be called after `close` if the
+   * caller keeps the lock until the promise resolves.
    *
    * @throws {RaftError} `storageFailed`.
    */
@@ -336,8 +334,8 @@ export class SnapshotStore {
         try {
           await this.#syncFolders(folder.path);
         } finally {
-          // If only a file handle was missing, `prune` must still remove the
-          // file later.
+          // Track the file even if the sync failed for lack of a handle, so
+          // that `prune` eventually removes it.
           if (this.#failure === undefined) {
             folder.add(wholeFile(path, header, footer));
           }
@@ -375,9 +373,8 @@ export class SnapshotStore {
   }
 
   /**
-   * Creates a directory and its parents durably. Calls run one after the other.
-   * Otherwise, a call could rely on a parent that another call has created but
-   * not synced yet (H51).
+   * Durably creates a directory and its parents. Calls are serialized, so that
+   * none relies on a parent that another has created but not yet synced (H51).
    */
   #makeFolder(path: string): Promise<void> {
     const made = this.#foldersMade.then(() => this.#makeDurably(path));
@@ -387,9 +384,8 @@ export class SnapshotStore {
 
   async #makeDurably(path: string): Promise<void> {
     if (this.#failure !== undefined) throw this.#failure;
-    // Create and sync the parent directory first. If one call created both
-    // directories and failed at the second one, the first one would not be
-    // synced.
+    // One level at a time: a recursive call that failed halfway would leave the
+    // parent created but unsynced.
     for (const folder of [this.#root, path]) {
       let made: readonly string[];
       try {
@@ -402,8 +398,8 @@ export class SnapshotStore {
   }
 
   /**
-   * Runs `work`, which renames or removes files in a directory. The change is
-   * durable when the promise resolves.
+   * Runs `work`, which renames or removes files in a directory, then syncs the
+   * directory.
    */
   #change(path: string, work: () => void | Promise<void>): Promise<void> {
     const changed = this.#changeDurably(path, work);
@@ -434,8 +430,8 @@ export class SnapshotStore {
     for (const [path, problem] of all) {
       try {
         await this.#fileSystem.syncDirectory(path);
-        // During this sync, another call may have changed the directory and
-        // failed to sync it. Keep the entry of that call.
+        // Keep the entry if a concurrent call has meanwhile changed the
+        // directory and failed to sync it.
         if (this.#unsynced.get(path) === problem) this.#unsynced.delete(path);
       } catch (error) {
         if (errorCode(error) === "ENOENT" && !paths.includes(path)) {

@@ -107,9 +107,8 @@ export class TemporaryFile {
   }
 
   /**
-   * Appends a chunk without blocking the caller's thread. `chunk` consists of
-   * empty space for the chunk header, then the data. It must not change until
-   * the promise resolves.
+   * Appends a chunk, given as room for the header followed by the data. The
+   * buffer must not change until the promise resolves.
    */
   async add(chunk: Uint8Array): Promise<void> {
     const at = this.#at;
@@ -123,10 +122,7 @@ export class TemporaryFile {
     if (this.#unsyncedBytes >= SYNC_STEP_BYTES) await this.sync();
   }
 
-  /**
-   * Writes the footer. The file is complete and durable when the promise
-   * resolves.
-   */
+  /** Writes the footer and syncs the file. */
   async finish(): Promise<{ readonly checksum: number }> {
     const { checksum: sum, offset, position } = this.#at;
     const footer = { bytes: offset, checksum: sum };

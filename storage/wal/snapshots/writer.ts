@@ -33,9 +33,8 @@ export interface WriterTarget {
 }
 
 /**
- * Writes chunks of equal size, whatever the size of the input, without blocking
- * the caller's thread. Needs memory for one chunk of 256 KiB. Overlapping calls
- * run one after the other.
+ * Buffers its input into chunks of 256 KiB and writes them asynchronously,
+ * holding one in memory. Concurrent calls are serialized.
  */
 export class SnapshotFileWriter implements SnapshotWriter {
   readonly #target: WriterTarget;
@@ -105,9 +104,8 @@ export class SnapshotFileWriter implements SnapshotWriter {
       if (this.#refusal !== undefined) return;
       await this.#guard(async () => {
         await this.#flush();
-        // Sync the temporary file before it is suspended. If the sync fails,
-        // discard the temporary file: a later sync could succeed although data
-        // is lost (H44).
+        // If this sync fails, the file is discarded, because a later sync could
+        // succeed despite lost data (H44).
         await this.#target.temporary.sync();
       });
       this.#target.temporary.close();
