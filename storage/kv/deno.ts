@@ -39,9 +39,7 @@ type DenoKvKey = (string | Uint8Array)[];
  * exist.
  */
 interface DenoKvEntry {
-  /** Key of the row. */
   readonly key: readonly unknown[];
-  /** Value of the row. */
   readonly value: unknown;
   /** Version of the commit that set the row. */
   readonly versionstamp: string | null;
@@ -56,9 +54,7 @@ interface DenoKvAtomic {
       readonly versionstamp: string | null;
     },
   ): unknown;
-  /** Sets a row. */
   set(key: DenoKvKey, value: unknown): unknown;
-  /** Removes a row. */
   delete(key: DenoKvKey): unknown;
   /** Applies all operations or none. */
   commit(): Promise<{ readonly ok: boolean; readonly versionstamp?: string }>;
@@ -66,7 +62,6 @@ interface DenoKvAtomic {
 
 /** The part of `Deno.Kv` that the engine uses. */
 interface DenoKvInstance {
-  /** Reads a row. */
   get(key: DenoKvKey): Promise<DenoKvEntry>;
   /** Lists the rows of a range. The end is exclusive. */
   list(
@@ -76,9 +71,7 @@ interface DenoKvInstance {
     },
     options: { readonly limit?: number; readonly reverse?: boolean },
   ): AsyncIterable<DenoKvEntry>;
-  /** Starts an atomic operation. */
   atomic(): DenoKvAtomic;
-  /** Closes the instance. */
   close(): void;
 }
 
@@ -141,10 +134,10 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
 }
 
 /**
- * Closes a database, so that SQLite moves all commits from its own log to the
- * database file. If a process was killed after a failed flush, its last commit
- * may exist only in the page cache, and not on the disk. After a power loss,
- * SQLite would then ignore this commit and all later ones in the log (H44).
+ * Closes the database, which makes SQLite checkpoint its WAL. A process killed
+ * after a failed flush may have left its last commit only in the page cache.
+ * After a power loss, SQLite would discard that commit and all later ones in
+ * the WAL (H44).
  */
 function emptyLog(database: DenoKvInstance, path: string): void {
   database.close();
@@ -288,9 +281,8 @@ function takeLock(path: string): FileLock {
     const exclusive = true;
     if (callMethod(opened, "tryLockSync", exclusive) === true) {
       const close = () => {
-        // Unlock the file before closing it. If this process is just starting a
-        // child process, the child may have a copy of the open file, and this
-        // copy would keep the lock.
+        // Unlock explicitly: a child process that is being spawned may have
+        // inherited the descriptor, which would keep the lock alive.
         callMethod(opened, "unlockSync");
         callMethod(opened, "close");
       };

@@ -73,7 +73,6 @@ export class EntryAssembler {
    */
   #chunks: (Uint8Array | undefined)[] = [];
 
-  /** Creates an empty assembler. */
   constructor(rows: EntryRows) {
     this.#rows = rows;
   }

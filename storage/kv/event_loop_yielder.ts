@@ -1,7 +1,6 @@
 /**
- * Yields to the event loop. The promises of a synchronous engine have already
- * resolved when the storage awaits them. Without extra pauses, no timer or
- * socket could run while the storage writes (H74).
+ * Yields to the event loop. A synchronous engine returns resolved promises, so
+ * a busy storage would otherwise starve timers and sockets (H74).
  *
  * @module
  */

@@ -1,6 +1,6 @@
 /**
- * Commits the pending changes of all groups, and removes obsolete rows between
- * two changes.
+ * Commits the pending changes of all groups, and sweeps obsolete rows between
+ * commits.
  *
  * @module
  */
@@ -13,7 +13,7 @@ import { EventLoopYielder } from "./event_loop_yielder.ts";
 import type { KvGroupTable } from "./groups.ts";
 import { commitInBatches, type JournalTarget, writeChange } from "./journal.ts";
 
-/** A task returns an error that affects only its own callers. */
+/** An error that fails only a task's own callers, not the queue. */
 type LocalFailure = RaftError | undefined;
 
 /** Performs all writes of an open storage. */
@@ -26,7 +26,6 @@ export class Flusher {
   #writtenRows = 0;
   #isClosing = false;
 
-  /** Creates a flusher that is idle. */
   constructor(target: JournalTarget, groups: KvGroupTable) {
     this.#target = target;
     this.#groups = groups;
@@ -82,7 +81,7 @@ export class Flusher {
    */
   readonly #writeChunks = async (): Promise<LocalFailure> => {
     const chunks = this.#groups.takeChunks();
-    // The groups must be stored first, because rows without a group are damage.
+    // Store the groups first, because orphaned rows count as corruption.
     await this.#writeChanges();
     try {
       await commitInBatches(this.#target, chunks);
@@ -105,7 +104,8 @@ export class Flusher {
 
   /**
    * Removes at least as many obsolete rows as were written, so that they do not
-   * accumulate under a steady load. Then lets waiting changes go first.
+   * accumulate under a steady load. Yields to queued changes before it removes
+   * more.
    */
   readonly #sweep = async (): Promise<undefined> => {
     let due = this.#writtenRows;

@@ -1,6 +1,6 @@
 /**
- * Keeps the state of one group: its contents after all writes, the rows that
- * are not stored yet, and a description of the stored rows.
+ * Tracks one group: its latest contents, its unwritten rows, and which stored
+ * rows are valid.
  *
  * @module
  */
@@ -132,9 +132,8 @@ export class Group {
     const { codec } = entryRows;
     const key = stateKey(this.group);
     if (stored === NO_ROOT) {
-      // Rows without a group count as damage. If the change needs several
-      // commits, a crash could leave such rows. So the first commit marks the
-      // group as destroyed.
+      // A crash between commits could leave orphaned rows, which count as
+      // corruption, so the first commit marks the group as destroyed.
       change.prelude.push(codec.set(key, DESTROYED_STATE));
     }
     const state = encodeState({ bounds, hardState, data, links });

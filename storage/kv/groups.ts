@@ -62,7 +62,6 @@ export class KvGroupTable {
     }
   }
 
-  /** Returns a group, or `undefined` if it does not exist. */
   get(group: GroupId): Group | undefined {
     return this.#groups.get(group);
   }
@@ -82,7 +81,7 @@ export class KvGroupTable {
    */
   write(batch: readonly GroupWrite[]): void {
     const checked = checkBatch(batch, (group) => this.#groups.get(group)?.now);
-    // Encode the whole batch before any of it is applied, because this can fail.
+    // Encoding can fail, so finish it before applying anything.
     const encoded = checked.map(({ contents, write: { entries, group } }) => {
       const rows = entries.map((one) => encodeEntry(this.#source, group, one));
       return { group, contents, rows };
@@ -111,8 +110,8 @@ export class KvGroupTable {
   destroy(group: GroupId): void {
     if (!this.#groups.delete(group)) return;
     this.#partials.delete(group);
-    // Drop the group's pending rows. If the engine does not have the group yet,
-    // these rows would be left without a group, which counts as damage.
+    // Pending rows would be orphaned if the group was never stored, which
+    // counts as corruption.
     this.#dropChunks(group);
     this.#switch = this.#switch.filter(({ key }) => groupOf(key) !== group);
     this.#switch.push({ type: "delete", key: partialKey(group) });
@@ -152,10 +151,9 @@ export class KvGroupTable {
   }
 
   /**
-   * Adds an unfinished snapshot. A snapshot with a token also gets a row, so
-   * that its transfer can continue after a restart. The row is written together
-   * with the chunks. If this write fails on a full disk, only the snapshot fails,
-   * and the storage continues (H56).
+   * Adds an unfinished snapshot. One with a token gets a row, so that its
+   * transfer can resume after a restart. The row is written with the chunks, so
+   * a full disk fails only the snapshot (H56).
    */
   addPartial(group: GroupId, partial: PartialSnapshot): void {
     this.dropPartial(group);

@@ -1,6 +1,5 @@
 /**
- * Checks which deployment owns the data, and makes this storage the only writer
- * of the data.
+ * Checks which deployment owns the data, and fences off previous writers.
  *
  * @module
  */
@@ -43,10 +42,10 @@ export interface DataOwnership {
   readonly storageId: string;
   /** The codec for every row except the identity. */
   readonly codec: RowCodec;
-  /** How often the data was opened, including this time. */
+  /** How many times the data has been opened, including this time. */
   readonly epoch: number;
   /**
-   * Condition of every commit. It fails after another process has opened the
+   * Fencing condition of every commit. Fails once another process opens the
    * data.
    */
   readonly guard: KvGuard;
@@ -60,10 +59,9 @@ export interface Claim {
 }
 
 /**
- * Checks the identity and increments the epoch, so that later writes of any
- * previous owner fail. Empty data gets a new identity. Data of another
- * deployment is taken over if it has no groups. If the call rejects, all groups
- * are unchanged.
+ * Checks the identity and increments the epoch, which fences off any previous
+ * owner. Empty data gets a new identity. Data of another deployment is taken
+ * over if it has no groups. If the call rejects, all groups are unchanged.
  *
  * @throws {RaftError} `identityMismatch`, `corrupt`, `unsupportedFormat`, or
  * `locked` if another process opened the data at the same time.
@@ -86,8 +84,7 @@ export async function takeOwnership(
   await kv.commit([raised], { key: EPOCH_KEY, value: epoch });
   const ownership = possess(codec, raised, { storageId, epoch: number + 1 });
   if (isForeign) {
-    // Check again that there are no groups. Until the commit above, the
-    // previous owner could create some.
+    // The previous owner could have created a group until it was fenced off.
     await requireUnused(kv, deployment, claim);
     const identity = identityRow(kv, storageId, claim);
     await kv.commit([identity], ownership.guard);
@@ -111,8 +108,8 @@ export async function confirmOwnership(
 }
 
 /**
- * Called if the data belongs to another deployment. This host may take over the
- * data only if it contains no groups, for example after a failed start.
+ * Another deployment's data may be taken over only if it has no groups, as
+ * after a failed start.
  */
 async function requireUnused(
   kv: OrderedKv,

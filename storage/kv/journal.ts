@@ -1,14 +1,10 @@
 /**
- * Writes changes of any size atomically. A change that is too large for one
- * commit is split into several commits. The change becomes visible only at the
- * end.
+ * Writes changes of any size atomically, even if they span several commits.
  *
- * Some rows are invisible until other rows refer to them. The first commits
- * contain these invisible rows. The remaining rows make the change visible. If
- * the remaining rows do not fit into one commit, they are first written to a
- * journal. Then a marker row declares the journal complete. From then on, the
- * journal is always applied, if necessary after a restart. Its operations set
- * and delete whole rows, so repeating them is safe.
+ * Rows that nothing refers to yet are committed first, followed by the rows
+ * that make the change visible. If the latter exceed one commit, they go
+ * through a redo journal, which a marker row commits. Its operations are
+ * idempotent, so recovery can safely replay it.
  *
  * @module
  */

@@ -40,8 +40,7 @@ export const PART = {
 } as const;
 
 /**
- * A part whose keys contain two numbers: first the snapshot id or the entry
- * index, then the number of the chunk.
+ * A part whose keys contain a snapshot id or entry index, then a chunk number.
  */
 export type NumberedPart = typeof PART.snapshots | typeof PART.entries;
 
@@ -125,10 +124,7 @@ export function numberedKey(
   return key;
 }
 
-/**
- * Returns the keys of the entries or snapshots whose index or id is at least
- * `from` and less than `to`.
- */
+/** Returns the key range of the entries or snapshots in `[from, to)`. */
 export function numberedRange(
   group: GroupId,
   part: NumberedPart,
@@ -159,8 +155,8 @@ export function chunkRange(
 }
 
 /**
- * Returns the keys of all parts of the groups whose id is at least `from` and
- * less than `to`. The states of the groups are not included.
+ * Returns the key range of the groups in `[from, to)`, without their state
+ * rows.
  */
 export function partsRange(from: GroupId, to?: GroupId): KeyRange {
   return {

@@ -88,8 +88,7 @@ const OPTIONS = z.strictObject(
 
 const MAX_CHUNK_BYTES = 256 << 10;
 /**
- * Number of snapshot ids that are reserved each time the storage is opened. No
- * storage writes that many snapshots before it is closed.
+ * Snapshot ids reserved per epoch, more than any storage uses before it closes.
  */
 const IDS_PER_EPOCH = 1 << 26;
 
@@ -110,9 +109,9 @@ interface OpenData {
  * read. If the engine has lost, mixed up or damaged a row, the storage reports
  * `corrupt` with the name of the row.
  *
- * If the engine has a lock, a second opening rejects with `locked`. Otherwise
- * the second opening takes over: the first storage stores nothing more, and its
- * members stop with `locked` before they confirm another read.
+ * If the engine has a lock, a second `open` rejects with `locked`. Otherwise it
+ * takes over and fences off the first storage, which can no longer write, and
+ * whose members stop with `locked` before they confirm another read.
  */
 export class KvStorage implements Storage {
   readonly #options: z.output<typeof OPTIONS>;
@@ -176,7 +175,7 @@ export class KvStorage implements Storage {
       const { cuts } = group;
       checkRange(range, bounds);
       await (group.hasRows ? flusher.flush() : flusher.current());
-      // If entries were truncated or compacted meanwhile, read again.
+      // Retry after a concurrent truncation or compaction.
       const isCut = () =>
         groups.get(range.group) !== group || group.cuts !== cuts;
       try {

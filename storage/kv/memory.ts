@@ -1,6 +1,5 @@
 /**
- * Provides a key-value engine in memory, for tests of storages and of their
- * reaction to failing engines.
+ * Provides an in-memory key-value engine with fault injection, for tests.
  *
  * @module
  */
@@ -61,16 +60,16 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<MemoryKvOptions>,
 );
 
-/** Data in memory. Only one engine at a time can open it. */
+/** An in-memory database that only one engine at a time can open. */
 export class MemoryKv {
   readonly #options: z.output<typeof OPTIONS>;
-  /** All rows, sorted by key. The array is never modified, only replaced. */
+  /** All rows, sorted by key. Copy-on-write. */
   #rows: KvRow[] = [];
   /** The engine that has the data open. */
   #owner: OpenMemoryKv | undefined;
   #commits = 0;
 
-  /** Creates empty data. */
+  /** Creates an empty database. */
   constructor(options: MemoryKvOptions = {}) {
     this.#options = parseOptions("Cannot make an engine", OPTIONS, options);
   }

@@ -74,8 +74,7 @@ async function readStates(
 }
 
 /**
- * Checks that every group with rows also has a state row. If a state row is
- * missing, the engine has lost it.
+ * Checks for orphaned rows, which mean that the engine has lost a state row.
  */
 async function requireOwners(
   { kv, codec }: RowSource,

@@ -1,6 +1,6 @@
 /**
- * Writes and reads the data of snapshots. The data is split into numbered
- * chunks of equal size. They are stored under an id that is never used again.
+ * Writes and reads snapshot data as equal-sized chunks, under an id that is
+ * never reused.
  *
  * @module
  */
@@ -47,7 +47,7 @@ export const NOTHING_STORED: StoredChunks = {
 
 /** The destination of a writer. */
 export interface SnapshotTarget {
-  /** Stores a chunk. It is durable when the promise resolves. */
+  /** Durably stores a chunk. */
   readonly store: (chunk: RowSet) => Promise<void>;
   /** Makes the whole snapshot durable and visible. */
   readonly add: (data: SnapshotData) => Promise<void>;
@@ -93,7 +93,6 @@ export class ChunkWriter implements SnapshotWriter {
     this.#offset = count * series.chunkBytes + rest.length;
   }
 
-  /** Number of bytes written so far. */
   get offset(): number {
     return this.#offset;
   }

@@ -124,8 +124,8 @@ const SET_UP = [
 
 const HARDEN = [
   "PRAGMA synchronous = FULL",
-  // On macOS, fsync alone leaves data in the cache of the disk (H129). The next
-  // two settings flush this cache. They have no effect on other systems.
+  // On macOS, fsync alone leaves data in the disk's cache (H129). These two
+  // settings flush it, and have no effect elsewhere.
   "PRAGMA fullfsync = ON",
   "PRAGMA checkpoint_fullfsync = ON",
   "PRAGMA journal_size_limit = 67108864",
@@ -171,8 +171,8 @@ async function takeLock(path: string): Promise<DirectoryLock | undefined> {
 
 function setUp(database: SqliteDatabase, path: string): void {
   for (const pragma of SET_UP) database.exec(pragma);
-  // Check the content before the next pragma changes the file. The database may
-  // belong to another application.
+  // The file may belong to another application, so check it before the next
+  // pragma modifies it.
   database.exec("BEGIN IMMEDIATE");
   const isNew = isEmpty(database, path);
   database.exec("COMMIT");
@@ -195,10 +195,9 @@ function setUp(database: SqliteDatabase, path: string): void {
 }
 
 /**
- * Moves all commits from SQLite's own log to the database file. If a process
- * was killed after a failed flush, its last commit may be only in the cache of
- * the system. A power loss would damage this commit, and SQLite would ignore it
- * and all later commits in the log (H44).
+ * A process killed after a failed flush may have left its last commit only in
+ * the page cache. Without this checkpoint, a power loss would make SQLite
+ * discard that commit and all later ones in the WAL (H44).
  */
 function emptyLog(database: SqliteDatabase): void {
   const sql = "PRAGMA wal_checkpoint(TRUNCATE)";

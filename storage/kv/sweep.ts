@@ -31,7 +31,7 @@ export interface Kept {
   readonly root: StoredRoot | undefined;
   /** Ids of further snapshots to keep, besides the one in `root`. */
   readonly ids: readonly number[];
-  /** True to keep the row. */
+  /** True to keep the row of the partial snapshot. */
   readonly hasPartial: boolean;
 }
 

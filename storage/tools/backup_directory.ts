@@ -10,7 +10,9 @@ import { nodeFileSystem } from "../node/file_system.ts";
 
 /** The temporary files of {@linkcode BackupDirectory}. */
 const TEMPORARY = /^\.balsa-[\da-f-]{36}\.part$/;
-/** After this time without a write, the writer of a temporary file has ended. */
+/**
+ * A temporary file that is not written to for this long counts as abandoned.
+ */
 const ABANDONED_MS = 3_600_000;
 
 /**

@@ -1,5 +1,5 @@
 /**
- * Checks one log segment. The check continues after damage.
+ * Checks one log segment, continuing past any damage.
  *
  * @module
  */
@@ -39,7 +39,7 @@ export interface Problem {
   readonly file: string;
   /** Position in the file, in bytes. */
   readonly offset: number;
-  /** Description for people. */
+  /** Human-readable description. */
   readonly what: string;
   /**
    * `damage`: data that was durable has changed. `leftover`: harmless data, for
@@ -50,8 +50,7 @@ export interface Problem {
 }
 
 /**
- * The information about a group in the intact data. It is available even if the
- * log cannot be opened.
+ * What the intact data reveals about a group, even if the log cannot be opened.
  */
 export interface GroupTrace {
   /** Id of the member that owns the data. `undefined` if it is unknown. */
@@ -100,8 +99,8 @@ export async function checkSegment(
     const start = new Uint8Array(MAX_HEADER_BYTES);
     const length = await readFully(fileSystem, file, start, 0);
     const found = decodeHeader(start.subarray(0, length));
-    // All fields of a damaged header are known. The checksums of the frames
-    // depend on the header, so they show whether the rebuilt one is right.
+    // A damaged header can be rebuilt from known values. It seeds the frame
+    // checksums, which therefore validate the result.
     const { identity, sequence } = place;
     const capacity = fileSystem.size(file);
     const header = found.type === "damaged"
@@ -272,7 +271,7 @@ class Walk {
     }
   }
 
-  /** Takes the intact records of a frame whose header is damaged. */
+  /** Salvages the intact records of a frame whose header is damaged. */
   async #rescueBody(from: number, to: number): Promise<void> {
     const { replay } = this.#place;
     if (replay === undefined || from >= to) return;
@@ -282,7 +281,7 @@ class Walk {
     if (body) this.#rescue(body, from, (this.#previous?.sequence ?? 0) + 1);
   }
 
-  /** Takes the intact records of a damaged frame. */
+  /** Salvages the intact records of a damaged frame. */
   #rescue(body: Uint8Array, at: number, frame: number): void {
     const { recordSeed, replay } = this.#place;
     if (replay === undefined) return;

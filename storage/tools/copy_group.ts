@@ -23,11 +23,9 @@ import { entriesOf } from "./dump.ts";
 const BATCH_BYTES = 4 << 20;
 
 /**
- * Default number of revisions to skip. It is much larger than the number of
- * revisions that can be lost: at 100,000 revisions per second, a group needs
- * more than 100 days to assign so many. The state machine advances its other
- * counters by the same number. After a skip, all counters are still far below
- * 2^53.
+ * Default number of revisions to skip, far more than can be lost: assigning
+ * that many takes over 100 days at 100,000 per second. The state machine's
+ * other counters advance equally, and all stay far below 2^53.
  */
 export const DEFAULT_SKIP = 1_000_000_000_000;
 /** Largest number of revisions to skip. */
@@ -55,8 +53,7 @@ export interface GroupTarget {
 }
 
 /**
- * Copies the snapshot, the entries and the configuration. The data is durable
- * when the promise resolves.
+ * Durably copies the snapshot, the entries and the configuration.
  *
  * @throws {RaftError} If reading or writing fails.
  */
@@ -83,8 +80,8 @@ export async function copyGroup(
     bytes = 0;
     progress?.(done);
   };
-  // The log of a member also keeps entries from before its snapshot, for slow
-  // followers. Skip them.
+  // Skip the entries before the snapshot, which are kept only for slow
+  // followers.
   const from = Math.max(stored.firstIndex, snapshot.index + 1);
   for await (const entry of entriesOf(source.storage, stored, { from })) {
     batch.push(entry);
@@ -93,8 +90,7 @@ export async function copyGroup(
   }
   batch.push(...more);
   await flush();
-  // After a repair, the log may lack the entry that created the configuration.
-  // Do not copy the configuration in this case.
+  // Omit a configuration whose entry was lost in a repair.
   const isLost = (stored.conf?.index ?? 0) > stored.lastIndex;
   const applied = isLost ? undefined : stored.conf;
   await storage.write([{ group, hardState, entries: [], conf: applied }]);

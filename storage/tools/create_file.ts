@@ -1,5 +1,5 @@
 /**
- * Creates a file completely or not at all, and never replaces one.
+ * Creates a file atomically, and never overwrites one.
  *
  * @module
  */
@@ -22,9 +22,9 @@ export async function createFile<T>(
   const part = `${file}.${crypto.randomUUID()}.part`;
   try {
     const result = await write(part);
-    // Create an empty file first. Renaming alone would replace a file that
-    // another process has created meanwhile. A hard link would need only one
-    // step, but not every file system supports hard links.
+    // Reserve the name first, because a rename would overwrite a file created
+    // concurrently. A hard link would do both in one step, but not every file
+    // system has them.
     fs.closeSync(fs.openSync(file, "wx", 0o600));
     try {
       fs.renameSync(part, file);

@@ -54,8 +54,8 @@ export interface ReadOnlyLog {
   readonly directory: string;
   readonly owner: DirectoryOwner;
   /**
-   * Id of the process that uses the directory, or `null`. If a process uses the
-   * directory, `storage` shows the state of the log when this view was created.
+   * PID of the lock holder, or `null`. If there is one, `storage` is a
+   * point-in-time view of its log.
    */
   readonly heldBy: number | null;
   readonly storage: WalStorage;
@@ -97,8 +97,8 @@ export function ownerOf(reading: HeaderReading, file: string): DirectoryOwner {
 }
 
 /**
- * Returns the content of a lost identity file, which is the same as in the
- * segments. Returns `undefined` if no segment has a valid header.
+ * Rebuilds a lost identity file from a segment header. Returns `undefined` if
+ * no segment has a valid one.
  *
  * @throws {RaftError} `storageFailed` if a segment cannot be read.
  */
@@ -161,8 +161,7 @@ export async function openReadOnly(directory: string): Promise<ReadOnlyLog> {
     try {
       return await openOnce(path, heldBy);
     } catch (error) {
-      // If a member writes to the log during this call, an intact log can look
-      // damaged, and files can disappear. So try again.
+      // Concurrent writes can make an intact log look damaged, or remove files.
       const mayPass = heldBy !== null &&
         (isRaftError(error) || errorCode(error) === "ENOENT");
       if (!mayPass || look === MAX_LOOKS) throw error;
@@ -203,9 +202,10 @@ export interface ViewOptions {
   /** Id of the process that uses the directory. @default {null} */
   readonly heldBy?: number | null | undefined;
   /**
-   * Whether to read the newest entries immediately, as a host does. This finds
-   * damage in them. Also returns damaged groups, instead of rejecting with the
-   * error of the first one. @default {false}
+   * Opens the log as a host does: reads the newest entries, which reveals
+   * damage in them, and returns damaged groups instead of rejecting.
+   *
+   * @default {false}
    */
   readonly asHost?: boolean | undefined;
 }

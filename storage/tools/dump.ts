@@ -133,7 +133,7 @@ function requireGroup(
   );
 }
 
-/** Reads entries in order. Only a part of them is in memory at a time. */
+/** Streams entries in order, one batch at a time. */
 export async function* entriesOf(
   storage: Pick<Storage, "read">,
   { group, firstIndex, lastIndex }: StoredGroup,

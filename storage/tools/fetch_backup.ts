@@ -42,7 +42,7 @@ export interface FetchBackupOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** Longest time without data before the command gives up. */
+/** Idle timeout of a download. */
 const SILENCE_MS = 60_000;
 
 const OPTIONS = z.strictObject(
@@ -59,9 +59,9 @@ const OPTIONS = z.strictObject(
 );
 
 /**
- * Downloads a backup into a file and verifies it. When the promise resolves,
- * the file is complete and durable. When the promise rejects, there is no file.
- * If the process is killed at the very end, an empty file can remain.
+ * Downloads a backup into a file and verifies it. On success the file is
+ * complete and durable; on failure none is left. If the process is killed at
+ * the very end, an empty file can remain.
  *
  * @throws {ToolError} If the file exists already.
  * @throws {RaftError} `unreachable` if the member does not respond with a
@@ -130,10 +130,7 @@ async function* chunksOf(
   }
 }
 
-/**
- * Rejects if no data arrives for a long time. If the other server has lost its
- * power, the connection does not end by itself.
- */
+/** Needed because a server that loses power never closes the connection. */
 async function beforeSilence<T>(next: Promise<T>): Promise<T> {
   let timer: ReturnType<typeof setTimeout> | undefined;
   const silence = new Promise<never>((_, reject) => {

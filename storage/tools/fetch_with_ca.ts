@@ -41,8 +41,8 @@ export interface FetchWithCaOptions {
 /** Statuses of responses without a body. */
 const NO_BODY: ReadonlySet<number> = new Set([204, 304]);
 /**
- * Keeps connections for further requests with the same credentials. Closes a
- * connection after four idle seconds, because many servers close it after five.
+ * Pools connections per set of credentials. The idle timeout is four seconds,
+ * because many servers use five.
  */
 const agent = new Agent({ keepAlive: true, timeout: 4_000 });
 

@@ -1,13 +1,11 @@
 /**
- * Creates a new cluster from one surviving member after a quorum was lost
- * permanently. The Raft thesis does not contain this operation, because the
- * operation can lose committed entries.
+ * Creates a new cluster from one surviving member after permanent quorum loss.
+ * This is not part of Raft, and can lose committed entries.
  *
- * All entries in the survivor's log become committed. The new cluster has one
- * member: the survivor, with a new id. The cluster refuses the ids of all
- * earlier members permanently. The data goes into a new directory with another
- * deployment name and another storage id. The handshake therefore refuses all
- * members of the old cluster.
+ * The survivor's whole log becomes committed, and the survivor becomes the only
+ * member, under a new id. All earlier ids are refused permanently. The new
+ * directory has a different deployment name and storage id, so members of the
+ * old cluster fail the handshake.
  *
  * @module
  */
@@ -98,11 +96,10 @@ export interface ForceOptions {
    */
   readonly others?: readonly string[] | undefined;
   /**
-   * Number of revisions that the state machine skips, from 1 to 10^13. Clients
-   * may still have the revisions of lost writes, for example as ETags. The skip
-   * ensures that no new value gets such a revision. The state machine also
-   * advances its other counters by this number, for example the counter for
-   * lease ids.
+   * Number of revisions that the state machine skips, from 1 to 10^13, so that
+   * it never reuses the revision of a lost write, which clients may still hold
+   * as an ETag. Its other counters, such as lease ids, advance by the same
+   * amount.
    *
    * @default {10^12}
    */
@@ -279,8 +276,9 @@ function forcing(
 }
 
 /**
- * Copies the records that still hold in the new cluster: a wrong state stays
- * wrong, and the storage of a worker still has only a part of its host's groups.
+ * Copies the records that remain true in the new cluster: a diverged state is
+ * still diverged, and a worker's storage still holds only some of its host's
+ * groups.
  */
 async function copyHostRecords(
   log: ReadOnlyLog,
@@ -321,8 +319,8 @@ async function planFor(
   const { groups: stored } = log.opened;
   const leftOut: GroupId[] = [];
   for (const { group, lastIndex } of stored) {
-    // The tombstone group lists destroyed members. The new cluster does not
-    // need this list, because its deployment name keeps all old members out.
+    // Tombstones are unnecessary, because the new deployment name keeps all old
+    // members out.
     if (group === TOMBSTONE_GROUP) continue;
     const times = options.groups.filter((it) => it.group === group).length;
     if (times > 1) {
@@ -386,8 +384,7 @@ async function planGroup(
   const { conf } = newestConf(stored);
   const seen = new Set([...idsOf(conf), stored.id]);
   let own = addressOf(conf, stored.id);
-  // The configuration of the snapshot contains all earlier ids. So read only
-  // the entries after the snapshot.
+  // The snapshot's configuration already covers all earlier ids.
   const from = Math.max(stored.firstIndex, stored.snapshot.index + 1);
   for await (const entry of entriesOf(log.storage, stored, { from })) {
     if (entry.type === "omitted") throw isWitness(group, stored.id);
@@ -430,10 +427,9 @@ async function planGroup(
 }
 
 /**
- * Returns four entries that replace all members with the new one. The first
- * entry leaves the current joint configuration, if there is one. The second
- * entry enters a joint configuration with the new member, and the third entry
- * leaves it. The fourth entry tells the state machine to skip revisions.
+ * Returns the four entries that replace all members with the new one: leave any
+ * current joint configuration, enter one with the new member, leave it, and
+ * skip revisions.
  */
 function closingEntries(
   forced: {
@@ -454,8 +450,8 @@ function closingEntries(
   const steps: ConfChangeStep[] = [
     { type: "addVoter", id, address },
     { type: "register", id, storageId },
-    // The addresses of removed members stay out of a group, but the lost servers
-    // should be able to return empty. So their members give them up first.
+    // Removing a member bans its address. Reassign the addresses first, so that
+    // the lost servers can rejoin with empty disks.
     ...remaining.flatMap((id): ConfChangeStep[] => [
       { type: "update", id, address },
       { type: "remove", id },

@@ -1,6 +1,6 @@
 /**
- * An in-memory view of a data directory. The storage code can open the
- * directory through it. All writes stay in memory, so the disk does not change.
+ * A copy-on-write overlay of a data directory, through which the storage can
+ * open it without modifying the disk.
  *
  * @module
  */
@@ -16,7 +16,7 @@ import type {
 import { isZero } from "../wal/segment.ts";
 
 const PAGE_BYTES = 64 << 10;
-/** Size of the smallest part of a file that a disk reads or fails to read. */
+/** Granularity of read errors. */
 const BLOCK_BYTES = 4 << 10;
 const LOCK_NAME = /^lock-/;
 const ZERO_PAGE: Uint8Array = new Uint8Array(PAGE_BYTES);
@@ -26,7 +26,7 @@ export interface UnreadableBlock {
   readonly file: string;
   readonly offset: number;
   readonly bytes: number;
-  /** The error of the disk, for people. */
+  /** Human-readable description of the disk error. */
   readonly why: string;
 }
 
@@ -62,9 +62,8 @@ function systemError(code: string, path: string): Error {
  */
 export class FrozenFileSystem implements WalFileSystem {
   /**
-   * If set, blocks that the disk cannot read count as zeros and are added here.
-   * The checksums in all files then show which data is lost. Otherwise, reading
-   * such a block fails.
+   * If set, unreadable blocks are recorded here and read as zeros instead of
+   * failing, so that checksums reveal which data is lost.
    */
   unreadable: Map<string, UnreadableBlock> | undefined;
   /** Changed files by path. `null` for a removed file. */
@@ -75,9 +74,8 @@ export class FrozenFileSystem implements WalFileSystem {
   #lastHandle = 0;
 
   /**
-   * Copies a file into memory while a member may append to it. The last page is
-   * copied first. The copy therefore never contains a frame without all earlier
-   * frames.
+   * Copies a file into memory while a member may be appending to it. Copying
+   * backwards ensures that no frame appears without its predecessors.
    */
   async hold(path: string): Promise<void> {
     const file = this.open(path, "read");
@@ -329,8 +327,8 @@ export class FrozenFileSystem implements WalFileSystem {
 }
 
 /**
- * Returns true if the file is on disk and is not a lock file. Also returns true
- * if the file cannot be accessed. Opening the file then reports the error.
+ * True if the file exists and is not a lock file. An inaccessible file counts
+ * as existing, so that opening it reports the error.
  */
 function isOnDisk(path: string): boolean {
   if (LOCK_NAME.test(basename(path))) return false;

@@ -1,6 +1,6 @@
 /**
- * Recovers a data directory when its member starts. Every start with the same
- * options is safe, because each recovery happens only once.
+ * Recovers a data directory when its member starts. Each recovery runs only
+ * once, so restarting with the same options is safe.
  *
  * @module
  */
@@ -67,7 +67,7 @@ const OPTIONS = z.object({
 export interface RecoveryOptions {
   readonly directory: string;
   readonly group: GroupId;
-  /** Only a start without a recovery can lack an id. */
+  /** Required for a recovery. */
   readonly id: MemberId | undefined;
   readonly address: string | undefined;
   readonly members: readonly MemberAddress[];
@@ -150,9 +150,8 @@ async function restoreOnce(
 }
 
 /**
- * Forces a new cluster if the directory still has its old storage id. The new
- * directory has another storage id, so a later start does not repeat the
- * operation.
+ * Forces a new cluster if the directory still has its old storage id. The
+ * operation changes that id, so it runs only once.
  */
 async function forceOnce(
   { address, directory, group, id }: RecoveryOptions & {

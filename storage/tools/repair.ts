@@ -75,8 +75,8 @@ export interface RepairPlan {
   readonly groups: readonly SavedGroup[];
   /**
    * Groups that the repair loses, because neither their log nor a snapshot is
-   * usable. The host refuses to start their members again (H80), except those
-   * of `unprotectedGroups`.
+   * usable. The host refuses to start their members again, except those of
+   * `unprotectedGroups`.
    *
    * The group `Number.MAX_SAFE_INTEGER` has no members. It records which members
    * were destroyed on this host. If it is lost, the host cannot refuse them.
@@ -247,9 +247,8 @@ async function copyAll(
     // A group without an election is in term 0, which no entry can have.
     const term = Math.max(1, source.stored.hardState.term);
     const hardState = { ...source.stored.hardState, term };
-    // If there are other members, they may still have the dropped entries. If
-    // this is the only member, the entries are lost, and the member must not
-    // assign their revisions again.
+    // Without peers that may hold the dropped entries, they are lost for good,
+    // and their revisions must not be reused.
     const isAlone = saved.others.length === 0 &&
       newest.conf.voters.includes(memberId);
     const last = { index: lastIndex, term };
@@ -257,9 +256,9 @@ async function copyAll(
     const target = { storage, id: memberId, hardState, more };
     await copyGroup(source, target, progress);
     if (!saved.needsNewCluster) continue;
-    // The member must not vote, because it may have forgotten votes and
-    // entries. Register the damaged directory for the member. Hosts then refuse
-    // to start the member from the repaired directory.
+    // The member may have forgotten votes and entries, so it must not vote.
+    // Binding it to the old storage id makes hosts refuse to start it from the
+    // repaired directory.
     const registered = { id: memberId, storageId: log.owner.storageId };
     const storageIds = newest.conf.storageIds
       .filter(({ id }) => id !== memberId).concat(registered)

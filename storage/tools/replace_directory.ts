@@ -162,9 +162,8 @@ export async function undoReplacement(directory: string): Promise<string> {
 
 /** Renames a directory to a path that is missing or an empty directory. */
 function renameToFree(from: string, to: string): void {
-  // Only on Windows, the empty directory must be removed first. On other
-  // systems, the rename replaces the empty directory in one step, so the path
-  // always exists.
+  // Windows cannot rename over an empty directory. Elsewhere the rename is
+  // atomic, so the path never disappears.
   if (process.platform === "win32" && fs.existsSync(to)) fs.rmdirSync(to);
   fs.renameSync(from, to);
 }
@@ -195,9 +194,8 @@ export async function placeDirectory(
 }
 
 /**
- * Removes new directories that killed processes did not put in place.
- * Otherwise, these directories could fill the disk after many interrupted
- * attempts.
+ * Removes directories left by interrupted attempts, which could otherwise fill
+ * the disk.
  */
 export async function removeParts(path: string): Promise<void> {
   const folder = dirname(path);
@@ -269,8 +267,8 @@ async function makeDirectory(
   for (const name of [part, path]) refuseIfThere(name);
   const fileSystem = nodeFileSystem();
   const above = fileSystem.makeDirectory(dirname(part));
-  // Fails if another process has just created this directory. That process
-  // still needs the directory, so this one must not remove it.
+  // Outside the `try`: if another process has just created this directory, the
+  // cleanup must not remove it.
   fs.mkdirSync(part, { mode: 0o700 });
   const storage = new WalStorage({ directory: part });
   try {
@@ -297,9 +295,8 @@ async function makeDirectory(
 }
 
 /**
- * If root runs the tool, gives the new directory to the user of the member.
- * This user owns the replaced directory or, if there is none, the parent
- * directory.
+ * When run as root, gives the new directory to the member's user: the owner of
+ * the replaced directory or, failing that, of its parent.
  */
 function giveToOwner(made: string, target: string): void {
   if (process.getuid?.() !== 0) return;

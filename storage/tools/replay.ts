@@ -2,11 +2,10 @@
  * Rebuilds the log of each group from the intact records of a damaged
  * directory.
  *
- * Damage leaves a gap in the records, and nothing says which groups the lost
- * records belonged to. So each group decides for itself whether its records
- * after the gap continue those before it. This rests on the Log Matching
- * Property (thesis §3.5): an index and a term identify an entry and all entries
- * before it.
+ * Damage leaves a gap whose records could have belonged to any group, so each
+ * group decides separately whether its records after the gap continue those
+ * before it. This rests on the Log Matching Property (thesis §3.5): an index
+ * and a term identify an entry and all entries before it.
  *
  * @module
  */
@@ -209,7 +208,7 @@ class GroupReplay {
   /** Yields the spans that certainly belong to the same log as the snapshot. */
   *#spansAfter(snapshot: SnapshotMeta, id: MemberId): Generator<Span> {
     if (snapshot.index < this.#firstIndex - 1) return;
-    // Only another member can make a member replace its entries.
+    // Entries can be overwritten only if there is another member.
     const isAlone = this.#members.size === 1 && this.#members.has(id);
     let { index, term } = snapshot;
     let isKnown = index === 0 || this.#termAt(index) === term;

@@ -72,17 +72,15 @@ export interface RestoreOptions {
    */
   readonly sameDeployment?: boolean | undefined;
   /**
-   * Number of revisions that the state machine skips, from 1 to 10^13. Clients
-   * may still have the revisions of lost writes, for example as ETags. The skip
-   * ensures that no new value gets such a revision. The state machine also
-   * advances its other counters by this number, for example the counter for
-   * lease ids.
+   * Number of revisions that the state machine skips, from 1 to 10^13, so that
+   * it never reuses the revision of a lost write, which clients may still hold
+   * as an ETag. Its other counters, such as lease ids, advance by the same
+   * amount.
    *
-   * This number is added to the revision in the backup. Count 10^12 for every
-   * restore, forced cluster and repair since the backup, also for this one. The
-   * number is rounded up to a multiple of 10^9. Use the same number for all
-   * members. If the numbers differ, the cluster uses the number of its first
-   * leader.
+   * It is rounded up to a multiple of 10^9 and added to the backup's revision.
+   * Allow 10^12 for every restore, forced cluster and repair since the backup,
+   * including this one. Use the same value on all members; if they differ, the
+   * first leader's wins.
    *
    * @default {10^12}
    */
@@ -211,13 +209,11 @@ async function restoreGroup(
   progress: ProgressListener,
 ): Promise<void> {
   const { index, term } = reader.manifest;
-  // Members can be restored with different numbers, and then have different
-  // entries at the same index. Raft replaces an entry only if its term differs
-  // from the leader's entry. So each number gets its own term.
+  // Derive the term from the skip. Members restored with different skips have
+  // different entries at this index, and Raft detects a conflict only by term.
   const skip = skipEntry({ index, term: term + steps }, steps * SKIP_STEP);
-  // All members begin with the same term. No skip entry has a higher term than
-  // this one. So all later entries have higher terms than the skip entries, and
-  // no skip entry can replace them.
+  // All members start at the highest term that a skip entry can have, so that
+  // no skip entry can overwrite a later entry.
   const firstTerm = term + MAX_SKIP / SKIP_STEP;
   const chunks = reader.chunks();
   if (index === 0) {

@@ -53,7 +53,7 @@ interface Readable {
   readonly groups: readonly GroupSource[];
   /** Empty if all required data can be read. */
   readonly dropped: readonly DroppedData[];
-  /** Ends the reading of `groups`. */
+  /** Releases the sources in `groups`. */
   readonly close: () => Promise<void>;
 }
 
@@ -72,8 +72,7 @@ export interface Salvage extends Readable {
 export async function salvage(directory: string): Promise<Salvage> {
   const traces: GroupTraces = new Map();
   const replay = new LogReplay();
-  // Do not pass `heldBy`, because no other process uses the directory. If the
-  // directory is locked, this process holds the lock.
+  // No `heldBy`: any lock on the directory is our own.
   const verification = await verifyOnce(directory, { traces, replay });
   const view = new FrozenFileSystem();
   const unreadable = view.unreadable = new Map();
@@ -101,8 +100,8 @@ function sourceOf(
 }
 
 /**
- * Returns the host's own log, if any of it is intact. Its entries do not depend
- * on each other, so all intact ones are kept and numbered again.
+ * Returns the host's own log, if any of it is intact. Its entries are
+ * independent, so all intact ones are kept and renumbered.
  */
 async function hostRecords(
   log: ReadSource,
@@ -241,8 +240,7 @@ async function readableGroups(
     } catch (error) {
       if (!isRaftError(error, "corrupt")) throw error;
       const { file = "", offset = 0, message: why } = error;
-      // The failed read may also have covered intact entries before the damage.
-      // Read them one by one.
+      // The failed batch may have included intact entries before the damage.
       lastIndex = await readOneByOne(storage, stored, lastIndex);
       dropped.push({ file, offset, why });
     }

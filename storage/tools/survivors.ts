@@ -152,8 +152,8 @@ function refuseQuorum(group: readonly Survivor[]): void {
   const usable = group.filter(({ storageId, id }) =>
     (registered.get(id) ?? storageId) === storageId
   );
-  // A witness never leads, but it votes only for members with the same log or a
-  // newer one. So a quorum may be unable to elect a leader.
+  // A witness never leads, yet denies its vote to members that are behind it,
+  // so even a quorum may be unable to elect a leader.
   const canWin = (candidate: Survivor) => {
     if (candidate.isWitness || !isVoter(conf, candidate.id)) return false;
     const granting = usable.filter((it) => !isAhead(it, candidate));

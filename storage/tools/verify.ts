@@ -60,7 +60,7 @@ import type { LogReplay } from "./replay.ts";
 /** Maximum number of attempts to check a directory that changes meanwhile. */
 const MAX_LOOKS = 5;
 
-/** Tells whether the directory can be opened. */
+/** Whether the directory can be opened. */
 export type DirectoryHealth =
   | {
     /** The directory can be opened. `problems` names each damaged group. */
@@ -105,7 +105,7 @@ export interface Verification {
   readonly bytes: number;
   /** All damage and all leftovers. */
   readonly problems: readonly Problem[];
-  /** Tells whether the directory can be opened. */
+  /** Whether the directory can be opened. */
   readonly verdict: DirectoryHealth;
 }
 
@@ -131,8 +131,7 @@ export async function verify(
     if (found === undefined) continue;
     const isRight = found.verdict.type === "opens" &&
       found.problems.every(({ type }) => type === "leftover");
-    // An intact log can look damaged if a member writes to it during the check.
-    // So check it again.
+    // Concurrent writes can make an intact log look damaged, so retry.
     if (isRight || heldBy === null || look === MAX_LOOKS) return found;
   }
 }
@@ -166,7 +165,7 @@ export interface VerifyOnceOptions {
   readonly replay?: LogReplay | undefined;
 }
 
-/** Like {@linkcode verify}, but looks only once. */
+/** Like {@linkcode verify}, but without retries. */
 export async function verifyOnce(
   directory: string,
   { heldBy = null, progress, replay, traces = new Map() }: VerifyOnceOptions =
@@ -290,8 +289,7 @@ async function* segmentsOf(
     }
   }
   const members = new Map<GroupId, MemberId | null>();
-  // Begin with the oldest index file, so that the newest record of each group
-  // decides.
+  // Oldest first, so that each group's newest record wins.
   for (const path of listIndexFiles(fileSystem, directory).sort()) {
     if (!path.endsWith(".idx")) continue;
     const index = await checkIndex(place, path, ends.get(path));
@@ -452,7 +450,7 @@ function namesIn(
   }
 }
 
-/** Opens the directory and returns the verdict and the groups. */
+/** Returns whether a host could open the directory, and its groups if so. */
 async function verdictOf(
   directory: string,
   fileSystem: FrozenFileSystem,

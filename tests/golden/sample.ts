@@ -18,7 +18,7 @@ import { toHex } from "../../src/util/bytes.ts";
 import { present } from "../support/present.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 
-/** Has a folder for each version. */
+/** Contains one folder per version. */
 export const RELEASES = "tests/golden/releases";
 
 /** The options of the only member of a sample. */

@@ -1,4 +1,6 @@
-/** Tests the storage in memory: the storage contract and simulated faults. */
+/**
+ * Tests `MemoryStorage` against the storage contract, and its simulated faults.
+ */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../src/contracts/errors.ts";
@@ -14,10 +16,7 @@ import {
   metaAt,
 } from "../../src/testing/suites/storage_samples.ts";
 
-/**
- * Makes a storage store each group write of a batch separately. So a crash can
- * cut off a batch after any of its group writes.
- */
+/** Stores each group write separately, so that a crash can truncate a batch. */
 function splitBatches(storage: MemoryStorage): MemoryStorage {
   const write = storage.write.bind(storage);
   storage.write = async (batch, options) => {
@@ -79,11 +78,11 @@ async function runCase(
 }
 
 describe("storageCases()", () => {
-  it("accepts a storage that cuts off unresolved batches after a group write", async () => {
+  it("accepts a storage that truncates unacknowledged batches between group writes", async () => {
     await runCase("an unresolved batch", () => underTest(3));
   });
 
-  it("accepts a storage that counts only the data of entries for maxBytes", async () => {
+  it("accepts a storage that counts only payloads towards maxBytes", async () => {
     await runCase("most maxBytes", () => {
       const data = underTest();
       const attach = () => {
@@ -150,7 +149,7 @@ describe("storageCases()", () => {
     });
   }
 
-  it("finds a storage that deletes a snapshot while it is being read", async () => {
+  it("detects a storage that deletes a snapshot while it is being read", async () => {
     const running = runWithReaders(
       "until it is released",
       (reader, newest) => ({
@@ -166,7 +165,7 @@ describe("storageCases()", () => {
     await assertRejects(() => running, RaftError, "Cannot read the snapshot");
   });
 
-  it("finds a storage whose tokens depend only on the index and the term", async () => {
+  it("detects a storage whose tokens depend only on the index and the term", async () => {
     const running = runWithReaders("the same token", (reader) => ({
       ...reader,
       token: `${reader.meta.term}-${reader.meta.index}`,

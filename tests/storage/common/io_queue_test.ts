@@ -12,7 +12,7 @@ function newQueue(reported: RaftError[] = []): IoQueue<number> {
 }
 
 describe("IoQueue", () => {
-  it("lets waiting callers share a run, but never one that has begun", async () => {
+  it("coalesces queued calls, but never into a run that has already started", async () => {
     const queue = newQueue();
     let runs = 0;
     const task = () => Promise.resolve(++runs);
@@ -20,7 +20,7 @@ describe("IoQueue", () => {
     assertEquals(await Promise.all(calls), [1, 2, 2]);
   });
 
-  it("runs one task at a time, also if a task adds another", async () => {
+  it("runs one task at a time, even if a task queues another", async () => {
     const queue = newQueue();
     const steps: string[] = [];
     const inner = () => Promise.resolve(steps.push("inner"));
@@ -56,7 +56,7 @@ describe("IoQueue", () => {
     ]]);
   });
 
-  it("rejects the callers of a task that hangs when it is stopped", async () => {
+  it("rejects the callers of a hung task on stop()", async () => {
     const queue = newQueue();
     const call = queue.run(() => new Promise(() => {}));
     queue.stop(new RaftError("stopped", "Cannot write: it crashed"));

@@ -1,7 +1,4 @@
-/**
- * Tests of the checks that storages apply to writes, and of the log bounds that
- * they maintain.
- */
+/** Tests write validation and the resulting log bounds. */
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
 import type { TermRun } from "../../../src/core/types.ts";
@@ -73,7 +70,7 @@ describe("checkGroupWrite()", () => {
     assertEquals(tried > 500, true);
   });
 
-  it("lets a snapshot replace the log up to the snapshot's index, or the whole log if the terms differ (thesis §5.3)", () => {
+  it("drops the log up to a snapshot's index, or all of it if the terms differ (thesis §5.3)", () => {
     for (const log of ascending(4)) {
       for (let index = 1; index <= log.length + 2; index++) {
         for (const term of [1, 2, 3]) {

@@ -1,6 +1,6 @@
 /**
- * Simulates crashes at any commit of the engine. Afterwards, the storage must
- * contain all acknowledged steps. Any other step must be complete or absent.
+ * Crashes the engine at each commit in turn. Acknowledged steps must survive,
+ * and all others must be atomic.
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
@@ -78,8 +78,8 @@ async function runUntilCrash(
       acknowledged++;
     }
   } catch {
-    // The process died. If the error has another cause, the callers detect it
-    // when they check the data.
+    // The simulated crash. Any other error shows up when the caller checks the
+    // data.
   }
   await storage.close();
   data.crash();
@@ -120,7 +120,7 @@ const batches: readonly Step[] = recordedBatches(800).map(
   (batch) => ({ type: "write", batch, sync: true }),
 );
 
-/** Draws steps that are durable when they have been acknowledged. */
+/** Draws only steps that are durable once acknowledged. */
 function drawSteps(seed: number, count: number): Step[] {
   const drawer = new StepDrawer(new Random(seed), { snapshots: true });
   return Array.from({ length: count }, () => {
@@ -149,8 +149,7 @@ for (const [where, make] of engines) {
           const crash = { commit, isKept };
           const count = await runUntilCrash(data, batches, crash);
           const found = await checkLeft(data, models, count);
-          // After the crash, the storage must accept the batches that it does
-          // not contain yet.
+          // The storage must accept the remaining batches after the crash.
           const rest = batches.slice(found);
           await runUntilCrash(data, rest, { commit: Infinity, isKept });
           await checkLeft(data, models, batches.length);

@@ -25,8 +25,8 @@ export function openSqlite(directory: string): Promise<OrderedKv> {
 }
 
 /**
- * Simulates a process that is killed after a failed flush, and a power loss
- * after the next process has written more. Checks that no commit is lost.
+ * Checks that no commit is lost in this sequence: a flush fails, the process is
+ * killed, its successor writes more, and the power fails.
  */
 export async function checkUnflushedCommit(
   open: (path: string) => Promise<OrderedKv>,

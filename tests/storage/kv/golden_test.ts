@@ -218,7 +218,7 @@ async function journaled(): Promise<MemoryKv> {
 }
 
 describe("KvStorage format version 1", () => {
-  it("is written with exactly the expected bytes", async () => {
+  it("matches the golden bytes", async () => {
     const data = new MemoryKv({ limits: SMALL_LIMITS });
     await fill(storageOn(data));
     assertEquals(toText(data), GOLDEN);
@@ -234,7 +234,7 @@ describe("KvStorage format version 1", () => {
     assertEquals(opened.groups[0]?.conf, { index: 3, conf: RICH_CONF });
   });
 
-  it("has a journal with exactly the expected bytes, and open() applies the journal", async () => {
+  it("matches the golden journal, which open() replays", async () => {
     assertEquals(toText(await journaled()), GOLDEN_JOURNAL);
     const { opened } = await inspect(fromText(GOLDEN_JOURNAL));
     assertEquals(opened.groups.map(({ group }) => group), [1, 2, 3, 4, 5]);

@@ -37,7 +37,7 @@ function turn(): Promise<void> {
 async function rest(data: MemoryKv): Promise<void> {
   let quiet = 0;
   for (let last = -1; quiet < 20; last = data.commits) {
-    // The storage pauses with such timers, too. They fire in order.
+    // Timers fire in order, so this one follows the storage's own.
     await sleep(0);
     quiet = data.commits === last ? quiet + 1 : 0;
   }
@@ -65,7 +65,7 @@ function bound(kv: OrderedKv): OrderedKv {
 }
 
 describe("KvStorage on an engine without a lock, opened twice (H80)", () => {
-  it("rejects reads and writes of the storage that was opened first", async () => {
+  it("fences off reads and writes of the first storage", async () => {
     const data = new SharedKv();
     const make = () => new KvStorage({ open: () => data.open() });
     const [first, second, third] = [make(), make(), make()];
@@ -93,7 +93,7 @@ describe("KvStorage on an engine without a lock, opened twice (H80)", () => {
     await third.close();
   });
 
-  it("lets exactly one of several concurrent openings succeed", async () => {
+  it("lets exactly one of several concurrent open() calls succeed", async () => {
     const data = new SharedKv();
     const storages = Array.from(
       { length: 5 },
@@ -142,7 +142,7 @@ describe("KvStorage on an engine without space for a snapshot", () => {
     assertEquals(found.groups[0]?.snapshot, metaAt(5, 1));
   });
 
-  it("continues if all commits of the snapshots fail and the next write succeeds (H56)", async () => {
+  it("keeps accepting writes if every snapshot commit fails (H56)", async () => {
     let isFull = false;
     const data = new MemoryKv({
       onCommit: () => {
@@ -174,7 +174,7 @@ describe("KvStorage on an engine without space for a snapshot", () => {
 });
 
 describe("KvStorage with concurrent calls", () => {
-  it("lets a write share a commit with the calls that are waiting", async () => {
+  it("batches a write and other queued calls into one commit", async () => {
     const commits: (readonly RowOperation[])[] = [];
     const data = new MemoryKv({
       onCommit: (_, rows) => void commits.push(rows),

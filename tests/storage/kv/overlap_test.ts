@@ -1,7 +1,4 @@
-/**
- * Tests concurrent calls. Also tests groups and snapshots that replace earlier
- * ones with the same id or index.
- */
+/** Tests concurrent calls, and the reuse of group ids and snapshot indexes. */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
@@ -141,15 +138,14 @@ describe("KvStorage.destroyGroup", () => {
     }
   });
 
-  it("makes a snapshot reader fail with the error compacted, not with corrupt", async () => {
+  it("fails a snapshot reader with compacted rather than corrupt", async () => {
     const data = new MemoryKv();
     const storage = await withTen(data);
     await store(storage, 1);
     const reader = await storage.snapshotReader(1);
     await storage.destroyGroup(1);
     const isThere = () => data.rows().some(([key]) => key[0] === 2);
-    // The storage removes some obsolete rows after each write. So write until
-    // all of them are removed.
+    // Each write sweeps some obsolete rows, so write until none are left.
     for (let group = 2; isThere() && group < 9; group++) {
       await storage.write([createGroup(group)]);
       await storage.destroyGroup(group);

@@ -87,8 +87,7 @@ async function judge(
 }
 
 function checkVerdicts(verdicts: Map<string, number>, least: number): void {
-  // The storage needs every row of the sample. So every damaged row must be
-  // reported as `corrupt`.
+  // Every row of the sample is needed, so any damage must be reported.
   const { corrupt = 0, ...others } = Object.fromEntries(verdicts);
   assertEquals(others, {});
   assert(corrupt >= least, `only ${corrupt} damaged rows were detected`);
@@ -136,7 +135,7 @@ describe("KvStorage with one damaged row (H60, H61)", () => {
 });
 
 describe("KvStorage with inconsistent data", () => {
-  it("never returns wrong data if one row is from before the last write", async () => {
+  it("never returns wrong data if one row is stale", async () => {
     const data = await sample();
     const before = data.rows();
     const storage = storageOn(data);

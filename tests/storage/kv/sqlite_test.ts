@@ -39,7 +39,7 @@ function limited(pages: number): (path: string) => SqliteDatabase {
   };
 }
 
-/** Returns a driver whose database cannot move its log to the main file. */
+/** Returns a driver whose WAL checkpoints fail. */
 function busy(path: string): SqliteDatabase {
   const database = runtimeDriver()(path);
   const result = { busy: 1, log: 1, checkpointed: 0 };
@@ -102,7 +102,7 @@ describe("openSqliteKv", () => {
     assert(corrupt * STRIDE > 50, `${complete} complete, ${corrupt} corrupt`);
   });
 
-  it("keeps all later commits if a killed process left a commit that is not on the disk (H44)", async () => {
+  it("loses no later commits if a killed process left one unflushed (H44)", async () => {
     await checkUnflushedCommit((path) => openSqliteKv({ path }));
   });
 
@@ -111,7 +111,7 @@ describe("openSqliteKv", () => {
     await (await openSqlite(join(folder, "data", "member-1"))).close();
   });
 
-  it("rejects a database that cannot move its log to the main file", async () => {
+  it("rejects a database that cannot checkpoint its WAL", async () => {
     const folder = temporaryDirectory();
     const path = join(folder, "raft.db");
     const error = await assertRejects(
@@ -178,7 +178,7 @@ describe("openSqliteKv", () => {
     await second.close();
   });
 
-  it("rejects a database with other tables and does not change it", async () => {
+  it("rejects a database with other tables, leaving it unchanged", async () => {
     const folder = temporaryDirectory();
     const path = join(folder, "other.db");
     const database = runtimeDriver()(path);
@@ -216,7 +216,7 @@ describe("openSqliteKv", () => {
     await kv.close();
   });
 
-  it("rejects a database whose table has another name and does not change it", async () => {
+  it("rejects a database whose table was renamed, leaving it unchanged", async () => {
     const folder = temporaryDirectory();
     const path = join(folder, "other.db");
     const kv = await openSqliteKv({ path });

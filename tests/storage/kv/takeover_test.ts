@@ -18,7 +18,7 @@ import {
 
 const TICK_MS = 5;
 
-/** A process in one part of a partitioned network. */
+/** A process on one side of a network partition. */
 interface Process {
   readonly address: string;
   part: "old" | "new";
@@ -116,8 +116,8 @@ class Cluster {
 }
 
 /**
- * Starts member 1 a second time, in a part of the network with member 2, and
- * writes there. Then reads from the former leader in the other part.
+ * Starts a duplicate of member 1 on member 2's side of a partition and writes
+ * there, then reads from the former leader on the other side.
  */
 async function readAfterTakeover(
   { consistency, leader, size }: {
@@ -150,13 +150,13 @@ async function readAfterTakeover(
 
 describe("After a second process has opened an engine without a lock", () => {
   for (const consistency of ["linearizable", "lease"] as const) {
-    it(`the old leader confirms no ${consistency} read`, () =>
+    it(`the old leader does not serve a ${consistency} read`, () =>
       readAfterTakeover({ consistency, leader: 1, size: 3 }));
 
-    it(`the old follower helps to confirm no ${consistency} read`, () =>
+    it(`the old follower does not count towards a ${consistency} read`, () =>
       readAfterTakeover({ consistency, leader: 3, size: 3 }));
 
-    it(`the old process of a single member confirms no ${consistency} read`, () =>
+    it(`the old process of a single member does not serve a ${consistency} read`, () =>
       readAfterTakeover({ consistency, leader: 1, size: 1 }));
   }
 

@@ -50,7 +50,7 @@ describe("a backup of several groups", () => {
     ]);
   });
 
-  it("is refused if it is cut off, changed or extended anywhere", async () => {
+  it("is rejected if it is truncated, modified or extended", async () => {
     const bytes = await bytesOf(backupOf(1), backupOf(2));
     const damaged = [...bytes.keys()].flatMap((at) => [
       bytes.subarray(0, at),
@@ -83,7 +83,7 @@ describe("a backup of several groups", () => {
       assertEquals((await verify(directory)).problems, []);
     }));
 
-  it("releases all groups if its reader leaves early", async () => {
+  it("releases all groups if the reader stops early", async () => {
     const released: number[] = [];
     const backups = [1, 2].map((group) => backupOf(group, 5, released));
     for await (const _ of combineBackups(backups).chunks()) break;

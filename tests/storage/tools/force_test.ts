@@ -146,7 +146,7 @@ describe("force-new-cluster", () => {
       assertEquals(conf.voters, [4, 5]);
     }));
 
-  it("removes the records of destroyed members", () =>
+  it("drops the tombstones of destroyed members", () =>
     withSite(async (site) => {
       await stoppedTrio(site);
       await writeTombstone(site.path("3"));
@@ -220,8 +220,7 @@ describe("force-new-cluster", () => {
       for (const { group } of old) {
         assertEquals((await contents(group)).size, 10);
       }
-      // Each transfer of the leadership increases the term. Repeat this until
-      // the old cluster has a higher term than the new one.
+      // Transfer leadership until the old cluster's term exceeds the new one's.
       while (old.every(({ group }) => group.status().term <= term)) {
         // A linearizable read waits for a leader.
         await contents(old[0].group);
@@ -229,7 +228,7 @@ describe("force-new-cluster", () => {
           group.status().role === "leader"
         );
         await leader?.group.transferLeadership().catch((error) => {
-          // On a slow computer the transfer can fail. The loop then retries it.
+          // The transfer can fail on a slow machine; the loop retries.
           if (!isRaftError(error)) throw error;
         });
       }
@@ -339,9 +338,8 @@ describe("force-new-cluster", () => {
       site.copy("1", "behind");
       const { groups: [one] } = await inspect(site.path("1"));
       const { groups: [three] } = await inspect(site.path("3"));
-      // Start from the directory with the longer log. This can be either one,
-      // because the empty entry of the newest leader may have reached only one
-      // of the two members.
+      // Start from the longer log, which can be either: the latest leader's
+      // no-op may have reached only one of the two members.
       const others = (one?.lastIndex ?? 0) > (three?.lastIndex ?? 0)
         ? { directory: site.path("1"), others: [site.path("3")] }
         : { others: [site.path("1")] };

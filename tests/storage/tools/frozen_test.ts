@@ -74,7 +74,7 @@ async function contentsOf(
 }
 
 describe("FrozenFileSystem", () => {
-  it("behaves like a real disk but does not change it", () =>
+  it("behaves like the real disk without modifying it", () =>
     withSite(async (site) => {
       for (let seed = 1; seed <= scaled(10); seed++) {
         const frozen = site.path(`frozen-${seed}`);

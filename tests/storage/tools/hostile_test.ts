@@ -117,8 +117,8 @@ describe("verify", () => {
             name,
           );
           assertEquals(verdict.type, "refused", name);
-          // Repair must not drop a file that it cannot read. The data may be
-          // intact, for example if only a permission is missing.
+          // An unreadable file may be intact, for example behind a missing
+          // permission, so repair must not drop it.
           await assertRejects(() =>
             planRepair(directory), ToolError);
           assert(!await opens(directory), name);

@@ -27,7 +27,6 @@ export function entryAt(group: number, index: number): Entry {
   return { type: "command", term: index > 50 ? 2 : 1, index, data };
 }
 
-/** Opens a log. */
 export async function openLog(directory: string): Promise<WalStorage> {
   const storage = new WalStorage({ directory, segmentBytes: SEGMENT_BYTES });
   await storage.open({ deployment: "orders" });

@@ -129,7 +129,7 @@ describe("verify", () => {
       assertEquals((await verify(directory)).problems, []);
     }));
 
-  it("lists every damaged place with file and offset, not only the first (H48)", () =>
+  it("lists all damage with file and offset, not only the first (H48)", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       await closedLog(directory);
@@ -192,7 +192,7 @@ describe("verify", () => {
 });
 
 describe("inspect", () => {
-  it("tries again if the member deletes a segment meanwhile", () =>
+  it("retries if the member deletes a segment concurrently", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       const storage = await makeLog(directory);
@@ -371,7 +371,7 @@ describe("repair", () => {
       assert(result.type === "put" && result.revision > 10 ** 12);
     }));
 
-  it("does not turn a member into a cluster of one if the log is damaged before the entry that added the other members (H80)", () =>
+  it("does not create a single-member cluster if the entry that added the peers is lost (H80)", () =>
     withSite(async (site) => {
       const first = await site.start("1", "orders", {
         id: 1,
@@ -475,7 +475,7 @@ describe("repair", () => {
       await only.group.snapshot();
       await fill(only.group, "more", 5);
       await site.stop(only);
-      // A group that only records destroyed members must not count as data.
+      // The tombstone group must not count as data.
       const storage = await openLog(directory);
       await storage.write([{
         group: TOMBSTONE_GROUP,

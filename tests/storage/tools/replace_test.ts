@@ -68,7 +68,10 @@ async function withRecords(
   await use(log).finally(() => storage.close());
 }
 
-/** Returns a repair after some damage, and a forced new cluster. */
+/**
+ * Returns both tools that replace a directory: repair (after causing damage)
+ * and force-new-cluster.
+ */
 function toolsFor(directory: string): readonly (() => Promise<unknown>)[] {
   return [
     () => {
@@ -321,7 +324,7 @@ describe("Replacing a directory", () => {
       await (await openLog(directory)).close();
     }));
 
-  it("keeps the verdict on a member with a wrong state", () =>
+  it("keeps the record that a member's state has diverged", () =>
     withSite(async (site) => {
       const directory = await madeLog(site);
       const settings = { group: 1, recheck: 0 };
@@ -339,7 +342,7 @@ describe("Replacing a directory", () => {
       }
     }));
 
-  it("keeps the record of the storages of a WorkerHost", () =>
+  it("keeps the storage set of a WorkerHost", () =>
     withSite(async (site) => {
       const directory = await madeLog(site);
       const set = { own: "first", all: ["first", "second"] };
@@ -374,7 +377,7 @@ describe("Replacing a directory", () => {
     }));
 
   it(
-    "gives the new directory to the owner of the old one",
+    "preserves the directory's owner",
     requires("root"),
     () =>
       withSite(async (site) => {

@@ -116,7 +116,7 @@ describe("restore", () => {
       }
     }));
 
-  it("does not bootstrap while a member was restored from another backup, and names it", () =>
+  it("refuses to bootstrap with a member restored from another backup, and names it", () =>
     withSite(async (site) => {
       const { group: old } = await site.start("old", "orders", {
         id: 1,
@@ -347,8 +347,7 @@ describe("force-new-cluster", () => {
         snapshots: { trailing: 0 },
       });
       assertEquals((await contents(alone.group)).size, 15);
-      // This snapshot compacts the log. So the new member receives the snapshot
-      // instead of the log.
+      // Compact the log, so that the new member receives a snapshot.
       await alone.group.snapshot();
       await site.start("5", "orders-2", { id: 5, join: true });
       const { conf } = await alone.group.changeMembership({

@@ -279,8 +279,8 @@ describe("repair of a member whose directory is not registered yet", () => {
     }));
 });
 
-describe("repair of the records of destroyed members", () => {
-  it("keeps the existing records when it adds one for a lost group (H80)", () =>
+describe("repair of tombstones", () => {
+  it("keeps existing tombstones when it adds one for a lost group (H80)", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       const storage = await makeLog(directory);
@@ -297,7 +297,7 @@ describe("repair of the records of destroyed members", () => {
       for (const group of [1, 11]) await assertRefused(site, "log", group);
     }));
 
-  it("keeps the records after a damaged one", () =>
+  it("keeps the tombstones after a damaged one", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       const storage = await openLog(directory);
@@ -317,7 +317,7 @@ describe("repair of the records of destroyed members", () => {
 });
 
 describe("repair of a frame with the records of several groups", () => {
-  it("shortens at most one group, whichever byte is damaged", () =>
+  it("truncates at most one group, whichever byte is damaged", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       const storage = await openLog(directory);
@@ -348,7 +348,7 @@ describe("repair of a frame with the records of several groups", () => {
       }
     }));
 
-  it("does not join the logs of two groups that had the same id", () =>
+  it("does not merge the logs of two groups that had the same id", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       const storage = await openLog(directory);
@@ -484,7 +484,7 @@ describe("repair of a log with a group that was replaced after the damage", () =
 });
 
 describe("The report of a repair", () => {
-  it("does not name the process of the repair as the user of the directory", () =>
+  it("does not report the repair itself as the lock holder", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       await (await makeLog(directory)).close();

@@ -110,7 +110,7 @@ function dataNames(site: Site): string[] {
 }
 
 describe("startMember() with restore", () => {
-  it("restores the backup at the first start, and uses the existing data at later starts", () =>
+  it("restores the backup only on the first start", () =>
     withSite(async (site) => {
       const options = await makeBackup(site);
       assertEquals(await run(site, options, "new", 2), 5);
@@ -172,7 +172,7 @@ describe("startMember() with restore", () => {
       }
     }));
 
-  it("does not return a member to its group after the member has lost its data", () =>
+  it("does not let a member rejoin after it has lost its data", () =>
     withSite(async (site) => {
       const options = await makeBackup(site);
       const members = [4, 5, 6].map((id) => ({ id, address: addressOf(id) }));
@@ -228,7 +228,7 @@ describe("startMember() with restore", () => {
       }
     }));
 
-  it("removes the unused directories of killed processes", () =>
+  it("removes directories left behind by killed processes", () =>
     withSite(async (site) => {
       const options = await makeBackup(site);
       mkdirSync(site.path("data.part-20261121T115045"));
@@ -267,7 +267,7 @@ describe("startMember() with restore", () => {
       assertEquals(existsSync(site.path("data")), false);
     }));
 
-  it("writes nothing if another option is wrong", () =>
+  it("writes nothing if another option is invalid", () =>
     withSite(async (site) => {
       const options = await makeBackup(site);
       const { restore } = { ...options.recovery };
@@ -297,7 +297,7 @@ describe("startMember() with restore", () => {
 });
 
 describe("startMember() with forceNewCluster", () => {
-  it("forces a new cluster at the first start, and uses the existing data at later starts", () =>
+  it("forces a new cluster only on the first start", () =>
     withSite(async (site) => {
       const options = await makeSurvivor(site);
       assertEquals(await run(site, options, "new", 2), 5);
@@ -326,7 +326,7 @@ describe("startMember() with forceNewCluster", () => {
       assertEquals(dataNames(site), ["data"]);
     }));
 
-  it("changes nothing if the deployment has the old name or the id is not new", () =>
+  it("changes nothing if the deployment name or member id is reused", () =>
     withSite(async (site) => {
       const options = await makeSurvivor(site);
       const before = fingerprint(site.path("data"));
@@ -357,7 +357,7 @@ describe("startMember() with forceNewCluster", () => {
       assertEquals(dataNames(site), []);
     }));
 
-  it("starts again from the old directory if an earlier process was killed while replacing it", () =>
+  it("starts over from the old directory after an interrupted replacement", () =>
     withSite(async (site) => {
       const options = await makeSurvivor(site);
       site.copy("data", "copy");

@@ -59,19 +59,17 @@ export class Site {
     return join(this.directory, name);
   }
 
-  /** Copies a directory. */
   copy(from: string, to: string): void {
     cpSync(this.path(from), this.path(to), { recursive: true });
   }
 
-  /** Removes a directory. */
   destroy(name: string): void {
     rmSync(this.path(name), { recursive: true });
   }
 
   /**
-   * Starts a host that stores its data in the directory `name`. Then starts a
-   * member of group 1 on this host. If the member cannot start, stops the host.
+   * Starts a host in the directory `name`, with a member of group 1. Stops the
+   * host if the member cannot start.
    */
   async start(
     name: string,
@@ -108,7 +106,6 @@ export class Site {
     }
   }
 
-  /** Stops hosts. */
   async stop(...running: readonly Running[]): Promise<void> {
     for (const { host } of running) {
       this.#running.delete(host);

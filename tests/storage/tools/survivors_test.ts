@@ -1,6 +1,5 @@
 /**
- * Tests which directories can start a new cluster, and which directory is the
- * best one.
+ * Tests which survivors can start a new cluster, and which is the best choice.
  *
  * @module
  */
@@ -100,8 +99,8 @@ async function refusal(site: Site, options: ForceOptions): Promise<string> {
 }
 
 /**
- * Starts the only member of the new cluster. Checks that the member elects
- * itself and accepts writes. Returns the ids of all members.
+ * Starts the new cluster's only member, checks that it elects itself and
+ * accepts writes, and returns all member ids.
  */
 async function lives(site: Site, name: string): Promise<readonly number[]> {
   const address = addressOf(3);
@@ -140,7 +139,7 @@ describe("force-new-cluster", () => {
       assertEquals(await lives(site, "3"), [900]);
     }));
 
-  it("counts a witness for the quorum only if the witness can vote for a member with data", () =>
+  it("counts a witness towards the quorum only if it can vote for a member with data", () =>
     withSite(async (site) => {
       const conf = {
         ...EMPTY_CONF,
@@ -161,7 +160,7 @@ describe("force-new-cluster", () => {
       assertEquals(await lives(site, "2"), [900]);
     }));
 
-  it("gives a single group the id of a lost one, and compares only this group", () =>
+  it("renumbers a group with asGroup, and compares only that group", () =>
     withSite(async (site) => {
       const others = (count: number) =>
         new Map([[57, noops(count)], [80, noops(9 - count)]]);
@@ -230,7 +229,7 @@ describe("force-new-cluster", () => {
       );
     }));
 
-  it("says that no directory is the best one for all groups", () =>
+  it("reports when no directory is best for all groups", () =>
     withSite(async (site) => {
       const others = (count: number) => new Map([[7, noops(count)]]);
       await write(site, "2", { id: 2, entries: noops(3), others: others(4) });
@@ -253,7 +252,7 @@ describe("force-new-cluster", () => {
       await forceNewCluster(optionsFor(site, "3", { groups }));
     }));
 
-  it("ignores the lists of destroyed members", () =>
+  it("ignores tombstones", () =>
     withSite(async (site) => {
       const others = new Map([[TOMBSTONE_GROUP, [
         tombstoneEntry(1, { group: 9, id: 2 }),
@@ -267,7 +266,7 @@ describe("force-new-cluster", () => {
       await forceNewCluster(optionsFor(site, "3", { others: all }));
     }));
 
-  it("rejects the directory of another member if that directory is in use", () =>
+  it("rejects another survivor's directory that is in use", () =>
     withSite(async (site) => {
       await write(site, "2", { id: 2, entries: noops(2) });
       await write(site, "3", { id: 3, entries: noops(3) });

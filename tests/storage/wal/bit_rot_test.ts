@@ -72,8 +72,8 @@ interface DataDirectory {
   /** The complete contents, including the last frame. */
   readonly whole: string;
   /**
-   * The contents without the last frame. Only a log that was not closed may
-   * lose this frame. If the log was closed, `torn` is the same as `whole`.
+   * The contents after losing the last frame. Equals `whole` after a clean
+   * shutdown, which rules out that loss.
    */
   readonly torn: string;
   /**

@@ -93,8 +93,8 @@ describe("WalStorage with obsolete segments", () => {
     await breathe();
     const compacted = storage.compact(1, 12);
     await breathe();
-    // End the read. The oldest segment must still exist afterwards, because the
-    // sync is not finished.
+    // The oldest segment must outlive the read, because the sync is still
+    // pending.
     waiting.get("read")?.();
     await read;
     await breathe();
@@ -107,7 +107,7 @@ describe("WalStorage with obsolete segments", () => {
     await storage.close();
   });
 
-  it("deletes segments one after the other, so that a crash leaves no gap", async () => {
+  it("deletes segments in order, so that a crash leaves no gap", async () => {
     const { disk, storage } = await newLog({ entries: 12 });
     await takeSnapshot(storage, 1, metaAt(12, 1));
     const seen: string[] = [];
@@ -151,7 +151,7 @@ describe("WalStorage with obsolete segments", () => {
     await storage.close();
   });
 
-  it("deletes the segments after a restart if the process was killed before their deletion", async () => {
+  it("finishes deleting segments after a crash", async () => {
     const { disk, storage } = await newLog({ entries: 12 });
     disk.onOperation = ({ type, path }) => {
       const isRemoval = type === "unlink" && path.endsWith(".wal");
@@ -186,8 +186,8 @@ describe("WalStorage with obsolete segments", () => {
   });
 });
 
-describe("WalStorage with a group that keeps old segments alive", () => {
-  it("moves the entries of that group, so that the log stays small", async () => {
+describe("WalStorage with a group that pins old segments", () => {
+  it("relocates the entries of that group, so that the log stays small", async () => {
     const { disk, storage } = await newLog({ groups: 2, entries: 5 });
     let largest = 0;
     for (let i = 1; i <= 400; i++) {
@@ -243,7 +243,7 @@ describe("WalStorage with a group that keeps old segments alive", () => {
     await storage.close();
   });
 
-  it("moves the entries quickly enough if other groups write large batches", async () => {
+  it("relocates fast enough to keep up with large batches of other groups", async () => {
     const MiB = 1 << 20;
     const options = { groups: 2, segmentBytes: 4 * MiB };
     const { disk, storage } = await newLog(options);
@@ -255,8 +255,8 @@ describe("WalStorage with a group that keeps old segments alive", () => {
     let largest = 0;
     let previous = Promise.resolve();
     for (let term = 1; term <= 70; term++) {
-      // Each entry replaces the one before it. The next write begins before the
-      // previous one ends, so the log is always busy.
+      // Each entry replaces the previous one, and writes overlap to keep the
+      // log busy.
       const written = storage.write([append(2, [command(term, 1, MiB)])]);
       await previous;
       previous = written;
@@ -293,7 +293,7 @@ describe("WalStorage with a group that keeps old segments alive", () => {
     await fillDamaged(log);
     assertEquals(segments(disk)[0], 1);
     const count = reports.length;
-    // This call starts a compaction, but the log gets no new segment.
+    // Triggers a compaction without adding a segment.
     await storage.compact(2, 100);
     await breathe();
     assertEquals(reports.length, count);
@@ -335,7 +335,7 @@ describe("WalStorage with a group that keeps old segments alive", () => {
     await storage.close();
   });
 
-  it("moves the intact entries of a damaged segment in a few large steps", async () => {
+  it("relocates the intact entries of a damaged segment in a few large steps", async () => {
     const options = { groups: 2, segmentBytes: 32_768, entries: 100 };
     const { disk, storage } = await newLog(options);
     const first = disk.get(segmentFile(1));
@@ -389,8 +389,7 @@ describe("WalStorage whose oldest segments were deleted", () => {
     const [oldest = 0] = segments(disk);
     const path = segmentFile(oldest);
     const content = disk.get(path);
-    // Remove the index files. Otherwise the log would use them instead of the
-    // checkpoint.
+    // Index files would be used instead of the checkpoint.
     for (const one of disk.paths()) if (one.endsWith(".idx")) disk.remove(one);
     const start = content.indexOf(0xb5);
     const view = new DataView(content.buffer, content.byteOffset);

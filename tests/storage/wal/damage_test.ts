@@ -72,8 +72,8 @@ describe("WalStorage with a truncated last segment", () => {
     for (let cut = HEADER_BYTES; cut <= end; cut += STRIDE) {
       const disk = withFile(run.fileSystem, path, content.slice().fill(0, cut));
       const { opened, state } = await inspect(disk);
-      // Subtract the end of the header and the end of the checkpoint. Each of
-      // the other bounds is the end of a batch.
+      // Every bound ends a batch, except those of the header and the
+      // checkpoint.
       const whole = bounds.filter((bound) => bound <= cut).length - 2;
       const wanted = run.states[before + Math.max(0, whole)];
       assertEquals(state, wanted, `cut at ${cut}`);
@@ -123,14 +123,13 @@ describe("WalStorage with a truncated last segment", () => {
     await run.storage.close();
   });
 
-  it("appends after the cut, and old frames never become valid again (H47, H53, H61)", async () => {
+  it("appends after the cut without reviving old frames (H47, H53, H61)", async () => {
     const run = await recordRun(new FakeFileSystem(), recordedBatches());
     const path = activeSegment(run.fileSystem);
     const content = run.fileSystem.get(path);
     const [first = 0, second = 0] = frameBounds(content);
     for (let cut = first + 1; cut < second; cut += STRIDE) {
-      // The start of the batch is lost, but the end of the batch reached the
-      // disk.
+      // Only the end of the batch reached the disk.
       const torn = content.slice();
       torn.fill(0, first, cut);
       torn.fill(0, second);
@@ -184,8 +183,8 @@ describe("WalStorage with one flipped bit", () => {
     await run.storage.close();
     const disk = run.fileSystem;
     let tried = 0;
-    // Remove the index files. Otherwise, opening would skip full segments and
-    // not detect the damage.
+    // With index files, recovery would skip sealed segments and miss the
+    // damage.
     for (const path of disk.paths()) {
       if (path.endsWith(".idx")) disk.remove(path);
     }
@@ -310,7 +309,7 @@ describe("WalStorage with a missing or foreign file", () => {
     }
   });
 
-  it("rejects a segment of another log, and a segment with the file name of another segment (H61)", async () => {
+  it("rejects a foreign or misnamed segment (H61)", async () => {
     const run = await recordRun(new FakeFileSystem(), recordedBatches());
     await run.storage.close();
     const [one, two] = [segmentFile(1), segmentFile(2)];

@@ -1,7 +1,4 @@
-/**
- * Tests a log that contains damaged data of one group. Only this group must not
- * start.
- */
+/** Tests that damage to one group's data stops only that group. */
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
@@ -126,7 +123,7 @@ describe("A host whose log contains a damaged entry of one group", () => {
     await host.stop();
   });
 
-  it("does not start if the group contains the ids of destroyed members (H80)", async () => {
+  it("does not start if the damaged group holds the tombstones (H80)", async () => {
     const damage = new RaftError("corrupt", "a wrong checksum");
     class DamagedStorage extends MemoryStorage {
       override async open(identity: StorageIdentity): Promise<OpenedStorage> {

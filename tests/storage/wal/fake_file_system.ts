@@ -1,8 +1,7 @@
 /**
- * A file system in memory that distinguishes synced from unsynced data. Tests
- * can simulate a power loss at any point and make any operation fail. For each
- * file, it keeps the current content, the durable content and the writes since
- * the last sync. It does the same for the names in directories.
+ * An in-memory file system that can simulate a power loss at any point and fail
+ * any operation. For files and directories alike, it tracks the current
+ * content, the durable content and the changes since the last sync.
  */
 import { dirname } from "node:path";
 import { RaftError } from "../../../src/contracts/errors.ts";
@@ -99,17 +98,14 @@ export class SystemError extends Error {
 
 /** A file system in memory for tests of crashes and disk errors. */
 export class FakeFileSystem implements WalFileSystem {
-  /**
-   * Called before each operation. If it throws an error, the operation fails
-   * with that error.
-   */
+  /** Called before each operation, and can fail it by throwing. */
   onOperation: (operation: Operation) => void | Promise<void> = () => {};
   /** Maximum number of bytes per write call. */
   maxWriteBytes: number = Infinity;
   /**
-   * If true, a failed sync marks the data as written, as on Linux. Reads still
-   * return the data, but no later sync makes it durable (H44). The same applies
-   * to the names in a directory.
+   * If true, a failed sync marks pages clean, as on Linux: reads still return
+   * the data, but no later sync makes it durable (H44). The same applies to
+   * directory entries.
    */
   forgetsFailedSyncs = false;
   /** True after the sync of a directory has failed in this way. */
@@ -199,8 +195,7 @@ export class FakeFileSystem implements WalFileSystem {
   ): Promise<number> {
     await Promise.resolve();
     const write = this.#write(handle, bytes, position);
-    // The write becomes durable only when this method returns. A crash before
-    // that can tear the write.
+    // A crash before this method returns can still tear the write.
     await Promise.resolve();
     write.isDurable = this.#get(handle).mode === "durable";
     return write.bytes.length;

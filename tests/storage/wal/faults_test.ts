@@ -32,7 +32,7 @@ async function failure(action: () => Promise<unknown>): Promise<RaftError> {
 }
 
 describe("WalStorage flushes", () => {
-  it("lets a write share a flush with the calls that are waiting", async () => {
+  it("batches a write and other queued calls into one flush", async () => {
     const disk = new FakeFileSystem();
     const storage = await openOn(disk, { segmentBytes: 1 << 20 });
     const groups = Array.from({ length: 20 }, (_, i) => i + 2);
@@ -93,7 +93,7 @@ function ignore(promise: Promise<unknown>): void {
 }
 
 describe("WalStorage on a failing disk", () => {
-  it("unlocks the directory although closing a full segment fails", async () => {
+  it("unlocks the directory even if closing a full segment fails", async () => {
     const { disk, storage } = await newLog({ segmentBytes: 1_000 });
     const close = disk.close.bind(disk);
     disk.close = (handle) => {
@@ -208,8 +208,7 @@ describe("WalStorage on a failing disk", () => {
       }
       content[at] = (content[at] ?? 0) ^ 0x10;
     }
-    // Most bytes belong to entries. So at least half of the damaged bytes must
-    // cause an error.
+    // Most bytes belong to entries, so at least half must cause an error.
     assert(found > end / 7 / 2, `found ${found} of ${end / 7}`);
     await storage.close();
   });
@@ -311,7 +310,7 @@ describe("WalStorage with several segments", () => {
     ]);
   });
 
-  it("creates the next segment in advance", async () => {
+  it("preallocates the next segment", async () => {
     const { disk, storage } = await newLog();
     await storage.write([append(1, [command(1, 1, 400)])]);
     await breathe();

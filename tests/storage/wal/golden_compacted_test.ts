@@ -126,7 +126,7 @@ describe("WAL format version 1 after compaction", () => {
     ]);
   });
 
-  it("is written with exactly the expected bytes for each record", () => {
+  it("matches the golden bytes for each record type", () => {
     const builder = new FrameBuilder(0x12345678);
     const group = 7;
     const snapshot = { ...metaAt(2 ** 33, 5), conf: RICH_CONF };

@@ -1,6 +1,4 @@
-/**
- * Tests the format byte for byte. Other bytes need a new format version.
- */
+/** Tests the format byte for byte. Any change needs a new format version. */
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
@@ -162,7 +160,7 @@ function setVersion(disk: FakeFileSystem, path: string, version: number): void {
 }
 
 describe("WAL format version 1", () => {
-  it("is written with exactly the expected bytes", async () => {
+  it("matches the golden bytes", async () => {
     const disk = await writeGolden();
     const segment = disk.get(segmentFile(1));
     const end = segment.findLastIndex((byte) => byte !== 0) + 1;
@@ -171,7 +169,7 @@ describe("WAL format version 1", () => {
     assertEquals(toLines(disk.get(`${DIRECTORY}/closed`)), SHUTDOWN_MARKER);
   });
 
-  it("has index files with exactly the expected bytes, and open() uses them", async () => {
+  it("matches the golden index files, which open() uses", async () => {
     const disk = new FakeFileSystem();
     const storage = await openOn(disk, { segmentBytes: 400 });
     await storage.write([createGroup(1, 3)]);

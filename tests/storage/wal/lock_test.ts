@@ -26,7 +26,7 @@ import { assertMentions } from "../../support/messages.ts";
 
 /** Short lock intervals, so that the tests do not wait long. */
 const TIMING = { renewMs: 20, trustMs: 100, patienceMs: 200 };
-/** Waits so long for a release that a pause of this process does no harm. */
+/** Timing generous enough to tolerate a pause of this process. */
 const PATIENT = { renewMs: 60_000, trustMs: 4_000, patienceMs: 5_000 };
 
 async function inFolder(
@@ -180,7 +180,7 @@ async function assertHeldByRenewal(
 }
 
 describe("Lock of a data directory", () => {
-  it("rejects a second opening, names the process and changes no file", () =>
+  it("rejects a second open, names the holder and changes no file", () =>
     inFolder(async (directory) => {
       const storage = await open(directory);
       const before = fs.readdirSync(directory).sort();
@@ -194,7 +194,7 @@ describe("Lock of a data directory", () => {
       await (await open(directory)).close();
     }));
 
-  it("can be taken if its holder in this process is just ending", () =>
+  it("can be acquired while its holder in this process is shutting down", () =>
     inFolder(async (folder) => {
       const first = await lockDirectory(folder);
       setTimeout(() => first.release(), 50);
@@ -202,10 +202,9 @@ describe("Lock of a data directory", () => {
       await second.release();
     }));
 
-  it("is held by a running or paused process and free after that process was killed", () =>
+  it("is held while its process is running or paused, and released when it is killed", () =>
     inFolder(async (folder) => {
-      // The lock file contains the id of this process. A process in another
-      // container can have the same id.
+      // Use our own PID, as a process in another container could.
       const path = join(folder, await lockNameOf(folder, process.pid));
       await listener(path, async ({ pause, kill }) => {
         await assertHeld(folder, process.pid);
@@ -228,19 +227,19 @@ describe("Lock of a data directory", () => {
       assertEquals(lockFiles(folder), []);
     }, "long".repeat(40)));
 
-  it("cannot be taken while a process under another kernel updates the lock file", () =>
+  it("cannot be acquired while a process under another kernel renews it", () =>
     inFolder(async (folder) => {
       const path = join(folder, "lock-abcdef01-7-01234567");
       fs.writeFileSync(path, "");
       await assertHeldByRenewal(folder, path);
     }));
 
-  it("cannot be taken while a process that uses another mount updates the lock file", () =>
+  it("cannot be acquired while a process on another mount renews it", () =>
     inFolder(async (folder) => {
       const device = fs.statSync(folder).dev + 1;
       const path = join(folder, `lock-${bootIdOf(folder, device)}-7-01234567`);
-      // Through another mount, the system refuses connections to the socket of
-      // a living process, as to the socket of a dead one.
+      // Through another mount, a live holder's socket refuses connections just
+      // like a dead one's.
       await listener(path, ({ kill }) => kill());
       await assertHeldByRenewal(folder, path);
     }));
@@ -262,7 +261,7 @@ describe("Lock of a data directory", () => {
       await storage.close();
     }));
 
-  it("stops the members of a host if another process has taken the lock, even if they write nothing", () =>
+  it("stops even idle members if another process has taken the lock", () =>
     inFolder(async (directory) => {
       const address = "a:1";
       const host = await RaftHost.start({
@@ -297,7 +296,7 @@ describe("Lock of a data directory", () => {
       await host.stop();
     }));
 
-  it("is renewed without blocking the process, and with one call at a time", () =>
+  it("is renewed asynchronously, one renewal at a time", () =>
     inFolder((folder) =>
       withSlowRenewals(async ({ start, count, answer }) => {
         const lock = await lockDirectory(folder, TIMING);
@@ -374,7 +373,7 @@ describe("Lock of a data directory", () => {
       await storage.close();
     }));
 
-  it("is given to exactly one of several concurrent openings", () =>
+  it("is granted to exactly one of several concurrent open() calls", () =>
     inFolder(async (folder) => {
       for (let round = 0; round < 5; round++) {
         const all = Array.from({ length: 6 }, () => lockDirectory(folder));

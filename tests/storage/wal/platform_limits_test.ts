@@ -91,7 +91,7 @@ describe("WalStorage in a process with too many open files", () => {
 });
 
 describe("WalStorage with temporarily unreadable entries", () => {
-  it("moves the entries when they are readable again", async () => {
+  it("relocates the entries when they are readable again", async () => {
     const { disk, storage } = await newLog({ groups: 2 });
     await fill(storage, 2, 1, 1);
     disk.onOperation = ({ type, path }) => {

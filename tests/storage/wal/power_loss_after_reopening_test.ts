@@ -126,7 +126,8 @@ describe("a log that was reopened and written before a power failure", () => {
         const random = new Random(number);
         const found = await lastIndexAfterPowerLoss(disk, random);
         assert(found >= acknowledged, `flush ${number}: found ${found}`);
-        // The next process cannot notice that new files have no durable names.
+        // The next process cannot detect that directory entries were never
+        // synced.
         if (disk.hasForgottenNames) continue;
         const last = await goOn(disk);
         assertEquals(last > acknowledged, true, `flush ${number}`);

@@ -103,7 +103,7 @@ describe("An empty log of another deployment", () => {
     }
   };
 
-  it("can be taken over by any deployment, also after a crash during a takeover", async () => {
+  it("can be taken over by any deployment, even after a crash during a takeover", async () => {
     let stepCount = 0;
     for (let isCut = true; isCut; stepCount++) {
       const disk = new FakeFileSystem();

@@ -1,7 +1,4 @@
-/**
- * Tests index files. When a log is opened, it reads these files instead of full
- * segments. It ignores index files that do not match their segment.
- */
+/** Tests the index files that recovery reads instead of sealed segments. */
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers";
 import { assert, assertEquals, assertRejects } from "@std/assert";
@@ -70,7 +67,7 @@ describe("WalStorage index files", () => {
     );
   });
 
-  it("are created again with the same bytes if they are missing", async () => {
+  it("are rebuilt identically if they are missing", async () => {
     const { disk, whole } = await closedLog();
     const before = indexFiles(disk).map((path) => [...disk.get(path)]);
     for (const path of indexFiles(disk)) disk.remove(path);
@@ -115,7 +112,7 @@ describe("WalStorage index files", () => {
     assert(await readAtOpening(disk.kill()) < 2_000);
   });
 
-  it("are created again if they are damaged, and the repair is reported", async () => {
+  it("are rebuilt if they are damaged, and the repair is reported", async () => {
     const { disk, whole } = await closedLog();
     for (const path of indexFiles(disk)) {
       const content = disk.get(path).slice();
@@ -184,7 +181,7 @@ describe("WalStorage index files", () => {
     );
   });
 
-  it("do not prevent the detection of a damaged entry when it is read (H60)", async () => {
+  it("do not hide a damaged entry from read() (H60)", async () => {
     const { disk } = await closedLog();
     const [one = ""] = indexFiles(disk);
     const path = one.replace(".idx", ".wal");

@@ -1,7 +1,6 @@
 /**
- * Tests the clean-shutdown marker, which `close` writes. With the marker, a
- * missing end of the log is damage, even if the remaining frames are valid
- * (H48).
+ * Tests the clean-shutdown marker, which exposes a lost tail even if the
+ * remaining frames are valid (H48).
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
@@ -102,7 +101,7 @@ describe("WalStorage with the clean-shutdown marker that close() writes", () => 
     assert(!disk.paths().includes(NOTE));
   });
 
-  it("writes the marker completely or not at all if close() is interrupted", async () => {
+  it("writes the marker atomically, even if close() is interrupted", async () => {
     for (let steps = 0;; steps++) {
       const { disk, storage } = await newLog();
       let left = steps;

@@ -66,7 +66,6 @@ export async function fill(
   }
 }
 
-/** Stores a snapshot. */
 export async function takeSnapshot(
   storage: Storage,
   group: number,

@@ -65,10 +65,7 @@ export class Alternatives {
   readonly #names: ReadonlyMap<string, FileId>;
   readonly #files: Versions[] = [];
   readonly #sectors: Sector[] = [];
-  /**
-   * Number of combinations. Two combinations count as one if they only differ
-   * in the position at which a sector is torn.
-   */
+  /** Number of combinations, ignoring where exactly a sector is torn. */
   readonly count: number;
 
   /** Calls `fileOf` for each file that has a name. */
@@ -110,9 +107,8 @@ export class Alternatives {
 
   /** Returns one of the possible disks at random. */
   any(random: Random): Image {
-    // With a fixed probability, nearly all disks would keep about the same
-    // share of their unflushed changes. So draw a new probability for each
-    // disk.
+    // Draw a probability per disk. With a fixed one, nearly all disks would
+    // keep about the same share of their unflushed changes.
     const chance = random.next();
     const draw = (count: number) =>
       random.chance(chance) ? count - 1 : random.below(count);
@@ -236,8 +232,8 @@ function waysOf(versions: readonly Uint8Array[]): number {
 }
 
 /**
- * Returns a torn sector. Its start or its end comes from the newest version,
- * and the rest comes from an older version.
+ * Returns a torn sector: one end from the newest version, the rest from an
+ * older one.
  */
 function torn(
   versions: readonly Uint8Array[],

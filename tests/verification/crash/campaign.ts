@@ -13,9 +13,8 @@ import { Random } from "../../support/random.ts";
 const DISKS_PER_MOMENT = 40;
 
 /**
- * An operation that the simulated disk reports as done but does not perform.
- * This has the same effect as a log that forgets to flush, so the campaign must
- * find failures.
+ * An operation that the disk acknowledges but skips. This mimics a missing
+ * flush in the log, which the campaign must detect.
  */
 export type DiskLie = "sync" | "syncDirectory";
 
@@ -27,8 +26,8 @@ const NO_EVENT: DiskEvent = { type: "settled", write: -1 };
 /** The result of a campaign. */
 export interface CampaignReport {
   /**
-   * Number of different cases that were tested. In each case, either the power
-   * failed or only the process was killed.
+   * Number of distinct crash states tested, counting power losses and killed
+   * processes.
    */
   readonly states: number;
   readonly runs: number;
@@ -48,15 +47,13 @@ export interface CampaignOptions {
   readonly seed: number;
   readonly states: number;
   /**
-   * Maximum number of disks to test at one moment of a run. If there are more,
-   * a random selection is tested.
+   * Maximum number of disks to sample at each moment of a run.
    *
    * @default 40
    */
   readonly disksPerMoment?: number | undefined;
   /**
-   * Share of the events after which a crash is tested. These events are
-   * selected at random.
+   * Fraction of events, chosen at random, after which a crash is tested.
    *
    * @default 1
    */
@@ -67,10 +64,7 @@ export interface CampaignOptions {
   readonly onRun?: ((report: CampaignReport) => void) | undefined;
 }
 
-/**
- * Tests `options.states` cases in total. They come from runs with consecutive
- * seeds.
- */
+/** Tests `options.states` crash states, from runs with consecutive seeds. */
 export async function runCampaign(
   options: CampaignOptions,
 ): Promise<CampaignReport> {

@@ -1,8 +1,8 @@
 /**
- * Opens every disk that a crash during a run can leave. Opening must never
- * fail. The log must contain all acknowledged steps. Any other step must be
- * complete or absent. New writes must survive the next crash (H44, H45, H47,
- * H50 to H53). `deno task verify crash` tests more disks.
+ * Opens every disk that a crash during a run can leave. Recovery must succeed
+ * with all acknowledged steps and no partial ones, and new writes must survive
+ * the next crash (H44, H45, H47, H50 to H53). `deno task verify crash` tests
+ * more disks.
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
@@ -17,7 +17,7 @@ import { Random } from "../../support/random.ts";
 
 /** Number of cases to test. `deno task verify crash` can test more. */
 const STATES = 500;
-/** The first runs. Together, they write records of all types. */
+/** Enough runs to write records of all types. */
 const RUNS = 8;
 
 describe("WalStorage on every disk that a crash can leave", () => {
@@ -54,7 +54,7 @@ describe("WalStorage on every disk that a crash can leave", () => {
   });
 
   for (const lie of ["sync", "syncDirectory"] as const) {
-    it(`loses data if ${lie}() of the disk does nothing`, async () => {
+    it(`loses data if the disk ignores ${lie}()`, async () => {
       const { failures } = await runCampaign({ seed: 1, states: 150, lie });
       assert(failures.length > 0);
     });
@@ -93,7 +93,7 @@ describe("PossibleDisks", () => {
     assertEquals(listed(disks), ["", "/d/a=3"]);
   });
 
-  it("applies a rename completely or not at all, and only if the file exists", async () => {
+  it("applies a rename atomically, and only if the file exists", async () => {
     const disks = await disksAfter(async (disk) => {
       const file = disk.open("/d/a", "create");
       await disk.syncDirectory("/d");
@@ -108,7 +108,7 @@ describe("PossibleDisks", () => {
     assertEquals(listed(early), ["", "/d/a=0", "/d/b=0"]);
   });
 
-  it("shows none of the old files in a directory that was durably removed and then created again", async () => {
+  it("shows no old files in a directory that was durably removed and recreated", async () => {
     const disks = await disksAfter(async (disk) => {
       disk.makeDirectory("/d/f");
       disk.close(disk.open("/d/f/a", "create"));

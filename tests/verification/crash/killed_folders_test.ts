@@ -22,9 +22,8 @@ import { Random } from "../../support/random.ts";
 const random = new Random(1);
 
 /**
- * Runs `work` on a disk and kills the process. Returns the disk for the next
- * process, and a function `left`. This function returns the data that a power
- * loss would leave on the disk.
+ * Runs `work` and kills the process. Returns the disk for the next process, and
+ * `left`, which returns what a power loss would leave of it.
  */
 async function killedAfter(
   work: (disk: Recorder) => Promise<void>,

@@ -57,7 +57,6 @@ export class PossibleDisks {
     return this.#marks;
   }
 
-  /** Adds one event. */
   add(event: DiskEvent): void {
     const index = this.#count++;
     switch (event.type) {

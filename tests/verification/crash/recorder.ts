@@ -62,11 +62,11 @@ export type DiskEvent =
 export interface Marks {
   /** Number of started steps. */
   readonly submitted: number;
-  /** Number of acknowledged steps. These are the first steps of the run. */
+  /** Length of the acknowledged prefix of the steps. */
   readonly acked: number;
   /**
-   * Index of the step that runs at the same time as later steps, if there is
-   * one. The first step has index 0.
+   * Zero-based index of the step that runs concurrently with later ones, if
+   * any.
    */
   readonly aside: number | undefined;
 }
@@ -77,10 +77,7 @@ export interface Image {
   readonly folders: ReadonlySet<string>;
 }
 
-/**
- * The disk of a killed process. It has unflushed data, and another process
- * continues to use it.
- */
+/** The disk as a killed process leaves it to the next, with unflushed data. */
 export interface LiveDisk extends Image {
   readonly ids: ReadonlyMap<string, FileId>;
   /** The highest file number so far. */

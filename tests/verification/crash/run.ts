@@ -25,8 +25,8 @@ export interface RecordedRun {
   /** Expected contents after 0, 1, 2 … steps. */
   readonly states: readonly string[];
   /**
-   * Expected contents if a concurrent step had no effect. The key is the number
-   * of that step. The first step has number 0.
+   * Expected contents if a concurrent step had no effect, by its zero-based
+   * index.
    */
   readonly without: ReadonlyMap<number, readonly string[]>;
   readonly options: LogOptions;
@@ -67,9 +67,8 @@ class Run {
   readonly disk: Recorder;
   readonly steps: Step[] = [];
   /**
-   * The `snapshot` steps that ran concurrently with later steps. Each key is
-   * the position of such a step in `steps`. The value is the length of `steps`
-   * when the step ended.
+   * Maps the index of each concurrent `snapshot` step to the length of `steps`
+   * when it ended.
    */
   readonly asides: Map<number, number> = new Map();
   readonly #random: Random;
@@ -99,8 +98,7 @@ class Run {
     // All other steps wait for it.
     if (step.type !== "write") await this.#aside;
     if ("data" in step) {
-      // An empty batch resolves when all earlier batches are durable, also
-      // those that were written without sync.
+      // An empty batch flushes all earlier ones, including unsynced ones.
       await Promise.all([...this.#calls, storage.write([])]);
     }
     if (step.type === "write" && step.batch.some(({ create }) => create)) {
@@ -131,9 +129,7 @@ class Run {
   }
 }
 
-/**
- * Checks that the storage in memory agrees with the log if there was no crash.
- */
+/** Checks that the in-memory model agrees with the log if there is no crash. */
 async function requireSelf(
   disk: Recorder,
   options: LogOptions,

@@ -69,10 +69,7 @@ export function nextSnapshot(opened: OpenedStorage): Step | undefined {
   return { type: "snapshot", group: found.group, meta, data };
 }
 
-/**
- * Returns the description of the storage after the snapshot from
- * {@linkcode nextSnapshot} was stored. `state` is the description before that.
- */
+/** Applies {@linkcode nextSnapshot} to a description of the storage. */
 export function afterSnapshot(state: string, step: Step | undefined): string {
   if (step?.type !== "snapshot") return state;
   const { groups, snapshots }: Described = JSON.parse(state);
@@ -86,10 +83,7 @@ export function afterSnapshot(state: string, step: Step | undefined): string {
   });
 }
 
-/**
- * Returns the description of the storage after the batch from
- * {@linkcode nextBatch} was written. `state` is the description before that.
- */
+/** Applies {@linkcode nextBatch} to a description of the storage. */
 export function afterNext(state: string): string {
   const { groups, snapshots }: Described = JSON.parse(state);
   const longer = groups.map((group) => {

@@ -1,6 +1,6 @@
 /**
- * Draws random steps for a storage. Also runs each step on a storage in memory,
- * to determine the expected contents.
+ * Draws random storage steps, and computes the expected contents with
+ * `MemoryStorage` as the model.
  *
  * @module
  */
@@ -101,8 +101,7 @@ async function storeSnapshot(
   const token = step.type === "install" ? step.token : undefined;
   const writer = await storage.snapshotWriter(group, meta, { token });
   const half = data.length >> 1;
-  // A `suspend` step may have stored the first half already. In that case, the
-  // writer skips it.
+  // The writer skips the first half if a `suspend` step has stored it.
   await writer.write(data.slice(0, half), 0);
   await writer.write(data.slice(half), half);
   await writer.commit();

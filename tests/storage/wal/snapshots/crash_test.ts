@@ -81,8 +81,7 @@ async function run(disk: FakeFileSystem, promises: Promises): Promise<void> {
   store.prune(1);
   promises.committed = [11];
   promises.begun = [5, 8];
-  // Store a snapshot at the same index again. After a crash, one of the two
-  // snapshots must exist and be valid.
+  // Overwrite the snapshot. A crash must leave one of the two versions intact.
   await storeSnapshot(store, 1, richMeta(11), [dataOf(11, BYTES)]);
   await store.close();
 }
@@ -133,15 +132,14 @@ async function checkKilled(
 }
 
 /**
- * Checks a power loss after another process has opened the store. Everything
- * that the second process found must survive, because that process relies on it
- * (H51).
+ * Checks that whatever a second process finds on opening the store survives a
+ * later power loss, because that process relies on it (H51).
  */
 async function checkFound(disk: FakeFileSystem): Promise<void> {
   disk.onOperation = () => {};
   const { store, found } = await openOn(disk);
-  // The first process may have created the parent directory without syncing it.
-  // A new snapshot in this directory must be durable nevertheless.
+  // A new snapshot must be durable even if the first process never synced its
+  // parent directory.
   await storeSnapshot(store, 3, richMeta(3), [dataOf(3, 10)]);
   const after = disk.crash();
   const { found: again } = await openOn(after);

@@ -92,7 +92,7 @@ describe("SnapshotStore with a flipped byte in a snapshot file", () => {
     }
   });
 
-  it("reports damage to a reader only if the reader needs the damaged chunk", async () => {
+  it("reports damage only to a reader that needs the damaged chunk", async () => {
     const { disk, file, bytes } = await recorded();
     const isBefore = bytes.length - 20 - 308;
     for (let at = isBefore; at < bytes.length; at++) {
@@ -199,7 +199,7 @@ describe("SnapshotStore", () => {
     assertEquals((await openOn(disk)).found.size, 0);
   });
 
-  it("renames a damaged file and never reads it again (H49)", async () => {
+  it("quarantines a damaged file and never reads it again (H49)", async () => {
     const { disk, bytes } = await recorded();
     await storeSnapshot(storeOn(disk), 1, richMeta(5), [DATA]);
     const cut = bytes.subarray(0, 100);

@@ -237,7 +237,7 @@ describe("SnapshotStore on a failing disk", () => {
 });
 
 describe("SnapshotStore.close", () => {
-  it("keeps temporary files that can be resumed, and removes all other temporary files", async () => {
+  it("keeps only resumable temporary files", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     const resumable = await store.writer(1, richMeta(8), { token: "t" });

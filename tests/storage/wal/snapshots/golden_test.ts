@@ -30,7 +30,7 @@ const SNAPSHOT_1 = `
 657374000000001d000000000000007f3c72939185ab39`;
 
 describe("Snapshot format version 1", () => {
-  it("is written with exactly the expected bytes", async () => {
+  it("matches the golden bytes", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     const first = await store.writer(3, richMeta(7), { token: "t" });

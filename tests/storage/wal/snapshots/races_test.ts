@@ -24,8 +24,7 @@ async function settle(): Promise<void> {
 }
 
 /**
- * Blocks the first operation for which `isIt` returns true. The operation
- * continues when the test calls the returned function.
+ * Blocks the first matching operation until the returned function is called.
  */
 function gate(
   disk: FakeFileSystem,
@@ -47,7 +46,7 @@ function gate(
 }
 
 describe("SnapshotStore with two concurrent first snapshots", () => {
-  it("reports no snapshot as stored before the shared directory is durable (H51)", async () => {
+  it("acknowledges neither until their shared directory is durable (H51)", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     const open = gate(
@@ -135,7 +134,7 @@ describe("SnapshotStore after close", () => {
   });
 });
 
-describe("SnapshotStore with a temporary that cannot be removed", () => {
+describe("SnapshotStore with a temporary file that cannot be removed", () => {
   it("does not resume the temporary file after a failed flush (H44)", async () => {
     const disk = new FakeFileSystem();
     disk.forgetsFailedSyncs = true;

@@ -1,7 +1,6 @@
 /**
- * Tests snapshots that arrive in parts, with restarts in between. A suspended
- * temporary file is verified and resumed. The writer skips data that is already
- * stored. Data of different snapshots is never mixed (H65, H66).
+ * Tests snapshot transfers that resume across restarts. Stored data is verified
+ * and skipped, and different snapshots are never mixed (H65, H66).
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";

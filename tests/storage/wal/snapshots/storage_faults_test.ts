@@ -220,8 +220,8 @@ async function run(
 }
 
 /**
- * Performs one run for every `stride`-th operation, which is the first one that
- * fails. `lengthAt` returns the number of operations that fail from there on.
+ * Performs one run per `stride` operations, with failures starting at that
+ * operation. `lengthAt` says how many fail in a row.
  */
 async function failEach(
   { code, flush, lengthAt, stride, types }: {
@@ -292,7 +292,7 @@ function keepSnapshots(disk: FakeFileSystem): void {
 }
 
 describe("A destroyed group whose files cannot be removed", () => {
-  it("cannot be created again until its files are removed, because it could use old snapshots (H54)", async () => {
+  it("cannot be recreated until its files are removed, because it could use old snapshots (H54)", async () => {
     const disk = new FakeFileSystem();
     const storage = await openOn(disk);
     const first = [append(1, commands(1, 1, 10)), createGroup(2)];
@@ -319,7 +319,7 @@ describe("A destroyed group whose files cannot be removed", () => {
     await again.close();
   });
 
-  it("does not stop the log if a write that creates the group again is rejected", async () => {
+  it("does not stop the log when an attempt to recreate it is rejected", async () => {
     const disk = new FakeFileSystem();
     const storage = await openOn(disk);
     const entries = append(1, commands(1, 1, 10));
@@ -333,7 +333,7 @@ describe("A destroyed group whose files cannot be removed", () => {
     await storage.close();
   });
 
-  it("does not stop the other members of the host, and can be created again later", async () => {
+  it("does not stop the other members of the host, and can be recreated later", async () => {
     const disk = new FakeFileSystem();
     const address = "a:1";
     const startHost = () =>
@@ -378,7 +378,7 @@ describe("A destroyed group whose files cannot be removed", () => {
     await host.stop();
   });
 
-  it("does not prevent the start of the host, and can be created again later", async () => {
+  it("does not keep the host from starting, and can be recreated later", async () => {
     const disk = new FakeFileSystem();
     // Some network drives create such folders.
     const foreign = join(DIRECTORY, "snapshots", "1", "@eaDir", "file");
@@ -408,7 +408,7 @@ describe("A destroyed group whose files cannot be removed", () => {
     await host.stop();
   });
 
-  it("does not prevent the start of the host after an interrupted RaftHost.destroyGroup()", async () => {
+  it("does not keep the host from starting after an interrupted RaftHost.destroyGroup()", async () => {
     const disk = new FakeFileSystem();
     const address = "a:1";
     const startHost = (storage: Storage) =>

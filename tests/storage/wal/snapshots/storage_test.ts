@@ -66,7 +66,7 @@ describe("WalStorage with snapshots", () => {
     await storage.close();
   });
 
-  it("uses an older snapshot if the newest one is damaged and the log contains the entries between them (H54)", async () => {
+  it("falls back from a damaged snapshot to an older one if the log bridges the gap (H54)", async () => {
     const { disk, storage } = await newLog({ entries: 20 });
     await takeSnapshot(storage, 1, metaAt(5, 1));
     await storage.compact(1, 4);
@@ -104,7 +104,7 @@ describe("WalStorage with snapshots", () => {
     ]);
   });
 
-  it("reports a group as damaged if its newest snapshot is damaged and the log no longer contains the snapshot's entries (H54)", async () => {
+  it("reports a group as damaged if its newest snapshot is damaged and the log was compacted (H54)", async () => {
     const { disk, storage } = await newLog({ entries: 20 });
     await takeSnapshot(storage, 1, metaAt(5, 1));
     await dropThrough(storage, 1, 12);
@@ -121,8 +121,8 @@ describe("WalStorage with snapshots", () => {
 
   it("removes no snapshot on open if an entry in a full segment is damaged", async () => {
     const { disk, storage } = await newLog({ entries: 20, segmentBytes: 1024 });
-    // The snapshot was received, but the log does not contain it yet. Opening
-    // would remove it. `repair` can use it instead of the damaged log.
+    // Opening would normally remove this uninstalled snapshot, but `repair` can
+    // use it in place of the damaged log.
     await takeSnapshot(storage, 1, metaAt(30, 1));
     await storage.close();
     const path = segmentFile(2);
@@ -154,8 +154,7 @@ describe("WalStorage with snapshots", () => {
   it("does not use snapshots of a destroyed group for a new group with the same id", async () => {
     const { disk, storage } = await newLog({ entries: 3 });
     await takeSnapshot(storage, 1, metaAt(3, 1));
-    // The storage takes a long time to remove the files. Meanwhile, the test
-    // tries to create the group again.
+    // Stall the removal of the files, and try to recreate the group meanwhile.
     let release = () => {};
     disk.onOperation = ({ type, path }) =>
       type === "syncDirectory" && path.endsWith("snapshots")
@@ -196,8 +195,7 @@ describe("WalStorage with snapshots", () => {
     await takeSnapshot(storage, 1, metaAt(5, 7));
     await takeSnapshot(storage, 1, metaAt(5, 2));
     assertEquals(await term(), 2);
-    // The log contains the last entry of the third snapshot, so the storage
-    // returns the third snapshot.
+    // The third snapshot wins, because the log contains its last entry.
     await fill(storage, 1, 4, 6);
     await takeSnapshot(storage, 1, metaAt(5, 1));
     assertEquals(await term(), 1);

@@ -72,7 +72,7 @@ describe("SnapshotStore", () => {
     await assertRejects(() => writer.commit(), RangeError);
   });
 
-  it("runs overlapping calls of a writer in order", async () => {
+  it("serializes concurrent calls to a writer", async () => {
     const store = storeOn(new FakeFileSystem());
     const data = dataOf(4, BIG_BYTES);
     const writer = await store.writer(1, richMeta(5));
@@ -216,7 +216,7 @@ describe("SnapshotStore directories", () => {
     const { found } = await openOn(after);
     assertEquals([...found.keys()], [2]);
     assertEquals(disk.openCount, 0);
-    // The id can be used again. The new group does not see old files.
+    // A group that reuses the id does not see the old files.
     await storeSnapshot(store, 1, richMeta(3), [dataOf(3, 100)]);
     assertEquals(indexesOf(store, 1), [3]);
   });
