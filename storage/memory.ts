@@ -158,7 +158,7 @@ interface GroupChange {
 interface UnflushedCall {
   readonly changes: readonly GroupChange[];
   /** True if the disk has no room for the changes. */
-  readonly isTooMuch: boolean;
+  readonly exceedsCapacity: boolean;
 }
 
 /** In-memory storage that simulates a disk. */
@@ -406,8 +406,8 @@ export class MemoryStorage implements Storage {
     options: WriteOptions = {},
   ): Promise<void> {
     this.#live.apply(changes);
-    const isTooMuch = this.#live.bytes > this.#options.capacityBytes;
-    this.#unflushed.push({ changes, isTooMuch });
+    const exceedsCapacity = this.#live.bytes > this.#options.capacityBytes;
+    this.#unflushed.push({ changes, exceedsCapacity });
     if (options.sync === false) return Promise.resolve();
     return this.#queue.run(this.#flush);
   }
@@ -418,8 +418,8 @@ export class MemoryStorage implements Storage {
     await this.#options.onFlush?.(++this.#flushCount);
     // A crash has replaced the list and rejected the waiting callers.
     if (unflushed !== this.#unflushed) return;
-    for (const { changes, isTooMuch } of unflushed.splice(0, count)) {
-      if (isTooMuch) {
+    for (const { changes, exceedsCapacity } of unflushed.splice(0, count)) {
+      if (exceedsCapacity) {
         throw new Error(
           `The disk is full: it has room for ${this.#options.capacityBytes} bytes`,
         );
@@ -544,7 +544,7 @@ class Image {
   describe(tailBytes: number): StoredGroup[] {
     return [...this.#groups].sort(([a], [b]) => a - b).map(([group, image]) => {
       for (const { index } of image.damaged) throw damage(group, index);
-      const tail = tailOf(image.entries.values, tailBytes);
+      const tail = copyTail(image.entries.values, tailBytes);
       return { ...describeGroup(group, image.contents), tail };
     });
   }
@@ -583,7 +583,7 @@ function copyEntry(entry: Entry): Entry {
     : structuredClone(entry);
 }
 
-function tailOf(entries: readonly Entry[], maxBytes: number): Entry[] {
+function copyTail(entries: readonly Entry[], maxBytes: number): Entry[] {
   let at = entries.length;
   let bytes = 0;
   while (at > 0) {
@@ -619,7 +619,7 @@ class SnapshotCollector implements SnapshotWriter {
   readonly #target: CollectorTarget;
   readonly #chunks: Uint8Array[];
   #offset: number;
-  #isOver = false;
+  #hasEnded = false;
 
   /** Creates a writer that continues after the stored `chunks`. */
   constructor(target: CollectorTarget, chunks: readonly Uint8Array[] = []) {
@@ -634,7 +634,7 @@ class SnapshotCollector implements SnapshotWriter {
 
   /** Appends a copy of the chunk, without the part that is already stored. */
   write(chunk: Uint8Array, at: number = this.#offset): Promise<boolean> {
-    if (this.#isOver) return Promise.reject(writerEnded());
+    if (this.#hasEnded) return Promise.reject(writerEnded());
     if (at > this.#offset) return Promise.resolve(false);
     const added = copyBytes(chunk.subarray(this.#offset - at));
     this.#chunks.push(added);
@@ -644,20 +644,20 @@ class SnapshotCollector implements SnapshotWriter {
 
   /** Makes the snapshot durable and visible. */
   async commit(): Promise<void> {
-    if (this.#isOver) throw writerEnded();
+    if (this.#hasEnded) throw writerEnded();
     this.#end();
     await this.#target.add(joinBytes(this.#chunks));
   }
 
   /** Discards the snapshot. Does nothing after the writer has finished. */
   abort(): Promise<void> {
-    if (!this.#isOver) this.#end();
+    if (!this.#hasEnded) this.#end();
     return Promise.resolve();
   }
 
   /** Keeps the chunks for later. Does nothing after the writer has finished. */
   suspend(): Promise<void> {
-    if (!this.#isOver) {
+    if (!this.#hasEnded) {
       this.#target.keep(this.#chunks);
       this.#end();
     }
@@ -665,7 +665,7 @@ class SnapshotCollector implements SnapshotWriter {
   }
 
   #end(): void {
-    this.#isOver = true;
+    this.#hasEnded = true;
     this.#target.end();
   }
 }

@@ -7,10 +7,10 @@ import { Buffer } from "node:buffer";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { dump } from "../../storage/tools/dump.ts";
 import {
-  filesOf,
   type GroupInspection,
   inspect,
   type Inspection,
+  listDataFiles,
 } from "../../storage/tools/inspect.ts";
 import { type Verification, verify } from "../../storage/tools/verify.ts";
 import type { Call } from "./command.ts";
@@ -83,7 +83,10 @@ function* describeGroup(found: GroupInspection): Generator<string> {
 /** `verify DIR` */
 export async function runVerify(call: Call): Promise<ExitCode> {
   const { args: [directory = ""], io } = call;
-  const total = filesOf(directory).reduce((sum, { bytes }) => sum + bytes, 0);
+  const total = listDataFiles(directory).reduce(
+    (sum, { bytes }) => sum + bytes,
+    0,
+  );
   const found = await withBar(
     io,
     { what: "verify", total },

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { reasonOf } from "../../storage/common/errors.ts";
+import { describeIoError } from "../../storage/common/errors.ts";
 import { ToolError } from "../../storage/tools/tool_error.ts";
 import { isRaftError } from "../contracts/errors.ts";
 import {
@@ -52,7 +52,7 @@ export async function runTool(name: ToolName, call: Call): Promise<ExitCode> {
       error.message.startsWith("Cannot ");
     const message = isOurs
       ? error.message
-      : `Cannot run "${call.name}": ${reasonOf(error)}`;
+      : `Cannot run "${call.name}": ${describeIoError(error)}`;
     throw new ExitError(exitCodeOf(error), message, error, jsonOf(error));
   }
 }

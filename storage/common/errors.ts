@@ -44,7 +44,7 @@ export function unsupported(at: FileOffset, what: string): RaftError {
 export function snapshotFailed(path: string, cause: unknown): RaftError {
   return new RaftError(
     "snapshotFailed",
-    `Cannot store the snapshot "${path}": ${reasonOf(cause)}`,
+    `Cannot store the snapshot "${path}": ${describeIoError(cause)}`,
     { file: path, cause },
   );
 }
@@ -71,7 +71,7 @@ const SHORTAGES = ["ENOSPC", "EDQUOT", ...NO_HANDLE];
  * True if the process or system ran out of file handles. An fsync that failed
  * this way never reached the disk, so it is safe to retry (H44).
  */
-export function lacksHandle(error: unknown): boolean {
+export function isOutOfHandles(error: unknown): boolean {
   return NO_HANDLE.includes(errorCode(error));
 }
 
@@ -90,7 +90,7 @@ export function failed(action: string, error: unknown): RaftError {
   if (isRaftError(error)) return error;
   return new RaftError(
     "storageFailed",
-    `Cannot ${action}: ${reasonOf(error)}`,
+    `Cannot ${action}: ${describeIoError(error)}`,
     { cause: error },
   );
 }
@@ -107,7 +107,7 @@ const REASONS: Readonly<Record<string, string>> = {
 };
 
 /** Describes a file system error with the same words on all runtimes. */
-export function reasonOf(error: unknown): string {
+export function describeIoError(error: unknown): string {
   const code = errorCode(error);
   const reason = code === undefined ? undefined : REASONS[code];
   if (reason !== undefined) return `${reason} (${code})`;

@@ -5,7 +5,7 @@
  * @module
  */
 import { dirname, resolve } from "node:path";
-import { nodeFileSystem, syncAbove } from "../node/file_system.ts";
+import { nodeFileSystem, syncAncestors } from "../node/file_system.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { failed } from "../common/errors.ts";
 
@@ -15,12 +15,12 @@ import { failed } from "../common/errors.ts";
  *
  * @throws {RaftError} `storageFailed`.
  */
-export async function makeFolderOf(file: string): Promise<void> {
+export async function makeParentFolder(file: string): Promise<void> {
   const fileSystem = nodeFileSystem();
   try {
     const directory = dirname(resolve(file));
     const made = fileSystem.makeDirectory(directory);
-    await syncAbove(fileSystem, directory, made);
+    await syncAncestors(fileSystem, directory, made);
   } catch (error) {
     throw failed(`create the folder of "${file}"`, error);
   }
@@ -32,7 +32,7 @@ export async function makeFolderOf(file: string): Promise<void> {
  * database file, for example after copying it.
  */
 export async function lockDatabase(path: string): Promise<DirectoryLock> {
-  await makeFolderOf(path);
+  await makeParentFolder(path);
   const fileSystem = nodeFileSystem();
   const folder = `${path}.lock`;
   try {

@@ -116,8 +116,8 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
       `Cannot open Deno KV: "${path}" is a URL, expected the path of a file`,
     );
   }
-  const { makeFolderOf } = await import("./database_folder.ts");
-  await makeFolderOf(path);
+  const { makeParentFolder } = await import("./database_folder.ts");
+  await makeParentFolder(path);
   const lock = takeLock(path);
   try {
     const openFile = async () => {
@@ -125,7 +125,7 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
       if (isInstance(opened)) return opened;
       throw new TypeError("Deno.openKv did not return a Deno KV instance");
     };
-    emptyLog(await openFile(), path);
+    closeAndCheckpoint(await openFile(), path);
     return new DenoKv(path, await openFile(), lock);
   } catch (error) {
     lock.close();
@@ -139,7 +139,7 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
  * After a power loss, SQLite would discard that commit and all later ones in
  * the WAL (H44).
  */
-function emptyLog(database: DenoKvInstance, path: string): void {
+function closeAndCheckpoint(database: DenoKvInstance, path: string): void {
   database.close();
   if (!exists(`${path}-wal`)) return;
   throw new Error(

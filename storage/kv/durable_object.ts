@@ -148,8 +148,8 @@ class DurableObjectKv implements OrderedKv {
     return pageRows(range, ({ start, end, limit }) => {
       this.#requireOpen();
       return this.#query(query, start, end, limit).map((row): KvRow => [
-        toOwnBytes(this.name, fieldOf(row, "k")),
-        toOwnBytes(this.name, fieldOf(row, "v")),
+        toOwnBytes(this.name, readField(row, "k")),
+        toOwnBytes(this.name, readField(row, "v")),
       ]);
     });
   }
@@ -196,7 +196,7 @@ class DurableObjectKv implements OrderedKv {
     const [row] = this.#query(`SELECT v FROM ${this.name} WHERE k = ?`, key);
     return row === undefined
       ? undefined
-      : toOwnBytes(this.name, fieldOf(row, "v"));
+      : toOwnBytes(this.name, readField(row, "v"));
   }
 
   #query(sql: string, ...bindings: (Uint8Array | number)[]): unknown[] {
@@ -208,7 +208,7 @@ class DurableObjectKv implements OrderedKv {
   }
 }
 
-function fieldOf(row: unknown, name: string): unknown {
+function readField(row: unknown, name: string): unknown {
   return typeof row === "object" && row !== null
     ? Reflect.get(row, name)
     : undefined;

@@ -17,7 +17,7 @@ import { encodePartial, type PartialSnapshot } from "./partial_snapshot.ts";
 import { encodeEntry } from "./entry_rows.ts";
 import { Group, type KvContents, NO_ROOT, type StoredRoot } from "./group.ts";
 import type { AtomicChange } from "./journal.ts";
-import { groupOf, partialKey, stateKey } from "./keys.ts";
+import { parseGroupId, partialKey, stateKey } from "./keys.ts";
 import type { RowDelete, RowOperation, RowSet } from "./ordered_kv.ts";
 import type { RowSource } from "./reader.ts";
 import type { RecoveredGroup } from "./recovery.ts";
@@ -113,7 +113,9 @@ export class KvGroupTable {
     // Pending rows would be orphaned if the group was never stored, which
     // counts as corruption.
     this.#dropChunks(group);
-    this.#switch = this.#switch.filter(({ key }) => groupOf(key) !== group);
+    this.#switch = this.#switch.filter(({ key }) =>
+      parseGroupId(key) !== group
+    );
     this.#switch.push({ type: "delete", key: partialKey(group) });
     this.#dirty.add(group);
     this.#cut.add(group);
@@ -280,7 +282,9 @@ export class KvGroupTable {
   }
 
   #dropChunks(group: GroupId): void {
-    this.#chunks = this.#chunks.filter(({ key }) => groupOf(key) !== group);
+    this.#chunks = this.#chunks.filter(({ key }) =>
+      parseGroupId(key) !== group
+    );
   }
 
   #requirePartial(group: GroupId, partial: PartialSnapshot): void {

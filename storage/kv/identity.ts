@@ -72,7 +72,7 @@ export async function takeOwnership(
 ): Promise<DataOwnership> {
   requireLimits(kv);
   const stored = await kv.get(IDENTITY_KEY);
-  if (stored === undefined) return await found(kv, claim);
+  if (stored === undefined) return await initialize(kv, claim);
   const { deployment, storageId } = decodeIdentity(kv.name, stored);
   const isForeign = deployment !== claim.deployment;
   if (isForeign) await requireUnused(kv, deployment, claim);
@@ -82,7 +82,10 @@ export async function takeOwnership(
   const number = codec.parse(EPOCH_KEY, () => getSafeU64(viewOf(before), 0));
   const raised = codec.set(EPOCH_KEY, encodeEpoch(number + 1));
   await kv.commit([raised], { key: EPOCH_KEY, value: epoch });
-  const ownership = possess(codec, raised, { storageId, epoch: number + 1 });
+  const ownership = toOwnership(codec, raised, {
+    storageId,
+    epoch: number + 1,
+  });
   if (isForeign) {
     // The previous owner could have created a group until it was fenced off.
     await requireUnused(kv, deployment, claim);
@@ -127,7 +130,7 @@ async function requireUnused(
 }
 
 /** Writes an identity and epoch 1 to an engine without data. */
-async function found(kv: OrderedKv, claim: Claim): Promise<DataOwnership> {
+async function initialize(kv: OrderedKv, claim: Claim): Promise<DataOwnership> {
   const range = { start: FIRST_KEY, end: LAST_KEY, limit: 1 };
   for await (const [key] of kv.list(range)) {
     const row = nameRow(kv.name, key);
@@ -143,10 +146,10 @@ async function found(kv: OrderedKv, claim: Claim): Promise<DataOwnership> {
   const epoch = codec.set(EPOCH_KEY, encodeEpoch(1));
   const guard = { key: IDENTITY_KEY, value: undefined };
   await kv.commit([identity, epoch], guard);
-  return possess(codec, epoch, { storageId, epoch: 1 });
+  return toOwnership(codec, epoch, { storageId, epoch: 1 });
 }
 
-function possess(
+function toOwnership(
   codec: RowCodec,
   row: RowSet,
   of: { readonly storageId: Uint8Array; readonly epoch: number },

@@ -50,7 +50,7 @@ export async function writeChange(
   await commitInBatches(target, chunks);
   const marker = encodeMarker(chunks.length, crc32(journal));
   await kv.commit([target.codec.set(MARKER_KEY, marker)], guard);
-  await carryOut(target, change.switch);
+  await applyJournal(target, change.switch);
 }
 
 /**
@@ -77,10 +77,10 @@ export async function recoverJournal(target: JournalTarget): Promise<void> {
     throw codec.corrupt(MARKER_KEY, "the journal does not match its marker");
   }
   const operations = codec.parse(MARKER_KEY, () => decodeOperations(journal));
-  await carryOut(target, operations);
+  await applyJournal(target, operations);
 }
 
-async function carryOut(
+async function applyJournal(
   target: JournalTarget,
   operations: readonly RowOperation[],
 ): Promise<void> {

@@ -184,7 +184,7 @@ export function parseNumberedKey(
 }
 
 /** Returns the group id in a key. The key must belong to a group. */
-export function groupOf(key: Uint8Array): GroupId {
+export function parseGroupId(key: Uint8Array): GroupId {
   if (key.length < GROUP_BYTES) {
     throw new Error(`Cannot read a key: it has only ${key.length} bytes`);
   }

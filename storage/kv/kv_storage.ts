@@ -37,7 +37,7 @@ import type {
   SnapshotMeta,
 } from "../../src/core/types.ts";
 import { checkRange } from "../common/log_bounds.ts";
-import { isPartialOf, type PartialSnapshot } from "./partial_snapshot.ts";
+import { matchesPartial, type PartialSnapshot } from "./partial_snapshot.ts";
 import { failed } from "../common/errors.ts";
 import { Flusher } from "./flusher.ts";
 import { KvGroupTable } from "./groups.ts";
@@ -332,7 +332,7 @@ export class KvStorage implements Storage {
   ): Promise<SnapshotWriter> {
     const known = groups.partialOf(group);
     const isKnown = known !== undefined && wanted.token !== "" &&
-      isPartialOf(known, wanted);
+      matchesPartial(known, wanted);
     const partial = isKnown
       ? known
       : this.#startPartial(ownership, source, wanted);

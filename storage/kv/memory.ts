@@ -155,7 +155,7 @@ class OpenMemoryKv implements OrderedKv {
   readonly name = "memory";
   readonly isExclusive = true;
   readonly #store: RowStore;
-  #isOver = false;
+  #isClosed = false;
   /** Settles when all earlier commits have settled. */
   #queue: Promise<unknown> = Promise.resolve();
 
@@ -169,7 +169,7 @@ class OpenMemoryKv implements OrderedKv {
 
   /** Makes all later calls reject. */
   expire(): void {
-    this.#isOver = true;
+    this.#isClosed = true;
   }
 
   // deno-lint-ignore require-await -- a rejection, never a throw
@@ -201,7 +201,7 @@ class OpenMemoryKv implements OrderedKv {
   }
 
   async close(): Promise<void> {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     await this.#queue;
     this.#store.close();
   }
@@ -220,7 +220,7 @@ class OpenMemoryKv implements OrderedKv {
   }
 
   #requireOpen(): void {
-    if (this.#isOver) throw closedError(this.name);
+    if (this.#isClosed) throw closedError(this.name);
   }
 }
 
@@ -233,11 +233,11 @@ function apply(
   for (const operation of operations) {
     const at = lowerBound(result, operation.key);
     const row = result[at];
-    const isThere = row !== undefined && isSameBytes(row[0], operation.key);
+    const exists = row !== undefined && isSameBytes(row[0], operation.key);
     const added: KvRow[] = operation.type === "set"
       ? [[operation.key, operation.value]]
       : [];
-    result.splice(at, isThere ? 1 : 0, ...added);
+    result.splice(at, exists ? 1 : 0, ...added);
   }
   return result;
 }

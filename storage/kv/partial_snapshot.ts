@@ -47,7 +47,7 @@ export function decodePartial(body: Uint8Array): PartialSnapshot | undefined {
 }
 
 /** True if a partial snapshot has the wanted token and metadata. */
-export function isPartialOf(
+export function matchesPartial(
   partial: PartialSnapshot,
   wanted: { readonly token: string; readonly meta: SnapshotMeta },
 ): boolean {

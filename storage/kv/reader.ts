@@ -94,9 +94,9 @@ export async function readPart(
   }
   const bytes = joinBytes(chunks);
   const found = linkTo(bytes);
-  const isIt = found.bytes === link.bytes &&
+  const matchesLink = found.bytes === link.bytes &&
     (link.bytes === 0 || found.checksum === link.checksum);
-  if (isIt) return bytes;
+  if (matchesLink) return bytes;
   throw codec.corrupt(
     chunkKey(group, PART[part], 0),
     "it does not match the checksum in the state of the group",

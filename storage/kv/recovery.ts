@@ -13,7 +13,7 @@ import {
   recoverJournal,
 } from "./journal.ts";
 import {
-  groupOf,
+  parseGroupId,
   partialKey,
   partsRange,
   STATE_RANGE,
@@ -67,7 +67,7 @@ async function readStates(
   const states = new Map<GroupId, StateRow | undefined>();
   for await (const [key, value] of kv.list(STATE_RANGE)) {
     const body = codec.body(key, value);
-    const group = codec.parse(key, () => groupOf(key));
+    const group = codec.parse(key, () => parseGroupId(key));
     states.set(group, codec.parse(key, () => decodeState(body)));
   }
   return states;
@@ -84,7 +84,7 @@ async function requireOwners(
   for (const group of [...groups, undefined]) {
     const range = { ...partsRange(from, group), limit: 1 };
     for await (const [key] of kv.list(range)) {
-      const lost = codec.parse(key, () => groupOf(key));
+      const lost = codec.parse(key, () => parseGroupId(key));
       throw codec.corrupt(
         stateKey(lost),
         `the state of group ${lost} is missing, but the group has other rows`,

@@ -71,7 +71,7 @@ export class ChunkWriter implements SnapshotWriter {
   #count: number;
   #checksum: number;
   #offset: number;
-  #isOver = false;
+  #hasEnded = false;
   /** Settles when all earlier calls have settled. */
   #queue: Promise<unknown> = Promise.resolve();
 
@@ -99,14 +99,14 @@ export class ChunkWriter implements SnapshotWriter {
 
   /** See {@linkcode SnapshotWriter.write}. */
   write(bytes: Uint8Array, at?: number): Promise<boolean> {
-    if (this.#isOver) return Promise.reject(writerEnded());
+    if (this.#hasEnded) return Promise.reject(writerEnded());
     const own = copyBytes(bytes);
     return this.#enqueue(async () => {
       try {
         return await this.#write(own, at ?? this.#offset);
       } catch (error) {
-        if (!this.#isOver) this.#target.end();
-        this.#isOver = true;
+        if (!this.#hasEnded) this.#target.end();
+        this.#hasEnded = true;
         throw error;
       }
     });
@@ -114,8 +114,8 @@ export class ChunkWriter implements SnapshotWriter {
 
   /** Makes the snapshot durable and visible. */
   commit(): Promise<void> {
-    if (this.#isOver) return Promise.reject(writerEnded());
-    this.#isOver = true;
+    if (this.#hasEnded) return Promise.reject(writerEnded());
+    this.#hasEnded = true;
     return this.#enqueue(async () => {
       try {
         const bytes = this.#offset;
@@ -135,8 +135,8 @@ export class ChunkWriter implements SnapshotWriter {
 
   /** Discards the snapshot. Does nothing after the writer has finished. */
   abort(): Promise<void> {
-    if (this.#isOver) return Promise.resolve();
-    this.#isOver = true;
+    if (this.#hasEnded) return Promise.resolve();
+    this.#hasEnded = true;
     return this.#enqueue(async () => {
       await this.#target.drop();
       this.#target.end();
@@ -148,8 +148,8 @@ export class ChunkWriter implements SnapshotWriter {
    * finished.
    */
   suspend(): Promise<void> {
-    if (this.#isOver) return Promise.resolve();
-    this.#isOver = true;
+    if (this.#hasEnded) return Promise.resolve();
+    this.#hasEnded = true;
     return this.#enqueue(async () => {
       try {
         if (this.#filled > 0) await this.#store();

@@ -191,7 +191,7 @@ function setUp(database: SqliteDatabase, path: string): void {
     );
   }
   database.exec("COMMIT");
-  emptyLog(database);
+  checkpointWal(database);
 }
 
 /**
@@ -199,7 +199,7 @@ function setUp(database: SqliteDatabase, path: string): void {
  * the page cache. Without this checkpoint, a power loss would make SQLite
  * discard that commit and all later ones in the WAL (H44).
  */
-function emptyLog(database: SqliteDatabase): void {
+function checkpointWal(database: SqliteDatabase): void {
   const sql = "PRAGMA wal_checkpoint(TRUNCATE)";
   if (readOne(database, sql, "busy") === 0) return;
   throw new Error(

@@ -82,7 +82,7 @@ const FLAGS: Readonly<Record<Exclude<OpenMode, "durable">, string>> = {
   create: "wx+",
 };
 
-function flagsOf(mode: OpenMode): string | number {
+function toOpenFlags(mode: OpenMode): string | number {
   if (mode !== "durable") return FLAGS[mode];
   const { O_RDWR, O_DSYNC } = fs.constants;
   // On macOS, O_DSYNC leaves data in the cache of the disk (H129).
@@ -101,7 +101,7 @@ export function nodeFileSystem(): WalFileSystem {
     makeDirectory,
     removeDirectory: (path) => fs.rmdirSync(path),
     list: (path) => fs.readdirSync(path),
-    open: (path, mode) => fs.openSync(path, flagsOf(mode), 0o600),
+    open: (path, mode) => fs.openSync(path, toOpenFlags(mode), 0o600),
     close: (file) => fs.closeSync(file),
     size: (file) => fs.fstatSync(file).size,
     write: (file, bytes, position) =>
@@ -161,7 +161,7 @@ function syncDirectory(path: string): Promise<void> {
  * its parent is synced (H51). This includes directories that existed before:
  * the process that created them may have been killed before it synced them.
  */
-export async function syncAbove(
+export async function syncAncestors(
   fileSystem: WalFileSystem,
   directory: string,
   made: readonly string[],
@@ -187,7 +187,7 @@ export function isDenied(error: unknown): boolean {
  * Resolves symbolic links, even dangling ones, so that replacing a directory
  * renames the target and keeps the link.
  */
-export function realPathOf(path: string): string {
+export function resolveLinks(path: string): string {
   const absolute = resolve(path);
   try {
     return fs.realpathSync(absolute);

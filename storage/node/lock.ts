@@ -103,7 +103,7 @@ export interface DirectoryLock {
 /** The parts of a lock file's name. */
 interface LockFile {
   readonly path: string;
-  /** See {@linkcode bootIdOf}. */
+  /** See {@linkcode computeBootId}. */
   readonly bootId: string;
   readonly pid: number;
 }
@@ -120,11 +120,11 @@ export async function lockDirectory(
   timing: LockTiming = TIMING,
 ): Promise<DirectoryLock> {
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
-    const left = await findLeftLocks(folder, timing);
+    const stale = await findStaleLocks(folder, timing);
     const lock = await HeldDirectoryLock.take(folder, timing);
     try {
-      if (await isAlone(lock, left)) {
-        await removeLocks(left, timing);
+      if (await isAlone(lock, stale)) {
+        await removeLocks(stale, timing);
         return lock;
       }
     } catch (error) {
@@ -149,8 +149,8 @@ export async function lockDirectory(
  */
 export async function lockHolder(folder: string): Promise<number | undefined> {
   for (const file of listLocks(folder)) {
-    const state = await stateOf(file);
-    const ageMs = Math.abs(Date.now() - (timeOf(file) ?? 0));
+    const state = await probeLock(file);
+    const ageMs = Math.abs(Date.now() - (readRenewalTime(file) ?? 0));
     const isRecent = ageMs < TIMING.patienceMs;
     if (state === "held" || (state === "unknown" && isRecent)) return file.pid;
   }
@@ -158,49 +158,50 @@ export async function lockHolder(folder: string): Promise<number | undefined> {
 }
 
 /** Lock files that no process seems to hold. */
-interface LeftLocks {
+interface StaleLocks {
   /** Time of the last renewal, by path. */
   readonly times: ReadonlyMap<string, number | undefined>;
   /** True if the holder of one of the locks may be paused instead of dead. */
-  readonly isUnsure: boolean;
+  readonly mayBePaused: boolean;
 }
 
 /** @throws {RaftError} `locked` if a process holds one of the locks. */
-async function findLeftLocks(
+async function findStaleLocks(
   folder: string,
   { renewMs, patienceMs }: LockTiming,
-): Promise<LeftLocks> {
+): Promise<StaleLocks> {
   const times = new Map<string, number | undefined>();
   const unknown: LockFile[] = [];
   for (const file of listLocks(folder)) {
-    times.set(file.path, timeOf(file));
-    const state = await settledStateOf(file, renewMs);
+    times.set(file.path, readRenewalTime(file));
+    const state = await probeUntilSettled(file, renewMs);
     if (state === "held") throw heldError(folder, file);
     if (state === "unknown") unknown.push(file);
   }
-  const isUnsure = unknown.length > 0;
+  const mayBePaused = unknown.length > 0;
   const endMs = performance.now() + patienceMs;
-  while (isUnsure && performance.now() < endMs) {
+  while (mayBePaused && performance.now() < endMs) {
     await sleep(renewMs / 4);
     for (const file of unknown) {
-      const time = timeOf(file);
+      const time = readRenewalTime(file);
       if (time === undefined || time === times.get(file.path)) continue;
       throw heldError(folder, file);
     }
   }
-  return { times, isUnsure };
+  return { times, mayBePaused };
 }
 
 /** True if no other process holds the lock or is taking it. */
 async function isAlone(
   lock: HeldDirectoryLock,
-  { times }: LeftLocks,
+  { times }: StaleLocks,
 ): Promise<boolean> {
   for (const file of listLocks(dirname(lock.path))) {
     if (file.path === lock.path) continue;
-    const isLeft = times.has(file.path) &&
-      times.get(file.path) === timeOf(file) && await stateOf(file) !== "held";
-    if (!isLeft) return false;
+    const isStale = times.has(file.path) &&
+      times.get(file.path) === readRenewalTime(file) &&
+      await probeLock(file) !== "held";
+    if (!isStale) return false;
   }
   // Check this process's own lock file last. Another process may have deleted
   // it before this process started to listen.
@@ -208,11 +209,11 @@ async function isAlone(
 }
 
 async function removeLocks(
-  { times, isUnsure }: LeftLocks,
+  { times, mayBePaused }: StaleLocks,
   { patienceMs }: LockTiming,
 ): Promise<void> {
   for (const path of times.keys()) fs.rmSync(path, { force: true });
-  if (isUnsure) await sleep(patienceMs);
+  if (mayBePaused) await sleep(patienceMs);
 }
 
 function listLocks(folder: string): LockFile[] {
@@ -227,36 +228,38 @@ function listLocks(folder: string): LockFile[] {
  * Returns the time of the last renewal, or `undefined` if the lock file is
  * gone.
  */
-function timeOf({ path }: LockFile): number | undefined {
+function readRenewalTime({ path }: LockFile): number | undefined {
   return fs.statSync(path, { throwIfNoEntry: false })?.mtimeMs;
 }
 
-type LockState = "held" | "left" | "unknown";
+type LockState = "held" | "stale" | "unknown";
 
 /**
  * Returns the state of a lock. If this process seems to hold the lock, waits for
  * up to `maxMs`, because the holder may be a worker thread that is just ending.
  */
-async function settledStateOf(
+async function probeUntilSettled(
   file: LockFile,
   maxMs: number,
 ): Promise<LockState> {
   const endMs = performance.now() + maxMs;
   for (;;) {
-    const state = await stateOf(file);
+    const state = await probeLock(file);
     const isEnding = state === "held" && file.pid === process.pid;
     if (!isEnding || performance.now() >= endMs) return state;
     await sleep(20);
   }
 }
 
-async function stateOf(file: LockFile): Promise<LockState> {
+async function probeLock(file: LockFile): Promise<LockState> {
   try {
     if (await hasHolder(file.path)) return "held";
-    return file.bootId === bootIdOf(dirname(file.path)) ? "left" : "unknown";
+    return file.bootId === computeBootId(dirname(file.path))
+      ? "stale"
+      : "unknown";
   } catch (error) {
     if (isShortage(error)) throw error;
-    return timeOf(file) === undefined ? "left" : "unknown";
+    return readRenewalTime(file) === undefined ? "stale" : "unknown";
   }
 }
 
@@ -321,7 +324,7 @@ class HeldDirectoryLock implements DirectoryLock {
       return join(folder, `lock-${bootId}-${process.pid}-${random}`);
     };
     for (const hold of [holdSocket, holdAdvisoryLock]) {
-      const path = pathFor(bootIdOf(folder));
+      const path = pathFor(computeBootId(folder));
       const close = await hold(path).catch(() => undefined);
       if (close !== undefined) {
         return new HeldDirectoryLock(path, close, timing);
@@ -405,7 +408,7 @@ class HeldDirectoryLock implements DirectoryLock {
  * @param device Device number of the data directory. If a file system is
  * mounted twice and the mounts do not share their sockets, the numbers differ.
  */
-export function bootIdOf(
+export function computeBootId(
   folder: string,
   device: number = fs.statSync(folder).dev,
 ): string {

@@ -110,11 +110,13 @@ export async function checkSegment(
       const what = header.type === "unknownVersion"
         ? `its format version is ${header.version}`
         : "its header is damaged";
-      return hopeless(place, what);
+      return unusableSegment(place, what);
     }
     const isOwn = header.identity.storageId === identity.storageId &&
       header.sequence === place.sequence;
-    if (!isOwn) return hopeless(place, "it belongs to another log or position");
+    if (!isOwn) {
+      return unusableSegment(place, "it belongs to another log or position");
+    }
     const walk = new Walk(place, {
       fileSystem,
       path,
@@ -136,7 +138,10 @@ export async function checkSegment(
   }
 }
 
-function hopeless({ path, before }: SegmentPlace, what: string): SegmentReport {
+function unusableSegment(
+  { path, before }: SegmentPlace,
+  what: string,
+): SegmentReport {
   const problem = { file: path, offset: 0, what, type: "damage" } as const;
   const counts = { frames: 0, records: 0, entries: 0 };
   return { ...counts, last: before, problems: [problem] };
@@ -302,7 +307,7 @@ class Walk {
       checksum: record.checksum,
     });
     const known = traces.get(record.group) ?? undefined;
-    traces.set(record.group, traceOf(record, known));
+    traces.set(record.group, updateTrace(record, known));
   }
 
   async #read(
@@ -318,7 +323,7 @@ class Walk {
 }
 
 /** Adds the content of a record to the trace of its group. */
-function traceOf(
+function updateTrace(
   record: RecordView,
   known: GroupTrace = { hasData: false },
 ): GroupTrace | null {

@@ -17,7 +17,7 @@ import { EMPTY_CONF } from "../../src/core/types.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
 import { encodeControlEntry } from "../../src/rsm/control_entries.ts";
-import { entriesOf } from "./dump.ts";
+import { streamEntries } from "./dump.ts";
 
 /** Approximate size of a batch of entries. */
 const BATCH_BYTES = 4 << 20;
@@ -83,7 +83,7 @@ export async function copyGroup(
   // Skip the entries before the snapshot, which are kept only for slow
   // followers.
   const from = Math.max(stored.firstIndex, snapshot.index + 1);
-  for await (const entry of entriesOf(source.storage, stored, { from })) {
+  for await (const entry of streamEntries(source.storage, stored, { from })) {
     batch.push(entry);
     bytes += entryBytes(entry);
     if (bytes >= BATCH_BYTES) await flush();
@@ -127,7 +127,7 @@ export function skipEntry(
 }
 
 /** Returns the ids of all current and earlier members, ascending. */
-export function idsOf(conf: ConfState): MemberId[] {
+export function usedMemberIds(conf: ConfState): MemberId[] {
   const ids = new Set([...allMembers(conf), ...conf.removed]);
   return [...ids].sort((a, b) => a - b);
 }

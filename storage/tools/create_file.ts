@@ -17,7 +17,7 @@ export async function createFile<T>(
   file: string,
   write: (part: string) => Promise<T>,
 ): Promise<T> {
-  if (fs.existsSync(file)) throw isThere(file);
+  if (fs.existsSync(file)) throw existsError(file);
   // Use a unique name, because another process may create the same file.
   const part = `${file}.${crypto.randomUUID()}.part`;
   try {
@@ -36,11 +36,11 @@ export async function createFile<T>(
     return result;
   } catch (error) {
     fs.rmSync(part, { force: true });
-    if (errorCode(error) === "EEXIST") throw isThere(file);
+    if (errorCode(error) === "EEXIST") throw existsError(file);
     throw error;
   }
 }
 
-function isThere(file: string): ToolError {
+function existsError(file: string): ToolError {
   return new ToolError(`Cannot write "${file}": the file exists already`);
 }

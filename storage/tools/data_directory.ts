@@ -8,13 +8,13 @@ import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import type { OpenedStorage } from "../../src/contracts/storage.ts";
 import {
   nodeFileSystem,
-  realPathOf,
+  resolveLinks,
   type WalFileSystem,
 } from "../node/file_system.ts";
 import { WalStorage } from "../wal/mod.ts";
 import { errorCode, failed } from "../common/errors.ts";
 import { describeSwap, holdsLog, unfinishedSwap } from "../wal/directory.ts";
-import { readIfThere } from "../wal/durable_file.ts";
+import { readIfExists } from "../wal/durable_file.ts";
 import {
   decodeHeader,
   encodeHeader,
@@ -25,12 +25,12 @@ import {
 import { identityPath } from "../wal/identity.ts";
 import { lockHolder } from "../node/lock.ts";
 import { listSegments, segmentPath } from "../wal/segment.ts";
-import { listIfThere } from "../wal/snapshots/group_folder.ts";
+import { listIfExists } from "../wal/snapshots/group_folder.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
 import { ToolError } from "./tool_error.ts";
 
 /** Maximum number of attempts to read a directory that is being changed. */
-export const MAX_LOOKS = 5;
+export const MAX_ATTEMPTS = 5;
 /** Number of segments at the end of a log that may still be written to. */
 const LIVE_SEGMENTS = 3;
 /**
@@ -74,9 +74,9 @@ export async function readOwner(
 ): Promise<DirectoryOwner> {
   requireDataDirectory(fileSystem, directory);
   const file = identityPath(directory);
-  const reading = await headerOf(fileSystem, file);
+  const reading = await readHeader(fileSystem, file);
   if (reading === undefined) throw corrupt(file, "the file is missing");
-  return ownerOf(reading, file);
+  return toOwner(reading, file);
 }
 
 /**
@@ -84,7 +84,7 @@ export async function readOwner(
  *
  * @throws {RaftError} `corrupt` or `unsupportedFormat`.
  */
-export function ownerOf(reading: HeaderReading, file: string): DirectoryOwner {
+export function toOwner(reading: HeaderReading, file: string): DirectoryOwner {
   if (reading.type === "unknownVersion") {
     throw new RaftError(
       "unsupportedFormat",
@@ -102,13 +102,13 @@ export function ownerOf(reading: HeaderReading, file: string): DirectoryOwner {
  *
  * @throws {RaftError} `storageFailed` if a segment cannot be read.
  */
-export async function lostIdentity(
+export async function rebuildIdentity(
   fileSystem: WalFileSystem,
   directory: string,
 ): Promise<Uint8Array | undefined> {
   for (const sequence of listSegments(fileSystem, directory)) {
     const path = segmentPath(directory, sequence);
-    const reading = await headerOf(fileSystem, path);
+    const reading = await readHeader(fileSystem, path);
     if (reading?.type !== "valid") continue;
     return encodeHeader(reading.identity, IDENTITY_PLACE);
   }
@@ -133,7 +133,7 @@ export function requireDataDirectory(
     );
   }
   refuseUnfinished(directory);
-  const isMissing = listIfThere(fileSystem, directory) === undefined;
+  const isMissing = listIfExists(fileSystem, directory) === undefined;
   throw new RangeError(
     `Cannot use "${directory}": it ${
       isMissing ? "does not exist" : "has neither an identity file nor segments"
@@ -143,7 +143,7 @@ export function requireDataDirectory(
 
 /** @throws {ToolError} If the replacement of the directory was interrupted. */
 export function refuseUnfinished(directory: string): void {
-  const swap = unfinishedSwap(nodeFileSystem(), realPathOf(directory));
+  const swap = unfinishedSwap(nodeFileSystem(), resolveLinks(directory));
   if (swap !== undefined) throw new ToolError(describeSwap(directory, swap));
 }
 
@@ -156,21 +156,23 @@ export function refuseUnfinished(directory: string): void {
  */
 export async function openReadOnly(directory: string): Promise<ReadOnlyLog> {
   const path = resolve(directory);
-  for (let look = 1;; look++) {
-    const heldBy = await holderOf(path);
+  for (let attempt = 1;; attempt++) {
+    const heldBy = await findLockHolder(path);
     try {
       return await openOnce(path, heldBy);
     } catch (error) {
       // Concurrent writes can make an intact log look damaged, or remove files.
-      const mayPass = heldBy !== null &&
+      const mayRetry = heldBy !== null &&
         (isRaftError(error) || errorCode(error) === "ENOENT");
-      if (!mayPass || look === MAX_LOOKS) throw error;
+      if (!mayRetry || attempt === MAX_ATTEMPTS) throw error;
     }
   }
 }
 
 /** Returns the id of the process that uses a directory, or `null`. */
-export async function holderOf(directory: string): Promise<number | null> {
+export async function findLockHolder(
+  directory: string,
+): Promise<number | null> {
   requireDataDirectory(nodeFileSystem(), directory);
   return await lockHolder(directory) ?? null;
 }
@@ -244,12 +246,12 @@ export async function openFrozen(
  *
  * @throws {RaftError} `storageFailed` if the file cannot be read.
  */
-async function headerOf(
+async function readHeader(
   fileSystem: WalFileSystem,
   path: string,
 ): Promise<HeaderReading | undefined> {
   try {
-    const bytes = await readIfThere(fileSystem, path, MAX_HEADER_BYTES);
+    const bytes = await readIfExists(fileSystem, path, MAX_HEADER_BYTES);
     return bytes && decodeHeader(bytes);
   } catch (error) {
     throw failed(`read "${path}"`, error);

@@ -24,10 +24,10 @@ import type { Storage, StoredGroup } from "../../src/contracts/storage.ts";
 import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
 import { describeEffect } from "../../src/machines/define/describe_effect.ts";
 import { errorCode } from "../common/errors.ts";
-import { MAX_LOOKS, openReadOnly } from "./data_directory.ts";
+import { MAX_ATTEMPTS, openReadOnly } from "./data_directory.ts";
 
 /** Approximate number of bytes per read. */
-const PORTION_BYTES = 4 << 20;
+const BATCH_BYTES = 4 << 20;
 
 /** Selects the entries to read. */
 export interface DumpOptions {
@@ -92,21 +92,21 @@ export async function* dump(
   options: DumpOptions,
 ): AsyncGenerator<DumpedEntry, void, undefined> {
   let { from } = parseOptions("Cannot dump", OPTIONS, options);
-  for (let look = 1;; look++) {
+  for (let attempt = 1;; attempt++) {
     const log = await openReadOnly(directory);
     try {
       const stored = requireGroup(log.opened.groups, directory, options.group);
       const range = { from, through: options.through };
-      for await (const entry of entriesOf(log.storage, stored, range)) {
+      for await (const entry of streamEntries(log.storage, stored, range)) {
         yield describeEntry(entry, stored.group);
         from = entry.index + 1;
-        look = 0;
+        attempt = 0;
       }
       return;
     } catch (error) {
       // The member has deleted a segment. If the next entry still exists, it is
       // now in a newer segment.
-      if (!isMissingFile(error) || look === MAX_LOOKS) throw error;
+      if (!isMissingFile(error) || attempt === MAX_ATTEMPTS) throw error;
     } finally {
       await log.storage.close();
     }
@@ -134,7 +134,7 @@ function requireGroup(
 }
 
 /** Streams entries in order, one batch at a time. */
-export async function* entriesOf(
+export async function* streamEntries(
   storage: Pick<Storage, "read">,
   { group, firstIndex, lastIndex }: StoredGroup,
   range: {
@@ -145,7 +145,7 @@ export async function* entriesOf(
   const through = Math.min(range.through ?? lastIndex, lastIndex);
   let from = range.from ?? firstIndex;
   while (from <= through) {
-    const maxBytes = PORTION_BYTES;
+    const maxBytes = BATCH_BYTES;
     const entries = await storage.read({ group, from, through, maxBytes });
     yield* entries;
     from += entries.length;

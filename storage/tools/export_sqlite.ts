@@ -75,7 +75,7 @@ async function extract(
         for await (const _ of reader.chunks()) signal.throwIfAborted();
         return;
       }
-      for await (const blocks of blocksOf(reader)) {
+      for await (const blocks of readBlocks(reader)) {
         signal.throwIfAborted();
         await output.writeFile(blocks);
         bytes += blocks.length;
@@ -95,7 +95,7 @@ async function extract(
   }
 }
 
-async function* blocksOf(reader: BackupReader): AsyncGenerator<Uint8Array> {
+async function* readBlocks(reader: BackupReader): AsyncGenerator<Uint8Array> {
   const frames = new SnapshotFrameReader(reader.chunks());
   await readSessions(frames);
   for await (const [kind, content] of readSnapshot(frames.rest())) {

@@ -43,7 +43,7 @@ export interface FetchBackupOptions {
 }
 
 /** Idle timeout of a download. */
-const SILENCE_MS = 60_000;
+const IDLE_TIMEOUT_MS = 60_000;
 
 const OPTIONS = z.strictObject(
   {
@@ -74,17 +74,18 @@ export async function fetchBackup(
   const { file } = parseOptions("Cannot fetch a backup", OPTIONS, options);
   const checked = await createFile(
     file,
-    async (part) => writeBackup(chunksOf(await bodyOf(options), options), part),
+    async (part) =>
+      writeBackup(readChunks(await requestBackup(options), options), part),
   );
   return { file, ...checked };
 }
 
-async function bodyOf(
+async function requestBackup(
   { ca, cert, headers, key, signal, url }: FetchBackupOptions,
 ): Promise<ReadableStream<Uint8Array>> {
   let response: Response;
   try {
-    response = await beforeSilence(
+    response = await withIdleTimeout(
       fetchWithCa(url, { ca, cert, headers, key, signal }),
     );
   } catch (cause) {
@@ -95,7 +96,7 @@ async function bodyOf(
     `Cannot get a backup from ${url}: the server responded with ${response.status}`;
   let text: string;
   try {
-    text = await beforeSilence(response.text());
+    text = await withIdleTimeout(response.text());
   } catch (cause) {
     throw unreachable(`${problem}, but the connection broke`, cause);
   }
@@ -105,7 +106,7 @@ async function bodyOf(
   );
 }
 
-async function* chunksOf(
+async function* readChunks(
   body: ReadableStream<Uint8Array>,
   { progress, signal }: FetchBackupOptions,
 ): AsyncGenerator<Uint8Array, void, undefined> {
@@ -131,12 +132,12 @@ async function* chunksOf(
 }
 
 /** Needed because a server that loses power never closes the connection. */
-async function beforeSilence<T>(next: Promise<T>): Promise<T> {
+async function withIdleTimeout<T>(next: Promise<T>): Promise<T> {
   let timer: ReturnType<typeof setTimeout> | undefined;
   const silence = new Promise<never>((_, reject) => {
     const fail = () =>
-      reject(new Error(`Received no data for ${SILENCE_MS / 1000} s`));
-    timer = setTimeout(fail, SILENCE_MS);
+      reject(new Error(`Received no data for ${IDLE_TIMEOUT_MS / 1000} s`));
+    timer = setTimeout(fail, IDLE_TIMEOUT_MS);
   });
   try {
     return await Promise.race([next, silence]);
@@ -149,7 +150,7 @@ async function readNext(
   reader: ReadableStreamDefaultReader<Uint8Array>,
 ): Promise<Uint8Array | undefined> {
   try {
-    const { done, value } = await beforeSilence(reader.read());
+    const { done, value } = await withIdleTimeout(reader.read());
     return done ? undefined : value;
   } catch (cause) {
     throw unreachable(

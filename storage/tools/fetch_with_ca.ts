@@ -104,7 +104,9 @@ export async function fetchWithCa(
         value === undefined ? [] : [[name, String(value)] as [string, string]]
       );
       if (NO_BODY.has(status)) message.resume();
-      const content = NO_BODY.has(status) ? null : contentOf(message, signal);
+      const content = NO_BODY.has(status)
+        ? null
+        : toBodyStream(message, signal);
       resolve(new Response(content, { status, headers: fields }));
     });
     sent.on("error", reject);
@@ -129,7 +131,7 @@ function serverCheck(ca: string): ConnectionOptions {
 }
 
 /** Returns the body of a response. It fails if the connection breaks. */
-function contentOf(
+function toBodyStream(
   message: IncomingMessage,
   signal: AbortSignal | undefined,
 ): ReadableStream<Uint8Array<ArrayBuffer>> {

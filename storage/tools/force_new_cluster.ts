@@ -44,17 +44,17 @@ import {
   copyGroup,
   createGroup,
   DEFAULT_SKIP,
-  idsOf,
   MAX_SKIP,
   type ProgressListener,
   skipEntry,
+  usedMemberIds,
 } from "./copy_group.ts";
 import {
   openFrozen,
   openReadOnly,
   type ReadOnlyLog,
 } from "./data_directory.ts";
-import { entriesOf } from "./dump.ts";
+import { streamEntries } from "./dump.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
 import { ToolError } from "./tool_error.ts";
 import {
@@ -229,7 +229,7 @@ export async function forceNewCluster(
         const plan = await planFor(log, options);
         plans.push(plan);
         const { deployment } = plan;
-        const fill = forcing(log, plan, options.progress);
+        const fill = createFill(log, plan, options.progress);
         return { deployment, fill, end };
       } catch (error) {
         await end();
@@ -245,7 +245,7 @@ export async function forceNewCluster(
 }
 
 /** Returns a function that writes the planned groups into the new directory. */
-function forcing(
+function createFill(
   log: ReadOnlyLog,
   plan: ForcePlan,
   progress: ProgressListener | undefined,
@@ -289,7 +289,7 @@ async function copyHostRecords(
   const stored = log.opened.groups.find((it) => it.group === group);
   if (stored === undefined) return;
   const entries: Entry[] = [];
-  for await (const entry of entriesOf(log.storage, stored, {})) {
+  for await (const entry of streamEntries(log.storage, stored, {})) {
     const record = parseHostRecord(entry);
     if (record === undefined || "id" in record) continue;
     if ("own" in record) {
@@ -382,19 +382,19 @@ async function planGroup(
   { group, id, address }: ForcedGroup,
 ): Promise<ForcedGroupPlan> {
   const { conf } = newestConf(stored);
-  const seen = new Set([...idsOf(conf), stored.id]);
+  const seen = new Set([...usedMemberIds(conf), stored.id]);
   let own = addressOf(conf, stored.id);
   // The snapshot's configuration already covers all earlier ids.
   const from = Math.max(stored.firstIndex, stored.snapshot.index + 1);
-  for await (const entry of entriesOf(log.storage, stored, { from })) {
-    if (entry.type === "omitted") throw isWitness(group, stored.id);
+  for await (const entry of streamEntries(log.storage, stored, { from })) {
+    if (entry.type === "omitted") throw witnessError(group, stored.id);
     if (entry.type !== "confChange") continue;
     for (const step of entry.change.steps) {
       if (step.id !== 0) seen.add(step.id);
       if (step.id === stored.id) own = step.address ?? own;
     }
   }
-  if (conf.witnesses.includes(stored.id)) throw isWitness(group, stored.id);
+  if (conf.witnesses.includes(stored.id)) throw witnessError(group, stored.id);
   if (stored.lastIndex === 0) {
     throw new ToolError(
       `Cannot force a new cluster: group ${group} has no data in "${log.directory}"`,
@@ -473,7 +473,7 @@ function addressOf(conf: ConfState, member: MemberId): string | undefined {
   return conf.addresses.find(({ id }) => id === member)?.address;
 }
 
-function isWitness(group: GroupId, id: MemberId): ToolError {
+function witnessError(group: GroupId, id: MemberId): ToolError {
   return new ToolError(
     `Cannot force a new cluster: member ${id} of group ${group} is a witness, which has no data`,
   );

@@ -6,7 +6,7 @@
  */
 import fs from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { errorCode, reasonOf } from "../common/errors.ts";
+import { describeIoError, errorCode } from "../common/errors.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import type {
   FileHandle,
@@ -118,10 +118,10 @@ export class FrozenFileSystem implements WalFileSystem {
 
   open(path: string, mode: OpenMode): FileHandle {
     const known = this.#views.get(path);
-    const isThere = known !== undefined ? known !== null : isOnDisk(path);
-    if (mode === "create" && isThere) throw systemError("EEXIST", path);
-    if (mode !== "create" && !isThere) throw systemError("ENOENT", path);
-    const view = isThere && known ? known : this.#viewOf(path, isThere);
+    const exists = known !== undefined ? known !== null : isOnDisk(path);
+    if (mode === "create" && exists) throw systemError("EEXIST", path);
+    if (mode !== "create" && !exists) throw systemError("ENOENT", path);
+    const view = exists && known ? known : this.#createView(path, exists);
     if (mode !== "read") this.#views.set(path, view);
     const base = view.base === undefined
       ? undefined
@@ -228,13 +228,13 @@ export class FrozenFileSystem implements WalFileSystem {
     if (known === null || (known === undefined && !isOnDisk(path))) {
       throw systemError("ENOENT", path);
     }
-    const isThere = true;
-    return known ?? this.#viewOf(path, isThere);
+    const exists = true;
+    return known ?? this.#createView(path, exists);
   }
 
-  #viewOf(path: string, isThere: boolean): View {
-    const size = isThere ? fs.statSync(path).size : 0;
-    const base = isThere ? path : undefined;
+  #createView(path: string, exists: boolean): View {
+    const size = exists ? fs.statSync(path).size : 0;
+    const base = exists ? path : undefined;
     return { base, baseBytes: size, size, pages: new Map() };
   }
 
@@ -311,7 +311,7 @@ export class FrozenFileSystem implements WalFileSystem {
       if (block.length < bytes.length) {
         return this.#readSome(base, path, block, position);
       }
-      const why = reasonOf(error);
+      const why = describeIoError(error);
       const lost = { file: path, offset: start, bytes: BLOCK_BYTES, why };
       this.unreadable.set(`${path}:${start}`, lost);
       bytes.fill(0);

@@ -103,7 +103,7 @@ export async function inspect(directory: string): Promise<Inspection> {
     for (const stored of log.opened.groups) {
       groups.push(await inspectGroup(log.storage, stored));
     }
-    const files = filesOf(log.directory);
+    const files = listDataFiles(log.directory);
     const isSegment = ({ file }: FileInspection) => file.endsWith(".wal");
     const isSnapshot = ({ file }: FileInspection) => file.endsWith(".snap");
     return {
@@ -124,7 +124,7 @@ export async function inspect(directory: string): Promise<Inspection> {
 }
 
 /** Returns the files of the directory and of its snapshots. */
-export function filesOf(directory: string): FileInspection[] {
+export function listDataFiles(directory: string): FileInspection[] {
   const fileSystem = nodeFileSystem();
   if (namesIn(directory).length === 0) return [];
   const folders = [directory];

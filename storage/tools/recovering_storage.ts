@@ -18,7 +18,7 @@ import type {
   OpenedStorage,
   StorageIdentity,
 } from "../../src/contracts/storage.ts";
-import { nodeFileSystem, realPathOf } from "../node/file_system.ts";
+import { nodeFileSystem, resolveLinks } from "../node/file_system.ts";
 import { WalStorage } from "../wal/mod.ts";
 import { readOwner, requireDataDirectory } from "./data_directory.ts";
 import { forceNewCluster, type ForceOptions } from "./force_new_cluster.ts";
@@ -133,7 +133,7 @@ async function restoreOnce(
     skipRevisions,
   }: RestoreOptions,
 ): Promise<void> {
-  const path = realPathOf(directory);
+  const path = resolveLinks(directory);
   const hasFiles = fs.existsSync(path) && fs.readdirSync(path).length > 0;
   if (hasFiles) return requireDataDirectory(nodeFileSystem(), path);
   await removeParts(path);

@@ -32,12 +32,12 @@ import {
   type ProgressListener,
   skipEntry,
 } from "./copy_group.ts";
-import { holderOf } from "./data_directory.ts";
+import { findLockHolder } from "./data_directory.ts";
 import { ToolError } from "./tool_error.ts";
 import { replaceDirectory, undoReplacement } from "./replace_directory.ts";
 import {
   type DroppedData,
-  memberIdOf,
+  findMemberId,
   type Salvage,
   salvage,
 } from "./salvage.ts";
@@ -114,7 +114,7 @@ export async function planRepair(directory: string): Promise<RepairPlan> {
 }
 
 async function refuseHeld(path: string): Promise<void> {
-  const heldBy = await holderOf(path);
+  const heldBy = await findLockHolder(path);
   if (heldBy === null) return;
   throw new ToolError(
     `Cannot repair "${path}": process ${heldBy} is using it, stop it first`,
@@ -161,7 +161,10 @@ async function examine(path: string): Promise<Examination> {
     isNeeded && !groups.some((saved) => saved.group === group)
   );
   const members = lostGroups.filter((group) => group !== TOMBSTONE_GROUP)
-    .map((group) => ({ group, id: memberIdOf(traces.get(group), log.owner) }));
+    .map((group) => ({
+      group,
+      id: findMemberId(traces.get(group), log.owner),
+    }));
   const lost = members.flatMap(({ group, id }) =>
     id === undefined ? [] : [{ group, id }]
   );
@@ -274,11 +277,11 @@ async function copyAll(
       },
     }]);
   }
-  if (lost.length > 0) await bury(storage, lost);
+  if (lost.length > 0) await writeTombstones(storage, lost);
 }
 
 /** Prevents members from starting again without their data (H80). */
-async function bury(
+async function writeTombstones(
   storage: WalStorage,
   members: readonly Pick<StoredGroup, "group" | "id">[],
 ): Promise<void> {

@@ -6,7 +6,7 @@
 import fs from "node:fs";
 import { basename, dirname, join } from "node:path";
 import process from "node:process";
-import { nodeFileSystem, realPathOf } from "../node/file_system.ts";
+import { nodeFileSystem, resolveLinks } from "../node/file_system.ts";
 import { WalStorage } from "../wal/mod.ts";
 import { unfinishedSwap } from "../wal/directory.ts";
 import { lockDirectory, lockHolder } from "../node/lock.ts";
@@ -45,7 +45,7 @@ export interface Replacement {
  * Returns a timestamp for file names that sorts by time. It includes the
  * milliseconds, because a tool can run several times within a second.
  */
-function stampOf(now: Date): string {
+function formatTimestamp(now: Date): string {
   return now.toISOString().replace(/[-:.Z]/g, "");
 }
 
@@ -64,12 +64,12 @@ export async function replaceDirectory(
   reason: string,
   prepare: () => Promise<NewDirectory>,
 ): Promise<Replacement> {
-  const path = realPathOf(directory);
+  const path = resolveLinks(directory);
   requireDataDirectory(nodeFileSystem(), path);
   refuseMount(path);
-  const stamp = stampOf(new Date());
+  const stamp = formatTimestamp(new Date());
   const kept = `${keptPrefix(path, reason)}${stamp}`;
-  refuseIfThere(kept);
+  refuseIfExists(kept);
   const lock = await lockDirectory(path);
   let storageId: string;
   try {
@@ -145,7 +145,7 @@ function putInPlace(made: string, path: string, undo: () => void): void {
  * @throws {ToolError} If the replacement is still running.
  */
 export async function undoReplacement(directory: string): Promise<string> {
-  const path = realPathOf(directory);
+  const path = resolveLinks(directory);
   const swap = unfinishedSwap(nodeFileSystem(), path);
   if (swap === undefined) return path;
   const heldBy = await lockHolder(swap.kept);
@@ -178,9 +178,9 @@ export async function placeDirectory(
   directory: string,
   next: NewDirectory,
 ): Promise<Replacement> {
-  const path = realPathOf(directory);
+  const path = resolveLinks(directory);
   requireEmpty(path);
-  const made = await makeDirectory(path, stampOf(new Date()), next);
+  const made = await makeDirectory(path, formatTimestamp(new Date()), next);
   try {
     // Another process may have created the directory in the meantime.
     requireEmpty(path);
@@ -222,7 +222,7 @@ export async function removeParts(path: string): Promise<void> {
  * the replacement of the directory was interrupted.
  */
 export function requireEmpty(directory: string): void {
-  const path = realPathOf(directory);
+  const path = resolveLinks(directory);
   const there = fs.statSync(path, { throwIfNoEntry: false });
   if (there === undefined) return refuseUnfinished(directory);
   const what = there.isDirectory()
@@ -264,7 +264,7 @@ async function makeDirectory(
 ): Promise<Made> {
   const part = `${target}.part-${stamp}`;
   const path = `${target}.new-${stamp}`;
-  for (const name of [part, path]) refuseIfThere(name);
+  for (const name of [part, path]) refuseIfExists(name);
   const fileSystem = nodeFileSystem();
   const above = fileSystem.makeDirectory(dirname(part));
   // Outside the `try`: if another process has just created this directory, the
@@ -307,7 +307,7 @@ function giveToOwner(made: string, target: string): void {
   for (const name of ["", ...names]) fs.chownSync(join(made, name), uid, gid);
 }
 
-function refuseIfThere(path: string): void {
+function refuseIfExists(path: string): void {
   if (!fs.existsSync(path)) return;
   throw new ToolError(
     `Cannot use "${path}": it already exists, probably from an earlier attempt`,

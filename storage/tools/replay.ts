@@ -169,8 +169,8 @@ class GroupReplay {
     const snapshot = stored ?? this.#initial;
     if (snapshot === undefined) return undefined;
     this.#noteMembers(snapshot.conf);
-    const life = { group: this.group, id, born: 0 };
-    const state = new GroupState(life, snapshot, new LiveBytes());
+    const incarnation = { group: this.group, id, born: 0 };
+    const state = new GroupState(incarnation, snapshot, new LiveBytes());
     const intact = this.#intact.toSorted((a, b) => a.first - b.first);
     for (const span of this.#spansAfter(snapshot, id)) {
       for (const { first, last, place, term } of intact) {
@@ -195,11 +195,11 @@ class GroupReplay {
 
   /** Returns each intact record of entries as a log of its own, in order. */
   fragments(): GroupState[] {
-    const life = { group: this.group, id: 0, born: 0 };
+    const incarnation = { group: this.group, id: 0, born: 0 };
     return this.#intact.toSorted((a, b) => a.first - b.first).map((run) => {
       const { first, last, place, term } = run;
       const before = { index: first - 1, term: 0, conf: EMPTY_CONF };
-      const state = new GroupState(life, before, new LiveBytes());
+      const state = new GroupState(incarnation, before, new LiveBytes());
       appendRun(state, { term, first, count: last + 1 - first }, place);
       return state;
     });

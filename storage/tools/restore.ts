@@ -31,11 +31,11 @@ import type { Storage } from "../../src/contracts/storage.ts";
 import {
   createGroup,
   DEFAULT_SKIP,
-  idsOf,
   installSnapshot,
   MAX_SKIP,
   type ProgressListener,
   skipEntry,
+  usedMemberIds,
 } from "./copy_group.ts";
 import { ToolError } from "./tool_error.ts";
 import { placeDirectory, requireEmpty } from "./replace_directory.ts";
@@ -251,7 +251,7 @@ function confFor(
       `Cannot restore "${options.file}": the backup is from deployment "${deployment}", expected another name; if every old member is destroyed, use --same-deployment`,
     );
   }
-  const removed = isSame ? idsOf(manifest.conf) : [];
+  const removed = isSame ? usedMemberIds(manifest.conf) : [];
   const used = ids.filter((id) => removed.includes(id));
   if (used.length > 0) {
     throw new RangeError(

@@ -24,13 +24,13 @@ import type { GroupTrace, GroupTraces } from "./check_segment.ts";
 import type { GroupSource } from "./copy_group.ts";
 import {
   type DirectoryOwner,
-  lostIdentity,
   openFrozen,
-  ownerOf,
   type ReadOnlyLog,
   readOwner,
+  rebuildIdentity,
+  toOwner,
 } from "./data_directory.ts";
-import { entriesOf } from "./dump.ts";
+import { streamEntries } from "./dump.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
 import { ToolError } from "./tool_error.ts";
 import { LogReplay } from "./replay.ts";
@@ -82,7 +82,7 @@ export async function salvage(directory: string): Promise<Salvage> {
     return rebuild(directory, view, { error, replay, traces });
   });
   const dropped = [...readable.dropped, ...unreadable.values()];
-  const log = sourceOf(directory, view, readable.owner);
+  const log = toReadSource(directory, view, readable.owner);
   const groups = [
     ...readable.groups.filter(({ stored }) => stored.group !== TOMBSTONE_GROUP),
     ...await hostRecords(log, replay),
@@ -90,7 +90,7 @@ export async function salvage(directory: string): Promise<Salvage> {
   return { ...readable, groups, dropped, traces, verification };
 }
 
-function sourceOf(
+function toReadSource(
   directory: string,
   fileSystem: FrozenFileSystem,
   identity: DirectoryOwner,
@@ -139,7 +139,7 @@ async function hostRecords(
 }
 
 /** Returns the id of this host's member. `undefined` if it is unknown. */
-export function memberIdOf(
+export function findMemberId(
   trace: GroupTrace | null | undefined,
   { storageId }: Pick<DirectoryOwner, "storageId">,
 ): MemberId | undefined {
@@ -172,12 +172,12 @@ async function rebuild(
   },
 ): Promise<Readable> {
   const owner = await findOwner(fileSystem, directory);
-  const log = sourceOf(directory, fileSystem, owner);
+  const log = toReadSource(directory, fileSystem, owner);
   const store = new SnapshotStore(log);
   const snapshots = await store.open();
   const groups = replay.groups.flatMap((replayed): GroupSource[] => {
     const { group } = replayed;
-    const id = replayed.id ?? memberIdOf(traces.get(group), owner);
+    const id = replayed.id ?? findMemberId(traces.get(group), owner);
     const file = snapshots.get(group)?.find((it) => it.state === "whole");
     const state = id === undefined
       ? undefined
@@ -211,13 +211,13 @@ async function findOwner(
   } catch (error) {
     if (!isRaftError(error, "corrupt")) throw error;
   }
-  const header = await lostIdentity(view, directory);
+  const header = await rebuildIdentity(view, directory);
   if (header === undefined) {
     throw new ToolError(
       `Cannot repair "${directory}": neither the identity file nor any segment has a valid header`,
     );
   }
-  return ownerOf(decodeHeader(header), identityPath(directory));
+  return toOwner(decodeHeader(header), identityPath(directory));
 }
 
 /**
@@ -234,7 +234,7 @@ async function readableGroups(
     const from = Math.max(stored.firstIndex, stored.snapshot.index + 1);
     let lastIndex = from - 1;
     try {
-      for await (const { index } of entriesOf(storage, stored, { from })) {
+      for await (const { index } of streamEntries(storage, stored, { from })) {
         lastIndex = index;
       }
     } catch (error) {

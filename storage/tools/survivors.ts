@@ -47,7 +47,7 @@ export async function refuseIfBetterSurvivor(
   only?: GroupId,
 ): Promise<void> {
   const survivorsIn = (log: ReadOnlyLog) =>
-    survivorsOf(log).filter(({ group }) => group === (only ?? group));
+    listSurvivors(log).filter(({ group }) => group === (only ?? group));
   const own = survivorsIn(log);
   const all = [...own];
   for (const directory of others) {
@@ -83,7 +83,7 @@ export async function refuseIfBetterSurvivor(
   );
 }
 
-function survivorsOf(
+function listSurvivors(
   { directory, opened, owner: { storageId } }: ReadOnlyLog,
 ): Survivor[] {
   // The new cluster does not need the list of destroyed members.

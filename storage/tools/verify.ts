@@ -10,12 +10,12 @@ import type {
   StorageRepair,
   StoredGroup,
 } from "../../src/contracts/storage.ts";
-import { readIfThere } from "../wal/durable_file.ts";
+import { readIfExists } from "../wal/durable_file.ts";
 import {
   readShutdownMarker,
   shutdownMarkerPath,
 } from "../wal/shutdown_marker.ts";
-import { errorCode, reasonOf } from "../common/errors.ts";
+import { describeIoError, errorCode } from "../common/errors.ts";
 import { decodeHeader, FRAME, type FrameHead } from "../wal/format.ts";
 import { identityPath } from "../wal/identity.ts";
 import {
@@ -43,12 +43,12 @@ import {
 } from "./check_segment.ts";
 import {
   type DirectoryOwner,
+  findLockHolder,
   freeze,
-  holderOf,
-  lostIdentity,
   openFrozen,
-  ownerOf,
   readOwner,
+  rebuildIdentity,
+  toOwner,
 } from "./data_directory.ts";
 import type {
   FrozenFileSystem,
@@ -58,7 +58,7 @@ import type { ProgressListener } from "./copy_group.ts";
 import type { LogReplay } from "./replay.ts";
 
 /** Maximum number of attempts to check a directory that changes meanwhile. */
-const MAX_LOOKS = 5;
+const MAX_ATTEMPTS = 5;
 
 /** Whether the directory can be opened. */
 export type DirectoryHealth =
@@ -123,28 +123,28 @@ export async function verify(
   progress?: ProgressListener,
 ): Promise<Verification> {
   const path = resolve(directory);
-  for (let look = 1;; look++) {
-    const heldBy = await holderOf(path);
+  for (let attempt = 1;; attempt++) {
+    const heldBy = await findLockHolder(path);
     const found = await unlessGone(verifyOnce(path, { heldBy, progress }), {
-      mayBe: heldBy !== null && look < MAX_LOOKS,
+      mayRetry: heldBy !== null && attempt < MAX_ATTEMPTS,
     });
     if (found === undefined) continue;
-    const isRight = found.verdict.type === "opens" &&
+    const isIntact = found.verdict.type === "opens" &&
       found.problems.every(({ type }) => type === "leftover");
     // Concurrent writes can make an intact log look damaged, so retry.
-    if (isRight || heldBy === null || look === MAX_LOOKS) return found;
+    if (isIntact || heldBy === null || attempt === MAX_ATTEMPTS) return found;
   }
 }
 
 /** Returns `undefined` if a file was removed during the check. */
 async function unlessGone<T>(
   work: Promise<T>,
-  { mayBe }: { readonly mayBe: boolean },
+  { mayRetry }: { readonly mayRetry: boolean },
 ): Promise<T | undefined> {
   try {
     return await work;
   } catch (error) {
-    if (mayBe && errorCode(error) === "ENOENT") return undefined;
+    if (mayRetry && errorCode(error) === "ENOENT") return undefined;
     throw error;
   }
 }
@@ -181,7 +181,7 @@ export async function verifyOnce(
   let bytes = 0;
   let snapshots = 0;
   if (owner !== undefined) {
-    for await (const { size, ...report } of segmentsOf(place, owner)) {
+    for await (const { size, ...report } of verifySegments(place, owner)) {
       totals.segments++;
       totals.frames += report.frames;
       totals.records += report.records;
@@ -190,7 +190,7 @@ export async function verifyOnce(
       progress?.(bytes);
     }
     await checkShutdownMarker(place, owner);
-    for await (const size of snapshotsOf(place, owner)) {
+    for await (const size of verifySnapshots(place, owner)) {
       snapshots++;
       bytes += size;
       progress?.(bytes);
@@ -203,7 +203,7 @@ export async function verifyOnce(
   // From here on, unreadable blocks cause errors, as they do when a member
   // opens the directory.
   fileSystem.unreadable = undefined;
-  const { verdict, opened } = await verdictOf(directory, fileSystem);
+  const { verdict, opened } = await tryOpen(directory, fileSystem);
   const groups = [...traces.keys()].filter((group) => traces.get(group))
     .sort((a, b) => a - b);
   const counts = { ...totals, snapshots, groups, bytes };
@@ -213,16 +213,16 @@ export async function verifyOnce(
     if (damage === undefined) continue;
     const { file, offset } = damage;
     const message = `group ${group} does not start: ${damage.message}`;
-    problems.push(problemOf({ file, offset, message }, directory));
+    problems.push(toProblem({ file, offset, message }, directory));
   }
   const root = join(directory, "snapshots");
-  const judged = problems.map((problem): Problem => {
+  const classified = problems.map((problem): Problem => {
     const folder = dirname(problem.file);
     const isOfGroup = dirname(folder) !== root ||
       opened.some(({ group }) => `${group}` === basename(folder));
     return isOfGroup ? problem : { ...problem, type: "leftover" };
   });
-  return { ...found, problems: judged };
+  return { ...found, problems: classified };
 }
 
 /** The arguments that all checks share. */
@@ -248,14 +248,14 @@ async function findOwner(
   } catch (error) {
     if (!isRaftError(error)) throw error;
     const file = identityPath(directory);
-    problems.push(problemOf(error, file));
+    problems.push(toProblem(error, file));
     if (error.code !== "corrupt") return undefined;
-    const header = await lostIdentity(fileSystem, directory);
-    return header && ownerOf(decodeHeader(header), file);
+    const header = await rebuildIdentity(fileSystem, directory);
+    return header && toOwner(decodeHeader(header), file);
   }
 }
 
-async function* segmentsOf(
+async function* verifySegments(
   place: Place,
   identity: DirectoryOwner,
 ): AsyncGenerator<SegmentReport & { readonly size: number }> {
@@ -282,7 +282,7 @@ async function* segmentsOf(
       problems.push(...report.problems);
       ends.set(indexPath(path), report.last);
       before = report.last ?? before;
-      yield { ...report, size: sizeOf(fileSystem, path) };
+      yield { ...report, size: fileSize(fileSystem, path) };
     } catch (error) {
       problems.push(unreadable(path, error, "damage"));
       before = undefined;
@@ -329,16 +329,16 @@ async function checkIndex(
 ): Promise<SegmentIndex | undefined> {
   let bytes: Uint8Array | undefined;
   try {
-    bytes = await readIfThere(fileSystem, path);
+    bytes = await readIfExists(fileSystem, path);
   } catch (error) {
     problems.push(unreadable(path, error, "leftover"));
     return undefined;
   }
   if (bytes === undefined) return undefined;
   const reading = decodeSegmentIndex(bytes);
-  const isRight = reading.type === "valid" &&
+  const isIntact = reading.type === "valid" &&
     (last?.type !== FRAME.sealed || reading.after.checksum === last.checksum);
-  if (isRight) return reading;
+  if (isIntact) return reading;
   const what = "the index of a segment is damaged, and will be rebuilt";
   problems.push({ file: path, offset: 0, what, type: "leftover" });
   return undefined;
@@ -369,10 +369,15 @@ function unreadable(
 ): Problem {
   const code = errorCode(error);
   if (code === undefined || code === "ENOENT") throw error;
-  return { file, offset: 0, what: `cannot be read: ${reasonOf(error)}`, type };
+  return {
+    file,
+    offset: 0,
+    what: `cannot be read: ${describeIoError(error)}`,
+    type,
+  };
 }
 
-function sizeOf(fileSystem: FrozenFileSystem, path: string): number {
+function fileSize(fileSystem: FrozenFileSystem, path: string): number {
   const file = fileSystem.open(path, "read");
   const size = fileSystem.size(file);
   fileSystem.close(file);
@@ -380,7 +385,7 @@ function sizeOf(fileSystem: FrozenFileSystem, path: string): number {
 }
 
 /**
- * Checks that the clean-shutdown marker is intact. `verdictOf` checks that the
+ * Checks that the clean-shutdown marker is intact. `tryOpen` checks that the
  * log ends at the recorded position.
  */
 async function checkShutdownMarker(
@@ -393,13 +398,13 @@ async function checkShutdownMarker(
     const path = shutdownMarkerPath(directory);
     problems.push(
       isRaftError(error)
-        ? problemOf(error, path)
+        ? toProblem(error, path)
         : unreadable(path, error, "damage"),
     );
   }
 }
 
-async function* snapshotsOf(
+async function* verifySnapshots(
   { fileSystem, directory, problems, traces }: Place,
   { storageId }: DirectoryOwner,
 ): AsyncGenerator<number> {
@@ -423,13 +428,13 @@ async function* snapshotsOf(
         const found = await inspectSnapshot(fileSystem, owner, name);
         const trace = traces.get(group);
         if (found.state === "damaged") {
-          problems.push(problemOf(found.problem, file));
+          problems.push(toProblem(found.problem, file));
         } else if (trace) traces.set(group, withConf(trace, found.meta));
-        yield sizeOf(fileSystem, file);
+        yield fileSize(fileSystem, file);
       } catch (error) {
         problems.push(
           isRaftError(error)
-            ? problemOf(error, file)
+            ? toProblem(error, file)
             : unreadable(file, error, "damage"),
         );
       }
@@ -444,14 +449,14 @@ function namesIn(
   try {
     return [...fileSystem.list(folder)].sort();
   } catch (error) {
-    // The path may be a file instead of a directory. `verdictOf` reports that.
+    // The path may be a file instead of a directory. `tryOpen` reports that.
     if (["ENOENT", "ENOTDIR"].includes(errorCode(error) ?? "")) return [];
     throw error;
   }
 }
 
 /** Returns whether a host could open the directory, and its groups if so. */
-async function verdictOf(
+async function tryOpen(
   directory: string,
   fileSystem: FrozenFileSystem,
 ): Promise<
@@ -473,7 +478,7 @@ async function verdictOf(
   }
 }
 
-function problemOf(
+function toProblem(
   error: {
     readonly message: string;
     readonly file: string | undefined;

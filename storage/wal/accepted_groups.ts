@@ -27,7 +27,7 @@ import type {
   SnapshotWriterOptions,
   StoredGroup,
 } from "../../src/contracts/storage.ts";
-import { reasonOf } from "../common/errors.ts";
+import { describeIoError } from "../common/errors.ts";
 import type { SnapshotStore, WholeSnapshotFile } from "./snapshots/store.ts";
 
 /** Options of {@linkcode AcceptedGroups}. */
@@ -43,7 +43,7 @@ export interface AcceptedGroupsOptions {
  * A group from its creation to its destruction. Recreating the id yields a new
  * object.
  */
-interface Life {
+interface Incarnation {
   /** The data of a snapshot is just `true`, because the store knows its file. */
   contents: GroupContents<true>;
 }
@@ -51,12 +51,13 @@ interface Life {
 /** Checks each change against the groups, and encodes it. */
 export class AcceptedGroups {
   readonly #options: AcceptedGroupsOptions;
-  readonly #lives = new Map<GroupId, Life>();
+  readonly #incarnations = new Map<GroupId, Incarnation>();
   /** Destroyed groups whose files are being removed. */
   readonly #leaving = new Map<GroupId, Promise<void>>();
   /** Destroyed groups whose files could not be removed, and the reasons. */
   readonly #remaining = new Map<GroupId, unknown>();
-  readonly #contentsOf = (group: GroupId) => this.#lives.get(group)?.contents;
+  readonly #contentsOf = (group: GroupId) =>
+    this.#incarnations.get(group)?.contents;
 
   constructor(options: AcceptedGroupsOptions) {
     this.#options = options;
@@ -83,7 +84,7 @@ export class AcceptedGroups {
   }
 
   has(group: GroupId): boolean {
-    return this.#lives.has(group);
+    return this.#incarnations.has(group);
   }
 
   /**
@@ -116,11 +117,11 @@ export class AcceptedGroups {
    * @throws {RangeError} If `through` is after the group's current snapshot.
    */
   compact(group: GroupId, through: LogIndex, builder: FrameBuilder): void {
-    const life = this.#require(group);
-    const contents = afterCompaction(life.contents, group, through);
-    if (contents === life.contents) return;
+    const incarnation = this.#require(group);
+    const contents = afterCompaction(incarnation.contents, group, through);
+    if (contents === incarnation.contents) return;
     builder.compact(group, through, contents.bounds.prevTerm);
-    life.contents = contents;
+    incarnation.contents = contents;
   }
 
   /** Returns a reader for the newest stored snapshot, installed or not. */
@@ -131,10 +132,10 @@ export class AcceptedGroups {
 
   /** Deletes the snapshot of a group that is not installed yet, if any. */
   async dropUninstalled(group: GroupId): Promise<void> {
-    const life = this.#lives.get(group);
-    if (life === undefined) return;
-    life.contents = withoutWaiting(life.contents);
-    await this.#removeUnused(group, life);
+    const incarnation = this.#incarnations.get(group);
+    if (incarnation === undefined) return;
+    incarnation.contents = withoutWaiting(incarnation.contents);
+    await this.#removeUnused(group, incarnation);
   }
 
   /**
@@ -148,18 +149,23 @@ export class AcceptedGroups {
     meta: SnapshotMeta,
     options?: SnapshotWriterOptions,
   ): Promise<SnapshotWriter> {
-    const life = this.#require(group);
+    const incarnation = this.#require(group);
     const own = structuredClone(meta);
     const writer = await this.#options.store.writer(group, own, options);
     const contents = () => {
-      if (this.#lives.get(group) !== life) throw missingGroup(group);
-      return life.contents;
+      if (this.#incarnations.get(group) !== incarnation) {
+        throw missingGroup(group);
+      }
+      return incarnation.contents;
     };
     return new TrackedWriter(writer, {
       isWanted: () => !isOutdated(contents(), own),
       add: async () => {
-        life.contents = afterSnapshot(contents(), { meta: own, data: true });
-        await this.#removeUnused(group, life);
+        incarnation.contents = afterSnapshot(contents(), {
+          meta: own,
+          data: true,
+        });
+        await this.#removeUnused(group, incarnation);
         await this.prune(group);
       },
     });
@@ -171,7 +177,7 @@ export class AcceptedGroups {
    * succeeds.
    */
   async end(group: GroupId, isGone: Promise<void>): Promise<void> {
-    this.#lives.delete(group);
+    this.#incarnations.delete(group);
     const leaving = this.#remove(group, isGone).catch((error) => {
       this.#remaining.set(group, error);
       throw error;
@@ -193,12 +199,14 @@ export class AcceptedGroups {
    */
   async prune(group: GroupId): Promise<void> {
     const { retain, settled, store } = this.#options;
-    const life = this.#lives.get(group);
+    const incarnation = this.#incarnations.get(group);
     // Until the log is durable, a restart may need an older snapshot.
     await settled();
-    if (life === undefined || this.#lives.get(group) !== life) return;
+    if (
+      incarnation === undefined || this.#incarnations.get(group) !== incarnation
+    ) return;
     const counting = this.#files(group).map(({ meta }) => meta.index)
-      .filter((index) => index <= life.contents.snapshot.index);
+      .filter((index) => index <= incarnation.contents.snapshot.index);
     store.prune(group, counting.slice(0, retain));
   }
 
@@ -211,16 +219,16 @@ export class AcceptedGroups {
     await this.#options.store.close();
   }
 
-  #require(group: GroupId): Life {
-    const life = this.#lives.get(group);
-    if (life === undefined) throw missingGroup(group);
-    return life;
+  #require(group: GroupId): Incarnation {
+    const incarnation = this.#incarnations.get(group);
+    if (incarnation === undefined) throw missingGroup(group);
+    return incarnation;
   }
 
   #set(group: GroupId, contents: GroupContents<true>): void {
-    const life = this.#lives.get(group);
-    if (life === undefined) this.#lives.set(group, { contents });
-    else life.contents = contents;
+    const incarnation = this.#incarnations.get(group);
+    if (incarnation === undefined) this.#incarnations.set(group, { contents });
+    else incarnation.contents = contents;
   }
 
   /** The intact snapshot files of a group, newest first. */
@@ -244,7 +252,7 @@ export class AcceptedGroups {
     throw new RaftError(
       "storageFailed",
       `Cannot create group ${group}: files of a destroyed group with this id are left, so destroy the group again: ${
-        reasonOf(cause)
+        describeIoError(cause)
       }`,
       { cause },
     );
@@ -263,9 +271,9 @@ export class AcceptedGroups {
    * Removes the files that are neither the current snapshot nor the waiting one.
    * Older snapshots are left to `prune`.
    */
-  async #removeUnused(group: GroupId, life: Life): Promise<void> {
+  async #removeUnused(group: GroupId, incarnation: Incarnation): Promise<void> {
     for (const file of this.#files(group)) {
-      const { snapshot, waiting } = life.contents;
+      const { snapshot, waiting } = incarnation.contents;
       const isUsed = isSameSnapshot(file.meta, snapshot) ||
         waiting !== undefined && isSameSnapshot(file.meta, waiting.meta);
       if (isUsed || file.meta.index < snapshot.index) continue;

@@ -22,7 +22,7 @@
 import type { GroupId } from "../../src/core/types.ts";
 import type { StorageDamage } from "../../src/contracts/storage.ts";
 import { removeLater } from "./durable_file.ts";
-import { failed, lacksHandle } from "../common/errors.ts";
+import { failed, isOutOfHandles } from "../common/errors.ts";
 import type { GroupTable } from "./groups.ts";
 import type { SealedSegments } from "./sealed_segments.ts";
 import type { LogObserver } from "./log_tail.ts";
@@ -37,9 +37,9 @@ import {
 } from "./segment.ts";
 
 /** Maximum size of the log, as a multiple of its live bytes. */
-const MOST_OVERHEAD = 4;
+const MAX_SPACE_AMPLIFICATION = 4;
 /** The log may always grow to the size of this many full segments. */
-const LEAST_SEGMENTS = 2;
+const MIN_SEGMENTS = 2;
 
 /** Options of {@linkcode Compactor}. */
 export interface CompactorOptions extends Pick<RelocationOptions, "compact"> {
@@ -132,7 +132,7 @@ export class Compactor implements LogObserver {
     const { segments, retainSegments, writer } = this.#options;
     const [oldest] = segments.sealed;
     const isDead = oldest !== undefined &&
-      this.#countDead() > retainSegments && this.#canGo(0);
+      this.#countDead() > retainSegments && this.#canDelete(0);
     if (!isDead || segments.isHeld(oldest.sequence)) return false;
     try {
       // The record that made the segment obsolete may not be durable yet.
@@ -158,7 +158,7 @@ export class Compactor implements LogObserver {
     try {
       await fileSystem.syncDirectory(directory);
     } catch (error) {
-      if (lacksHandle(error)) return false;
+      if (isOutOfHandles(error)) return false;
       // It is unknown whether the removal is durable, so the disk is no longer
       // reliable (H44).
       writer.fail(failed(`remove "${path}"`, error));
@@ -177,7 +177,7 @@ export class Compactor implements LogObserver {
     const { compact, groups, segments, source, writer } = this.#options;
     const at = this.#countDead();
     const oldest = segments.sealed[at];
-    if (oldest === undefined || !this.#canGo(at) || !this.#isTooLarge(at)) {
+    if (oldest === undefined || !this.#canDelete(at) || !this.#isTooLarge(at)) {
       return false;
     }
     const { sequence } = oldest;
@@ -216,7 +216,7 @@ export class Compactor implements LogObserver {
    * True if the segments up to position `at` may be deleted. The segment after
    * them must have a checkpoint.
    */
-  #canGo(at: number): boolean {
+  #canDelete(at: number): boolean {
     const { segments, writer } = this.#options;
     const next = segments.sealed[at + 1];
     return next?.hasCheckpoint ?? writer.hasCheckpoint;
@@ -233,8 +233,8 @@ export class Compactor implements LogObserver {
       bytes += end - base;
     }
     const limit = Math.max(
-      MOST_OVERHEAD * groups.live.bytes,
-      LEAST_SEGMENTS * segmentBytes,
+      MAX_SPACE_AMPLIFICATION * groups.live.bytes,
+      MIN_SEGMENTS * segmentBytes,
     );
     return bytes > limit;
   }

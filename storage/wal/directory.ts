@@ -11,8 +11,8 @@ import { corruption } from "../common/errors.ts";
 import {
   isDenied,
   readFully,
-  realPathOf,
-  syncAbove,
+  resolveLinks,
+  syncAncestors,
   type WalFileSystem,
 } from "../node/file_system.ts";
 import { decodeHeader, type LogIdentity, MAX_HEADER_BYTES } from "./format.ts";
@@ -147,7 +147,7 @@ function namesIn(
  */
 function requireNoSwap(fileSystem: WalFileSystem, directory: string): void {
   if (holdsLog(fileSystem, directory)) return;
-  const path = realPathOf(directory);
+  const path = resolveLinks(directory);
   const swap = unfinishedSwap(fileSystem, path);
   const made = unplacedDirectory(fileSystem, path);
   if (swap === undefined && made === undefined) return;
@@ -215,7 +215,7 @@ async function makeLog(
   made: readonly string[],
 ): Promise<StoredIdentity> {
   const { fileSystem, directory, deployment, segmentBytes } = options;
-  await syncAbove(fileSystem, directory, made);
+  await syncAncestors(fileSystem, directory, made);
   let identity = await adoptIdentity(options);
   if (identity === undefined) {
     const storageId = options.storageId ?? randomId();

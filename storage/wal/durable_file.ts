@@ -19,7 +19,7 @@ export async function writeDurably(
   ...parts: readonly Uint8Array[]
 ): Promise<void> {
   const temporary = `${path}.tmp`;
-  removeIfThere(fileSystem, temporary);
+  removeIfExists(fileSystem, temporary);
   const file = fileSystem.open(temporary, "create");
   let isComplete = false;
   try {
@@ -44,7 +44,7 @@ export async function removeDurably(
   fileSystem: WalFileSystem,
   path: string,
 ): Promise<void> {
-  removeIfThere(fileSystem, path);
+  removeIfExists(fileSystem, path);
   await fileSystem.syncDirectory(dirname(path));
 }
 
@@ -52,7 +52,7 @@ export async function removeDurably(
  * Reads a file, or only its first `limit` bytes. Returns `undefined` if the file
  * does not exist.
  */
-export async function readIfThere(
+export async function readIfExists(
   fileSystem: WalFileSystem,
   path: string,
   limit?: number,
@@ -86,7 +86,7 @@ export async function removeLater(
 }
 
 /** Removes a file if it exists. */
-export function removeIfThere(fileSystem: WalFileSystem, path: string): void {
+export function removeIfExists(fileSystem: WalFileSystem, path: string): void {
   try {
     fileSystem.unlink(path);
   } catch (error) {

@@ -283,9 +283,9 @@ export function decodePreamble(
 ): number | undefined {
   if (bytes.length < PREAMBLE_BYTES) return undefined;
   const view = viewOf(bytes);
-  const isWhole = startsWith(bytes, magic) &&
+  const isIntact = startsWith(bytes, magic) &&
     view.getUint32(12, true) === checksum(bytes, 0, 12, 0);
-  return isWhole ? view.getUint32(8, true) : undefined;
+  return isIntact ? view.getUint32(8, true) : undefined;
 }
 
 /**

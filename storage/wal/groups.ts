@@ -88,13 +88,17 @@ export class GroupState implements GroupCheckpoint {
 
   /** Creates the state of a new group. `live` counts its records. */
   constructor(
-    life: { readonly group: GroupId; readonly id: MemberId; born: number },
+    incarnation: {
+      readonly group: GroupId;
+      readonly id: MemberId;
+      born: number;
+    },
     snapshot: SnapshotMeta,
     live: LiveBytes,
   ) {
-    this.group = life.group;
-    this.id = life.id;
-    this.born = life.born;
+    this.group = incarnation.group;
+    this.id = incarnation.id;
+    this.born = incarnation.born;
     this.index = new EntryIndex(live);
     this.snapshot = snapshot;
     this.firstIndex = snapshot.index + 1;
@@ -147,9 +151,17 @@ export class GroupTable {
     const state = this.#require(group);
     switch (type) {
       case RECORD.entries:
-        return appendRun(state, readRunHead(record), placeOf(record, source));
+        return appendRun(
+          state,
+          readRunHead(record),
+          locateRecord(record, source),
+        );
       case RECORD.relocate:
-        return moveRun(state, readRunHead(record), placeOf(record, source));
+        return moveRun(
+          state,
+          readRunHead(record),
+          locateRecord(record, source),
+        );
       case RECORD.hardState:
         state.hardState = readHardState(record);
         return;
@@ -223,13 +235,12 @@ export class GroupTable {
     const found = readCheckpointHead(record);
     const state = this.#require(record.group);
     const { term, vote, commit } = found.hardState;
-    const isSame = state.id === found.id && state.born === found.born &&
-      state.firstIndex === found.firstIndex &&
-      state.lastIndex === found.lastIndex &&
-      state.prevTerm === found.prevTerm &&
-      state.hardState.term === term && state.hardState.vote === vote &&
-      state.hardState.commit === commit;
-    if (isSame) return;
+    const isSameMember = state.id === found.id && state.born === found.born;
+    const isSameLog = state.firstIndex === found.firstIndex &&
+      state.lastIndex === found.lastIndex && state.prevTerm === found.prevTerm;
+    const isSameHardState = state.hardState.term === term &&
+      state.hardState.vote === vote && state.hardState.commit === commit;
+    if (isSameMember && isSameLog && isSameHardState) return;
     throw new Error(
       `Cannot use a checkpoint: it has group ${found.group} with entries ${found.firstIndex} to ${found.lastIndex}, but the frames before it have entries ${state.firstIndex} to ${state.lastIndex}`,
     );
@@ -246,8 +257,8 @@ export class GroupTable {
     const { id, snapshot } = readCreate(record);
     const known = this.#groups.get(group);
     if (known === undefined) {
-      const life = { group, id, born };
-      this.#groups.set(group, new GroupState(life, snapshot, this.live));
+      const incarnation = { group, id, born };
+      this.#groups.set(group, new GroupState(incarnation, snapshot, this.live));
       return;
     }
     // A joining member writes a second create record once it learns its initial
@@ -272,7 +283,7 @@ function requireCheckpoint(record: RecordView): void {
   );
 }
 
-function placeOf(record: RecordView, source: FrameSource): RecordPlace {
+function locateRecord(record: RecordView, source: FrameSource): RecordPlace {
   return {
     segment: source.segment,
     offset: record.start + source.shift,

@@ -8,7 +8,7 @@
 import { join } from "node:path";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { corruption, unsupported } from "../common/errors.ts";
-import { readIfThere, writeDurably } from "./durable_file.ts";
+import { readIfExists, writeDurably } from "./durable_file.ts";
 import type { WalFileSystem } from "../node/file_system.ts";
 import {
   decodeHeader,
@@ -47,7 +47,7 @@ export async function readIdentity(
   deployment: string,
 ): Promise<StoredIdentity | undefined> {
   const path = identityPath(directory);
-  const bytes = await readIfThere(fileSystem, path, MAX_HEADER_BYTES + 1);
+  const bytes = await readIfExists(fileSystem, path, MAX_HEADER_BYTES + 1);
   if (bytes === undefined) return undefined;
   const header = requireValid(decodeHeader(bytes), path);
   if (header.bytes !== bytes.length) {

@@ -24,7 +24,7 @@ import {
 import { indexPath } from "./segment.ts";
 
 /** An index file is never larger than this multiple of its segment. */
-const MOST_BYTES_RATIO = 2;
+const MAX_SIZE_RATIO = 2;
 const SPARE_BYTES = 4 << 10;
 
 /** The result of reading an index file. */
@@ -49,9 +49,9 @@ export async function scanIndexed(
   const path = indexPath(target.path);
   const { index, bytes } = await readIndex(target, path);
   if (index.type === "damaged") return { type: "damaged", path, bytes };
-  const isFitting = index.type === "valid" &&
+  const matchesSegment = index.type === "valid" &&
     continues(index, before, target) && await isSealedBy(index, target);
-  if (!isFitting) return { type: "absent" };
+  if (!matchesSegment) return { type: "absent" };
   const { sequence } = target;
   const isStart = before === undefined;
   try {
@@ -75,7 +75,7 @@ async function readIndex(
     const file = fileSystem.open(path, "read");
     try {
       bytes = fileSystem.size(file);
-      const isPossible = bytes <= MOST_BYTES_RATIO * size + SPARE_BYTES;
+      const isPossible = bytes <= MAX_SIZE_RATIO * size + SPARE_BYTES;
       if (!isPossible) return { index: { type: "damaged" }, bytes };
       const content = new Uint8Array(bytes);
       const length = await readFully(fileSystem, file, content, 0);

@@ -5,8 +5,8 @@
  * @module
  */
 import {
-  endOf,
   removeShutdownMarker,
+  toShutdownMarker,
   writeShutdownMarker,
 } from "./shutdown_marker.ts";
 import { writeFully, writeFullyLater } from "../node/file_system.ts";
@@ -134,7 +134,7 @@ export class LogTail {
     const { sequence, type } = this.#chain;
     const isMarked = sequence === 0 || type === FRAME.closed;
     if (!isMarked) await this.#putMark(FRAME.closed);
-    const marker = endOf(this.#active, this.#chain);
+    const marker = toShutdownMarker(this.#active, this.#chain);
     await writeShutdownMarker(this.#options.place, marker);
   }
 

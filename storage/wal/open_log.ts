@@ -123,7 +123,7 @@ async function openLocked(
   try {
     const repairs = [
       ...recovered.repairs,
-      ...await choices.carryOut(log),
+      ...await choices.apply(log),
     ];
     const described = describe(log, { choices, repairs, tails });
     const remaining = choices.orphans.filter((group) =>
@@ -274,7 +274,7 @@ class SnapshotChoices {
    * Removes unwanted snapshots and renames damaged ones. Returns the repairs.
    * Keeps all snapshots of damaged groups, because `repair` may need them.
    */
-  async carryOut(
+  async apply(
     { accepted, groups }: Pick<OpenLog, "accepted" | "groups">,
   ): Promise<StorageRepair[]> {
     const repairs: StorageRepair[] = [];

@@ -139,9 +139,9 @@ export function takeSpan<R extends WantedRecord>(
       const { segment, offset, bytes } = record.place;
       const end = offset + bytes - first.place.offset;
       // After relocation, a record with higher indexes can have a lower offset.
-      const isBehind = segment === first.place.segment &&
+      const followsFirst = segment === first.place.segment &&
         offset >= first.place.offset;
-      if (!isBehind || end > SPAN_BYTES) break;
+      if (!followsFirst || end > SPAN_BYTES) break;
     }
     span.push(record);
   }
@@ -206,10 +206,10 @@ export async function examineSpan(
     }
     // The record's own checksum proves that it is intact. The checksum kept in
     // memory proves that it is the expected record and not an older one (H61).
-    const isRight = record.checksum === place.checksum &&
+    const isExpected = record.checksum === place.checksum &&
       isRunRecord(record.type) && record.group === group &&
       isIntact(record, source.recordSeed);
-    return isRight ? record : corruption(at, "the record is damaged");
+    return isExpected ? record : corruption(at, "the record is damaged");
   });
 }
 

@@ -7,12 +7,12 @@
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { StorageRepair } from "../../src/contracts/storage.ts";
 import { corruption, type FileOffset } from "../common/errors.ts";
-import { removeIfThere } from "./durable_file.ts";
+import { removeIfExists } from "./durable_file.ts";
 import {
-  endOf,
   readShutdownMarker,
   requireEnd,
   type ShutdownMarker,
+  toShutdownMarker,
 } from "./shutdown_marker.ts";
 import { readFully, writeFully } from "../node/file_system.ts";
 import {
@@ -71,7 +71,7 @@ export interface RecoveredLog {
 }
 
 /** A byte range of a file. */
-interface Stretch {
+interface ByteRange {
   readonly path: string;
   readonly from: number;
   readonly to: number;
@@ -88,7 +88,7 @@ interface LogEnd {
    * Byte range of the last frame, which can be in the previous segment. Empty
    * if the log has no frames.
    */
-  readonly last: Stretch;
+  readonly last: ByteRange;
   /** Numbers of the segments after the end of the log. */
   readonly behind: readonly number[];
   /** The preallocated segment, if any. */
@@ -158,7 +158,11 @@ async function recoverFiles(
   requireEntries(place, groups);
   const { base, end: activeEnd } = end.scan;
   const active = toSegment(end.at, { base, end: activeEnd });
-  requireEnd(shutdownMarker, endOf(active, end.scan.chain), active.path);
+  requireEnd(
+    shutdownMarker,
+    toShutdownMarker(active, end.scan.chain),
+    active.path,
+  );
   await accept(groups);
   const repairs: StorageRepair[] = [...end.indexes.repairs];
   // All checks have passed. Recovery changes files only from here on.
@@ -199,7 +203,7 @@ async function scanAll(
   // If segment 1 is gone, the oldest segment's checkpoint stands in for the
   // deleted ones.
   let chain = oldest === 1 ? CHAIN_START : undefined;
-  let last: Stretch = { path: "", from: 0, to: 0 };
+  let last: ByteRange = { path: "", from: 0, to: 0 };
   const sealed: SealedSegment[] = [];
   const indexes = new IndexCollection();
   for (let i = 0; i <= sequences.length; i++) {
@@ -264,7 +268,7 @@ function removeStrayIndexes(
     sealed.map(({ sequence }) => indexPath(segmentPath(directory, sequence))),
   );
   for (const path of listIndexFiles(fileSystem, directory)) {
-    if (!wanted.has(path)) removeIfThere(fileSystem, path);
+    if (!wanted.has(path)) removeIfExists(fileSystem, path);
   }
 }
 
@@ -281,7 +285,7 @@ async function openSegment(
     const found = start.subarray(0, length);
     const header = requireOwn(found, { path, sequence, identity });
     const size = fileSystem.size(file);
-    requireWhole(path, size, header);
+    requireFullSize(path, size, header);
     const { seed, bytes: headerBytes } = header;
     return { fileSystem, path, file, size, sequence, seed, headerBytes };
   } catch (error) {
@@ -324,7 +328,7 @@ function requireOwn(
 }
 
 /** Segments are renamed into place at full size, so a short one is corrupt. */
-function requireWhole(path: string, size: number, header: Header): void {
+function requireFullSize(path: string, size: number, header: Header): void {
   if (size >= header.capacity) return;
   throw corruption(
     { file: path, offset: size },
@@ -376,7 +380,7 @@ async function checkBytesAfterEnd(
  * consider unwritten pages clean (H44). Writing the bytes again marks the pages
  * dirty.
  */
-async function rewrite(place: LogPlace, frame: Stretch): Promise<void> {
+async function rewrite(place: LogPlace, frame: ByteRange): Promise<void> {
   const { fileSystem } = place;
   if (frame.from === frame.to) return;
   const file = fileSystem.open(frame.path, "update");

@@ -17,7 +17,7 @@ import { readRunHead, type RecordView, sliceRun } from "./records.ts";
 import { segmentPath } from "./segment.ts";
 
 /** Relocation yields to foreground writes for at most this many flushes. */
-const PATIENCE = 16;
+const MAX_YIELDS = 16;
 /**
  * A step also stops yielding once the log has grown by this multiple of the
  * step's size. Otherwise, large batches could fill the log faster than the
@@ -84,7 +84,7 @@ export async function relocate(
       const bytes = span.reduce((sum, { place }) => sum + place.bytes, 0);
       const enough = writtenBytes + MAX_GROWTH * bytes;
       // Yield to foreground writes.
-      for (let i = 0; i < PATIENCE && writer.isBusy; i++) {
+      for (let i = 0; i < MAX_YIELDS && writer.isBusy; i++) {
         if (writer.writtenBytes >= enough) break;
         await writer.flushed();
       }

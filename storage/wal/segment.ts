@@ -11,7 +11,7 @@ import {
   headerSeed,
   type LogIdentity,
 } from "./format.ts";
-import { removeIfThere } from "./durable_file.ts";
+import { removeIfExists } from "./durable_file.ts";
 import {
   type FileHandle,
   type OpenMode,
@@ -161,7 +161,7 @@ export async function createSegment(
   const path = segmentPath(directory, sequence);
   const temporary = `${path}.tmp`;
   const header = encodeHeader(place.identity, { sequence, capacity });
-  removeIfThere(fileSystem, temporary);
+  removeIfExists(fileSystem, temporary);
   const file = fileSystem.open(temporary, "create");
   try {
     writeFully(fileSystem, file, header, 0);

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { removeIfThere, writeDurably } from "./durable_file.ts";
+import { removeIfExists, writeDurably } from "./durable_file.ts";
 import { isShortage } from "../common/errors.ts";
 import { FRAME } from "./format.ts";
 import type { PendingIndex } from "./index_collection.ts";
@@ -107,7 +107,7 @@ export class SegmentIndexer implements LogObserver {
       await writeDurably(fileSystem, path, ...finish());
       // The segment may have been deleted meanwhile.
       if (!listSegments(fileSystem, directory).includes(sequence)) {
-        removeIfThere(fileSystem, path);
+        removeIfExists(fileSystem, path);
       }
     } catch (error) {
       // A missing index only slows the next startup, but a failed flush means

@@ -60,8 +60,8 @@ export class SegmentSupply {
   prepareAhead(active: Segment): void {
     const isNeeded = active.end > active.capacity / 2;
     // After a failure, leave the retry to `take`.
-    const isHopeless = this.#error !== undefined;
-    if (!isNeeded || isHopeless || this.#spare !== undefined) return;
+    const hasFailed = this.#error !== undefined;
+    if (!isNeeded || hasFailed || this.#spare !== undefined) return;
     this.#spare = this.#make(active);
   }
 

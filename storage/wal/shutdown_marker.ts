@@ -20,7 +20,7 @@
  * @module
  */
 import { join } from "node:path";
-import { readIfThere, removeDurably, writeDurably } from "./durable_file.ts";
+import { readIfExists, removeDurably, writeDurably } from "./durable_file.ts";
 import { corruption, unsupported } from "../common/errors.ts";
 import {
   checksum,
@@ -58,7 +58,7 @@ export function shutdownMarkerPath(directory: string): string {
  * Returns the clean-shutdown marker for a log with this active segment and last
  * frame.
  */
-export function endOf(
+export function toShutdownMarker(
   segment: Pick<Segment, "sequence" | "end">,
   chain: FrameChain,
 ): ShutdownMarker {
@@ -112,7 +112,7 @@ export async function readShutdownMarker(
   place: LogPlace,
 ): Promise<ShutdownMarker | undefined> {
   const path = shutdownMarkerPath(place.directory);
-  const bytes = await readIfThere(place.fileSystem, path, MARKER_BYTES + 1);
+  const bytes = await readIfExists(place.fileSystem, path, MARKER_BYTES + 1);
   if (bytes === undefined) return undefined;
   const at = { file: path, offset: 0 };
   const version = decodePreamble(bytes, MAGIC);
@@ -120,9 +120,9 @@ export async function readShutdownMarker(
     throw unsupported(at, `its version is ${version}, expected ${VERSION}`);
   }
   const view = viewOf(bytes);
-  const isWhole = version !== undefined && bytes.length === MARKER_BYTES &&
+  const isIntact = version !== undefined && bytes.length === MARKER_BYTES &&
     view.getUint32(60, true) === checksum(bytes, 0, 60, 0);
-  if (!isWhole) throw corruption(at, "the clean-shutdown marker is damaged");
+  if (!isIntact) throw corruption(at, "the clean-shutdown marker is damaged");
   const own = storageIdBytes(place.identity.storageId);
   if (!startsWith(bytes.subarray(16), own)) {
     throw corruption(at, "the clean-shutdown marker belongs to another log");
@@ -146,10 +146,10 @@ export function requireEnd(
   path: string,
 ): void {
   if (marker === undefined) return;
-  const isThere = marker.segment === found.segment &&
+  const endsAtMarker = marker.segment === found.segment &&
     marker.offset === found.offset && marker.sequence === found.sequence &&
     marker.checksum === found.checksum;
-  if (isThere) return;
+  if (endsAtMarker) return;
   throw corruption(
     { file: path, offset: found.offset },
     `the log ends here with frame ${found.sequence}, but it was closed at offset ${marker.offset} of segment ${marker.segment} with frame ${marker.sequence}`,

@@ -202,11 +202,11 @@ export class WalStorage implements Storage {
    */
   async destroyGroup(group: GroupId): Promise<void> {
     const { accepted, compactor, writer } = this.#lifecycle.require();
-    const isThere = accepted.has(group);
-    const isGone = isThere
+    const exists = accepted.has(group);
+    const isGone = exists
       ? writer.append([{ group }], (builder) => builder.destroy(group))
       : writer.flush();
-    if (!isThere && !accepted.isRemaining(group)) return await isGone;
+    if (!exists && !accepted.isRemaining(group)) return await isGone;
     await accepted.end(group, isGone);
     compactor.nudge();
   }

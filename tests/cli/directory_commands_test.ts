@@ -29,7 +29,7 @@ import {
 import { encodeCbor } from "../../src/codec/cbor.ts";
 import { balsa, runAs } from "./run.ts";
 import { BALSA } from "../../src/cli/commands.ts";
-import { breathe } from "../storage/wal/steps.ts";
+import { waitForIdle } from "../storage/wal/steps.ts";
 import {
   fingerprint,
   initialMembers,
@@ -294,7 +294,7 @@ describe("dump", () => {
         const last = join(directory, "0000000000000006.wal");
         for (let term = 7; existsSync(last); term++) {
           await write(2, term, 1);
-          await breathe();
+          await waitForIdle();
         }
       }
     } finally {

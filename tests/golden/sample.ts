@@ -47,7 +47,7 @@ interface Program {
 
 /** Writes the golden files of a sample into `folder`. */
 export async function freeze(sample: Sample, folder: string): Promise<void> {
-  const storage = storageOf(sample, join(folder, "member"));
+  const storage = createStorage(sample, join(folder, "member"));
   await withHost(storage, "golden", async (host) => {
     const program = await sample.start(host);
     const groups = () => host.groups().map((id) => present(host.member(id)));
@@ -75,11 +75,15 @@ export function describeSample(sample: Sample): void {
       it("continues from its data directory", async () => {
         const directory = temporaryDirectory();
         await cp(join(folder, "member"), directory, { recursive: true });
-        await withHost(storageOf(sample, directory), "golden", async (host) => {
-          const program = await sample.start(host);
-          assertEquals(JSON.parse(await observe(program)), await expected());
-          await program.write(3);
-        });
+        await withHost(
+          createStorage(sample, directory),
+          "golden",
+          async (host) => {
+            const program = await sample.start(host);
+            assertEquals(JSON.parse(await observe(program)), await expected());
+            await program.write(3);
+          },
+        );
       });
 
       it("continues from its backup", async () => {
@@ -117,7 +121,7 @@ async function withHost(
   await use(host).finally(() => host.stop());
 }
 
-function storageOf(sample: Sample, directory: string): Storage {
+function createStorage(sample: Sample, directory: string): Storage {
   return sample.storage?.(directory) ?? smallWal(directory);
 }
 

@@ -190,7 +190,7 @@ class SlowDisk {
 }
 
 /** Runs all pending microtasks. */
-async function breathe(): Promise<void> {
+async function drainMicrotasks(): Promise<void> {
   for (let i = 0; i < 20; i++) await Promise.resolve();
 }
 
@@ -210,15 +210,15 @@ describe("MemoryStorage on a slow disk", () => {
     const storage = await opened(new MemoryStorage({ onFlush: disk.onFlush }));
     const done: string[] = [];
     storage.write([createGroup(1)]).then(() => done.push("first"));
-    await breathe();
+    await drainMicrotasks();
     storage.write([append(1, [command(1, 1)])]).then(() => done.push("second"));
-    await breathe();
+    await drainMicrotasks();
     assertEquals(done, []);
     disk.release();
-    await breathe();
+    await drainMicrotasks();
     assertEquals(done, ["first"]);
     disk.release();
-    await breathe();
+    await drainMicrotasks();
     assertEquals(done, ["first", "second"]);
     assertEquals(disk.flushes, 2);
   });
@@ -227,11 +227,11 @@ describe("MemoryStorage on a slow disk", () => {
     const disk = new SlowDisk();
     const storage = await opened(new MemoryStorage({ onFlush: disk.onFlush }));
     const first = storage.write([createGroup(1), append(1, [command(1, 1)])]);
-    await breathe();
+    await drainMicrotasks();
     disk.release();
     await first;
     const second = storage.write([append(1, [command(1, 2)])]);
-    await breathe();
+    await drainMicrotasks();
     const copy = storage.copy();
     disk.release();
     await second;
@@ -243,7 +243,7 @@ describe("MemoryStorage on a slow disk", () => {
     const disk = new SlowDisk();
     const storage = await opened(new MemoryStorage({ onFlush: disk.onFlush }));
     const first = storage.write([createGroup(1), append(1, [command(1, 1)])]);
-    await breathe();
+    await drainMicrotasks();
     const lost = [2, 3].map((index) =>
       assertRejects(() => storage.write([append(1, [command(1, index)])]))
     );
@@ -262,7 +262,7 @@ describe("MemoryStorage on a slow disk", () => {
         new MemoryStorage({ onFlush: disk.onFlush }),
       );
       const first = storage.write([createGroup(1), append(1, [command(1, 1)])]);
-      await breathe();
+      await drainMicrotasks();
       disk.release();
       await first;
       for (const index of [2, 3, 4]) {

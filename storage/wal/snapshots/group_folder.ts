@@ -20,7 +20,7 @@ const TEMPORARY_NAME = /^(\d{16})-\d+(-[0-9a-f]{32})?\.part$/;
 const GONE_NAME = /\.(snap|part)\.gone$/;
 
 /** Returns the index of a stored snapshot, damaged or not. */
-export function indexOf(file: StoredSnapshotFile): number {
+export function snapshotIndex(file: StoredSnapshotFile): number {
   return file.state === "whole" ? file.meta.index : file.index;
 }
 
@@ -43,11 +43,11 @@ export class GroupFolder {
   /** Number of unreleased readers per path. */
   readonly #readers = new Map<string, number>();
   /** Paths to remove when their last reader is released. */
-  readonly #doomed = new Set<string>();
+  readonly #pendingRemoval = new Set<string>();
   /** Removals in progress. They never reject. */
   readonly #removals = new Set<Promise<void>>();
   /** Temporary files that were discarded but could not be removed. */
-  readonly #spoilt = new Set<string>();
+  readonly #tainted = new Set<string>();
   #isClosed = false;
 
   constructor(fileSystem: WalFileSystem, path: string) {
@@ -72,12 +72,12 @@ export class GroupFolder {
 
   /** Adds a file and replaces a known file with the same path. */
   add(file: StoredSnapshotFile): void {
-    this.#doomed.delete(file.path);
+    this.#pendingRemoval.delete(file.path);
     this.#files = [
       ...this.#files.filter(({ path }) => path !== file.path),
       file,
     ]
-      .sort((a, b) => indexOf(b) - indexOf(a));
+      .sort((a, b) => snapshotIndex(b) - snapshotIndex(a));
   }
 
   /** Removes a path from the known files, but not from the disk. */
@@ -95,14 +95,14 @@ export class GroupFolder {
         return;
       }
       this.#readers.delete(path);
-      if (this.#doomed.delete(path)) this.discard(path);
+      if (this.#pendingRemoval.delete(path)) this.discard(path);
     };
   }
 
   /** Forgets a file, and deletes it once its last reader is released. */
   drop({ path }: StoredSnapshotFile): void {
     this.forget(path);
-    if (this.#readers.has(path)) this.#doomed.add(path);
+    if (this.#readers.has(path)) this.#pendingRemoval.add(path);
     else this.discard(path);
   }
 
@@ -124,7 +124,7 @@ export class GroupFolder {
    */
   discard(path: string): Promise<void> {
     if (this.#isClosed) return Promise.resolve();
-    this.#spoilt.delete(path);
+    this.#tainted.delete(path);
     try {
       return this.remove(path);
     } catch {
@@ -138,8 +138,8 @@ export class GroupFolder {
    * not be resumed, because lost data may look intact after a failed flush
    * (H44).
    */
-  isSpoilt(path: string): boolean {
-    return this.#spoilt.has(path);
+  isTainted(path: string): boolean {
+    return this.#tainted.has(path);
   }
 
   /** Stops all removals. Resolves when none is in progress. */
@@ -171,7 +171,7 @@ export class GroupFolder {
    */
   async destroy(): Promise<void> {
     this.#files = [];
-    this.#doomed.clear();
+    this.#pendingRemoval.clear();
     await Promise.all(this.#removals);
     for (const name of this.#list()) {
       await this.#fileSystem.unlinkLater(join(this.path, name));
@@ -200,7 +200,7 @@ export class GroupFolder {
       this.#fileSystem.unlink(path);
     } catch (error) {
       // If the file still exists, a later call of `sweep` removes it.
-      if (errorCode(error) !== "ENOENT") this.#spoilt.add(path);
+      if (errorCode(error) !== "ENOENT") this.#tainted.add(path);
     }
   }
 
@@ -220,11 +220,11 @@ export function listFolder(
   fileSystem: Pick<WalFileSystem, "list">,
   path: string,
 ): readonly string[] {
-  return listIfThere(fileSystem, path) ?? [];
+  return listIfExists(fileSystem, path) ?? [];
 }
 
 /** Lists the names in a directory. Returns `undefined` if it does not exist. */
-export function listIfThere(
+export function listIfExists(
   fileSystem: Pick<WalFileSystem, "list">,
   path: string,
 ): readonly string[] | undefined {

@@ -84,9 +84,9 @@ export function snapshotStem({ index, term }: SnapshotName): string {
 export function parseSnapshotName(name: string): SnapshotName | undefined {
   const match = NAME.exec(name);
   if (match === null) return undefined;
-  const said = { index: Number(match[1]), term: Number(match[2]) };
+  const parsed = { index: Number(match[1]), term: Number(match[2]) };
   // Reject non-canonical names, such as a term with leading zeros.
-  return name === `${snapshotStem(said)}.snap` ? said : undefined;
+  return name === `${snapshotStem(parsed)}.snap` ? parsed : undefined;
 }
 
 /** Describes a valid file. */

@@ -21,10 +21,10 @@ import type {
   SnapshotWriterOptions,
 } from "../../../src/contracts/storage.ts";
 import {
+  describeIoError,
   errorCode,
   failed,
-  lacksHandle,
-  reasonOf,
+  isOutOfHandles,
   snapshotFailed,
 } from "../../common/errors.ts";
 import type { WalFileSystem } from "../../node/file_system.ts";
@@ -33,9 +33,9 @@ import { TemporaryFile } from "./temporary_file.ts";
 import { encodeSnapshotHeader } from "./format.ts";
 import {
   GroupFolder,
-  indexOf,
   listFolder,
-  listIfThere,
+  listIfExists,
+  snapshotIndex,
   temporaryName,
 } from "./group_folder.ts";
 import { SnapshotFileReader } from "./reader.ts";
@@ -134,7 +134,7 @@ export class SnapshotStore {
   async open(): Promise<Map<GroupId, readonly StoredSnapshotFile[]>> {
     const found = new Map<GroupId, readonly StoredSnapshotFile[]>();
     try {
-      const names = listIfThere(this.#fileSystem, this.#root);
+      const names = listIfExists(this.#fileSystem, this.#root);
       if (names === undefined) return found;
       for (const name of names) {
         if (!GROUP_NAME.test(name)) continue;
@@ -214,7 +214,7 @@ export class SnapshotStore {
     const folder = this.#folder(group);
     const whole = folder.files.filter(({ state }) => state === "whole");
     for (const file of whole.slice(this.#retain)) {
-      if (!kept.has(indexOf(file))) folder.drop(file);
+      if (!kept.has(snapshotIndex(file))) folder.drop(file);
     }
   }
 
@@ -228,7 +228,7 @@ export class SnapshotStore {
     const folder = this.#folder(file.group);
     await this.#change(folder.path, () => {
       folder.forget(file.path);
-      return this.#isThere(file.path) ? folder.remove(file.path) : undefined;
+      return this.#exists(file.path) ? folder.remove(file.path) : undefined;
     });
   }
 
@@ -347,7 +347,7 @@ export class SnapshotStore {
     });
   }
 
-  #isThere(path: string): boolean {
+  #exists(path: string): boolean {
     return listFolder(this.#fileSystem, dirname(path)).includes(basename(path));
   }
 
@@ -358,8 +358,8 @@ export class SnapshotStore {
   ): Promise<TemporaryFile> {
     const place = { fileSystem: this.#fileSystem, path, header };
     try {
-      if (this.#isThere(path)) {
-        const temporary = folder.isSpoilt(path)
+      if (this.#exists(path)) {
+        const temporary = folder.isTainted(path)
           ? undefined
           : await TemporaryFile.resume(place);
         if (temporary !== undefined) return temporary;
@@ -439,14 +439,14 @@ export class SnapshotStore {
           this.#unsynced.delete(path);
           continue;
         }
-        if (!lacksHandle(error)) {
+        if (!isOutOfHandles(error)) {
           this.#failure ??= failed(`sync the directory "${path}"`, error);
           throw this.#failure;
         }
         this.#unsynced.set(path, error);
         shortage ??= new RaftError(
           "snapshotFailed",
-          `Cannot sync the directory "${path}": ${reasonOf(error)}`,
+          `Cannot sync the directory "${path}": ${describeIoError(error)}`,
           { file: path, cause: error },
         );
       }

@@ -42,7 +42,7 @@ export class SnapshotFileWriter implements SnapshotWriter {
   readonly #chunk = new Uint8Array(CHUNK_HEADER_BYTES + CHUNK_BYTES);
   #filled: number = CHUNK_HEADER_BYTES;
   /** Settles when all earlier calls have settled. Never rejects. */
-  #turn: Promise<void> = Promise.resolve();
+  #queue: Promise<void> = Promise.resolve();
   /** Why the writer accepts no more data. */
   #refusal: Error | undefined;
 
@@ -58,7 +58,7 @@ export class SnapshotFileWriter implements SnapshotWriter {
 
   /** See {@linkcode SnapshotWriter.write}. */
   write(chunk: Uint8Array, at?: number): Promise<boolean> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       if (this.#refusal !== undefined) throw this.#refusal;
       const known = this.offset - (at ?? this.offset);
       if (known < 0) return false;
@@ -69,7 +69,7 @@ export class SnapshotFileWriter implements SnapshotWriter {
 
   /** See {@linkcode SnapshotWriter.commit}. */
   commit(): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       if (this.#refusal !== undefined) throw this.#refusal;
       const { temporary } = this.#target;
       const footer = await this.#guard(async () => {
@@ -88,7 +88,7 @@ export class SnapshotFileWriter implements SnapshotWriter {
 
   /** See {@linkcode SnapshotWriter.abort}. */
   abort(): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       if (this.#refusal !== undefined) return;
       this.#target.temporary.close();
       const discarded = this.#target.discard();
@@ -100,7 +100,7 @@ export class SnapshotFileWriter implements SnapshotWriter {
   /** See {@linkcode SnapshotWriter.suspend}. */
   suspend(): Promise<void> {
     if (!this.#target.isResumable) return this.abort();
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       if (this.#refusal !== undefined) return;
       await this.#guard(async () => {
         await this.#flush();
@@ -156,19 +156,19 @@ export class SnapshotFileWriter implements SnapshotWriter {
     return error;
   }
 
-  #end(refusal: Error = overError(this.#target.path)): void {
+  #end(refusal: Error = endedError(this.#target.path)): void {
     this.#refusal = refusal;
     this.#target.end();
   }
 
-  #inTurn<T>(work: () => Promise<T>): Promise<T> {
-    const done = this.#turn.then(work);
-    this.#turn = done.then(noop, noop);
+  #enqueue<T>(work: () => Promise<T>): Promise<T> {
+    const done = this.#queue.then(work);
+    this.#queue = done.then(noop, noop);
     return done;
   }
 }
 
-function overError(path: string): RangeError {
+function endedError(path: string): RangeError {
   return new RangeError(
     `Cannot write to the snapshot "${path}": it was already committed, suspended or aborted`,
   );

@@ -18,7 +18,7 @@ import {
 /**
  * The bounds of a log whose entries have these terms, starting at `firstIndex`.
  */
-function boundsOf(
+function makeBounds(
   terms: readonly number[],
   firstIndex = 1,
   prevTerm = 0,
@@ -51,7 +51,7 @@ describe("checkGroupWrite()", () => {
           const entries = added.map((term, i) => command(term, from + i, 0));
           if ((added[0] ?? 3) < before) {
             assertThrows(
-              () => checkGroupWrite(append(1, entries), boundsOf(log)),
+              () => checkGroupWrite(append(1, entries), makeBounds(log)),
               RangeError,
             );
             continue;
@@ -60,8 +60,8 @@ describe("checkGroupWrite()", () => {
             ? log
             : [...log.slice(0, from - 1), ...added];
           assertEquals(
-            checkGroupWrite(append(1, entries), boundsOf(log)),
-            boundsOf(wanted),
+            checkGroupWrite(append(1, entries), makeBounds(log)),
+            makeBounds(wanted),
           );
           tried++;
         }
@@ -81,8 +81,8 @@ describe("checkGroupWrite()", () => {
           };
           const kept = log[index - 1] === term ? log.slice(index) : [];
           assertEquals(
-            checkGroupWrite(write, boundsOf(log)),
-            boundsOf(kept, index + 1, term),
+            checkGroupWrite(write, makeBounds(log)),
+            makeBounds(kept, index + 1, term),
           );
         }
       }
@@ -91,7 +91,7 @@ describe("checkGroupWrite()", () => {
 
   it("rejects a snapshot before the start of the log (H63)", () => {
     const write = { group: 1, snapshot: metaAt(3, 1), entries: [] };
-    const bounds = boundsOf([2, 2], 6, 2);
+    const bounds = makeBounds([2, 2], 6, 2);
     assertThrows(() => checkGroupWrite(write, bounds), RangeError, "older");
   });
 
@@ -109,12 +109,12 @@ describe("checkGroupWrite()", () => {
           { ...append(1, []), hardState: { ...state, commit: value } },
         ]
       ) {
-        const bounds = write.create === undefined ? boundsOf([]) : undefined;
+        const bounds = write.create === undefined ? makeBounds([]) : undefined;
         assertThrows(() => checkGroupWrite(write, bounds), RangeError);
       }
     }
     const voteless = { ...append(1, []), hardState: { ...state, vote: 0 } };
-    assertThrows(() => checkGroupWrite(voteless, boundsOf([])), RangeError);
+    assertThrows(() => checkGroupWrite(voteless, makeBounds([])), RangeError);
   });
 });
 
@@ -123,8 +123,8 @@ describe("compactBounds()", () => {
     for (const log of ascending(5)) {
       for (let index = 1; index <= log.length; index++) {
         assertEquals(
-          compactBounds(boundsOf(log), index),
-          boundsOf(log.slice(index), index + 1, log[index - 1]),
+          compactBounds(makeBounds(log), index),
+          makeBounds(log.slice(index), index + 1, log[index - 1]),
         );
       }
     }
@@ -134,7 +134,7 @@ describe("compactBounds()", () => {
 describe("termAt()", () => {
   it("returns the terms of all entries and of the entry before the log, and throws otherwise", () => {
     for (const log of ascending(5)) {
-      const bounds = boundsOf(log, 11, 1);
+      const bounds = makeBounds(log, 11, 1);
       const terms = [1, ...log];
       for (const [i, term] of terms.entries()) {
         assertEquals(termAt(bounds, 10 + i), term);

@@ -16,9 +16,9 @@ import {
   type OrderedKv,
 } from "../../../storage/kv/mod.ts";
 import {
-  carryOut,
-  lookInto,
-  statesOf,
+  expectedStates,
+  openAndDescribe,
+  runStep,
   type Step,
   StepDrawer,
 } from "../../verification/crash/steps.ts";
@@ -36,7 +36,7 @@ interface Crash {
 }
 
 /** Creates an engine whose process dies during a commit. */
-function mortal(data: MemoryKv, kv: OrderedKv, crash: Crash): OrderedKv {
+function crashingKv(data: MemoryKv, kv: OrderedKv, crash: Crash): OrderedKv {
   let commits = 0;
   return {
     name: kv.name,
@@ -55,9 +55,9 @@ function mortal(data: MemoryKv, kv: OrderedKv, crash: Crash): OrderedKv {
 }
 
 /** Creates a storage whose process will die. */
-function doomed(data: MemoryKv, crash: Crash): KvStorage {
+function crashingStorage(data: MemoryKv, crash: Crash): KvStorage {
   return new KvStorage({
-    open: async () => mortal(data, await data.open(), crash),
+    open: async () => crashingKv(data, await data.open(), crash),
   });
 }
 
@@ -69,12 +69,12 @@ async function runUntilCrash(
   steps: readonly Step[],
   crash: Crash,
 ): Promise<number> {
-  const storage = doomed(data, crash);
+  const storage = crashingStorage(data, crash);
   let acknowledged = 0;
   try {
     await storage.open({ deployment: DEPLOYMENT });
     for (const step of steps) {
-      await carryOut(storage, step);
+      await runStep(storage, step);
       acknowledged++;
     }
   } catch {
@@ -95,7 +95,7 @@ async function countCommits(
   const data = make();
   const never = { commit: Infinity, isKept: true };
   assertEquals(await runUntilCrash(data, steps, never), steps.length);
-  assertEquals(await lookInto(storageOn(data)), models.at(-1));
+  assertEquals(await openAndDescribe(storageOn(data)), models.at(-1));
   return data.commits;
 }
 
@@ -108,7 +108,7 @@ async function checkLeft(
   models: readonly string[],
   acknowledged: number,
 ): Promise<number> {
-  const left = await lookInto(storageOn(data));
+  const left = await openAndDescribe(storageOn(data));
   for (const count of [acknowledged, acknowledged + 1]) {
     if (left === models[count]) return count;
   }
@@ -140,7 +140,7 @@ const engines = [
 for (const [where, make] of engines) {
   describe(`KvStorage ${where} after a crash`, () => {
     it("keeps all acknowledged batches and no partial ones, whichever commit failed (H47, H53)", async () => {
-      const models = await statesOf(batches);
+      const models = await expectedStates(batches);
       const commits = await countCommits(batches, models, make);
       assert(commits > batches.length, "there are too few commits");
       for (let commit = 1; commit <= commits; commit++) {
@@ -162,7 +162,7 @@ for (const [where, make] of engines) {
         [createGroup(1), append(1, commands(1, 1, 3))],
         [append(1, commands(2, 1, 20))],
       ].map((batch): Step => ({ type: "write", batch, sync: true }));
-      const models = await statesOf(steps);
+      const models = await expectedStates(steps);
       const commits = await countCommits(steps, models, make);
       for (let commit = 1; commit <= commits; commit++) {
         const data = make();
@@ -172,7 +172,7 @@ for (const [where, make] of engines) {
     });
 
     it("loses nothing if the process crashes again while it opens the storage", async () => {
-      const models = await statesOf(batches);
+      const models = await expectedStates(batches);
       const commits = await countCommits(batches, models, make);
       for (let commit = 2; commit <= commits; commit += 3) {
         for (let second = 1; second <= 6; second++) {
@@ -189,7 +189,7 @@ for (const [where, make] of engines) {
     it("matches the model after random steps (H54, H55, H63)", async () => {
       for (let seed = 1; seed <= scaled(16); seed++) {
         const steps = drawSteps(seed, 25);
-        const models = await statesOf(steps);
+        const models = await expectedStates(steps);
         const commits = await countCommits(steps, models, make);
         for (let crash = 0; crash < 5; crash++) {
           const data = make();

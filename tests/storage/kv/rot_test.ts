@@ -25,7 +25,7 @@ import { RowCodec } from "../../../storage/kv/rows.ts";
 import { crc32 } from "../../../src/codec/checksum.ts";
 import { recordedBatches } from "../wal/bench.ts";
 import { SMALL_LIMITS, STORAGE_ID, storageOn } from "./kv_bench.ts";
-import { lookInto } from "../../verification/crash/steps.ts";
+import { openAndDescribe } from "../../verification/crash/steps.ts";
 
 /** Creates data with every kind of row. */
 async function sample(): Promise<MemoryKv> {
@@ -45,9 +45,9 @@ async function sample(): Promise<MemoryKv> {
  * Opens damaged data. Returns "complete", "corrupt" or a description of the
  * problem.
  */
-async function verdict(data: MemoryKv, wanted: unknown): Promise<string> {
+async function classify(data: MemoryKv, wanted: unknown): Promise<string> {
   try {
-    const found = await lookInto(storageOn(data));
+    const found = await openAndDescribe(storageOn(data));
     return isSame(found, wanted) ? "complete" : "wrong data";
   } catch (error) {
     if (!isRaftError(error, "corrupt")) return `${error}`;
@@ -65,72 +65,72 @@ function flipped(bytes: Uint8Array, at: number, bit: number): Uint8Array {
 }
 
 /** Damages each row in the given ways and counts the results. */
-async function judge(
+async function assertDetected(
   damages: (
     row: KvRow,
     at: number,
   ) => Iterable<[Uint8Array, Uint8Array | undefined]>,
 ): Promise<Map<string, number>> {
   const data = await sample();
-  const wanted = await lookInto(storageOn(data));
-  const verdicts = new Map<string, number>();
+  const wanted = await openAndDescribe(storageOn(data));
+  const outcomes = new Map<string, number>();
   for (const [at, row] of data.rows().entries()) {
     for (const [key, value] of damages(row, at)) {
       const copy = data.copy();
       if (key !== row[0]) copy.put(row[0], undefined);
       copy.put(key, value);
-      const found = await verdict(copy, wanted);
-      verdicts.set(found, (verdicts.get(found) ?? 0) + 1);
+      const found = await classify(copy, wanted);
+      outcomes.set(found, (outcomes.get(found) ?? 0) + 1);
     }
   }
-  return verdicts;
+  return outcomes;
 }
 
-function checkVerdicts(verdicts: Map<string, number>, least: number): void {
+function checkVerdicts(outcomes: Map<string, number>, least: number): void {
   // Every row of the sample is needed, so any damage must be reported.
-  const { corrupt = 0, ...others } = Object.fromEntries(verdicts);
+  const { corrupt = 0, ...others } = Object.fromEntries(outcomes);
   assertEquals(others, {});
   assert(corrupt >= least, `only ${corrupt} damaged rows were detected`);
 }
 
 describe("KvStorage with one damaged row (H60, H61)", () => {
   it("detects a flipped bit in any byte of any value", async () => {
-    const verdicts = await judge(function* ([key, value], row) {
+    const outcomes = await assertDetected(function* ([key, value], row) {
       for (let at = 0; at < value.length; at++) {
         yield [key, flipped(value, at, (row + at) % 8)];
       }
     });
-    checkVerdicts(verdicts, 3000);
+    checkVerdicts(outcomes, 3000);
   });
 
   it("detects a flipped bit in any byte of any key", async () => {
-    const verdicts = await judge(function* ([key, value], row) {
+    const outcomes = await assertDetected(function* ([key, value], row) {
       for (let at = 0; at < key.length; at++) {
         yield [flipped(key, at, (row + at) % 8), value];
       }
     });
-    checkVerdicts(verdicts, 600);
+    checkVerdicts(outcomes, 600);
   });
 
   it("detects missing rows and values of the wrong length", async () => {
-    const verdicts = await judge(function* ([key, value]) {
+    const outcomes = await assertDetected(function* ([key, value]) {
       yield [key, undefined];
       for (const length of [0, 3, 4, value.length - 1]) {
         yield [key, value.slice(0, length)];
       }
       yield [key, new Uint8Array([...value, 0])];
     });
-    checkVerdicts(verdicts, 200);
+    checkVerdicts(outcomes, 200);
   });
 
   it("detects a value that belongs to another row", async () => {
     const rows = (await sample()).rows();
-    const verdicts = await judge(function* ([key], at) {
+    const outcomes = await assertDetected(function* ([key], at) {
       for (const step of [1, 7, 20]) {
         yield [key, rows[(at + step) % rows.length]?.[1]];
       }
     });
-    checkVerdicts(verdicts, 100);
+    checkVerdicts(outcomes, 100);
   });
 });
 
@@ -142,20 +142,20 @@ describe("KvStorage with inconsistent data", () => {
     await storage.open({ deployment: DEPLOYMENT });
     await storage.write([append(7, commands(9, 11, 14))]);
     await storage.close();
-    const wanted = await lookInto(storageOn(data));
-    const told: string[] = [];
+    const wanted = await openAndDescribe(storageOn(data));
+    const detected: string[] = [];
     for (const [key, value] of before) {
       const copy = data.copy();
       copy.put(key, value);
-      const found = await verdict(copy, wanted);
+      const found = await classify(copy, wanted);
       assert(found === "complete" || found === "corrupt", found);
-      if (found === "corrupt") told.push(key.join());
+      if (found === "corrupt") detected.push(key.join());
     }
     // The last write changed these three rows. The storage must detect an old
     // value in any of them.
-    assert(told.includes(numberedKey(7, PART.entries, 11, 0).join()));
-    assert(told.includes(stateKey(7).join()));
-    assert(told.includes(chunkKey(7, PART.runs, 0).join()));
+    assert(detected.includes(numberedKey(7, PART.entries, 11, 0).join()));
+    assert(detected.includes(stateKey(7).join()));
+    assert(detected.includes(chunkKey(7, PART.runs, 0).join()));
   });
 
   it("detects a snapshot with a chunk of another snapshot", async () => {
@@ -171,7 +171,7 @@ describe("KvStorage with inconsistent data", () => {
       const copy = data.copy();
       const other = new Uint8Array(value.length - 4).fill(6);
       copy.put(key, codec.set(key, other).value);
-      assertEquals(await verdict(copy, undefined), "corrupt");
+      assertEquals(await classify(copy, undefined), "corrupt");
     }
   });
 
@@ -199,17 +199,17 @@ describe("KvStorage with inconsistent data", () => {
     const groups = Array.from({ length: 20 }, (_, at) => createGroup(at + 1));
     await assertRejects(() => storage.write(groups), RaftError, "died");
     await storage.close();
-    const wanted = await lookInto(storageOn(data.copy()));
-    let told = 0;
+    const wanted = await openAndDescribe(storageOn(data.copy()));
+    let detected = 0;
     for (const [key, value] of data.rows()) {
       if (key[0] !== 3 && key.join() !== MARKER_KEY.join()) continue;
       for (let at = 0; at < value.length; at += 5) {
         const copy = data.copy();
         copy.put(key, flipped(value, at, at % 8));
-        assertEquals(await verdict(copy, wanted), "corrupt");
-        told++;
+        assertEquals(await classify(copy, wanted), "corrupt");
+        detected++;
       }
     }
-    assert(told > 100, "the storage wrote no journal");
+    assert(detected > 100, "the storage wrote no journal");
   });
 });

@@ -16,7 +16,7 @@ import {
 } from "../../../src/testing/suites/storage_samples.ts";
 import { KvStorage } from "../../../storage/kv/mod.ts";
 import { recordedBatches } from "../wal/bench.ts";
-import { lookInto } from "../../verification/crash/steps.ts";
+import { openAndDescribe } from "../../verification/crash/steps.ts";
 import {
   openSqliteKv,
   runtimeDriver,
@@ -53,9 +53,9 @@ function busy(path: string): SqliteDatabase {
 }
 
 /** Opens damaged data. Returns "complete", "wrong data" or the error code. */
-async function judge(storage: KvStorage, wanted: unknown): Promise<string> {
+async function classify(storage: KvStorage, wanted: unknown): Promise<string> {
   try {
-    const found = await lookInto(storage);
+    const found = await openAndDescribe(storage);
     return isSame(found, wanted) ? "complete" : "wrong data";
   } catch (error) {
     return isRaftError(error) ? error.code : `${error}`;
@@ -80,9 +80,9 @@ describe("openSqliteKv", () => {
     await first.open({ deployment: DEPLOYMENT });
     for (const batch of recordedBatches(800)) await first.write(batch);
     await first.close();
-    const wanted = await lookInto(storage());
+    const wanted = await openAndDescribe(storage());
     const whole = readFileSync(path);
-    const verdicts = new Map<string, number>();
+    const outcomes = new Map<string, number>();
     // Test every byte of the file header, and a sample of the rest.
     for (let at = 0; at < whole.length; at += at < 128 ? 1 : 97 * STRIDE) {
       const spoiled = new Uint8Array(whole);
@@ -91,11 +91,11 @@ describe("openSqliteKv", () => {
         rmSync(path + name, { force: true });
       }
       writeFileSync(path, spoiled);
-      const verdict = await judge(storage(), wanted);
-      verdicts.set(verdict, (verdicts.get(verdict) ?? 0) + 1);
+      const outcome = await classify(storage(), wanted);
+      outcomes.set(outcome, (outcomes.get(outcome) ?? 0) + 1);
     }
     const { complete = 0, corrupt = 0, storageFailed = 0, ...others } = Object
-      .fromEntries(verdicts);
+      .fromEntries(outcomes);
     assertEquals(others, {});
     // SQLite does not report some invalid headers and schemas as damage.
     assert(storageFailed < 10, `${storageFailed} failed for other reasons`);

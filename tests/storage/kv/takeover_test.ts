@@ -76,10 +76,10 @@ class Cluster {
 
   /** Runs the clock until the promise settles. */
   async run<T>(work: Promise<T>): Promise<T> {
-    const fate = watch(work);
+    const outcome = watch(work);
     for (;;) {
       await this.#world.settle();
-      if (fate().type !== "pending") return await work;
+      if (outcome().type !== "pending") return await work;
       // The storage sometimes waits for a real timer.
       await delay(0);
       await this.#world.advance(TICK_MS);

@@ -10,7 +10,7 @@ import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { addressOf, withSite } from "./support.ts";
 
 /** Returns a backup whose state is `group` bytes long. */
-function backupOf(group: number, index = 5, released: number[] = []) {
+function makeBackup(group: number, index = 5, released: number[] = []) {
   const manifest = {
     deployment: "orders",
     group,
@@ -19,30 +19,30 @@ function backupOf(group: number, index = 5, released: number[] = []) {
     conf: { ...EMPTY_CONF, voters: [1] },
     takenAtMs: 0,
   };
-  const chunks = () => backupChunks(manifest, streamOf(new Uint8Array(group)));
+  const chunks = () => backupChunks(manifest, toStream(new Uint8Array(group)));
   return { manifest, chunks, release: () => void released.push(group) };
 }
 
 /** Yields the bytes in small chunks. */
-async function* streamOf(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
+async function* toStream(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
   for (let at = 0; at < bytes.length; at += 5) yield bytes.subarray(at, at + 5);
 }
 
-async function bytesOf(...backups: GroupBackup[]): Promise<Uint8Array> {
+async function encodeBackups(...backups: GroupBackup[]): Promise<Uint8Array> {
   const parts: Uint8Array[] = [];
   for await (const part of combineBackups(backups).chunks()) parts.push(part);
   return new Uint8Array(Buffer.concat(parts));
 }
 
 function read(bytes: Uint8Array) {
-  return readBackup(streamOf(bytes), async (reader) => {
+  return readBackup(toStream(bytes), async (reader) => {
     for await (const _ of reader.chunks());
   });
 }
 
 describe("a backup of several groups", () => {
   it("has a fixed format", async () => {
-    const bytes = await bytesOf(backupOf(1), backupOf(2));
+    const bytes = await encodeBackups(makeBackup(1), makeBackup(2));
     const start = Buffer.from(bytes.subarray(0, 51)).toString("hex");
     assertEquals([start, (await read(bytes)).digest], [
       "42414c534153455400000007bc955f2a83637365740102000000138c694e2e8264646174614c42414c534142414b0000000100",
@@ -51,7 +51,7 @@ describe("a backup of several groups", () => {
   });
 
   it("is rejected if it is truncated, modified or extended", async () => {
-    const bytes = await bytesOf(backupOf(1), backupOf(2));
+    const bytes = await encodeBackups(makeBackup(1), makeBackup(2));
     const damaged = [...bytes.keys()].flatMap((at) => [
       bytes.subarray(0, at),
       bytes.map((byte, position) => position === at ? byte ^ 1 : byte),
@@ -64,8 +64,8 @@ describe("a backup of several groups", () => {
   it("is restored as a whole, even with a group that has applied nothing", () =>
     withSite(async (site) => {
       const file = site.path("backup");
-      const backups = [backupOf(1), backupOf(4, 0), backupOf(9, 7)];
-      writeFileSync(file, await bytesOf(...backups));
+      const backups = [makeBackup(1), makeBackup(4, 0), makeBackup(9, 7)];
+      writeFileSync(file, await encodeBackups(...backups));
       const { bytes, groups } = await verifyBackup(file);
       assertEquals([bytes, groups], [14, backups.map((one) => one.manifest)]);
       const directory = site.path("new");
@@ -85,12 +85,15 @@ describe("a backup of several groups", () => {
 
   it("releases all groups if the reader stops early", async () => {
     const released: number[] = [];
-    const backups = [1, 2].map((group) => backupOf(group, 5, released));
+    const backups = [1, 2].map((group) => makeBackup(group, 5, released));
     for await (const _ of combineBackups(backups).chunks()) break;
     assertEquals(released, [1, 2]);
   });
 
   it("cannot contain a group twice", () => {
-    assertThrows(() => combineBackups([backupOf(1), backupOf(1)]), RangeError);
+    assertThrows(
+      () => combineBackups([makeBackup(1), makeBackup(1)]),
+      RangeError,
+    );
   });
 });

@@ -57,7 +57,7 @@ function operate(
 }
 
 /** Returns the name, length and hash of every file in a directory. */
-async function contentsOf(
+async function describeFiles(
   fileSystem: WalFileSystem,
   folder: string,
 ): Promise<readonly (readonly [string, number, number])[]> {
@@ -96,8 +96,8 @@ describe("FrozenFileSystem", () => {
           );
           if (step % 10 !== 0) continue;
           assertEquals(
-            await contentsOf(view, frozen),
-            await contentsOf(nodeFileSystem(), real),
+            await describeFiles(view, frozen),
+            await describeFiles(nodeFileSystem(), real),
             `step ${at}`,
           );
         }

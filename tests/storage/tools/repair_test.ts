@@ -28,7 +28,7 @@ import {
   tombstoneEntry,
 } from "../../../src/codec/host_records.ts";
 import { FrozenFileSystem } from "../../../storage/tools/frozen_file_system.ts";
-import { breathe } from "../wal/steps.ts";
+import { waitForIdle } from "../wal/steps.ts";
 import { STRIDE } from "../../support/effort.ts";
 import {
   CONF,
@@ -206,7 +206,7 @@ describe("inspect", () => {
           await keepSnapshot(storage, group, ENTRY_COUNT);
           await storage.compact(group, ENTRY_COUNT);
         }
-        while (existsSync(third)) await breathe();
+        while (existsSync(third)) await waitForIdle();
       };
       try {
         const { groups } = await inspect(directory);
@@ -516,8 +516,8 @@ describe("repair", () => {
       // All groups lose their first entries, and none has a snapshot.
       rmSync(segments(directory)[0] ?? "");
       const before = fingerprint(directory);
-      const hopeless = await assertRejects(() => repair(directory));
-      assert(hopeless instanceof ToolError, String(hopeless));
+      const unrepairable = await assertRejects(() => repair(directory));
+      assert(unrepairable instanceof ToolError, String(unrepairable));
       assertEquals(fingerprint(directory), before);
       assert(!existsSync(`${directory}.new`));
     }));

@@ -159,20 +159,24 @@ describe("Replacing a directory", () => {
       const kept = await killedBetween(site);
       const directory = site.path("log");
       const before = fingerprint(kept);
-      const looks = [
+      const checks = [
         () => inspect(directory),
         () => planForceNewCluster(optionsFor(directory)),
         () => planRepair(directory),
       ];
-      for (const look of looks) {
-        const refusal = await assertRejects(look, ToolError, "was interrupted");
+      for (const check of checks) {
+        const refusal = await assertRejects(
+          check,
+          ToolError,
+          "was interrupted",
+        );
         assert(refusal.message.includes(kept));
       }
       assert(!existsSync(directory));
       // A start script may create the directory again.
       mkdirSync(directory);
-      for (const look of looks) {
-        await assertRejects(look, ToolError, "was interrupted");
+      for (const check of checks) {
+        await assertRejects(check, ToolError, "was interrupted");
       }
       const outcome = await forceNewCluster(optionsFor(directory));
       assertEquals(fingerprint(outcome.kept), before);
@@ -207,13 +211,13 @@ describe("Replacing a directory", () => {
       rmSync(await killedBetween(site), { recursive: true });
       const directory = site.path("log");
       const [made = ""] = besides(site);
-      const look = () => openLog(directory);
-      const error = await assertRejects(look, RaftError, "was interrupted");
+      const check = () => openLog(directory);
+      const error = await assertRejects(check, RaftError, "was interrupted");
       assertEquals([error.code, error.file], ["corrupt", directory]);
       assert(error.message.includes(site.path(made)), error.message);
       assertEquals([existsSync(directory), besides(site)], [false, [made]]);
       mkdirSync(directory);
-      await assertRejects(look, RaftError, "was interrupted");
+      await assertRejects(check, RaftError, "was interrupted");
       renameSync(site.path(made), directory);
       assertEquals((await inspect(directory)).deployment, "orders-2");
     }));

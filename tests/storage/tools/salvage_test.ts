@@ -81,7 +81,7 @@ async function assertRefused(
 }
 
 /** Returns the snapshot, the last entry and the hard state of each group. */
-async function contentOf(directory: string): Promise<unknown[]> {
+async function describeGroups(directory: string): Promise<unknown[]> {
   const { groups } = await inspect(directory);
   return groups.map(({ group, hardState, lastIndex, snapshot }) => {
     const { commit, term } = hardState;
@@ -102,7 +102,7 @@ describe("repair, if the log is damaged but its snapshots are intact", () => {
       const [one, two] = groups;
       assertEquals([one?.group, one?.lastIndex], [1, ENTRY_COUNT]);
       assert(two !== undefined && two.lastIndex > 0 && two.lastIndex < 90);
-      const [first] = await contentOf(directory);
+      const [first] = await describeGroups(directory);
       const wanted = { snapshot: 90, lastIndex: 100, term: 2, commit: 99 };
       assertEquals(first, { group: 1, ...wanted });
       await (await openLog(directory)).close();
@@ -174,7 +174,7 @@ describe("repair of a log with intact entries after the damage", () => {
     return storage;
   }
 
-  async function indexesOf(directory: string, group: number) {
+  async function readIndexes(directory: string, group: number) {
     const indexes: number[] = [];
     for await (const entry of dump(directory, { group })) {
       const wanted = entryAt(group, entry.index);
@@ -192,7 +192,7 @@ describe("repair of a log with intact entries after the damage", () => {
       const { groups } = await repair(directory);
       assertEquals(groups.map(({ lastIndex }) => lastIndex), [ENTRY_COUNT, 29]);
       const all = { first: 1, last: ENTRY_COUNT, count: ENTRY_COUNT };
-      assertEquals(await indexesOf(directory, 1), all);
+      assertEquals(await readIndexes(directory, 1), all);
       assertEquals((await verify(directory)).problems, []);
     }));
 
@@ -207,7 +207,7 @@ describe("repair of a log with intact entries after the damage", () => {
       const ends = groups.map(({ lastIndex }) => lastIndex);
       assertEquals(ends, [ENTRY_COUNT, ENTRY_COUNT]);
       const rest = { first: 41, last: ENTRY_COUNT, count: ENTRY_COUNT - 40 };
-      assertEquals(await indexesOf(directory, 2), rest);
+      assertEquals(await readIndexes(directory, 2), rest);
       await (await openLog(directory)).close();
     }));
 

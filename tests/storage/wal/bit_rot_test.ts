@@ -26,8 +26,8 @@ import {
   metaAt,
 } from "../../../src/testing/suites/storage_samples.ts";
 import {
-  carryOut,
   describe as describeAll,
+  runStep,
   type Step,
 } from "../../verification/crash/steps.ts";
 import { STRIDE } from "../../support/effort.ts";
@@ -90,7 +90,7 @@ interface DataDirectory {
   readonly older: string;
 }
 
-async function look(
+async function readContents(
   disk: FakeFileSystem,
 ): Promise<{ text: string; repairs: readonly { file: string }[] }> {
   const storage = walOn(disk, OPTIONS);
@@ -109,20 +109,20 @@ async function makeDirectory(
 ): Promise<DataDirectory> {
   const disk = new FakeFileSystem();
   const storage = await openOn(disk, OPTIONS);
-  for (const step of STEPS.slice(0, -1)) await carryOut(storage, step);
+  for (const step of STEPS.slice(0, -1)) await runStep(storage, step);
   await breathe();
-  const before = await look(disk.kill());
-  for (const step of STEPS.slice(-1)) await carryOut(storage, step);
+  const before = await readContents(disk.kill());
+  for (const step of STEPS.slice(-1)) await runStep(storage, step);
   await breathe();
   const killed = disk.kill();
   await storage.close();
   const kept = end === "closed" ? disk.kill() : killed;
-  const whole = (await look(kept.kill())).text;
+  const whole = (await readContents(kept.kill())).text;
   const newest = kept.paths().findLast((path) => path.includes("snapshots/1/"));
   assert(newest !== undefined);
   const without = kept.kill();
   without.remove(newest);
-  const older = (await look(without)).text;
+  const older = (await readContents(without)).text;
   const common = { disk: kept, whole, newest, older };
   if (end === "closed") return { ...common, torn: whole };
   return { ...common, torn: before.text, tail: lastFrame(killed) };
@@ -141,15 +141,15 @@ function lastFrame(
 type Outcome = "whole" | "older" | "torn" | "refused";
 
 /** Opens a damaged directory. Throws if the outcome is not allowed. */
-async function judge(
+async function classify(
   directory: DataDirectory,
   disk: FakeFileSystem,
   damage: { readonly path: string; readonly at: number; readonly how: string },
 ): Promise<Outcome> {
   const what = `${damage.how} ${damage.at} of ${damage.path}`;
-  let found: Awaited<ReturnType<typeof look>>;
+  let found: Awaited<ReturnType<typeof readContents>>;
   try {
-    found = await look(disk);
+    found = await readContents(disk);
   } catch (error) {
     assert(isRaftError(error), `${what}: ${error}`);
     assert(
@@ -199,7 +199,7 @@ async function flipEach(
       spoilt[at] = (content[at] ?? 0) ^ mask(at);
       const disk = directory.disk.kill();
       disk.put(path, spoilt);
-      tally.add(await judge(directory, disk, { path, at, how: "byte" }));
+      tally.add(await classify(directory, disk, { path, at, how: "byte" }));
     }
   }
   return tally.counts;
@@ -212,7 +212,7 @@ for (const end of ["closed", "killed"] as const) {
       const segments = disk.paths().filter((path) => path.endsWith(".wal"));
       assert(segments.length >= 3, `${segments}`);
       assert(disk.paths().some((path) => path.endsWith(".idx")));
-      assertEquals((await look(disk.kill())).text, whole);
+      assertEquals((await readContents(disk.kill())).text, whole);
       assertEquals(torn === whole, end === "closed");
     });
 
@@ -235,7 +235,7 @@ for (const end of ["closed", "killed"] as const) {
         const disk = directory.disk.kill();
         disk.remove(path);
         const damage = { path, at: 0, how: "without" };
-        const outcome = await judge(directory, disk, damage);
+        const outcome = await classify(directory, disk, damage);
         const isExtra = path.endsWith(".idx") || path.endsWith("/closed");
         if (isExtra) assertEquals(outcome, "whole", path);
         if (path.endsWith("/identity")) assertEquals(outcome, "refused");
@@ -252,7 +252,7 @@ for (const end of ["closed", "killed"] as const) {
           const disk = directory.disk.kill();
           disk.put(path, content.slice(0, length));
           const damage = { path, at: length, how: "cut to" };
-          tally.add(await judge(directory, disk, damage));
+          tally.add(await classify(directory, disk, damage));
         }
       }
       assert(tally.counts.refused * STRIDE > 500);

@@ -20,13 +20,13 @@ import {
   segmentFile,
 } from "./bench.ts";
 import {
-  breathe,
   dropThrough,
   ENTRY_BYTES,
   fill,
   newLog,
   openOn,
   takeSnapshot,
+  waitForIdle,
 } from "./steps.ts";
 
 function segments(disk: FakeFileSystem): number[] {
@@ -53,7 +53,7 @@ describe("WalStorage with obsolete segments", () => {
     const before = segments(disk);
     assert(before.length > 9 && before[0] === 1, `${before}`);
     await dropThrough(storage, 1, 38);
-    await breathe();
+    await waitForIdle();
     const after = segments(disk);
     assert(after.length <= 4, `${after} are left of ${before}`);
     await fill(storage, 1, 41, 42);
@@ -73,7 +73,7 @@ describe("WalStorage with obsolete segments", () => {
     const snapshot = metaAt(50, 3);
     await takeSnapshot(storage, 2, snapshot);
     await storage.write([{ group: 2, snapshot, entries: [] }]);
-    await breathe();
+    await waitForIdle();
     assert(segments(disk).length <= 2, `${segments(disk)}`);
     await storage.close();
   });
@@ -90,19 +90,19 @@ describe("WalStorage with obsolete segments", () => {
     };
     const range = { group: 1, from: 1, through: 1, maxBytes: 1 };
     const read = storage.read(range);
-    await breathe();
+    await waitForIdle();
     const compacted = storage.compact(1, 12);
-    await breathe();
+    await waitForIdle();
     // The oldest segment must outlive the read, because the sync is still
     // pending.
     waiting.get("read")?.();
     await read;
-    await breathe();
+    await waitForIdle();
     assertEquals(segments(disk), before);
     disk.onOperation = () => {};
     waiting.get("sync")?.();
     await compacted;
-    await breathe();
+    await waitForIdle();
     assert(segments(disk).length < before.length);
     await storage.close();
   });
@@ -117,7 +117,7 @@ describe("WalStorage with obsolete segments", () => {
       else if (type === "syncDirectory") seen.push(type);
     };
     await storage.compact(1, 12);
-    await breathe();
+    await waitForIdle();
     const removed = seen.filter((step) => step.endsWith(".wal"));
     assertEquals(removed, removed.toSorted());
     assert(removed.length >= 3);
@@ -136,14 +136,14 @@ describe("WalStorage with obsolete segments", () => {
         : undefined;
     const range = { group: 1, from: 1, through: 2, maxBytes: 1e6 };
     const read = storage.read(range);
-    await breathe();
+    await waitForIdle();
     disk.onOperation = () => {};
     await dropThrough(storage, 1, 12);
-    await breathe();
+    await waitForIdle();
     assertEquals(segments(disk)[0], 1);
     release();
     assertEquals(await read, commands(1, 1, 2, ENTRY_BYTES));
-    await breathe();
+    await waitForIdle();
     assert(
       (segments(disk)[0] ?? 0) > 1,
       "the segment was not deleted after the read",
@@ -158,11 +158,11 @@ describe("WalStorage with obsolete segments", () => {
       if (isRemoval) throw new SystemError("EACCES", "unlink");
     };
     await dropThrough(storage, 1, 12);
-    await breathe();
+    await waitForIdle();
     assertEquals(segments(disk)[0], 1);
     const killed = disk.kill();
     const again = await openOn(killed);
-    await breathe();
+    await waitForIdle();
     assert((segments(killed)[0] ?? 0) > 1);
     // The first storage can no longer delete segments, but accepts writes.
     await storage.write([append(1, [command(1, 13)])]);
@@ -174,7 +174,7 @@ describe("WalStorage with obsolete segments", () => {
     const { disk, storage } = await newLog({ retainSegments: 3, entries: 40 });
     const newest = segments(disk).at(-1) ?? 0;
     await dropThrough(storage, 1, 40);
-    await breathe();
+    await waitForIdle();
     const [oldest = 0] = segments(disk);
     assert(oldest > 1);
     const active =
@@ -194,7 +194,7 @@ describe("WalStorage with a group that pins old segments", () => {
       await fill(storage, 2, i, i);
       if (i % 10 !== 0) continue;
       await dropThrough(storage, 2, i);
-      await breathe();
+      await waitForIdle();
       largest = Math.max(largest, logBytes(disk));
     }
     // At most 15 entries are live at a time. The limit is four times their size
@@ -230,7 +230,7 @@ describe("WalStorage with a group that pins old segments", () => {
       written += ENTRY_BYTES;
       if (i % 20 === 0) await dropThrough(storage, 2, i);
       isCounting = true;
-      await breathe();
+      await waitForIdle();
       isCounting = false;
     }
     const kinds = recordTypes(disk);
@@ -277,7 +277,7 @@ describe("WalStorage with a group that pins old segments", () => {
     first[at - 100] = (first[at - 100] ?? 0) ^ 1;
     for (let i = 1; i <= 100; i++) await fill(storage, 2, i, i);
     await dropThrough(storage, 2, 100);
-    await breathe();
+    await waitForIdle();
   }
 
   it("keeps a segment with unreadable entries, and reports it once for each new segment", async () => {
@@ -295,10 +295,10 @@ describe("WalStorage with a group that pins old segments", () => {
     const count = reports.length;
     // Triggers a compaction without adding a segment.
     await storage.compact(2, 100);
-    await breathe();
+    await waitForIdle();
     assertEquals(reports.length, count);
     await fill(storage, 2, 101, 120);
-    await breathe();
+    await waitForIdle();
     assert(reports.length > count, "the damage was not reported again");
     const files = new Set(reports.map(({ file }) => file));
     assertEquals([...files], [segmentFile(1)]);
@@ -330,7 +330,7 @@ describe("WalStorage with a group that pins old segments", () => {
       await takeSnapshot(storage, group, metaAt(1, 1));
     }
     await fill(storage, 2, 101, 120);
-    await breathe();
+    await waitForIdle();
     assert((segments(disk)[0] ?? 0) > 1, "the segment was not deleted");
     await storage.close();
   });
@@ -346,7 +346,7 @@ describe("WalStorage with a group that pins old segments", () => {
     disk.onOperation = ({ type, path }) => {
       if (type === "sync" && path.includes(".wal")) flushes++;
     };
-    await breathe();
+    await waitForIdle();
     const kinds = recordTypes(disk).filter((kind) => kind === RECORD.relocate);
     assertEquals(kinds.length, 99);
     assert(flushes < 20, `${flushes} flushes`);
@@ -369,7 +369,7 @@ describe("WalStorage whose oldest segments were deleted", () => {
   async function compacted(): Promise<FakeFileSystem> {
     const { disk, storage } = await newLog({ groups: 2, entries: 30 });
     await dropThrough(storage, 1, 20);
-    await breathe();
+    await waitForIdle();
     await storage.close();
     assert((segments(disk)[0] ?? 0) > 1);
     return disk;

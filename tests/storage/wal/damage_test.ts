@@ -155,14 +155,14 @@ function shortRun(): GroupWrite[][] {
 
 describe("WalStorage with one flipped bit", () => {
   /**
-   * Flips each bit of a range in turn and calls `judge` with the resulting
+   * Flips each bit of a range in turn and calls `check` with the resulting
    * disk.
    */
   async function flip(
     run: RecordedRun,
     path: string,
     range: { from: number; to: number; step?: number },
-    judge: (disk: FakeFileSystem, bit: string, at: number) => Promise<void>,
+    check: (disk: FakeFileSystem, bit: string, at: number) => Promise<void>,
   ): Promise<number> {
     const content = run.fileSystem.get(path).slice();
     let tried = 0;
@@ -171,7 +171,7 @@ describe("WalStorage with one flipped bit", () => {
         content[at] = (content[at] ?? 0) ^ (1 << bit);
         const disk = withFile(run.fileSystem, path, content);
         content[at] = (content[at] ?? 0) ^ (1 << bit);
-        await judge(disk, `bit ${bit} of byte ${at}`, at);
+        await check(disk, `bit ${bit} of byte ${at}`, at);
         tried++;
       }
     }

@@ -49,7 +49,7 @@ function groupOptions(
 }
 
 /** Returns a command that fills a third of a segment. */
-function commandOf(group: number, number: number): string {
+function makeCommand(group: number, number: number): string {
   return `${group}/${number}`.padEnd(300, ".");
 }
 
@@ -62,10 +62,10 @@ async function damagedDisk(...groups: readonly number[]) {
   const host = await RaftHost.start(hostOptions(disk));
   for (const number of groups) {
     const group = await host.startGroup(groupOptions(number));
-    for (let i = 0; i < 9; i++) await group.propose(commandOf(number, i));
+    for (let i = 0; i < 9; i++) await group.propose(makeCommand(number, i));
   }
   await host.stop();
-  const wanted = commandOf(groups.at(-1) ?? 0, 0);
+  const wanted = makeCommand(groups.at(-1) ?? 0, 0);
   for (const path of disk.paths()) {
     const at = Buffer.from(disk.get(path)).indexOf(wanted);
     if (at < 0) continue;
@@ -87,7 +87,7 @@ describe("A host whose log contains a damaged entry of one group", () => {
       assert(error.offset !== undefined && error.offset < at);
     }
     const group = await host.startGroup(groupOptions(1));
-    const wanted = Array.from({ length: 9 }, (_, i) => commandOf(1, i));
+    const wanted = Array.from({ length: 9 }, (_, i) => makeCommand(1, i));
     assertEquals(await group.read(null), wanted);
     await host.destroyGroup(7, { wholeGroup: true });
     const again = await host.startGroup(groupOptions(7));

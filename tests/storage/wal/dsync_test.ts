@@ -20,7 +20,7 @@ import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { requires } from "../../support/requires.ts";
 
 /** Returns the flags of an open file, as Linux reports them. */
-function flagsOf(file: number): number {
+function readFlags(file: number): number {
   const path = `/proc/self/fdinfo/${file}`;
   const line = /^flags:\s+([0-7]+)$/m.exec(readFileSync(path, "utf8"));
   return Number.parseInt(line?.[1] ?? "", 8);
@@ -114,7 +114,7 @@ describe("WalStorage with flush dsync", () => {
         ...real,
         open: (...args: Parameters<typeof real.open>) => {
           const file = real.open(...args);
-          const flags = flagsOf(file);
+          const flags = readFlags(file);
           // O_SYNC consists of O_DSYNC and another bit, which must not be set.
           const isDurable = (flags & constants.O_SYNC) === constants.O_DSYNC;
           if (isDurable) seen.push(args[0]);

@@ -18,7 +18,7 @@ import {
   segmentFile,
   walOn,
 } from "./bench.ts";
-import { breathe, fill, newLog, openOn, takeSnapshot } from "./steps.ts";
+import { fill, newLog, openOn, takeSnapshot, waitForIdle } from "./steps.ts";
 
 const SNAPSHOTS = join(DIRECTORY, "snapshots");
 
@@ -34,7 +34,7 @@ describe("WalStorage.close during the removal of a group", () => {
     const seen: string[] = [];
     const destroyed = storage.destroyGroup(1).then(() => seen.push("gone"));
     const closed = storage.close().then(() => seen.push("closed"));
-    await breathe();
+    await waitForIdle();
     assertEquals(seen, []);
     pass();
     await Promise.all([destroyed, closed]);
@@ -70,7 +70,7 @@ describe("WalStorage with many groups", () => {
     await storage.write([createGroup(101)]);
     for (let round = 0; round < 40; round++) {
       await storage.write([append(101, [command(1, 1, 20_000)])]);
-      await breathe();
+      await waitForIdle();
     }
     await storage.close();
     assert(recordTypes(disk).includes(RECORD.relocate));
@@ -96,7 +96,7 @@ describe("WalStorage.compact", () => {
     const unlinkLater = disk.unlinkLater.bind(disk);
     disk.unlinkLater = async (path) => {
       later.push(path);
-      await breathe();
+      await waitForIdle();
       await unlinkLater(path);
     };
     await storage.compact(1, 12);

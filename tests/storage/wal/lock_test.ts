@@ -14,7 +14,7 @@ import { RaftError } from "../../../src/contracts/errors.ts";
 import { nodeFileSystem } from "../../../storage/node/file_system.ts";
 import { WalStorage } from "../../../storage/wal/mod.ts";
 import {
-  bootIdOf,
+  computeBootId,
   lockDirectory,
   lockHolder,
 } from "../../../storage/node/lock.ts";
@@ -75,7 +75,7 @@ function lockFile(folder: string): string {
  * Returns the name of the lock file that the process `pid` would create under
  * this kernel.
  */
-async function lockNameOf(folder: string, pid: number): Promise<string> {
+async function makeLockName(folder: string, pid: number): Promise<string> {
   const lock = await lockDirectory(folder);
   const [start, kernel] = basename(lockFile(folder)).split("-");
   await lock.release();
@@ -205,7 +205,7 @@ describe("Lock of a data directory", () => {
   it("is held while its process is running or paused, and released when it is killed", () =>
     inFolder(async (folder) => {
       // Use our own PID, as a process in another container could.
-      const path = join(folder, await lockNameOf(folder, process.pid));
+      const path = join(folder, await makeLockName(folder, process.pid));
       await listener(path, async ({ pause, kill }) => {
         await assertHeld(folder, process.pid);
         pause();
@@ -237,7 +237,10 @@ describe("Lock of a data directory", () => {
   it("cannot be acquired while a process on another mount renews it", () =>
     inFolder(async (folder) => {
       const device = fs.statSync(folder).dev + 1;
-      const path = join(folder, `lock-${bootIdOf(folder, device)}-7-01234567`);
+      const path = join(
+        folder,
+        `lock-${computeBootId(folder, device)}-7-01234567`,
+      );
       // Through another mount, a live holder's socket refuses connections just
       // like a dead one's.
       await listener(path, ({ kill }) => kill());

@@ -12,7 +12,13 @@ import {
 } from "../../../src/testing/suites/storage_samples.ts";
 import { type FakeFileSystem, SystemError } from "./fake_file_system.ts";
 import { DEPLOYMENT, inspect, segmentFile } from "./bench.ts";
-import { breathe, ENTRY_BYTES, fill, newLog, takeSnapshot } from "./steps.ts";
+import {
+  ENTRY_BYTES,
+  fill,
+  newLog,
+  takeSnapshot,
+  waitForIdle,
+} from "./steps.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 describe("WalStorage on Windows", () => {
@@ -55,14 +61,14 @@ describe("WalStorage in a process with too many open files", () => {
     exhaust(disk, (path) => path.endsWith(".wal.tmp"));
     // The segment is more than half full, but the next one cannot be created.
     await fill(storage, 1, 1, 3);
-    await breathe();
+    await waitForIdle();
     exhaust(disk, (path) => path.endsWith(".idx.tmp"));
     await fill(storage, 1, 4, 12);
-    await breathe();
+    await waitForIdle();
     assert(!disk.paths().some((path) => path.includes(".idx")));
     exhaust(disk, () => false);
     await fill(storage, 1, 13, 16);
-    await breathe();
+    await waitForIdle();
     assert(disk.paths().some((path) => path.endsWith(".idx")));
     await storage.close();
     const { opened } = await inspect(disk);
@@ -75,14 +81,14 @@ describe("WalStorage in a process with too many open files", () => {
     let isExhausted = true;
     exhaust(disk, () => isExhausted);
     await storage.compact(1, 12);
-    await breathe();
+    await waitForIdle();
     assert(
       disk.paths().includes(segmentFile(2)),
       "only one segment may be deleted",
     );
     isExhausted = false;
     await fill(storage, 1, 13, 20);
-    await breathe();
+    await waitForIdle();
     assert(!disk.paths().includes(segmentFile(2)));
     const { opened } = await inspect(disk.kill());
     assertEquals(opened.groups[0]?.lastIndex, 20);
@@ -100,7 +106,7 @@ describe("WalStorage with temporarily unreadable entries", () => {
     const again = async (rounds: number) => {
       for (let round = 0; round < rounds; round++) {
         await storage.write([append(1, [command(1, 1, 200)])]);
-        await breathe();
+        await waitForIdle();
       }
     };
     await again(20);

@@ -28,7 +28,7 @@ const ENTRY_COUNT = 12;
 const OPTIONS = { segmentBytes: 512 };
 
 /** Waits until all pending promises have settled. */
-async function breathe(): Promise<void> {
+async function drainMicrotasks(): Promise<void> {
   for (let count = 0; count < 1_000; count++) await Promise.resolve();
 }
 
@@ -64,7 +64,7 @@ async function writeUntilFlush(
     await previous;
   };
   run().catch(() => {});
-  await breathe();
+  await drainMicrotasks();
   return flushes < number ? undefined : acknowledged;
 }
 
@@ -72,7 +72,7 @@ async function writeUntilFlush(
  * Opens the log as if in a new process, and writes one entry. Returns the index
  * of the entry.
  */
-async function goOn(disk: FakeFileSystem): Promise<number> {
+async function reopenAndWrite(disk: FakeFileSystem): Promise<number> {
   disk.onOperation = () => {};
   disk.forgetLocks();
   const storage = walOn(disk, OPTIONS);
@@ -129,7 +129,7 @@ describe("a log that was reopened and written before a power failure", () => {
         // The next process cannot detect that directory entries were never
         // synced.
         if (disk.hasForgottenNames) continue;
-        const last = await goOn(disk);
+        const last = await reopenAndWrite(disk);
         assertEquals(last > acknowledged, true, `flush ${number}`);
         assertEquals(await lastIndexAfterPowerLoss(disk, random), last);
       }

@@ -18,12 +18,12 @@ import {
   walOn,
 } from "./bench.ts";
 import {
-  breathe,
   dropThrough,
   ENTRY_BYTES,
   fill,
   newLog,
   openOn,
+  waitForIdle,
 } from "./steps.ts";
 
 describe("WalStorage after a crash between two segments", () => {
@@ -48,7 +48,7 @@ describe("WalStorage after a crash between two segments", () => {
     const storage = await openOn(disk);
     await fill(storage, 1, last + 1, last + 30);
     await dropThrough(storage, 1, last + 30);
-    await breathe();
+    await waitForIdle();
     const left = disk.paths().filter((path) => path.endsWith(".wal"));
     assert(!left.includes(segmentFile(2)), `${left}`);
     assert(left.length <= 2, `${left}`);
@@ -71,7 +71,7 @@ describe("A configuration that changed between two checkpoints", () => {
     await storage.write([{ group: 1, entries: [], conf: applied }]);
     await fill(storage, 1, 21, 60);
     await dropThrough(storage, 1, 60);
-    await breathe();
+    await waitForIdle();
     assert(!disk.paths().includes(segmentFile(2)));
     await storage.close();
     const { opened } = await inspect(disk);

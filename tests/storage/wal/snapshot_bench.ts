@@ -45,7 +45,7 @@ export function richMeta(index: number, term = 2): SnapshotMeta {
 }
 
 /** Returns pseudorandom data that differs for every seed. */
-export function dataOf(seed: number, bytes: number): Uint8Array {
+export function makeData(seed: number, bytes: number): Uint8Array {
   const data = new Uint8Array(bytes);
   let state = seed + 1;
   for (let i = 0; i < bytes; i++) {
@@ -103,7 +103,7 @@ export async function readAll(
 }
 
 /** Reads the data of a stored file. */
-export function contentsOf(
+export function readContents(
   store: SnapshotStore,
   file: WholeSnapshotFile,
 ): Promise<Uint8Array> {
@@ -117,7 +117,7 @@ export function snapshotPath(group: number, name: string): string {
 }
 
 /** Returns the indexes of the stored snapshots, newest first. */
-export function indexesOf(store: SnapshotStore, group: number): number[] {
+export function storedIndexes(store: SnapshotStore, group: number): number[] {
   return store.files(group).map((file) =>
     file.state === "whole" ? file.meta.index : file.index
   );

@@ -19,7 +19,7 @@ import { DEPLOYMENT, walOn } from "./bench.ts";
 export const ENTRY_BYTES = 200;
 
 /** Waits until all pending work is done. */
-export async function breathe(): Promise<void> {
+export async function waitForIdle(): Promise<void> {
   for (let i = 0; i < 50; i++) {
     await new Promise<void>((resolve) => setImmediate(resolve));
   }

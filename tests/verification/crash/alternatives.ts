@@ -78,12 +78,12 @@ export class Alternatives {
     for (const file of new Set(names.values())) {
       if (file === FOLDER) continue;
       const { durable, pending } = fileOf(file);
-      const { sizes, sectors } = versionsOf(durable, pending);
+      const { sizes, sectors } = listVersions(durable, pending);
       this.#files.push({ file, durable, sizes });
       count *= sizes.length;
       for (const [at, versions] of sectors) {
         this.#sectors.push({ file, at, versions });
-        count *= waysOf(versions);
+        count *= countVariants(versions);
       }
     }
     this.count = count;
@@ -133,7 +133,7 @@ export class Alternatives {
       yield this.#build({
         size: (sizes) => sizes[take(sizes.length)] ?? 0,
         sector: ({ versions }) => {
-          const way = take(waysOf(versions));
+          const way = take(countVariants(versions));
           if (way < versions.length) return versionAt(versions, way);
           return torn(versions, random, way === versions.length);
         },
@@ -182,7 +182,7 @@ export function applyData(
   return next;
 }
 
-function versionsOf(
+function listVersions(
   durable: Uint8Array,
   pending: readonly PendingData[],
 ): { sizes: number[]; sectors: Map<number, Uint8Array[]> } {
@@ -197,8 +197,8 @@ function versionsOf(
       : [data.size, before.length];
     const first = from - from % SECTOR_BYTES;
     for (let at = first; at < to; at += SECTOR_BYTES) {
-      const known = sectors.get(at) ?? [sectorOf(before, at)];
-      const next = sectorOf(content, at);
+      const known = sectors.get(at) ?? [readSector(before, at)];
+      const next = readSector(content, at);
       if (data.isDurable) sectors.set(at, [next]);
       else if (!isSame(known.at(-1), next)) sectors.set(at, [...known, next]);
     }
@@ -208,7 +208,7 @@ function versionsOf(
   return { sizes, sectors };
 }
 
-function sectorOf(content: Uint8Array, at: number): Uint8Array {
+function readSector(content: Uint8Array, at: number): Uint8Array {
   const sector = new Uint8Array(SECTOR_BYTES);
   sector.set(content.subarray(at, at + SECTOR_BYTES));
   return sector;
@@ -227,7 +227,7 @@ function versionAt(versions: readonly Uint8Array[], at: number): Uint8Array {
  * there are several, two torn ones. A torn sector has either a new start or a
  * new end.
  */
-function waysOf(versions: readonly Uint8Array[]): number {
+function countVariants(versions: readonly Uint8Array[]): number {
   return versions.length > 1 ? versions.length + 2 : 1;
 }
 

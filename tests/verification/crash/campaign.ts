@@ -7,7 +7,12 @@
 import { PossibleDisks } from "./possible_disks.ts";
 import type { DiskEvent } from "./recorder.ts";
 import { recordRun } from "./run.ts";
-import { EMPTY_DISK, fingerprint, judge, judgeKilled } from "./trial.ts";
+import {
+  checkRecovery,
+  checkRecoveryAfterKill,
+  EMPTY_DISK,
+  fingerprint,
+} from "./trial.ts";
 import { Random } from "../../support/random.ts";
 
 const DISKS_PER_MOMENT = 40;
@@ -108,13 +113,13 @@ async function tryRun(options: CampaignOptions): Promise<CampaignReport> {
     };
     const setting = { options: run.options, random };
     seen.add(`killed at ${moment}`);
-    await attempt(judgeKilled(disks, wanted, setting));
+    await attempt(checkRecoveryAfterKill(disks, wanted, setting));
     const perMoment = options.disksPerMoment ?? DISKS_PER_MOMENT;
     for (const image of disks.images(perMoment, random)) {
       const key = [fingerprint(image), acked, submitted, aside].join("/");
       if (seen.has(key) || seen.size >= options.states) continue;
       seen.add(key);
-      await attempt(judge(image, wanted, setting));
+      await attempt(checkRecovery(image, wanted, setting));
     }
   }
   return { states: seen.size, runs: 1, failures };

@@ -15,7 +15,7 @@ import {
 import { DEPLOYMENT, DIRECTORY } from "../../storage/wal/bench.ts";
 import { PossibleDisks } from "./possible_disks.ts";
 import { type Image, Recorder } from "./recorder.ts";
-import { carryOut } from "./steps.ts";
+import { runStep } from "./steps.ts";
 import { EMPTY_DISK, logOn } from "./trial.ts";
 import { Random } from "../../support/random.ts";
 
@@ -70,7 +70,7 @@ describe("Directory left by a killed process", () => {
     await storage.open({ deployment: DEPLOYMENT });
     const data = new Uint8Array(9);
     const meta = metaAt(2, 1);
-    await carryOut(storage, { type: "snapshot", group: 1, meta, data });
+    await runStep(storage, { type: "snapshot", group: 1, meta, data });
     const again = logOn(new Recorder(left(), random), {});
     const { groups } = await again.open({ deployment: DEPLOYMENT });
     assertEquals(groups[0]?.snapshot, meta);

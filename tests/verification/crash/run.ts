@@ -7,9 +7,9 @@ import type { Storage } from "../../../src/contracts/storage.ts";
 import { DEPLOYMENT } from "../../storage/wal/bench.ts";
 import { type DiskEvent, Recorder } from "./recorder.ts";
 import {
-  carryOut,
-  lookInto,
-  statesOf,
+  expectedStates,
+  openAndDescribe,
+  runStep,
   type Step,
   StepDrawer,
 } from "./steps.ts";
@@ -49,14 +49,14 @@ export async function recordRun(seed: number): Promise<RecordedRun> {
     await storage.close();
     run.disk.acknowledge(run.steps.length);
   }
-  const states = await statesOf(run.steps);
+  const states = await expectedStates(run.steps);
   await requireSelf(run.disk, options, states.at(-1));
   const without = new Map<number, readonly string[]>();
   for (const [at, until] of run.asides) {
     // Compute the contents without the concurrent step `at`. Later steps may
     // depend on its result, so omit the steps that started after its end.
     const steps = run.steps.slice(0, until).toSpliced(at, 1);
-    const rest = await statesOf(steps);
+    const rest = await expectedStates(steps);
     without.set(at, rest.toSpliced(at, 0, rest[at] ?? ""));
   }
   return { events: run.disk.events, states, without, options };
@@ -110,7 +110,7 @@ class Run {
     if (isAside) disk.setAside(count - 1);
     disk.submit();
     const isAcknowledged = step.type !== "write" || step.sync;
-    const call = carryOut(storage, step).then(() => {
+    const call = runStep(storage, step).then(() => {
       if (isAside) {
         this.asides.set(count - 1, steps.length);
         disk.setAside(undefined);
@@ -136,7 +136,7 @@ async function requireSelf(
   wanted: string | undefined,
 ): Promise<void> {
   const copy = new Recorder(disk.image(), new Random(0));
-  const state = await lookInto(logOn(copy, options));
+  const state = await openAndDescribe(logOn(copy, options));
   if (state === wanted) return;
   throw new Error(
     `Cannot test crashes: without a crash, the log contains ${state}, expected ${wanted}`,

@@ -65,7 +65,7 @@ export interface StepKinds {
 }
 
 /** Runs a step. Resolves when the step is acknowledged. */
-export async function carryOut(storage: Storage, step: Step): Promise<void> {
+export async function runStep(storage: Storage, step: Step): Promise<void> {
   switch (step.type) {
     case "write":
       return storage.write(step.batch, { sync: step.sync });
@@ -130,7 +130,7 @@ export async function describe(
 }
 
 /** Opens a storage, describes everything in it, and closes it. */
-export async function lookInto(storage: Storage): Promise<string> {
+export async function openAndDescribe(storage: Storage): Promise<string> {
   const opened = await storage.open({ deployment: DEPLOYMENT });
   try {
     return await describe(storage, opened);
@@ -155,14 +155,16 @@ export function stringify(value: unknown): string {
 }
 
 /** Returns the contents after 0, 1, 2 … steps. */
-export async function statesOf(steps: readonly Step[]): Promise<string[]> {
+export async function expectedStates(
+  steps: readonly Step[],
+): Promise<string[]> {
   const states: string[] = [];
   for (let count = 0; count <= steps.length; count++) {
     const storage = new MemoryStorage();
     await storage.open({ deployment: DEPLOYMENT });
-    for (const step of steps.slice(0, count)) await carryOut(storage, step);
+    for (const step of steps.slice(0, count)) await runStep(storage, step);
     await storage.close();
-    states.push(await lookInto(storage.attach()));
+    states.push(await openAndDescribe(storage.attach()));
   }
   return states;
 }

@@ -17,7 +17,7 @@ import {
   nextBatch,
   nextSnapshot,
 } from "./second_life.ts";
-import { carryOut, describe, lookInto } from "./steps.ts";
+import { describe, openAndDescribe, runStep } from "./steps.ts";
 import type { Random } from "../../support/random.ts";
 
 /** Options for the logs of a run. */
@@ -78,37 +78,37 @@ interface Setting {
  *
  * @throws {Error} If the contents are not as expected, or opening fails.
  */
-export async function judge(
+export async function checkRecovery(
   image: Image,
   wanted: Wanted,
   setting: Setting,
 ): Promise<void> {
   const disk = new Recorder(image, setting.random);
-  await liveAgain(disk, new PossibleDisks(image), wanted, setting);
+  await recoverAndContinue(disk, new PossibleDisks(image), wanted, setting);
 }
 
 /**
- * Like {@linkcode judge}, but only the process was killed and the machine still
- * runs. Everything that the next process has reported must survive a later
- * power loss (H45).
+ * Like {@linkcode checkRecovery}, but only the process was killed and the
+ * machine still runs. Everything that the next process has reported must
+ * survive a later power loss (H45).
  *
  * @throws {Error} If the contents are not as expected, or opening fails.
  */
-export async function judgeKilled(
+export async function checkRecoveryAfterKill(
   disks: PossibleDisks,
   wanted: Wanted,
   setting: Setting,
 ): Promise<void> {
   const live = disks.live();
   const disk = new Recorder(live, setting.random, live);
-  await liveAgain(disk, disks.fork(), wanted, setting);
+  await recoverAndContinue(disk, disks.fork(), wanted, setting);
 }
 
 /**
- * Performs the checks of {@linkcode judge} on `disk`. `left` contains the
- * possible states of this disk after a power loss.
+ * Performs the checks of {@linkcode checkRecovery} on `disk`. `left` contains
+ * the possible states of this disk after a power loss.
  */
-async function liveAgain(
+async function recoverAndContinue(
   disk: Recorder,
   left: PossibleDisks,
   wanted: Wanted,
@@ -127,7 +127,7 @@ async function liveAgain(
     await storage.write(nextBatch(opened));
     disk.acknowledge(1);
     disk.submit();
-    if (snapshot !== undefined) await carryOut(storage, snapshot);
+    if (snapshot !== undefined) await runStep(storage, snapshot);
     disk.acknowledge(2);
   } finally {
     await storage.close();
@@ -135,7 +135,9 @@ async function liveAgain(
   const until = random.below(disk.events.length + 1);
   for (const event of disk.events.slice(0, until)) left.add(event);
   const image = random.chance(0.5) ? left.least() : left.any(random);
-  const found = await lookInto(logOn(new Recorder(image, random), options));
+  const found = await openAndDescribe(
+    logOn(new Recorder(image, random), options),
+  );
   if (until < told) return requireState(found, wanted);
   const { submitted, acked } = left.marks;
   const next = afterNext(state);

@@ -10,7 +10,7 @@ import {
   metaAt,
 } from "../../../../src/testing/suites/storage_samples.ts";
 import { FakeFileSystem } from "../fake_file_system.ts";
-import { dataOf, readAll } from "../snapshot_bench.ts";
+import { makeData, readAll } from "../snapshot_bench.ts";
 import { DEPLOYMENT, walOn } from "../bench.ts";
 import { openOn } from "../steps.ts";
 
@@ -35,7 +35,7 @@ describe("WalStorage with a damaged snapshot", () => {
     const disk = new FakeFileSystem();
     const storage = await openOn(disk);
     await storage.write([createGroup(1), append(1, commands(1, 1, 10))]);
-    const data = dataOf(6, 1000);
+    const data = makeData(6, 1000);
     await store(storage, 6, data);
     await storage.compact(1, 6);
     const path = disk.paths().find((name) => name.endsWith(".snap"));
@@ -47,7 +47,7 @@ describe("WalStorage with a damaged snapshot", () => {
     await store(storage, 6, data);
     assertEquals(await read(storage), data);
     // An older snapshot is not used, even if it is intact (H63).
-    await store(storage, 5, dataOf(5, 10));
+    await store(storage, 5, makeData(5, 10));
     assertEquals(await read(storage), data);
     await storage.close();
     const again = walOn(disk);
@@ -62,7 +62,7 @@ describe("WalStorage with a damaged snapshot", () => {
     const disk = new FakeFileSystem();
     const storage = await openOn(disk);
     await storage.write([createGroup(1), append(1, commands(1, 1, 10))]);
-    const data = dataOf(6, 1000);
+    const data = makeData(6, 1000);
     await store(storage, 6, data);
     const path = disk.paths().find((name) => name.endsWith(".snap"));
     assert(path !== undefined);

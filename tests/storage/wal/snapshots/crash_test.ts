@@ -9,11 +9,11 @@ import { assert, assertEquals } from "@std/assert";
 import type { SnapshotStore } from "../../../../storage/wal/snapshots/store.ts";
 import { type CrashChoices, FakeFileSystem } from "../fake_file_system.ts";
 import {
-  contentsOf,
-  dataOf,
-  indexesOf,
+  makeData,
   openOn,
+  readContents,
   richMeta,
+  storedIndexes,
   storeOn,
   storeSnapshot,
   wholeAt,
@@ -47,7 +47,7 @@ interface Promises {
  * Writes a temporary file of the snapshot at index 11, up to the offset `end`.
  */
 async function writeTemporary(store: SnapshotStore, end: number) {
-  const data = dataOf(11, BYTES);
+  const data = makeData(11, BYTES);
   const writer = await store.writer(1, richMeta(11), { token: TOKEN });
   await writer.write(data.subarray(writer.offset, end));
   return writer;
@@ -58,12 +58,12 @@ async function run(disk: FakeFileSystem, promises: Promises): Promise<void> {
   const store = storeOn(disk, { retain: 1 });
   await store.open();
   promises.begun = [5];
-  await storeSnapshot(store, 1, richMeta(5), [dataOf(5, BYTES)]);
+  await storeSnapshot(store, 1, richMeta(5), [makeData(5, BYTES)]);
   promises.committed = [5];
   promises.isGroup2Gone = false;
-  await storeSnapshot(store, 2, richMeta(5), [dataOf(2, 20)]);
+  await storeSnapshot(store, 2, richMeta(5), [makeData(2, 20)]);
   promises.begun = [8];
-  await storeSnapshot(store, 1, richMeta(8), [dataOf(8, BYTES)]);
+  await storeSnapshot(store, 1, richMeta(8), [makeData(8, BYTES)]);
   promises.committed = [8];
   promises.begun = [5];
   store.prune(1);
@@ -82,7 +82,7 @@ async function run(disk: FakeFileSystem, promises: Promises): Promise<void> {
   promises.committed = [11];
   promises.begun = [5, 8];
   // Overwrite the snapshot. A crash must leave one of the two versions intact.
-  await storeSnapshot(store, 1, richMeta(11), [dataOf(11, BYTES)]);
+  await storeSnapshot(store, 1, richMeta(11), [makeData(11, BYTES)]);
   await store.close();
 }
 
@@ -92,7 +92,7 @@ async function check(disk: FakeFileSystem, promises: Promises): Promise<void> {
   for (const file of [...found.values()].flat()) {
     assertEquals(file.state, "whole", file.path);
   }
-  const indexes = indexesOf(store, 1);
+  const indexes = storedIndexes(store, 1);
   for (const index of promises.committed) {
     assert(indexes.includes(index), `${index} is missing`);
   }
@@ -102,15 +102,15 @@ async function check(disk: FakeFileSystem, promises: Promises): Promise<void> {
       [...begun, ...committed].includes(index),
       `${index} should not exist`,
     );
-    const data = await contentsOf(store, wholeAt(store, 1, index));
-    assertEquals(data, dataOf(index, BYTES));
+    const data = await readContents(store, wholeAt(store, 1, index));
+    assertEquals(data, makeData(index, BYTES));
   }
   if (promises.isGroup2Gone) assertEquals(found.has(2), false);
   const writer = await store.writer(1, richMeta(11), { token: TOKEN });
-  await writer.write(dataOf(11, BYTES), 0);
+  await writer.write(makeData(11, BYTES), 0);
   await writer.commit();
-  const data = await contentsOf(store, wholeAt(store, 1, 11));
-  assertEquals(data, dataOf(11, BYTES));
+  const data = await readContents(store, wholeAt(store, 1, 11));
+  assertEquals(data, makeData(11, BYTES));
   const isTemporary = (path: string) => /\/1\/.*\.part$/.test(path);
   assertEquals(disk.paths().filter(isTemporary), []);
   assertEquals(disk.openCount, 0);
@@ -140,7 +140,7 @@ async function checkFound(disk: FakeFileSystem): Promise<void> {
   const { store, found } = await openOn(disk);
   // A new snapshot must be durable even if the first process never synced its
   // parent directory.
-  await storeSnapshot(store, 3, richMeta(3), [dataOf(3, 10)]);
+  await storeSnapshot(store, 3, richMeta(3), [makeData(3, 10)]);
   const after = disk.crash();
   const { found: again } = await openOn(after);
   for (const [group, files] of found) {

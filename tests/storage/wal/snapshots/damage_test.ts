@@ -10,20 +10,20 @@ import { RaftError } from "../../../../src/contracts/errors.ts";
 import type { WholeSnapshotFile } from "../../../../storage/wal/snapshots/store.ts";
 import { FakeFileSystem, SystemError } from "../fake_file_system.ts";
 import {
-  contentsOf,
-  dataOf,
-  indexesOf,
+  makeData,
   openOn,
   readAll,
+  readContents,
   richMeta,
   snapshotPath,
+  storedIndexes,
   storeOn,
   storeSnapshot,
   wholeAt,
 } from "../snapshot_bench.ts";
 
 const PATH = snapshotPath(1, "0000000000000007-2.snap");
-const DATA = dataOf(1, 900);
+const DATA = makeData(1, 900);
 
 /** Creates a disk with one snapshot of three chunks. */
 async function recorded(): Promise<
@@ -152,7 +152,7 @@ describe("SnapshotStore with a lost write in a snapshot file", () => {
     const { disk, file, bytes } = await recorded();
     const older = new FakeFileSystem();
     const other = await storeSnapshot(storeOn(older), 1, richMeta(7), [
-      dataOf(2, 300),
+      makeData(2, 300),
     ]);
     const end = bytes.length - 20;
     const start = end - 3 * 308;
@@ -193,7 +193,7 @@ describe("SnapshotStore", () => {
     await storeSnapshot(storeOn(disk), 1, richMeta(5), [DATA]);
     const gone = await storeSnapshot(storeOn(disk), 1, richMeta(7), [DATA]);
     disk.remove(gone.path);
-    assertEquals(indexesOf((await openOn(disk)).store, 1), [5]);
+    assertEquals(storedIndexes((await openOn(disk)).store, 1), [5]);
     disk.remove(wholeAt((await openOn(disk)).store, 1, 5).path);
     disk.remove(dirname(gone.path));
     assertEquals((await openOn(disk)).found.size, 0);
@@ -208,10 +208,10 @@ describe("SnapshotStore", () => {
     const [damaged] = store.files(1);
     assert(damaged?.state === "damaged");
     assertEquals(await store.quarantine(damaged), `${PATH}.damaged`);
-    assertEquals(indexesOf(store, 1), [5]);
+    assertEquals(storedIndexes(store, 1), [5]);
     const after = disk.crash();
     assertEquals(after.get(`${PATH}.damaged`), cut);
-    assertEquals(indexesOf((await openOn(after)).store, 1), [5]);
+    assertEquals(storedIndexes((await openOn(after)).store, 1), [5]);
   });
 
   it("rejects another format version with unsupportedFormat and leaves the file unchanged", async () => {
@@ -243,7 +243,7 @@ describe("SnapshotStore", () => {
     assert(found?.state === "damaged");
     assertEquals(found.problem.code, "storageFailed");
     const reading = await assertRejects(
-      () => contentsOf(storeOn(disk), file),
+      () => readContents(storeOn(disk), file),
       RaftError,
     );
     assertEquals(reading.code, "storageFailed");

@@ -9,11 +9,11 @@ import { RaftError } from "../../../../src/contracts/errors.ts";
 import type { SnapshotStore } from "../../../../storage/wal/snapshots/store.ts";
 import { FakeFileSystem, SystemError } from "../fake_file_system.ts";
 import {
-  contentsOf,
-  dataOf,
-  indexesOf,
+  makeData,
   openOn,
+  readContents,
   richMeta,
+  storedIndexes,
   storeOn,
   storeSnapshot,
   wholeAt,
@@ -27,7 +27,7 @@ async function started(): Promise<
 > {
   const disk = new FakeFileSystem();
   const store = storeOn(disk);
-  await storeSnapshot(store, 1, richMeta(5), [dataOf(5, 1000)]);
+  await storeSnapshot(store, 1, richMeta(5), [makeData(5, 1000)]);
   return { disk, store };
 }
 
@@ -38,19 +38,22 @@ async function assertUnharmed(
   disk: FakeFileSystem,
   store: SnapshotStore,
 ): Promise<void> {
-  assertEquals(indexesOf(store, 1), [5]);
+  assertEquals(storedIndexes(store, 1), [5]);
   assertEquals(disk.paths().length, 1, "a temporary is left over");
   assertEquals(disk.openCount, 0);
-  await storeSnapshot(store, 1, richMeta(9), [dataOf(9, 1000)]);
+  await storeSnapshot(store, 1, richMeta(9), [makeData(9, 1000)]);
   const after = disk.crash();
   const { store: again } = await openOn(after);
-  assertEquals(indexesOf(again, 1), [9, 5]);
-  assertEquals(await contentsOf(again, wholeAt(again, 1, 9)), dataOf(9, 1000));
+  assertEquals(storedIndexes(again, 1), [9, 5]);
+  assertEquals(
+    await readContents(again, wholeAt(again, 1, 9)),
+    makeData(9, 1000),
+  );
 }
 
 /** Tries to store a snapshot at index 8 with two writes and a commit. */
 async function attempt(store: SnapshotStore, token?: string): Promise<void> {
-  const data = dataOf(8, BYTES);
+  const data = makeData(8, BYTES);
   const writer = await store.writer(1, richMeta(8), { token });
   try {
     for (let at = 0; at < BYTES; at += 350_000) {
@@ -95,7 +98,7 @@ describe("SnapshotStore on a full disk", () => {
     await assertFails(store);
     disk.capacity = Infinity;
     await attempt(store);
-    assertEquals(indexesOf(store, 1), [8, 5]);
+    assertEquals(storedIndexes(store, 1), [8, 5]);
   });
 });
 
@@ -122,7 +125,7 @@ describe("SnapshotStore on a failing disk", () => {
   it("keeps no temporary file if the flush fails when the writer is suspended (H44)", async () => {
     const { disk, store } = await started();
     const writer = await store.writer(1, richMeta(8), { token: "t" });
-    await writer.write(dataOf(8, 1000));
+    await writer.write(makeData(8, 1000));
     disk.onOperation = ({ type }) => {
       if (type === "sync") throw new SystemError("EIO", "");
     };
@@ -155,7 +158,7 @@ describe("SnapshotStore on a failing disk", () => {
     };
     const first = await assertRejects(() => attempt(store), RaftError);
     assertEquals(first.code, "storageFailed");
-    assertEquals(indexesOf(store, 1), [5], "the failed snapshot is listed");
+    assertEquals(storedIndexes(store, 1), [5], "the failed snapshot is listed");
     isBroken = false;
     for (
       const call of [
@@ -167,7 +170,7 @@ describe("SnapshotStore on a failing disk", () => {
       assertEquals(await assertRejects(call, RaftError), first);
     }
     const after = disk.crash();
-    assertEquals(indexesOf((await openOn(after)).store, 1), [5]);
+    assertEquals(storedIndexes((await openOn(after)).store, 1), [5]);
   });
 
   it("syncs a directory later if no file handle was free (H51)", async () => {
@@ -183,13 +186,13 @@ describe("SnapshotStore on a failing disk", () => {
       const error = await assertRejects(() => attempt(store), RaftError);
       assertEquals(error.code, "snapshotFailed");
       assert(!isExhausted);
-      await storeSnapshot(store, 1, richMeta(9), [dataOf(9, 1000)]);
+      await storeSnapshot(store, 1, richMeta(9), [makeData(9, 1000)]);
       store.prune(1);
       const kept = disk.paths().filter((path) => path.endsWith(".snap"));
       assertEquals(kept.length, 1, `${kept}`);
       const after = disk.crash({ keepBytes: () => 0, keepNames: () => 0 });
       const { store: again } = await openOn(after);
-      assertEquals(indexesOf(again, 1)[0], 9, folder);
+      assertEquals(storedIndexes(again, 1)[0], 9, folder);
     }
   });
 
@@ -204,9 +207,9 @@ describe("SnapshotStore on a failing disk", () => {
     const error = await assertRejects(() => attempt(store), RaftError);
     assertEquals(error.code, "snapshotFailed");
     disk.onOperation = () => {};
-    await storeSnapshot(store, 1, richMeta(9), [dataOf(9, 1000)]);
+    await storeSnapshot(store, 1, richMeta(9), [makeData(9, 1000)]);
     const after = disk.crash({ keepBytes: () => 0, keepNames: () => 0 });
-    assertEquals(indexesOf((await openOn(after)).store, 1), [9]);
+    assertEquals(storedIndexes((await openOn(after)).store, 1), [9]);
   });
 
   it("reports an error if it cannot make its new directory durable (H51)", async () => {
@@ -230,8 +233,8 @@ describe("SnapshotStore on a failing disk", () => {
     await attempt(store);
     const { store: again } = await openOn(disk);
     assertEquals(
-      await contentsOf(again, wholeAt(again, 1, 8)),
-      dataOf(8, BYTES),
+      await readContents(again, wholeAt(again, 1, 8)),
+      makeData(8, BYTES),
     );
   });
 });
@@ -241,9 +244,9 @@ describe("SnapshotStore.close", () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     const resumable = await store.writer(1, richMeta(8), { token: "t" });
-    await resumable.write(dataOf(8, 1000));
+    await resumable.write(makeData(8, 1000));
     const other = await store.writer(2, richMeta(8));
-    await other.write(dataOf(8, 1000));
+    await other.write(makeData(8, 1000));
     await store.close();
     await store.close();
     assertEquals(disk.openCount, 0);

@@ -6,8 +6,8 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { FakeFileSystem } from "../fake_file_system.ts";
 import {
-  contentsOf,
   openOn,
+  readContents,
   richMeta,
   snapshotPath,
   storeOn,
@@ -53,7 +53,7 @@ describe("Snapshot format version 1", () => {
     const file = wholeAt(store, 3, 7);
     assertEquals(file.meta, richMeta(7));
     assertEquals(
-      new TextDecoder().decode(await contentsOf(store, file)),
+      new TextDecoder().decode(await readContents(store, file)),
       "what came first, and the rest",
     );
   });

@@ -9,10 +9,10 @@ import { assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import { FakeFileSystem, SystemError } from "../fake_file_system.ts";
 import {
-  dataOf,
-  indexesOf,
+  makeData,
   openOn,
   richMeta,
+  storedIndexes,
   storeOn,
   storeSnapshot,
   wholeAt,
@@ -28,7 +28,7 @@ async function settle(): Promise<void> {
  */
 function gate(
   disk: FakeFileSystem,
-  isIt: (
+  matches: (
     operation: { readonly type: string; readonly path: string },
   ) => boolean,
 ): () => void {
@@ -38,7 +38,7 @@ function gate(
   });
   let isMet = false;
   disk.onOperation = (operation) => {
-    if (isMet || !isIt(operation)) return;
+    if (isMet || !matches(operation)) return;
     isMet = true;
     return opened;
   };
@@ -55,11 +55,11 @@ describe("SnapshotStore with two concurrent first snapshots", () => {
     );
     const first = store.writer(1, richMeta(3));
     let isStored = false;
-    const second = storeSnapshot(store, 2, richMeta(5), [dataOf(5, 100)])
+    const second = storeSnapshot(store, 2, richMeta(5), [makeData(5, 100)])
       .then(() => isStored = true);
     await settle();
     const after = disk.crash();
-    const found = indexesOf((await openOn(after)).store, 2);
+    const found = storedIndexes((await openOn(after)).store, 2);
     assertEquals(found, isStored ? [5] : []);
     open();
     await second;
@@ -72,7 +72,7 @@ describe("SnapshotStore with a writer that is being created", () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     const temporary = await store.writer(1, richMeta(8), { token: "t" });
-    await temporary.write(dataOf(8, 1000));
+    await temporary.write(makeData(8, 1000));
     await temporary.suspend();
     const open = gate(disk, ({ type }) => type === "read");
     const beginning = store.writer(1, richMeta(8), { token: "t" });
@@ -93,9 +93,9 @@ describe("SnapshotStore with a writer that is being created", () => {
   it("leaves no files when the group is removed, and accepts a new group with the same id", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
-    await storeSnapshot(store, 1, richMeta(5), [dataOf(5, 100)]);
+    await storeSnapshot(store, 1, richMeta(5), [makeData(5, 100)]);
     const temporary = await store.writer(1, richMeta(8), { token: "t" });
-    await temporary.write(dataOf(8, 1000));
+    await temporary.write(makeData(8, 1000));
     await temporary.suspend();
     const open = gate(disk, ({ type }) => type === "read");
     const beginning = store.writer(1, richMeta(8), { token: "t" });
@@ -119,9 +119,11 @@ describe("SnapshotStore after close", () => {
   it("removes no files, because another process may own the directory", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk, { retain: 1 });
-    await storeSnapshot(store, 1, richMeta(5), [dataOf(5, 100)]);
+    await storeSnapshot(store, 1, richMeta(5), [makeData(5, 100)]);
     const reader = store.reader(wholeAt(store, 1, 5));
-    const newer = await storeSnapshot(store, 1, richMeta(9), [dataOf(9, 100)]);
+    const newer = await storeSnapshot(store, 1, richMeta(9), [
+      makeData(9, 100),
+    ]);
     store.prune(1);
     await store.close();
     const before = disk.fingerprint();
@@ -140,7 +142,7 @@ describe("SnapshotStore with a temporary file that cannot be removed", () => {
     disk.forgetsFailedSyncs = true;
     const store = storeOn(disk);
     const writer = await store.writer(1, richMeta(8), { token: "t" });
-    await writer.write(dataOf(8, 1000));
+    await writer.write(makeData(8, 1000));
     disk.onOperation = ({ type }) => {
       if (type === "sync" || type === "rename" || type === "unlink") {
         throw new SystemError("EIO", type);
@@ -171,7 +173,7 @@ describe("SnapshotStore with a directory that cannot be listed", () => {
   it("loses at most the new snapshot", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
-    await storeSnapshot(store, 1, richMeta(5), [dataOf(5, 100)]);
+    await storeSnapshot(store, 1, richMeta(5), [makeData(5, 100)]);
     const list = disk.list.bind(disk);
     disk.list = (path) => {
       throw new SystemError("EMFILE", path);
@@ -183,12 +185,12 @@ describe("SnapshotStore with a directory that cannot be listed", () => {
     assertEquals(error.code, "snapshotFailed");
     disk.list = list;
     const writer = await store.writer(1, richMeta(8));
-    await writer.write(dataOf(8, 100));
+    await writer.write(makeData(8, 100));
     disk.list = (path) => {
       throw new SystemError("EMFILE", path);
     };
     await writer.commit();
-    assertEquals(indexesOf(store, 1), [8, 5]);
+    assertEquals(storedIndexes(store, 1), [8, 5]);
   });
 });
 
@@ -197,7 +199,7 @@ describe("SnapshotStore with a file that cannot be closed", () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     const writer = await store.writer(1, richMeta(8));
-    await writer.write(dataOf(8, 1000));
+    await writer.write(makeData(8, 1000));
     const close = disk.close.bind(disk);
     disk.close = (handle) => {
       close(handle);
@@ -205,8 +207,8 @@ describe("SnapshotStore with a file that cannot be closed", () => {
     };
     await writer.commit();
     await writer.abort();
-    assertEquals(indexesOf(store, 1), [8]);
+    assertEquals(storedIndexes(store, 1), [8]);
     await (await store.writer(1, richMeta(9))).abort();
-    assertEquals(indexesOf(store, 1), [8]);
+    assertEquals(storedIndexes(store, 1), [8]);
   });
 });

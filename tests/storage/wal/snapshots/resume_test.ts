@@ -7,9 +7,9 @@ import { assert, assertEquals } from "@std/assert";
 import type { SnapshotStore } from "../../../../storage/wal/snapshots/store.ts";
 import { FakeFileSystem } from "../fake_file_system.ts";
 import {
-  contentsOf,
-  dataOf,
+  makeData,
   openOn,
+  readContents,
   richMeta,
   storeOn,
   storeSnapshot,
@@ -17,14 +17,14 @@ import {
 } from "../snapshot_bench.ts";
 
 const BYTES = 1_000_000;
-const DATA = dataOf(8, BYTES);
+const DATA = makeData(8, BYTES);
 
 async function assertStored(
   disk: FakeFileSystem,
   data: Uint8Array,
 ): Promise<void> {
   const { store } = await openOn(disk);
-  assertEquals(await contentsOf(store, wholeAt(store, 1, 8)), data);
+  assertEquals(await readContents(store, wholeAt(store, 1, 8)), data);
   assertEquals(disk.paths().length, 1);
 }
 
@@ -40,7 +40,7 @@ async function suspend(
 }
 
 /** Returns the path of the only temporary file. */
-function temporaryFileOf(disk: FakeFileSystem): string {
+function findTemporaryFile(disk: FakeFileSystem): string {
   const [path, ...more] = disk.paths().filter((it) => it.endsWith(".part"));
   assert(
     path !== undefined && more.length === 0,
@@ -94,7 +94,7 @@ describe("SnapshotStore with a suspended snapshot", () => {
   it("does not list the suspended snapshot and keeps the older one", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
-    await storeSnapshot(store, 1, richMeta(5), [dataOf(5, 100)]);
+    await storeSnapshot(store, 1, richMeta(5), [makeData(5, 100)]);
     await suspend(store, DATA);
     const { store: again } = await openOn(disk);
     assertEquals(again.files(1), store.files(1));
@@ -104,7 +104,7 @@ describe("SnapshotStore with a suspended snapshot", () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     await suspend(store, DATA.subarray(0, 400_000), "one leader");
-    const other = dataOf(9, BYTES);
+    const other = makeData(9, BYTES);
     const token = "another leader";
     const writer = await store.writer(1, richMeta(8), { token });
     assertEquals(writer.offset, 0);
@@ -130,13 +130,13 @@ describe("SnapshotStore with a suspended snapshot", () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     await suspend(store, DATA.subarray(0, 400_000));
-    await storeSnapshot(store, 1, richMeta(5), [dataOf(5, 100)]);
+    await storeSnapshot(store, 1, richMeta(5), [makeData(5, 100)]);
     const writer = await store.writer(1, richMeta(8), { token: "t" });
     assertEquals(writer.offset, 400_000);
     await writer.suspend();
     // A snapshot with the same or a higher index makes the temporary file
     // obsolete.
-    await storeSnapshot(store, 1, richMeta(8), [dataOf(8, 100)]);
+    await storeSnapshot(store, 1, richMeta(8), [makeData(8, 100)]);
     assertEquals(disk.paths().filter((it) => it.endsWith(".part")), []);
   });
 
@@ -150,7 +150,7 @@ describe("SnapshotStore with a suspended snapshot", () => {
       await writer.write(part);
       await writer.suspend();
     }
-    const path = temporaryFileOf(whole);
+    const path = findTemporaryFile(whole);
     const bytes = whole.get(path);
     const start = bytes.length - 4 * 308;
     for (let at = 0; at < bytes.length; at += 7) {

@@ -26,9 +26,9 @@ import {
   type Operation,
   SystemError,
 } from "../fake_file_system.ts";
-import { dataOf, readAll } from "../snapshot_bench.ts";
+import { makeData, readAll } from "../snapshot_bench.ts";
 import { DEPLOYMENT, DIRECTORY, segmentFile, walOn } from "../bench.ts";
-import { breathe, openOn } from "../steps.ts";
+import { openOn, waitForIdle } from "../steps.ts";
 
 /** Distinguishes group 1 from the new group that later gets the same id. */
 type Life = "first" | "second";
@@ -46,8 +46,8 @@ interface Acknowledged {
   failures: number;
 }
 
-function stateOf(group: number, index: number, life: Life): Uint8Array {
-  return dataOf(group * 1000 + index + (life === "first" ? 0 : 500), 3_000);
+function makeState(group: number, index: number, life: Life): Uint8Array {
+  return makeData(group * 1000 + index + (life === "first" ? 0 : 500), 3_000);
 }
 
 /** Stores a snapshot. If `token` is given, interrupts the transfer once. */
@@ -57,7 +57,7 @@ async function take(
   index: number,
   { life = "first", token }: { life?: Life; token?: string } = {},
 ): Promise<void> {
-  const data = stateOf(group, index, life);
+  const data = makeState(group, index, life);
   const begin = () =>
     storage.snapshotWriter(group, metaAt(index, 1), { token });
   if (token !== undefined) {
@@ -129,7 +129,7 @@ async function live(
   await step(() => storage.compact(1, 10));
   // This entry is larger than a segment.
   await fill(1, 11, 11, 2_000);
-  await breathe();
+  await waitForIdle();
   done.isLeaving = true;
   await step(() => storage.destroyGroup(1));
   await step(() => storage.write([createGroup(1)]), () => {
@@ -171,7 +171,7 @@ async function assertSound(
     const life = group === 1 ? done.life : "first";
     assertEquals(
       data,
-      stateOf(group, index, life),
+      makeState(group, index, life),
       "the data belongs to the destroyed group",
     );
   }

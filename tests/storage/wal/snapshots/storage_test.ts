@@ -20,12 +20,12 @@ import {
   walOn,
 } from "../bench.ts";
 import {
-  breathe,
   dropThrough,
   fill,
   newLog,
   openOn,
   takeSnapshot,
+  waitForIdle,
 } from "../steps.ts";
 
 function snapshots(disk: FakeFileSystem): string[] {
@@ -43,7 +43,7 @@ describe("WalStorage with snapshots", () => {
     for (const index of [2, 5, 9, 14, 20]) {
       await takeSnapshot(storage, 1, metaAt(index, 1));
     }
-    await breathe();
+    await waitForIdle();
     assertEquals(
       snapshots(disk),
       [9, 14, 20].map((index) => `1/${String(index).padStart(16, "0")}-1.snap`),
@@ -57,7 +57,7 @@ describe("WalStorage with snapshots", () => {
     await storage.compact(1, 2);
     await storage.write([append(1, [command(1, 4)])], { sync: false });
     await takeSnapshot(storage, 1, metaAt(4, 1));
-    await breathe();
+    await waitForIdle();
     assertEquals(snapshots(disk), ["1/0000000000000004-1.snap"]);
     const after = disk.crash({ keepBytes: () => 0, keepNames: (all) => all });
     const { opened } = await inspect(after);
@@ -164,7 +164,7 @@ describe("WalStorage with snapshots", () => {
     const create = () =>
       storage.write([createGroup(1, 2), append(1, commands(1, 1, 9))]);
     await assertRejects(create, RangeError);
-    await breathe();
+    await waitForIdle();
     const { opened } = await inspect(disk.kill());
     assertEquals(
       opened.groups,

@@ -4,13 +4,13 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import { FakeFileSystem } from "../fake_file_system.ts";
 import {
-  contentsOf,
-  dataOf,
-  indexesOf,
+  makeData,
   openOn,
   readAll,
+  readContents,
   richMeta,
   snapshotPath,
+  storedIndexes,
   storeOn,
   storeSnapshot,
   wholeAt,
@@ -22,7 +22,7 @@ const BIG_BYTES = 600_001;
 describe("SnapshotStore", () => {
   it("returns the metadata of a snapshot, and its data from any offset", async () => {
     const disk = new FakeFileSystem();
-    const data = dataOf(1, BIG_BYTES);
+    const data = makeData(1, BIG_BYTES);
     await storeSnapshot(storeOn(disk), 3, richMeta(7), [data]);
     const { store, found } = await openOn(disk);
     assertEquals([...found.keys()], [3]);
@@ -37,7 +37,7 @@ describe("SnapshotStore", () => {
   });
 
   it("writes the same file for all chunk sizes", async () => {
-    const data = dataOf(2, 70_000);
+    const data = makeData(2, 70_000);
     const files = await Promise.all([1, 999, 70_000].map(async (size) => {
       const disk = new FakeFileSystem();
       const chunks: Uint8Array[] = [];
@@ -55,14 +55,14 @@ describe("SnapshotStore", () => {
     await storeSnapshot(storeOn(disk), 1, richMeta(5), []);
     const { store } = await openOn(disk);
     const file = wholeAt(store, 1, 5);
-    assertEquals(await contentsOf(store, file), new Uint8Array(0));
+    assertEquals(await readContents(store, file), new Uint8Array(0));
   });
 
   it("does not list a snapshot before commit(), and leaves no file after abort()", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     const writer = await store.writer(1, richMeta(5));
-    await writer.write(dataOf(1, 1000));
+    await writer.write(makeData(1, 1000));
     assertEquals(store.files(1), []);
     await writer.abort();
     await writer.abort();
@@ -74,7 +74,7 @@ describe("SnapshotStore", () => {
 
   it("serializes concurrent calls to a writer", async () => {
     const store = storeOn(new FakeFileSystem());
-    const data = dataOf(4, BIG_BYTES);
+    const data = makeData(4, BIG_BYTES);
     const writer = await store.writer(1, richMeta(5));
     const calls = [
       writer.write(data.subarray(0, 300_000)),
@@ -82,7 +82,7 @@ describe("SnapshotStore", () => {
       writer.commit(),
     ];
     await Promise.all(calls);
-    assertEquals(await contentsOf(store, wholeAt(store, 1, 5)), data);
+    assertEquals(await readContents(store, wholeAt(store, 1, 5)), data);
   });
 
   it("writes one snapshot per group at a time, but many groups concurrently (H73)", async () => {
@@ -98,15 +98,15 @@ describe("SnapshotStore", () => {
       "another one is being written",
     );
     await Promise.all(writers.map(async (writer, i) => {
-      await writeAll(writer, [dataOf(i, 100 + i)]);
+      await writeAll(writer, [makeData(i, 100 + i)]);
       await writer.commit();
     }));
     const { store: again, found } = await openOn(disk);
     assertEquals([...found.keys()].sort((a, b) => a - b), groups);
     for (const group of groups) {
       const file = wholeAt(again, group, group);
-      const wanted = dataOf(group - 1, 99 + group);
-      assertEquals(await contentsOf(again, file), wanted);
+      const wanted = makeData(group - 1, 99 + group);
+      assertEquals(await readContents(again, file), wanted);
     }
     assertEquals(disk.openCount, 0);
   });
@@ -114,18 +114,18 @@ describe("SnapshotStore", () => {
   it("replaces a snapshot of the same index only at commit", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
-    await storeSnapshot(store, 1, richMeta(5), [dataOf(1, 500)]);
+    await storeSnapshot(store, 1, richMeta(5), [makeData(1, 500)]);
     const before = wholeAt(store, 1, 5);
     const writer = await store.writer(1, richMeta(5));
-    await writer.write(dataOf(2, 700));
-    assertEquals(await contentsOf(store, before), dataOf(1, 500));
+    await writer.write(makeData(2, 700));
+    assertEquals(await readContents(store, before), makeData(1, 500));
     await writer.commit();
     const after = wholeAt(store, 1, 5);
-    assertEquals(indexesOf(store, 1), [5]);
-    assertEquals(await contentsOf(store, after), dataOf(2, 700));
+    assertEquals(storedIndexes(store, 1), [5]);
+    assertEquals(await readContents(store, after), makeData(2, 700));
     assert(before.token !== after.token, "both snapshots have the same token");
     await assertRejects(
-      () => contentsOf(store, before),
+      () => readContents(store, before),
       RaftError,
       "another snapshot has replaced it",
     );
@@ -137,25 +137,25 @@ describe("SnapshotStore.prune", () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk, { retain: 2 });
     for (const index of [5, 8, 11, 14]) {
-      await storeSnapshot(store, 1, richMeta(index), [dataOf(index, 100)]);
+      await storeSnapshot(store, 1, richMeta(index), [makeData(index, 100)]);
     }
     store.prune(1, [5]);
-    assertEquals(indexesOf(store, 1), [14, 11, 5]);
+    assertEquals(storedIndexes(store, 1), [14, 11, 5]);
     store.prune(1);
-    assertEquals(indexesOf(store, 1), [14, 11]);
-    assertEquals(indexesOf((await openOn(disk)).store, 1), [14, 11]);
+    assertEquals(storedIndexes(store, 1), [14, 11]);
+    assertEquals(storedIndexes((await openOn(disk)).store, 1), [14, 11]);
   });
 
   it("removes a file only after its last reader was released", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk, { retain: 1 });
-    const data = dataOf(5, BIG_BYTES);
+    const data = makeData(5, BIG_BYTES);
     const old = await storeSnapshot(store, 1, richMeta(5), [data]);
     const readers = [store.reader(old), store.reader(old)] as const;
-    await storeSnapshot(store, 1, richMeta(8), [dataOf(8, 10)]);
+    await storeSnapshot(store, 1, richMeta(8), [makeData(8, 10)]);
     store.prune(1);
     assertEquals(
-      indexesOf(store, 1),
+      storedIndexes(store, 1),
       [8],
       "the pruned snapshot is still listed",
     );
@@ -177,19 +177,19 @@ describe("SnapshotStore.prune", () => {
   it("keeps a new file with the same name when the reader of the old file is released", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk, { retain: 1 });
-    const old = await storeSnapshot(store, 1, richMeta(5), [dataOf(1, 10)]);
+    const old = await storeSnapshot(store, 1, richMeta(5), [makeData(1, 10)]);
     const reader = store.reader(old);
-    await storeSnapshot(store, 1, richMeta(8), [dataOf(8, 10)]);
+    await storeSnapshot(store, 1, richMeta(8), [makeData(8, 10)]);
     store.prune(1);
-    await storeSnapshot(store, 1, richMeta(5), [dataOf(2, 20)]);
+    await storeSnapshot(store, 1, richMeta(5), [makeData(2, 20)]);
     reader.release?.();
     const again = wholeAt(store, 1, 5);
-    assertEquals(await contentsOf(store, again), dataOf(2, 20));
+    assertEquals(await readContents(store, again), makeData(2, 20));
   });
 
   it("does not interrupt a reader when its file is removed", async () => {
     const store = storeOn(new FakeFileSystem());
-    const data = dataOf(5, BIG_BYTES);
+    const data = makeData(5, BIG_BYTES);
     const old = await storeSnapshot(store, 1, richMeta(5), [data]);
     const parts: number[] = [];
     for await (const chunk of store.reader(old).chunks()) {
@@ -204,8 +204,8 @@ describe("SnapshotStore directories", () => {
   it("are removed by removeGroup(), with all files and unfinished snapshots", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
-    await storeSnapshot(store, 1, richMeta(5), [dataOf(1, 100)]);
-    await storeSnapshot(store, 2, richMeta(5), [dataOf(2, 100)]);
+    await storeSnapshot(store, 1, richMeta(5), [makeData(1, 100)]);
+    await storeSnapshot(store, 2, richMeta(5), [makeData(2, 100)]);
     const suspended = await store.writer(1, richMeta(8), { token: "a" });
     await suspended.suspend();
     const writer = await store.writer(1, richMeta(9));
@@ -217,17 +217,20 @@ describe("SnapshotStore directories", () => {
     assertEquals([...found.keys()], [2]);
     assertEquals(disk.openCount, 0);
     // A group that reuses the id does not see the old files.
-    await storeSnapshot(store, 1, richMeta(3), [dataOf(3, 100)]);
-    assertEquals(indexesOf(store, 1), [3]);
+    await storeSnapshot(store, 1, richMeta(3), [makeData(3, 100)]);
+    assertEquals(storedIndexes(store, 1), [3]);
   });
 
   it("may contain unrelated files, which are ignored", async () => {
     const disk = new FakeFileSystem();
     const file = await storeSnapshot(storeOn(disk), 1, richMeta(5), []);
     for (const name of ["readme", "5.snap", "0000000000000007-1.snap.bak"]) {
-      disk.put(snapshotPath(1, name), dataOf(1, 10));
+      disk.put(snapshotPath(1, name), makeData(1, 10));
     }
-    disk.put("/data/snapshots/elsewhere/0000000000000007-1.snap", dataOf(1, 9));
+    disk.put(
+      "/data/snapshots/elsewhere/0000000000000007-1.snap",
+      makeData(1, 9),
+    );
     const { found } = await openOn(disk);
     assertEquals([...found], [[1, [file]]]);
   });

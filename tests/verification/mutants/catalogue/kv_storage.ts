@@ -26,8 +26,8 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
     tests: ["tests/storage/kv/crash_test.ts"],
     patches: [{
       file: "storage/kv/journal.ts",
-      find: `await carryOut(target, operations);`,
-      replace: `await carryOut(target, []);`,
+      find: `await applyJournal(target, operations);`,
+      replace: `await applyJournal(target, []);`,
     }],
   },
   {

@@ -197,8 +197,8 @@ const OPENING_MUTANTS: readonly Mutant[] = [
     tests: ["tests/storage/wal/shutdown_marker_test.ts"],
     patches: [{
       file: SHUTDOWN_MARKER,
-      find: `if (isThere) return;`,
-      replace: `if (isThere || found.offset > 0) return;`,
+      find: `if (endsAtMarker) return;`,
+      replace: `if (endsAtMarker || found.offset > 0) return;`,
     }],
   },
   {
@@ -298,8 +298,8 @@ const READING_MUTANTS: readonly Mutant[] = [
     tests: DAMAGE_TESTS,
     patches: [{
       file: READER,
-      find: `const isRight = record.checksum === place.checksum &&`,
-      replace: `const isRight =`,
+      find: `const isExpected = record.checksum === place.checksum &&`,
+      replace: `const isExpected =`,
     }],
   },
 ];
