@@ -5,10 +5,16 @@
  * @module
  */
 import * as z from "zod/mini";
-import { callback, parseOptions, withMethods } from "../codec/options.ts";
+import {
+  callback,
+  type CallShape,
+  checkOptions,
+  parseOptions,
+  withMethods,
+} from "../codec/options.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { MemberStatus } from "../contracts/status.ts";
-import { deadlineOf, WAIT_OPTIONS } from "../host/calls/pending_call.ts";
+import { WAIT_OPTIONS } from "../host/calls/pending_call.ts";
 import type { Session } from "../host/calls/session.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { WaitOptions } from "../host/options.ts";
@@ -17,7 +23,6 @@ import { LocalHost, type RaftHost } from "../host/raft_host.ts";
 import { GROUP_OPTIONS, membersOf, NAME } from "../host/settings.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
 import type { KvCommand, KvResult } from "../machines/kv/types.ts";
-import { checkOptions, SWITCH } from "../util/option_checks.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import {
@@ -60,9 +65,9 @@ const OPTIONS = z.strictObject({
   onProblem: z.optional(callback()),
 });
 const NAMED = z.object({ name: NAME });
-const CHANGE_OPTIONS = { ...WAIT_OPTIONS, once: null };
-const CREATE_OPTIONS = { ...CHANGE_OPTIONS, ifMissing: SWITCH };
-const DELETE_OPTIONS = { ...CHANGE_OPTIONS, force: SWITCH };
+const CHANGE_OPTIONS = { ...WAIT_OPTIONS, once: z.unknown() };
+const CREATE_OPTIONS = { ...CHANGE_OPTIONS, ifMissing: z.boolean() };
+const DELETE_OPTIONS = { ...CHANGE_OPTIONS, force: z.boolean() };
 
 /**
  * Starts the catalog of a host: its member of group 1, and the groups that the
@@ -270,17 +275,17 @@ class LocalCatalog<C, R, Q, A, E, M>
     verb: string,
     name: string,
     options: WaitOptions,
-    table: Parameters<typeof checkOptions>[2],
+    shape: CallShape<WaitOptions>,
   ): Wait {
     parseOptions(`Cannot ${verb} a group`, NAMED, { name });
     const action = `Cannot ${verb} group ${JSON.stringify(name)}`;
-    checkOptions(action, options, table);
+    checkOptions(action, options, shape);
     return { action, ...this.#limitsOf(options) };
   }
 
   #limitsOf({ signal, timeoutMs }: WaitOptions): Omit<Wait, "action"> {
     const now = this.#host.clock.now();
-    return { signal, deadline: deadlineOf(now, timeoutMs, this.#timeoutMs) };
+    return { signal, deadline: now + (timeoutMs ?? this.#timeoutMs) };
   }
 
   /** Returns the options for one step of a call. */

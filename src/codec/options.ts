@@ -1,6 +1,5 @@
 /**
- * Checks the options with which something starts against a zod schema, which
- * also holds their defaults and ranges.
+ * Validates options with zod schemas, which also hold their defaults and ranges.
  *
  * ```ts ignore
  * const OPTIONS = z.strictObject({
@@ -40,6 +39,9 @@ export type OptionShape<
     & (undefined extends T[Name] ? AcceptsOmission : unknown);
 };
 
+/** A schema for each option of a call, for {@linkcode checkOptions}. */
+export type CallShape<T> = Readonly<Record<keyof T, z.ZodMiniType>>;
+
 /** The options `T` after every omitted one has got its default. */
 export type WithDefaults<T> = {
   readonly [Name in keyof T]-?: Exclude<T[Name], undefined>;
@@ -68,6 +70,17 @@ export function wholeNumber(
     z.minimum(least, { error }),
     z.maximum(most, { error }),
   );
+}
+
+/** A number that passes `test`. Unlike `z.number`, it may be `Infinity`. */
+export function numberWhere(
+  test: (value: number) => boolean,
+  error: string,
+): z.ZodMiniType<number, number> {
+  return z.custom<number>((value) => typeof value === "number", {
+    error,
+    params: { isTypeError: true },
+  }).check(z.refine(test, { error }));
 }
 
 /** A string that is not empty. Without `most`, its length has no limit. */
@@ -153,6 +166,26 @@ export function parseOptions<Schema extends z.ZodMiniType>(
   if (issue === undefined) throw parsed.error;
   const message = `${action}: ${describeIssue(issue)}`;
   throw isTypeError(issue) ? new TypeError(message) : new RangeError(message);
+}
+
+/**
+ * Throws like {@linkcode parseOptions}, but treats every option as optional and
+ * runs only the schemas of those that are set, because calls are a hot path.
+ */
+export function checkOptions(
+  action: string,
+  options: object,
+  shape: Readonly<Record<string, z.ZodMiniType>>,
+): void {
+  if (typeof options !== "object" || options === null) {
+    parseOptions(action, z.strictObject(shape), options);
+  }
+  for (const name of Object.keys(options)) {
+    const value: unknown = Reflect.get(options, name);
+    const schema = Object.hasOwn(shape, name) ? shape[name] : undefined;
+    if (value === undefined || schema?.safeParse(value).success) continue;
+    parseOptions(action, z.partial(z.strictObject(shape)), { [name]: value });
+  }
 }
 
 /**

@@ -3,6 +3,8 @@
  *
  * @module
  */
+import * as z from "zod/mini";
+import { type CallShape, checkOptions } from "../codec/options.ts";
 import { decodeOwnCbor, encodeCbor } from "../codec/cbor.ts";
 import {
   isRaftError,
@@ -14,17 +16,12 @@ import type { CallNames } from "../contracts/named_calls.ts";
 import type { GroupStatus } from "../contracts/status.ts";
 import type { LogIndex } from "../core/types.ts";
 import { type Methods, methodsOf, valueOf } from "../host/calls/named_calls.ts";
-import {
-  checkSignal,
-  deadlineOf,
-  WAIT_OPTIONS,
-} from "../host/calls/pending_call.ts";
+import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/pending_call.ts";
 import { withOutcome } from "../host/calls/proposal_errors.ts";
 import { newClientName } from "../host/calls/session.ts";
 import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
 import { joinSignals, unlessAborted } from "../util/aborts.ts";
 import type { Clock } from "../util/clock.ts";
-import { checkOptions, type OptionTable } from "../util/option_checks.ts";
 import { sleep } from "../util/timers.ts";
 import {
   type Call,
@@ -102,16 +99,12 @@ const FIRST_PAUSE_MS = 100;
 /** Age up to which the group still remembers all commands after an anchor. */
 const ANCHOR_MS = 5_000;
 
-const WRITE_OPTIONS: OptionTable<DurableWriteOptions> = {
+const WRITE_OPTIONS: CallShape<DurableWriteOptions> = {
   ...WAIT_OPTIONS,
-  client: null,
-  sequence: null,
+  client: z.unknown(),
+  sequence: z.unknown(),
 };
-const READ_OPTIONS: OptionTable<Omit<ReadOptions, "forward">> = {
-  ...WAIT_OPTIONS,
-  consistency: ["linearizable", "lease", "stale"],
-  minIndex: null,
-};
+const { forward: _, ...DURABLE_READ_OPTIONS } = READ_OPTIONS;
 
 /**
  * Implements {@linkcode DurableClient}. Its calls share no promises or timers,
@@ -159,7 +152,7 @@ export class FailoverClient<C, R, Q, A> implements DurableClient<C, R, Q, A> {
     query: unknown,
     given: Omit<ReadOptions, "forward"> = {},
   ): Promise<A> {
-    const wait = this.#wait("Cannot read", given, READ_OPTIONS);
+    const wait = this.#wait("Cannot read", given, DURABLE_READ_OPTIONS);
     const options = {
       consistency: given.consistency,
       minIndex: given.minIndex,
@@ -198,15 +191,14 @@ export class FailoverClient<C, R, Q, A> implements DurableClient<C, R, Q, A> {
   #wait<Options extends WaitOptions>(
     action: string,
     options: Options,
-    table: OptionTable<Options>,
+    shape: CallShape<Options>,
   ): Wait {
-    checkOptions(action, options, table);
+    checkOptions(action, options, shape);
     const { signal } = options;
-    checkSignal(signal);
     const { clock, timeoutMs } = this.#context;
     return {
       signal,
-      deadline: deadlineOf(clock.now(), options.timeoutMs, timeoutMs),
+      deadline: clock.now() + (options.timeoutMs ?? timeoutMs),
     };
   }
 

@@ -3,9 +3,9 @@
  *
  * @module
  */
+import { checkOptions, wholeNumber } from "../codec/options.ts";
 import type { GroupId, LogIndex, MemberId, Term } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
-import { checkCount, checkOptions } from "../util/option_checks.ts";
 import { assertClientId } from "../rsm/command_codec.ts";
 import { encodeControlEntry } from "../rsm/control_entries.ts";
 import { outdatedError } from "../rsm/versions.ts";
@@ -35,13 +35,11 @@ import {
 import type { MembershipOutcome } from "./calls/memberships.ts";
 import {
   BACKUP_OPTIONS,
-  checkProposeOptions,
-  checkReadOptions,
-  checkSignal,
-  deadlineOf,
   EVENT_OPTIONS,
   FORWARD_OPTIONS,
   type ForwardableWait,
+  PROPOSE_OPTIONS,
+  READ_OPTIONS,
   WAIT_OPTIONS,
 } from "./calls/pending_call.ts";
 import {
@@ -156,7 +154,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   propose(command: C, options: ProposeOptions = {}): Promise<Committed<R>> {
     try {
       this.#assertRunning("notAppended");
-      checkProposeOptions(options);
+      checkOptions("Cannot propose", options, PROPOSE_OPTIONS);
       return this.#proposeEntry(this.#encode(command), this.#wait(options));
     } catch (error) {
       return Promise.reject(error);
@@ -173,7 +171,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   read(query: Q, options: ReadOptions = {}): Promise<A> {
     try {
       this.#assertRunning();
-      checkReadOptions(options);
+      checkOptions("Cannot read", options, READ_OPTIONS);
       this.#assertServes("read");
       return this.#member.reads.add(query, this.#wait(options), options);
     } catch (error) {
@@ -209,7 +207,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     options: ProposeOptions = {},
   ): Promise<void> {
     this.#assertRunning("notAppended");
-    checkProposeOptions(options);
+    checkOptions("Cannot propose", options, PROPOSE_OPTIONS);
     this.#assertKeepsData("clear a client", "notAppended");
     assertClientId(client);
     await this.#proposeEntry(
@@ -319,7 +317,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   ): Promise<void> {
     this.#assertNotStopped();
     const action = "Cannot transfer leadership";
-    if (to !== undefined) checkCount(action, "the member's id", to);
+    checkOptions(action, { id: to }, { id: wholeNumber() });
     checkOptions(action, options, WAIT_OPTIONS);
     await this.#member.transfers.request(to, this.#wait(options));
   }
@@ -549,9 +547,8 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   #wait(
     { forward, onAppended, signal, timeoutMs }: ProposeOptions,
   ): ProposalWait {
-    checkSignal(signal);
     const { engine: { clock }, settings } = this.#options;
-    const deadline = deadlineOf(clock.now(), timeoutMs, settings.timeoutMs);
+    const deadline = clock.now() + (timeoutMs ?? settings.timeoutMs);
     return { deadline, forward: forward ?? true, signal, onAppended };
   }
 

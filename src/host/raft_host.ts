@@ -4,6 +4,8 @@
  *
  * @module
  */
+import * as z from "zod/mini";
+import { type CallShape, checkOptions } from "../codec/options.ts";
 import { RawNode, type RawNodeOptions } from "../core/raw_node.ts";
 import type { GroupId } from "../core/types.ts";
 import { RaftError } from "../contracts/errors.ts";
@@ -17,11 +19,6 @@ import {
   type StoredGroup,
 } from "../contracts/storage.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
-import {
-  checkOptions,
-  type OptionTable,
-  SWITCH,
-} from "../util/option_checks.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import { attachLog, Log, logOf, type LogSink, sinkOf } from "../util/log.ts";
 import { uniqueInteger } from "../util/random.ts";
@@ -38,12 +35,7 @@ import {
   withUncommitted,
 } from "./first_start.ts";
 import { assertAddress } from "./calls/membership_change.ts";
-import {
-  checkSignal,
-  deadlineOf,
-  EVENT_OPTIONS,
-  WAIT_OPTIONS,
-} from "./calls/pending_call.ts";
+import { EVENT_OPTIONS, WAIT_OPTIONS } from "./calls/pending_call.ts";
 import type { Transfers } from "./calls/transfers.ts";
 import { Discovery } from "./discovery/discovery.ts";
 import type { Responder } from "./engine/host_requests.ts";
@@ -209,7 +201,7 @@ export interface HostSeams {
   ): MachineRunner<C, R, Q, A>;
 }
 
-const DESTROY_OPTIONS: OptionTable<DestroyOptions> = { wholeGroup: SWITCH };
+const DESTROY_OPTIONS: CallShape<DestroyOptions> = { wholeGroup: z.boolean() };
 
 /**
  * The member of a group on this host, or a reservation for the group. Only a
@@ -540,9 +532,7 @@ export class LocalHost implements RaftHost {
     checkOptions("Cannot send a request", options, WAIT_OPTIONS);
     assertAddress("Cannot send a request: the address", address);
     this.#engine.checkAddress(address);
-    const { signal } = options;
-    checkSignal(signal);
-    const timeoutMs = deadlineOf(0, options.timeoutMs, REQUEST_MS);
+    const { signal, timeoutMs = REQUEST_MS } = options;
     const target = { address, group: TOMBSTONE_GROUP, signal, timeoutMs };
     return await this.#engine.requests.request(name, data, target);
   }

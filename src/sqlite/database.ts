@@ -4,10 +4,11 @@
  * @module
  */
 import { AsyncLocalStorage } from "node:async_hooks";
+import * as z from "zod/mini";
+import { checkOptions, wholeNumber } from "../codec/options.ts";
 import { messageOf } from "../contracts/errors.ts";
-import { WAIT_OPTIONS } from "../host/calls/pending_call.ts";
+import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/pending_call.ts";
 import type { WaitOptions } from "../host/options.ts";
-import { checkCount, checkOptions, SWITCH } from "../util/option_checks.ts";
 import { sleep } from "../util/timers.ts";
 import type { Result } from "./connection.ts";
 import type { SqliteGroup } from "./coordinator.ts";
@@ -39,10 +40,14 @@ const SINGLE_TURN_MS = 2_000;
 const IMPORT_TURN_MS = 30_000;
 const DRAIN_MS = 1_000;
 
-const WRITE = { ...WAIT_OPTIONS, foreignKeys: SWITCH };
-const RUN = { ...WRITE, arrays: SWITCH };
-const QUERY = { ...WAIT_OPTIONS, arrays: SWITCH, consistency: null };
-const TRANSACTION = { ...WRITE, retry: SWITCH, turnMs: null };
+const WRITE = { ...WAIT_OPTIONS, foreignKeys: z.boolean() };
+const RUN = { ...WRITE, arrays: z.boolean() };
+const QUERY = {
+  ...WAIT_OPTIONS,
+  arrays: z.boolean(),
+  consistency: READ_OPTIONS.consistency,
+};
+const TRANSACTION = { ...WRITE, retry: z.boolean(), turnMs: wholeNumber() };
 
 /** What a database shares with its transactions. */
 interface Context extends WriterSettings {
@@ -135,7 +140,6 @@ class Handle implements Transaction {
   ): Promise<T> {
     const action = "Cannot run the transaction";
     checkOptions(action, options, TRANSACTION);
-    checkCount(action, "turnMs", options.turnMs ?? 1);
     const context = this.#context;
     // Without `bind`, the callback would see the async context of another caller.
     const enter = AsyncLocalStorage.bind((scope: Scope) =>

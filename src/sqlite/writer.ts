@@ -10,7 +10,6 @@
  */
 import { encodeCbor } from "../codec/cbor.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
-import { checkSignal, deadlineOf } from "../host/calls/pending_call.ts";
 import { withOutcome } from "../host/calls/proposal_errors.ts";
 import type { Session } from "../host/calls/session.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
@@ -102,8 +101,7 @@ export class Writer {
   submit(work: Work, options: TransactionOptions): Promise<unknown> {
     const { clock, timeoutMs } = this.#settings;
     const { signal, turnMs = this.#settings.turnMs } = options;
-    const deadline = deadlineOf(clock.now(), options.timeoutMs, timeoutMs);
-    checkSignal(signal);
+    const deadline = clock.now() + (options.timeoutMs ?? timeoutMs);
     signal?.throwIfAborted();
     if (this.#refusal !== undefined) throw this.#refusal;
     if (this.#calls.size >= MAX_CALLS) {

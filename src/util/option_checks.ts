@@ -1,88 +1,8 @@
 /**
- * Checks the options of calls, for which a schema would be too slow. Without
- * these checks, a misspelled name or value would silently select the default.
- * The options of a start have schemas, see `src/codec/options.ts`.
+ * Describes wrong values and misspelled names in error messages.
  *
  * @module
  */
-
-/** The allowed values of an option, or `null` if they cannot be listed. */
-type ValuesOf<T> = [T] extends [string | boolean]
-  ? string extends T ? null : readonly T[]
-  : null;
-
-/**
- * Lists all options of `T`. If one is missing, the compiler reports an error.
- */
-export type OptionTable<T> = {
-  readonly [Name in keyof T]-?: ValuesOf<Exclude<T[Name], undefined>>;
-};
-
-/** The values of a boolean option. */
-export const SWITCH: readonly boolean[] = [true, false];
-
-/**
- * Checks names and values against an {@linkcode OptionTable}. An option with
- * the value `undefined` counts as omitted.
- *
- * @param action Start of the error message, such as "Cannot read".
- * @throws {TypeError} If an option does not exist.
- * @throws {RangeError} If an option does not allow the value.
- */
-export function checkOptions(
-  action: string,
-  options: object,
-  table: Readonly<Record<string, readonly unknown[] | null>>,
-): void {
-  if (typeof options !== "object" || options === null) {
-    throw new TypeError(
-      `${action}: the options are ${
-        describeFound(options)
-      }, expected an object`,
-    );
-  }
-  for (const name of Object.keys(options)) {
-    const values = Object.hasOwn(table, name) ? table[name] : undefined;
-    if (values === null) continue;
-    const value: unknown = Reflect.get(options, name);
-    if (value === undefined || values?.includes(value)) continue;
-    if (values === undefined) {
-      const known = Object.keys(table);
-      const meant = closestTo(name, known);
-      throw new TypeError(
-        meant === undefined
-          ? `${action}: there is no option "${name}", expected one of ${
-            known.join(", ")
-          }`
-          : `${action}: there is no option "${name}", did you mean "${meant}"?`,
-      );
-    }
-    throw new RangeError(
-      `${action}: ${name} is ${describeValue(value)}, expected one of ${
-        values.map(describeValue).join(", ")
-      }`,
-    );
-  }
-}
-
-/**
- * Checks a count or an id.
- *
- * @param action Start of the error message, such as "Cannot read".
- * @throws {RangeError} If it is not a positive safe integer.
- */
-export function checkCount(
-  action: string,
-  name: string,
-  value: number,
-): void {
-  if (Number.isSafeInteger(value) && value >= 1) return;
-  throw new RangeError(
-    `${action}: ${name} is ${
-      describeFound(value)
-    }, expected a whole number of at least 1`,
-  );
-}
 
 /** Largest number of wrong letters in a name that is taken for a misspelling. */
 const MAX_WRONG_LETTERS = 2;

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { checkOptions } from "../codec/options.ts";
 import { unlessAborted } from "../util/aborts.ts";
 import type {
   EntryId,
@@ -58,7 +59,6 @@ import type {
 } from "../host/options.ts";
 import type { GroupHost, RaftGroup } from "../host/raft_group.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
-import { checkOptions } from "../util/option_checks.ts";
 import type {
   Explanation,
   GroupEvent,

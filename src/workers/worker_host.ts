@@ -25,9 +25,9 @@ import {
   HOST_OPTIONS,
   NAME,
 } from "../host/settings.ts";
-import { checkOptions } from "../util/option_checks.ts";
 import {
   callback,
+  checkOptions,
   type OptionShape,
   parseOptions,
   wholeNumber,

@@ -71,7 +71,7 @@ describe("a group", () => {
     ["transferLeadership", "1", 'id is "1" (a string)'],
     ["changeMembership", { remove: 1 }, "remove is 1, expected an array"],
     ["changeMembership", { add: { id: 2 } }, "add is an object"],
-    ["changeMembership", { add: [{ node: 2 }] }, "one of id, address"],
+    ["changeMembership", { add: [{ node: 2 }] }, '"add[0].id" is missing'],
     ["changeMembership", undefined, "expected an object"],
   ] as const;
   for (const [method, argument, fact] of mistakes) {
@@ -82,6 +82,19 @@ describe("a group", () => {
         assertStringIncludes(await messageOf(call), fact);
       }));
   }
+
+  it("accepts any timeout above 0, and ignores undefined options", () =>
+    withWorld(1, async (world) => {
+      const group = await world.member(1);
+      for (const timeoutMs of [Infinity, 500.5, undefined]) {
+        const options = { timeoutMs, unknown: undefined };
+        await world.value(group.propose("a", options));
+      }
+      for (const timeoutMs of [0, NaN]) {
+        const found = await messageOf(() => group.propose("a", { timeoutMs }));
+        assertMentions(found, `timeoutMs is ${timeoutMs}`, "above 0");
+      }
+    }));
 
   it("refuses a timeout or a client name of the wrong type", () =>
     withWorld(1, async (world) => {

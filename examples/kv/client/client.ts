@@ -3,6 +3,7 @@
  *
  * @module
  */
+import * as z from "zod/mini";
 import {
   KV_LIMITS,
   type KvDelete,
@@ -23,13 +24,14 @@ import {
   type WithLockOptions,
 } from "@balsa/raft/machines/kv";
 import {
+  abortSignal,
+  type CallShape,
   checkOptions,
   interruptible,
   joinSignals,
   KeptLease,
   type LockGroup,
   noop,
-  type OptionTable,
   unlessAborted,
 } from "../internal/client.ts";
 import { Batches, type BatchesOptions } from "./batches.ts";
@@ -178,38 +180,38 @@ export interface KvHolder {
   readonly token: number;
 }
 
-const CALL_OPTIONS: OptionTable<KvCallOptions> = { signal: null };
-const READ_OPTIONS: OptionTable<KvReadOptions> = {
+const CALL_OPTIONS: CallShape<KvCallOptions> = { signal: abortSignal() };
+const READ_OPTIONS: CallShape<KvReadOptions> = {
   ...CALL_OPTIONS,
-  consistency: ["linearizable", "lease", "stale"],
-  revision: null,
+  consistency: z.enum(["linearizable", "lease", "stale"]),
+  revision: z.unknown(),
 };
-const LIST_OPTIONS: OptionTable<KvListOptions> = {
+const LIST_OPTIONS: CallShape<KvListOptions> = {
   ...READ_OPTIONS,
-  prefix: null,
-  after: null,
-  limit: null,
+  prefix: z.unknown(),
+  after: z.unknown(),
+  limit: z.unknown(),
 };
-const LEASE_OPTIONS: OptionTable<Omit<KvReadOptions, "revision">> = {
+const LEASE_OPTIONS: CallShape<Omit<KvReadOptions, "revision">> = {
   ...CALL_OPTIONS,
   consistency: READ_OPTIONS.consistency,
 };
-const WRITE_OPTIONS: OptionTable<KvWriteOptions> = {
+const WRITE_OPTIONS: CallShape<KvWriteOptions> = {
   ...CALL_OPTIONS,
-  idempotencyKey: null,
+  idempotencyKey: z.string(),
 };
-const DELETE_OPTIONS: OptionTable<KvDeleteOptions> = {
+const DELETE_OPTIONS: CallShape<KvDeleteOptions> = {
   ...WRITE_OPTIONS,
-  expect: null,
+  expect: z.unknown(),
 };
-const PUT_OPTIONS: OptionTable<KvPutOptions> = {
+const PUT_OPTIONS: CallShape<KvPutOptions> = {
   ...DELETE_OPTIONS,
-  lease: null,
+  lease: z.unknown(),
 };
-const TXN_PARTS: OptionTable<KvTransaction> = {
-  if: null,
-  then: null,
-  else: null,
+const TXN_PARTS: CallShape<KvTransaction> = {
+  if: z.unknown(),
+  then: z.unknown(),
+  else: z.unknown(),
 };
 /** Time limit for the first attempt of a request. */
 const ATTEMPT_MS = 2_000;

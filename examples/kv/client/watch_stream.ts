@@ -6,11 +6,11 @@
 import * as z from "zod/mini";
 import { lockKey } from "@balsa/raft/machines/kv";
 import {
+  abortSignal,
+  type CallShape,
   checkOptions,
-  describeFound,
   messageOf,
   object,
-  type OptionTable,
   parseWith,
   toSortKey,
 } from "../internal/client.ts";
@@ -22,11 +22,11 @@ import {
   type ServerEvent,
 } from "./watch.ts";
 
-const OPTIONS: OptionTable<KvClientWatchOptions> = {
-  key: null,
-  prefix: null,
-  from: null,
-  signal: null,
+const OPTIONS: CallShape<KvClientWatchOptions> = {
+  key: z.string(),
+  prefix: z.string(),
+  from: z.number(),
+  signal: abortSignal(),
 };
 
 /**
@@ -115,12 +115,9 @@ export class Watch {
 
   /** @throws {TypeError} If an option is wrong. */
   constructor(options: KvClientWatchOptions, deadline: number) {
+    // A wrong type could make the member refuse the request of all watches.
     checkOptions("Cannot watch", options, OPTIONS);
     const { from, key, prefix } = options;
-    // Such a value could make the member refuse the request of all watches.
-    checkType("key", key, "string");
-    checkType("prefix", prefix, "string");
-    checkType("from", from, "number");
     this.key = key;
     this.prefix = prefix;
     this.last = from;
@@ -324,14 +321,6 @@ function addTo<K, V>(lists: Map<K, V[]>, key: K, item: V): void {
   const list = lists.get(key);
   if (list === undefined) lists.set(key, [item]);
   else list.push(item);
-}
-
-function checkType(name: string, value: unknown, expected: string): void {
-  const found = typeof value;
-  if (value === undefined || found === expected) return;
-  throw new TypeError(
-    `Cannot watch: ${name} is ${describeFound(value)}, expected a ${expected}`,
-  );
 }
 
 function parse<T>(schema: z.ZodMiniType<T>, json: string): T {

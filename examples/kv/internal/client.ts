@@ -13,7 +13,10 @@ export {
 export { scanCbor } from "../../../src/codec/cbor_scan.ts";
 export { object } from "../../../src/codec/compiled_object.ts";
 export {
+  abortSignal,
   callback,
+  type CallShape,
+  checkOptions,
   type OptionShape,
   parseOptions,
   wholeNumber,
@@ -38,11 +41,6 @@ export {
   removeOnAbort,
   unlessAborted,
 } from "../../../src/util/aborts.ts";
-export {
-  checkOptions,
-  describeFound,
-  type OptionTable,
-} from "../../../src/util/option_checks.ts";
 export { uniqueWords } from "../../../src/util/random.ts";
 export { noop } from "../../../src/util/tasks.ts";
 export { brandClass } from "../../../src/util/brand.ts";

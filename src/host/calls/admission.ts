@@ -3,9 +3,10 @@
  *
  * @module
  */
+import * as z from "zod/mini";
+import type { CallShape } from "../../codec/options.ts";
 import type { MemberAddress, MemberId } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import type { OptionTable } from "../../util/option_checks.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
 import type { Clock } from "../../util/clock.ts";
 import type { Wait } from "./pending_call.ts";
@@ -20,7 +21,7 @@ export interface Newcomer {
   readonly address: string;
 }
 
-export const NEWCOMER: OptionTable<Newcomer> = { address: null };
+export const NEWCOMER: CallShape<Newcomer> = { address: z.string() };
 
 /** The place of a new member in its group. */
 export interface Admission {

@@ -4,6 +4,12 @@
  *
  * @module
  */
+import * as z from "zod/mini";
+import {
+  type CallShape,
+  checkOptions,
+  wholeNumber,
+} from "../../codec/options.ts";
 import { type ConfMisfit, tryChange } from "../../core/conf_change.ts";
 import type { DropReason } from "../../core/message.ts";
 import type {
@@ -19,13 +25,6 @@ import {
   RaftError,
   type RaftErrorCode,
 } from "../../contracts/errors.ts";
-import {
-  checkCount,
-  checkOptions,
-  describeFound,
-  type OptionTable,
-  SWITCH,
-} from "../../util/option_checks.ts";
 import type { ProposeOptions } from "../options.ts";
 import { FORWARD_OPTIONS } from "./pending_call.ts";
 import { isUtf8Text } from "../../util/utf8_text.ts";
@@ -84,29 +83,29 @@ export interface MembershipOptions extends Omit<ProposeOptions, "onAppended"> {
   readonly leave?: "auto" | "explicit" | undefined;
 }
 
-export const MEMBERSHIP_OPTIONS: OptionTable<MembershipOptions> = {
+export const MEMBERSHIP_OPTIONS: CallShape<MembershipOptions> = {
   ...FORWARD_OPTIONS,
-  expect: null,
-  force: SWITCH,
-  leave: ["auto", "explicit"],
+  expect: z.unknown(),
+  force: z.boolean(),
+  leave: z.enum(["auto", "explicit"]),
 };
 
-const MEMBERSHIP_CHANGE: OptionTable<MembershipChange> = {
-  add: null,
-  remove: null,
-  promote: null,
-  demote: null,
-  update: null,
+const MEMBER_ADDRESS: CallShape<MemberAddress> = {
+  id: wholeNumber(),
+  address: z.string(),
 };
 
-const MEMBER_ADDRESS: OptionTable<MemberAddress> = {
-  id: null,
-  address: null,
-};
-
-const NEW_MEMBER: OptionTable<NewMember> = {
+const NEW_MEMBER: CallShape<NewMember> = {
   ...MEMBER_ADDRESS,
-  role: ["voter", "learner", "staging", "witness"],
+  role: z.optional(z.enum(["voter", "learner", "staging", "witness"])),
+};
+
+const MEMBERSHIP_CHANGE: CallShape<MembershipChange> = {
+  add: z.array(z.strictObject(NEW_MEMBER)),
+  remove: z.array(wholeNumber()),
+  promote: z.array(wholeNumber()),
+  demote: z.array(wholeNumber()),
+  update: z.array(z.strictObject(MEMBER_ADDRESS)),
 };
 
 /**
@@ -121,21 +120,8 @@ export function checkMembershipChange(
 ): void {
   const what = "Cannot change the membership";
   checkOptions(what, change, MEMBERSHIP_CHANGE);
-  for (const [name, list] of Object.entries(change)) {
-    if (list === undefined || Array.isArray(list)) continue;
-    throw new TypeError(
-      `${what}: ${name} is ${describeFound(list)}, expected an array`,
-    );
-  }
-  const { add = [], remove = [], promote = [], demote = [], update = [] } =
-    change;
-  for (const member of add) checkOptions(what, member, NEW_MEMBER);
-  for (const member of update) checkOptions(what, member, MEMBER_ADDRESS);
-  for (const id of [...remove, ...promote, ...demote]) {
-    checkCount(what, "a member's id", id);
-  }
+  const { add = [], update = [] } = change;
   for (const { id, address } of [...add, ...update]) {
-    checkCount(what, "a member's id", id);
     assertAddress(`${what}: the address of member ${id}`, address);
     checkAddress(address);
   }

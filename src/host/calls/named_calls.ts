@@ -4,13 +4,14 @@
  *
  * @module
  */
+import * as z from "zod/mini";
+import { type CallShape, checkOptions } from "../../codec/options.ts";
 import {
   type CallNames,
   HandlerError,
   type NamedCall,
   type Reply,
 } from "../../contracts/named_calls.ts";
-import { checkOptions, type OptionTable } from "../../util/option_checks.ts";
 import type { ReadOptions } from "../options.ts";
 import {
   type Session,
@@ -53,9 +54,9 @@ interface Group {
   read(query: unknown, options?: ReadOptions): Promise<unknown>;
 }
 
-const COMMAND_OPTIONS: OptionTable<CommandOptions> = {
+const COMMAND_OPTIONS: CallShape<CommandOptions> = {
   ...SESSION_OPTIONS,
-  session: null,
+  session: z.unknown(),
 };
 
 /** The member that opened each session. A session proposes through that member. */

@@ -5,15 +5,17 @@
  *
  * @module
  */
+import * as z from "zod/mini";
+import {
+  abortSignal,
+  callback,
+  type CallShape,
+  numberWhere,
+  wholeNumber,
+} from "../../codec/options.ts";
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { HostEngine } from "../engine/turns.ts";
-import {
-  checkOptions,
-  describeFound,
-  type OptionTable,
-  SWITCH,
-} from "../../util/option_checks.ts";
 import type {
   BackupOptions,
   ProposeOptions,
@@ -198,97 +200,35 @@ export class PendingCalls<Call extends PendingCall<never>> {
   }
 }
 
-/**
- * Returns the deadline of a wait that begins now.
- *
- * @throws {RangeError} If the timeout is not a positive number.
- */
-export function deadlineOf(
-  now: number,
-  timeoutMs: number | undefined,
-  defaultMs: number,
-): number {
-  if (timeoutMs === undefined) return now + defaultMs;
-  if (typeof timeoutMs === "number" && timeoutMs > 0) return now + timeoutMs;
-  throw new RangeError(
-    `Cannot wait: timeoutMs is ${
-      describeFound(timeoutMs)
-    }, expected a number above 0`,
-  );
-}
-
-/** @throws {TypeError} If the option `signal` is not an `AbortSignal`. */
-export function checkSignal(signal: unknown): void {
-  if (signal === undefined || signal instanceof AbortSignal) return;
-  throw new TypeError(
-    `Cannot wait: signal is ${describeFound(signal)}, expected an AbortSignal`,
-  );
-}
-
-export const EVENT_OPTIONS: OptionTable<Pick<WaitOptions, "signal">> = {
-  signal: null,
+export const EVENT_OPTIONS: CallShape<Pick<WaitOptions, "signal">> = {
+  signal: abortSignal(),
 };
 
-export const WAIT_OPTIONS: OptionTable<WaitOptions> = {
-  signal: null,
-  timeoutMs: null,
+export const WAIT_OPTIONS: CallShape<WaitOptions> = {
+  ...EVENT_OPTIONS,
+  timeoutMs: numberWhere((ms) => ms > 0, "a number above 0"),
 };
 
 /** The options of calls that a member can forward to the leader. */
-export const FORWARD_OPTIONS: OptionTable<
+export const FORWARD_OPTIONS: CallShape<
   Omit<ProposeOptions, "onAppended">
 > = {
   ...WAIT_OPTIONS,
-  forward: SWITCH,
+  forward: z.boolean(),
 };
 
-export const PROPOSE_OPTIONS: OptionTable<ProposeOptions> = {
+export const PROPOSE_OPTIONS: CallShape<ProposeOptions> = {
   ...FORWARD_OPTIONS,
-  onAppended: null,
+  onAppended: callback(),
 };
 
-const READ_OPTIONS: OptionTable<ReadOptions> = {
+export const READ_OPTIONS: CallShape<ReadOptions> = {
   ...FORWARD_OPTIONS,
-  consistency: ["linearizable", "lease", "stale"],
-  minIndex: null,
+  consistency: z.enum(["linearizable", "lease", "stale"]),
+  minIndex: wholeNumber(0),
 };
 
-export const BACKUP_OPTIONS: OptionTable<BackupOptions> = {
+export const BACKUP_OPTIONS: CallShape<BackupOptions> = {
   ...WAIT_OPTIONS,
-  consistency: ["linearizable", "stale"],
+  consistency: z.enum(["linearizable", "stale"]),
 };
-
-/**
- * Checks the options of a read.
- *
- * @throws {TypeError | RangeError} If an option is unknown or its value is
- * wrong.
- */
-export function checkReadOptions(options: ReadOptions): void {
-  checkOptions("Cannot read", options, READ_OPTIONS);
-  const { minIndex = 0 } = options;
-  if (Number.isSafeInteger(minIndex) && minIndex >= 0) return;
-  throw new RangeError(
-    `Cannot read: minIndex is ${describeFound(minIndex)}, expected a log index`,
-  );
-}
-
-/**
- * Checks the options of a proposal.
- *
- * @throws {TypeError | RangeError} If an option is unknown or its value is
- * wrong.
- */
-export function checkProposeOptions(
-  options: ProposeOptions,
-  table: OptionTable<ProposeOptions> = PROPOSE_OPTIONS,
-): void {
-  checkOptions("Cannot propose", options, table);
-  const { onAppended } = options;
-  if (onAppended === undefined || typeof onAppended === "function") return;
-  throw new TypeError(
-    `Cannot propose: onAppended is ${
-      describeFound(onAppended)
-    }, expected a function`,
-  );
-}

@@ -3,9 +3,10 @@
  *
  * @module
  */
+import { checkOptions } from "../../codec/options.ts";
 import { describeFound } from "../../util/option_checks.ts";
 import type { ProposeOptions } from "../options.ts";
-import { checkProposeOptions } from "./pending_call.ts";
+import { PROPOSE_OPTIONS } from "./pending_call.ts";
 
 /** Proposes all commands before the next turn, which batches them. */
 export async function proposeAll<C, T>(
@@ -13,7 +14,7 @@ export async function proposeAll<C, T>(
   commands: readonly C[],
   options: ProposeOptions = {},
 ): Promise<PromiseSettledResult<T>[]> {
-  checkProposeOptions(options);
+  checkOptions("Cannot propose", options, PROPOSE_OPTIONS);
   if (!Array.isArray(commands)) {
     const found = describeFound(commands);
     throw new TypeError(

@@ -4,11 +4,13 @@
  *
  * @module
  */
+import * as z from "zod/mini";
+import { type CallShape, checkOptions } from "../../codec/options.ts";
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import { noop } from "../../util/tasks.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import { describeFound, type OptionTable } from "../../util/option_checks.ts";
+import { describeFound } from "../../util/option_checks.ts";
 import {
   type ControlEntry,
   encodeControlEntry,
@@ -20,12 +22,7 @@ import type { GroupStatus } from "../../contracts/status.ts";
 import type { Clock } from "../../util/clock.ts";
 import { uniqueInteger } from "../../util/random.ts";
 import type { Committed, ProposeOptions, WaitOptions } from "../options.ts";
-import {
-  checkProposeOptions,
-  checkSignal,
-  deadlineOf,
-  PROPOSE_OPTIONS,
-} from "./pending_call.ts";
+import { PROPOSE_OPTIONS } from "./pending_call.ts";
 import type { ProposalWait } from "./proposal.ts";
 import { withOutcome } from "./proposal_errors.ts";
 import type { Proposals } from "./proposals.ts";
@@ -81,10 +78,10 @@ export interface SessionProposeOptions extends WaitOptions {
   readonly onAppended?: ProposeOptions["onAppended"];
 }
 
-export const SESSION_OPTIONS: OptionTable<SessionProposeOptions> = {
+export const SESSION_OPTIONS: CallShape<SessionProposeOptions> = {
   ...PROPOSE_OPTIONS,
-  sequence: null,
-  afterIndex: null,
+  sequence: z.unknown(),
+  afterIndex: z.unknown(),
 };
 
 /**
@@ -226,7 +223,7 @@ export class MemberSession<C, R> implements Session<C, R> {
   ): Promise<Committed<R>> {
     checkSessionOptions(options);
     const { clock, encode, hold, status, timeoutMs } = this.#context;
-    const deadline = deadlineOf(clock.now(), options.timeoutMs, timeoutMs);
+    const deadline = clock.now() + (options.timeoutMs ?? timeoutMs);
     const { forward = true, onAppended, signal } = options;
     const wait = { deadline, forward, signal, onAppended, isRetryable: true };
     // Later changes to the command object have no effect.
@@ -370,8 +367,7 @@ export class MemberSession<C, R> implements Session<C, R> {
 }
 
 function checkSessionOptions(options: SessionProposeOptions): void {
-  checkProposeOptions(options, SESSION_OPTIONS);
-  checkSignal(options.signal);
+  checkOptions("Cannot propose", options, SESSION_OPTIONS);
   if (options.sequence !== undefined) return;
   if ("sequence" in options) {
     throw new TypeError(

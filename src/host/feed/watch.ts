@@ -4,16 +4,17 @@
  *
  * @module
  */
+import * as z from "zod/mini";
+import {
+  abortSignal,
+  type CallShape,
+  checkOptions,
+} from "../../codec/options.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { interruptible, unlessAborted } from "../../util/aborts.ts";
-import {
-  checkOptions,
-  describeFound,
-  type OptionTable,
-} from "../../util/option_checks.ts";
+import { describeFound } from "../../util/option_checks.ts";
 import { noop } from "../../util/tasks.ts";
-import { checkSignal } from "../calls/pending_call.ts";
 import type { FeedItem, WatchOptions } from "../options.ts";
 
 /** A place between two events of a feed. */
@@ -45,7 +46,10 @@ export interface FeedSource<E> {
   ): AsyncIterable<readonly FeedItem<E>[]>;
 }
 
-const WATCH_OPTIONS: OptionTable<WatchOptions> = { after: null, signal: null };
+const WATCH_OPTIONS: CallShape<WatchOptions> = {
+  after: z.unknown(),
+  signal: abortSignal(),
+};
 
 /** `INDEX` follows the last event of an entry, `INDEX-N` its Nth event. */
 const CURSOR = /^(?<index>0|[1-9]\d{0,15})(?:-(?<count>[1-9]\d{0,9}))?$/;
@@ -57,7 +61,6 @@ export function watchFeed<E>(
 ): AsyncIterable<FeedItem<E>> {
   checkOptions("Cannot watch", options, WATCH_OPTIONS);
   const { after, signal: callerSignal } = options;
-  checkSignal(callerSignal);
   const opened = source.open(
     after === undefined ? undefined : positionOf(after),
   );

@@ -11,12 +11,13 @@
  *
  * @module
  */
+import * as z from "zod/mini";
 import {
+  type CallShape,
   checkOptions,
-  describeFound,
-  type OptionTable,
-  SWITCH,
-} from "../../util/option_checks.ts";
+  numberWhere,
+} from "../../codec/options.ts";
+import { describeFound } from "../../util/option_checks.ts";
 
 /**
  * The key of a row: a number, a string, or a tuple of these, such as
@@ -71,17 +72,20 @@ export interface Bounds {
 /** Contains every sort key. */
 export const ALL: Bounds = { from: "", to: "u" };
 
-const RANGE_OPTIONS: OptionTable<KeyRange> = {
-  from: null,
-  after: null,
-  to: null,
-  prefix: null,
+const RANGE_OPTIONS: CallShape<KeyRange> = {
+  from: z.unknown(),
+  after: z.unknown(),
+  to: z.unknown(),
+  prefix: z.unknown(),
 };
 
-export const SCAN_OPTIONS: OptionTable<Scan> = {
+export const SCAN_OPTIONS: CallShape<Scan> = {
   ...RANGE_OPTIONS,
-  reverse: SWITCH,
-  limit: null,
+  reverse: z.boolean(),
+  limit: numberWhere(
+    (limit) => limit >= 0 && Math.floor(limit) === limit,
+    "a whole number of at least 0",
+  ),
 };
 
 const MAX_KEY_LENGTH = 2_000;
@@ -131,7 +135,7 @@ export function successor(sortKey: string): string {
 /** @throws {TypeError | RangeError} If an option is unknown or not a key. */
 export function boundsOf(
   range: Scan<unknown>,
-  options: OptionTable<KeyRange> = RANGE_OPTIONS,
+  options: CallShape<KeyRange> = RANGE_OPTIONS,
 ): Bounds {
   checkOptions("Cannot select rows", range, options);
   let { from, to } = ALL;

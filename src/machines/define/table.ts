@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { describeFound } from "../../util/option_checks.ts";
 import {
   ALL,
   type Bounds,
@@ -177,13 +176,6 @@ export class Table<Key extends TableKey = TableKey, Row = unknown> {
   *#scan<T>(scan: Scan<Key>, read: (key: string) => T): Generator<T, void> {
     let bounds: Bounds = boundsOf(scan, SCAN_OPTIONS);
     const { limit = Infinity, reverse = false } = scan;
-    if (!(limit >= 0 && Math.floor(limit) === limit)) {
-      throw new RangeError(
-        `Cannot select rows: limit is ${
-          describeFound(limit)
-        }, expected a whole number of at least 0`,
-      );
-    }
     for (let count = 0; count < limit; count++) {
       const rows = this.#rows("read");
       const key = reverse ? rows.last(bounds) : rows.first(bounds);

@@ -64,7 +64,8 @@ describe("a read with minIndex", () => {
     withGroup(1, async ({ leader }) => {
       for (const minIndex of [-1, 0.5, NaN, Infinity, ...JSON.parse('["1"]')]) {
         const read = () => leader.read(null, { minIndex });
-        await assertRejects(read, RangeError, "minIndex");
+        const type = typeof minIndex === "number" ? RangeError : TypeError;
+        await assertRejects(read, type, "minIndex");
       }
     }));
 });
