@@ -11,7 +11,7 @@ import type { Context, Env, Hono } from "hono";
 import * as z from "zod";
 import { isRaftError } from "../contracts/errors.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
-import { addCatalogRoutes } from "./catalog_routes.ts";
+import { addCatalogRoutes, type GroupChanges } from "./catalog_routes.ts";
 import { Dashboard } from "./dashboard/dashboard.ts";
 import { pageResponse } from "./dashboard/page_response.ts";
 import { Reporter } from "./dashboard/report.ts";
@@ -37,6 +37,8 @@ import { type GroupsBody, groupsSchema, restartPlanSchema } from "./schemas.ts";
 
 /** How an app is used. */
 export interface AppUse {
+  /** Creates and deletes groups in place of the catalog. */
+  readonly changes?: GroupChanges | undefined;
   /** If it is set, the app serves only this member and the groups of its catalog. */
   readonly member?: AnyGroup | undefined;
   /** Only an app with its own server can know where requests come from. */
@@ -49,7 +51,7 @@ const PROMETHEUS = "text/plain; version=0.0.4";
 export function createApp(
   host: GroupHost,
   settings: AdminSettings,
-  { findRemote, member }: AppUse,
+  { changes, findRemote, member }: AppUse,
 ): Hono {
   const first = member?.group ?? settings.group ?? 1;
   const view = new HostView(host, first, {
@@ -65,7 +67,7 @@ export function createApp(
   app.route("/", ofMember);
   app.route(`/groups/:${GROUP_PARAMETER}`, ofMember);
   addHostRoutes(app, parts);
-  addCatalogRoutes(app, parts);
+  addCatalogRoutes(app, parts, changes);
   addMetrics(app, parts);
   addDashboard(app, parts, { member, findRemote });
   addDocument(app, parts);

@@ -13,38 +13,54 @@ import type { HostView } from "./host_view.ts";
 import type { Parts } from "./member_routes.ts";
 import { json, NO_PARAMETERS, returns, route } from "./middleware.ts";
 import { Problem } from "./problem.ts";
+import { writeHeaders } from "./schemas.ts";
 
 /** The OpenAPI generator cannot describe a schema of `zod/mini`. */
 const NAME = z.string().clone(HOST_NAME.def);
 
+/** The calls behind the routes. A program can wrap them to add its own steps. */
+export type GroupChanges = Pick<Catalog<AnyGroup>, "create" | "delete">;
+
+/** Paths contain at most 15 digits. */
+export const groupNumber = z.int().min(1).max(999_999_999_999_999);
+
 const named = z.object({ name: z.string() });
 
-export function addCatalogRoutes(app: OpenAPIHono, parts: Parts): void {
-  const { guard, settings: { timeoutMs }, view } = parts;
-  const body = z.strictObject({ group: z.union([NAME, z.int().min(1)]) });
-  const { 200: created, ...errors } = returns(named.extend({ group: z.int() }));
+export function addCatalogRoutes(
+  app: OpenAPIHono,
+  { guard, settings, view }: Parts,
+  changes?: GroupChanges,
+): void {
+  const { namesAreNumbers, timeoutMs } = settings;
+  const catalog = () => changes ?? catalogOf(view);
+  const groupName = namesAreNumbers
+    ? groupNumber
+    : z.union([NAME, groupNumber]);
+  const body = json(z.strictObject({ group: groupName }), "The group's name");
+  const { 200: created, ...errors } = returns(
+    named.extend({
+      group: z.int(),
+      leader: z.int().nullable(),
+      members: z.array(z.int()),
+    }),
+  );
   app.openapi({
     ...route("post", "/groups", guard, "operate"),
     summary: "Creates a group in the catalog",
-    request: { ...NO_PARAMETERS, body: json(body, "The name of the group") },
+    request: { ...NO_PARAMETERS, headers: writeHeaders, body },
     responses: { 201: created, ...errors },
   }, async (c) => {
     const name = `${c.req.valid("json").group}`;
-    const member = await catalogOf(view).create(name, { timeoutMs })
-      .catch((error) => {
-        if (error instanceof RangeError) {
-          throw new Problem(400, "badRequest", error.message);
-        }
-        if (!isRaftError(error, "conflict")) throw error;
-        const code = error.outcome === "unknown"
-          ? "groupDeleted"
-          : "groupExists";
-        throw new Problem(409, code, error.message);
-      });
+    const once = c.req.valid("header")["idempotency-key"];
+    const member = await catalog().create(name, { once, timeoutMs }).catch(
+      refuseCreation,
+    );
     const { group = member.group } = view.list().find(({ raftGroup }) =>
       raftGroup === member.group
     ) ?? {};
-    return c.json({ group, name }, 201);
+    const { leader, members } = member.status();
+    const ids = members.map(({ id }) => id);
+    return c.json({ group, name, leader, members: ids }, 201);
   });
   app.openapi({
     ...route("delete", "/groups/{name}", guard, "operate"),
@@ -52,13 +68,15 @@ export function addCatalogRoutes(app: OpenAPIHono, parts: Parts): void {
       "Deletes a group and its data. Use `force=yes` if the group has lost its quorum",
     request: {
       query: z.strictObject({ force: z.enum(["yes", "no"]).optional() }),
+      headers: writeHeaders,
       params: z.object({ name: NAME }),
     },
     responses: returns(named.extend({ deleted: z.boolean() })),
   }, async (c) => {
     const { name } = c.req.valid("param");
     const force = c.req.valid("query").force === "yes";
-    const deleted = await catalogOf(view).delete(name, { force, timeoutMs });
+    const once = c.req.valid("header")["idempotency-key"];
+    const deleted = await catalog().delete(name, { force, once, timeoutMs });
     if (deleted) return c.json({ name, deleted }, 200);
     const message = `Cannot delete group "${name}": no group has this name`;
     throw new Problem(404, "noSuchGroup", message);
@@ -71,4 +89,15 @@ function catalogOf(view: HostView): Catalog<AnyGroup> {
   if (view.find() === undefined) throw view.absence();
   const message = "Cannot change the groups: this program has no catalog";
   throw new Problem(409, "noCatalog", message);
+}
+
+/** Rethrows an error of `Catalog.create` with its HTTP status. */
+export function refuseCreation(error: unknown): never {
+  if (error instanceof RangeError) {
+    throw new Problem(400, "badRequest", error.message);
+  }
+  if (!isRaftError(error, "conflict")) throw error;
+  const { message, outcome } = error;
+  if (outcome !== "unknown") throw new Problem(409, "groupExists", message);
+  throw new Problem(409, "groupDeleted", message, { details: { outcome } });
 }

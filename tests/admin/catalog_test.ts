@@ -15,11 +15,12 @@ it("operators create, list and delete the groups of a catalog", () =>
     const { catalog, host } = await hosts.start(1);
     const app = adminApp(host, { ...OPTIONS, namesAreNumbers: true });
     const create = (group: unknown) => call(app, "POST /groups", { group });
-    const { json: { group }, status } = await create("a/b");
-    assertEquals([status, group], [201, catalog.get("a/b")?.group]);
-    assertEquals((await create(7)).json, { group: 7, name: "7" });
-    assertRefused(await create("a/b"), 409, "groupExists");
-    assertRefused(await create(".."), 400, "badRequest");
+    const { group } = await catalog.create("a/b");
+    const { json, status } = await create(7);
+    assertEquals(status, 201);
+    assertEquals(json, { group: 7, name: "7", leader: 1, members: [1] });
+    assertRefused(await create(7), 409, "groupExists");
+    assertRefused(await create("c"), 400, "badRequest");
     const own = { leader: 1, members: [1], voters: [1] };
     assertEquals((await call(app, "GET /groups")).json.groups, [
       { group: 1, ...own },
@@ -47,6 +48,9 @@ it("operators reach a group by its name, and no name hides another group", () =>
     const groupAt = async (text: unknown) =>
       (await call(app, `GET /groups/${text}/status`)).json.group;
     const named = await create("a/b");
+    assertEquals(named, catalog.get("a/b")?.group);
+    const dots = await call(app, "POST /groups", { group: ".." });
+    assertRefused(dots, 400, "badRequest");
     const numbers = [await create(named), await create(1), await create(7)];
     assertEquals(new Set([1, named, ...numbers]).size, 5);
     for (const number of [1, named, ...numbers]) {

@@ -5,12 +5,18 @@
  * @module
  */
 import type { GroupHost } from "@balsa/raft";
-import { adminApp, type Traffic } from "@balsa/raft/admin";
+import type { Traffic } from "@balsa/raft/admin";
 import { Hono, type MiddlewareHandler } from "hono";
-import { GROUP_PARAMETER, SAFE_METHODS } from "../internal/server.ts";
+import {
+  createApp,
+  GROUP_PARAMETER,
+  parseAdminOptions,
+  SAFE_METHODS,
+} from "../internal/server.ts";
 import { withoutTags } from "./conditions.ts";
 import type { KvEnv, Services } from "./context.ts";
-import { forAdmin, withStore } from "./middleware.ts";
+import { groupChanges } from "./groups.ts";
+import { forAdmin, requireAdmin, withStore } from "./middleware.ts";
 
 /** The routes that wait for their group. The others describe a starting member. */
 const GROUP_PATHS = [
@@ -32,7 +38,7 @@ export function createAdmin(
   options: { readonly timeoutMs: number; readonly traffic: Traffic },
 ): Hono {
   const token = admin ?? client;
-  return adminApp(host, {
+  const settings = parseAdminOptions({
     ...options,
     ...token && { token },
     ...admin && client && { readToken: client },
@@ -50,11 +56,14 @@ export function createAdmin(
       };
     },
   });
+  return createApp(host, settings, { changes: groupChanges(groups) });
 }
 
 /** The middleware in front of the admin app. */
 export const beforeAdmin: Hono<KvEnv> = new Hono<KvEnv>()
   .get("/groups", withStore)
+  .post("/groups", requireAdmin, withStore, withoutTags)
+  .delete("/groups/:name", requireAdmin, withStore, withoutTags)
   .get("/restart-plan", withStore)
   .get(`/groups/:${GROUP_PARAMETER}/explain`, withStore);
 for (const path of GROUP_PATHS) {

@@ -8,14 +8,16 @@ import { keyToBytes } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import * as z from "zod";
 import {
+  groupNumber,
   json,
   noSuchGroup,
+  refuseCreation,
   refuseOtherMethods,
   streams,
 } from "../internal/server.ts";
 import { conditionHeaders, conditionOf, withoutTags } from "./conditions.ts";
 import { GROUP_NUMBER } from "./group_stores.ts";
-import { createGroup, groupNumber } from "./groups.ts";
+import { groupChanges } from "./groups.ts";
 import { requireAdmin, withStore } from "./middleware.ts";
 import { read, write } from "./operations.ts";
 import { expect } from "./problems.ts";
@@ -54,7 +56,11 @@ clusters.define({
 }, async (c) => {
   const cluster = c.req.valid("json");
   const once = c.req.valid("header")["idempotency-key"];
-  await createGroup(c, cluster.clusterId, once);
+  const options = { once, timeoutMs: c.get("store").timeoutMs };
+  await groupChanges(c.env.groups).create(`${cluster.clusterId}`, options)
+    .catch(refuseCreation).catch((error) => {
+      if (error.code !== "groupExists") throw error;
+    });
   return c.text([
     `cluster_id: ${cluster.clusterId}`,
     `node_id: ${cluster.nodeId}`,

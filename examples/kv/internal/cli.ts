@@ -6,6 +6,7 @@
  */
 export * from "./client.ts";
 export { Problem } from "../../../src/admin/problem.ts";
+export { idempotencyKey, writeHeaders } from "../../../src/admin/schemas.ts";
 export {
   type Call,
   type FlagSpec,

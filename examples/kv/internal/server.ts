@@ -5,7 +5,17 @@
  */
 export * from "./cli.ts";
 export { type AccessTokens, checkAccess } from "../../../src/admin/access.ts";
-export { describeRoutes, refuseOtherMethods } from "../../../src/admin/app.ts";
+export {
+  type GroupChanges,
+  groupNumber,
+  refuseCreation,
+} from "../../../src/admin/catalog_routes.ts";
+export { parseAdminOptions } from "../../../src/admin/options.ts";
+export {
+  createApp,
+  describeRoutes,
+  refuseOtherMethods,
+} from "../../../src/admin/app.ts";
 export { refuseForeignPage } from "../../../src/admin/foreign_pages.ts";
 export { GROUP_PARAMETER } from "../../../src/admin/member_routes.ts";
 export {

@@ -28,7 +28,6 @@ import { type BodyLimits, BodyReader } from "../http/body.ts";
 import { clusterKeys, clusters } from "../http/clusters.ts";
 import type { KvEnv, Services } from "../http/context.ts";
 import { GroupStores, starting } from "../http/group_stores.ts";
-import { groups } from "../http/groups.ts";
 import { keys } from "../http/keys.ts";
 import { leases } from "../http/leases.ts";
 import type { RequestEnv } from "../http/listen.ts";
@@ -83,7 +82,6 @@ const ofGroup = new OpenAPIHono<KvEnv>()
 const api = new OpenAPIHono<KvEnv>()
   .route("/", ofGroup)
   .route(`/groups/:${GROUP_PARAMETER}`, ofGroup)
-  .route("/", groups)
   .route("/", clusters)
   .route("/", clusterKeys);
 
