@@ -17,9 +17,10 @@ import {
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { join, posix, resolve } from "node:path";
+import { dirname, join, posix, resolve } from "node:path";
 import process from "node:process";
-import { type Package, readPackages } from "./packages.ts";
+import { pathToFileURL } from "node:url";
+import { type Package, readEntryPoints, readPackages } from "./packages.ts";
 
 const DESCRIPTIONS: Readonly<Record<string, string>> = {
   "@balsa/raft": "Raft consensus for Deno, Bun and Node",
@@ -36,32 +37,80 @@ const PROGRAMS: Readonly<Record<string, { command: string; entry: string }>> = {
 const MANIFEST_IMPORT =
   /\bimport (\w+) from "[./]+deno\.json" with \{\s*type: "json"\s*\};/gm;
 
+/** The library's name in an import or export, but not in a doc comment. */
+const LIBRARY_IMPORT = /(?<=^\S.* from ")@balsa\/raft[^"]*/gm;
+
 /** Writes the tarballs of all packages to a folder, and returns their paths. */
 export function buildNpmPackages(target: string): string[] {
   mkdirSync(target, { recursive: true });
   const [library, ...others] = readPackages();
   if (library === undefined) return [];
-  // A peer dependency, because two copies of the library would each have their
-  // own error classes.
-  const peerDependencies = { [library.name]: library.version };
   return [
-    build(library, {}, target),
-    ...others.map((other) => build(other, { peerDependencies }, target)),
+    build(library, library.folder, target),
+    ...others.map((other) => buildWithLibrary(other, target)),
   ];
 }
 
-function build(source: Package, fields: object, target: string): string {
+/**
+ * Bundles a package with the modules of the library that it uses, because the
+ * library does not export all of them. `deno pack` stays within one package, so
+ * this makes a temporary package of both.
+ */
+function buildWithLibrary(source: Package, target: string): string {
+  const { folder, name, version } = source;
+  const root = mkdtempSync(join(tmpdir(), "balsa-sources-"));
+  try {
+    const exports: Record<string, string> = {};
+    for (const [path, file] of Object.entries(source.exports)) {
+      exports[path] = `./${posix.join(folder, file)}`;
+      copyModules(exports[path], root);
+    }
+    copyFileSync(join(folder, "README.md"), join(root, "README.md"));
+    copyFileSync("deno.lock", join(root, "deno.lock"));
+    const manifest = {
+      ...JSON.parse(readFileSync("deno.json", "utf8")),
+      name,
+      version,
+      exports,
+      workspace: undefined,
+      publish: { exclude: ["deno.lock"] },
+    };
+    writeFileSync(join(root, "deno.json"), JSON.stringify(manifest));
+    return build(source, root, target);
+  } finally {
+    rmSync(root, { recursive: true });
+  }
+}
+
+/** Copies a module with all its local imports, and makes those relative. */
+function copyModules(entry: string, target: string): void {
+  const entryPoints = readEntryPoints();
+  const root = pathToFileURL("./").href;
+  const info = runIn(".", process.execPath, ["info", "--json", entry]);
+  for (const { specifier } of JSON.parse(info).modules) {
+    if (!specifier.startsWith(root)) continue;
+    const path: string = specifier.slice(root.length);
+    const code = readFileSync(path, "utf8").replace(
+      LIBRARY_IMPORT,
+      (name) => posix.relative(dirname(path), entryPoints.get(name) ?? name),
+    );
+    mkdirSync(join(target, dirname(path)), { recursive: true });
+    writeFileSync(join(target, path), code);
+  }
+}
+
+function build(source: Package, root: string, target: string): string {
   const work = mkdtempSync(join(tmpdir(), "balsa-npm-"));
   try {
     const packed = join(work, "packed.tgz");
     const flags = ["--allow-dirty", "--no-source-maps", "--output", packed];
-    runIn(source.folder, process.execPath, ["pack", ...flags]);
+    runIn(root, process.execPath, ["pack", ...flags]);
     runIn(work, "tar", ["-xzf", packed]);
     const folder = join(work, "package");
     inlineVersion(folder, source);
     repairDeclarations(folder);
     copyFileSync("LICENSE", join(folder, "LICENSE"));
-    completeManifest(folder, { ...metadataOf(source), ...fields });
+    completeManifest(folder, metadataOf(source));
     const args = ["pack", "--silent", "--pack-destination", resolve(target)];
     return join(target, runIn(folder, "npm", args).trim());
   } finally {
@@ -143,7 +192,12 @@ function completeManifest(folder: string, fields: object): void {
 }
 
 function runIn(cwd: string, command: string, args: readonly string[]): string {
-  return execFileSync(command, args, { cwd, encoding: "utf8", stdio: "pipe" });
+  return execFileSync(command, args, {
+    cwd,
+    encoding: "utf8",
+    stdio: "pipe",
+    maxBuffer: Infinity,
+  });
 }
 
 if (import.meta.main) {

@@ -22,7 +22,7 @@ function publicModules() {
     name: specifier.slice(SCOPE.length),
     file,
     doc: readModuleDoc(file),
-  })).filter(({ doc }) => !/^@ignore$/m.test(doc));
+  }));
 }
 
 /** Returns the Markdown of the page that lists the modules. */

@@ -1,8 +1,9 @@
 /** Builds the npm form of the packages, installs it in a project and uses it. */
-import { spawnSync } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
 import { cpSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { readFile, writeFile } from "node:fs/promises";
-import { join } from "node:path";
+import { readdir, readFile, writeFile } from "node:fs/promises";
+import { join, relative } from "node:path";
 import { before, describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
@@ -147,6 +148,39 @@ describe("The npm packages", () => {
       }
     });
   }
+
+  it("include a server and a typed client that work without the library", async () => {
+    const [raft, http] = (await freePorts(2)).map((port) =>
+      `127.0.0.1:${port}`
+    );
+    const folder = temporaryDirectory();
+    await writeFile(join(folder, "package.json"), "{}");
+    const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
+    runIn(folder, "npm", "install", ...flags, present(tarballs[1]));
+    assertEquals(await readdir(join(folder, "node_modules/@balsa")), ["kv"]);
+    const program = `
+      import { KvClient } from "@balsa/kv/client";
+      const kv = new KvClient({ endpoints: ["http://${http}"], timeoutMs: 60_000 });
+      await kv.put("greeting", "hello");
+      const item = await kv.get("greeting");
+      // @ts-expect-error Items have no such field.
+      item?.text;
+      console.log(new TextDecoder().decode(item?.value));
+    `;
+    compile(relative(project, join(folder, "client.mts")), program);
+    const args = [`--raft=${raft}`, `--members=${raft}`, `--http=${http}`];
+    const server = spawn("node_modules/.bin/kv", [
+      "serve",
+      "--data=data",
+      ...args,
+    ], { cwd: folder, stdio: "ignore" });
+    try {
+      assertEquals(runIn(folder, "node", "client.mjs"), "hello\n");
+    } finally {
+      server.kill("SIGKILL");
+      await once(server, "exit");
+    }
+  });
 
   it("do not install the ORMs of the examples", () => {
     const installed = readdirSync(join(project, "node_modules"));
