@@ -7,9 +7,8 @@
  * command is safe once a majority of the members has it on disk.
  *
  * `startMember` of `@balsa/raft/member` starts one member of one group, with its
- * log on disk and TCP. {@linkcode startCustomMember} does the same with the
- * storage and the transport of your choice. A {@linkcode RaftHost} runs any
- * number of groups in one process.
+ * log on disk and TCP by default. A {@linkcode RaftHost} runs any number of groups
+ * in one process.
  *
  * @example Three members in one process, without disk and network
  * ```ts
@@ -84,10 +83,6 @@
 
 // Hosts and groups
 export { type DestroyOptions, RaftHost } from "./src/host/raft_host.ts";
-export {
-  type MemberOptions,
-  startCustomMember,
-} from "./src/service/start_member.ts";
 export type {
   BackupOptions,
   Committed,

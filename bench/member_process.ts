@@ -9,7 +9,7 @@ import { createInterface } from "node:readline";
 import type { GroupStatus, RaftGroup } from "@balsa/raft";
 import * as z from "zod";
 // `startMember` would load these on demand, which is no pause of a member.
-import "../storage/tools/recovering_storage.ts";
+import "../storage/wal/mod.ts";
 import "../transports/tcp/mod.ts";
 
 /** The options of `startMember` that differ between the processes. */

@@ -5,13 +5,14 @@
  *
  * @example Mount the app in a service
  * ```ts
- * import { defineMachine, startCustomMember } from "@balsa/raft";
+ * import { defineMachine } from "@balsa/raft";
  * import { adminApp } from "@balsa/raft/admin";
+ * import { startMember } from "@balsa/raft/member";
  * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
  * import { assertEquals } from "@std/assert";
  * import { Hono } from "hono";
  *
- * const member = await startCustomMember({
+ * const member = await startMember({
  *   id: 1,
  *   members: ["host-1:1"],
  *   storage: new MemoryStorage(),

@@ -4,7 +4,7 @@
  *
  * The write-ahead log and TCP are loaded on demand, but a bundle without code
  * splitting contains both. If you bring your own storage and transport,
- * `startCustomMember` from `@balsa/raft` keeps them out of the bundle.
+ * `RaftHost` from `@balsa/raft` keeps them out of the bundle.
  *
  * @example A group of one member; list three to survive the loss of a server
  * ```ts
@@ -29,6 +29,7 @@
  */
 import * as z from "zod/mini";
 import type { AdminServerOptions } from "../admin/server.ts";
+import type { MemberAddress, MemberId } from "../core/types.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
@@ -39,7 +40,6 @@ import { onStopRequest } from "../util/signals.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type {
   ForceAtStart,
-  RecoveryOptions,
   RestoreAtStart,
 } from "../../storage/tools/recovering_storage.ts";
 import type { TcpTransportOptions } from "../../transports/tcp/mod.ts";
@@ -51,7 +51,7 @@ import {
   startWithParts,
 } from "./start_member.ts";
 
-export type { AdminServerOptions };
+export type { AdminServerOptions, MemberOptions };
 export { type ExitCode, exitCodeOf, exitWithError } from "./exit.ts";
 export { shutDownOnSignal, type ShutdownOptions } from "./shutdown.ts";
 export type {
@@ -256,16 +256,26 @@ async function storageOf(settings: Settings): Promise<Storage> {
       `${ACTION}: the option \`directory\` is missing, expected the path of the member's data directory`,
     );
   }
+  const { forceNewCluster, restore } = recovery;
+  const { id, members } = recoveredMember(settings);
+  // `checkRecovery` has refused a recovery without an id.
+  if (
+    id === undefined || (restore === undefined && forceNewCluster === undefined)
+  ) {
+    const { WalStorage } = await import("../../storage/wal/mod.ts");
+    return new WalStorage({ directory });
+  }
   const { RecoveringStorage } = await import(
     "../../storage/tools/recovering_storage.ts"
   );
   return new RecoveringStorage({
     directory,
     group,
-    ...recoveredMember(settings),
+    id,
+    members,
     address: addressIn(settings),
-    restore: recovery.restore,
-    forceNewCluster: recovery.forceNewCluster,
+    restore,
+    forceNewCluster,
   });
 }
 
@@ -336,7 +346,7 @@ function checkRecovery(settings: Settings): void {
  */
 function recoveredMember(
   settings: Settings,
-): Pick<RecoveryOptions, "id" | "members"> {
+): { id: MemberId | undefined; members: readonly MemberAddress[] } {
   const { members: listed = [], seeds = [] } = membersOf(settings);
   const withData = "dns" in seeds
     ? []

@@ -90,32 +90,13 @@ export const MEMBER_OPTIONS: OptionShape<
 const OPTIONS = z.strictObject(MEMBER_OPTIONS);
 
 /**
- * Starts a member of a group with a storage and a transport of your choice.
- * `startMember` of `@balsa/raft/member` has the same options, and also offers a
- * write-ahead log and TCP as defaults.
- *
- * If the member has stored data, it continues from there. Resolves once the
- * member takes part in the group. `group.ready` resolves once it has caught up.
- * `group.stop()` also closes the transport and the storage.
- *
- * @throws {TypeError | RangeError} If an option is missing or wrong.
- * @throws {RaftError} The same codes as `RaftHost.start` and
- * `RaftHost.startGroup`.
+ * Like `startMember`, but without the default storage and transport, which need
+ * `node:` modules.
  */
 export async function startCustomMember<C, R, Q = void, A = unknown, E = C>(
   options: MemberOptions<C, R, Q, A, E>,
 ): Promise<RaftGroup<C, R, Q, A, E>> {
-  const settings = parseOptions("Cannot start a member", OPTIONS, options, {
-    owner: 'startMember() of "@balsa/raft/member"',
-    names: [
-      "admin",
-      "directory",
-      "secret",
-      "tcp",
-      "restore",
-      "forceNewCluster",
-    ],
-  });
+  const settings = parseOptions("Cannot start a member", OPTIONS, options);
   return await startWithParts(settings, options.machine);
 }
 

@@ -1,56 +1,31 @@
 /**
- * Tools for the data directories of `storage/wal` and for backups. They
- * inspect, verify and recover data. Each tool is a function with a typed
- * result. The command line `@balsa/raft/cli` runs the same tools; see
- * `docs/runbooks/index.md`.
- * ```ts
- * import { assertEquals } from "@std/assert";
- * import { mkdtempSync, rmSync } from "node:fs";
- * import { tmpdir } from "node:os";
- * import { join } from "node:path";
- * import { WalStorage } from "@balsa/raft/storage/wal";
- * import { inspect } from "@balsa/raft/tools";
+ * Downloads, verifies and restores backups. To inspect or repair a data
+ * directory, use the command line; see `docs/runbooks/index.md`.
  *
- * const directory = mkdtempSync(join(tmpdir(), "balsa-"));
- * const storage = new WalStorage({ directory });
- * await storage.open({ deployment: "orders" });
- * // This works while the directory is in use.
- * const { deployment, groups } = await inspect(directory);
- * assertEquals([deployment, groups], ["orders", []]);
- * await storage.close();
- * rmSync(directory, { recursive: true });
+ * @example Verify a backup before you rely on it
+ * ```ts
+ * import { defineMachine } from "@balsa/raft";
+ * import { startMember } from "@balsa/raft/member";
+ * import { verifyBackup } from "@balsa/raft/tools";
+ * import { writeFile } from "node:fs/promises";
+ *
+ * const folder = await Deno.makeTempDir();
+ * await using member = await startMember({
+ *   address: "127.0.0.1:7183",
+ *   members: ["127.0.0.1:7183"],
+ *   directory: `${folder}/data`,
+ *   machine: defineMachine({ state: {}, commands: {} })(),
+ * });
+ * const backup = await member.backup();
+ * await writeFile(`${folder}/backup`, backup.chunks());
+ * console.log(await verifyBackup(`${folder}/backup`));
  * ```
  *
  * @module
  */
-export type { Problem } from "./check_segment.ts";
 export type { ProgressListener } from "./copy_group.ts";
-export { dump, type DumpedEntry, type DumpOptions } from "./dump.ts";
 export { fetchBackup, type FetchBackupOptions } from "./fetch_backup.ts";
 export { fetchWithCa, type FetchWithCaOptions } from "./fetch_with_ca.ts";
-export {
-  type ForcedGroup,
-  type ForcedGroupPlan,
-  forceNewCluster,
-  type ForceOptions,
-  type ForceOutcome,
-  type ForcePlan,
-  planForceNewCluster,
-} from "./force_new_cluster.ts";
-export {
-  type FileInspection,
-  type GroupInspection,
-  inspect,
-  type Inspection,
-  type SnapshotInspection,
-} from "./inspect.ts";
-export {
-  planRepair,
-  repair,
-  type RepairOutcome,
-  type RepairPlan,
-  type SavedGroup,
-} from "./repair.ts";
 export {
   type CheckedBackup,
   restore,
@@ -58,7 +33,5 @@ export {
   type RestoreOutcome,
   verifyBackup,
 } from "./restore.ts";
-export { type DirectoryHealth, type Verification, verify } from "./verify.ts";
 export { ToolError } from "./tool_error.ts";
-export type { DroppedData } from "./salvage.ts";
 export type { BackupContents } from "../../src/codec/backup_set.ts";

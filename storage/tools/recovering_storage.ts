@@ -21,7 +21,7 @@ import type {
 import { nodeFileSystem, resolveLinks } from "../node/file_system.ts";
 import { WalStorage } from "../wal/mod.ts";
 import { readOwner, requireDataDirectory } from "./data_directory.ts";
-import { forceNewCluster, type ForceOptions } from "./force_new_cluster.ts";
+import { forceNewCluster } from "./force_new_cluster.ts";
 import { ToolError } from "./tool_error.ts";
 import {
   keptDirectories,
@@ -35,13 +35,24 @@ export interface RestoreAtStart
   extends Pick<RestoreOptions, "file" | "sameDeployment" | "skipRevisions"> {}
 
 /** Selects the data directory from which a new cluster starts. */
-export interface ForceAtStart
-  extends Pick<ForceOptions, "others" | "skipRevisions"> {
+export interface ForceAtStart {
   /**
    * Storage id of the old data directory: 32 hexadecimal digits. The command
-   * `balsa inspect` prints it, and `inspect` of `@balsa/raft/tools` returns it.
+   * `balsa inspect` prints it.
    */
   readonly storageId: string;
+  /**
+   * Data directories of other survivors. The start is refused if one of them has
+   * newer data.
+   */
+  readonly others?: readonly string[] | undefined;
+  /**
+   * Number of revisions that the state machine skips, from 1 to 10^13, so that no
+   * new value gets the revision of a lost write.
+   *
+   * @default {10^12}
+   */
+  readonly skipRevisions?: number | undefined;
 }
 
 const OPTIONS = z.object({
@@ -67,8 +78,7 @@ const OPTIONS = z.object({
 export interface RecoveryOptions {
   readonly directory: string;
   readonly group: GroupId;
-  /** Required for a recovery. */
-  readonly id: MemberId | undefined;
+  readonly id: MemberId;
   readonly address: string | undefined;
   readonly members: readonly MemberAddress[];
   readonly restore: RestoreAtStart | undefined;
@@ -76,9 +86,9 @@ export interface RecoveryOptions {
 }
 
 /**
- * A write-ahead log that can recover its directory before it opens the log. If
- * a recovery option is set, the storage refuses a directory without data of the
- * group. Otherwise, the member would create an empty group there.
+ * A write-ahead log that recovers its directory before it opens the log. It
+ * refuses a directory without data of the group, where the member would create an
+ * empty group.
  */
 export class RecoveringStorage extends WalStorage {
   readonly #options: RecoveryOptions;
@@ -100,16 +110,13 @@ export class RecoveringStorage extends WalStorage {
    * @throws {RaftError} The errors of `WalStorage.open`.
    */
   override async open(identity: StorageIdentity): Promise<OpenedStorage> {
-    const { directory, forceNewCluster, group, id, restore } = this.#options;
-    if (id === undefined || (restore ?? forceNewCluster) === undefined) {
-      return await super.open(identity);
-    }
+    const { directory, forceNewCluster, group, restore } = this.#options;
     const { deployment } = identity;
     if (restore !== undefined) {
-      await restoreOnce({ ...this.#options, ...restore, deployment, id });
+      await restoreOnce({ ...this.#options, ...restore, deployment });
     }
     if (forceNewCluster !== undefined) {
-      await forceOnce({ ...this.#options, id }, forceNewCluster, deployment);
+      await forceOnce(this.#options, forceNewCluster, deployment);
     }
     const opened = await super.open(identity);
     if (opened.groups.some((it) => it.group === group)) return opened;
@@ -154,9 +161,7 @@ async function restoreOnce(
  * operation changes that id, so it runs only once.
  */
 async function forceOnce(
-  { address, directory, group, id }: RecoveryOptions & {
-    readonly id: MemberId;
-  },
+  { address, directory, group, id }: RecoveryOptions,
   { storageId, others, skipRevisions }: ForceAtStart,
   deployment: string,
 ): Promise<void> {

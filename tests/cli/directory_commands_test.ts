@@ -12,7 +12,8 @@ import { join } from "node:path";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { RaftError } from "@balsa/raft";
 import { WalStorage } from "@balsa/raft/storage/wal";
-import { dump, repair } from "@balsa/raft/tools";
+import { dump } from "../../storage/tools/dump.ts";
+import { repair } from "../../storage/tools/repair.ts";
 import {
   CONF,
   ENTRY_COUNT,

@@ -12,8 +12,8 @@ import {
   type Clock,
   defineMachine,
   isRaftError,
-  startCustomMember,
 } from "../../mod.ts";
+import { startCustomMember } from "../../src/service/start_member.ts";
 import { decodeOwnCbor } from "../../src/codec/cbor.ts";
 import { Alarm } from "../../src/edge/alarm.ts";
 import { type Call, serveCall } from "../../src/edge/calls.ts";

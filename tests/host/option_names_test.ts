@@ -21,12 +21,9 @@ import { useDurableObjectKv } from "../../storage/kv/durable_object.ts";
 import { KvStorage, MemoryKv } from "../../storage/kv/mod.ts";
 import { openSqliteKv } from "../../storage/kv/sqlite.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
-import {
-  dump,
-  fetchBackup,
-  forceNewCluster,
-  restore,
-} from "../../storage/tools/mod.ts";
+import { fetchBackup, restore } from "../../storage/tools/mod.ts";
+import { dump } from "../../storage/tools/dump.ts";
+import { forceNewCluster } from "../../storage/tools/force_new_cluster.ts";
 import { WalStorage } from "../../storage/wal/mod.ts";
 import { HttpTransport } from "../../transports/http/mod.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";

@@ -1,7 +1,8 @@
 /** Tests a witness that has none of the code of its two servers. */
 import { afterEach, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { defineMachine, startCustomMember } from "@balsa/raft";
+import { defineMachine } from "@balsa/raft";
+import { startCustomMember } from "../../src/service/start_member.ts";
 import { adminApp } from "@balsa/raft/admin";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { call, TOKEN } from "../admin/cluster.ts";

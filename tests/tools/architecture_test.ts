@@ -74,6 +74,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "admin",
       "catalog",
       "storage/tools",
+      "storage/wal",
       "transports/tcp",
       "npm:zod",
     ],
@@ -174,7 +175,7 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
     types: ["core"],
   },
-  root: { code: [...common, "core", "rsm", "host", "service", "machines"] },
+  root: { code: [...common, "core", "rsm", "host", "machines"] },
 };
 
 /**

@@ -19,7 +19,7 @@ const SOURCES = [
 /** The parts of the output of `deno doc --json` that this module reads. */
 interface Output {
   readonly nodes: Record<string, {
-    symbols: { name: string; declarations: { def: Partial<Shape> }[] }[];
+    symbols: { name: string; declarations: { def?: Partial<Shape> }[] }[];
   }>;
 }
 
@@ -60,9 +60,11 @@ export function optionTables(): string[] {
 }
 
 function propertiesOf(name: string): Property[] {
+  // A re-export has the same name, but no properties.
   const properties = Object.values(nodes).flatMap(({ symbols }) => symbols)
-    .find((symbol) => symbol.name === name)?.declarations[0]?.def.properties;
-  if (properties !== undefined) return properties;
+    .filter((symbol) => symbol.name === name)
+    .flatMap(({ declarations }) => declarations[0]?.def?.properties ?? []);
+  if (properties.length > 0) return properties;
   throw new Error(`Cannot find the interface ${name} in ${SOURCES.join(", ")}`);
 }
 

@@ -367,7 +367,8 @@ function temporary({ code, message, outcome }: KvError): KvError {
   return new KvError({ code, message, outcome, retryable: true });
 }
 
-function parseOrNull(text: string): unknown {
+/** Parses JSON, or returns null if the text is invalid. */
+export function parseOrNull(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch {

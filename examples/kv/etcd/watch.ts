@@ -8,10 +8,10 @@ import {
   type KvChange,
   type KvRange,
   type KvRevision,
+  type KvWatcher,
 } from "@balsa/raft/machines/kv";
 import {
   contains,
-  type KvWatcher,
   type SortRange,
   toSortKey,
   toSortRange,

@@ -41,7 +41,6 @@ export {
   parsePair,
   parseTokens,
 } from "../../../src/cli/credential_files.ts";
-export { parseOrNull } from "../../../src/cli/output.ts";
 export {
   ReloadedFiles,
   type ReloadedFilesOptions,
@@ -53,7 +52,6 @@ export {
   type SortRange,
   toSortRange,
 } from "../../../src/machines/kv/key_order.ts";
-export type { KvWatcher } from "../../../src/machines/kv/queries.ts";
 export { joinBytes } from "../../../src/util/bytes.ts";
 export { isExposed } from "../../../src/util/exposure.ts";
 export { scheduler } from "../../../src/util/scheduler.ts";

@@ -4,13 +4,8 @@
  * @module
  */
 import type { KvMachine } from "@balsa/raft/machines/kv";
-import {
-  EXIT,
-  ExitError,
-  messageOf,
-  parseOrNull,
-  Throttle,
-} from "../internal/server.ts";
+import { parseOrNull } from "../client/members.ts";
+import { EXIT, ExitError, messageOf, Throttle } from "../internal/server.ts";
 import { EtcdServer } from "../etcd/server.ts";
 import { fetchWithCa } from "@balsa/raft/tools";
 import * as z from "zod";

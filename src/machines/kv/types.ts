@@ -253,6 +253,8 @@ export interface KvCompact {
  * Sets the number after which the revisions and lease ids of a new store begin,
  * for example to continue those of a deleted store. Has no effect unless the
  * revision of the store is 0, so it is safe to retry.
+ *
+ * @internal
  */
 export interface KvStartAt {
   /** The type of the command. */
@@ -266,6 +268,8 @@ export interface KvStartAt {
  * one that replaces it, if the id is random. A restore from a backup removes the
  * id. The command takes no revision, except that it moves a new store to
  * revision 1, with which clients of etcd expect it to begin.
+ *
+ * @internal
  */
 export interface KvIdentify {
   /** The type of the command. */
@@ -278,6 +282,8 @@ export interface KvIdentify {
  * Marks the store as full or no longer full. The leader writes this command
  * when the size of the store crosses the limit, see `maxBytes` of `KvOptions`.
  * Do not propose it yourself.
+ *
+ * @internal
  */
 export interface KvSetFull {
   /** The type of the command. */

@@ -57,7 +57,11 @@ const OPTIONS = z.strictObject(
 
 type LockSettings = z.output<typeof OPTIONS>;
 
-/** The group of a `KvMachine`, as `startGroup` returns it. */
+/**
+ * The group of a `KvMachine`, as `startGroup` returns it.
+ *
+ * @internal
+ */
 export interface LockGroup {
   /** Proposes a command, see `RaftGroup`. */
   propose(

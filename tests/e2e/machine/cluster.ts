@@ -4,7 +4,7 @@
  * @module
  */
 import { assertEquals } from "@std/assert";
-import { dump } from "../../../storage/tools/mod.ts";
+import { dump } from "../../../storage/tools/dump.ts";
 import { bundleOf } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";

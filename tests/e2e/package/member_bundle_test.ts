@@ -11,18 +11,18 @@ const DEFAULT_PARTS = /\b(?:class|var) (?:WalStorage|TcpTransport)\b/;
 const pathOf = (file: string) => JSON.stringify(Deno.realPathSync(file));
 
 /**
- * Bundles a program that proposes one command to a member with these options.
+ * Bundles a program that proposes one command to the `group` that `start` declares.
  * Calls `use` with the folder and the path of the bundle.
  */
 async function withBundle(
-  [start, entry]: readonly [name: string, file: string],
-  options: (folder: string) => string,
+  [name, entry]: readonly [name: string, file: string],
+  start: (folder: string) => string,
   use: (folder: string, file: string) => Promise<void>,
 ): Promise<void> {
   const folder = temporaryDirectory();
   await Deno.writeTextFile(
     `${folder}/main.ts`,
-    `import { ${start} } from ${pathOf(entry)};
+    `import { ${name} } from ${pathOf(entry)};
       import { defineMachine } from ${pathOf("mod.ts")};
       import { MemoryStorage } from ${pathOf("storage/memory.ts")};
       import { MemoryNetwork } from ${pathOf("transports/memory.ts")};
@@ -30,25 +30,24 @@ async function withBundle(
         state: {},
         commands: { echo: { input: { parse: String }, run: (_, text) => text } },
       });
-      const group = await ${start}({
-        id: 1,
-        machine: newEcho(),
-        ${options(folder)}
-      });
-      console.log(await group.commands.echo("applied"));
-      await group.stop();`,
+      const options = { id: 1, machine: newEcho() };
+      ${start(folder)}
+      console.log(await group.commands.echo("applied"));`,
   );
   bundle("-o", `${folder}/main.mjs`, `${folder}/main.ts`);
   await use(folder, `${folder}/main.mjs`);
 }
 
 describe("A bundle", () => {
-  it("with startCustomMember contains neither the write-ahead log nor TCP", () =>
+  it("with RaftHost contains neither the write-ahead log nor TCP", () =>
     withBundle(
-      ["startCustomMember", "mod.ts"],
+      ["RaftHost", "mod.ts"],
       () =>
-        `members: ["one:1"], storage: new MemoryStorage(),
-        transport: new MemoryNetwork().transport()`,
+        `await using host = await RaftHost.start({
+          deployment: "echo", address: "one:1",
+          storage: new MemoryStorage(), transport: new MemoryNetwork().transport(),
+        });
+        const group = await host.startGroup({ ...options, group: 1, members: ["one:1"] });`,
       async (_, file) => {
         assert(!DEFAULT_PARTS.test(await Deno.readTextFile(file)));
         assertEquals(run(Deno.execPath(), ["run", "-A", file]), "applied\n");
@@ -62,8 +61,10 @@ describe("A bundle", () => {
     await withBundle(
       ["startMember", "src/service/mod.ts"],
       (folder) =>
-        `members: ["${address}"], directory: "${folder}/data",
-        admin: { listen: "${listen}" }`,
+        `await using group = await startMember({
+          ...options, members: ["${address}"], directory: "${folder}/data",
+          admin: { listen: "${listen}" },
+        });`,
       async (folder, file) => {
         assert(DEFAULT_PARTS.test(await Deno.readTextFile(file)));
         compile(file, `${folder}/main`);

@@ -2,7 +2,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { Part } from "../../../src/codec/sqlite_format.ts";
-import { dump } from "../../../storage/tools/mod.ts";
+import { dump } from "../../../storage/tools/dump.ts";
 import { until } from "../../support/waiting.ts";
 import { IDS, startCluster } from "./cluster.ts";
 

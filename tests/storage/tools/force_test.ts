@@ -1,12 +1,12 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { ToolError } from "@balsa/raft/tools";
 import {
   forceNewCluster,
   type ForceOptions,
-  inspect,
   planForceNewCluster,
-  ToolError,
-} from "@balsa/raft/tools";
+} from "../../../storage/tools/force_new_cluster.ts";
+import { inspect } from "../../../storage/tools/inspect.ts";
 import { isRaftError } from "@balsa/raft";
 import type { ConfChange, Entry } from "@balsa/raft/core";
 import { WalStorage } from "@balsa/raft/storage/wal";

@@ -18,7 +18,10 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
-import { inspect, planRepair, ToolError, verify } from "@balsa/raft/tools";
+import { ToolError } from "@balsa/raft/tools";
+import { inspect } from "../../../storage/tools/inspect.ts";
+import { planRepair } from "../../../storage/tools/repair.ts";
+import { verify } from "../../../storage/tools/verify.ts";
 import { flip, keepSnapshot, makeLog, openLog } from "./logs.ts";
 import { fingerprint, type Site, withSite } from "./support.ts";
 

@@ -13,16 +13,15 @@ import { join } from "node:path";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { RaftError } from "@balsa/raft";
 import { WalStorage } from "@balsa/raft/storage/wal";
+import { ToolError } from "@balsa/raft/tools";
+import { dump } from "../../../storage/tools/dump.ts";
 import {
-  dump,
   forceNewCluster,
-  inspect,
   planForceNewCluster,
-  planRepair,
-  repair,
-  ToolError,
-  verify,
-} from "@balsa/raft/tools";
+} from "../../../storage/tools/force_new_cluster.ts";
+import { inspect } from "../../../storage/tools/inspect.ts";
+import { planRepair, repair } from "../../../storage/tools/repair.ts";
+import { verify } from "../../../storage/tools/verify.ts";
 import {
   TOMBSTONE_GROUP,
   tombstoneEntry,

@@ -21,16 +21,14 @@ import fs, {
 import { basename, dirname, join } from "node:path";
 import process from "node:process";
 import { describe, it } from "node:test";
+import { restore, ToolError } from "@balsa/raft/tools";
 import {
   forceNewCluster,
   type ForceOptions,
-  inspect,
   planForceNewCluster,
-  planRepair,
-  repair,
-  restore,
-  ToolError,
-} from "@balsa/raft/tools";
+} from "../../../storage/tools/force_new_cluster.ts";
+import { inspect } from "../../../storage/tools/inspect.ts";
+import { planRepair, repair } from "../../../storage/tools/repair.ts";
 import {
   placeDirectory,
   replaceDirectory,

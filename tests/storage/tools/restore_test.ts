@@ -4,14 +4,14 @@ import fs, { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { isRaftError } from "@balsa/raft";
 import {
-  forceNewCluster,
-  inspect,
   restore,
   type RestoreOptions,
   ToolError,
-  verify,
   verifyBackup,
 } from "@balsa/raft/tools";
+import { forceNewCluster } from "../../../storage/tools/force_new_cluster.ts";
+import { inspect } from "../../../storage/tools/inspect.ts";
+import { verify } from "../../../storage/tools/verify.ts";
 import {
   addressOf,
   contents,

@@ -10,7 +10,10 @@ import { join } from "node:path";
 import process from "node:process";
 import { describe, it } from "node:test";
 import { RaftError } from "@balsa/raft";
-import { dump, inspect, planRepair, repair, verify } from "@balsa/raft/tools";
+import { dump } from "../../../storage/tools/dump.ts";
+import { inspect } from "../../../storage/tools/inspect.ts";
+import { planRepair, repair } from "../../../storage/tools/repair.ts";
+import { verify } from "../../../storage/tools/verify.ts";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import {

@@ -18,7 +18,9 @@ import {
 } from "@std/assert";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { type ServerMemberOptions, startMember } from "@balsa/raft/member";
-import { forceNewCluster, inspect, ToolError } from "@balsa/raft/tools";
+import { ToolError } from "@balsa/raft/tools";
+import { forceNewCluster } from "../../../storage/tools/force_new_cluster.ts";
+import { inspect } from "../../../storage/tools/inspect.ts";
 import type {
   KvAnswer,
   KvCommand,

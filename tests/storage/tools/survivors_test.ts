@@ -13,12 +13,12 @@ import {
 import { describe, it } from "node:test";
 import type { ConfState, Entry } from "@balsa/raft/core";
 import { WalStorage } from "@balsa/raft/storage/wal";
+import { ToolError } from "@balsa/raft/tools";
 import {
   forceNewCluster,
   type ForceOptions,
-  inspect,
-  ToolError,
-} from "@balsa/raft/tools";
+} from "../../../storage/tools/force_new_cluster.ts";
+import { inspect } from "../../../storage/tools/inspect.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import {
   TOMBSTONE_GROUP,

@@ -1,6 +1,6 @@
 /** Tests data directories that have lost a group. */
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { inspect } from "@balsa/raft/tools";
+import { inspect } from "../../../../storage/tools/inspect.ts";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { join } from "node:path";
 import { it } from "node:test";
