@@ -191,7 +191,7 @@ async function start(
   await transport.start(
     {
       ...{ deployment: "bench", address: `127.0.0.1:${port}` },
-      ...{ storageId: "bench", features: [] },
+      ...{ storageId: "bench" },
     },
     { receive, peerState: () => {}, refused: () => {} },
   );

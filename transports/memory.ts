@@ -478,13 +478,11 @@ class MemoryTransport implements Transport {
     }
     if (this.#connected.get(address) !== found) {
       this.#connected.set(address, found);
-      const { clientAddress = null, features, storageId = null } =
-        found.identity;
+      const { clientAddress = null, storageId = null } = found.identity;
       this.#tell(endpoint, address, {
         type: "connected",
         clientAddress,
         storageId,
-        ...(features === undefined ? {} : { features }),
       });
     }
     return found;

@@ -278,8 +278,6 @@ export interface Accept {
   readonly clientAddress: string | null;
   /** Id of the acceptor's data directory, or `null` if unknown. */
   readonly storageId: string | null;
-  /** Missing if the acceptor announces no features. */
-  readonly features?: readonly string[] | undefined;
 }
 
 /** The response of a host that refuses a connection. */
@@ -313,20 +311,6 @@ export interface SnapshotStart {
 /** First item of a hello. Shows that the dialler uses Balsa's protocol. */
 const HELLO_MAGIC = "balsa";
 
-/** A list of this size fits into a handshake frame. */
-export const MAX_FEATURES = 32;
-/** The name of a feature: 1 to 32 visible ASCII characters. */
-export const FEATURE_NAME: RegExp = /^[\x21-\x7e]{1,32}$/;
-
-const featureNames = z.array(z.string().check(z.regex(FEATURE_NAME))).check(
-  z.maxLength(MAX_FEATURES),
-);
-
-/** Validates a list of feature names. */
-export function parseFeatures(input: unknown): readonly string[] {
-  return parseWith(featureNames, input);
-}
-
 const PURPOSES = ["messages", "snapshot", "address"] as const;
 const shortText = z.string().check(z.maxLength(512));
 const version = z.int().check(z.minimum(1), z.maximum(0xffff));
@@ -348,7 +332,6 @@ const accept = z.tuple([
   version,
   z.nullable(address),
   z.nullable(storageId),
-  z.nullable(featureNames),
 ], z.unknown());
 const ownAddress = z.tuple([address], z.unknown());
 const refusal = z.tuple([shortText, shortText], z.unknown());
@@ -406,18 +389,17 @@ export function parseHello(input: unknown): Hello {
 
 /** The inverse of {@linkcode parseAccept}. */
 export function acceptToArray(value: Accept): unknown[] {
-  const { clientAddress, features = null, storageId, version } = value;
-  return [version, clientAddress, storageId, features];
+  const { clientAddress, storageId, version } = value;
+  return [version, clientAddress, storageId];
 }
 
 /** Validates a decoded {@linkcode Accept}. */
 export function parseAccept(input: unknown): Accept {
-  const [chosen, clientAddress, disk, features] = parseWith(accept, input);
+  const [chosen, clientAddress, disk] = parseWith(accept, input);
   return {
     version: chosen,
     clientAddress,
     storageId: disk,
-    ...(features === null ? {} : { features }),
   };
 }
 

@@ -189,8 +189,7 @@ export type RaftErrorCode =
   | "identityMismatch"
   /**
    * The data or command was written by an incompatible version. Use a version
-   * that supports the format. If the message names a feature, add that feature
-   * to the `features` option.
+   * that supports the format.
    */
   | "unsupportedFormat"
   /**

@@ -81,7 +81,10 @@ export interface MachineFork<Command> {
 export interface MachineVersions {
   /** The version that this release writes, at least 1. It never changes. */
   readonly own: number;
-  /** The highest version that has written to the state; 0 if none has. */
+  /**
+   * The highest version that has written to the state; 0 if none has. With
+   * `commandVersion`, the highest version that all members have declared.
+   */
   readonly stored: number;
   /** The version of the oldest data that is not migrated yet. */
   readonly oldest: number;
@@ -268,6 +271,8 @@ export interface ForkingMachine<Command> {
   readonly versions?: MachineVersions | undefined;
   /** Not allowed, because the schema never checks effects. */
   readonly checksCommands?: undefined;
+  /** Not allowed: use `versions`. */
+  readonly commandVersion?: undefined;
 }
 
 /**
@@ -302,16 +307,23 @@ export interface MachineHooks<Command, Event = Command> {
    * count only as long as the longest of them, so timeouts also end in a group
    * that is merely slow. If clients can extend a timeout with a command, add the
    * stalls to this timeout.
-   * @param features The features that the group has activated, see `features`
-   * of `RaftHostOptions`. If earlier releases do not know a command, return it
-   * only if this list contains the name of its feature.
+   * @param commandVersion The `commandVersion` that all members support. Check it
+   * before you return a command that earlier releases do not know.
    */
   dueCommands?(
     now: number,
     term: Term,
     stalledMs: number,
-    features: readonly string[],
+    commandVersion: number,
   ): DueCommands<Command> | undefined;
+  /**
+   * For a machine without `fork`: a whole number that you raise in each release
+   * that adds commands. Once all members except witnesses have declared it, it
+   * appears as `status().versions.stored`, and the new commands are safe to
+   * propose. From then on, a member with a lower number stops with
+   * `unsupportedFormat`. Default: 1.
+   */
+  readonly commandVersion?: number | undefined;
   /**
    * Returns an integer of 32 bits that depends on the whole replicated state and
    * on nothing else. The members compare these integers after writes. A member

@@ -139,11 +139,6 @@ export interface GroupStatus {
   /** True after `drain` of this member or of its host was called. */
   readonly draining: boolean;
   /**
-   * The features that the group has activated, as far as this member has applied
-   * the log. See `features` of `RaftHostOptions`.
-   */
-  readonly features: readonly string[];
-  /**
    * The versions of the member's machine at `appliedIndex`, or `null` if it has
    * none. If `own` is below `stored`, the member refuses reads and proposals with
    * `outdated`.

@@ -56,8 +56,6 @@ export type PeerState =
     readonly clientAddress: string | null;
     /** Id of the peer's data directory, or `null` if unknown. */
     readonly storageId: string | null;
-    /** `features` of the peer's {@linkcode TransportIdentity}, if any. */
-    readonly features?: readonly string[] | undefined;
   }
   | {
     /** The connection failed. The transport tries again. */
@@ -169,11 +167,6 @@ export interface TransportIdentity {
    * that they can recognise an empty or old directory.
    */
   readonly storageId?: string | undefined;
-  /**
-   * The features that this host knows. It sends them to peers that connect to
-   * it. See `features` of `RaftHostOptions`.
-   */
-  readonly features?: readonly string[] | undefined;
 }
 
 /** The state of the credentials with which a host proves its address. */

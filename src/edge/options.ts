@@ -18,7 +18,6 @@ export interface DurableOptions extends
   Pick<
     MemberOptions<unknown, unknown, unknown, unknown>,
     | "deployment"
-    | "features"
     | "limits"
     | "log"
     | "recovery"

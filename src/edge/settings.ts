@@ -69,7 +69,6 @@ const MIB = 1 << 20;
 
 const {
   deployment,
-  features,
   limits,
   log,
   recovery,
@@ -79,7 +78,6 @@ const {
 } = MEMBER_OPTIONS;
 const COMMON = {
   deployment,
-  features,
   limits,
   log,
   recovery,
@@ -256,7 +254,6 @@ function withDefaults(
 ): Settings["member"] {
   const {
     deployment,
-    features,
     limits,
     log,
     recovery,
@@ -271,7 +268,6 @@ function withDefaults(
   }
   return {
     deployment,
-    features,
     log,
     recovery,
     limits: {

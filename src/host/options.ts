@@ -69,24 +69,6 @@ export interface RaftHostOptions {
    */
   readonly metrics?: HostMetrics | undefined;
   /**
-   * Names of the features, such as new commands, that this release adds to a
-   * state machine without `fork`. Machines from `defineMachine` do not need
-   * them. When the hosts of all members except witnesses have a name in this
-   * list, the group activates the feature: the name appears in `features` of
-   * {@linkcode GroupStatus} on every member. Use the new command only if its
-   * name is there.
-   *
-   * From then on, a member on a host without the name stops with an error. So
-   * do not remove a name that a group may have activated.
-   *
-   * At most 32 names, each with 1 to 32 visible ASCII characters. Names are never
-   * removed, so a group can use only 32 names in its whole life. Use one name for
-   * all new commands of a release.
-   *
-   * @default {[]}
-   */
-  readonly features?: readonly string[] | undefined;
-  /**
    * Provides time, timers and random numbers.
    *
    * @default {systemClock()}

@@ -281,7 +281,7 @@ export class LocalHost implements RaftHost {
     use: HostUse = {},
     seams: HostSeams | undefined = undefined,
   ): Promise<LocalHost> {
-    const { deployment, clientAddress, features, storage, transport } = options;
+    const { deployment, clientAddress, storage, transport } = options;
     if (options.address !== undefined) {
       transport.checkAddress?.(options.address);
     }
@@ -328,7 +328,7 @@ export class LocalHost implements RaftHost {
     try {
       await host.#adopt(opened);
       const { storageId } = opened;
-      const own = { deployment, address, clientAddress, features, storageId };
+      const own = { deployment, address, clientAddress, storageId };
       await transport.start(own, engine.ownership.guard(opened, transport));
     } catch (error) {
       // Ignore a second failure. The caller must get the first one.
@@ -437,7 +437,6 @@ export class LocalHost implements RaftHost {
     const machine = givenMachine ?? absentMachine();
     const runner = this.#seams?.newRunner(machine) ??
       new MachineRunner(machine);
-    runner.knownFeatures = this.#options.features;
     const release = await this.#reserve("start", given.group, runner);
     try {
       const kept = await this.#find(given.group);

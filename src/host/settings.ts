@@ -28,11 +28,7 @@ import {
   type WithDefaults,
   withMethods,
 } from "../codec/options.ts";
-import {
-  FEATURE_NAME,
-  MAX_FEATURES,
-  MAX_MESSAGE_ENTRIES,
-} from "../codec/schema.ts";
+import { MAX_MESSAGE_ENTRIES } from "../codec/schema.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { SESSION_LIMITS, type SessionLimits } from "../rsm/limits.ts";
 import { numberedByAddress, withIds, witnessesIn } from "./initial_members.ts";
@@ -57,7 +53,6 @@ type GroupRecovery = NonNullable<AnyGroupOptions["recovery"]>;
 
 /** The checked options of a host. */
 export interface HostSettings extends RaftHostOptions {
-  readonly features: readonly string[];
   readonly tuning: WithDefaults<HostTuning>;
   readonly recovery: WithDefaults<HostRecovery>;
 }
@@ -138,14 +133,6 @@ export const HOST_OPTIONS: OptionShape<RaftHostOptions, HostSettings> = {
     "wrote",
     "ticked",
   )),
-  features: z._default(
-    z.array(
-      z.string().check(
-        z.regex(FEATURE_NAME, "1 to 32 visible ASCII characters"),
-      ),
-    ).check(z.maxLength(MAX_FEATURES)),
-    [],
-  ),
   clock: z.optional(CLOCK),
   tuning: z.prefault(z.strictObject(HOST_TUNING), {}),
   recovery: z.prefault(z.strictObject(HOST_RECOVERY), {}),

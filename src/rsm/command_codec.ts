@@ -319,7 +319,7 @@ function executedFrom(
 
 /** Only a leader writes the control entries of these types. */
 const LEADER_ONLY: ReadonlySet<ControlEntry["type"]> = new Set(
-  ["declined", "deferred", "features"] as const,
+  ["declined", "deferred", "version"] as const,
 );
 
 /**

@@ -8,7 +8,6 @@ import * as z from "zod/mini";
 import { encodeCborBriefly } from "../codec/cbor.ts";
 import { parseWith } from "../codec/parse.ts";
 import { copyBytes } from "../util/bytes.ts";
-import { parseFeatures } from "../codec/schema.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";
 import {
@@ -46,10 +45,10 @@ export type SessionControlEntry =
     readonly client: string;
   };
 
-/** All members know these features, so the group can use them from now on. */
-export interface FeaturesEntry {
-  readonly type: "features";
-  readonly names: readonly string[];
+/** All members have declared at least this `commandVersion`. */
+export interface VersionEntry {
+  readonly type: "version";
+  readonly version: number;
 }
 
 /**
@@ -135,7 +134,7 @@ export function declinedEntry({ code, message }: RaftError): UnexecutedEntry {
 /** An entry that the library writes for itself. No machine applies it. */
 export type ControlEntry =
   | SessionControlEntry
-  | FeaturesEntry
+  | VersionEntry
   | SkipEntry
   | FenceEntry
   | CheckEntry
@@ -153,7 +152,7 @@ const CODES = {
   deferred: 7,
   declined: 8,
   fence: 9,
-  features: 10,
+  version: 10,
 } as const;
 
 const count = z.int().check(z.minimum(0));
@@ -201,12 +200,9 @@ const CONTENTS: Readonly<Record<number, z.ZodMiniType<ControlEntry>>> = {
       client,
     })),
   ),
-  [CODES.features]: z.pipe(
-    z.unknown(),
-    z.transform((names) => ({
-      type: "features" as const,
-      names: parseFeatures(names),
-    })),
+  [CODES.version]: z.pipe(
+    z.int().check(z.minimum(2)),
+    z.transform((version) => ({ type: "version" as const, version })),
   ),
   [CODES.deferred]: z.pipe(
     z.null(),
@@ -273,8 +269,8 @@ function contentOf(entry: ControlEntry): unknown {
       return [entry.index, entry.member, entry.checksum, ...entry.copiedFrom];
     case "clear":
       return entry.client;
-    case "features":
-      return entry.names;
+    case "version":
+      return entry.version;
     case "declined":
       return [entry.code, entry.message];
   }

@@ -81,13 +81,12 @@ export class MachineRunner<C, R, Q, A> {
    * confirmed it. Snapshots contain the list, so it follows every copy.
    */
   computedBy: readonly MemberId[] = [];
-  /** The features that this program knows. `undefined` accepts all. */
-  knownFeatures: readonly string[] | undefined;
   /** The session table at `#appliedIndex`. */
   #sessions: Sessions;
   /** The results of the commands in `#sessions`. */
   #results: StoredResults;
-  #features: readonly string[] = [];
+  /** The highest `commandVersion` that the group has committed. */
+  #commandVersion = 1;
   #versions: MachineVersions | null = null;
   /** See {@linkcode appliedIndex}. */
   #appliedIndex: LogIndex = 0;
@@ -150,11 +149,6 @@ export class MachineRunner<C, R, Q, A> {
   /** Index of the last applied entry that has events, or 0. */
   get eventIndex(): LogIndex {
     return this.#eventIndex;
-  }
-
-  /** The features that the group has activated. */
-  get features(): readonly string[] {
-    return this.#features;
   }
 
   /**
@@ -426,7 +420,7 @@ export class MachineRunner<C, R, Q, A> {
         now,
         term,
         stalledMs,
-        this.features,
+        this.#commandVersion,
       );
       if (due === undefined || isDueCommands<C>(due)) return due;
       throw new TypeError(
@@ -490,7 +484,7 @@ export class MachineRunner<C, R, Q, A> {
       eventIndex: this.#eventIndex,
       hasEffects: this.canFork,
       computedBy: this.computedBy,
-      features: this.#features,
+      commandVersion: this.#commandVersion,
       sessions: this.#sessions.fork(),
       results: this.#results.capture(),
     };
@@ -622,9 +616,9 @@ export class MachineRunner<C, R, Q, A> {
         }
         batch?.after(() => machine.skipRevisions?.(control.count, entry.index));
         return CONTROL_STEP;
-      case "features":
-        this.#assertKnown(control.names);
-        this.#features = [...new Set([...this.#features, ...control.names])];
+      case "version":
+        this.#assertSupported(control.version);
+        this.#commandVersion = Math.max(this.#commandVersion, control.version);
         return CONTROL_STEP;
       case "fence":
         this.#fenceIndex = Math.min(this.#fenceIndex, entry.index);
@@ -703,7 +697,7 @@ export class MachineRunner<C, R, Q, A> {
     try {
       const restored = await readSessions(reader);
       this.#assertOpen();
-      this.#assertKnown(restored.features);
+      this.#assertSupported(restored.commandVersion);
       // The reverse is allowed, so that a class can gain `fork` through a backup.
       if (restored.hasEffects && !this.canFork) {
         throw otherKindOfMachine("Cannot restore the snapshot", "effects");
@@ -718,6 +712,7 @@ export class MachineRunner<C, R, Q, A> {
         if (!this.#holds(restored.changedIndex)) {
           await this.#machine.restore(reader.rest());
         }
+        this.#commandVersion = restored.commandVersion;
         this.#readVersions();
       } catch (cause) {
         throw this.#fail(`restore a snapshot at index ${meta.index}`, cause);
@@ -727,7 +722,6 @@ export class MachineRunner<C, R, Q, A> {
         this.sessionLimits.maxResultBytes,
         restored.results,
       );
-      this.#features = restored.features;
       this.computedBy = restored.computedBy;
       if (restored.eventIndex > this.#appliedIndex) {
         this.feed?.skipped(restored.eventIndex);
@@ -754,7 +748,11 @@ export class MachineRunner<C, R, Q, A> {
 
   #readVersions(): void {
     if (this.#closing !== undefined) return;
-    this.#versions = readVersions(this.#machine, this.#versions);
+    this.#versions = readVersions(
+      this.#machine,
+      this.#versions,
+      this.#commandVersion,
+    );
   }
 
   /** Sets `#pending` until `work` settles. */
@@ -806,20 +804,17 @@ export class MachineRunner<C, R, Q, A> {
     if (refusal === undefined) return;
     throw new RaftError(
       "unsupportedFormat",
-      `The machine's schema refuses the command (${refusal}). If a newer release wrote it, start that release, and use the option \`features\` to hold new commands back until all members know them. If the schema once accepted it, make the schema accept it again, or set \`checksCommands\` of the machine`,
+      `The machine's schema refuses the command (${refusal}). If a newer release wrote it, start that release, and use \`commandVersion\` to hold new commands back until all members know them. If the schema once accepted it, make the schema accept it again, or set \`checksCommands\` of the machine`,
     );
   }
 
-  /** Checks that this program knows the features that the group uses. */
-  #assertKnown(features: readonly string[]): void {
-    const known = this.knownFeatures;
-    const unknown = features.filter((name) => known?.includes(name) === false);
-    if (unknown.length === 0) return;
+  #assertSupported(commandVersion: number): void {
+    const own = this.#versions?.own ?? 1;
+    // A class may have gained `fork` through a backup. It then replays no commands.
+    if (commandVersion <= own || this.canFork) return;
     throw new RaftError(
       "unsupportedFormat",
-      `The group uses ${unknown.join(", ")}, which the option \`features\` ` +
-        "does not contain. Add the name to the option if this program knows " +
-        "the feature. Otherwise, start a later release",
+      `The group uses \`commandVersion\` ${commandVersion}, but the machine declares ${own}. Start a later release`,
     );
   }
 

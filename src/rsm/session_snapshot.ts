@@ -5,7 +5,7 @@
  * ```text
  * ["balsa.sessions", 1, index, index of the machine's last change,
  *     index of the last entry with events, whether the log has effects,
- *     [member that has computed the state…], [active feature…], [limit…],
+ *     [member that has computed the state…], command version, [limit…],
  *     highest forgotten index, highest forgotten sequence]
  * [1, [[key, low-water mark, last index, cleared, number of commands]…]]
  * [2, [[sequence, digest, index]…]]    the commands of these clients, in order
@@ -52,7 +52,7 @@ const header = z.tuple([
   count,
   z.boolean(),
   z.array(count),
-  z.array(z.string()),
+  count,
   z.pipe(z.array(count), z.transform((list) => limitsFromArray(list))),
   count,
   mark,
@@ -84,8 +84,8 @@ export interface SessionSection {
   readonly hasEffects: boolean;
   /** See `computedBy` of `MachineRunner`. */
   readonly computedBy: readonly MemberId[];
-  /** The features that the group has activated. */
-  readonly features: readonly string[];
+  /** See `VersionEntry`. */
+  readonly commandVersion: number;
   readonly sessions: Sessions;
   /** Oldest first. */
   readonly results: readonly (readonly [index: LogIndex, result: Uint8Array])[];
@@ -105,7 +105,7 @@ export function* sessionFrames(
     section.eventIndex,
     section.hasEffects,
     section.computedBy,
-    section.features,
+    section.commandVersion,
     limitsToArray(sessions.limits),
     sessions.forgotten.index,
     sessions.forgotten.sequence,
@@ -168,7 +168,7 @@ export async function readSessions(
   const [, , index, changedIndex, eventIndex, ...rest] = parseHeader(
     await reader.next(),
   );
-  const [hasEffects, computedBy, features, limits, ...marks] = rest;
+  const [hasEffects, computedBy, commandVersion, limits, ...marks] = rest;
   const forgotten = { index: marks[0], sequence: marks[1] };
   const clients: z.infer<typeof clientRow>[] = [];
   const commands: AppliedCommand[] = [];
@@ -207,7 +207,7 @@ export async function readSessions(
           eventIndex,
           hasEffects,
           computedBy,
-          features,
+          commandVersion,
           sessions,
           results,
         };

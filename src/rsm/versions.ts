@@ -14,20 +14,26 @@ import { describeFound } from "../util/option_checks.ts";
  * Returns a copy of the machine's versions, or `null` if it has none.
  *
  * @param before The result of the previous call.
+ * @param committed The `commandVersion` that the group has committed.
  * @throws {TypeError} If they are malformed, or if the machine lacks `fork`.
  */
 export function readVersions(
   machine: Pick<
     ExtendedMachine<unknown, unknown, unknown, unknown>,
-    "fork" | "versions"
+    "commandVersion" | "fork" | "versions"
   >,
   before: MachineVersions | null,
+  committed: number,
 ): MachineVersions | null {
-  const { versions } = machine;
+  const { commandVersion: own, fork } = machine;
+  const isDeclared = fork === undefined && own !== undefined;
+  const versions: MachineVersions | undefined = isDeclared
+    ? { own, stored: committed, oldest: committed }
+    : machine.versions;
   if (versions === undefined && before === null) return null;
-  if (machine.fork === undefined) {
+  if (fork === undefined && !isDeclared) {
     throw new TypeError(
-      "Cannot use the machine's versions: it lacks the method fork, expected both or neither. A machine without fork uses the option `features`",
+      "Cannot use the machine's versions: it lacks the method fork, expected both or neither. A machine without fork declares `commandVersion`",
     );
   }
   const read = (

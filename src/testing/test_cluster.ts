@@ -31,7 +31,7 @@ type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;
 export interface TestClusterOptions extends
   Pick<
     MemberOptions<unknown, unknown, unknown, unknown>,
-    "features" | "limits" | "sessions" | "snapshots" | "tuning"
+    "limits" | "sessions" | "snapshots" | "tuning"
   > {
   /**
    * Number of members, from 1 to 15. Their ids begin at 1.
@@ -168,7 +168,6 @@ const OPTIONS = z.strictObject({
     z.transform((now) => now instanceof Date ? now.getTime() : now),
     z._default(wholeNumber(0), () => Date.now()),
   ),
-  features: passedOn<"features">(),
   limits: passedOn<"limits">(),
   sessions: passedOn<"sessions">(),
   snapshots: passedOn<"snapshots">(),
@@ -288,8 +287,8 @@ class Cluster<NewMachine extends () => unknown>
     checkMachine(ACTION, own);
     // The host asks again after every change of the state or the leader.
     let latest: { at: number; due: DueCommands<unknown> } | undefined;
-    const dueCommands: AnyMachine["dueCommands"] = (_, term, __, features) => {
-      const due = own.dueCommands?.(this.#elapsed, term, 0, features);
+    const dueCommands: AnyMachine["dueCommands"] = (_, term, __, version) => {
+      const due = own.dueCommands?.(this.#elapsed, term, 0, version);
       latest = { at: this.#elapsed, due: due ?? { commands: [] } };
       // Real time makes nothing due, so the host needs no timer.
       return due?.nextAt === undefined ? due : { commands: due.commands };

@@ -312,14 +312,14 @@ export class WorkerHost<M extends Machines = Machines>
     )));
     const all = checkStorages(found.map((it) => it.storages), lostStorages);
     for (const started of found) this.#adopt(started.thread, started);
-    const { address, clientAddress, deployment, features, recovery } = shared;
+    const { address, clientAddress, deployment, recovery } = shared;
     if (recovery.moved && this.#known.size === 0) {
       throw new RaftError(
         "identityMismatch",
         "Cannot start a host with the option `recovery.moved`: its storages have no groups",
       );
     }
-    const identity = { address, clientAddress, deployment, features };
+    const identity = { address, clientAddress, deployment };
     await transport.start(identity, {
       receive: (...frame) => this.#receive(...frame),
       snapshot: async (from, transfer, storageId) =>

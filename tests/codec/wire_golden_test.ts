@@ -183,12 +183,11 @@ describe("Wire format", () => {
       version: 1,
       clientAddress: null,
       storageId: "0f",
-      features: ["sort", "merge"],
     };
     const frame = encodeControlFrame(FRAME_KIND.accept, acceptToArray(accept));
     assertEquals(
       toHex(frame),
-      "000000130284" + "01f662306682" + "64736f7274" + "656d65726765",
+      "000000070283" + "01f6623066",
     );
     const body = frame.subarray(FRAME_HEADER_BYTES);
     assertEquals(decodeControl(body, parseAccept), accept);
@@ -206,8 +205,8 @@ describe("Wire format", () => {
     const longer = [...helloToArray(HELLO), "new", [1]];
     assertEquals(decodeControl(encodeCbor(longer), parseHello), HELLO);
     assertEquals(
-      decodeControl(encodeCbor([1, null, "0f", [], "new"]), parseAccept),
-      { version: 1, clientAddress: null, storageId: "0f", features: [] },
+      decodeControl(encodeCbor([1, null, "0f", "new"]), parseAccept),
+      { version: 1, clientAddress: null, storageId: "0f" },
     );
   });
 });

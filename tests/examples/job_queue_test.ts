@@ -107,7 +107,7 @@ describe("the job queue", () => {
 
     await cluster.advance(0);
 
-    const due = cluster.machine(1).dueCommands?.(0, 1, 0, []);
+    const due = cluster.machine(1).dueCommands?.(0, 1, 0, 1);
     assertEquals(due, { commands: [] });
   });
 

@@ -131,7 +131,7 @@ describe("CommandCodec.encode()", () => {
         { type: "declined", code: "tooLarge", message: "m" },
         "8208" + "82" + "68746f6f4c61726765" + "616d",
       ],
-      [{ type: "features", names: ["a"] }, "820a" + "81" + "6161"],
+      [{ type: "version", version: 2 }, "820a" + "02"],
     ];
     for (const [control, golden] of controls) {
       const data = encodeControlEntry(control);

@@ -207,7 +207,7 @@ describe("MachineRunner snapshots", () => {
         eventIndex: 1,
         hasEffects: false,
         computedBy: [],
-        features: [],
+        commandVersion: 1,
         sessions,
         results: [],
       });
@@ -295,7 +295,7 @@ describe("MachineRunner snapshots", () => {
     const limitRow = [1, 1, 1024, 262144, 67108864];
     const digest = 5_155_688_551_482_450;
     const frames = [
-      ["balsa.sessions", 1, 6, 6, 6, false, [], [], limitRow, 2, 0],
+      ["balsa.sessions", 1, 6, 6, 6, false, [], 1, limitRow, 2, 0],
       [1, [["d", -1, 6, false, 2], ["e", 1, 4, false, 0], [
         "c\n0",
         1,

@@ -26,7 +26,6 @@ async function start(address: string, version?: number) {
     address,
     members: ["a:1", "b:1", { address: "w:1", role: "witness" }],
     machine,
-    features: machine === undefined ? [] : ["refund"],
     storage,
     transport: network.transport(),
     tuning: { tickMs: 10, stateCheckMs: 20 },
@@ -48,9 +47,8 @@ describe("A witness without a machine", () => {
     disks.clear();
   });
 
-  it("holds back neither a feature nor a rolling upgrade", async () => {
+  it("does not hold back a rolling upgrade", async () => {
     const [first, second, witness] = await startAll();
-    await until(() => first.status().features.includes("refund"));
     await first.stop();
     assertEquals(await second.commands.increment(), 1);
     const upgraded = await start("a:1", 3);

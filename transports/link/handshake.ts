@@ -283,8 +283,8 @@ export function judge(
     return { frame, objection: null };
   }
   const version = Math.min(hello.versions.max, versions.max);
-  const { clientAddress = null, features, storageId = null } = identity;
-  const accept = { version, clientAddress, storageId, features };
+  const { clientAddress = null, storageId = null } = identity;
+  const accept = { version, clientAddress, storageId };
   const frame = encodeControlFrame(FRAME_KIND.accept, acceptToArray(accept));
   return { frame, objection: null };
 }

@@ -83,7 +83,8 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     this.upgrades = new Upgrades({
       core,
       peers,
-      runner,
+      // Without `fork`, a newer leader writes nothing that others cannot read.
+      runner: runner.canFork ? runner : { versions: null },
       electionTicks,
       isAlive: (id) => this.isAlive(id),
     });

@@ -70,15 +70,6 @@ export class Connections {
   }
 
   /**
-   * Returns the features that another host knows. Returns an empty list if that
-   * host is not connected.
-   */
-  featuresAt(address: string): readonly string[] {
-    const state = this.states.get(address);
-    return state?.type === "connected" ? state.features ?? [] : [];
-  }
-
-  /**
    * Describes the failed connections to the other members of a group, for an
    * error message. Connections to former members do not matter.
    */

@@ -42,7 +42,7 @@ import { type Restored, Snapshots } from "../snapshots/snapshots.ts";
 import { CommitNotices } from "./commit_notices.ts";
 import { MemberContext } from "../context/context.ts";
 import { Durability } from "./durability.ts";
-import { FeatureActivation } from "./feature_activation.ts";
+import { VersionActivation } from "./version_activation.ts";
 import { ForwardedProposals } from "./forwarded_proposals.ts";
 import { Freshness } from "./freshness.ts";
 import { startLoad } from "./loads.ts";
@@ -111,7 +111,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly #durability: Durability;
   readonly #notices: CommitNotices;
   readonly #freshness: Freshness;
-  readonly #features: FeatureActivation;
+  readonly #activation: VersionActivation;
   readonly #timeouts: Timeouts;
   /** Set by the first call of `stop`. After that, new calls are rejected. */
   #stopping: Promise<void> | null = null;
@@ -150,7 +150,7 @@ export class Member<C, R, Q, A> implements Participant {
     const confIndex = Math.min(memberLocations.index, core.lastIndex);
     this.#durability = new Durability(context, confIndex);
     this.#notices = new CommitNotices(context);
-    this.#features = new FeatureActivation(context, calls.proposals);
+    this.#activation = new VersionActivation(context, calls.proposals);
     this.#timeouts = new Timeouts(context, calls.proposals);
     this.checks = runner.checks = new StateChecks(
       context,
@@ -331,7 +331,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.#freshness.led(this.core, this.runner.appliedIndex, now);
     this.#calls.tick(now);
     if (this.core.role === "leader" && this.core.committedInTerm) {
-      this.#features.tick();
+      this.#activation.tick(now);
       registerMembers(this.context);
     }
     this.#durability.tick();

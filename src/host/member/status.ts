@@ -67,7 +67,7 @@ export function describeMember(
 ): GroupStatus {
   const { snapshotProblem, stopped } = context.announcer;
   // While a snapshot is being restored, the core has a higher applied index.
-  const { appliedIndex, features, versions } = context.runner;
+  const { appliedIndex, versions } = context.runner;
   const core = context.core.status();
   return {
     group: context.group,
@@ -92,7 +92,6 @@ export function describeMember(
     staleMs: freshness.staleMs(now),
     ready: isReady(context, { checks, freshness }, now),
     draining: false,
-    features,
     versions,
     stopped,
   };

@@ -228,6 +228,8 @@ export interface DefinedMachine<
   MachineHooks<CallOf<Commands>, Event> {
   /** See {@linkcode ForkingMachine}. */
   readonly checksCommands?: undefined;
+  /** See {@linkcode ForkingMachine}. */
+  readonly commandVersion?: undefined;
   /** For tests: calls `read` like a query, and passes on what it throws. */
   inspect<T>(read: (state: ReadonlyState<State>) => T): T;
 }

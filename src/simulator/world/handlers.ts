@@ -129,7 +129,7 @@ export class Handlers {
   /** True if a timer is due or a migration is unfinished. */
   get isBusy(): boolean {
     if (!this.isDefined) return false;
-    return (this.machine.dueCommands?.(0, 0, 0, [])?.commands.length ?? 0) > 0;
+    return (this.machine.dueCommands?.(0, 0, 0, 1)?.commands.length ?? 0) > 0;
   }
 
   /**

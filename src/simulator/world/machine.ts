@@ -72,7 +72,7 @@ export class WatchedMachine
     now: number,
     term: Term,
     stalledMs: number,
-    features: readonly string[],
+    version: number,
   ) => DueCommands<unknown> | undefined;
   readonly handlers: Handlers;
   readonly #machine: AnyMachine;
@@ -146,8 +146,8 @@ export class WatchedMachine
     if (eventsOf !== undefined) this.eventsOf = eventsOf;
     if (machine.dueCommands !== undefined) {
       const parse = parserOf(machine.command);
-      this.dueCommands = (now, term, stalledMs, features) => {
-        const due = machine.dueCommands?.(now, term, stalledMs, features);
+      this.dueCommands = (now, term, stalledMs, version) => {
+        const due = machine.dueCommands?.(now, term, stalledMs, version);
         if (due?.commands === undefined) return due;
         const commands = due.commands.map(parse);
         if (commands.length > 0) group.dueAt = group.world.time.now;

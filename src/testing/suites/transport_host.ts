@@ -60,7 +60,6 @@ export type TransportCases = Readonly<
 >;
 
 export const DEPLOYMENT = "suite";
-export const FEATURES: readonly string[] = ["sort", "merge"];
 /** A frame without any effect. */
 export const HELLO: readonly Envelope[] = [
   { group: 1, message: SAMPLES.timeoutNow },
@@ -270,7 +269,6 @@ export class TransportBench {
       address: options.address ?? await this.options.freeAddress(),
       clientAddress,
       storageId: `disk-${this.#hosts.length}`,
-      features: FEATURES,
     });
     this.#hosts.push(host);
     await host.start();

@@ -9,7 +9,6 @@ import {
   check,
   DEPLOYMENT,
   eventually,
-  FEATURES,
   HELLO,
   rejects,
   TransportBench,
@@ -158,10 +157,6 @@ const MESSAGE_CASES: TransportCases = {
       state?.type === "connected" &&
         state.storageId === b.identity.storageId,
       "the peer's storage id was not reported",
-    );
-    check(
-      state?.type === "connected" && isSame(state.features, FEATURES),
-      "the peer's features were not reported",
     );
   },
 

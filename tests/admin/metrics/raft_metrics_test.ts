@@ -122,7 +122,6 @@ function fakeGroup(
       members: [],
       staleMs: null,
       ready: false,
-      features: [],
       versions: null,
       stopped: null,
       ...status,

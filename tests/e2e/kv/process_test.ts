@@ -69,19 +69,18 @@ async function get(url: string): Promise<string> {
   return await (await fetch(url)).text();
 }
 
-/** Runs a member of a later release, which activates a new feature. */
-async function activateFeature(data: string): Promise<void> {
+/** Runs a member of a later release, which raises the command version. */
+async function raiseVersion(data: string): Promise<void> {
   const host = await RaftHost.start({
     log: false,
     deployment: "kv",
     storage: new WalStorage({ directory: data }),
     transport: new MemoryNetwork().transport(),
-    features: ["sort"],
   });
   try {
-    const machine = new KvMachine();
+    const machine = Object.assign(new KvMachine(), { commandVersion: 2 });
     const group = await host.startGroup({ group: 1, id: 1, machine });
-    while (!group.status().features.includes("sort")) {
+    while (group.status().versions?.stored !== 2) {
       await group.propose({ type: "delete", key: "none" });
     }
   } finally {
@@ -369,7 +368,7 @@ describe("serve", () => {
     const server = start(args);
     await server.line(/^ready/);
     assertEquals((await server.signal("SIGTERM")).code, 0);
-    await activateFeature(join(directory, "later"));
+    await raiseVersion(join(directory, "later"));
     const { code, err } = await start(args).end();
     assertEquals(code, 3, err);
     assertStringIncludes(err, "member 1 failed: unsupportedFormat: ");

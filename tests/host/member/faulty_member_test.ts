@@ -33,8 +33,8 @@ describe("a proposal of a faulty member", () => {
     ["an unknown form", encodeCbor(["c", 1, 0, "a", 5])],
     ["an unknown control entry", encodeCbor([99, 0])],
     [
-      "an unknown feature",
-      encodeControlEntry({ type: "features", names: ["new"] }),
+      "an unknown command version",
+      encodeControlEntry({ type: "version", version: 2 }),
     ],
   ];
   for (const [what, data] of entries) {

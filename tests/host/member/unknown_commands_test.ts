@@ -41,7 +41,12 @@ describe("a command that the schema of another release refuses", () => {
       const reason = await world.value(old.closed);
       assertEquals([reason.code, reason.index], ["unsupportedFormat", index]);
       for (
-        const part of [`entry ${index}`, '"pay"', "newer release", "features"]
+        const part of [
+          `entry ${index}`,
+          '"pay"',
+          "newer release",
+          "commandVersion",
+        ]
       ) {
         assertStringIncludes(reason.message, part);
       }

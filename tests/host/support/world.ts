@@ -104,7 +104,7 @@ export class World {
     address: string | undefined,
     disk: MemoryDisk,
     events: HostEvent[],
-    options: Pick<RaftHostOptions, "features" | "recovery"> = {},
+    options: Pick<RaftHostOptions, "recovery"> = {},
   ): Promise<RaftHost> {
     const host = await RaftHost.start({
       log: this.log,

@@ -273,7 +273,6 @@ describe("LinkTransport.start()", () => {
     deployment: "tests",
     address: "a:1",
     storageId: "disk-1",
-    features: [],
   };
   const handler = {
     receive: () => {},
