@@ -66,7 +66,7 @@ async function findFailure(
         const buyer = random.pick(BUYERS);
         return {
           type: "command",
-          command: random.chance(700)
+          command: random.chance(0.7)
             ? { name: "hold", input: { buyer, count: random.between(1, 2) } }
             : { name: "pay", input: buyer },
         };

@@ -19,6 +19,7 @@ import type { Probe } from "./workloads/clients.ts";
 import { type SimGroup, STATE_CHECK_MS } from "./world/group.ts";
 import type { SimHost } from "./world/host.ts";
 import type { SimMember } from "./world/member.ts";
+import { SimClock } from "./platform/process.ts";
 
 /** Number of election timeouts that a recovery may take. */
 const PATIENCE_TIMEOUTS = 60;
@@ -27,11 +28,11 @@ const PATIENCE_TICKS_PER_ENTRY = 3;
 /** Time after which every call has timed out, even on the slowest clock. */
 const MAX_TIMEOUT_MS = 25_000;
 const MAX_WRITE_TICKS = 20;
-/** Time between two checks for the responses of all members. */
+/** Polling interval while waiting for responses. */
 const LOOK_MS = 50;
 
 /**
- * Runs the phase without faults.
+ * Runs the recovery phase.
  *
  * @throws {Violation} If a group does not recover in time.
  */
@@ -69,12 +70,11 @@ export async function runLiveness(
 }
 
 /**
- * Ends all faults of a host and gives it the final release, unless the host is dead
- * for good.
+ * Ends all faults of a host and gives it the final release, unless the host is
+ * permanently down.
  */
 function restore(world: Simulation, host: SimHost): void {
-  // The process of this host may still run if it has not read the damaged data
-  // yet. Stop it.
+  // The process may still be running if it has not read the corrupt data yet.
   if (host.isDownForGood) return world.crash(host);
   if (world.groups.some(({ releases }) => releases.needsRestart(host.id))) {
     world.crash(host);
@@ -97,16 +97,16 @@ function awaitBootstrap(world: Simulation): Promise<void> {
 }
 
 /**
- * If states were wrong, corrects the machines and waits until every member
- * serves again. The later phases take members away, and a member with the option
- * `recheck` may need all voters to confirm its state.
+ * Repairs injected divergence and waits until every member serves again. This
+ * comes first, because `recheck` may need all voters and later phases take some
+ * away.
  */
 async function awaitAgreement(world: Simulation): Promise<void> {
   const { groups, time } = world;
   if (!groups.some(({ states }) => states.hasHappened)) return;
   for (const { states } of groups) states.correct();
   await serve(world, "after the machines were corrected");
-  // The write causes a comparison, which ends all earlier ones.
+  // The write triggers a state comparison, which supersedes all earlier ones.
   await time.runUntil(time.now + 2 * STATE_CHECK_MS);
   await converge(world, "after the machines were corrected");
   await awaitAnswers(world);
@@ -114,7 +114,7 @@ async function awaitAgreement(world: Simulation): Promise<void> {
 
 /**
  * Waits for the processes to write their logs. The checkers need the written
- * logs to know which configurations may be in force.
+ * logs to know which configurations may be in effect.
  */
 async function awaitWrites({ groups, options, time }: Simulation) {
   for (let tick = 0; tick < MAX_WRITE_TICKS; tick++) {
@@ -123,10 +123,7 @@ async function awaitWrites({ groups, options, time }: Simulation) {
   }
 }
 
-/**
- * For each shape, a function that checks whether the cluster serves clients
- * while some problems remain.
- */
+/** Availability checks, each of which leaves one kind of fault in place. */
 const TAILS: Readonly<
   Record<TailShape, (world: Simulation, random: SimRandom) => Promise<void>>
 > = {
@@ -187,16 +184,15 @@ async function serveWithClique(
       groups.every((group) => group.mayStayConnected(isInside))
     ) outside.push(host);
   }
-  // A witness in the clique could get entries from a leader outside, while all
-  // data voters in the clique lack these entries. The witness would then vote
-  // for none of these voters. So if there are witnesses, cut all links to the
-  // outside.
+  // With witnesses, isolate the clique completely. Otherwise an outside leader
+  // could put a witness ahead of all data voters in the clique, and it would
+  // vote for none of them.
   const hasWitnesses = groups.some(({ oracle }) =>
     oracle.committed.lastConf.conf.witnesses.length > 0
   );
-  const permille = hasWitnesses ? 1_000 : 500;
+  const cutRate = hasWitnesses ? 1 : 0.5;
   const cut = allLinks(hosts.map(({ id }) => id)).filter(({ from, to }) =>
-    (isOutside(from) || isOutside(to)) && random.chance(permille)
+    (isOutside(from) || isOutside(to)) && random.chance(cutRate)
   );
   network.cut(cut);
   // The leader may be outside of the clique if it reaches a quorum.
@@ -262,7 +258,7 @@ async function serveWithHungMachine(world: Simulation): Promise<void> {
 
 /**
  * Returns true if every group has a quorum without the hosts in `lost` and
- * without those that are dead for good.
+ * without those that are permanently down.
  */
 function areQuorate(
   { groups, hosts }: Simulation,
@@ -279,10 +275,10 @@ function areQuorate(
  * Calls `isDone` once per election timeout until it returns true.
  *
  * @param isDone Gets the number of earlier calls.
- * @param describe Describes the problem if the time limit is reached.
- * @param backlog The time limit starts again whenever this count reaches a new
+ * @param describe Describes the problem if the timeout is reached.
+ * @param backlog The timeout starts again whenever this count reaches a new
  * minimum.
- * @throws {Violation} If the time limit is reached.
+ * @throws {Violation} If the timeout is reached.
  */
 async function until(
   world: Simulation,
@@ -441,10 +437,8 @@ async function awaitAnswers(world: Simulation): Promise<void> {
     (member) => [world.clientsOf(member).probeRead(member)],
   );
   world.marks.hit("tailReadEverywhere");
-  // Send two writes at the same time if `maxPendingCount` allows it. If a
-  // member still counts settled writes as pending, it rejects the second write,
-  // and the check fails. With sessions, a second write may also fail for other
-  // reasons, so send only one.
+  // Two concurrent writes expose a leak in the count of pending proposals. With
+  // sessions the second may fail for other reasons, so send only one.
   const isPlain = world.groups.every(({ sessions }) => sessions === undefined);
   const count = isPlain ? Math.min(2, limits.maxPendingCount) : 1;
   await askAll(world, "write", (member) => {
@@ -468,10 +462,9 @@ interface Asked {
 }
 
 /**
- * Sends operations to every member except witnesses. Retries them with growing
- * pauses until all operations of one attempt have succeeded. In each group, the
- * members get their operations one after the other. Otherwise, the operations
- * could exceed the limits of the group.
+ * Sends operations to every member except witnesses, and retries with backoff
+ * until a whole attempt succeeds. Members of a group take turns, to stay within
+ * its limits.
  */
 async function askAll(
   world: Simulation,
@@ -508,7 +501,7 @@ async function askAll(
       asked.pauseMs = Math.min(2 * asked.pauseMs, 8 * world.electionMs);
     }
     await time.runUntil(time.now + LOOK_MS);
-    // A membership change from the phase with faults may still remove a member.
+    // A membership change from the fault phase may still remove a member.
     const left = waiting.filter(({ attempts, member }) =>
       world.groupOf(member).settledMembers().includes(member) &&
       !attempts.some((probes) => probes.every(isOk))
@@ -519,10 +512,9 @@ async function askAll(
 }
 
 /**
- * Waits until all groups are quiescent and cuts one host off. Then sends a
- * write to each group and waits until all groups are quiescent again. Finally
- * reconnects the host. The groups must then find the host again without a new
- * write. Does nothing if the options of the run prevent quiescence.
+ * Checks that groups quiesce again after a write while one host is partitioned,
+ * and that it catches up after reconnecting without another write. Skipped if
+ * the options prevent quiescence.
  */
 async function quiesceWithoutOne(world: Simulation): Promise<void> {
   const { groups, hosts, marks, network, options: { core, flags } } = world;
@@ -549,7 +541,7 @@ async function quiesceWithoutOne(world: Simulation): Promise<void> {
   };
   const isQuiesced = (group: SimGroup, round: number) =>
     group.leader()?.core?.quiesced === true ||
-    // At the time limit, accept a group that has a reason to keep writing.
+    // At the timeout, accept a group that has a reason to keep writing.
     round * world.electionMs >= limitMs &&
       (group.isKeptAwake || group.awaitsLostVoter);
   await untilEach("some groups are awake although idle", isQuiesced);
@@ -669,8 +661,8 @@ async function awaitCalls(world: Simulation): Promise<void> {
 }
 
 /**
- * Waits until the leaders have fired all due timers and finished their
- * migrations. Then compares the snapshots, whichever releases wrote the states.
+ * Waits for due timers and migrations, then compares the snapshots across
+ * releases.
  */
 async function awaitDefinedMachines(world: Simulation): Promise<void> {
   const groups = world.groups.filter(({ members }) =>
@@ -703,7 +695,7 @@ async function awaitDefinedMachines(world: Simulation): Promise<void> {
 
 /** Returns how much virtual time the slowest clock needs to advance by `ms`. */
 function onSlowestClock({ options }: Simulation, ms: number): number {
-  return Math.ceil(1000 * ms / Math.min(1000, ...options.clock.ratePermille));
+  return new SimClock(Math.min(1, ...options.clock.rates)).timeOf(ms, 0);
 }
 
 function patienceMs(world: Simulation): number {

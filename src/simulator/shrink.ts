@@ -47,8 +47,7 @@ export interface ShrinkResult {
 }
 
 /**
- * Groups of options that cause faults. In these groups, `less` also tries 0 for
- * durations and `false` for booleans.
+ * Option groups in which durations also shrink to 0 and booleans to `false`.
  */
 const FAULT_GROUPS: readonly string[] = ["network", "disk", "host"];
 
@@ -121,9 +120,7 @@ class Search {
     while (await takesOne());
   }
 
-  /**
-   * Shortens the phase with faults, so that it ends when the failure occurs.
-   */
+  /** Shortens the fault phase, so that it ends when the failure occurs. */
   async #cutTime(): Promise<void> {
     const { failure, options } = this.#best;
     const { ticks, clock } = options;
@@ -184,7 +181,7 @@ const DIMENSIONS: readonly Dimension[] = [
   () => [{ clients: { batchCount: 1 } }],
   () => [{ clock: { jitterMs: 0 } }],
   () => [{ clock: { roundsDown: false } }],
-  () => [{ clock: { ratePermille: [] } }],
+  () => [{ clock: { rates: [] } }],
   ({ core }) =>
     Object.entries(DEFAULT_CONFIG).flatMap(([name, value]) =>
       name in core ? [{ core: { [name]: value } }] : []
@@ -193,8 +190,7 @@ const DIMENSIONS: readonly Dimension[] = [
 ];
 
 /**
- * Returns reductions that depend only on the name and the type of an option.
- * For example, every option whose name ends with `Permille` becomes 0.
+ * Generic reductions by name and type. For example, every `…Rate` becomes 0.
  */
 function less(options: SimOptions): SimOverrides[] {
   return Object.entries(options).flatMap(([group, values]) => {
@@ -210,7 +206,7 @@ function less(options: SimOptions): SimOverrides[] {
 function lessThan(value: unknown, name: string, isTrouble: boolean): unknown[] {
   if (Array.isArray(value)) return value.every(isText) ? shorter(value) : [];
   if (value === true) return isTrouble ? [false] : [];
-  const isLess = name.endsWith("Permille") ||
+  const isLess = name.endsWith("Rate") ||
     isTrouble && name.endsWith("Ms");
   return isLess ? [0] : [];
 }

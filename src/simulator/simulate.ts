@@ -58,9 +58,9 @@ export interface SimulateOptions<
   Upgrade = never,
 > {
   /**
-   * Creates a state machine for each start of each member, and a few without an
-   * owner that get no commands. Pass the result of `defineMachine`, or a function
-   * such as `() => new MyMachine()`.
+   * Creates the state machine: the result of `defineMachine`, or a function
+   * such as `() => new MyMachine()`. It is called whenever a member starts, and
+   * a few times without `owner` to inspect the machine.
    */
   readonly machine: (
     disk: MachineDisk,
@@ -83,9 +83,9 @@ export interface SimulateOptions<
     Answer | PartsOf<Upgrade>[3]
   >["checkHistory"];
   /**
-   * Creates the next release of `machine`. While faults happen, members restart
-   * with either release. Afterwards, all run this one or, in some runs in which
-   * it has not raised the version, the old one.
+   * Creates the next release of `machine`. During the fault phase, members
+   * restart with either release. Then all of them upgrade or, sometimes, roll
+   * back if the version has not been raised yet.
    */
   readonly upgrade?:
     | ((disk: MachineDisk, owner?: MachineOwner) => Upgrade)
@@ -100,8 +100,8 @@ export interface SimulateOptions<
     | ((state: NoInfer<StateOf<Machine | Upgrade>>) => boolean | void)
     | undefined;
   /**
-   * An integer of at least 0. It determines all options that `overrides` does
-   * not contain.
+   * A non-negative integer that determines the run, including all options that
+   * are not overridden.
    */
   readonly seed: number;
   /** Fixed values for some options. The seed determines the others. */
@@ -111,7 +111,7 @@ export interface SimulateOptions<
 }
 
 /**
- * What the invariant of a machine gets.
+ * The argument of `invariant`.
  *
  * @internal
  */
@@ -120,8 +120,8 @@ export type StateOf<Machine> = Machine extends
   : Machine;
 
 /**
- * Is `never` once `T` is inferred. Until then, it keeps the compiler from widening
- * the literals that a `next` without parameters returns.
+ * Keeps the compiler from widening the literals that a parameterless `next`
+ * returns. Resolves to `never` once `T` is inferred.
  *
  * @internal
  */
@@ -141,7 +141,7 @@ export interface SimFailure {
   readonly kind: FailureKind;
   /** The violated property; `null` if the program crashed. */
   readonly check: CheckName | null;
-  /** Describes the failure. */
+  /** What went wrong, for a human reader. */
   readonly message: string;
   /** Virtual time of the failure in milliseconds. */
   readonly atMs: number;
@@ -153,7 +153,7 @@ export interface SimFailure {
 
 /** The result of a run. */
 export interface SimResult {
-  /** The seed of the run. */
+  /** Reproduces the run, together with the same overrides. */
   readonly seed: number;
   /** The randomly chosen options with the overrides applied. */
   readonly options: SimOptions;
@@ -165,7 +165,7 @@ export interface SimResult {
   readonly steps: number;
   /** Virtual duration in milliseconds. */
   readonly elapsedMs: number;
-  /** Number of committed entries, added up over all groups. */
+  /** Number of committed entries, summed over all groups. */
   readonly committedCount: number;
   /** Number of successful operations. */
   readonly okCount: number;
@@ -174,8 +174,8 @@ export interface SimResult {
   /** The coverage marks that the run reached. */
   readonly marks: MarkCounts;
   /**
-   * The distinct warnings of a defined machine, whose `onWarning` is not called.
-   * A bug in a handler or a migration is a failure instead.
+   * The distinct warnings of a defined machine, collected here instead of going
+   * to `onWarning`. Bugs in handlers and migrations fail the run.
    */
   readonly warnings: readonly MachineWarning[];
 }
@@ -217,7 +217,7 @@ const OPTIONS = z.strictObject(
  * with faults, and then without faults until the cluster has recovered. If the
  * run fails, the promise still resolves, and the result contains the failure.
  *
- * @throws {RangeError} If an option does not allow the value.
+ * @throws {RangeError} If an option is out of range.
  * @throws {TypeError} If an option is unknown, missing or of the wrong type, or
  * if the machine lacks a method.
  */
@@ -330,7 +330,7 @@ function sum<T>(items: readonly T[], count: (item: T) => number): number {
   return items.reduce((total, item) => total + count(item), 0);
 }
 
-/** A function, and not the class or the instance that is easily passed for it. */
+/** Rejects a class or an instance, which are easy to pass by mistake. */
 function plainFunction<T>(message = "a function"): z.ZodMiniType<T, T> {
   return z.custom<T>().check(({ value, issues }) => {
     if (typeof value === "function" && !isClass(value)) return;
@@ -351,7 +351,6 @@ function describeKind(value: unknown): string {
   return name === "Object" ? "an object" : `an instance of ${name}`;
 }
 
-/** Describes the error that has ended a run. */
 export function failureOf(
   error: unknown,
   simulation: Pick<Simulation, "time">,

@@ -16,7 +16,6 @@ import { FeedReader } from "./workloads/feed_reader.ts";
 import { Operators } from "./workloads/operators.ts";
 import { World, type WorldExtras } from "./world/world.ts";
 
-/** The actors of one group. */
 interface GroupActors {
   readonly clients: SimClients;
   readonly autopilots: Autopilots;
@@ -55,7 +54,6 @@ export class Simulation extends World {
     );
   }
 
-  /** The clients of each group. */
   get clients(): readonly SimClients[] {
     return this.#actors.map(({ clients }) => clients);
   }
@@ -67,7 +65,7 @@ export class Simulation extends World {
   }
 
   /**
-   * Runs the phase with faults.
+   * Runs the fault phase.
    *
    * @throws {Violation} If a check fails.
    */

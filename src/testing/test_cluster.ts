@@ -57,13 +57,13 @@ export interface TestClusterOptions extends
  */
 export interface TestCluster<NewMachine extends () => unknown>
   extends AsyncDisposable {
-  /** The latest start of each member, also if it has stopped. Member 1 is first. */
+  /** The latest instance of each member, running or not, in order of id. */
   readonly members: readonly GroupOf<NewMachine>[];
   /** The network between the members, for partitions and lost messages. */
   readonly network: MemoryNetwork;
   /** The time that handlers see, in milliseconds since 1970. */
   readonly now: number;
-  /** Returns the latest start of a member. */
+  /** Returns the latest instance of a member. */
   member(id: MemberId): GroupOf<NewMachine>;
   /** Returns the machine of a member, for example to `inspect` its state. */
   machine(id: MemberId): ReturnType<NewMachine>;
@@ -102,10 +102,10 @@ export interface TestCluster<NewMachine extends () => unknown>
 /**
  * Starts a cluster in memory, and resolves when it has a leader.
  *
- * The machines see a clock that stands still until you call `advance`. It is
- * behind `Date` and `performance.now` in handlers and queries, and behind `now`
- * of `dueCommands` in a class. Elections and the deadlines of calls use real time,
- * with a `tuning.tickMs` of 10, even under the fake timers of Vitest or Jest.
+ * Machines see a fake clock that moves only when you call `advance`. It drives
+ * `Date` and `performance.now` in handlers and queries, and the `now` argument
+ * of `dueCommands`. Elections and call deadlines use real time, with a
+ * `tuning.tickMs` of 10, even under the fake timers of Vitest or Jest.
  *
  * @param newMachine Creates a machine: the result of `defineMachine`, or a
  * function such as `() => new KvMachine()`.
@@ -154,7 +154,7 @@ type AnyGroup = RaftGroup<unknown, unknown, unknown, unknown>;
 
 const ACTION = "Cannot start a test cluster";
 const TICK_MS = 10;
-/** A wait polls this often without a timer, which would slow down each step. */
+/** Number of polls before falling back to a timer, which is much slower. */
 const FAST_POLLS = 200;
 
 /** The members check these options themselves. */
@@ -177,7 +177,7 @@ const OPTIONS = z.strictObject({
 const NEW_MACHINE = z.object({ newMachine: callback() });
 const DURATION = z.object({ ms: wholeNumber(0) });
 
-/** One start of a member. */
+/** A member's instance, from one start until it stops. */
 interface Start {
   readonly newMachine: () => unknown;
   readonly machine: AnyMachine;
@@ -243,7 +243,7 @@ class Cluster<NewMachine extends () => unknown>
 
   async stop(id?: MemberId): Promise<void> {
     if (id !== undefined) return await this.#startOf(id).group.stop();
-    // A leader would wait in vain for a successor, which stops too.
+    // A leadership transfer would be futile, since the successor stops too.
     const isLeader = ({ group }: Start) => group.status().role === "leader";
     const stops = this.#starts.map((start) => {
       if (isLeader(start)) halt(start, "The test cluster has stopped");
@@ -290,7 +290,7 @@ class Cluster<NewMachine extends () => unknown>
     const dueCommands: AnyMachine["dueCommands"] = (_, term, __, version) => {
       const due = own.dueCommands?.(this.#elapsed, term, 0, version);
       latest = { at: this.#elapsed, due: due ?? { commands: [] } };
-      // Real time makes nothing due, so the host needs no timer.
+      // Only `advance` makes commands due, so the host needs no timer.
       return due?.nextAt === undefined ? due : { commands: due.commands };
     };
     const globals = { wallNow: () => this.now, now: () => this.#elapsed };
@@ -381,7 +381,7 @@ class Cluster<NewMachine extends () => unknown>
     return starts.length > this.#settings.size / 2;
   }
 
-  /** Returns the running members that can talk with `start`, and itself. */
+  /** Returns `start` and the running members that it can reach. */
   #reachedBy(start: Start): Start[] {
     const isRunning = ({ group }: Start) => group.status().stopped === null;
     const own = addressOf(start.group.id);
@@ -422,7 +422,7 @@ function addressOf(id: MemberId): string {
   return `member-${id}:1`;
 }
 
-/** Stops a member without a transfer of its leadership. */
+/** Stops a member without transferring leadership. */
 function halt({ group }: Start, message: string): void {
   LocalGroup.memberOf(group)?.fail(new RaftError("stopped", message));
 }

@@ -49,8 +49,9 @@ export function withVirtualGlobals<Machine extends object>(
       return { execute: virtual(fork.execute.bind(fork)) };
     };
   };
-  // The target is not the machine, whose methods a proxy could not replace if it
-  // is frozen. Methods are bound to the machine because of its private fields.
+  // Proxy a stand-in, because a proxy cannot replace the methods of a frozen
+  // target. Methods are bound to the machine for the sake of its private
+  // fields.
   return new Proxy<Machine>(Object.create(machine), {
     get(_, name) {
       const value = Reflect.get(overrides, name) ?? Reflect.get(machine, name);
@@ -111,7 +112,6 @@ function replacementsFor(globals: VirtualGlobals): Replacement[] {
   ];
 }
 
-/** Returns a UUID of version 4. */
 function uuidOf(random: () => number): string {
   return "xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx".replace(/[xy]/g, (place) => {
     const digit = Math.floor(random() * 16);

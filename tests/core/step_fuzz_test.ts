@@ -33,14 +33,14 @@ class Forger {
   message(): Message {
     const random = this.#random;
     const { id: to, leader } = this.#node;
-    const from = leader !== null && random.chance(400) ? leader : this.#id();
+    const from = leader !== null && random.chance(0.4) ? leader : this.#id();
     const head = { from, to, term: this.#term() };
     const [index, other, term] = [this.#index(), this.#index(), this.#term()];
-    const flag = random.chance(500);
+    const flag = random.chance(0.5);
     const last = { ...head, lastLogIndex: index, lastLogTerm: term };
     const vote = { ...head, reject: flag, committed: { index, term } };
     const times = { ...head, round: random.below(3), sentAt: other };
-    const recheck = random.chance(500) || undefined;
+    const recheck = random.chance(0.5) || undefined;
     const hint = { hintIndex: other, hintTerm: term, recheck };
     const snapshot = { index, term, conf: this.#conf() };
     const change = flag ? null : { change: this.#change(), force: true };
@@ -95,9 +95,13 @@ class Forger {
   }
 
   #conf(): ConfState {
-    const some = (permille: number) =>
-      IDS.filter(() => this.#random.chance(permille));
-    const roles = { voters: some(700), witnesses: some(80), removed: some(50) };
+    const some = (probability: number) =>
+      IDS.filter(() => this.#random.chance(probability));
+    const roles = {
+      voters: some(0.7),
+      witnesses: some(0.08),
+      removed: some(0.05),
+    };
     return { ...EMPTY_CONF, ...roles, clusterId: this.#random.below(2) };
   }
 
@@ -116,7 +120,7 @@ class Forger {
 
   #near(value: number): number {
     const random = this.#random;
-    if (random.chance(60)) return random.pick([0, Number.MAX_SAFE_INTEGER]);
+    if (random.chance(0.06)) return random.pick([0, Number.MAX_SAFE_INTEGER]);
     return Math.max(0, value + random.pick([-2, -1, 0, 0, 0, 0, 0, 1, 2]));
   }
 }
@@ -124,15 +128,15 @@ class Forger {
 function attack(seed: number): void {
   const random = new SimRandom(seed);
   const config = {
-    preVote: random.chance(500),
-    checkQuorum: random.chance(500),
+    preVote: random.chance(0.5),
+    checkQuorum: random.chance(0.5),
     maxInflightCount: random.pick([1, 256]),
     quiesceTicks: random.pick([0, 10]),
     leaseMs: random.pick([0, 100]),
   };
-  const witnesses = random.chance(200) ? [3] : [];
+  const witnesses = random.chance(0.2) ? [3] : [];
   const cluster = new Cluster(3, { config, conf: { witnesses } });
-  if (random.chance(900)) cluster.elect(1);
+  if (random.chance(0.9)) cluster.elect(1);
   for (let step = 0; step < STEPS; step++) {
     const id = random.between(1, 3);
     const node = cluster.node(id);
@@ -142,9 +146,9 @@ function attack(seed: number): void {
       () => node.propose([bytes("a")]),
       () => node.readIndex(step),
       () => node.tick(step),
-      () => random.chance(100) && node.campaign(),
+      () => random.chance(0.1) && node.campaign(),
     ])();
-    if (random.chance(700)) work(cluster, random);
+    if (random.chance(0.7)) work(cluster, random);
   }
 }
 
@@ -165,7 +169,7 @@ function work(cluster: Cluster, random: SimRandom): void {
       node.applied(entry.index);
     }
     for (const message of [...ready.messages, ...ready.messagesAfterPersist]) {
-      if (random.chance(100)) continue;
+      if (random.chance(0.1)) continue;
       cluster.members.get(message.to)?.node.step(message);
     }
   }

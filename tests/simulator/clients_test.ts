@@ -15,8 +15,8 @@ const WRITERS: SimOverrides = {
   members: 3,
   groups: 1,
   ticks: 300,
-  clients: { count: 4, thinkMs: 200, batchCount: 1, abortPermille: 0 },
-  sessions: { clientPermille: 0 },
+  clients: { count: 4, thinkMs: 200, batchCount: 1, abortRate: 0 },
+  sessions: { clientRate: 0 },
   faults: { kinds: ["clog"] },
   protocol: { kinds: [] },
 };
@@ -79,7 +79,7 @@ describe("Simulated clients", () => {
     });
   }
 
-  it("may send many requests in a short time", async () => {
+  it("stay within the event budget under heavy load", async () => {
     const { failure, okCount } = await simulate({
       ...adding(),
       next: () => ({ type: "query", query: "sum" }),
@@ -90,7 +90,7 @@ describe("Simulated clients", () => {
         ticks: 6,
         clients: { ...WRITERS.clients, count: 100, thinkMs: 1 },
         host: { turnMs: 0, applyMs: 0 },
-        protocol: { kinds: [], leasePermille: 0, stalePermille: 1_000 },
+        protocol: { kinds: [], leaseRate: 0, staleRate: 1 },
       },
     });
     assertEquals(failure, undefined);

@@ -12,7 +12,7 @@ function sendCommand(): TrackedCommand {
 }
 
 describe("TrackedCommand", () => {
-  it("reports a second effect, even after a retry", () => {
+  it("reports a command that takes effect twice, even after a retry", () => {
     const command = sendCommand();
     command.applied(EFFECT);
     command.sent();
@@ -20,7 +20,7 @@ describe("TrackedCommand", () => {
     assertThrows(() => command.applied(second), Violation, "again at 6");
   });
 
-  it("reports an effect before or after the outcome `notAppended`", () => {
+  it("reports a `notAppended` command that takes effect, earlier or later", () => {
     const [early, late] = [sendCommand(), sendCommand()];
     early.applied(EFFECT);
     assertThrows(() => early.notAppended(), Violation, "notAppended");

@@ -78,7 +78,7 @@ describe("quorumsOverlap()", () => {
     assert(!quorumsOverlap(joint, conf([7])));
   });
 
-  it("is false exactly if two disjoint sets of voters are quorums", () => {
+  it("is false if and only if there are disjoint quorums", () => {
     const random = new SimRandom(5);
     const draw = () => random.shuffle([1, 2, 3, 4, 5]).slice(random.below(4));
     for (let i = 0; i < 200; i++) {

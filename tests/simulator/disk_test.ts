@@ -27,9 +27,9 @@ const OPTIONS: DiskOptions = {
   minFlushMs: 10,
   spreadMs: 0,
   loadMs: 0,
-  loadFailPermille: 0,
-  loadShortPermille: 0,
-  keepPrefixPermille: 0,
+  loadFailRate: 0,
+  loadShortRate: 0,
+  keepPrefixRate: 0,
 };
 
 function newDisk(
@@ -168,10 +168,10 @@ describe("SimDisk", () => {
     assertEquals(setup.crash(), false);
   });
 
-  it("can keep unflushed writes after a crash, but only together with all earlier writes", async () => {
+  it("may keep a prefix of the unflushed writes after a crash", async () => {
     const lengths = new Set<number>();
     for (let seed = 0; seed < 40; seed++) {
-      const setup = await Setup.open({ keepPrefixPermille: 1_000 }, seed);
+      const setup = await Setup.open({ keepPrefixRate: 1 }, seed);
       for (const index of [1, 2]) {
         const batch = [append(1, [command(index, index)])];
         await setup.run(setup.storage.write(batch, { sync: false }));
@@ -189,7 +189,7 @@ describe("SimDisk", () => {
     assertEquals([...lengths].sort(), [0, 1, 2, 3]);
   });
 
-  it("rejects a write while another is in flight, to find a host that does not wait", async () => {
+  it("rejects concurrent writes", async () => {
     const setup = await Setup.open();
     const first = setup.write(command(1, 1));
     await assertRejects(() => setup.run(setup.write(command(1, 2))));

@@ -148,7 +148,7 @@ describe("WitnessChecks (thesis §11.7.2, H89)", () => {
     checks.readyTaken(leader.core, sent(5, 12));
   });
 
-  it("rejects an entry that the leader sends to a new witness before it has sent it to the data voters", () => {
+  it("rejects an entry that is sent to a new witness before the data voters", () => {
     const leader = new Leader();
     leader.conf = { ...CONF, voters: [1, 2], witnesses: [] };
     leader.progress = [inStep(1, 10), inStep(2, 10)];
@@ -179,7 +179,7 @@ describe("WitnessChecks (thesis §11.7.2, H89)", () => {
 });
 
 describe("BoundChecks (H36)", () => {
-  it("adds up the bytes on their way to a follower", () => {
+  it("counts the bytes in flight to a follower", () => {
     const options = drawOptions(1);
     const checks = new BoundChecks({
       ...options,
@@ -227,7 +227,7 @@ describe("drawJointPlan() (thesis §4.3)", () => {
     assertEquals(drawJointPlan(joint, 1, [], random), undefined);
   });
 
-  it("returns a plan that cuts the leader off when it reports the commit of the change", () => {
+  it("isolates the leader when it announces the commit", () => {
     const plan = drawJointPlan(conf, 1, [], new SimRandom(1));
     assert(plan !== undefined);
     const trap = { ...plan, leader: 1, term: 5, index: 8 };

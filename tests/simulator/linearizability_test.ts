@@ -114,8 +114,8 @@ function randomHistory(random: SimRandom): Register[] {
   return Array.from({ length: count }, () => {
     const invokedAt = random.below(20) * 2;
     const length = 1 + 2 * random.below(8);
-    const returnedAt = random.chance(150) ? Infinity : invokedAt + length;
-    return random.chance(500)
+    const returnedAt = random.chance(0.15) ? Infinity : invokedAt + length;
+    return random.chance(0.5)
       ? write(random.between(1, 3), invokedAt, returnedAt)
       : read(random.below(4), invokedAt, returnedAt);
   });

@@ -48,8 +48,8 @@ function beat(from: number, to: number): Message {
 describe("SimNetwork", () => {
   it("loses and duplicates packets with the configured probability (H142)", () => {
     const { network, sent } = newNetwork({
-      lossPermille: 300,
-      duplicatePermille: 500,
+      lossRate: 0.3,
+      duplicateRate: 0.5,
       replayMs: 180_000,
     });
     for (let i = 0; i < 2_000; i++) {
@@ -74,7 +74,7 @@ describe("SimNetwork", () => {
     };
     for (const duplicateProposals of [false, true]) {
       const { network, sent } = newNetwork({
-        duplicatePermille: 1_000,
+        duplicateRate: 1,
         duplicateProposals,
       });
       network.send({ group: 1, message }, 1, 0);
@@ -82,7 +82,7 @@ describe("SimNetwork", () => {
     }
   });
 
-  it("blocks a link in one direction until heal() was called as often as cut()", () => {
+  it("blocks a link in one direction until every cut is healed", () => {
     const { network, sent } = newNetwork({});
     const link = [{ from: 1, to: 2 }];
     network.cut(link);
@@ -108,10 +108,10 @@ describe("SimNetwork", () => {
   });
 
   it("ends all faults when calm() is called", () => {
-    const { network, sent, marks } = newNetwork({ lossPermille: 1_000 });
+    const { network, sent, marks } = newNetwork({ lossRate: 1 });
     network.cut(allLinks([1, 2, 3]));
     network.clog({ from: 1, to: 2 }, 1_000);
-    network.burstPermille = 500;
+    network.burstRate = 0.5;
     network.calm(CALM_NETWORK);
     for (let i = 0; i < 100; i++) {
       network.send({ group: 1, message: beat(1, 2) }, 1, 0);

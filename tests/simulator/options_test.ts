@@ -22,18 +22,18 @@ describe("options of simulate()", () => {
     assertEquals(changed, { ...drawn, protocol: { ...protocol, snapshots } });
   });
 
-  it("limit the errors of the clocks if an override enables leases", () => {
-    const errorOf = ({ clock }: SimOptions) =>
-      Math.max(...clock.ratePermille.map((rate) => Math.abs(rate - 1000)));
+  it("clamp clock drift if an override enables leases", () => {
+    const drifts = ({ clock }: SimOptions) =>
+      clock.rates.some((rate) => rate < 0.95 || rate > 1.05);
     const all = Array.from({ length: 50 }, (_, seed) => drawOptions(seed));
-    assert(all.some((drawn) => errorOf(drawn) > 50));
+    assert(all.some(drifts));
     const protocol = { leaseReads: true };
     for (const drawn of all) {
-      assert(errorOf(overridden(drawn, { protocol })) <= 50);
+      assert(!drifts(overridden(drawn, { protocol })));
     }
-    const clock = { ratePermille: [900] };
+    const clock = { rates: [0.9] };
     const [drawn = drawOptions(0)] = all;
-    assertEquals(errorOf(overridden(drawn, { clock, protocol })), 100);
+    assertEquals(overridden(drawn, { clock, protocol }).clock.rates, [0.9]);
   });
 
   it("accept all values that drawOptions() returns", () => {
@@ -67,7 +67,7 @@ describe("options of simulate()", () => {
     }
   });
 
-  it("are rejected if a value is not allowed", async () => {
+  it("are rejected if a value is out of range", async () => {
     const cases: [overrides: object, message: string][] = [
       [{ members: 9 }, "members is 9"],
       [{ groups: 0 }, "groups is 0"],
@@ -83,10 +83,10 @@ describe("options of simulate()", () => {
       [{ faults: { shapes: [] } }, "faults.shapes has 0 items"],
       [{ tail: "none" }, 'tail is "none", expected one of "all", '],
       [
-        { disk: { loadFailPermille: 1001 } },
-        "expected a whole number from 0 to",
+        { disk: { loadFailRate: 1.001 } },
+        "expected a number from 0 to 1",
       ],
-      [{ clock: { ratePermille: [0] } }, "ratePermille[0] is 0"],
+      [{ clock: { rates: [0] } }, "rates[0] is 0"],
       [{ core: { electionTicks: 0 } }, "electionTicks is 0"],
     ];
     for (const [overrides, message] of cases) {

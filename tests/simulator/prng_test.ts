@@ -48,10 +48,11 @@ describe("SimRandom", () => {
   it("returns true with the given probability", () => {
     const random = new SimRandom(4);
     let count = 0;
-    for (let i = 0; i < 10_000; i++) if (random.chance(250)) count++;
+    for (let i = 0; i < 10_000; i++) if (random.chance(0.25)) count++;
     assert(count > 2_300 && count < 2_700);
     assert(!random.chance(0));
-    assert(random.chance(1_000));
+    assert(random.chance(1));
+    assertThrows(() => random.chance(70), RangeError, "70");
   });
 
   it("shuffles a list without losing items, and picks only items of the list", () => {

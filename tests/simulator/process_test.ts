@@ -20,11 +20,11 @@ describe("SimProcess", () => {
   });
 
   it("can fire timers late but never early, measured by its own clock (H119)", async () => {
-    for (const ratePermille of [900, 1000, 1100]) {
+    for (const rate of [0.9, 1, 1.1]) {
       const time = newTime();
-      const clock = new SimClock(ratePermille);
+      const clock = new SimClock(rate);
       const process = newProcess(time, { clock, jitterMs: 30 });
-      const random = new SimRandom(ratePermille);
+      const random = new SimRandom(rate * 1000);
       const lateness: number[] = [];
       for (let i = 0; i < 100; i++) {
         const dueAt = process.now() + random.below(500) / 10;
@@ -63,9 +63,9 @@ describe("SimProcess", () => {
     assertEquals(fired, ["kept"]);
   });
 
-  it("pauses its timers while the machine is suspended (H117)", async () => {
+  it("pauses its timers while the server is suspended (H117)", async () => {
     const time = newTime();
-    const clock = new SimClock(1000);
+    const clock = new SimClock(1);
     const process = newProcess(time, { clock });
     const fired: number[] = [];
     process.setTimer(() => fired.push(time.now), 100);
@@ -127,13 +127,13 @@ describe("SimProcess", () => {
 
 describe("SimClock", () => {
   it("runs at its own rate", () => {
-    assertEquals(new SimClock(1000).mono(1_000), 1_000);
-    assertEquals(new SimClock(900).mono(1_000), 900);
-    assertEquals(new SimClock(1100).wall(1_000), 1_100);
+    assertEquals(new SimClock(1).mono(1_000), 1_000);
+    assertEquals(new SimClock(0.9).mono(1_000), 900);
+    assertEquals(new SimClock(1.1).wall(1_000), 1_100);
   });
 
-  it("stops its monotonic clock but not its wall clock while the machine is suspended (H117)", () => {
-    const clock = new SimClock(1000);
+  it("stops its monotonic clock but not its wall clock while the server is suspended (H117)", () => {
+    const clock = new SimClock(1);
     clock.suspend(1_000);
     assertEquals(clock.mono(5_000), 1_000);
     assertEquals(clock.wall(5_000), 5_000);
@@ -143,21 +143,21 @@ describe("SimClock", () => {
   });
 
   it("steps the wall clock without changing the monotonic clock (H118)", () => {
-    const clock = new SimClock(1000);
+    const clock = new SimClock(1);
     clock.step(-700);
     assertEquals([clock.wall(1_000), clock.mono(1_000)], [300, 1_000]);
   });
 
-  it("never decreases mono(), and timeOf() returns the first time at which mono() reaches a value", () => {
+  it("keeps mono() monotonic, with timeOf() as its inverse", () => {
     const random = new SimRandom(1);
-    for (const rate of [900, 999, 1000, 1001, 1100]) {
+    for (const rate of [0.9, 0.999, 1, 1.001, 1.1]) {
       const clock = new SimClock(rate);
       let now = 0;
       let last = 0;
       for (let i = 0; i < 500; i++) {
         now += random.below(40);
-        if (random.chance(50)) clock.suspend(now);
-        if (random.chance(100)) clock.wake(now);
+        if (random.chance(0.05)) clock.suspend(now);
+        if (random.chance(0.1)) clock.wake(now);
         const mono = clock.mono(now);
         assert(mono >= last);
         last = mono;
@@ -172,7 +172,7 @@ describe("SimClock", () => {
 
 describe("Ticks of a simulated host", () => {
   it("follow the rate of the host's own clock (H118)", async () => {
-    const rates = [900, 1000, 1100];
+    const rates = [0.9, 1, 1.1];
     const counts = [0, 0, 0];
     class Counted extends RawNode {
       override tick(now: number): void {
@@ -188,7 +188,7 @@ describe("Ticks of a simulated host", () => {
         ticks: 400,
         tail: "all",
         core: { quiesceTicks: 0 },
-        clock: { tickMs: 50, jitterMs: 0, ratePermille: rates },
+        clock: { tickMs: 50, jitterMs: 0, rates },
         faults: { kinds: ["clog"] },
         protocol: { kinds: [] },
       },
@@ -197,6 +197,6 @@ describe("Ticks of a simulated host", () => {
     assertEquals(failure, undefined);
     const [slow = 0, exact = 0, fast = 0] = counts;
     assert(slow < exact && exact < fast, `${counts}`);
-    assert(Math.abs(fast / slow - 1100 / 900) < 0.02, `${counts}`);
+    assert(Math.abs(fast / slow - 1.1 / 0.9) < 0.02, `${counts}`);
   });
 });

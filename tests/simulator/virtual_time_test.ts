@@ -60,7 +60,7 @@ describe("VirtualTime", () => {
     assertEquals(seen, ["bad"]);
   });
 
-  it("detects events that trigger each other endlessly", async () => {
+  it("detects a livelock", async () => {
     const time = new VirtualTime({ observe: () => {}, maxSteps: () => 100 });
     const goRound = () => time.later(0, { type: "echo" }, goRound);
     goRound();
@@ -91,7 +91,7 @@ describe("EventQueue", () => {
     const queue = new EventQueue<number>();
     let model: { time: number; id: number }[] = [];
     for (let id = 0; id < 3_000; id++) {
-      if (random.chance(600)) {
+      if (random.chance(0.6)) {
         const delay = random.below(50);
         queue.schedule(delay, id);
         model.push({ time: queue.now + delay, id });

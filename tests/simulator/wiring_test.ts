@@ -64,7 +64,7 @@ describe("Wiring", () => {
   });
 
   it("delivers a duplicate only if neither process has restarted (H102)", async () => {
-    const options = { duplicatePermille: 1_000, replayMs: 0, minDelayMs: 5 };
+    const options = { duplicateRate: 1, replayMs: 0, minDelayMs: 5 };
     for (const isRestarted of [false, true]) {
       const time = newTime();
       const { wiring } = newNetwork(time, options);
@@ -99,7 +99,7 @@ describe("Wiring", () => {
     assertEquals(two.heard, [1]);
   });
 
-  it("reports that a host is connected after it was started late", async () => {
+  it("reports a connection to a host that starts late", async () => {
     const time = newTime();
     const { wiring } = newNetwork(time, { minDelayMs: 5 });
     const one = new Listener(wiring, 1, time);

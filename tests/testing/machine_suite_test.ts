@@ -326,7 +326,7 @@ describe("machineCases()", () => {
     });
   }
 
-  it("expects the results that do not contain later changes", async () => {
+  it("reports the unmutated results as the expected ones", async () => {
     const apply = machineCases({
       create: () => new Names("results share the state"),
       commands: ["a", "a", "a", "a"].map((add) => ({ add })),
@@ -337,7 +337,7 @@ describe("machineCases()", () => {
     assertStringIncludes(expected, '[{"count":1,"applied":1},{"count":2,');
   });
 
-  it("rejects a machine that keeps or changes bytes of the log", async () => {
+  it("rejects a machine that retains or mutates log buffers", async () => {
     for (const bug of [undefined, "keeps", "changes"] as const) {
       const cases = machineCases({
         create: () => new Blobs(bug),
@@ -401,7 +401,7 @@ describe("machineCases()", () => {
     for (const { run } of cases) await run();
   });
 
-  it("returns only cases that reject at least one faulty machine", () => {
+  it("catches at least one faulty machine with each case", () => {
     const names = machineCases({
       create: () => new Names(),
       commands,

@@ -42,7 +42,7 @@ describe("startTestCluster", () => {
     running = await startTestCluster(newMachine, options);
   afterEach(() => running?.[Symbol.asyncDispose]());
 
-  it("shows handlers a clock that moves only when it is advanced", async () => {
+  it("freezes the handlers' clock between calls of advance()", async () => {
     const now = new Date("2030-01-01T00:00:00Z");
     const real = [Date, Date.now, performance.now];
     const cluster = await start(newAlarm, { now });
@@ -70,7 +70,7 @@ describe("startTestCluster", () => {
     }
   });
 
-  it("fires timers in order and at their own time, on all members", async () => {
+  it("fires timers in order and at their due time, on all members", async () => {
     const cluster = await start(newAlarm, { now: 0 });
     await cluster.member(1).commands.set({ inMs: MINUTE, repeats: true });
     await cluster.member(2).commands.set({ inMs: 1.5 * MINUTE });
@@ -84,7 +84,7 @@ describe("startTestCluster", () => {
     }
   });
 
-  it("measures the deadline of a call from a handler in real time", async () => {
+  it("uses real time for the deadline of a handler's call", async () => {
     let work = () => {};
     const newCaller = defineMachine({
       state: {},
@@ -142,7 +142,7 @@ describe("startTestCluster", () => {
     assertEquals(rings(), [MINUTE]);
   });
 
-  it("fires a timer late if the cluster was down at its time", async () => {
+  it("fires a timer late if the cluster was down when it was due", async () => {
     const cluster = await start(newAlarm, { now: 0 });
     await cluster.member(1).commands.set({ inMs: MINUTE });
     await cluster.stop();
@@ -165,7 +165,7 @@ describe("startTestCluster", () => {
     assertEquals(Object.keys((await cluster.restart(1)).queries), ["count"]);
   });
 
-  it("moves the time that dueCommands of a class gets", async () => {
+  it("passes the fake time to dueCommands()", async () => {
     const cluster = await start(() => new KvMachine(), {
       size: 1,
     });
@@ -198,7 +198,7 @@ describe("startTestCluster", () => {
     await assertRejects(() => cluster.advance(1), RaftError, "fire the timers");
   });
 
-  it("refuses wrong arguments", async () => {
+  it("rejects invalid arguments", async () => {
     await assertRejects(
       () => startTestCluster(newAlarm, { size: 0 }),
       RangeError,

@@ -1,7 +1,6 @@
 /**
- * Coverage marks: situations that must occur in at least one run of a long test
- * campaign. Runs without failures prove little if some of these situations
- * never occurred (H138).
+ * Coverage marks: rare events that a long campaign must hit at least once.
+ * Passing runs prove little if these events never happen (H138).
  *
  * @module
  */
@@ -99,7 +98,6 @@ export const IGNORED_MARK = {
   wrongAddress: "ignoredWrongAddress",
 } as const;
 
-/** Marks that are in none of the tables above. */
 const OTHER_MARKS = [
   "leaderElected",
   "leaderOfLaterTerm",
@@ -381,7 +379,6 @@ export class MarkCounter<Extra extends string = never> {
     this.#counts[mark]++;
   }
 
-  /** Counts the mark for `key` in `table`, if the table has such a mark. */
   hitBy<Key extends string>(
     table: Readonly<Partial<Record<Key, Mark>>>,
     key: Key,

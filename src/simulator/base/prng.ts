@@ -1,6 +1,5 @@
 /**
- * The random numbers of the simulator. Every runtime draws the same numbers
- * from the same seed (H137).
+ * The simulator's PRNG. A seed yields the same numbers on every runtime.
  *
  * @module
  */
@@ -35,13 +34,23 @@ export class SimRandom {
     return least + this.below(most - least + 1);
   }
 
-  /** Returns true with a probability of `permille` in 1000. */
-  chance(permille: number): boolean {
+  /**
+   * Returns true with the given probability, rounded to three decimal places.
+   *
+   * @throws {RangeError} If `probability` is not between 0 and 1.
+   */
+  chance(probability: number): boolean {
+    if (!(probability >= 0 && probability <= 1)) {
+      throw new RangeError(
+        `Cannot draw: probability is ${probability}, expected a number from 0 to 1`,
+      );
+    }
+    const permille = Math.round(probability * 1000);
     return permille > 0 && this.below(1000) < permille;
   }
 
   /**
-   * Returns one of `items`, all with the same probability.
+   * Picks one of `items` uniformly.
    *
    * @throws {RangeError} If `items` is empty.
    */
@@ -64,9 +73,8 @@ export class SimRandom {
   }
 
   /**
-   * Creates an independent stream. Its seed depends on the next numbers of this
-   * stream and on `label`. If one part of a run draws more numbers from its own
-   * stream, the other parts do not change.
+   * Derives an independent stream from this one and `label`. Drawing from the
+   * new stream does not affect this one.
    */
   fork(label: string): SimRandom {
     let hash = this.next();

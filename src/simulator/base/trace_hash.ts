@@ -21,7 +21,6 @@ export function finish32(hash: number): number {
   return (h ^ (h >>> 16)) >>> 0;
 }
 
-/** Returns a 32-bit digest of bytes. */
 export function hashBytes(bytes: Uint8Array): number {
   let hash = bytes.length | 0;
   let i = 0;

@@ -57,7 +57,7 @@ export type CheckName =
   | "progress";
 
 /**
- * Kinds of failures. The command line has an exit code for each.
+ * The class of a failure. `crash` means an unexpected exception.
  *
  * @internal
  */
@@ -65,10 +65,8 @@ export type FailureKind = "safety" | "liveness" | "crash";
 
 /** Thrown by a failed check. Ends the run. */
 export class Violation extends Error {
-  /** The violated property. */
   readonly check: CheckName;
 
-  /** Creates a violation of `check`. */
   constructor(check: CheckName, message: string, options?: ErrorOptions) {
     super(message, options);
     this.name = "Violation";

@@ -1,5 +1,5 @@
 /**
- * Virtual time: a queue of planned events and the loop that runs them.
+ * Virtual time: the event queue and its loop.
  *
  * @module
  */
@@ -13,11 +13,11 @@ import { fail } from "./violation.ts";
  * @internal
  */
 export interface Happening {
-  /** The type of the event. */
+  /** What happened, such as `"timer"`. */
   readonly type: string;
   /** The host of the event, if the event belongs to one. */
   readonly host?: number | undefined;
-  /** Further data of the event. */
+  /** Details, which depend on the type. */
   readonly about?: unknown;
 }
 
@@ -39,9 +39,11 @@ export interface TimeOptions {
 /** Real milliseconds that one call of a state machine may take. */
 const MAX_WORK_MS = 60_000;
 
-/** Work of a state machine whose result was not passed on yet. */
+/**
+ * An asynchronous state machine call whose result has not been delivered yet.
+ */
 interface Work {
-  /** Passes on the result. `undefined` until the work ends. */
+  /** Delivers the result. `undefined` while the call is running. */
   release: (() => void) | undefined;
 }
 
@@ -70,13 +72,11 @@ export class VirtualTime {
   }
 
   /**
-   * Called when a state machine starts work that does not depend on simulated
-   * events. The next event waits for this work.
+   * Stops virtual time while a state machine does real asynchronous work.
    *
-   * Returns a function that ends the work. Call this function when the machine
-   * is done or waits for a simulated event. Then wait for the returned promise
-   * before you use the result. The promises resolve in the order in which the
-   * work began, because the real duration of the work differs between runs.
+   * Call the returned function when the machine finishes or blocks on a
+   * simulated event, and await it before using the result. Results are
+   * delivered in start order, because real durations vary between runs.
    */
   beginWork(): () => Promise<void> {
     const work: Work = { release: undefined };
@@ -89,9 +89,8 @@ export class VirtualTime {
   }
 
   /**
-   * Ends the run with an error. Checkers must call this method instead of
-   * throwing an exception. The host would treat an exception as a failure of
-   * the member, and stop only this member.
+   * Ends the run with an error. Checkers call this instead of throwing, because
+   * the host would catch the exception and stop just one member.
    */
   fail(error: unknown): void {
     this.#failure ??= { error };
@@ -141,7 +140,7 @@ export class VirtualTime {
       }
       this.#works.delete(work);
       work.release?.();
-      // All consequences of this result come before the next result.
+      // Let this result take full effect before delivering the next one.
       await this.#nextTask();
     }
   }

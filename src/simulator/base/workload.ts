@@ -23,7 +23,7 @@ export type Outcome = "ok" | "notAppended" | "unknown";
 
 /** An operation in the history, as its client saw it. */
 export interface HistoryEntry<Command, Result, Query, Answer> {
-  /** The operation. */
+  /** The command or query that the client sent. */
   readonly operation: Operation<Command, Query>;
   /** Consistency of a query. Commands are always linearizable. */
   readonly consistency: ReadConsistency;
@@ -36,7 +36,10 @@ export interface HistoryEntry<Command, Result, Query, Answer> {
    * outcome is unknown.
    */
   readonly returnedAt: number;
-  /** The outcome. */
+  /**
+   * `notAppended` if it certainly had no effect, `unknown` if it may have had
+   * one.
+   */
   readonly outcome: Outcome;
   /** The result of a command with the outcome `ok`. */
   readonly result?: Result | undefined;
@@ -49,8 +52,8 @@ export interface HistoryEntry<Command, Result, Query, Answer> {
 }
 
 /**
- * Data that a state machine stores on its own disk. The data survives crashes
- * of the process. It is empty after the disk was replaced.
+ * A state machine's own durable storage. It survives crashes, but not a disk
+ * replacement.
  *
  * @internal
  */
@@ -110,13 +113,11 @@ export interface Workload<Command, Result, Query, Answer> {
 /** A machine with any types. */
 export type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;
 
-/** A workload with any types. */
 export interface AnyWorkload
   extends Workload<unknown, unknown, unknown, unknown> {
   /**
-   * Number of releases of the machine. While faults happen, restarts upgrade and
-   * roll back the members. Afterwards, all run the last release or, in some runs
-   * in which no newer `versions.own` has written, the first one. Default: 1.
+   * Number of machine releases that restarts switch between; see `Releases`.
+   * Default: 1.
    */
   readonly releaseCount?: number | undefined;
   /** See `SimulateOptions`. */

@@ -15,7 +15,6 @@ const SLACK_MS = 1_000;
 /** Factor for the timeout of each call, because clocks may be slow. */
 const SLACK_FACTOR = 1.25;
 
-/** The host that gets a call. */
 export interface Callee {
   readonly id: MemberId;
   readonly process: SimProcess;
@@ -28,16 +27,14 @@ export interface TimedCall {
   readonly timeoutMs: number;
   readonly settled: Promise<unknown>;
   /**
-   * Returns the time since the last fault or pause that could delay the call.
-   * Default: the time since the process last started or resumed.
+   * How long the call could have run undisturbed by faults. Default: `ranMs`.
    */
   readonly workedMs?: () => number;
 }
 
 /**
- * Fails the run if a call does not settle by its deadline. After each pause of
- * the process, the call gets the full time again. Calls to a process that has
- * ended are not checked.
+ * Fails the run if a call does not settle by its deadline. A process pause
+ * restarts the timeout, and calls to a dead process are exempt.
  */
 export function expectSettled(
   time: VirtualTime,

@@ -1,7 +1,7 @@
 /**
- * Compares what `member.commands` tells its callers with what the machines have
- * applied. Such a call returns no log index, and a workload may draw equal
- * commands. So each command carries a tag from its client to the leader's machine.
+ * Checks the results of `member.commands` against what the machines applied.
+ * These calls return no log index and may be identical, so each one carries a
+ * unique tag.
  *
  * @module
  */

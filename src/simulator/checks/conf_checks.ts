@@ -305,14 +305,13 @@ export function checkTaken(taken: TakenChange): void {
 }
 
 /**
- * Checks the entries that leaders append during a tick. In a simple
- * configuration, a leader changes the membership by itself only to promote a
- * staging member that has caught up (thesis §4.2.1).
+ * Outside joint consensus, the only membership change that a leader may start
+ * on its own is promoting a staging member that has caught up (thesis §4.2.1).
  */
 export class PromotionChecks {
   /**
-   * For each leader, the entries that its last tick added while no staging
-   * member had caught up. These entries must not promote a member.
+   * Per leader, the entries that must not be promotions: those from its last
+   * tick, if no staging member had caught up.
    */
   readonly #others = new Map<MemberId, { after: LogIndex; last: LogIndex }>();
 
@@ -354,7 +353,7 @@ export interface ChangeCount {
  */
 export class ChangeChecks {
   readonly #committed: Pick<CommittedLog, "confs">;
-  /** By steps. */
+  /** Keyed by the steps of the change. */
   readonly #counts = new Map<string, ChangeCount>();
 
   constructor(committed: Pick<CommittedLog, "confs">) {

@@ -1,7 +1,6 @@
 /**
- * A second, independent computation of configurations. The checkers compare it
- * with the core's. It also decides whether the quorums of two configurations
- * overlap.
+ * A reference model of membership changes and quorum intersection, written
+ * independently of the core.
  *
  * @module
  */
@@ -63,7 +62,7 @@ export function rolesAfter(before: ConfRoles, change: ConfChange): ConfRoles {
   return rolesOf(parts, before, autoLeave);
 }
 
-/** Returns a text that is equal for equal roles. */
+/** Equal roles have equal keys. */
 export function rolesKey(conf: ConfRoles): string {
   const known = KEYS.get(conf);
   if (known !== undefined) return known;

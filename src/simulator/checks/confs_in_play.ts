@@ -1,6 +1,6 @@
 /**
- * The configurations that may be in force now or later, and whether a group can
- * elect a leader in them. Faults use this to keep a group recoverable.
+ * The configurations that may be in effect now or later, and whether a group
+ * can elect a leader in them. Faults use this to keep a group recoverable.
  *
  * @module
  */
@@ -16,12 +16,11 @@ import type { CommittedLog, LogMirror } from "./logs.ts";
 import type { MemberView } from "./member_view.ts";
 
 /**
- * Configurations that may be in force now or later:
+ * Configurations that may be in effect now or later:
  *
  * - the newest committed one;
  * - the one before it, while some member may not know the newest one;
- * - those that would result from uncommitted changes in logs or in packets on
- *   their way. A later leader may still commit these (§3.6.2).
+ * - those that would result from uncommitted changes in logs or in packets in flight. A later leader may still commit these (§3.6.2).
  */
 export function confsInPlay(
   committed: CommittedLog,
@@ -49,14 +48,10 @@ export function confsInPlay(
 }
 
 /**
- * Returns true if the members in `has` can elect one of them as leader. The
- * winner must be a data voter whose log is at least as new as the log of every
- * other member in `has`. A quorum with witnesses may know of committed entries
- * without storing their payloads (thesis §11.7.2).
- *
- * Entries on their way to a witness count as if the witness already held them.
- * If the leader fails, the witness may hold entries that all other voters lack.
- * It then rejects all of these voters as candidates.
+ * Whether the members in `has` can elect a leader among themselves. That takes
+ * a data voter with the most up-to-date log, because a witness refuses to vote
+ * for a candidate that is behind it, but cannot supply the missing payloads
+ * (thesis §11.7.2). Entries in flight to a witness count as received.
  */
 export function someoneMayLead(
   conf: ConfRoles,

@@ -98,9 +98,8 @@ export class WitnessChecks {
   }
 
   /**
-   * Called for each tick of a member. If this member leads, counts for how many
-   * ticks each member has lagged. A witness may join later, so this method
-   * counts even if there are no witnesses yet.
+   * Counts how long each follower has lagged, even without witnesses, since one
+   * may join later.
    */
   ticked(core: RawNode): void {
     const office = this.#offices.of(core);
@@ -143,10 +142,7 @@ export class WitnessChecks {
     );
   }
 
-  /**
-   * Checks a new commit index. It must not exceed `limit` if only the
-   * acknowledgement of a witness completes the quorum (see `#waitedLimit`).
-   */
+  /** A commit that needs a witness for its quorum must not exceed `limit`. */
   #checkCommit(
     { id, commitIndex, conf }: RawNode,
     progress: readonly ProgressStatus[],

@@ -1,7 +1,6 @@
 /**
- * Decides whether a history is linearizable: whether some order of its
- * operations respects real time and explains every result. Uses the search of
- * Wing and Gong, with Lowe's cache of visited states.
+ * A linearizability checker: the algorithm of Wing and Gong, with Lowe's
+ * memoization.
  *
  * @module
  */
@@ -11,9 +10,8 @@ export interface TimedOperation<Input, Output> {
   /** The argument of the operation. */
   readonly input: Input;
   /**
-   * The result, as in `{ value: 5 }`. `undefined` if the result is unknown, for
-   * example because the operation never returned. So the operation may have had
-   * any result.
+   * The result, as in `{ value: 5 }`, or `undefined` if it is unknown. An
+   * unknown result matches any.
    */
   readonly output: { readonly value: Output } | undefined;
   /** Position of the invocation in the history. */
@@ -40,8 +38,8 @@ export interface SequentialModel<State, Input, Output> {
     output: { readonly value: Output } | undefined,
   ): State | undefined;
   /**
-   * Returns a text that identifies the state: two states are equal exactly if
-   * their texts are equal.
+   * Serializes a state. Two states must have the same key if and only if they
+   * are equal.
    */
   key(state: State): string;
 }
@@ -101,8 +99,8 @@ class Search<State, Input, Output> {
   readonly #operations: readonly TimedOperation<Input, Output>[];
   readonly #model: SequentialModel<State, Input, Output>;
   /**
-   * The order found so far. Each item has the position of an operation in
-   * `#operations`, and the state before this operation.
+   * The linearization so far: indexes into `#operations`, each with the
+   * preceding state.
    */
   readonly #placed: { at: number; before: State }[] = [];
   readonly #isPlaced: boolean[] = [];
@@ -147,9 +145,8 @@ class Search<State, Input, Output> {
   }
 
   /**
-   * Appends one more operation to the order. Tries the operations from position
-   * `from` on and takes the first one that fits: it was invoked before any
-   * other remaining operation returned, and the model allows its result.
+   * Linearizes the first candidate from `from` on that respects real-time order
+   * and whose result the model allows.
    */
   #place(state: State, from: number): { state: State } | "done" | undefined {
     let firstReturn = Infinity;

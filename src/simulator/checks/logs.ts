@@ -1,6 +1,5 @@
 /**
- * An independent copy of a log, with a digest of every prefix. Two logs are
- * equal up to an index exactly if their digests at that index are equal.
+ * Shadow copies of logs, with a hash chain for comparing prefixes.
  *
  * @module
  */
@@ -80,9 +79,8 @@ export class LogPrefix {
 export interface CommonLog {
   readonly committed: LogPrefix;
   /**
-   * Returns the digest of the log up to and including `entry`, whose payload a
-   * witness does not store. The digest comes from a member that stores the
-   * payload.
+   * The prefix digest at `entry` for a witness, which lacks the payload. It is
+   * taken from a member that has it.
    *
    * @param previous Digest of the log before the entry.
    */
@@ -198,10 +196,6 @@ export class CommittedLog extends LogPrefix {
   /** All configurations so far, by ascending index. */
   readonly confs: [ConfAt, ...ConfAt[]];
 
-  /**
-   * Creates the empty log of a group with the initial configuration
-   * `bootstrap`.
-   */
   constructor(bootstrap: ConfRoles) {
     super();
     this.confs = [{ index: 0, conf: bootstrap }];
@@ -264,14 +258,11 @@ export class CommittedLog extends LogPrefix {
 }
 
 /**
- * Records which log precedes each written entry. If two logs have an entry with
- * the same index and term, the logs before this entry must be equal.
+ * Checks Log Matching: entries with the same index and term have the same
+ * prefix.
  */
 export class EntryRegister {
-  /**
-   * For each entry, the digest of the log up to and including the entry, and
-   * the digest of the log before it. The key is the entry's index and term.
-   */
+  /** Prefix digests with and without each entry, keyed by index and term. */
   readonly #prefixes = new Map<string, { digest: number; previous: number }>();
 
   /**
@@ -326,7 +317,6 @@ export class VoteRegister {
     }
   }
 
-  /** Whether a voter ever voted for a candidate in a term. */
   hasVotedFor(term: Term, voter: MemberId, candidate: MemberId): boolean {
     return this.#votes.get(term)?.[voter] === candidate ||
       this.#lost.has(`${term} ${voter} ${candidate}`);

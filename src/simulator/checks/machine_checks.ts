@@ -24,7 +24,6 @@ export interface TrackedQuery {
   readAt: LogIndex;
 }
 
-/** The effect of an entry on a member. */
 export type EntryEffect =
   /** The machine applied the command. */
   | { readonly type: "applied"; readonly result: unknown }
@@ -67,7 +66,6 @@ export interface StateDigest {
 /** The answer to a query, and the member that gave this answer first. */
 interface FirstAnswer extends First<unknown>, Readonly<TrackedQuery> {}
 
-/** Number of answers that are kept for comparisons. */
 const MAX_ANSWERS = 1_000;
 
 /** Compares the state machines of all members, also after restarts. */

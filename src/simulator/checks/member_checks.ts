@@ -152,9 +152,8 @@ export class LeaseChecks {
 }
 
 /**
- * Number of election timeouts for which a leader may lead without contact to a
- * quorum. A leadership transfer delays the check by which the leader notices
- * the lost contact.
+ * Election timeouts within which a leader that lost its quorum must step down.
+ * It allows for leadership transfers, which delay check-quorum.
  */
 const MAX_TIMEOUTS = 8;
 
@@ -220,9 +219,8 @@ const SAMPLE_INTERVAL = 5;
 export class BoundChecks {
   readonly #limits: CoreConfig;
   /**
-   * Size of the largest proposal. A leader accepts a proposal of any size if
-   * nothing is uncommitted. A host combines waiting calls into one proposal: at
-   * most one call of each client, and one call of the simulator itself.
+   * The uncommitted size may exceed its limit by one proposal. That is a batch
+   * of at most one call per client, plus one probe.
    */
   readonly #maxProposalBytes: number;
   readonly #marks: MarkCounter;
@@ -329,9 +327,8 @@ export class ReadChecks {
   }
 
   /**
-   * Called when the member has received a read index. The index must not be
-   * lower than any index that was committed before the request. Otherwise a
-   * read could miss an acknowledged write (H93, H94).
+   * A read index must cover everything that was committed before the request,
+   * or the read would not be linearizable (H93, H94).
    */
   confirmed(
     { conf, id, role, term }: RawNode,
@@ -421,10 +418,9 @@ class StatusChecks {
   }
 
   /**
-   * A ready leader has applied all entries that earlier leaders had committed.
-   * In addition, a ready member has applied all entries that were committed
-   * when its leader sent the last message, or its state is younger than an
-   * election timeout.
+   * A ready leader must have applied all commits of earlier terms. Any ready
+   * member must have applied the last commit index that its leader sent, or be
+   * less than an election timeout stale.
    */
   #checkReady(core: RawNode, appliedIndex: LogIndex, staleMs: number): void {
     const isLeader = core.role === "leader";

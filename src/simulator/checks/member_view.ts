@@ -8,7 +8,6 @@ import type { HardState, LogIndex, MemberId } from "../../core/types.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import type { LogMirror } from "./logs.ts";
 
-/** The disk of a member, as the checkers see it. */
 export interface DiskView {
   /** The log that survives a crash. */
   readonly durable: LogMirror;
@@ -20,7 +19,7 @@ export interface DiskView {
 
 export interface MemberView {
   readonly id: MemberId;
-  /** Increases by 1 whenever the member's process starts or ends. */
+  /** Incremented whenever the member's process starts or ends. */
   readonly life: number;
   readonly disk: DiskView;
   /** `undefined` while the member's process is down. */
@@ -32,11 +31,12 @@ export interface MemberView {
    * again.
    */
   readonly isDestroyed?: boolean;
-  /** Whether the member has stopped for good, for example after its removal. */
+  /**
+   * Whether the member has stopped permanently, for example after its removal.
+   */
   readonly isRetired?: boolean;
 }
 
-/** How a disk was replaced. */
 export type LossKind = "emptied" | "older";
 
 /** Tracks whether a disk was replaced by an empty or an older one (H80). */
@@ -50,13 +50,10 @@ export class DiskLoss {
    * entries.
    */
   heldThrough: LogIndex = 0;
-  /** Whether the group rejected the member, which then stopped for good. */
+  /** Whether the group rejected the member, which then stopped permanently. */
   isRejected = false;
   #kind: LossKind = "emptied";
-  /**
-   * The member is incomplete until it holds all entries up to this index again.
-   * 0 if the member is complete.
-   */
+  /** The index up to which the member must recover its log; 0 once it has. */
   #owed: LogIndex = 0;
   readonly #owner: Pick<MemberView, "disk">;
   readonly #marks: MarkCounter;
@@ -89,9 +86,8 @@ export class DiskLoss {
   }
 
   /**
-   * Last index of the entries that this member may lack, or 0 if it lacks none.
-   * Other members cannot rely on this member for these entries. If the disk was
-   * emptied, the value stays the same, because the group rejects the member.
+   * The last entry that the member may have acknowledged and lost, or 0. After
+   * an emptied disk it never resets, because the group rejects the member.
    */
   get owed(): LogIndex {
     const isWhole = this.#kind === "older" &&
@@ -103,10 +99,7 @@ export class DiskLoss {
     return this.#owed;
   }
 
-  /**
-   * Whether the loss still has consequences: the group rejected the member, or
-   * other members cannot rely on its log (see {@linkcode owed}).
-   */
+  /** Whether the member was rejected or has yet to recover its log. */
   get isOpen(): boolean {
     return this.isRejected || this.owed > 0;
   }

@@ -110,8 +110,8 @@ export class MessageChecks {
   #checkVote(member: MemberView, message: RequestVoteResponse): void {
     const { term, to } = message;
     const { hardState } = member.disk;
-    // If the disk has a newer term, the member stored the vote before, and
-    // only the message is late.
+    // A newer term on disk means that the vote was persisted and this message
+    // is just late.
     if (
       hardState.term < term || hardState.term === term && hardState.vote !== to
     ) {

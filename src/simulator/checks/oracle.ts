@@ -85,7 +85,6 @@ export class Oracle {
     return this.#entries.omittedDigest(entry, previous);
   }
 
-  /** Called when a member has started, for the first time or again. */
   started(member: MemberView, core: RawNode): void {
     const { hardState } = member.disk;
     this.#seen[member.id] = {
@@ -413,11 +412,9 @@ export class Oracle {
         `Leader ${member.id} of term ${core.term} replaces entries of its log from ${first.index} on`,
       );
     }
-    // The leader that sent the entries may lack entries that later leaders have
-    // committed. So check only entries that were committed in the sender's term
-    // or earlier. The sender's term equals the member's term, unless this Ready
-    // changes the member's term. In that case, use the term of the last entry,
-    // which is never higher than the sender's term.
+    // The sender may lack commits of later terms, so check only those up to its
+    // own term. That is the member's term, unless this Ready changes it. Then
+    // the last entry's term is a safe lower bound.
     const isTermKnown = hardState === undefined ||
       hardState.term === member.disk.hardState.term;
     const term = isTermKnown ? core.term : entries.at(-1)?.term ?? 0;

@@ -1,7 +1,7 @@
 /**
- * Checks that each numbered command (a command with a sequence number) takes
- * effect exactly once on every member, despite losses, retries, snapshots
- * and restarts (thesis §6.3).
+ * Checks exactly-once semantics: a command with a sequence number takes effect
+ * once on every member, despite message loss, retries, snapshots and restarts
+ * (thesis §6.3).
  *
  * @module
  */
@@ -26,7 +26,7 @@ interface Effect {
   readonly result: unknown;
 }
 
-/** The expected outcome of a numbered command. */
+/** The expected outcome of a session command. */
 interface Expected {
   readonly ref: SessionRef;
   readonly verdict: Verdict;
@@ -49,7 +49,7 @@ export function sessionChecksOf(
   marks: MarkCounter,
   isDefined: boolean,
 ): SessionChecks | undefined {
-  if (sessions.clientPermille === 0) {
+  if (sessions.clientRate === 0) {
     return isDefined ? new SessionChecks(parseLimits({}), marks) : undefined;
   }
   const { maxClients, maxRetiredClients, maxResultsPerClient, maxResults } =
@@ -66,19 +66,19 @@ export function sessionChecksOf(
 export class SessionChecks {
   readonly #marks: MarkCounter;
   /**
-   * Whether the state machines have their own disks. After a restart, a member
-   * may then be unable to repeat earlier results (H57).
+   * Set once a machine turns out to persist its own state. Such a member may
+   * lose cached results in a restart (H57).
    */
   isDurable = false;
   readonly limits: SessionLimits;
   /** Uses the default limits until an entry of the log sets new ones. */
   readonly #model: SessionModel = new SessionModel(parseLimits({}));
-  /** The expected outcome of each numbered command, by index. */
+  /** The expected outcome of each session command, by index. */
   readonly #expected: (Expected | undefined)[] = [];
   /** Indexes of entries that contain a `ControlEntry` instead of a command. */
   readonly #controlIndexes = new Set<LogIndex>();
   #appliedIndex: LogIndex = 0;
-  /** The effects of numbered commands, by the name of the command. */
+  /** The effects of session commands, by the name of the command. */
   readonly #effects = new Map<string, Effect>();
   /**
    * Digest of the session table at each index, from the first member that
@@ -280,9 +280,8 @@ export class SessionChecks {
   }
 
   /**
-   * Returns true if the session table may lack the result of the command at
-   * `index`, because this result is too large, alone or together with all newer
-   * ones.
+   * Whether the session table may have dropped the result at `index` to stay
+   * within its size limits.
    */
   #isTooLarge(index: LogIndex): boolean {
     let bytes = 0;
@@ -298,9 +297,8 @@ export class SessionChecks {
 }
 
 /**
- * The expected outcome of a committed command, on every member. `isBack` means
- * that its client was retired, and `isForgotten` that the table had no record
- * of it any more.
+ * What every member must do with a committed command. `isBack`: the client had
+ * been retired. `isForgotten`: it had been evicted entirely.
  */
 export type Verdict =
   | {
@@ -329,7 +327,7 @@ function clientOf({ afterIndex, client, nonce }: SessionRef): string {
   return afterIndex === null ? client : `${client} (nonce ${nonce})`;
 }
 
-/** A unique name of a numbered command. */
+/** A unique name of a session command. */
 export function nameOf(ref: SessionRef): string {
   return `${clientOf(ref)}/${ref.sequence}`;
 }
@@ -339,7 +337,7 @@ export class SessionModel {
   #limits: ModelLimits;
   /** Least recently used first. A client that retires moves to the end. */
   #clients: ModelClient[] = [];
-  /** Unlike the real table, the model keeps the clients that it forgets. */
+  /** Evicted clients, which the real table no longer knows. */
   readonly #forgotten: ModelClient[] = [];
   retiredCount = 0;
 
@@ -354,7 +352,7 @@ export class SessionModel {
     this.#forget();
   }
 
-  /** Processes the next numbered command of the log. */
+  /** Processes the next session command of the log. */
   next(ref: SessionRef, index: LogIndex, digest: number): Verdict {
     const { afterIndex, sequence } = ref;
     const name = clientOf(ref);

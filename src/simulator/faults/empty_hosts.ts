@@ -1,7 +1,6 @@
 /**
- * Processes that start with empty disks next to a group that has data. They are
- * a majority of their initial members, and must not bootstrap the group a second
- * time (H80).
+ * Starts a majority of initial members on empty disks while the group already
+ * has data. Bootstrapping a second time would be split brain (H80).
  *
  * @module
  */
@@ -16,7 +15,7 @@ import { SimDisk } from "../world/disk.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { World } from "../world/world.ts";
 
-/** Ids that no membership change of a run reaches. */
+/** Too high for any membership change to use. */
 const ADDED_IDS: readonly MemberId[] = [1_001, 1_002];
 
 /** The checkers do not see these processes, because they are not members. */
@@ -36,8 +35,8 @@ export class EmptyHosts {
   }
 
   /**
-   * Restarts all initial members except one without their volumes. The next
-   * start of each host ends its empty process and finds the data again.
+   * Restarts all initial members but one without their volumes. Each host gets
+   * its volume back at its next start.
    *
    * @returns The affected hosts.
    */
@@ -107,7 +106,7 @@ export class EmptyHosts {
       // Negative, to differ from every life of the real host.
       life: --this.#life,
       time,
-      clock: new SimClock(1000),
+      clock: new SimClock(1),
       random: this.#random.fork("process"),
       turnMs: options.host.turnMs,
       jitterMs: options.clock.jitterMs,

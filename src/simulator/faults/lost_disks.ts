@@ -11,13 +11,13 @@ import type { SimHost } from "../world/host.ts";
 import type { SimMember } from "../world/member.ts";
 import type { World } from "../world/world.ts";
 
-/** Longest time for which a host stays down after it lost its disk. */
+/** Maximum time for which a host stays down after it lost its disk. */
 const AWAY_MS = 1_000;
 
 export class DiskNemesis {
   readonly #world: World;
   readonly #random: SimRandom;
-  /** Schedules an action. It is dropped if the phase with faults ends first. */
+  /** Schedules an action. It is dropped if the fault phase ends first. */
   readonly #after: (delayMs: number, type: string, action: () => void) => void;
   /** Hosts whose disk will later be replaced by an older copy. */
   readonly #copies = new Set<SimHost>();
@@ -33,7 +33,7 @@ export class DiskNemesis {
   }
 
   /**
-   * Damages an entry or a snapshot, but only if every group keeps a quorum
+   * Corrupts an entry or a snapshot, but only if every group keeps a quorum
    * without this host (H62).
    */
   rot(host: SimHost): void {
@@ -42,7 +42,7 @@ export class DiskNemesis {
     if (!groups.every((group) => group.mayLose(host.id))) return;
     const { disk, group } = this.#random.pick([...host.members.values()]);
     const { firstIndex, lastIndex } = disk.durable;
-    const isInLog = this.#random.chance(700);
+    const isInLog = this.#random.chance(0.7);
     const hasRotted = isInLog
       ? host.disk.rot(group, this.#random.between(firstIndex, lastIndex))
       : host.disk.rotSnapshot(group);
@@ -124,12 +124,12 @@ function mayForgetAll(group: SimGroup, id: MemberId): boolean {
 }
 
 /**
- * Returns true if the simulator may replace a member's disk by an older copy.
- * Only the current leader knows which entries the member has acknowledged. It
- * notices that entries are missing only when it sends new ones. Until then, the
+ * Whether it is safe to roll a member's disk back to an older copy.
+ *
+ * The leader notices the loss only with its next append, and until then the
  * group must not depend on the lost data. So all other voters must hold the
- * same entries, and no other member may compete with the leader (see
- * `hasRivals`). The copy must also contain the newest configuration.
+ * same entries, the leader must have no rival, and the copy must contain the
+ * newest configuration.
  */
 function mayGoBack(
   group: SimGroup,
@@ -161,9 +161,8 @@ function mayGoBack(
 }
 
 /**
- * Returns true if another member leads in a term before this member's term, or
- * campaigns in the same or an earlier term. After the loss of its disk, this
- * member could wrongly vote for the other member or acknowledge its entries.
+ * Whether there is a stale leader or a candidate that this member could wrongly
+ * support once it has forgotten its term and vote.
  */
 function hasRivals({ members }: SimGroup, { id, disk }: SimMember): boolean {
   const { term } = disk.hardState;

@@ -19,21 +19,21 @@ import type { World } from "../world/world.ts";
 import type { EmptyHosts } from "./empty_hosts.ts";
 import { DiskNemesis } from "./lost_disks.ts";
 
-/** Longest time between two steps of a `swizzle`. */
+/** Maximum time between two steps of a `swizzle`. */
 const SWIZZLE_STEP_MS = 1_500;
-/** Some pauses between two faults are longer than usual by this factor. */
+/** How much longer a lull is than the usual gap between faults. */
 const LULL_FACTOR = 10;
 /**
- * Longest time from the message that triggers an `ambush` fault until the
+ * Maximum time from the message that triggers an `ambush` fault until the
  * sender crashes or is isolated.
  */
 const AMBUSH_MS = 60;
-/** Longest time until a host restarts after a `bounce` or `stopHost` fault. */
+/** Maximum time until a host restarts after a `bounce` or `stopHost` fault. */
 const BOUNCE_MS = 150;
 /** A machine can hang this many times as long as other faults last. */
 const HANG_FACTOR = 3;
-/** Share of pauses in which the whole server is suspended (H117). */
-const SUSPEND_PERMILLE = 300;
+/** Fraction of pauses in which the whole server is suspended (H117). */
+const SUSPEND_RATE = 0.3;
 
 /**
  * Messages that can trigger an `ambush` fault: vote requests, votes, entries
@@ -51,7 +51,6 @@ export class Nemesis {
   readonly #emptyHosts: EmptyHosts;
   readonly #random: SimRandom;
   readonly #disks: DiskNemesis;
-  /** What each kind of fault does. */
   readonly #faults: Readonly<Record<FaultKind, () => void>> = {
     crash: () => this.#crash(this.#anyHost()),
     crashLeader: () => this.#crash(this.#leader()),
@@ -91,10 +90,10 @@ export class Nemesis {
     },
     hangMachine: () => {
       const group = this.#random.pick(this.#world.groups);
-      const leader = this.#random.chance(700) ? group.leader() : undefined;
+      const leader = this.#random.chance(0.7) ? group.leader() : undefined;
       const { machine } = leader ?? this.#random.pick(group.members);
       machine?.hang();
-      // A machine counts as stalled much later than a disk.
+      // The stall timeout of a machine is much longer than that of a disk.
       const mostMs = HANG_FACTOR * this.#world.options.faults.lastMs;
       const delayMs = this.#random.below(mostMs + 1);
       this.#after(delayMs, "healMachine", () => machine?.heal());
@@ -132,9 +131,9 @@ export class Nemesis {
     },
     lossBurst: () => {
       const { network } = this.#world;
-      network.burstPermille = this.#random.between(200, 900);
+      network.burstRate = this.#random.between(200, 900) / 1000;
       this.#later("endBurst", () => {
-        network.burstPermille = 0;
+        network.burstRate = 0;
       });
     },
     stopHost: () => {
@@ -165,9 +164,9 @@ export class Nemesis {
   }
 
   start(): void {
-    const { gapMs, kinds, lullPermille } = this.#world.options.faults;
+    const { gapMs, kinds, lullRate } = this.#world.options.faults;
     if (kinds.length === 0) return;
-    const stretch = this.#random.chance(lullPermille) ? LULL_FACTOR : 1;
+    const stretch = this.#random.chance(lullRate) ? LULL_FACTOR : 1;
     const kind = this.#random.pick(kinds);
     this.#after(stretch * this.#random.below(gapMs + 1), kind, () => {
       this.#faults[kind]();
@@ -176,8 +175,8 @@ export class Nemesis {
   }
 
   /**
-   * Stops injecting faults. Faults in progress do not end by themselves,
-   * because their planned ends are dropped as well.
+   * Stops injecting faults. Active faults stay, because their scheduled repairs
+   * are cancelled too.
    */
   stop(): void {
     this.#isStopped = true;
@@ -193,7 +192,7 @@ export class Nemesis {
     this.#trap = undefined;
     this.#world.marks.hit("ambushed");
     const host = this.#world.hosts.find(({ id }) => id === message.from);
-    const isCrash = this.#random.chance(700);
+    const isCrash = this.#random.chance(0.7);
     this.#after(this.#random.below(AMBUSH_MS), "ambushed", () => {
       if (isCrash) this.#bounce(host);
       else this.#isolate(host);
@@ -251,7 +250,7 @@ export class Nemesis {
 
   #pause(host: SimHost | undefined): void {
     if (host === undefined || !host.isRunning) return;
-    if (this.#random.chance(SUSPEND_PERMILLE)) host.suspend();
+    if (this.#random.chance(SUSPEND_RATE)) host.suspend();
     else host.pause();
     this.#later("resume", () => {
       host.resume();
@@ -299,7 +298,7 @@ export class Nemesis {
     const { network, options, time } = this.#world;
     const until = time.now + this.#random.below(options.faults.lastMs);
     for (const link of allLinks(this.#ids)) {
-      if (this.#random.chance(300)) network.clog(link, until);
+      if (this.#random.chance(0.3)) network.clog(link, until);
     }
   }
 

@@ -34,12 +34,12 @@ import type { ProtocolStep } from "./protocol_step.ts";
 import { drawJointPlan, FigureEight, Stranding } from "./schedules.ts";
 
 /**
- * Longest time from an election to the membership change that follows it
+ * Maximum time from an election to the membership change that follows it
  * (`hastyChange`).
  */
 const HASTE_MS = 30;
 
-/** Longest time from a critical message to the crash that follows it. */
+/** Maximum time from a critical message to the crash that follows it. */
 const MAX_CRASH_DELAY_MS = 250;
 
 /** Kinds of changes that add or remove members or change their roles. */
@@ -54,8 +54,8 @@ export class ProtocolNemesis {
   readonly #stranding: Stranding;
   #isStopped = false;
   /**
-   * Called with each message while a planned event waits for a suitable
-   * message. `isFirst` is true for the first append of a new leader.
+   * Sees every message while a fault waits for its trigger. `isFirst` marks the
+   * first append of a new leader.
    */
   #trap: ((message: Message, isFirst: boolean) => void) | undefined;
   #newestTerm: Term = 0;
@@ -162,7 +162,7 @@ export class ProtocolNemesis {
         return;
       case "transfer": {
         const target = random.pick(members).id;
-        const asked = random.chance(700) ? this.#group.leader() : undefined;
+        const asked = random.chance(0.7) ? this.#group.leader() : undefined;
         (asked ?? random.pick(members)).act((core) => {
           if (core.role === "leader") marks.hit("transferAsked");
           core.transferLeadership(target);
@@ -236,8 +236,8 @@ export class ProtocolNemesis {
   #drawGuard(): ChangeGuard {
     const seen = this.#random.pick(this.#group.members).core?.conf.version;
     return {
-      expect: this.#random.chance(300) ? seen : undefined,
-      force: this.#random.chance(500),
+      expect: this.#random.chance(0.3) ? seen : undefined,
+      force: this.#random.chance(0.5),
     };
   }
 
@@ -245,7 +245,7 @@ export class ProtocolNemesis {
   #join(id: MemberId): void {
     this.#nextId = Math.max(this.#nextId, id + 1);
     const { gapMs } = this.#group.options.protocol;
-    const delay = this.#random.chance(500) ? 0 : this.#random.below(gapMs + 1);
+    const delay = this.#random.chance(0.5) ? 0 : this.#random.below(gapMs + 1);
     this.#after(delay, { type: "join", id });
   }
 
@@ -268,12 +268,12 @@ export class ProtocolNemesis {
    * the leader afterwards.
    */
   #changeHastily(id: MemberId): void {
-    if (!this.#random.chance(500)) this.#trap = undefined;
+    if (!this.#random.chance(0.5)) this.#trap = undefined;
     this.#group.marks.hit("hastyChangeProposed");
     const delay = this.#random.below(HASTE_MS);
     this.#after(delay, { type: "change", id });
-    if (this.#random.chance(300)) return;
-    const type = this.#random.chance(500) ? "crash" : "isolate";
+    if (this.#random.chance(0.3)) return;
+    const type = this.#random.chance(0.5) ? "crash" : "isolate";
     this.#after(delay + this.#random.below(MAX_CRASH_DELAY_MS), { type, id });
   }
 
@@ -305,7 +305,7 @@ export class ProtocolNemesis {
     if (conf === undefined) return;
     if (
       conf.votersOutgoing.length > 0 && !conf.autoLeave &&
-      this.#random.chance(500)
+      this.#random.chance(0.5)
     ) {
       leader?.act((core) => {
         const outcome = core.proposeConfChange(LEAVE_JOINT);
@@ -330,7 +330,7 @@ export class ProtocolNemesis {
 
   /**
    * Proposes a change that enters a joint configuration. Plans to cut the
-   * leader off while the joint configuration is in force.
+   * leader off while the joint configuration is in effect.
    */
   #plotInJoint(): void {
     const leader = this.#group.leader();
@@ -462,16 +462,16 @@ function drawReplacement(inputs: ChangeInputs): ConfChange | undefined {
   const voters = random.shuffle(conf.voters);
   const leaving = random.between(0, Math.min(2, voters.length - 1));
   for (const id of voters.slice(0, leaving)) {
-    const type = random.chance(700) ? "remove" : "addLearner";
+    const type = random.chance(0.7) ? "remove" : "addLearner";
     steps.push({ type, id });
   }
   for (const id of conf.learners) {
-    if (random.chance(400)) steps.push({ type: "addVoter", id });
+    if (random.chance(0.4)) steps.push({ type: "addVoter", id });
   }
   const room = maxMembers - membersOf(conf).length + leaving;
   const joiners = random.between(0, Math.max(0, Math.min(room, 2)));
   for (const id of freshIds.slice(0, joiners)) {
-    const type = random.chance(800) ? "addVoter" : "addLearner";
+    const type = random.chance(0.8) ? "addVoter" : "addLearner";
     steps.push(joining(type, id));
   }
   if (steps.length === 0) return undefined;

@@ -29,7 +29,7 @@ export function drawStranded(
   leader: MemberId,
   random: SimRandom,
 ): MemberId[] | undefined {
-  const isOld = votersOutgoing.length > 0 && random.chance(500);
+  const isOld = votersOutgoing.length > 0 && random.chance(0.5);
   return drawOutside(isOld ? votersOutgoing : voters, leader, random);
 }
 
@@ -72,7 +72,7 @@ export function drawJointPlan(
     { type: "addVoter", id, address: `member-${id}:1` }
   ));
   for (const id of outside.slice(stayingCount)) {
-    const isDemoted = !witnesses.includes(id) && random.chance(300);
+    const isDemoted = !witnesses.includes(id) && random.chance(0.3);
     steps.push({ type: isDemoted ? "addLearner" : "remove", id });
   }
   const transition = random.pick(["implicit", "explicit"] as const);
@@ -114,13 +114,13 @@ function drawOutside(
 }
 
 /**
- * Longest time from the isolation of a leader until the other voters campaign
+ * Maximum time from the isolation of a leader until the other voters campaign
  * or restart.
  */
 const LAST_FAULT_MS = 250;
 
-/** Share of isolations in which the responses to heartbeats are delayed. */
-const HELD_PERMILLE = 350;
+/** Fraction of isolations in which the responses to heartbeats are delayed. */
+const HELD_RATE = 0.35;
 
 /** How long the responses to heartbeats are delayed. */
 const HELD_MS = 5 * LAST_FAULT_MS;
@@ -189,11 +189,11 @@ export class Stranding {
     if (outside === undefined) return;
     this.#group.marks.hit("leaderStranded");
     const lastMs = this.#random.below(this.#group.options.faults.lastMs + 1);
-    if (this.#random.chance(HELD_PERMILLE)) {
+    if (this.#random.chance(HELD_RATE)) {
       return this.#strandInRound(leader.id, outside, lastMs);
     }
     this.#strand(outside, lastMs);
-    const type = this.#random.chance(300) ? "bounce" : "campaign";
+    const type = this.#random.chance(0.3) ? "bounce" : "campaign";
     this.#disturb(outside, type, 0);
   }
 
@@ -215,10 +215,9 @@ export class Stranding {
   }
 
   /**
-   * The leader starts a round of heartbeats for a read. The heartbeats arrive,
-   * but the responses are delayed. In the meantime, the followers elect another
-   * leader, and the old leader receives more reads. The late responses must not
-   * confirm these later reads (H96).
+   * Delays the heartbeat responses of one read while the followers elect a new
+   * leader. The late responses must not confirm reads that the old leader
+   * received in the meantime (H96).
    */
   #strandInRound(
     leader: MemberId,
@@ -229,8 +228,7 @@ export class Stranding {
     const { minDelayMs, spreadMs } = options.network;
     const outwards = this.#linksTo(outside)
       .filter(({ to }) => outside.includes(to));
-    // After a tick and the longest usual travel time, the heartbeats have
-    // arrived.
+    // After a tick and the longest usual latency, the heartbeats have arrived.
     const cutMs = options.clock.tickMs + minDelayMs + spreadMs;
     const untilMs = this.#group.time.now + cutMs + HELD_MS;
     for (const { from, to } of outwards) {
@@ -241,7 +239,7 @@ export class Stranding {
     this.#after(cutMs + lastMs, { type: "heal", links: outwards });
     this.#disturb(
       outside,
-      this.#random.chance(700) ? "bounce" : "campaign",
+      this.#random.chance(0.7) ? "bounce" : "campaign",
       cutMs,
     );
     for (let i = 1; i <= HELD_READS; i++) {
@@ -251,10 +249,9 @@ export class Stranding {
   }
 
   /**
-   * Called with every message that is sent. The partition starts when a message
-   * first reports that the change in `#trap` is committed. This message does
-   * not reach the voters in `outside`. After a timeout or a restart, these voters
-   * elect another leader. Meanwhile, the old leader receives reads.
+   * Starts the partition just before the commit of the change in `#trap` would
+   * reach `outside`. Those voters then elect a new leader while the old one
+   * receives reads.
    */
   sees(message: Message): void {
     const trap = this.#trap;
@@ -264,10 +261,10 @@ export class Stranding {
     const { electionMs } = this.#group.world;
     const { outside, leader } = trap;
     const busyMs = JOINT_TIMEOUTS * electionMs;
-    const isLong = this.#random.chance(250);
+    const isLong = this.#random.chance(0.25);
     const lastMs = isLong ? LONG_TIMEOUTS * electionMs : busyMs;
     this.#strand(outside, lastMs);
-    const canBounce = this.#random.chance(500);
+    const canBounce = this.#random.chance(0.5);
     for (const id of canBounce ? outside : []) {
       this.#after(this.#random.below(LAST_FAULT_MS), { type: "bounce", id });
     }
@@ -428,9 +425,8 @@ export class FigureEight {
   }
 
   /**
-   * Called when a member responds to the first leader. If the member has stored
-   * that leader's old entry, cuts the link from the leader to the member. The
-   * member then receives no newer entries.
+   * Cuts the link to a follower as soon as it acknowledges the first leader's
+   * old entry, so that it receives no newer ones.
    */
   #taken(message: { from: MemberId; to: MemberId; index: number; term: Term }) {
     const { from, to, index, term } = message;
@@ -462,7 +458,6 @@ export class FigureEight {
     if (member?.core?.role !== "leader") member?.act((core) => core.campaign());
   }
 
-  /** Returns all links from a member, but not the links to it. */
   #outOf(id: MemberId): Link[] {
     return linksOf(id, this.#group.ids).filter(({ from }) => from === id);
   }

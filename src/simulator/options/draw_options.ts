@@ -30,8 +30,8 @@ import {
 import { SimRandom } from "../base/prng.ts";
 
 /**
- * Number of ticks in one run, added up over all members. Runs with more members
- * and groups are shorter, so that every run costs about the same.
+ * Budget of ticks for all members together, so that every run costs about the
+ * same.
  */
 const MEMBER_TICKS = 4_000;
 
@@ -40,14 +40,13 @@ const MAX_TICKS = 2_500;
 
 const TICK_MS = 50;
 
-/** Largest error of a clock's speed, in thousandths, in groups with leases. */
-const MAX_LEASE_DRIFT = 50;
+/** The most clock drift that leases tolerate. */
+const MAX_LEASE_DRIFT = 0.05;
 
 const MAX_MEMBERS = 7;
 
 const MAX_JOINERS = 8;
 
-/** Draws the options of a seed. The same seed always gives the same options. */
 export function drawOptions(seed: number): SimOptions {
   const random = new SimRandom(seed).fork("options");
   const members = random.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 6, 7]);
@@ -68,7 +67,7 @@ export function drawOptions(seed: number): SimOptions {
     },
     clock: {
       ...drawClock(random, members),
-      roundsDown: new SimRandom(seed).fork("timers").chance(150),
+      roundsDown: new SimRandom(seed).fork("timers").chance(0.15),
     },
     clients: drawClients(random),
     sessions: drawSessions(new SimRandom(seed).fork("sessions")),
@@ -96,12 +95,15 @@ export function drawOptions(seed: number): SimOptions {
 }
 
 function drawWitnessCount(random: SimRandom): number {
-  return random.chance(150) ? random.pick([1, 1, 2]) : 0;
+  return random.chance(0.15) ? random.pick([1, 1, 2]) : 0;
 }
 
-/** Lets some runs close idle links. Their groups must quiesce, and often. */
+/**
+ * Closes idle links in some runs, with slow clients so that groups quiesce
+ * often.
+ */
 function withIdleLinks(random: SimRandom, options: SimOptions): SimOptions {
-  if (options.host.realParts || !random.chance(150)) return options;
+  if (options.host.realParts || !random.chance(0.15)) return options;
   const { clients, core, flags, host } = options;
   const { electionTicks = 10 } = core;
   return {
@@ -123,16 +125,16 @@ function withIdleLinks(random: SimRandom, options: SimOptions): SimOptions {
 }
 
 /**
- * Adds wrong states to some runs in which no member is lost for good. Without
- * the lost member, a comparison of the states could stay undecided.
+ * Injects divergence into some runs. Runs that can lose a member permanently
+ * are exempt, because a state comparison might never be decided.
  */
 function withWrongStates(random: SimRandom, options: SimOptions): SimOptions {
   const { faults } = options;
   const losesMembers = faults.kinds.includes("rot") && faults.rotIsFinal ||
     LOSS_KINDS.some((kind) => faults.kinds.includes(kind));
-  if (losesMembers || !random.chance(700)) return options;
-  const added = STATE_KINDS.filter(() => random.chance(600));
-  // Twice, because a run has few faults, and many kinds.
+  if (losesMembers || !random.chance(0.7)) return options;
+  const added = STATE_KINDS.filter(() => random.chance(0.6));
+  // Double their weight: a run draws few faults from many kinds.
   const kinds = [...faults.kinds, ...added, ...added];
   return { ...options, faults: { ...faults, kinds } };
 }
@@ -142,8 +144,8 @@ function withWrongStates(random: SimRandom, options: SimOptions): SimOptions {
  * share.
  */
 function drawGroups(random: SimRandom): number {
-  if (random.chance(800)) return 1;
-  return random.chance(800) ? random.between(2, 5) : random.between(6, 20);
+  if (random.chance(0.8)) return 1;
+  return random.chance(0.8) ? random.between(2, 5) : random.between(6, 20);
 }
 
 function ticksFor(members: number, groups: number): number {
@@ -171,7 +173,7 @@ function drawCore(
     maxCommittedBytes: random.pick([0, 150, 1_000, 4 << 20]),
     maxTailBytes: random.pick([0, 200, 1_000, 4_000]),
     maxPendingReads: random.pick([1, 4, 65_536]),
-    quiesceTicks: random.chance(200) ? electionTicks * random.between(1, 6) : 0,
+    quiesceTicks: random.chance(0.2) ? electionTicks * random.between(1, 6) : 0,
   };
 }
 
@@ -184,7 +186,7 @@ function drawFlags(
   members: number,
   electionTicks: number,
 ): MemberFlags[][] {
-  const isMixed = random.chance(250);
+  const isMixed = random.chance(0.25);
   const shared = drawMemberFlags(random, electionTicks);
   return Array.from({ length: members }, () => {
     if (!isMixed) return [shared];
@@ -201,24 +203,24 @@ function drawMemberFlags(
   electionTicks: number,
 ): MemberFlags {
   return {
-    preVote: random.chance(700),
-    checkQuorum: random.chance(700),
-    forwardProposals: !random.chance(100),
-    stallTicks: random.chance(600) ? random.pick([1, 2, 4]) * electionTicks : 0,
+    preVote: random.chance(0.7),
+    checkQuorum: random.chance(0.7),
+    forwardProposals: !random.chance(0.1),
+    stallTicks: random.chance(0.6) ? random.pick([1, 2, 4]) * electionTicks : 0,
   };
 }
 
 function drawNetwork(random: SimRandom): NetworkOptions {
-  const hostile = random.chance(700);
+  const hostile = random.chance(0.7);
   return {
     minDelayMs: random.pick([0, 1, 1, 5, 20]),
     spreadMs: random.pick([1, 5, 20, 100]),
-    slowPermille: random.pick([0, 0, 10, 50]),
+    slowRate: random.pick([0, 0, 0.01, 0.05]),
     slowSpreadMs: random.pick([200, 1_000, 5_000]),
-    lossPermille: hostile ? random.pick([0, 5, 20, 50, 100, 300]) : 0,
-    duplicatePermille: hostile ? random.pick([0, 5, 50, 200, 500]) : 0,
+    lossRate: hostile ? random.pick([0, 0.005, 0.02, 0.05, 0.1, 0.3]) : 0,
+    duplicateRate: hostile ? random.pick([0, 0.005, 0.05, 0.2, 0.5]) : 0,
     replayMs: random.pick([10, 200, 5_000, 180_000]),
-    duplicateProposals: random.chance(300),
+    duplicateProposals: random.chance(0.3),
   };
 }
 
@@ -227,9 +229,9 @@ function drawDisk(random: SimRandom): DiskOptions {
     minFlushMs: random.pick([0, 0, 1, 10]),
     spreadMs: random.pick([1, 5, 30, 150]),
     loadMs: random.pick([0, 5, 50, 300]),
-    loadFailPermille: random.pick([0, 0, 0, 20]),
-    loadShortPermille: random.pick([0, 300]),
-    keepPrefixPermille: random.pick([0, 200, 800]),
+    loadFailRate: random.pick([0, 0, 0, 0.02]),
+    loadShortRate: random.pick([0, 0.3]),
+    keepPrefixRate: random.pick([0, 0.2, 0.8]),
   };
 }
 
@@ -238,8 +240,8 @@ function drawHost(random: SimRandom): Omit<HostOptions, "witnessCount"> {
     turnMs: random.pick([0, 0, 1, 10, 60]),
     applyMs: random.pick([0, 0, 20, 300]),
     restoreTailBytes: random.pick([0, 300, 4_000]),
-    durableMachine: random.chance(250),
-    realParts: random.chance(200),
+    durableMachine: random.chance(0.25),
+    realParts: random.chance(0.2),
     idleMs: 0,
     hibernateMs: 0,
   };
@@ -250,14 +252,14 @@ function drawClock(
   members: number,
 ): Omit<ClockOptions, "roundsDown"> {
   const drift = random.pick([0, 0, 20, 100]);
-  const ratePermille = [];
+  const rates = [];
   for (let i = 0; i < members; i++) {
-    ratePermille.push(1000 - drift + random.below(2 * drift + 1));
+    rates.push(random.between(1000 - drift, 1000 + drift) / 1000);
   }
   return {
     tickMs: TICK_MS,
     jitterMs: random.pick([0, 1, 10, 50, 120]),
-    ratePermille,
+    rates,
   };
 }
 
@@ -267,8 +269,8 @@ function drawClients(random: SimRandom): ClientOptions {
     count,
     thinkMs: random.pick([500, 1_500, 4_000]) * count,
     timeoutMs: random.pick([1_000, 5_000, 20_000]),
-    abortPermille: random.pick([0, 0, 50]),
-    leaderPermille: random.pick([0, 500, 900]),
+    abortRate: random.pick([0, 0, 0.05]),
+    leaderRate: random.pick([0, 0.5, 0.9]),
     batchCount: random.pick([1, 1, 3, 8]),
   };
 }
@@ -280,27 +282,27 @@ function drawFaults(
   machines: SimRandom,
 ): FaultOptions {
   const kinds = FAULT_KINDS.filter((kind) =>
-    (kind === "hangMachine" ? machines : random).chance(500)
+    (kind === "hangMachine" ? machines : random).chance(0.5)
   );
-  const shapes = PARTITION_SHAPES.filter(() => random.chance(600));
+  const shapes = PARTITION_SHAPES.filter(() => random.chance(0.6));
   const electionMs = electionTicks * TICK_MS;
   const gapMs = random.pick([1, 3, 8, 20]) * electionMs;
   // Uses a separate random source, so that other draws of a seed stay the same.
   const disks = random.fork("disks");
-  const losses = LOSS_KINDS.filter(() => disks.chance(250));
+  const losses = LOSS_KINDS.filter(() => disks.chance(0.25));
   return {
     kinds: [...(kinds.length > 0 ? kinds : ["crash"] as const), ...losses],
     shapes: shapes.length > 0 ? shapes : ["split"],
     gapMs,
-    lullPermille: random.pick([50, 150, 300]),
+    lullRate: random.pick([0.05, 0.15, 0.3]),
     lastMs: Math.max(
       2 * electionMs,
       Math.floor(gapMs * random.pick([3, 10, 30]) / 10),
     ),
-    maxDownCount: random.chance(700)
+    maxDownCount: random.chance(0.7)
       ? Math.max(1, (members - 1) >> 1)
       : members,
-    rotIsFinal: random.chance(500),
+    rotIsFinal: random.chance(0.5),
   };
 }
 
@@ -309,58 +311,58 @@ function drawProtocol(
   members: number,
   electionMs: number,
 ): ProtocolOptions {
-  const changes = random.chance(700);
+  const changes = random.chance(0.7);
   const membership = [...CHANGE_KINDS, ...RIVAL_KINDS].filter(() =>
-    random.chance(600)
+    random.chance(0.6)
   );
-  const others = OTHER_KINDS.filter(() => random.chance(400));
+  const others = OTHER_KINDS.filter(() => random.chance(0.4));
   const kinds: ProtocolFaultKind[] = changes
     ? [...membership, ...others]
     : others;
-  if (random.chance(500)) kinds.push("strandLeader");
+  if (random.chance(0.5)) kinds.push("strandLeader");
   const options = {
     kinds,
     gapMs: random.pick([1, 3, 8, 20]) * electionMs,
     maxMembers: Math.max(members, random.pick([3, 5, MAX_MEMBERS])),
     maxIds: members + MAX_JOINERS,
-    byApi: random.chance(500),
+    byApi: random.chance(0.5),
     leaseReads: false,
-    leasePermille: random.pick([0, 300, 800]),
-    stalePermille: random.pick([0, 0, 200]),
+    leaseRate: random.pick([0, 0.3, 0.8]),
+    staleRate: random.pick([0, 0, 0.2]),
     snapshots: {
       everyCount: random.pick([0, 0, 1, 5, 20, 50]),
       trailingCount: random.pick([0, 0, 3, 20]),
       sendMs: random.pick([5, 50, 1_000]),
     },
   };
-  if (changes && random.chance(400)) kinds.push("strandInJoint");
-  if (changes && random.chance(300)) kinds.push("narrow");
-  return { ...options, autopilot: options.byApi && random.chance(400) };
+  if (changes && random.chance(0.4)) kinds.push("strandInJoint");
+  if (changes && random.chance(0.3)) kinds.push("narrow");
+  return { ...options, autopilot: options.byApi && random.chance(0.4) };
 }
 
 /** Draws limits that are often small, so that sessions expire. */
 function drawSessions(random: SimRandom): SessionOptions {
   const maxResultsPerClient = random.pick([1, 2, 8, 8, 1_024]);
   return {
-    clientPermille: random.pick([0, 0, 0, 0, 300, 1_000]),
+    clientRate: random.pick([0, 0, 0, 0, 0.3, 1]),
     sendCount: random.pick([2, 5, 20]),
-    renewPermille: random.pick([0, 20, 200]),
-    forgetPermille: random.pick([0, 100, 300]),
+    renewRate: random.pick([0, 0.02, 0.2]),
+    forgetRate: random.pick([0, 0.1, 0.3]),
     maxClients: random.pick([1, 2, 3, 20, 10_000]),
     maxResultsPerClient,
     maxResults: Math.max(maxResultsPerClient, random.pick([3, 20, 262_144])),
-    reopenPermille: random.pick([0, 20, 200]),
+    reopenRate: random.pick([0, 0.02, 0.2]),
     maxRetiredClients: random.pick([0, 2, 20, 100_000]),
   };
 }
 
 /** Draws limits that are sometimes small enough to be reached. */
 function drawLimits(random: SimRandom): LimitOptions {
-  const isTight = random.chance(200);
+  const isTight = random.chance(0.2);
   return {
     maxPendingCount: isTight ? random.pick([2, 4, 65_536]) : 65_536,
     maxPendingBytes: isTight ? random.pick([250, 1_000]) : 32 << 20,
-    snapshotBytes: random.chance(150) ? random.pick([1_000, 5_000]) : 64 << 20,
+    snapshotBytes: random.chance(0.15) ? random.pick([1_000, 5_000]) : 64 << 20,
   };
 }
 
@@ -369,7 +371,7 @@ function drawLimits(random: SimRandom): LimitOptions {
  * members that check their quorum (thesis §6.4.1).
  */
 function withLeases(random: SimRandom, options: SimOptions): SimOptions {
-  if (!random.chance(400)) return options;
+  if (!random.chance(0.4)) return options;
   const { clock, flags, protocol } = options;
   return {
     ...options,
@@ -381,12 +383,12 @@ function withLeases(random: SimRandom, options: SimOptions): SimOptions {
   };
 }
 
-/** Limits the errors of the clocks to the errors that leases tolerate. */
+/** Clamps clock drift to what leases tolerate. */
 export function withSmallDrift(clock: ClockOptions): ClockOptions {
   return {
     ...clock,
-    ratePermille: clock.ratePermille.map((rate) =>
-      Math.max(1000 - MAX_LEASE_DRIFT, Math.min(1000 + MAX_LEASE_DRIFT, rate))
+    rates: clock.rates.map((rate) =>
+      Math.max(1 - MAX_LEASE_DRIFT, Math.min(1 + MAX_LEASE_DRIFT, rate))
     ),
   };
 }

@@ -1,6 +1,5 @@
 /**
- * The options of a run. The seed determines them. Times are in virtual
- * milliseconds, and shares are in thousandths.
+ * The options of a run, which the seed determines.
  *
  * @module
  */
@@ -49,7 +48,7 @@ export const LOSS_KINDS = [
   "extendMembers",
 ] as const;
 
-/** Faults that make states wrong. */
+/** Faults that make replicas diverge. */
 export const STATE_KINDS = ["wrongState", "wrongStates", "wrongCopy"] as const;
 
 /**
@@ -59,7 +58,6 @@ export const STATE_KINDS = ["wrongState", "wrongStates", "wrongCopy"] as const;
  */
 export type PartitionShape = (typeof PARTITION_SHAPES)[number];
 
-/** All shapes of partitions. */
 export const PARTITION_SHAPES = [
   "split",
   "oneWay",
@@ -70,65 +68,62 @@ export const PARTITION_SHAPES = [
 ] as const;
 
 /**
- * How packets travel.
+ * Latency, loss and duplication of packets.
  *
  * @internal
  */
 export interface NetworkOptions {
-  /** Shortest travel time. */
+  /** Minimum latency. */
   readonly minDelayMs: number;
-  /** Maximum additional travel time. The actual value is drawn uniformly. */
+  /** Maximum jitter, which is added to the latency. */
   readonly spreadMs: number;
-  /** Share of slow packets. */
-  readonly slowPermille: number;
-  /**
-   * Upper limit of the travel time that is added to slow packets. The added
-   * time is drawn uniformly.
-   */
+  /** Fraction of slow packets. */
+  readonly slowRate: number;
+  /** Maximum extra latency of a slow packet. */
   readonly slowSpreadMs: number;
-  /** Share of lost packets. */
-  readonly lossPermille: number;
-  /** Share of packets that arrive a second time. */
-  readonly duplicatePermille: number;
-  /** Maximum additional travel time of a duplicate. */
+  /** Fraction of lost packets. */
+  readonly lossRate: number;
+  /** Fraction of packets that are duplicated. */
+  readonly duplicateRate: number;
+  /** Maximum additional latency of a duplicate. */
   readonly replayMs: number;
   /** Whether forwarded proposals are duplicated as well. */
   readonly duplicateProposals: boolean;
 }
 
 /**
- * How disks behave.
+ * Latency and failures of disks.
  *
  * @internal
  */
 export interface DiskOptions {
-  /** Shortest duration of a flush. */
+  /** Minimum duration of a flush. */
   readonly minFlushMs: number;
   /**
    * Maximum additional duration of a flush. The actual value is drawn
    * uniformly.
    */
   readonly spreadMs: number;
-  /** Longest duration of a read from the log. */
+  /** Maximum duration of a read from the log. */
   readonly loadMs: number;
-  /** Share of reads from the log that fail. */
-  readonly loadFailPermille: number;
-  /** Share of reads that return fewer entries than requested. */
-  readonly loadShortPermille: number;
-  /** Share of crashes after which some unflushed writes survive. */
-  readonly keepPrefixPermille: number;
+  /** Fraction of reads from the log that fail. */
+  readonly loadFailRate: number;
+  /** Fraction of reads that return fewer entries than requested. */
+  readonly loadShortRate: number;
+  /** Fraction of crashes after which some unflushed writes survive. */
+  readonly keepPrefixRate: number;
 }
 
 /**
- * How processes run.
+ * Scheduling delays and lifecycle of host processes.
  *
  * @internal
  */
 export interface HostOptions {
-  /** Longest time from an event until the host processes it. */
+  /** Maximum time from an event until the host processes it. */
   readonly turnMs: number;
   /**
-   * Longest delay that is added to a call of the state machine. With 0, a
+   * Maximum delay that is added to a call of the state machine. With 0, a
    * synchronous result stays synchronous.
    */
   readonly applyMs: number;
@@ -147,10 +142,7 @@ export interface HostOptions {
    * @ignore
    */
   readonly realParts: boolean;
-  /**
-   * Milliseconds without messages after which a link closes unreported, or 0 if
-   * links stay open.
-   */
+  /** Idle timeout after which a link closes silently, or 0 for none. */
   readonly idleMs: number;
   /**
    * Milliseconds without timers and open links after which a host hibernates, or 0
@@ -165,7 +157,7 @@ export interface HostOptions {
 }
 
 /**
- * How clocks run.
+ * Clock drift and timer jitter.
  *
  * @internal
  */
@@ -174,8 +166,8 @@ export interface ClockOptions {
   readonly tickMs: number;
   /** Maximum delay of a timer. A late tick does not delay the next ticks. */
   readonly jitterMs: number;
-  /** Rate of each host's clock in thousandths; 1000 is exact. */
-  readonly ratePermille: readonly number[];
+  /** Speed of each host's clock, to three decimal places: 1.05 runs 5% fast. */
+  readonly rates: readonly number[];
   /**
    * Whether timers follow the rules of Cloudflare Workers: a delay is rounded
    * down to whole milliseconds, and `jitterMs` is ignored, so that a callback
@@ -185,7 +177,7 @@ export interface ClockOptions {
 }
 
 /**
- * What clients do.
+ * The load that clients generate.
  *
  * @internal
  */
@@ -195,17 +187,17 @@ export interface ClientOptions {
    * new ones.
    */
   readonly count: number;
-  /** Longest time between two batches of a client. */
+  /** Maximum time between two batches of a client. */
   readonly thinkMs: number;
   /** Timeout of an operation. */
   readonly timeoutMs: number;
-  /** Share of operations that clients may abort early. */
-  readonly abortPermille: number;
+  /** Fraction of operations that clients may abort early. */
+  readonly abortRate: number;
   /**
-   * Share of operations that are sent to a member that believes it is the
+   * Fraction of operations that are sent to a member that believes it is the
    * leader.
    */
-  readonly leaderPermille: number;
+  readonly leaderRate: number;
   /** Maximum number of commands that a client sends at once. */
   readonly batchCount: number;
 }
@@ -243,10 +235,10 @@ export interface FaultOptions {
    *   disks.
    * - `extendMembers`: for a while, two empty hosts run that list themselves and a
    *   member of the group as initial members.
-   * - `wrongState`, `wrongStates`: makes the state of one member wrong, or the
-   *   states of all members different, as random numbers in a machine do.
-   * - `wrongCopy`: makes the leader's state wrong while a follower is away, which
-   *   may then receive the leader's snapshot.
+   * - `wrongState`, `wrongStates`: makes one member diverge, or all of them, as
+   *   a nondeterministic machine would.
+   * - `wrongCopy`: makes the leader diverge while a follower is away, which may
+   *   then receive its snapshot.
    * - `stepClock`: moves a wall clock forward or back.
    * - `stopHost`, `stopGroup`: stops a host or one of its members gracefully and
    *   starts it again.
@@ -263,14 +255,11 @@ export interface FaultOptions {
    * - `random`: any links.
    */
   readonly shapes: readonly PartitionShape[];
-  /** Longest time between two faults. */
+  /** Maximum time between two faults. */
   readonly gapMs: number;
-  /**
-   * Share of long pauses among the pauses between faults. A long pause lasts
-   * ten times as long as usual.
-   */
-  readonly lullPermille: number;
-  /** Longest duration of a fault. */
+  /** Fraction of the gaps between faults that last ten times as long. */
+  readonly lullRate: number;
+  /** Maximum duration of a fault. */
   readonly lastMs: number;
   /**
    * If this many members are down or paused, `crash` and `crashLeader` do
@@ -278,8 +267,8 @@ export interface FaultOptions {
    */
   readonly maxDownCount: number;
   /**
-   * If true, damaged data is never repaired, and the host with this data stays
-   * down for good.
+   * If true, corrupt data is never repaired, and the host with this data stays
+   * down permanently.
    */
   readonly rotIsFinal: boolean;
 }
@@ -291,7 +280,6 @@ export interface FaultOptions {
  */
 export type TailShape = (typeof TAIL_SHAPES)[number];
 
-/** All values of {@linkcode TailShape}. */
 export const TAIL_SHAPES = ["all", "quorum", "clique", "hungLeader"] as const;
 
 /**
@@ -361,11 +349,11 @@ export const OTHER_KINDS = [
  * @internal
  */
 export interface SnapshotOptions {
-  /** Entries between two automatic snapshots; 0: no automatic snapshots. */
+  /** Entries between automatic snapshots, or 0 to disable them. */
   readonly everyCount: number;
   /** Number of entries in the snapshot that also stay in the log. */
   readonly trailingCount: number;
-  /** Longest travel time of each piece of a snapshot. */
+  /** Maximum latency of a snapshot chunk. */
   readonly sendMs: number;
 }
 
@@ -408,7 +396,7 @@ export interface ProtocolOptions {
    * `strandInJoint`.
    */
   readonly kinds: readonly ProtocolFaultKind[];
-  /** Longest time between two events. */
+  /** Maximum time between two events. */
   readonly gapMs: number;
   /** Maximum number of members at a time, including learners. */
   readonly maxMembers: number;
@@ -423,18 +411,14 @@ export interface ProtocolOptions {
   /** Whether every member runs the autopilot. Needs `byApi`. */
   readonly autopilot: boolean;
   /**
-   * Whether leaders may answer reads by their lease. If you also override
-   * `clock.ratePermille`, use only rates from 950 to 1050. Otherwise, a lease
-   * can end too late.
+   * Whether leaders serve lease reads. If you override `clock.rates`, keep them
+   * between 0.95 and 1.05, or a lease can expire too late.
    */
   readonly leaseReads: boolean;
-  /** Share of queries with the consistency `lease`. */
-  readonly leasePermille: number;
-  /**
-   * Share of queries with the consistency `stale`, not counting the queries
-   * with the consistency `lease`.
-   */
-  readonly stalePermille: number;
+  /** Fraction of queries with the consistency `lease`. */
+  readonly leaseRate: number;
+  /** Fraction of the remaining queries that use the consistency `stale`. */
+  readonly staleRate: number;
   /** When members take snapshots. */
   readonly snapshots: SnapshotOptions;
 }
@@ -446,21 +430,22 @@ export interface ProtocolOptions {
  */
 export interface SessionOptions {
   /**
-   * Share of clients that open sessions. With a defined machine, the others rely
-   * on the session of `member.commands`. With 0, the table has its default limits.
+   * Fraction of clients that open sessions. With a defined machine, the others
+   * rely on the session of `member.commands`. With 0, the table has its default
+   * limits.
    */
-  readonly clientPermille: number;
+  readonly clientRate: number;
   /** Maximum number of attempts per command while its outcome is unknown. */
   readonly sendCount: number;
-  /** Share of commands that start a new session under a new name. */
-  readonly renewPermille: number;
+  /** Fraction of commands that start a new session under a new name. */
+  readonly renewRate: number;
   /**
-   * Share of commands for which the client first reopens its session. A client
-   * that chooses its sequence numbers may then reuse old ones.
+   * Fraction of commands for which the client first reopens its session. A
+   * client that chooses its sequence numbers may then reuse old ones.
    */
-  readonly reopenPermille: number;
-  /** Share of results that a client drops and requests again. */
-  readonly forgetPermille: number;
+  readonly reopenRate: number;
+  /** Fraction of results that a client drops and requests again. */
+  readonly forgetRate: number;
   /** Number of clients whose results are kept. */
   readonly maxClients: number;
   /** Number of retired clients whose highest sequence number is kept. */
@@ -485,52 +470,56 @@ export interface LimitOptions {
   readonly snapshotBytes: number;
 }
 
-/** All options of a run. */
+/**
+ * All options of a run. Times are in virtual milliseconds, and options that end
+ * in `Rate` are probabilities from 0 to 1.
+ */
 export interface SimOptions {
-  /** The seed. */
+  /** Determines every random choice of the run. */
   readonly seed: number;
-  /** Initial voters of each group, with ids from 1 on; 1 to 7. */
+  /** Number of initial voters in each group, from 1 to 7. */
   readonly members: number;
   /** Number of groups, all on the same hosts; 1 to 20. */
   readonly groups: number;
-  /** Length of the phase with faults, in nominal ticks. */
+  /** Length of the fault phase, in nominal ticks. */
   readonly ticks: number;
   /** Limits and timeouts of all members. */
   readonly core: Partial<CoreConfig>;
   /**
-   * Options of single members: for each member a list with one item per start
-   * of its process. After the last item, the list starts again.
+   * Per-member options. Each member cycles through its list, one item per
+   * restart.
    */
   readonly flags: readonly (readonly MemberFlags[])[];
-  /** The network between the hosts. */
+  /** Latency, loss and duplication of packets. */
   readonly network: NetworkOptions;
-  /** The disks of all hosts. */
+  /** Latency and failures of disks. */
   readonly disk: DiskOptions;
-  /** How the processes of all hosts run. */
+  /** Scheduling delays and lifecycle of host processes. */
   readonly host: HostOptions;
-  /** The clocks of all hosts. */
+  /** Clock drift and timer jitter. */
   readonly clock: ClockOptions;
-  /** The clients of each group. */
+  /** The load on each group. */
   readonly clients: ClientOptions;
   /** Use and limits of sessions. */
   readonly sessions: SessionOptions;
   /** Limits on waiting proposals, and the bytes between two snapshots. */
   readonly limits: LimitOptions;
-  /** The faults of the run. */
+  /** Which faults are injected, and how often. */
   readonly faults: FaultOptions;
-  /** Protocol events and reads of each group. */
+  /**
+   * Membership changes, leadership transfers, snapshots and read consistency.
+   */
   readonly protocol: ProtocolOptions;
   /**
-   * How the phase without faults begins: with `all` hosts, with a bare `quorum`,
-   * with a fully connected quorum and random links to the other hosts
-   * (`clique`), or with a leader whose disk hangs (`hungLeader`). In the last
-   * case, the state machine of the leader hangs later, too.
+   * The fault that remains when the recovery phase begins: none (`all`), only a
+   * bare `quorum` is up, only a quorum is fully connected (`clique`), or the
+   * leader's disk and later its state machine hang (`hungLeader`).
    */
   readonly tail: TailShape;
 }
 
 /**
- * Any subset of `T`, also within nested objects. Lists are replaced as a whole.
+ * A deep `Partial` that replaces arrays as a whole.
  *
  * @internal
  */

@@ -1,5 +1,5 @@
 /**
- * Replaces randomly chosen options and checks the replacements.
+ * Validates overrides and applies them to the options of a seed.
  *
  * @module
  */
@@ -20,12 +20,10 @@ import {
 } from "./options.ts";
 
 /**
- * Replaces some of the randomly chosen options. If the result has `leaseReads`,
- * also limits the randomly chosen errors of the clocks.
+ * With `leaseReads`, this also clamps the clock drift that the seed drew.
  *
- * @throws {TypeError} If an override has an unknown name or is not an object
- * where an object is expected.
- * @throws {RangeError} If an option does not allow the value.
+ * @throws {TypeError} If an override is unknown or has the wrong type.
+ * @throws {RangeError} If an override is out of range.
  */
 export function overridden<Options extends SimOptions>(
   drawn: Options,
@@ -35,12 +33,12 @@ export function overridden<Options extends SimOptions>(
   const schema = z.object({ overrides: schemaOf([], options) });
   parseOptions("Cannot simulate", schema, { overrides });
   const all: Options = { ...drawn, ...merged(drawn, overrides), seed };
-  return all.protocol.leaseReads && overrides.clock?.ratePermille === undefined
+  return all.protocol.leaseReads && overrides.clock?.rates === undefined
     ? { ...all, clock: withSmallDrift(all.clock) }
     : all;
 }
 
-/** Merges two objects and their nested objects. `second` has priority. */
+/** A deep merge in which `second` wins. */
 export function merged(
   first: object,
   second: object,
@@ -56,7 +54,6 @@ export function merged(
   return options;
 }
 
-/** Returns true for objects except arrays and `null`. */
 export function isGroup(
   value: unknown,
 ): value is { readonly [name: string]: unknown } {
@@ -71,7 +68,7 @@ const SCHEMAS: Readonly<Record<string, z.ZodMiniType>> = {
   "flags": z.array(
     z.array(z.object({}), { error: "a list with an object for each start" }),
   ),
-  "clock.ratePermille": z.array(wholeNumber()),
+  "clock.rates": z.array(z.number().check(z.minimum(0.001))),
   "faults.kinds": z.array(
     z.enum([...FAULT_KINDS, ...LOSS_KINDS, ...STATE_KINDS]),
   ),
@@ -124,6 +121,9 @@ function schemaOf(path: readonly string[], drawn: unknown): z.ZodMiniType {
   if (special !== undefined) return special;
   if (typeof drawn === "boolean") return z.boolean();
   const name = path.at(-1) ?? "";
-  if (name.endsWith("Permille")) return wholeNumber(0, 1000);
+  if (name.endsWith("Rate")) {
+    const error = "a number from 0 to 1";
+    return z.number().check(z.minimum(0, { error }), z.maximum(1, { error }));
+  }
   return wholeNumber(POSITIVE.includes(name) ? 1 : 0);
 }

@@ -1,6 +1,6 @@
 /**
- * The data of a simulated disk. The default is the storage in memory. Callers
- * of the simulator may provide another one.
+ * The storage behind a simulated disk, which is in memory unless a test
+ * supplies another.
  *
  * @module
  */
@@ -23,9 +23,7 @@ export interface PendingOperation {
   readonly group?: GroupId | undefined;
 }
 
-/** Dependencies of the content, provided by the disk. */
 export interface DiskContentParts {
-  /** How the disk behaves. */
   readonly options: DiskOptions;
   /** Source of randomness, for example to choose what a crash keeps. */
   readonly random: SimRandom;
@@ -45,7 +43,6 @@ export interface DiskContentParts {
   readonly persisted: (count: number) => void;
 }
 
-/** The data of a simulated disk. */
 export interface DiskContent {
   /**
    * Returns the storage for a new process. The previous process must have
@@ -74,7 +71,6 @@ export class MemoryContent implements DiskContent {
   /** Whether a flush has failed since the storage was opened (H44). */
   #hasFailed = false;
 
-  /** Uses the data of `storage`; default: an empty storage. */
   constructor(
     parts: DiskContentParts,
     storage: MemoryStorage = new MemoryStorage(),
@@ -86,15 +82,13 @@ export class MemoryContent implements DiskContent {
     });
   }
 
-  /** See {@linkcode DiskContent.open}. */
   open(): Storage {
     return this.#storage;
   }
 
-  /** See {@linkcode DiskContent.crash}. */
   crash(): number {
     const { options, pending, random } = this.#parts;
-    const isKept = random.chance(options.keepPrefixPermille);
+    const isKept = random.chance(options.keepPrefixRate);
     const count = isKept ? random.between(0, pending().length) : 0;
     const keepUnflushed = this.#hasFailed ? 0 : count;
     this.#storage = this.#storage.crash({ keepUnflushed });
@@ -102,7 +96,6 @@ export class MemoryContent implements DiskContent {
     return keepUnflushed;
   }
 
-  /** See {@linkcode DiskContent.copy}. */
   copy(): DiskContent {
     return new MemoryContent(this.#parts, this.#storage.copy());
   }
@@ -111,12 +104,9 @@ export class MemoryContent implements DiskContent {
     const { flush, pending, persisted } = this.#parts;
     const covered = [...pending()];
     const flushed = flush();
-    // The storage must handle the end of the flush before `persisted` is
-    // called. Handlers of a promise run in the order in which they were
-    // attached, and the storage attaches its handler as soon as this method
-    // returns. So attach the handler below in a microtask, which runs after
-    // that. No crash can happen between the two handlers, because they run
-    // directly after each other.
+    // The storage must see the flush complete before `persisted` is called. It
+    // attaches its handler when this method returns, so attach ours a microtask
+    // later. The two then run back to back, with no crash in between.
     queueMicrotask(() => {
       flushed.then(() => {
         // Operations that the storage rejected are no longer pending.

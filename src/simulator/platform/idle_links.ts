@@ -1,6 +1,5 @@
 /**
- * Tracks which links are open if transports close idle ones, and which hosts
- * hibernate.
+ * Tracks idle timeouts of links and the hibernation of hosts.
  *
  * @module
  */
@@ -10,7 +9,7 @@ import type { Link } from "./network.ts";
 
 interface Sleeper {
   readonly start: () => void;
-  /** What waits until the host has started. */
+  /** Callbacks to run once the host has started. */
   readonly held: (() => void)[];
 }
 
@@ -70,8 +69,8 @@ export class SimIdleLinks {
   }
 
   /**
-   * Starts a host if it hibernates, and calls `then` once it runs or has crashed.
-   * Otherwise only returns false.
+   * Wakes a hibernating host, and calls `then` once it has started or crashed.
+   * Returns false, without calling `then`, if it was not hibernating.
    */
   wake(host: MemberId, then: () => void): boolean {
     const sleeper = this.#sleepers.get(host);

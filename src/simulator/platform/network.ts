@@ -16,7 +16,6 @@ import type { MarkCounter } from "../base/marks.ts";
 import type { NetworkOptions, PartitionShape } from "../options/options.ts";
 import type { SimRandom } from "../base/prng.ts";
 
-/** A membership change in a message that has not arrived. */
 export type ChangeOnItsWay = Pick<ConfChangeEntry, "index" | "change">;
 
 export interface Packet {
@@ -30,10 +29,7 @@ export interface Packet {
   /** Packets are numbered in the order in which the network accepts them. */
   readonly sequence: number;
   readonly sentAt: number;
-  /**
-   * The `life` of the sender's process when it sent the message. The number
-   * increases with every start and end of the process.
-   */
+  /** The `life` of the sending process. */
   readonly life: number;
   /** Whether this packet is a duplicate. */
   readonly copy: boolean;
@@ -49,8 +45,7 @@ export interface Link {
 }
 
 /**
- * What happens to a packet at the end of its link. A number means that the
- * packet must wait that many milliseconds longer.
+ * The fate of an arriving packet. A number is a further delay in milliseconds.
  */
 export type Arrival = "delivered" | "cut" | "void" | number;
 
@@ -62,20 +57,17 @@ export interface NetworkParts {
   deliver(delayMs: number, packet: Packet): void;
 }
 
-/**
- * A duplicate that arrives more than this many milliseconds after it was sent
- * hits the mark `packetReplayedLate`.
- */
+/** Age from which a duplicate hits the mark `packetReplayedLate`. */
 const LATE_MS = 30_000;
 
-/** The network in the phase without faults. */
+/** The network in the recovery phase. */
 export const CALM_NETWORK: NetworkOptions = {
   minDelayMs: 1,
   spreadMs: 3,
-  slowPermille: 0,
+  slowRate: 0,
   slowSpreadMs: 0,
-  lossPermille: 0,
-  duplicatePermille: 0,
+  lossRate: 0,
+  duplicateRate: 0,
   replayMs: 0,
   duplicateProposals: false,
 };
@@ -84,13 +76,11 @@ export const CALM_NETWORK: NetworkOptions = {
 export const MAX_ID = 64;
 
 export class SimNetwork {
-  /** Additional share of lost messages during a `lossBurst` fault. */
-  burstPermille = 0;
+  /** Additional fraction of lost messages during a `lossBurst` fault. */
+  burstRate = 0;
   readonly #parts: NetworkParts;
   #options: NetworkOptions;
-  /**
-   * Whether the phase with faults is over. Then duplicates no longer arrive.
-   */
+  /** Whether the fault phase is over. Then duplicates no longer arrive. */
   isCalm = false;
   #sequence = 0;
   /** Number of partitions that cut each link. */
@@ -124,23 +114,23 @@ export class SimNetwork {
     const sequence = this.#sequence++;
     const sent = { sequence, sentAt: now, life, copy: false };
     const packet = { group, message, link, ...sent };
-    const { duplicatePermille } = this.#options;
+    const { duplicateRate } = this.#options;
     const random = this.#parts.random;
-    if (random.chance(this.lossPermille)) {
+    if (random.chance(this.lossRate)) {
       this.#parts.marks.hit("packetLost");
     } else {
       if (mayChangeLog(message)) this.#appends.add(packet);
       this.#parts.deliver(this.travelMs(), packet);
     }
-    if (!random.chance(duplicatePermille) || !this.#mayRepeat(message)) return;
+    if (!random.chance(duplicateRate) || !this.#mayRepeat(message)) return;
     this.#parts.marks.hit("packetDuplicated");
     const delay = this.travelMs() + random.below(this.#options.replayMs + 1);
     this.#parts.deliver(delay, { ...packet, copy: true });
   }
 
-  /** Share of messages that are lost on their first transmission. */
-  get lossPermille(): number {
-    return Math.min(900, this.#options.lossPermille + this.burstPermille);
+  /** Fraction of messages that are lost on their first transmission. */
+  get lossRate(): number {
+    return Math.min(0.9, this.#options.lossRate + this.burstRate);
   }
 
   /**
@@ -159,10 +149,12 @@ export class SimNetwork {
     this.#carried = carried;
   }
 
-  /** Draws whether a connection breaks between two pieces of a snapshot. */
+  /** Draws whether a connection breaks between two snapshot chunks. */
   breaks(): boolean {
-    const { lossPermille } = this.#options;
-    return this.#parts.random.chance((lossPermille + this.burstPermille) >> 2);
+    const { lossRate } = this.#options;
+    // A quarter of the loss rate, rounded down.
+    const permille = Math.round((lossRate + this.burstRate) * 1000) >> 2;
+    return this.#parts.random.chance(permille / 1000);
   }
 
   /**
@@ -188,7 +180,6 @@ export class SimNetwork {
       .flatMap(({ message }) => entriesIn(message));
   }
 
-  /** Decides what happens to a packet at the end of its link. */
   arrive(packet: Packet, now: number): Arrival {
     const arrival = this.#arrivalOf(packet, now);
     if (typeof arrival !== "number") this.#appends.delete(packet);
@@ -238,7 +229,7 @@ export class SimNetwork {
   calm(options: NetworkOptions): void {
     this.isCalm = true;
     this.#options = options;
-    this.burstPermille = 0;
+    this.burstRate = 0;
     this.#cuts.fill(0);
     this.#cloggedUntil.fill(0);
   }
@@ -254,10 +245,10 @@ export class SimNetwork {
     }
   }
 
-  /** Draws the travel time of a message that leaves now. */
+  /** Draws the latency of a message that leaves now. */
   travelMs(): number {
-    const { minDelayMs, spreadMs, slowPermille, slowSpreadMs } = this.#options;
-    const slow = this.#parts.random.chance(slowPermille)
+    const { minDelayMs, spreadMs, slowRate, slowSpreadMs } = this.#options;
+    const slow = this.#parts.random.chance(slowRate)
       ? this.#parts.random.below(slowSpreadMs + 1)
       : 0;
     return minDelayMs + this.#parts.random.below(spreadMs + 1) + slow;
@@ -325,8 +316,8 @@ export function drawPartition(
         from !== order[0] && to !== order[0]
       );
     case "random": {
-      const permille = random.between(100, 600);
-      return allLinks(order).filter(() => random.chance(permille));
+      const cutRate = random.between(100, 600) / 1000;
+      return allLinks(order).filter(() => random.chance(cutRate));
     }
   }
 }

@@ -12,12 +12,12 @@ export interface ProcessParts {
   /** Total number of starts and ends of processes on the host. */
   readonly life: number;
   readonly time: VirtualTime;
-  /** The clocks of the machine. They outlive the process. */
+  /** Outlives the process. */
   readonly clock: SimClock;
   readonly random: SimRandom;
-  /** Longest delay of a scheduled callback. */
+  /** Maximum delay of a scheduled callback. */
   readonly turnMs: number;
-  /** Longest delay of a timer. */
+  /** Maximum delay of a timer. */
   readonly jitterMs: number;
   /** See `ClockOptions.roundsDown`. */
   readonly roundsDown: boolean;
@@ -33,17 +33,15 @@ interface Waiting {
 type Cause = "timer" | "arrival";
 
 /**
- * A simulated process. All code of its host runs in callbacks of this class.
- * After the process is killed, this class runs no more callbacks and settles no
- * more promises, so the code stops.
+ * A simulated process, through which all of a host's code runs. Once killed, it
+ * runs no callbacks and settles no promises.
  */
 export class SimProcess implements Clock {
   readonly #parts: ProcessParts;
   readonly #timers = new Set<number>();
   #lastTimer = 0;
   /**
-   * Time at which the newest scheduled callback runs. The next one must not run
-   * earlier.
+   * Time of the latest scheduled callback, which keeps callbacks in FIFO order.
    */
   #lastTurnAt = 0;
   #extraMs = 0;
@@ -80,8 +78,8 @@ export class SimProcess implements Clock {
   }
 
   /**
-   * Lets the code that is running seem to take `ms` milliseconds. Simulated time
-   * passes only between events, so only the next reading of the clock shows them.
+   * Simulates `ms` of CPU time. Virtual time advances only between events, so
+   * this affects just the next clock reading.
    */
   seemBusy(ms: number): void {
     this.#extraMs = ms;
@@ -107,7 +105,7 @@ export class SimProcess implements Clock {
     );
   }
 
-  /** Sets a timer. Only the fraction of its delay may be missing when it fires. */
+  /** A timer may fire late, but never a whole millisecond early. */
   setTimer(callback: () => void, delayMs: number): number {
     const timer = ++this.#lastTimer;
     this.#timers.add(timer);
@@ -174,7 +172,7 @@ export class SimProcess implements Clock {
     const { host, random, time } = this.#parts;
     // After a pause, some runtimes run due timers first. Others run I/O
     // callbacks first (H116).
-    const first = random.chance(500) ? "timer" : "arrival";
+    const first = random.chance(0.5) ? "timer" : "arrival";
     const ordered = [
       ...waiting.filter(({ cause }) => cause === first),
       ...waiting.filter(({ cause }) => cause !== first),
@@ -204,7 +202,7 @@ export class SimProcess implements Clock {
 
 /** The clocks of a host, in whole milliseconds. */
 export class SimClock {
-  /** Speed of the clocks in thousandths of the true speed. */
+  /** Speed in thousandths, so that readings have no floating-point error. */
   readonly ratePermille: number;
   /** Total virtual time of past suspensions. */
   #suspendedMs = 0;
@@ -213,8 +211,8 @@ export class SimClock {
   #wallOffsetMs = 0;
 
   /** Creates clocks that show 0 at virtual time 0. */
-  constructor(ratePermille: number) {
-    this.ratePermille = ratePermille;
+  constructor(rate: number) {
+    this.ratePermille = Math.round(rate * 1000);
   }
 
   /** The monotonic clock at virtual time `now`. It never decreases. */

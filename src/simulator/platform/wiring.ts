@@ -23,28 +23,26 @@ import type { SimProcess } from "./process.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
 
 /**
- * Share of undeliverable packets whose sender is told that the receiver is
+ * Fraction of undeliverable packets whose sender is told that the receiver is
  * unreachable.
  */
-const NOTICED_PERMILLE = 100;
+const NOTICED_RATE = 0.1;
 /**
- * Share of crashes that other hosts notice as a broken connection. After all
- * other crashes, they only notice that the host is silent.
+ * Fraction of crashes that peers see as a broken connection rather than as
+ * silence.
  */
-const REFUSED_PERMILLE = 700;
-/** Longest time until a host learns that it has lost a connection. */
+const REFUSED_RATE = 0.7;
+/** Maximum time until a host learns that it has lost a connection. */
 const MAX_REDIAL_MS = 100;
 /** Time between two attempts to reach a peer. */
 const RETRY_MS = 500;
 
 /**
- * Number of pieces in which each chunk of a snapshot travels. Most simulated
- * snapshots have only one chunk. Without pieces, a connection could never break
- * in the middle of a snapshot.
+ * Splits each snapshot chunk this many ways. Most simulated snapshots are a
+ * single chunk, and could otherwise never be interrupted.
  */
 const CHUNK_PIECES = 4;
 
-/** Why a host cannot reach another one. */
 type LossReason = "refused" | "timed out";
 
 /** A process that is connected to the network. */
@@ -65,7 +63,7 @@ interface Sent {
   readonly from: Endpoint;
   /** `undefined` if no process listened at the address. */
   to: Endpoint | undefined;
-  /** True until `to` is known, if the receiver hibernated. */
+  /** True while a hibernating receiver wakes up and `to` is still unknown. */
   wakes: boolean;
   /** True after one of the copies has arrived. */
   hasArrived: boolean;
@@ -86,7 +84,7 @@ export interface WiringParts {
   readonly network: SimNetwork;
   readonly random: SimRandom;
   readonly marks: MarkCounter;
-  /** Returns the longest travel time of a piece of a snapshot. */
+  /** Returns the maximum latency of a snapshot chunk. */
   readonly pieceMs: () => number;
   /** Called with each message when it is sent. */
   readonly onSend: (from: MemberId, envelope: Envelope) => void;
@@ -155,10 +153,10 @@ export class Wiring implements HostNetwork {
     const { random } = this.#parts;
     this.#endpoints.delete(host);
     this.links.release(host);
-    if (!random.chance(REFUSED_PERMILLE)) return;
+    if (!random.chance(REFUSED_RATE)) return;
     for (const other of this.#endpoints.keys()) {
       if (!this.links.isOpen({ from: other, to: host })) continue;
-      if (random.chance(500)) this.#lose(other, host, "refused");
+      if (random.chance(0.5)) this.#lose(other, host, "refused");
     }
   }
 
@@ -187,9 +185,8 @@ export class Wiring implements HostNetwork {
     const target = this.#endpoints.get(to);
     const isOfOthers = sent.to !== target ||
       sent.from !== this.#endpoints.get(from);
-    // After the sender or the receiver has restarted, a message must not arrive
-    // a second time. The duplicate can arrive before the original packet, so
-    // check both.
+    // Never deliver a message twice across a restart of either side. The
+    // duplicate may overtake the original, so check both.
     if ((packet.copy || sent.hasArrived) && isOfOthers) return;
     if (arrival === "cut") return this.#mayLose(from, to, "timed out");
     if (target === undefined) return this.#mayLose(from, to, "refused");
@@ -268,7 +265,7 @@ export class Wiring implements HostNetwork {
   }
 
   #mayLose(from: MemberId, to: MemberId, reason: LossReason): void {
-    if (this.#parts.random.chance(NOTICED_PERMILLE)) {
+    if (this.#parts.random.chance(NOTICED_RATE)) {
       this.#lose(from, to, reason);
     }
   }
@@ -326,10 +323,7 @@ export class Wiring implements HostNetwork {
     process.enter(() => handler.peerState(address, state));
   }
 
-  /**
-   * Transfers a snapshot piece by piece until it is complete or the connection
-   * breaks.
-   */
+  /** Streams a snapshot until it is complete or the connection breaks. */
   #sendSnapshot(
     from: MemberId,
     address: string,

@@ -20,19 +20,17 @@ import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
 
-/** The wanted number of voters. */
+/** The autopilot's target. */
 const VOTERS = 3;
 /** The shortest time that the autopilot accepts. */
 const AUTOPILOT_MS = 10_000;
 /**
- * The clock of the autopilot runs faster by this factor. The autopilot
- * therefore treats a member as gone after two seconds of silence, which is
- * frequent even in a short run.
+ * Speeds up the autopilot's clock, so that it gives up on a member after two
+ * seconds of silence. That happens often even in a short run.
  */
 const SPEED = 5;
 const GONE_MS = AUTOPILOT_MS / SPEED;
 
-/** The autopilots of one group. */
 export class Autopilots {
   readonly #group: SimGroup;
   readonly #stopping = new AbortController();
@@ -76,7 +74,6 @@ export class Autopilots {
     }).catch((error) => time.fail(error));
   }
 
-  /** Ends all autopilots. */
   stop(): void {
     this.#stopping.abort(new Error("The autopilots have stopped"));
   }
@@ -85,7 +82,7 @@ export class Autopilots {
    * Checks a change before the leader gets it.
    *
    * @throws {Error} If the group would depend on a host that the simulator has
-   * damaged for good. The autopilot cannot know about this damage, so the
+   * damaged permanently. The autopilot cannot know about this damage, so the
    * simulator rejects the change, as if an operator had interfered.
    */
   #check(

@@ -82,8 +82,8 @@ type Ask = (target: SimMember) => Promise<Reply<Applied>>;
 const MEMORY_COUNT = 4;
 /** A client draws at most this many operations to get one of a wanted type. */
 const MAX_DRAWS = 64;
-/** Share of calls that the member must not forward to the leader. */
-const DIRECT_PERMILLE = 50;
+/** Fraction of calls that the member must not forward to the leader. */
+const DIRECT_RATE = 0.05;
 
 export class SimClients {
   readonly #group: SimGroup;
@@ -107,13 +107,13 @@ export class SimClients {
     this.#caller = new CommandCaller(group, this.#connections, random);
     const { clients, sessions } = group.options;
     for (let client = 0; client < clients.count; client++) {
-      const isNumbered = random.chance(sessions.clientPermille);
-      const isCounting = random.chance(500);
+      const isNumbered = random.chance(sessions.clientRate);
+      const isCounting = random.chance(0.5);
       const isAnchoring = client % 3 === 1;
       this.#clients.push(newClient({ isAnchoring, isCounting, isNumbered }));
     }
     this.#prober = newClient({
-      isNumbered: random.chance(sessions.clientPermille),
+      isNumbered: random.chance(sessions.clientRate),
       isCounting: false,
       isAnchoring: false,
     });
@@ -178,10 +178,10 @@ export class SimClients {
   }
 
   #chooseMember(): SimMember {
-    const { leaderPermille } = this.#group.options.clients;
+    const { leaderRate } = this.#group.options.clients;
     const { members } = this.#group;
     const leaders = members.filter(({ core }) => core?.role === "leader");
-    return leaders.length > 0 && this.#random.chance(leaderPermille)
+    return leaders.length > 0 && this.#random.chance(leaderRate)
       ? this.#random.pick(leaders)
       : this.#random.pick(members);
   }
@@ -292,7 +292,7 @@ export class SimClients {
     { command, request }: { command: unknown; request: Request },
   ): Promise<void> {
     const count = this.#group.writes.sent(command);
-    const forward = !this.#random.chance(DIRECT_PERMILLE) &&
+    const forward = !this.#random.chance(DIRECT_RATE) &&
       member.config.forwardProposals !== false;
     const reply = await this.#connections.call(
       member,
@@ -320,7 +320,7 @@ export class SimClients {
       readAt: 0,
     };
     const { consistency } = request;
-    const forward = !this.#random.chance(DIRECT_PERMILLE);
+    const forward = !this.#random.chance(DIRECT_RATE);
     const isLeader = member.core?.role === "leader";
     const hadLease = consistency === "lease" && member.holdsLease();
     const isBehind = consistency === "linearizable" &&
@@ -370,7 +370,7 @@ export class SimClients {
       readonly command: unknown;
     },
   ): Promise<void> {
-    const { forgetPermille, sendCount } = this.#group.options.sessions;
+    const { forgetRate, sendCount } = this.#group.options.sessions;
     const { marks } = this.#group;
     const sequence = client.isNumbered ? this.#number(client) : undefined;
     const key = `${sequence} ${digestOf(command)}`;
@@ -387,7 +387,7 @@ export class SimClients {
         // The result may belong to the earlier command.
         if (isRetry) return this.#end(client, request, "unknown");
         this.#end(client, request, "ok", { ...reply.value, index });
-        if (sequence === undefined || !this.#random.chance(forgetPermille)) {
+        if (sequence === undefined || !this.#random.chance(forgetRate)) {
           return;
         }
         return await this.#askAgain(target, reply.value, ask);
@@ -446,8 +446,8 @@ export class SimClients {
   }
 
   /**
-   * The client drops the result and sends the same command again, possibly to
-   * another member. The result must be the same.
+   * Simulates a lost response: the client retries, possibly on another member,
+   * and must get the same result.
    */
   async #askAgain(
     before: SimMember,
@@ -470,19 +470,20 @@ export class SimClients {
 
   /** The next sequence number; `undefined` if the session chooses it. */
   #number(client: Client): number | undefined {
-    const { renewPermille, reopenPermille } = this.#group.options.sessions;
+    const { renewRate, reopenRate } = this.#group.options.sessions;
     const isNew = client.isCounting
       ? client.name === undefined
       : client.open === undefined;
-    if (isNew || this.#random.chance(renewPermille)) {
-      const hasName = client.isCounting || this.#random.chance(500);
+    if (isNew || this.#random.chance(renewRate)) {
+      const hasName = client.isCounting || this.#random.chance(0.5);
       client.name = hasName ? `client ${++this.#names}` : undefined;
-      // The group refuses low sequences once it has forgotten such a client.
+      // Once such a client is evicted, the group refuses its low sequence
+      // numbers.
       client.nextSequence = this.#names % 2 === 0 ? 0 : this.#serial;
       client.numbered.clear();
       client.open = undefined;
     } else if (
-      client.name !== undefined && this.#random.chance(reopenPermille)
+      client.name !== undefined && this.#random.chance(reopenRate)
     ) {
       // With a later `afterIndex`, an old sequence can name a new command.
       if (!client.isAnchoring) {
@@ -500,8 +501,7 @@ export class SimClients {
   ): Session<unknown, unknown> {
     const { open } = client;
     if (open?.handle === handle && open.name === name) return open.session;
-    // If the client has not chosen a name, it keeps the name that the member
-    // chose for its last session.
+    // An anonymous client keeps the name that its last session was assigned.
     const given = open?.name === undefined ? open?.session.client : undefined;
     const chosen = name ?? given;
     const session = chosen === undefined
@@ -570,9 +570,9 @@ export class SimClients {
 
   #drawConsistency(operation: Operation<unknown, unknown>): ReadConsistency {
     if (operation.type === "command" || this.#isStopped) return "linearizable";
-    const { leasePermille, stalePermille } = this.#group.options.protocol;
-    if (this.#random.chance(leasePermille)) return "lease";
-    return this.#random.chance(stalePermille) ? "stale" : "linearizable";
+    const { leaseRate, staleRate } = this.#group.options.protocol;
+    if (this.#random.chance(leaseRate)) return "lease";
+    return this.#random.chance(staleRate) ? "stale" : "linearizable";
   }
 
   #pause(): Promise<void> {

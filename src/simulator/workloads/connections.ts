@@ -18,9 +18,8 @@ export type Reply<T> =
     readonly outcome: "notAppended" | "unknown";
     readonly error?: unknown;
     /**
-     * True if the call shows that the group works, although it has no result:
-     * the machine has declined it, or the member has installed a snapshot that
-     * includes the command.
+     * True if the group processed the call but returned no result: the machine
+     * declined it, or the member got the command through a snapshot.
      */
     readonly isServed?: boolean;
   };
@@ -28,7 +27,6 @@ export type Reply<T> =
 /** The schemas of a defined machine refuse a call with these codes. */
 const DECLINED: readonly string[] = ["invalidCommand", "unknownCommand"];
 
-/** Limits on how long a call may run. */
 interface CallLimits {
   readonly timeoutMs: number;
   /** Delay after which the signal aborts; `undefined` if it never does. */
@@ -118,8 +116,8 @@ export class Connections {
   }
 
   #drawLimits(): CallLimits {
-    const { abortPermille, timeoutMs } = this.#group.options.clients;
-    const aborts = this.#random.chance(abortPermille);
+    const { abortRate, timeoutMs } = this.#group.options.clients;
+    const aborts = this.#random.chance(abortRate);
     const abortMs = aborts ? this.#random.below(timeoutMs) : undefined;
     return { abortMs, timeoutMs };
   }

@@ -10,13 +10,13 @@ import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
 
-/** Longest time for which a reader stays with one member. */
+/** Maximum time for which a reader stays with one member. */
 const MAX_STAY_MS = 3_000;
-/** Share of the events after which a reader pauses or leaves its member. */
-const PAUSE_PERMILLE = 50;
+/** Fraction of the events after which a reader pauses or leaves its member. */
+const PAUSE_RATE = 0.05;
 const MAX_PAUSE_MS = 300;
 
-/** The stay of a reader with one member. */
+/** A reader's subscription to one member. */
 interface Visit {
   readonly member: SimMember;
   readonly handle: GroupHandle;
@@ -25,7 +25,7 @@ interface Visit {
 
 /**
  * Follows the feed of a group from its beginning, and moves between the members
- * with its cursor. After the phase with faults, it stays with one member.
+ * with its cursor. After the fault phase, it stays with one member.
  */
 export class FeedReader {
   readonly #group: SimGroup;
@@ -50,7 +50,10 @@ export class FeedReader {
     });
   }
 
-  /** Checks at the end of a run that the reader lacks no event of its member. */
+  /**
+   * Checks at the end of a run that the reader has received all of its member's
+   * events.
+   */
   check(): void {
     if (this.#visit === undefined || this.#isPaused) return;
     const { handle, member: { core, handle: current, id } } = this.#visit;
@@ -82,8 +85,8 @@ export class FeedReader {
       this.#after = item.cursor;
       if (isResumed) marks.hit("feedResumed");
       isResumed = false;
-      if (!this.#random.chance(PAUSE_PERMILLE)) continue;
-      if (this.#random.chance(500)) return this.#move();
+      if (!this.#random.chance(PAUSE_RATE)) continue;
+      if (this.#random.chance(0.5)) return this.#move();
       await this.#pause();
     }
     if (!signal.aborted) this.#visit = undefined;

@@ -1,9 +1,7 @@
 /**
- * Calls a defined machine through `member.commands` and `member.queries`.
- *
- * A member has no method for a name that its release lacks, and a witness has none
- * at all. Such calls are sent as data, so that the group has to refuse them or
- * pass them to a newer leader.
+ * Calls a defined machine through `member.commands` and `member.queries`. If
+ * the member lacks the method, as witnesses and older releases do, the call is
+ * sent untyped, and the group must refuse or forward it.
  *
  * @module
  */
@@ -22,10 +20,10 @@ import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
 import type { Connections, Reply } from "./connections.ts";
 
-/** Share of calls with the option `timeoutMs`. */
-const TIMEOUT_PERMILLE = 200;
-/** Share of calls with a signal that never aborts. */
-const SIGNAL_PERMILLE = 200;
+/** Fraction of calls with the option `timeoutMs`. */
+const TIMEOUT_RATE = 0.2;
+/** Fraction of calls with a signal that never aborts. */
+const SIGNAL_RATE = 0.2;
 /** A session reports these errors only after it has retried until the deadline. */
 const RETRIED = ["timeout", "noLeader", "leadershipLost"];
 
@@ -54,10 +52,10 @@ export class CommandCaller {
     sessionOptions: (handle: GroupHandle) => CommandOptions,
   ): Promise<Reply<Applied>> {
     const { marks, options: { clients }, time, world } = this.#group;
-    const hasTimeout = !world.isCalm && this.#random.chance(TIMEOUT_PERMILLE);
+    const hasTimeout = !world.isCalm && this.#random.chance(TIMEOUT_RATE);
     const timeoutMs = hasTimeout ? 1 + this.#drawDelay() : clients.timeoutMs;
-    const aborts = this.#random.chance(clients.abortPermille);
-    const hasSignal = aborts || this.#random.chance(SIGNAL_PERMILLE);
+    const aborts = this.#random.chance(clients.abortRate);
+    const hasSignal = aborts || this.#random.chance(SIGNAL_RATE);
     const now = () => member.host.clock.mono(time.now);
     const deadline = now() + timeoutMs;
     command.sent();

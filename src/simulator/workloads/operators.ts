@@ -30,25 +30,24 @@ import type { SimMember } from "../world/member.ts";
 import type { SimClients } from "./clients.ts";
 
 const CHANGE_TIMEOUT_MS = 20_000;
-/** Timeout of some changes. It often ends before the change is in force. */
+/** Short enough to often expire before the change takes effect. */
 const SHORT_TIMEOUT_MS = 300;
-const SHORT_PERMILLE = 300;
+const SHORT_RATE = 0.3;
 /**
- * Share of changes that stay in the joint configuration until an operator
+ * Fraction of changes that stay in the joint configuration until an operator
  * leaves it.
  */
-const EXPLICIT_PERMILLE = 200;
-/** Share of changes that are requested from a random member. */
-const FORWARDED_PERMILLE = 400;
-/** Share of changes that the called member must not forward to the leader. */
-const DIRECT_PERMILLE = 200;
-/** Share of changes with the option `force`. */
-const FORCED_PERMILLE = 100;
+const EXPLICIT_RATE = 0.2;
+/** Fraction of changes that are requested from a random member. */
+const FORWARDED_RATE = 0.4;
 /**
- * Probability that the operators delete the data of a member that has stopped
- * for good, before each of their actions.
+ * Fraction of changes that the called member must not forward to the leader.
  */
-const CLEAN_UP_PERMILLE = 200;
+const DIRECT_RATE = 0.2;
+/** Fraction of changes with the option `force`. */
+const FORCED_RATE = 0.1;
+/** Probability, per action, of deleting a retired member's data. */
+const CLEAN_UP_RATE = 0.2;
 /** Number of ports that a host may move to. */
 const PORT_COUNT = 1_000;
 
@@ -57,8 +56,8 @@ export class Operators {
   readonly #clients: SimClients;
   readonly #random: SimRandom;
   /**
-   * Random numbers for the details of actions. They are separate, so that they
-   * do not change which actions `#random` selects.
+   * A separate stream, so that an action's details do not affect which actions
+   * are drawn.
    */
   readonly #details: SimRandom;
   /** The lowest id that no member has had yet. */
@@ -96,11 +95,11 @@ export class Operators {
     this.#stopping.abort(new Error("The operators have stopped"));
   }
 
-  /** Deletes the data of a member that has stopped for good. */
+  /** Deletes the data of a member that has stopped permanently. */
   #cleanUp(): void {
     const { members, time, world } = this.#group;
     const retired = members.filter(({ isRetired }) => isRetired);
-    if (retired.length === 0 || !this.#details.chance(CLEAN_UP_PERMILLE)) {
+    if (retired.length === 0 || !this.#details.chance(CLEAN_UP_RATE)) {
       return;
     }
     const member = this.#details.pick(retired);
@@ -123,7 +122,7 @@ export class Operators {
     const conf = leader?.core?.conf;
     if (leader === undefined || conf === undefined) return;
     if (conf.votersOutgoing.length === 0 || conf.autoLeave) return;
-    if (!this.#random.chance(500)) return;
+    if (!this.#random.chance(0.5)) return;
     this.#group.marks.hit("explicitLeaveProposed");
     const left = leader.handle?.leaveJoint();
     this.#expect(leader, "change", left?.then(() => "leftByOperator"));
@@ -143,7 +142,7 @@ export class Operators {
         return member.act((core) => core.campaign());
       case "snapshot":
       case "installCrash":
-        return random.chance(500)
+        return random.chance(0.5)
           ? this.#snapshot(member)
           : this.#backUp(member);
       case "rivalChanges":
@@ -169,10 +168,10 @@ export class Operators {
     const { marks, members } = this.#group;
     const random = this.#random;
     const target = random.pick(members).id;
-    const asked = random.chance(700) ? this.#group.leader() : undefined;
+    const asked = random.chance(0.7) ? this.#group.leader() : undefined;
     const from = asked ?? member;
     if (from.core?.role === "leader") marks.hit("transferAsked");
-    const to = random.chance(500) ? target : undefined;
+    const to = random.chance(0.5) ? target : undefined;
     const done = from.handle?.transferLeadership(to);
     this.#expect(from, "transfer", done?.then(() => "transferDone"));
   }
@@ -195,7 +194,7 @@ export class Operators {
    */
   #backUp(member: SimMember): void {
     const { committed } = this.#group.oracle;
-    const isStale = this.#random.chance(300);
+    const isStale = this.#random.chance(0.3);
     const consistency = isStale ? "stale" : "linearizable";
     const least = isStale ? 0 : this.#clients.seenIndex;
     const taken = member.handle?.backup({ consistency }).then((backup) => {
@@ -218,7 +217,7 @@ export class Operators {
     const change = this.#draw(leader, kind);
     const conf = leader.core?.conf;
     if (change === undefined || conf === undefined) return;
-    const leave = this.#random.chance(EXPLICIT_PERMILLE) ? "explicit" : "auto";
+    const leave = this.#random.chance(EXPLICIT_RATE) ? "explicit" : "auto";
     const planned = changeOf(stepsOf(change), conf, { leave });
     if (this.#group.costsQuorum(conf, planned)) return;
     this.#group.marks.hit(CHANGE_MARK[kind]);
@@ -226,18 +225,18 @@ export class Operators {
       this.#nextId = Math.max(this.#nextId, id + 1);
       this.#group.join(id);
     }
-    const timeoutMs = this.#details.chance(SHORT_PERMILLE)
+    const timeoutMs = this.#details.chance(SHORT_RATE)
       ? SHORT_TIMEOUT_MS
       : CHANGE_TIMEOUT_MS;
-    const asked = this.#details.chance(FORWARDED_PERMILLE)
+    const asked = this.#details.chance(FORWARDED_RATE)
       ? this.#details.pick(this.#group.members)
       : leader;
     const isForwarded = asked.core !== undefined && asked !== leader;
     const options: MembershipOptions = {
-      // Another change could come first. Together, they could cost the quorum.
+      // Combined with a concurrent change, this one could lose the quorum.
       ...(this.#group.hasHurtMember() ? { expect: conf.version } : {}),
-      force: this.#random.chance(FORCED_PERMILLE),
-      forward: !this.#details.chance(DIRECT_PERMILLE) &&
+      force: this.#random.chance(FORCED_RATE),
+      forward: !this.#details.chance(DIRECT_RATE) &&
         asked.config.forwardProposals !== false,
       leave,
       signal: this.#stopping.signal,
@@ -326,9 +325,8 @@ export class Operators {
   }
 
   /**
-   * Counts the outcome of a call to `member`. The call must settle by its
-   * deadline. It may only reject with an error of the library or with the
-   * reason of an abort.
+   * Checks that a call settles by its deadline and rejects only with a
+   * `RaftError` or the abort reason. Counts its outcome.
    */
   #expect(
     { host }: SimMember,

@@ -1,6 +1,6 @@
 /**
- * What the hosts, members and state machines of a run can see of the run and of
- * their group.
+ * The interfaces through which hosts, members and machines see their run and
+ * group.
  *
  * @module
  */
@@ -70,7 +70,7 @@ export interface RunContext {
   readonly wiring: HostNetwork;
   /** The distinct warnings of the defined machines. */
   readonly warnings: Map<string, MachineWarning>;
-  /** Whether the phase with faults is over. */
+  /** Whether the fault phase is over. */
   readonly isCalm: boolean;
   /** The nominal length of an election timeout. */
   readonly electionMs: number;

@@ -54,10 +54,7 @@ export class GroupDisk implements DiskView {
     this.#common = common;
   }
 
-  /**
-   * Called when the core has asked for a write of a snapshot or entries. They
-   * are not durable yet.
-   */
+  /** Records a snapshot or entries as written but not yet durable. */
   handOut(
     { entries, snapshot }: Pick<GroupWrite, "entries" | "snapshot">,
   ): void {
@@ -140,7 +137,7 @@ export interface SimDiskParts {
    * opens.
    */
   readonly tailBytes: number;
-  /** Whether the phase with faults is over; then the disk is fast. */
+  /** Whether the fault phase is over; then the disk is fast. */
   readonly isCalm: () => boolean;
   /** Creates the content of the disk; default: a storage in memory. */
   readonly newContent?: NewDiskContent | undefined;
@@ -279,7 +276,7 @@ export class SimDisk {
     this.#isHung = true;
   }
 
-  /** Ends all faults except damaged data. */
+  /** Ends all faults except corrupt data. */
   heal(): void {
     this.#isHung = false;
     this.willFail = false;
@@ -290,7 +287,7 @@ export class SimDisk {
   }
 
   /**
-   * Damages a command in the log. Returns false if there is none at `index`.
+   * Corrupts a command in the log. Returns false if there is none at `index`.
    */
   rot(group: GroupId, index: LogIndex): boolean {
     const view = this.#groups.get(group);
@@ -299,7 +296,7 @@ export class SimDisk {
     return true;
   }
 
-  /** Damages the snapshot of a group. Returns false if there is none. */
+  /** Corrupts the snapshot of a group. Returns false if there is none. */
   rotSnapshot(group: GroupId): boolean {
     const view = this.#groups.get(group);
     if (view === undefined || view.snapshotIndex === 0) return false;
@@ -419,7 +416,7 @@ export class SimDisk {
         else resolve();
       });
     });
-    if (!isCalm() && random.chance(options.loadFailPermille)) {
+    if (!isCalm() && random.chance(options.loadFailRate)) {
       marks.hit("loadFailed");
       throw new RaftError(
         "storageFailed",
@@ -434,7 +431,7 @@ export class SimDisk {
       throw damaged(`log of group ${range.group}`, entries[0]?.index);
     }
     const length = rotten < 0 ? entries.length : rotten;
-    if (length < 2 || !random.chance(options.loadShortPermille)) {
+    if (length < 2 || !random.chance(options.loadShortRate)) {
       return entries.slice(0, length);
     }
     marks.hit("loadShort");

@@ -1,14 +1,13 @@
 /**
- * A wrong state beside a correct machine; see `wrong_states.ts`.
+ * Simulates divergence without touching the machine; see `wrong_states.ts`.
  *
  * @module
  */
 import { joinBytes } from "../../util/bytes.ts";
 import { mix32 } from "../base/trace_hash.ts";
 
-/** The flaw of one machine. */
 export class Flaw {
-  /** 0 if the state is right. */
+  /** 0 if the state has not diverged. */
   value = 0;
   /** Whether this process has ever computed a wrong checksum. */
   hasShown = false;
@@ -25,7 +24,7 @@ export class Flaw {
     return mix32(right, this.value) >>> 0;
   }
 
-  /** Captures the flaw, and puts it before the chunks of a snapshot. */
+  /** Captures the current value, to be prepended to a snapshot. */
   capture(): (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array> {
     const head = Uint8Array.of(this.value);
     return async function* (chunks) {
@@ -37,7 +36,7 @@ export class Flaw {
     };
   }
 
-  /** Takes the flaw from a snapshot, and yields the machine's own bytes. */
+  /** Strips the value from a snapshot, and yields the machine's own bytes. */
   async *restore(chunks: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
     let value: number | undefined;
     for await (const chunk of chunks) {

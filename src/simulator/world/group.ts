@@ -81,7 +81,7 @@ export interface GroupListener {
   /** Called for each message that a member sends. */
   sees?(message: Message): void;
   started?(member: SimMember, handle: GroupHandle): void;
-  /** Called when the process of a member has ended, or the member for good. */
+  /** Called when a member's process ends or the member retires. */
   lost?(id: MemberId): void;
 }
 
@@ -115,7 +115,6 @@ export class SimGroup implements GroupContext, MemberProgram {
   changeCount = 0;
   /** When `dueCommands` of any machine last returned commands. */
   dueAt: number = -Infinity;
-  /** Number of requests that clients have made. */
   requestCount = 0;
   /** Workloads and faults fork their random numbers from this stream. */
   readonly random: SimRandom;
@@ -205,9 +204,9 @@ export class SimGroup implements GroupContext, MemberProgram {
   }
 
   /**
-   * Whether the voters that are left cannot decide a comparison of their states,
-   * although all of them take part. A member whose machine has its own disk then
-   * repeats the comparison until another voter returns, so the group is not idle.
+   * Whether the remaining voters are too few to decide a state comparison. A
+   * member with a durable machine then retries it until another voter returns,
+   * which keeps the group from quiescing.
    */
   get awaitsLostVoter(): boolean {
     if (!this.members.some((one) => one.machine?.appliedIndex !== undefined)) {
@@ -235,12 +234,14 @@ export class SimGroup implements GroupContext, MemberProgram {
     this.world.hostOf(id).startMember(member);
   }
 
-  /** Whether the host of a member is dead for good or has damaged data. */
+  /** Whether the host of a member is permanently down or has corrupt data. */
   #isHurt(id: MemberId): boolean {
     return this.world.hosts.find((host) => host.id === id)?.isHurt === true;
   }
 
-  /** Whether a member is dead for good, has damaged data or lost its disk. */
+  /**
+   * Whether a member is permanently down, has corrupt data or lost its disk.
+   */
   hasHurtMember(): boolean {
     return this.members.some(({ id, loss }) => this.#isHurt(id) || loss.isOpen);
   }
@@ -257,8 +258,8 @@ export class SimGroup implements GroupContext, MemberProgram {
   }
 
   /**
-   * Called when a member has stopped for good. Checks that the reported reason
-   * is true.
+   * Called when a member has stopped permanently. Checks that the reported
+   * reason is true.
    */
   retire(member: SimMember, reason: "removed" | "replacedDisk"): void {
     const { conf } = this.oracle.committed.lastConf;
@@ -291,7 +292,7 @@ export class SimGroup implements GroupContext, MemberProgram {
 
   /**
    * Returns true if the voters with `has(id)` are a quorum in every
-   * configuration that may be in force.
+   * configuration that may be in effect.
    */
   hasQuorum(has: (id: MemberId) => boolean): boolean {
     const hasVoice = (id: MemberId) =>
@@ -306,7 +307,7 @@ export class SimGroup implements GroupContext, MemberProgram {
 
   /**
    * Returns true if the group survives the loss of a member's disk, even if
-   * other members are dead for good or have damaged data.
+   * other members are permanently down or have corrupt data.
    *
    * - The remaining healthy members must be a quorum.
    * - There must be no witness: entries that a witness acknowledged may have no
@@ -327,12 +328,9 @@ export class SimGroup implements GroupContext, MemberProgram {
   }
 
   /**
-   * Returns true if a clique (members that all reach each other) can elect a
-   * leader while some links to the other members still work. `has` returns true
-   * for the members of the clique. If the group has witnesses, the clique must
-   * include all data voters. Otherwise a data voter outside of the clique could
-   * send an entry to a witness in it, although no data voter in the clique has
-   * this entry.
+   * Whether the clique `has` can elect a leader while some links to the outside
+   * still work. With witnesses it must include all data voters, or an outside
+   * voter could put a witness ahead of every data voter inside.
    */
   mayStayConnected(has: (id: MemberId) => boolean): boolean {
     return this.#confsInPlay()
@@ -374,8 +372,8 @@ export class SimGroup implements GroupContext, MemberProgram {
 
   /**
    * Returns true if a change would make the group depend on members that are
-   * dead for good, have damaged data or lost their disk. Staging members count
-   * as voters, because the leader may promote them.
+   * permanently down, have corrupt data or lost their disk. Staging members
+   * count as voters, because the leader may promote them.
    */
   costsQuorum(before: ConfRoles, change: ConfChange): boolean {
     const isSound = (id: MemberId) =>
@@ -532,7 +530,7 @@ export class SimGroup implements GroupContext, MemberProgram {
         stateCheckMs: STATE_CHECK_MS,
       },
       recovery: { recheck: this.states.recheckOf(member.id) },
-      sessions: options.sessions.clientPermille > 0
+      sessions: options.sessions.clientRate > 0
         ? this.sessions?.limits
         : undefined,
     };

@@ -1,7 +1,6 @@
 /**
- * Runs the code of a workload that may read clocks and draw random numbers, and
- * the checks that need it: the workload's invariant, and the repetition of
- * handlers.
+ * Runs a machine's handlers with virtual clocks and random numbers, checks its
+ * invariant, and re-executes requests to verify their effects.
  *
  * @module
  */
@@ -32,7 +31,7 @@ import type { RunContext } from "./context.ts";
 /** What a correct wall clock shows at the start of a run: 1 January 2030. */
 const EPOCH_MS = 1_893_456_000_000;
 
-/** Fewer refusals in a row can be chance. */
+/** Fewer consecutive refusals may be a coincidence. */
 const MIN_REFUSALS = 10;
 
 /** Everything that one call of a handler can see besides the state. */
@@ -63,7 +62,10 @@ export class Executions {
   readonly #byEntry = new Map<string, Execution>();
   #firedAt: number | undefined;
 
-  /** Replaces an execution whose entry the core has refused. */
+  /**
+   * Overwrites an earlier execution at the same position, whose entry the core
+   * refused.
+   */
   add(execution: Execution, version: number): void {
     const { place, request, wallNow } = execution;
     this.#byEntry.set(`${place.term} ${place.index}`, execution);
@@ -88,7 +90,6 @@ export class Executions {
   }
 }
 
-/** Dependencies of {@linkcode Handlers}. */
 export interface HandlersParts {
   readonly world: RunContext;
   readonly executions: Executions;
@@ -161,12 +162,12 @@ export class Handlers {
     );
   }
 
-  /** Returns the tag of the client's command from which an entry stems. */
+  /** Returns the tag of the client command that produced an entry. */
   tagAt(entry: EntryId): number | undefined {
     return this.#parts.executions.at(entry)?.tag;
   }
 
-  /** Describes an entry. A request says more than its effect. */
+  /** Prefers the request, which is more informative than its effect. */
   describe(index: LogIndex, entry: Entry | undefined): string {
     const execution = entry && this.#parts.executions.at(entry);
     return execution === undefined

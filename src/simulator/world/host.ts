@@ -1,5 +1,5 @@
 /**
- * A machine with one process that runs the production host.
+ * A simulated server whose process runs the production host.
  *
  * @module
  */
@@ -36,7 +36,7 @@ export type MemberOptions = GroupOptions<
 export interface Cluster extends RunContext {
   readonly hosts: readonly SimHost[];
   readonly links: SimIdleLinks;
-  /** False while checks need to see the memory of all members. */
+  /** False while checks need the in-memory state of all members. */
   readonly mayHibernate: boolean;
   /** Returns the host with this id. Creates it if necessary. */
   hostOf(id: MemberId): SimHost;
@@ -60,16 +60,20 @@ export interface Cluster extends RunContext {
 
 /** What a user program does with a member that it runs on a host. */
 export interface MemberProgram {
-  /** Whether a member may have a wrong state, and so may report `diverged`. */
+  /**
+   * Whether a member may have a diverged state, and so may report `diverged`.
+   */
   readonly mayDiverge: boolean;
   /** The options that the program starts this member with. */
   optionsOf(member: SimMember): MemberOptions;
   started(member: SimMember, handle: GroupHandle, options: MemberOptions): void;
-  /** Called when the host has refused to start a member with a wrong state. */
+  /**
+   * Called when the host has refused to start a member with a diverged state.
+   */
   refused(member: SimMember, index: LogIndex): void;
-  /** Called when a member has stopped because of a wrong state. */
+  /** Called when a member has stopped because of a diverged state. */
   diverged(member: SimMember, reason: StopReason): void;
-  /** Called when a member has stopped for good. */
+  /** Called when a member has stopped permanently. */
   retire(member: SimMember, reason: "removed" | "replacedDisk"): void;
 }
 
@@ -90,7 +94,9 @@ export class SimHost {
   process: SimProcess;
   /** Address at which other hosts reach this one. */
   address: string;
-  /** Whether the host stays down because its disk is damaged for good (H62). */
+  /**
+   * Whether the host stays down because its disk is damaged permanently (H62).
+   */
   isDownForGood = false;
   /** The addresses that the latest process considers unreachable. */
   lostPeers: ReadonlySet<string> = new Set();
@@ -117,7 +123,7 @@ export class SimHost {
     this.#world = world;
     this.#random = random;
     const { clock, disk, host } = world.options;
-    this.clock = new SimClock(clock.ratePermille[id - 1] ?? 1000);
+    this.clock = new SimClock(clock.rates[id - 1] ?? 1);
     this.disk = new SimDisk({
       host: id,
       time: world.time,
@@ -144,7 +150,7 @@ export class SimHost {
     return this.isRunning ? this.#world.time.now - this.#ranSince : 0;
   }
 
-  /** Whether the host is dead for good or has unreadable data. */
+  /** Whether the host is permanently down or has unreadable data. */
   get isHurt(): boolean {
     return this.isDownForGood || this.disk.isDamaged;
   }
@@ -245,8 +251,8 @@ export class SimHost {
   }
 
   /**
-   * Deletes the data of a member that has stopped for good. The host must never
-   * start the member again, not even after a restart.
+   * Deletes the data of a member that has stopped permanently. The host must
+   * never start the member again, not even after a restart.
    */
   async destroyMember(member: SimMember): Promise<void> {
     const raft = this.#raft;

@@ -37,15 +37,14 @@ import type { GroupContext } from "./context.ts";
 import type { Flaw } from "./flaw.ts";
 import type { Handlers } from "./handlers.ts";
 
-/** One in this many requests takes the rest of the leader's slice of time. */
+/** One in this many requests uses up the leader's time slice. */
 const SLOW_EVERY = 5;
 
-/** Where a machine runs. */
 export interface MachinePlace {
   readonly member: MemberView;
   readonly process: SimProcess;
   readonly random: SimRandom;
-  /** `undefined` in runs without wrong states. */
+  /** `undefined` in runs without injected divergence. */
   readonly flaw: Flaw | undefined;
 }
 
@@ -82,7 +81,7 @@ export class WatchedMachine
   readonly #random: SimRandom;
   /** Whether the machine receives one command at a time. */
   readonly #isSplit: boolean;
-  /** `undefined` in runs without wrong states. */
+  /** `undefined` in runs without injected divergence. */
   readonly #flaw: Flaw | undefined;
   /** Indexes of the commands that the machine has applied since its start. */
   readonly #ran = new Set<LogIndex>();
@@ -117,7 +116,7 @@ export class WatchedMachine
     this.#member = member;
     this.#process = process;
     this.#random = random;
-    this.#isSplit = random.chance(500) ||
+    this.#isSplit = random.chance(0.5) ||
       group.world.workload.isRepeatable === true;
     this.#reporter = group.machines.started(member.id, handlers.release);
     // The host stops differently with and without `close`, so test both ways.
@@ -400,8 +399,7 @@ export class WatchedMachine
   }
 
   /**
-   * Compares the results before the states, because a wrong result tells more
-   * about the mistake than a wrong state.
+   * Compares results before states, because a wrong result is easier to debug.
    */
   #answered(
     entries: readonly CommittedCommand<unknown>[],
@@ -556,7 +554,7 @@ export class WatchedMachine
   }
 }
 
-/** Copies an answer, unless it cannot be cloned, as with a function in it. */
+/** Returns the answer itself if it cannot be cloned. */
 function copyOf(answer: unknown): unknown {
   try {
     return structuredClone(answer);
@@ -576,7 +574,7 @@ export function machineError(
   return new Error(message, { cause });
 }
 
-/** Digest of the whole state, independent of the chunk borders. */
+/** Independent of the chunk boundaries. */
 async function digestOf(machine: AnyMachine): Promise<number> {
   const source = machine.snapshot();
   let digest = 0;

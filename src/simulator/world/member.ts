@@ -76,8 +76,8 @@ export class SimMember implements CheckedMember {
   /** The member's public API; `undefined` until the member has started. */
   handle: GroupHandle | undefined;
   /**
-   * Whether the member has stopped for good, because it was removed or lost its
-   * disk.
+   * Whether the member has stopped permanently, because it was removed or lost
+   * its disk.
    */
   isRetired = false;
   /** Whether an operator has deleted the member's data. */
@@ -123,10 +123,7 @@ export class SimMember implements CheckedMember {
     return host.process.now() < core.leaseUntil;
   }
 
-  /**
-   * Returns for how many milliseconds of its own clock this member has received
-   * nothing from another one.
-   */
+  /** Time since the last message from member `id`, on this member's clock. */
   silentMs(id: MemberId): number {
     if (id === this.id) return 0;
     return this.host.process.now() - (this.#heardAt.get(id) ?? -Infinity);

@@ -8,12 +8,15 @@ import type { SimRandom } from "../base/prng.ts";
 import type { RunContext } from "./context.ts";
 import type { Executions } from "./handlers.ts";
 
-/** Share of restarts that install the next release. */
-const UPGRADE_PERMILLE = 600;
-/** Share of the other restarts that return to the previous release. */
-const ROLLBACK_PERMILLE = 400;
-/** Share of the runs that end with the first release, if it can still serve. */
-const RETURN_PERMILLE = 400;
+/** Fraction of restarts that install the next release. */
+const UPGRADE_RATE = 0.6;
+/** Fraction of the other restarts that return to the previous release. */
+const ROLLBACK_RATE = 0.4;
+/**
+ * Fraction of runs that end with a rollback to the first release, where
+ * possible.
+ */
+const RETURN_RATE = 0.4;
 
 /**
  * The releases of the members of one group, numbered from 1. Members begin with
@@ -62,7 +65,7 @@ export class Releases {
     // An effect that is not committed yet may still raise the version.
     const isRolledBack = this.#executions.version <= this.firstVersion &&
       [...this.#installed.values()].some((release) => release > 1) &&
-      this.#random.chance(RETURN_PERMILLE);
+      this.#random.chance(RETURN_RATE);
     if (isRolledBack) this.#world.marks.hit("rolledBack");
     return this.#chosen = isRolledBack ? 1 : this.#last;
   }
@@ -72,7 +75,7 @@ export class Releases {
   }
 
   #step(): number {
-    if (this.#random.chance(UPGRADE_PERMILLE)) return 1;
-    return this.#random.chance(ROLLBACK_PERMILLE) ? -1 : 0;
+    if (this.#random.chance(UPGRADE_RATE)) return 1;
+    return this.#random.chance(ROLLBACK_RATE) ? -1 : 0;
   }
 }

@@ -26,7 +26,7 @@ import { SimGroup } from "./group.ts";
 import { type Cluster, SimHost } from "./host.ts";
 import type { SimMember } from "./member.ts";
 
-/** Optional parts of a run: see `SimulateOptions`. */
+/** Ways for a test to observe a run or replace its parts. */
 export interface WorldExtras {
   readonly hooks?: SimHooks | undefined;
   readonly parts?: SimParts | undefined;
@@ -35,7 +35,7 @@ export interface WorldExtras {
 
 /** Lets faults react to what happens to the hosts. */
 export interface WorldListener {
-  /** Returns true for a message of a process that is not one of the hosts. */
+  /** Returns true if the sender is a process that the fault itself started. */
   claims?(message: Message): boolean;
   /** Called for each message that a host sends. */
   sees?(message: Message): void;
@@ -88,16 +88,13 @@ const ROLE_CODE = {
 } as const;
 
 /**
- * Maximum average number of events per member for each tick and for each request
- * of a client. The busiest correct runs need about a tenth of it.
+ * Event budget per member, for each tick and each client request. The busiest
+ * correct runs use about a tenth.
  */
 const MAX_STEPS = 100;
-/**
- * Added to the elapsed ticks to compute the event limit of a run. Without this
- * constant, the limit would be 0 at the start of a run.
- */
+/** Keeps the event budget above 0 at the start of a run. */
 const STEP_ALLOWANCE_TICKS = 500;
-/** Longest travel time of a snapshot piece in the phase without faults. */
+/** Maximum latency of a snapshot chunk in the recovery phase. */
 const CALM_PIECE_MS = 5;
 
 export class World implements Cluster {

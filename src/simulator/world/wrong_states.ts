@@ -1,9 +1,9 @@
 /**
- * Members whose state is wrong, and the operator who deals with them.
+ * Injects state divergence, and plays the operator who repairs it.
  *
- * The machine under test stays correct, so that all other checks still apply. A
- * wrong state is a _flaw_ beside it: a number that changes the checksum, and
- * that snapshots copy. Each injected mistake has its own number.
+ * The machine itself stays correct, so that all other checks still apply. Each
+ * injection is a _flaw_: a unique number that alters the checksum and travels
+ * with snapshots.
  *
  * @module
  */
@@ -19,19 +19,17 @@ import type { SimMember } from "./member.ts";
 
 /** Largest number of faults in a group. Each can cost several restarts. */
 const MAX_FAULTS = 3;
-/** Longest time until a supervisor restarts a process. */
+/** Maximum time until a supervisor restarts a process. */
 const RESTART_MS = 300;
-/** Longest time for which the fault `wrongCopy` keeps a member away. */
+/** Maximum time for which the fault `wrongCopy` keeps a member away. */
 const AWAY_MS = 6_000;
 
-/** The group whose members get wrong states. */
 export interface FlawedGroup {
   readonly world: Cluster;
   readonly members: readonly SimMember[];
   leader(): SimMember | undefined;
 }
 
-/** The wrong states of one group. */
 export class WrongStates {
   readonly #group: FlawedGroup;
   readonly #random: SimRandom;
@@ -41,15 +39,15 @@ export class WrongStates {
   readonly #disks = new Map<MemberId, MachineDisk>();
   /** For each flaw, the members that have shown it in a checksum. */
   readonly #holders = new Map<number, Set<MemberId>>();
-  /** The voters with a state in each version of the configuration. */
+  /** The data voters of each configuration version. */
   readonly #voters = new Map<number, readonly MemberId[]>();
-  /** The index of each member's last verdict. */
+  /** The index at which each member was last found to have diverged. */
   readonly #verdicts = new Map<MemberId, LogIndex>();
   /** The option `recheck` of each member. Operators never remove it. */
   readonly #rechecks = new Map<MemberId, LogIndex>();
   #faultCount = 0;
   #lastFlaw = 0;
-  /** The flaws up to this one have no effect any more. */
+  /** Flaws up to this one have been repaired. */
   #corrected = 0;
 
   constructor(group: FlawedGroup, random: SimRandom) {
@@ -57,7 +55,7 @@ export class WrongStates {
     this.#random = random;
   }
 
-  /** Whether a state of this group was ever wrong. */
+  /** Whether divergence was ever injected into this group. */
   get hasHappened(): boolean {
     return this.#faultCount > 0;
   }
@@ -87,7 +85,7 @@ export class WrongStates {
     this.#voters.set(version, voters.filter((id) => !witnesses.includes(id)));
   }
 
-  /** Gives each of these members a wrong state of its own. */
+  /** Makes each of these members diverge in a different way. */
   spoil(members: readonly SimMember[]): boolean {
     const running = members.filter(({ handle }) => handle !== undefined);
     if (running.length === 0 || this.#faultCount >= MAX_FAULTS) return false;
@@ -103,8 +101,8 @@ export class WrongStates {
   }
 
   /**
-   * Spoils the state of the leader while a follower is away. The leader then
-   * takes a snapshot, from which the follower may have to catch up.
+   * Makes the leader diverge and take a snapshot while a follower is away, so
+   * that the follower may inherit the flaw.
    */
   spoilCopy(): void {
     const { members, world } = this.#group;
@@ -121,7 +119,7 @@ export class WrongStates {
     this.#later(awayMs + RESTART_MS, () => host.start());
   }
 
-  /** Removes the cause of all wrong states. */
+  /** Repairs all flaws. */
   correct(): void {
     this.#corrected = this.#lastFlaw;
   }
@@ -164,8 +162,8 @@ export class WrongStates {
   }
 
   /**
-   * Called when a host has refused to start a member because of its state. An
-   * operator restarts it with `recheck`, not always with a corrected machine.
+   * Called when a host refuses to start a diverged member. The operator
+   * restarts it with `recheck`, sometimes without repairing it first.
    */
   refused({ id }: SimMember, index: LogIndex): void {
     const { world } = this.#group;
@@ -177,7 +175,7 @@ export class WrongStates {
     this.#later(this.#random.below(Math.min(mostMs, AWAY_MS)), () => {
       // The host may have refused the member several times.
       if (index <= (this.#rechecks.get(id) ?? 0) && this.#isUp(id)) return;
-      if (this.#random.chance(600)) this.correct();
+      if (this.#random.chance(0.6)) this.correct();
       this.#rechecks.set(id, this.#verdicts.get(id) ?? index);
       world.crash(host);
       host.start();
@@ -191,8 +189,8 @@ export class WrongStates {
   }
 
   /**
-   * Whether all voters of a configuration have had the same flaw. No comparison
-   * can then tell it from the right state.
+   * Whether all voters of some configuration shared a flaw, which no comparison
+   * can detect.
    */
   get #mayBeUnanimous(): boolean {
     return [...this.#holders.values()].some((holders) =>

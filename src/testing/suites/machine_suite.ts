@@ -26,9 +26,8 @@ export interface MachineSuiteOptions<Command, Result, Query, Answer> {
    */
   create(): ExtendedMachine<Command, Result, Query, Answer>;
   /**
-   * At least four commands, which are applied in this order. The first one has
-   * the index 1, the next one 2, and the term is 1. Use as many features of the
-   * machine as possible, also those that remove data.
+   * At least four commands, applied in order from index 1 in term 1. Cover as
+   * much of the machine as possible, including deletions.
    */
   readonly commands: readonly Command[];
   /** Queries that together return the whole state. */
@@ -208,8 +207,8 @@ class MachineSuite<C, R, Q, A> {
     );
     assertSame(machine.checksum?.(), checksum, "the checksum after queries");
     const untouched = await this.#machineAfter(this.#half);
-    // The answers may not show a change that affects later commands, for
-    // example of the order in which a cache removes its entries.
+    // Queries may miss hidden state that affects later commands, such as a
+    // cache's eviction order.
     assertSame(
       await bytesOf(machine),
       await bytesOf(untouched),
@@ -321,9 +320,8 @@ class MachineSuite<C, R, Q, A> {
   }
 
   /**
-   * Restores a snapshot of `original` in a new machine. Then applies the
-   * remaining commands, beginning at position `from`, to both machines and
-   * compares their results and states.
+   * Checks that a machine restored from a snapshot of `original` behaves like
+   * it for the commands from position `from` on.
    */
   async #assertGoesOn(
     original: ExtendedMachine<C, R, Q, A>,
@@ -421,8 +419,8 @@ class MachineSuite<C, R, Q, A> {
     const results = await machine.apply(batch);
     if (machine.copiesBytes === true) {
       assertSame(log, before, "with copiesBytes, the log after apply");
-      // The machine must have copied what it keeps. Each machine gets other
-      // bytes, so that the answers of two faulty machines differ.
+      // Overwrite the buffers to catch a machine that retains them. A different
+      // filler each time makes two such machines disagree.
       for (const data of log) data.fill(this.#filler++);
     }
     assertHolds(

@@ -1,5 +1,5 @@
 /**
- * The data of a storage test case, and the faults that the test case can cause.
+ * The fixture of the storage cases.
  *
  * @module
  */
@@ -12,9 +12,9 @@ import {
   DEPLOYMENT,
 } from "./storage_samples.ts";
 
-/** The data of one test case, with methods that cause faults. */
+/** The backing store of one test case, with methods to inject faults. */
 export interface StorageUnderTest {
-  /** Returns a new storage for the data. The caller opens it. */
+  /** Returns a new, unopened storage on the backing store. */
   attach(): Storage;
   /**
    * Simulates a power failure or a process crash while the last attached
@@ -26,11 +26,11 @@ export interface StorageUnderTest {
   /** Makes the next flush fail, but not the flushes after it. */
   failNextFlush(): void;
   /**
-   * Damages one stored entry. Called after the entry and some later data were
+   * Corrupts one stored entry. Called after the entry and some later data were
    * flushed, while no storage has the data open.
    */
   damage(group: number, index: number): Promise<void>;
-  /** Returns a text that changes whenever the stored bytes change. */
+  /** Returns a string that changes whenever the stored bytes do. */
   fingerprint(): Promise<string>;
   /** Removes the data. Called after all storages were closed or crashed. */
   dispose(): Promise<void>;
@@ -46,12 +46,11 @@ export class StorageBench {
   readonly data: StorageUnderTest;
   readonly #open: Set<Storage> = new Set();
 
-  /** Creates a bench. `data` must be empty; `dispose` removes it. */
+  /** `data` must be empty. */
   constructor(data: StorageUnderTest) {
     this.data = data;
   }
 
-  /** Opens the data. */
   async open(
     deployment: string = DEPLOYMENT,
   ): Promise<[Storage, OpenedStorage]> {

@@ -151,7 +151,6 @@ export function check(holds: boolean, message: string): asserts holds {
   if (!holds) throw new Error(message);
 }
 
-/** Fails the case if two values are not equal. */
 export function checkSame(
   actual: unknown,
   wanted: unknown,

@@ -1,12 +1,12 @@
 /**
- * The form in which the suites hand their rules to a test runner.
+ * A test case that works with any test runner.
  *
  * @module
  */
 
 /** A test of one rule of a contract. */
 export interface TestCase {
-  /** The rule. */
+  /** States the rule, for use as the test's title. */
   readonly name: string;
   /**
    * Resolves if the implementation follows the rule. Otherwise rejects with an

@@ -47,9 +47,8 @@ export interface TransportSuiteOptions {
    */
   actRaw(peer: RawPeer): Promise<void>;
   /**
-   * Whether the sockets show that no process listens at an address. If so, the
-   * transport must report `refused` for it, and otherwise it must not. Default
-   * `true`.
+   * Whether the transport can detect a refused connection. It must report
+   * `refused` if and only if this is true. Default: `true`.
    */
   readonly detectsRefusal?: boolean | undefined;
 }
@@ -70,10 +69,9 @@ const PATIENCE_MS = 20_000;
 const PAUSE_MS = 10;
 
 /**
- * Repeats `condition` until it is true. The condition may resend messages that
- * the network has lost.
+ * Polls `condition`, which may resend lost messages.
  *
- * @throws {Error} If the condition is still false at the time limit.
+ * @throws {Error} If it is still false at the timeout.
  */
 export async function eventually(
   what: string,
@@ -90,22 +88,12 @@ export async function eventually(
   }
 }
 
-/**
- * Checks a condition.
- *
- * @throws {Error} If the condition is false.
- */
 export function check(condition: boolean, what: string): void {
   if (!condition) {
     throw new Error(`The transport violates its contract: ${what}`);
   }
 }
 
-/**
- * Checks that a task rejects.
- *
- * @throws {Error} If the task resolves.
- */
 export async function rejects(
   what: string,
   task: Promise<unknown>,
@@ -121,7 +109,6 @@ export interface TakenSnapshot {
   readonly bytes: Uint8Array;
 }
 
-/** One of the hosts of a test case. */
 export class Host implements TransportHandler {
   readonly transport: Transport;
   readonly received: {
@@ -144,10 +131,7 @@ export class Host implements TransportHandler {
   snapshotFailure: Error | undefined;
   /** Number of snapshot bytes received, including incomplete snapshots. */
   snapshotBytes = 0;
-  /**
-   * True if the host keeps the received part of a failed snapshot. The next
-   * transfer then starts after this part.
-   */
+  /** Whether the host resumes interrupted snapshots. */
   keepsParts = false;
   /** Whether `snapshot` resolves after the first chunk and ignores the rest. */
   skipsSnapshots = false;
@@ -255,7 +239,6 @@ export class TransportBench {
     this.options = options;
   }
 
-  /** Starts a new host. */
   async host(
     clientAddress?: string,
     options: {
@@ -275,7 +258,6 @@ export class TransportBench {
     return host;
   }
 
-  /** Starts two hosts. */
   async pair(): Promise<readonly [Host, Host]> {
     return [await this.host(), await this.host()];
   }

@@ -169,7 +169,7 @@ function drawHistory(random: SimRandom): RegisterOperation[] {
       random.below(3)
     ] ?? read;
     const invokedAt = 2 * random.below(20);
-    if (random.chance(300)) return operation(input, [invokedAt, Infinity]);
+    if (random.chance(0.3)) return operation(input, [invokedAt, Infinity]);
     const returnedAt = invokedAt + 1 + 2 * random.below(10);
     const found = input.type === "write" ? undefined : value();
     return operation(input, [invokedAt, returnedAt], found);
@@ -206,10 +206,10 @@ function playRegister(random: SimRandom, count: number): RegisterOperation[] {
   let state: Value = null;
   for (let i = 0; i < count; i++) {
     const invokedAt = 10 * i;
-    const isUnknown = i > 0 && random.chance(200);
+    const isUnknown = i > 0 && random.chance(0.2);
     const effectAt = invokedAt + random.between(1, isUnknown ? 2_000 : 40);
     const returnedAt = isUnknown ? Infinity : effectAt + random.between(1, 40);
-    if (isUnknown && random.chance(500)) {
+    if (isUnknown && random.chance(0.5)) {
       history.push(operation(write(`value ${i}`), [invokedAt, Infinity]));
       continue;
     }
@@ -218,7 +218,7 @@ function playRegister(random: SimRandom, count: number): RegisterOperation[] {
       const input = [
         read,
         write(`value ${i}`),
-        compareAndSet(random.chance(700) ? found : "value 1", `value ${i}`),
+        compareAndSet(random.chance(0.7) ? found : "value 1", `value ${i}`),
       ][i === 0 ? 1 : random.below(3)] ?? read;
       if (input.type === "write") state = input.value;
       if (input.type === "compareAndSet" && input.expected === found) {

@@ -9,13 +9,13 @@ describe("EntryRing", () => {
     const ring = new EntryRing(100);
     const list: { index: number; data: Uint8Array }[] = [];
     for (let index = 2; index < 4_000; index += 2) {
-      const length = random.below(random.chance(50) ? 300 : 20);
+      const length = random.below(random.chance(0.05) ? 300 : 20);
       const data = Uint8Array.from({ length }, () => random.below(256));
       ring.push(index, data);
       list.push({ index, data });
       const from = index - random.below(20);
       assertEquals(ring.after(from), list.find((one) => one.index > from));
-      if (random.chance(500)) continue;
+      if (random.chance(0.5)) continue;
       while (ring.bytes > 100) {
         assertEquals(ring.oldest, list.shift()?.index);
         ring.shift();

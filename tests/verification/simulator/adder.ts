@@ -83,7 +83,7 @@ export function adding(
   return {
     machine,
     next: (random) =>
-      random.chance(300)
+      random.chance(0.3)
         ? { type: "query", query: "sum" }
         : { type: "command", command: random.between(1, 9) },
   };

@@ -12,7 +12,7 @@ function busyBank(releaseCount: number): BuiltinOverrides {
     groups: 1,
     host: { definedMachine: true, releaseCount },
     clients: { count: 4, thinkMs: 300, batchCount: 3 },
-    sessions: { clientPermille: 700 },
+    sessions: { clientRate: 0.7 },
     faults: { kinds: ["bounce", "crash", "partition"], gapMs: 1_500 },
     protocol: { kinds: ["transfer"], gapMs: 500 },
   };
@@ -52,7 +52,7 @@ describe("The simulated bank", () => {
           },
           disk: { minFlushMs: 1, spreadMs: 5, loadMs: 0 },
           network: CALM_NETWORK,
-          sessions: { clientPermille: 0 },
+          sessions: { clientRate: 0 },
           faults: { kinds: [] },
           // A snapshot every few entries would take most of the time.
           protocol: { kinds: [], snapshots: { everyCount: 1_000 } },
@@ -66,8 +66,8 @@ describe("The simulated bank", () => {
   it("handles concurrent `member.commands` calls with timeouts, aborts and retries", async () => {
     const overrides = {
       ...busyBank(1),
-      clients: { ...busyBank(1).clients, abortPermille: 100 },
-      sessions: { clientPermille: 0 },
+      clients: { ...busyBank(1).clients, abortRate: 0.1 },
+      sessions: { clientRate: 0 },
     };
     await reachMarks(
       8,

@@ -54,7 +54,7 @@ export function newProcess(
     host: 1,
     life: 1,
     time,
-    clock: new SimClock(1000),
+    clock: new SimClock(1),
     random: new SimRandom(1),
     turnMs: 0,
     jitterMs: 0,

@@ -14,9 +14,9 @@ const SHORT = { ticks: 600, members: 3, groups: 1 };
 const SESSIONS: SimOverrides = {
   ticks: 400,
   sessions: {
-    clientPermille: 1_000,
+    clientRate: 1,
     sendCount: 20,
-    forgetPermille: 300,
+    forgetRate: 0.3,
     maxClients: 20,
     maxResultsPerClient: 100,
     maxResults: 1_000,
@@ -40,7 +40,7 @@ const HELPED: Readonly<Record<string, SimOverrides>> = {
   expiryByLocalCount: SESSIONS,
   readBeforeCommitInTerm: {
     clients: { count: 4, thinkMs: 100 },
-    protocol: { kinds: ["transfer"], gapMs: 600, leasePermille: 0 },
+    protocol: { kinds: ["transfer"], gapMs: 600, leaseRate: 0 },
   },
 };
 

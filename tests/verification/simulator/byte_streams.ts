@@ -28,11 +28,11 @@ const MAX_RETRANSMIT_MS = 800;
 /** Maximum number of retransmissions after the sender closed the stream. */
 const MAX_ORPHAN_TRIES = 8;
 /** Probability that sending over a cut link resets the connection. */
-const CUT_RESETS_PERMILLE = 50;
+const CUT_RESETS_RATE = 0.05;
 /** Probability that the loss of a piece resets the connection. */
-const LOSS_RESETS_PERMILLE = 20;
+const LOSS_RESETS_RATE = 0.02;
 /** Probability that a delivery contains only a part of the available bytes. */
-const SPLIT_PERMILLE = 30;
+const SPLIT_RATE = 0.03;
 
 /** Shared state of all streams of a run. */
 export interface StreamWorld {
@@ -46,7 +46,7 @@ export interface StreamWorld {
    * Share of writes in which a byte is damaged. No byte is damaged after the
    * phase with faults.
    */
-  readonly damagePermille: number;
+  readonly damageRate: number;
   /** Number of damaged writes. */
   damagedCount: number;
   /** All open streams. */
@@ -215,7 +215,7 @@ export class Pipe {
     const mayHold = kind === FRAME_KIND.messages || kind === FRAME_KIND.ping;
     const messages = mayHold && this.#from.owner.takeQueued?.() || [];
     if (this.#state !== "open") return callback();
-    if (!network.isCalm && random.chance(this.#world.damagePermille)) {
+    if (!network.isCalm && random.chance(this.#world.damageRate)) {
       this.#world.damagedCount++;
       damage(bytes, random);
     }
@@ -278,15 +278,15 @@ export class Pipe {
     const { host, process } = this.#to.owner;
     const link = { from: this.#from.owner.host, to: host };
     if (network.isCut(link.from, link.to)) {
-      return this.#lose(CUT_RESETS_PERMILLE);
+      return this.#lose(CUT_RESETS_RATE);
     }
     const delayMs = Math.max(
       network.clogMs(link, time.now),
       (this.#chunks[0]?.dueAt ?? 0) - time.now,
     );
     if (delayMs > 0) return this.plan(delayMs);
-    if (random.chance(network.lossPermille)) {
-      return this.#lose(LOSS_RESETS_PERMILLE);
+    if (random.chance(network.lossRate)) {
+      return this.#lose(LOSS_RESETS_RATE);
     }
     if (!this.#to.isOpen) return this.#refuse();
     this.#retransmitMs = RETRANSMIT_MS;
@@ -318,7 +318,7 @@ export class Pipe {
       if (dueAt <= time.now) size += bytes.length;
     }
     size -= this.#taken;
-    const isSplit = size > 1 && random.chance(SPLIT_PERMILLE);
+    const isSplit = size > 1 && random.chance(SPLIT_RATE);
     if (isSplit) size = random.between(1, size - 1);
     if (size > 0) {
       to.isUnheard = false;
@@ -362,12 +362,12 @@ export class Pipe {
   }
 
   /** Handles lost bytes: sends them again or breaks the connection. */
-  #lose(resetsPermille: number): void {
+  #lose(resetsRate: number): void {
     const { network, random } = this.#world;
-    if (!network.isCalm && random.chance(resetsPermille)) {
+    if (!network.isCalm && random.chance(resetsRate)) {
       this.drop();
       this.#from.fail();
-      if (random.chance(500)) this.#to.fail();
+      if (random.chance(0.5)) this.#to.fail();
     } else this.#sendAgain();
   }
 

@@ -135,7 +135,7 @@ describe("simulate() with a defined machine", () => {
           machine: newShop,
           next: (random) => ({
             type: "command",
-            command: { name: random.chance(800) ? "reserve" : "empty" },
+            command: { name: random.chance(0.8) ? "reserve" : "empty" },
           }),
           invariant: ({ carts, stock }) => stock + carts.size === 5,
         }),
@@ -201,7 +201,7 @@ describe("simulate() with a defined machine", () => {
       machine,
       next(random) {
         const input = random.pick([0, 0.5, 0.5, 0.5]);
-        return random.chance(500)
+        return random.chance(0.5)
           ? { type: "command", command: { name: "tick", input } }
           : { type: "query", query: { name: "now", input } };
       },
@@ -232,7 +232,7 @@ describe("simulate() with an upgrade", () => {
         upgrade,
         next: (random) => ({
           type: "command",
-          command: { name: random.chance(500) ? "add" : "clear" },
+          command: { name: random.chance(0.5) ? "add" : "clear" },
         }),
         invariant: ({ rows }) => rows.first()?.[1].text !== null,
       }));

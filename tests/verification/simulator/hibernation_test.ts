@@ -19,7 +19,7 @@ const CONNECTED = {
 type Outage = readonly [lostAt: number, connectedAt: number];
 
 /** Runs one host with two groups until it has hibernated and serves again. */
-async function hibernateAfter(outages: readonly Outage[], ratePermille = 1000) {
+async function hibernateAfter(outages: readonly Outage[], rate = 1) {
   const options = resolveOptions({
     seed: 1,
     overrides: {
@@ -29,7 +29,7 @@ async function hibernateAfter(outages: readonly Outage[], ratePermille = 1000) {
       flags: [],
       core: { electionTicks: 10, heartbeatTicks: 1, quiesceTicks: 20 },
       host: { idleMs: 400, hibernateMs: 1_000, witnessCount: 0 },
-      clock: { ratePermille: [ratePermille] },
+      clock: { rates: [rate] },
       network: CALM_NETWORK,
       faults: { kinds: [] },
       protocol: { kinds: [], leaseReads: false },
@@ -68,7 +68,7 @@ function reportOutages(
 
 describe("The check that a host with several groups hibernates", () => {
   it("measures the period of leader balancing on the host's slow clock", () =>
-    hibernateAfter([[500, 600]], 900));
+    hibernateAfter([[500, 600]], 0.9));
 
   it("waits one more balancing period if a peer reconnects late", () =>
     hibernateAfter([[500, 600], [700, RETURN_MS / 2]]));

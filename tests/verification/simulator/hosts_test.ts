@@ -145,7 +145,7 @@ describe("Liveness phase", () => {
       groups: 1,
       flags: [],
       core: { electionTicks: 10 },
-      clock: { tickMs: 50, jitterMs: 0, ratePermille: [] },
+      clock: { tickMs: 50, jitterMs: 0, rates: [] },
       tail: "all" as const,
     };
     const { failure, elapsedMs } = await run(
@@ -194,7 +194,7 @@ describe("Liveness phase", () => {
         flags: [],
         core: { maxInflightBytes: 1 << 20, [name]: 1 },
         network: { minDelayMs: 200 },
-        clients: { count: 8, thinkMs: 50, leaderPermille: 1_000 },
+        clients: { count: 8, thinkMs: 50, leaderRate: 1 },
       };
       const found: (string | null | undefined)[] = [];
       for (let seed = 1; seed <= 8 && !found.at(-1); seed++) {

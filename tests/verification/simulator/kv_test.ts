@@ -19,7 +19,7 @@ const QUIET = {
   members: 3,
   clients: { thinkMs: 300, timeoutMs: 5_000 },
   faults: { kinds: [] },
-  protocol: { kinds: [], stalePermille: 0 },
+  protocol: { kinds: [], staleRate: 0 },
 };
 
 /** Number of writes before the damage in the test of diverged members. */
@@ -79,7 +79,7 @@ describe("KvMachine in the simulator", () => {
       overrides: {
         ...QUIET,
         ticks: 200,
-        clients: { count: 12, thinkMs: 10, leaderPermille: 1_000 },
+        clients: { count: 12, thinkMs: 10, leaderRate: 1 },
         limits: { maxPendingCount: 1 },
       },
     });
@@ -100,7 +100,7 @@ describe("KvMachine in the simulator", () => {
         clients: { ...QUIET.clients, count: 4, thinkMs: 100 },
         core: { maxEntryBytes: 65_536 },
         flags: [],
-        network: { lossPermille: 0 },
+        network: { lossRate: 0 },
       },
       machine(_, owner) {
         const machine = new KvMachine();

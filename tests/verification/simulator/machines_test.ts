@@ -160,7 +160,7 @@ describe("simulate() with a user's state machine", () => {
         seed,
         overrides: {
           ...BUSY,
-          sessions: { clientPermille: 1_000 },
+          sessions: { clientRate: 1 },
         },
       });
       assertEquals(failure, undefined, `seed ${seed}`);
@@ -329,7 +329,7 @@ describe("simulate() with a user's state machine", () => {
       seed: 1,
       overrides: {
         ...BUSY,
-        sessions: { clientPermille: 0 },
+        sessions: { clientRate: 0 },
         core: { quiesceTicks: 60 },
         flags: [],
       },

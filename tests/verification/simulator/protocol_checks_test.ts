@@ -54,9 +54,9 @@ const BUSY = {
 
 const WORKLOAD = registerWorkload({
   keyCount: 2,
-  readPermille: 200,
-  appendPermille: 200,
-  compareAndSetPermille: 0,
+  readRate: 0.2,
+  appendRate: 0.2,
+  compareAndSetRate: 0,
   padBytes: 0,
   isDurable: false,
 });
@@ -244,9 +244,9 @@ describe("Simulator with a broken protocol", () => {
         assertFinds("leaseSafety", {
           overrides: {
             ...BUSY,
-            clients: { leaderPermille: 500, thinkMs: 200 },
+            clients: { leaderRate: 0.5, thinkMs: 200 },
             faults: { kinds: ["isolateLeader"], gapMs: 1_000, lastMs: 4_000 },
-            protocol: { leaseReads: true, leasePermille: 900, kinds: [] },
+            protocol: { leaseReads: true, leaseRate: 0.9, kinds: [] },
           },
         }),
     );

@@ -50,7 +50,7 @@ import {
 import { newLogContent } from "./real_log.ts";
 
 /** Share of killed processes whose connections are closed by the kernel. */
-const CLOSED_PERMILLE = 700;
+const CLOSED_RATE = 0.7;
 /** Delay before a kernel tries to connect again. */
 const REDIAL_MS = 1_000;
 /**
@@ -115,14 +115,14 @@ class RealLinks implements HostNetwork {
   constructor(parts: WiringParts) {
     this.#parts = parts;
     const { marks, network, options, random, time } = parts;
-    const isSmall = isModest(options) && random.chance(700);
+    const isSmall = isModest(options) && random.chance(0.7);
     this.#world = {
       time,
       network,
       random,
       marks,
       bufferBytes: isSmall ? 200 : random.pick([200, 2_000, 64_000]),
-      damagePermille: random.pick([0, 0, 1]),
+      damageRate: random.pick([0, 0, 0.001]),
       damagedCount: 0,
       streams: new Set(),
       pipes: new Set(),
@@ -155,7 +155,7 @@ class RealLinks implements HostNetwork {
   crashed(host: MemberId): void {
     this.#listeners.delete(host);
     this.#transports.delete(host);
-    const isClosed = this.#world.random.chance(CLOSED_PERMILLE);
+    const isClosed = this.#world.random.chance(CLOSED_RATE);
     if (!isClosed) this.#silent.add(host);
     for (const stream of [...this.#world.streams]) {
       if (stream.owner.host !== host) continue;
@@ -269,7 +269,7 @@ class RealLinks implements HostNetwork {
       time.later(delayMs, { type: "dial", host: to, about: { from } }, () => {
         if (call.isOver || call.owner.process.isOver) return;
         const isLost = network.isCut(from, to) || this.#silent.has(to) ||
-          random.chance(network.lossPermille);
+          random.chance(network.lossRate);
         if (isLost) return send(REDIAL_MS);
         const clogMs = network.clogMs(link, time.now);
         if (clogMs > 0) send(clogMs);

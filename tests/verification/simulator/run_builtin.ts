@@ -50,8 +50,8 @@ export function resolveOptions(
   const drawn = drawOptions(seed);
   const host = {
     ...drawn.host,
-    forkingMachine: new SimRandom(seed).fork("effects").chance(400),
-    definedMachine: new SimRandom(seed).fork("bank").chance(200),
+    forkingMachine: new SimRandom(seed).fork("effects").chance(0.4),
+    definedMachine: new SimRandom(seed).fork("bank").chance(0.2),
     releaseCount: new SimRandom(seed).fork("releases").pick([1, 1, 2, 3]),
   };
   const core = { ...drawn.core };

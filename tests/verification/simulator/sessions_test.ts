@@ -32,11 +32,11 @@ import { assertViolation, reachMarks } from "./bench.ts";
 import { runBuiltin } from "./run_builtin.ts";
 
 const OPTIONS: SessionOptions = {
-  clientPermille: 1000,
+  clientRate: 1,
   sendCount: 20,
-  renewPermille: 20,
-  reopenPermille: 20,
-  forgetPermille: 300,
+  renewRate: 0.02,
+  reopenRate: 0.02,
+  forgetRate: 0.3,
   maxClients: 2,
   maxRetiredClients: 1_000,
   maxResultsPerClient: 2,
@@ -78,7 +78,7 @@ describe("SessionModel", () => {
         ]);
         const nonce = afterIndex === null ? 0 : random.below(2);
         const ref = { client, nonce, sequence: random.below(8), afterIndex };
-        const digest = random.chance(100) ? 2 : 1;
+        const digest = random.chance(0.1) ? 2 : 1;
         const admission = table.admit(ref, index, digest);
         const verdict = model.next(ref, index, digest);
         assertEquals(verdict.type, admission.type);
@@ -316,8 +316,8 @@ describe("Simulated clients with sessions", () => {
           ticks: 500,
           members: 3,
           groups: 1,
-          clients: { thinkMs: 200, leaderPermille: 0 },
-          network: { duplicateProposals: true, duplicatePermille: 300 },
+          clients: { thinkMs: 200, leaderRate: 0 },
+          network: { duplicateProposals: true, duplicateRate: 0.3 },
           sessions: OPTIONS,
         },
       });
@@ -353,7 +353,7 @@ describe("Simulated clients with sessions", () => {
           ticks: 200,
           members: 3,
           groups: 1,
-          sessions: { ...OPTIONS, ...AMPLE, forgetPermille: 1000 },
+          sessions: { ...OPTIONS, ...AMPLE, forgetRate: 1 },
         },
       }));
   });
@@ -367,7 +367,7 @@ describe("Simulated clients with sessions", () => {
   });
 
   it("can continue, but not retry, after the session table has forgotten them", async () => {
-    const limits = { maxClients: 1, maxRetiredClients: 0, renewPermille: 200 };
+    const limits = { maxClients: 1, maxRetiredClients: 0, renewRate: 0.2 };
     await marksOf(limits, [
       "sessionForgotten",
       "sessionUnanchored",
@@ -376,7 +376,7 @@ describe("Simulated clients with sessions", () => {
   });
 
   it("never receive another command's result if they reuse a sequence number", async () => {
-    const sessions = { ...AMPLE, reopenPermille: 200 };
+    const sessions = { ...AMPLE, reopenRate: 0.2 };
     await marksOf(sessions, ["sessionSequenceReused"]);
   });
 
@@ -388,8 +388,8 @@ describe("Simulated clients with sessions", () => {
     });
   });
 
-  it("do not exist in runs with `clientPermille: 0`", async () => {
-    const marks = await marksOf({ clientPermille: 0 }, []);
+  it("do not exist in runs with `clientRate: 0`", async () => {
+    const marks = await marksOf({ clientRate: 0 }, []);
     const own = MARKS.filter((mark) => mark.startsWith("session"));
     assertEquals(own.map((mark) => marks[mark]), own.map(() => 0));
   });
@@ -399,11 +399,11 @@ describe("Simulated clients with sessions", () => {
     const limits = new Set<number>();
     for (let seed = 0; seed < 60; seed++) {
       const { sessions } = drawOptions(seed);
-      shares.add(sessions.clientPermille);
+      shares.add(sessions.clientRate);
       limits.add(sessions.maxClients);
       assert(sessions.maxResults >= sessions.maxResultsPerClient);
     }
-    assertEquals([...shares].sort(), [0, 1000, 300]);
+    assertEquals([...shares].sort(), [0, 0.3, 1]);
     assert(limits.has(1) && limits.has(10_000));
   });
 });

@@ -249,10 +249,10 @@ export class SqliteScenario implements Scenario {
     this.#pending.set(call, host);
     const sleep = (ms: number) => process.outside(this.deployment.sleep(ms));
     const shortMs = random.between(1, random.pick([20, 300]));
-    const timeoutMs = random.chance(100) ? shortMs : CALL_MS;
+    const timeoutMs = random.chance(0.1) ? shortMs : CALL_MS;
     const controller = new AbortController();
     const { signal } = controller;
-    if (random.chance(100)) void sleep(shortMs).then(() => controller.abort());
+    if (random.chance(0.1)) void sleep(shortMs).then(() => controller.abort());
     const slowMs = random.pick([0, 0, 0, 10, 10, 300]);
     const think = () => slowMs > 0 ? sleep(slowMs) : Promise.resolve();
     // An outcome also counts if it comes after the client has moved on.

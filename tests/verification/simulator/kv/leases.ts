@@ -68,7 +68,7 @@ export interface Decision {
 
 /** Follows the leases and the leaders of a group. */
 export class LeaseChecks {
-  readonly #ratePermille: readonly number[];
+  readonly #rates: readonly number[];
   readonly #leases = new Map<KvLeaseId, Lease>();
   readonly #leaders = new Map<Term, Leader>();
   #newest: Leader | undefined;
@@ -77,9 +77,9 @@ export class LeaseChecks {
   /** Number of leases that have expired. */
   expiredCount = 0;
 
-  /** @param ratePermille The speed of each member's clock. */
-  constructor(ratePermille: readonly number[]) {
-    this.#ratePermille = ratePermille;
+  /** @param rates The speed of each member's clock. */
+  constructor(rates: readonly number[]) {
+    this.#rates = rates;
   }
 
   /** Records the leaders. Called after each event, before all checks. */
@@ -202,7 +202,7 @@ export class LeaseChecks {
 
   /** Converts a time on the clock of a member to virtual time. */
   #trueMs(id: MemberId, ms: number): number {
-    return ms * 1000 / (this.#ratePermille[id - 1] ?? 1000);
+    return ms / (this.#rates[id - 1] ?? 1);
   }
 }
 

@@ -76,11 +76,11 @@ function drawCommand(
   if (draw < 8) return drawPastRead(random, value, seen);
   if (draw < 11) {
     const owner = `client ${serial}`;
-    const wait = random.chance(600);
+    const wait = random.chance(0.6);
     return { type: "lock", name: random.pick(LOCKS), owner, ttlMs, wait };
   }
   if (lease === undefined) {
-    const id = random.chance(300) ? -(2n ** 62n) - BigInt(serial) : undefined;
+    const id = random.chance(0.3) ? -(2n ** 62n) - BigInt(serial) : undefined;
     return { type: "grant", ttlMs, lease: id };
   }
   if (draw < 13) return { type: "renew", lease };
@@ -119,11 +119,11 @@ function drawTransaction(
     { length: random.below(3) },
     (): KvCondition => {
       const item = items.length === 0 ? undefined : random.pick(items);
-      if (item === undefined || random.chance(200)) {
-        return { key: plainKey(random), exists: random.chance(500) };
+      if (item === undefined || random.chance(0.2)) {
+        return { key: plainKey(random), exists: random.chance(0.5) };
       }
       const { key, revision, value } = item;
-      return random.chance(500) ? { key, revision } : { key, value };
+      return random.chance(0.5) ? { key, revision } : { key, value };
     },
   );
   const get = (): KvOperation => ({ type: "get", key: plainKey(random) });
@@ -132,7 +132,7 @@ function drawTransaction(
   const then: KvOperation[] = [get(), { type: "put", key, value }, get()];
   if (other !== key) {
     then.push(
-      random.chance(500)
+      random.chance(0.5)
         ? { type: "put", key: other, value }
         : { type: "delete", key: other },
     );

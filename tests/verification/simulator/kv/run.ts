@@ -78,7 +78,7 @@ export async function simulateKv(
     clients: { ...CLIENTS, ...clients },
   };
   const { clock } = overridden(drawOptions(seed), all);
-  const store = new SimulatedStore(seed, clock.ratePermille);
+  const store = new SimulatedStore(seed, clock.rates);
   const hooks: SimHooks = {
     createCore: (core) => store.newCore(core),
     ...options.hooks,
@@ -123,14 +123,14 @@ class SimulatedStore {
     decided: false,
   };
 
-  constructor(seed: number, ratePermille: readonly number[]) {
+  constructor(seed: number, rates: readonly number[]) {
     const random = new SimRandom(seed).fork("watches");
     const histories = new SimRandom(seed).fork("histories");
     // Members with different settings must still agree on what is compacted.
-    this.#history = random.chance(300)
+    this.#history = random.chance(0.3)
       ? () => histories.pick(HISTORIES)
       : () => "manual";
-    this.#leases = new LeaseChecks(ratePermille);
+    this.#leases = new LeaseChecks(rates);
     this.#watches = new WatchClients(random, this.#machines, this.#complete);
   }
 

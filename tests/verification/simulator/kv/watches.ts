@@ -16,7 +16,7 @@ import type { MemberId } from "../../../../src/core/types.ts";
 import type { SimRandom } from "../../../../src/simulator/mod.ts";
 
 /** Share of events after which a client changes to another member. */
-const MOVE_PERMILLE = 5;
+const MOVE_RATE = 0.005;
 
 interface WatchClient {
   readonly filter: KvWatchFilter;
@@ -89,7 +89,7 @@ export class WatchClients {
       const isBroken = client.connection === undefined ||
         this.#machines.get(client.connection.member) !==
           client.connection.machine;
-      if (isBroken || this.#random.chance(MOVE_PERMILLE)) {
+      if (isBroken || this.#random.chance(MOVE_RATE)) {
         this.#connect(client, this.#random.pick([...this.#machines.keys()]));
       }
     }

@@ -87,7 +87,9 @@ export class CatalogScenario implements Scenario {
       await this.#call(server, random.pick(CALLS), random.pick(NAMES));
       await deployment.sleep(random.below(THINK_MS));
       // With `force`, the caller confirms that no removed host runs.
-      if (this.#hosts.areFixed && random.chance(30)) await this.#force(random);
+      if (this.#hosts.areFixed && random.chance(0.03)) {
+        await this.#force(random);
+      }
     }
   }
 

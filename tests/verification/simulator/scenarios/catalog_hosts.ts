@@ -54,7 +54,7 @@ export class CatalogHosts {
     this.#deployment = deployment;
     this.#checks = checks;
     this.#random = deployment.random.fork("operator");
-    this.#isAutomatic = this.#random.chance(500);
+    this.#isAutomatic = this.#random.chance(0.5);
     const length = Math.min(deployment.options.members, MAX_MEMBERS);
     this.#initial = Array.from({ length }, () => this.#addServer());
   }

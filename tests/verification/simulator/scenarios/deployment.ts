@@ -217,7 +217,7 @@ export class Server {
     this.address = addressOf(number);
     this.#deployment = deployment;
     this.#random = random.fork(`server ${number}`);
-    this.clock = new SimClock(options.clock.ratePermille[number - 1] ?? 1000);
+    this.clock = new SimClock(options.clock.rates[number - 1] ?? 1);
     this.disk = new SimDisk({
       host: number,
       time,
@@ -316,14 +316,14 @@ export class Server {
    */
   #replaying(handler: TransportHandler): TransportHandler {
     const deployment = this.#deployment;
-    const { duplicatePermille } = deployment.options.network;
+    const { duplicateRate } = deployment.options.network;
     this.#handler = handler;
     return {
       receive: (address, envelopes, storageId) => {
         for (const envelope of envelopes) {
           const { message } = envelope;
           if (message.type !== "host" || message.kind !== "request") continue;
-          if (!this.#random.chance(2 * duplicatePermille)) continue;
+          if (!this.#random.chance(Math.min(1, 2 * duplicateRate))) continue;
           const copy = copyEnvelope(envelope);
           const delayMs = this.#random.below(REPLAY_MS);
           deployment.time.later(delayMs, { type: "replay" }, () => {

@@ -35,9 +35,9 @@ type Registers = RaftGroup<Types[0], Types[1], Types[2], Types[3]>;
 /** Every write appends to one list, so the last read reveals a lost write. */
 const WORKLOAD = registerWorkload({
   keyCount: 1,
-  readPermille: 300,
-  appendPermille: 700,
-  compareAndSetPermille: 0,
+  readRate: 0.3,
+  appendRate: 0.7,
+  compareAndSetRate: 0,
   padBytes: 0,
   isDurable: false,
 });

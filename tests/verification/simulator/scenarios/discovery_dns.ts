@@ -19,7 +19,7 @@ export class SimDns {
   readonly #deployment: Deployment;
   readonly #random: SimRandom;
   /** Share of the answers that are not the newest set. */
-  readonly #wrongPermille: number;
+  readonly #wrongRate: number;
   /** All sets that the name has had, the newest last. */
   readonly #published: Answer[] = [];
   readonly #caches = new Map<Server, { answer: Answer; until: number }>();
@@ -27,7 +27,7 @@ export class SimDns {
   constructor(deployment: Deployment) {
     this.#deployment = deployment;
     this.#random = deployment.random.fork("dns");
-    this.#wrongPermille = this.#random.pick([50, 150, 400]);
+    this.#wrongRate = this.#random.pick([0.05, 0.15, 0.4]);
   }
 
   publish(servers: readonly Server[]): void {
@@ -53,8 +53,8 @@ export class SimDns {
 
   #draw(server: Server): Answer {
     const random = this.#random;
-    if (!random.chance(this.#wrongPermille)) return this.#newest;
-    const share = random.pick([200, 600]);
+    if (!random.chance(this.#wrongRate)) return this.#newest;
+    const share = random.pick([0.2, 0.6]);
     const partial = this.#deployment.servers
       .filter((it) => it === server || random.chance(share));
     return random.pick([null, partial, random.pick(this.#published)]);

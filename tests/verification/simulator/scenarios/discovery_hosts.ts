@@ -53,7 +53,7 @@ export class DiscoveryHosts implements Fleet {
   readonly #initialSize: number;
   readonly #mayLoseQuorum: boolean;
   /** Share of a member's first steps that a fault follows at once. */
-  readonly #ambushPermille: number;
+  readonly #ambushRate: number;
   /** How many of these steps the member of each server has made. */
   readonly #steps = new Map<Server, number>();
   /** True while a change of the operator may alter the quorums. */
@@ -65,9 +65,9 @@ export class DiscoveryHosts implements Fleet {
     this.#deployment = deployment;
     this.checks = new DiscoveryChecks(deployment.marks);
     const size = this.#initialSize = random.pick([1, 1, 2, 3, 3, 3, 3, 5]);
-    this.#mayLoseQuorum = random.chance(150);
-    this.#ambushPermille = random.pick([0, 100, 300]);
-    const dns = this.#dns = random.chance(400)
+    this.#mayLoseQuorum = random.chance(0.15);
+    this.#ambushRate = random.pick([0, 0.1, 0.3]);
+    const dns = this.#dns = random.chance(0.4)
       ? new SimDns(deployment)
       : undefined;
     // Any two sets of `size` servers must overlap.
@@ -133,9 +133,9 @@ export class DiscoveryHosts implements Fleet {
       () => this.#wipe(this.#pickVictim()),
       () => this.#remove(this.#pickVictim()),
       () => this.#admit(),
-    ].filter(() => random.chance(800));
+    ].filter(() => random.chance(0.8));
     while (!deployment.isCalm) {
-      if (this.checks.hasElected || random.chance(300)) this.#publish();
+      if (this.checks.hasElected || random.chance(0.3)) this.#publish();
       await random.pick([() => {}, ...actions])();
       await deployment.sleep(random.below(gapMs));
     }
@@ -197,7 +197,7 @@ export class DiscoveryHosts implements Fleet {
     const isNew = step > (this.#steps.get(server) ?? 0);
     this.#steps.set(server, step);
     const random = this.#random;
-    if (!isNew || isCalm || !random.chance(this.#ambushPermille)) return;
+    if (!isNew || isCalm || !random.chance(this.#ambushRate)) return;
     const isolate = () => {
       const links = linksOf(server.number, servers.map((it) => it.number));
       network.cut(links);
@@ -307,7 +307,7 @@ export class DiscoveryHosts implements Fleet {
     );
     if (others.length <= 2 * conf.witnesses.length) return;
     if (!keepsGroup(this, server)) return;
-    const isDemotion = this.#random.chance(300);
+    const isDemotion = this.#random.chance(0.3);
     let last: MemberId | undefined;
     await this.#change(async (member) => {
       const own = member.status().members

@@ -82,8 +82,8 @@ const FAULTS: Partial<Record<FaultKind, Fault>> = {
     return () => {};
   },
   lossBurst(_, { network }) {
-    network.burstPermille = 400;
-    return () => network.burstPermille = 0;
+    network.burstRate = 0.4;
+    return () => network.burstRate = 0;
   },
   slowDisk({ disk }) {
     disk.slowness = 20;

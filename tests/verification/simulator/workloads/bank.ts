@@ -231,13 +231,13 @@ function drawOperation(
   releaseCount: number,
 ): Operation<NamedCall, NamedCall> {
   const account = random.below(ACCOUNT_COUNT);
-  if (random.chance(250)) {
+  if (random.chance(0.25)) {
     const name = random.pick(["balance", "statement"]);
     return { type: "query", query: { name, input: account } };
   }
   const to = random.below(ACCOUNT_COUNT);
   // The schema refuses 0.
-  const amount = random.chance(20) ? 0 : random.between(1, 600);
+  const amount = random.chance(0.02) ? 0 : random.between(1, 600);
   const ms = random.pick([0, 200, 2_000, 20_000]);
   const transfer = ["transfer", { from: account, to, amount }] as const;
   const [name, input] = random.pick<readonly [string, unknown]>([
@@ -248,7 +248,7 @@ function drawOperation(
     ["hold", { account, amount, ms }],
     ["capture", { to }],
     ["note", { count: random.between(1, 80) }],
-    random.chance(50) ? ["payInterest", false] : transfer,
+    random.chance(0.05) ? ["payInterest", false] : transfer,
     releaseCount > 1 ? ["audit", random.between(1, 3)] : transfer,
   ]);
   return { type: "command", command: { name, input } };

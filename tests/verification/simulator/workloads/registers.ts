@@ -29,9 +29,9 @@ import { mix32 } from "../../../../src/simulator/base/trace_hash.ts";
 
 export interface RegisterShares {
   readonly keyCount: number;
-  readonly readPermille: number;
-  readonly appendPermille: number;
-  readonly compareAndSetPermille: number;
+  readonly readRate: number;
+  readonly appendRate: number;
+  readonly compareAndSetRate: number;
   /**
    * Maximum length of a command's padding in bytes. Most commands have at most
    * 20 bytes of padding.
@@ -53,9 +53,9 @@ export function drawRegisterShares(
 ): RegisterShares {
   return {
     keyCount: random.pick([1, 2, 5]),
-    readPermille: random.pick([200, 500]),
-    appendPermille: random.pick([0, 200]),
-    compareAndSetPermille: random.pick([0, 200]),
+    readRate: random.pick([0.2, 0.5]),
+    appendRate: random.pick([0, 0.2]),
+    compareAndSetRate: random.pick([0, 0.2]),
     padBytes: random.pick([0, 40, 400]),
     isDurable,
   };
@@ -78,18 +78,18 @@ function drawOperation(
   seen: readonly (RegisterResult | RegisterList)[],
 ): Operation<RegisterCommand, RegisterQuery> {
   const key = random.below(shares.keyCount);
-  const draw = random.below(1000);
-  if (draw < shares.readPermille) return { type: "query", query: { key } };
-  const padBytes = random.chance(300)
+  const draw = random.float();
+  if (draw < shares.readRate) return { type: "query", query: { key } };
+  const padBytes = random.chance(0.3)
     ? random.below(shares.padBytes + 1)
     : random.below(Math.min(20, shares.padBytes) + 1);
   const padding = ".".repeat(padBytes);
   const common = { id: serial + 1, key, expect: 0, padding };
-  const rest = draw - shares.readPermille;
-  if (rest < shares.appendPermille) {
+  const rest = draw - shares.readRate;
+  if (rest < shares.appendRate) {
     return { type: "command", command: { ...common, type: "append" } };
   }
-  if (rest < shares.appendPermille + shares.compareAndSetPermille) {
+  if (rest < shares.appendRate + shares.compareAndSetRate) {
     const expect = expectation(random, seen);
     return {
       type: "command",
