@@ -22,14 +22,14 @@ import type { SimMember } from "./world/member.ts";
 import { SimClock } from "./platform/process.ts";
 
 /** Number of election timeouts that a recovery may take. */
-const PATIENCE_TIMEOUTS = 60;
+const RECOVERY_TIMEOUTS = 60;
 /** Additional ticks for each entry that a member may lack. */
-const PATIENCE_TICKS_PER_ENTRY = 3;
+const RECOVERY_TICKS_PER_ENTRY = 3;
 /** Time after which every call has timed out, even on the slowest clock. */
 const MAX_TIMEOUT_MS = 25_000;
 const MAX_WRITE_TICKS = 20;
 /** Polling interval while waiting for responses. */
-const LOOK_MS = 50;
+const POLL_MS = 50;
 
 /**
  * Runs the recovery phase.
@@ -75,7 +75,7 @@ export async function runLiveness(
  */
 function restore(world: Simulation, host: SimHost): void {
   // The process may still be running if it has not read the corrupt data yet.
-  if (host.isDownForGood) return world.crash(host);
+  if (host.isPermanentlyDown) return world.crash(host);
   if (world.groups.some(({ releases }) => releases.needsRestart(host.id))) {
     world.crash(host);
   }
@@ -103,7 +103,7 @@ function awaitBootstrap(world: Simulation): Promise<void> {
  */
 async function awaitAgreement(world: Simulation): Promise<void> {
   const { groups, time } = world;
-  if (!groups.some(({ states }) => states.hasHappened)) return;
+  if (!groups.some(({ states }) => states.wasInjected)) return;
   for (const { states } of groups) states.correct();
   await serve(world, "after the machines were corrected");
   // The write triggers a state comparison, which supersedes all earlier ones.
@@ -207,7 +207,7 @@ async function serveWithHungLeader(world: Simulation): Promise<void> {
   const hung: SimHost[] = [];
   for (const group of world.groups) {
     const leader = group.leader();
-    const host = leader && world.hostOf(leader.id);
+    const host = leader && world.ensureHost(leader.id);
     if (host === undefined || hung.includes(host)) continue;
     if (areQuorate(world, [...hung, host])) hung.push(host);
   }
@@ -222,7 +222,8 @@ async function serveWithHungLeader(world: Simulation): Promise<void> {
  */
 async function serveWithHungMachine(world: Simulation): Promise<void> {
   const { groups, marks, options: { clock } } = world;
-  const canSpare = ({ id }: SimMember) => areQuorate(world, [world.hostOf(id)]);
+  const canSpare = ({ id }: SimMember) =>
+    areQuorate(world, [world.ensureHost(id)]);
   const member = groups.flatMap((group) => group.leader() ?? []).find(canSpare);
   const machine = member?.machine;
   if (member === undefined || machine === undefined) return;
@@ -236,7 +237,7 @@ async function serveWithHungMachine(world: Simulation): Promise<void> {
     if (member.core?.role !== "leader" || !canSpare(member)) return true;
     return !machine.isHanging && !world.clientsOf(member).probe(member).isSent;
   }, {
-    limitMs: patienceMs(world) + MOST_FACTOR * stallTicks * tickMs,
+    limitMs: recoveryTimeoutMs(world) + MOST_FACTOR * stallTicks * tickMs,
     describe: () =>
       `member ${member.id} still leads although its state machine hangs: ${
         describe(world.groupOf(member))
@@ -266,7 +267,7 @@ function areQuorate(
 ): boolean {
   const isLost = (id: MemberId) =>
     hosts.some((host) =>
-      host.id === id && (host.isDownForGood || lost.includes(host))
+      host.id === id && (host.isPermanentlyDown || lost.includes(host))
     );
   return groups.every((group) => group.hasQuorum((id) => !isLost(id)));
 }
@@ -283,12 +284,13 @@ function areQuorate(
 async function until(
   world: Simulation,
   isDone: (round: number) => boolean,
-  { backlog, check = "progress", describe, limitMs = patienceMs(world) }: {
-    readonly backlog?: () => number;
-    readonly check?: CheckName;
-    readonly describe: () => string;
-    readonly limitMs?: number;
-  },
+  { backlog, check = "progress", describe, limitMs = recoveryTimeoutMs(world) }:
+    {
+      readonly backlog?: () => number;
+      readonly check?: CheckName;
+      readonly describe: () => string;
+      readonly limitMs?: number;
+    },
 ): Promise<void> {
   const { time } = world;
   let deadline = time.now + limitMs;
@@ -373,7 +375,8 @@ function hasConverged(group: SimGroup): boolean {
   // The leader may still have to promote a staging member (thesis §4.2.1).
   const { staging } = group.oracle.committed.lastConf.conf;
   return first !== undefined && first.leader !== null &&
-    !staging.some((id) => group.isLeft(id)) && !hasUninformedLeavers(group) &&
+    !staging.some((id) => group.canParticipate(id)) &&
+    !hasUninformedLeavers(group) &&
     members.every(({ core, disk }) =>
       core?.leader === first.leader && core.term === first.term &&
       core.lastIndex === first.lastIndex &&
@@ -396,14 +399,14 @@ function hasUninformedLeavers(group: SimGroup): boolean {
     const { conf } = core;
     const campaigns = votesIn(conf, id) && !conf.witnesses.includes(id);
     // A voter that has moved is not reachable at its old address.
-    const isWhereItWas = (voter: MemberId) =>
+    const hasSameAddress = (voter: MemberId) =>
       conf.addresses.some((member) =>
         member.id === voter && member.address === group.addressOf(voter)
       );
     return (campaigns || conf.removed.includes(id)) &&
       conf.voters.some((voter) =>
-        present.voters.includes(voter) && group.isLeft(voter) &&
-        isWhereItWas(voter)
+        present.voters.includes(voter) && group.canParticipate(voter) &&
+        hasSameAddress(voter)
       );
   });
 }
@@ -457,7 +460,7 @@ interface Asked {
   readonly member: SimMember;
   readonly attempts: Probe[][];
   /** Time between the last attempt and the next one. */
-  pauseMs: number;
+  backoffMs: number;
   nextAt: number;
 }
 
@@ -472,12 +475,12 @@ async function askAll(
   ask: (member: SimMember) => Probe[],
 ): Promise<void> {
   const { groups, time } = world;
-  const limitMs = patienceMs(world);
+  const limitMs = recoveryTimeoutMs(world);
   let waiting = groups.flatMap((group) =>
     group.settledMembers()
       .filter(({ id }) => !group.oracle.committed.isWitness(id))
       .map((member): Asked => (
-        { member, attempts: [], pauseMs: world.electionMs, nextAt: 0 }
+        { member, attempts: [], backoffMs: world.electionMs, nextAt: 0 }
       ))
   );
   let deadline = time.now + limitMs;
@@ -497,10 +500,10 @@ async function askAll(
     for (const asked of current) {
       if (time.now < asked.nextAt) continue;
       asked.attempts.push(ask(asked.member));
-      asked.nextAt = time.now + asked.pauseMs;
-      asked.pauseMs = Math.min(2 * asked.pauseMs, 8 * world.electionMs);
+      asked.nextAt = time.now + asked.backoffMs;
+      asked.backoffMs = Math.min(2 * asked.backoffMs, 8 * world.electionMs);
     }
-    await time.runUntil(time.now + LOOK_MS);
+    await time.runUntil(time.now + POLL_MS);
     // A membership change from the fault phase may still remove a member.
     const left = waiting.filter(({ attempts, member }) =>
       world.groupOf(member).settledMembers().includes(member) &&
@@ -521,7 +524,7 @@ async function quiesceWithoutOne(world: Simulation): Promise<void> {
   const mayQuiesce = (core.quiesceTicks ?? 0) > 0 &&
     flags.flat().every(({ checkQuorum }) => checkQuorum !== false);
   if (!mayQuiesce) return;
-  const limitMs = patienceMs(world);
+  const limitMs = recoveryTimeoutMs(world);
   /** Waits until `holds` was true once for each group. */
   const untilEach = (
     problem: string,
@@ -549,7 +552,7 @@ async function quiesceWithoutOne(world: Simulation): Promise<void> {
   const lost = hosts.find((host) =>
     host.isRunning &&
     groups.every((group) =>
-      group.hasQuorum((id) => id !== host.id && group.isLeft(id))
+      group.hasQuorum((id) => id !== host.id && group.canParticipate(id))
     )
   );
   if (lost === undefined) return;
@@ -597,7 +600,7 @@ async function serveAfterHibernation(
     (core.quiesceTicks ?? 0) > 0 &&
     flags.flat().every(({ checkQuorum }) => checkQuorum !== false);
   // A leader keeps looking for a lost member.
-  if (!mayHibernate || groups.some((group) => group.hasHurtMember())) return;
+  if (!mayHibernate || groups.some((group) => group.hasDamagedMember())) return;
   const members = groups.flatMap((group) => group.settledMembers());
   // A machine may have timers of its own. A host that the group does not know
   // keeps waiting for it.
@@ -622,7 +625,7 @@ async function serveAfterHibernation(
       mayStayAwake && round * world.electionMs > 3 * STATE_CHECK_MS,
     {
       // Each late duplicate wakes its receiver.
-      limitMs: patienceMs(world) + world.options.network.replayMs +
+      limitMs: recoveryTimeoutMs(world) + world.options.network.replayMs +
         balanceMs,
       backlog: () => balancing.flatMap((one) => [...one.lostPeers]).length,
       describe: () =>
@@ -637,7 +640,7 @@ async function serveAfterHibernation(
   if (dead !== undefined) world.crash(dead);
   for (const group of groups) {
     const left = group.settledMembers().filter(({ id }) => id !== dead?.id);
-    world.hostOf(random.pick(left).id).start();
+    world.ensureHost(random.pick(left).id).start();
   }
   await serve(world, "after hibernation");
   for (const one of hosts) one.start();
@@ -650,7 +653,7 @@ async function awaitCalls(world: Simulation): Promise<void> {
       members.filter(({ handle }) => (handle?.pendingCount ?? 0) > 0)
     );
   await until(world, () => busy().length === 0, {
-    limitMs: patienceMs(world) + MAX_TIMEOUT_MS,
+    limitMs: recoveryTimeoutMs(world) + MAX_TIMEOUT_MS,
     describe: () => {
       const members = busy().map(({ group, handle, id }) =>
         `member ${id} of group ${group} has ${handle?.pendingCount}`
@@ -695,15 +698,15 @@ async function awaitDefinedMachines(world: Simulation): Promise<void> {
 
 /** Returns how much virtual time the slowest clock needs to advance by `ms`. */
 function onSlowestClock({ options }: Simulation, ms: number): number {
-  return new SimClock(Math.min(1, ...options.clock.rates)).timeOf(ms, 0);
+  return new SimClock(Math.min(1, ...options.clock.rates)).toVirtualTime(ms, 0);
 }
 
-function patienceMs(world: Simulation): number {
+function recoveryTimeoutMs(world: Simulation): number {
   const lengths = world.groups.flatMap(({ members }) =>
     members.map(({ disk }) => disk.durable.lastIndex)
   );
-  return PATIENCE_TIMEOUTS * world.electionMs +
-    PATIENCE_TICKS_PER_ENTRY * world.options.clock.tickMs *
+  return RECOVERY_TIMEOUTS * world.electionMs +
+    RECOVERY_TICKS_PER_ENTRY * world.options.clock.tickMs *
       Math.max(...lengths, 1);
 }
 

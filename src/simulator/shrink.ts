@@ -12,8 +12,9 @@ import {
   wholeNumber,
 } from "../codec/options.ts";
 import type { SimOptions, SimOverrides } from "./options/options.ts";
-import { isGroup, merged, overridden } from "./options/overrides.ts";
+import { applyOverrides, deepMerge } from "./options/overrides.ts";
 import type { SimFailure, SimResult } from "./simulate.ts";
+import { isRecord } from "./base/records.ts";
 
 /** Options of {@linkcode shrink}. */
 export interface ShrinkOptions {
@@ -77,7 +78,7 @@ class Search {
   #best: SimResult;
   #runs = 1;
   /** Number of reductions that were kept. */
-  #shrinkings = 0;
+  #reductionCount = 0;
 
   constructor(options: ShrinkOptions, first: SimResult) {
     this.#options = options;
@@ -88,8 +89,8 @@ class Search {
 
   async run(): Promise<ShrinkResult> {
     let before = -1;
-    while (before !== this.#shrinkings) {
-      before = this.#shrinkings;
+    while (before !== this.#reductionCount) {
+      before = this.#reductionCount;
       for (const changes of DIMENSIONS) await this.#reduce(changes);
       // Shorten the run last: the other reductions can change the time of the
       // failure.
@@ -145,13 +146,13 @@ class Search {
   async #try(change: SimOverrides): Promise<boolean> {
     if (this.#runs >= this.#maxRuns) return false;
     this.#runs++;
-    const overrides = merged(this.#overrides, change);
+    const overrides = deepMerge(this.#overrides, change);
     const result = await this.#run(overrides);
     if (result === undefined) return false;
     if (!isSame(result.failure, this.#best.failure)) return false;
     this.#overrides = overrides;
     this.#best = result;
-    this.#shrinkings++;
+    this.#reductionCount++;
     this.#options.onProgress?.(result, this.#runs);
     return true;
   }
@@ -186,32 +187,36 @@ const DIMENSIONS: readonly Dimension[] = [
     Object.entries(DEFAULT_CONFIG).flatMap(([name, value]) =>
       name in core ? [{ core: { [name]: value } }] : []
     ),
-  less,
+  reduceEachOption,
 ];
 
 /**
  * Generic reductions by name and type. For example, every `…Rate` becomes 0.
  */
-function less(options: SimOptions): SimOverrides[] {
+function reduceEachOption(options: SimOptions): SimOverrides[] {
   return Object.entries(options).flatMap(([group, values]) => {
-    if (!isGroup(values)) return [];
-    const isTrouble = FAULT_GROUPS.includes(group);
+    if (!isRecord(values)) return [];
+    const isFaultGroup = FAULT_GROUPS.includes(group);
     return Object.entries(values).flatMap(([name, value]) =>
-      lessThan(value, name, isTrouble)
+      reduceValue(value, name, isFaultGroup)
         .map((smaller) => ({ [group]: { [name]: smaller } }))
     );
   });
 }
 
-function lessThan(value: unknown, name: string, isTrouble: boolean): unknown[] {
-  if (Array.isArray(value)) return value.every(isText) ? shorter(value) : [];
-  if (value === true) return isTrouble ? [false] : [];
-  const isLess = name.endsWith("Rate") ||
-    isTrouble && name.endsWith("Ms");
-  return isLess ? [0] : [];
+function reduceValue(
+  value: unknown,
+  name: string,
+  isFaultGroup: boolean,
+): unknown[] {
+  if (Array.isArray(value)) return value.every(isString) ? shorter(value) : [];
+  if (value === true) return isFaultGroup ? [false] : [];
+  const shrinksToZero = name.endsWith("Rate") ||
+    isFaultGroup && name.endsWith("Ms");
+  return shrinksToZero ? [0] : [];
 }
 
-function isText(value: unknown): boolean {
+function isString(value: unknown): boolean {
   return typeof value === "string";
 }
 
@@ -235,7 +240,7 @@ function shorter<T>(items: readonly T[]): T[][] {
 
 /** Returns true if a reduction changes the options. */
 function isNew(change: SimOverrides, options: SimOptions): boolean {
-  return JSON.stringify(overridden(options, change)) !==
+  return JSON.stringify(applyOverrides(options, change)) !==
     JSON.stringify(options);
 }
 

@@ -38,7 +38,7 @@ import {
   type SimOverrides,
   STATE_KINDS,
 } from "./options/options.ts";
-import { overridden } from "./options/overrides.ts";
+import { applyOverrides } from "./options/overrides.ts";
 import { Simulation } from "./simulation.ts";
 import type { TraceLine, WorldExtras } from "./world/world.ts";
 
@@ -197,7 +197,7 @@ type AnyOptions = SimulateOptions<
 const OPTIONS = z.strictObject(
   {
     seed: wholeNumber(0),
-    // `overridden` checks them against the options of the seed.
+    // `applyOverrides` checks them against the options of the seed.
     overrides: z.optional(z.custom<SimOverrides>()),
     machine: plainFunction<AnyOptions["machine"]>(
       "a function that returns a new state machine",
@@ -259,7 +259,7 @@ export async function simulateWith<
   for (const create of [machine, upgrade]) {
     if (create) checkMachine("Cannot start a simulation", create(new Map()));
   }
-  const options = overridden(fitAnyMachine(drawOptions(seed)), overrides);
+  const options = applyOverrides(fitAnyMachine(drawOptions(seed)), overrides);
   const workload: AnyWorkload = {
     // A machine without an owner parses the commands of both releases.
     machine: (disk, owner) =>
@@ -291,7 +291,7 @@ export async function runWorkload(
       await workload.checkHistory?.(clients.history());
     }
   } catch (error) {
-    failure = failureOf(error, simulation);
+    failure = toFailure(error, simulation);
   }
   const { clients, groups } = simulation;
   return {
@@ -351,7 +351,7 @@ function describeKind(value: unknown): string {
   return name === "Object" ? "an object" : `an instance of ${name}`;
 }
 
-export function failureOf(
+export function toFailure(
   error: unknown,
   simulation: Pick<Simulation, "time">,
 ): SimFailure {

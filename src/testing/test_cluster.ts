@@ -158,7 +158,7 @@ const TICK_MS = 10;
 const FAST_POLLS = 200;
 
 /** The members check these options themselves. */
-function passedOn<Name extends keyof TestClusterOptions>() {
+function passThrough<Name extends keyof TestClusterOptions>() {
   return z.optional(z.custom<TestClusterOptions[Name]>());
 }
 
@@ -168,17 +168,17 @@ const OPTIONS = z.strictObject({
     z.transform((now) => now instanceof Date ? now.getTime() : now),
     z._default(wholeNumber(0), () => Date.now()),
   ),
-  limits: passedOn<"limits">(),
-  sessions: passedOn<"sessions">(),
-  snapshots: passedOn<"snapshots">(),
-  tuning: passedOn<"tuning">(),
+  limits: passThrough<"limits">(),
+  sessions: passThrough<"sessions">(),
+  snapshots: passThrough<"snapshots">(),
+  tuning: passThrough<"tuning">(),
 });
 
 const NEW_MACHINE = z.object({ newMachine: callback() });
 const DURATION = z.object({ ms: wholeNumber(0) });
 
 /** A member's instance, from one start until it stops. */
-interface Start {
+interface Instance {
   readonly newMachine: () => unknown;
   readonly machine: AnyMachine;
   readonly storage: MemoryStorage;
@@ -192,7 +192,7 @@ class Cluster<NewMachine extends () => unknown>
   readonly network = new MemoryNetwork();
   readonly #settings: z.output<typeof OPTIONS>;
   readonly #realClock = new SystemClock(getRealTime());
-  readonly #starts: Start[] = [];
+  readonly #instances: Instance[] = [];
   /** Milliseconds by which the clock has advanced. */
   #elapsed = 0;
   /** Concurrent calls of `advance` run one after another, so they add up. */
@@ -203,7 +203,7 @@ class Cluster<NewMachine extends () => unknown>
   }
 
   get members(): GroupOf<NewMachine>[] {
-    return this.#starts.map(({ group }) => this.member(group.id));
+    return this.#instances.map(({ group }) => this.member(group.id));
   }
 
   get now(): number {
@@ -218,15 +218,15 @@ class Cluster<NewMachine extends () => unknown>
   }
 
   member(id: MemberId): GroupOf<NewMachine> {
-    return this.#startOf(id).group as GroupOf<NewMachine>;
+    return this.#getInstance(id).group as GroupOf<NewMachine>;
   }
 
   machine(id: MemberId): ReturnType<NewMachine> {
-    return this.#startOf(id).machine as ReturnType<NewMachine>;
+    return this.#getInstance(id).machine as ReturnType<NewMachine>;
   }
 
   address(id: MemberId): string {
-    return addressOf(this.#startOf(id).group.id);
+    return addressOf(this.#getInstance(id).group.id);
   }
 
   async leader(): Promise<GroupOf<NewMachine>> {
@@ -242,10 +242,10 @@ class Cluster<NewMachine extends () => unknown>
   }
 
   async stop(id?: MemberId): Promise<void> {
-    if (id !== undefined) return await this.#startOf(id).group.stop();
+    if (id !== undefined) return await this.#getInstance(id).group.stop();
     // A leadership transfer would be futile, since the successor stops too.
-    const isLeader = ({ group }: Start) => group.status().role === "leader";
-    const stops = this.#starts.map((start) => {
+    const isLeader = ({ group }: Instance) => group.status().role === "leader";
+    const stops = this.#instances.map((start) => {
       if (isLeader(start)) halt(start, "The test cluster has stopped");
       return start.group.stop();
     });
@@ -254,7 +254,7 @@ class Cluster<NewMachine extends () => unknown>
   }
 
   async crash(id: MemberId): Promise<void> {
-    const start = this.#startOf(id);
+    const start = this.#getInstance(id);
     start.storage.crash();
     halt(start, `Member ${id} has crashed`);
     await start.group.closed;
@@ -264,12 +264,12 @@ class Cluster<NewMachine extends () => unknown>
     id: MemberId,
     newMachine?: Release,
   ): Promise<GroupOf<Release>> {
-    const { group, storage, newMachine: previous } = this.#startOf(id);
+    const { group, storage, newMachine: previous } = this.#getInstance(id);
     // A member that has failed has reported this in `closed`.
     await group.stop().catch(() => {});
     await this.#start(id, newMachine ?? previous, storage.attach());
     await this.#catchUp();
-    return this.#startOf(id).group as GroupOf<Release>;
+    return this.#getInstance(id).group as GroupOf<Release>;
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -314,11 +314,11 @@ class Cluster<NewMachine extends () => unknown>
       LocalGroup.memberOf(group)?.checkTimeouts();
       return undefined;
     };
-    this.#starts[id - 1] = { newMachine, machine, storage, group, due };
+    this.#instances[id - 1] = { newMachine, machine, storage, group, due };
   }
 
-  #startOf(id: MemberId): Start {
-    const start = Number.isInteger(id) ? this.#starts[id - 1] : undefined;
+  #getInstance(id: MemberId): Instance {
+    const start = Number.isInteger(id) ? this.#instances[id - 1] : undefined;
     if (start !== undefined) return start;
     throw new RangeError(
       `Cannot find the member: the id is ${
@@ -361,8 +361,8 @@ class Cluster<NewMachine extends () => unknown>
   }
 
   /** Returns the leader, once it has applied the entries of earlier terms. */
-  #leader(): Start | undefined {
-    return this.#starts.find((start) => {
+  #leader(): Instance | undefined {
+    return this.#instances.find((start) => {
       const { role, term } = start.group.status();
       if (role !== "leader") return false;
       const core = LocalGroup.memberOf(start.group)?.core;
@@ -374,18 +374,20 @@ class Cluster<NewMachine extends () => unknown>
   }
 
   #hasMajority(): boolean {
-    return this.#starts.some((one) => this.#isMajority(this.#reachedBy(one)));
+    return this.#instances.some((one) =>
+      this.#isMajority(this.#reachedBy(one))
+    );
   }
 
-  #isMajority(starts: readonly Start[]): boolean {
+  #isMajority(starts: readonly Instance[]): boolean {
     return starts.length > this.#settings.size / 2;
   }
 
   /** Returns `start` and the running members that it can reach. */
-  #reachedBy(start: Start): Start[] {
-    const isRunning = ({ group }: Start) => group.status().stopped === null;
+  #reachedBy(start: Instance): Instance[] {
+    const isRunning = ({ group }: Instance) => group.status().stopped === null;
     const own = addressOf(start.group.id);
-    return this.#starts.filter((other) =>
+    return this.#instances.filter((other) =>
       isRunning(start) && isRunning(other) &&
       !this.network.isBlocked(own, addressOf(other.group.id)) &&
       !this.network.isBlocked(addressOf(other.group.id), own)
@@ -406,7 +408,7 @@ class Cluster<NewMachine extends () => unknown>
           : clock.setTimer(resolve, 1)
       );
     }
-    const reasons = this.#starts.flatMap(({ group }) =>
+    const reasons = this.#instances.flatMap(({ group }) =>
       group.explain().reasons
     );
     throw new RaftError(
@@ -423,6 +425,6 @@ function addressOf(id: MemberId): string {
 }
 
 /** Stops a member without transferring leadership. */
-function halt({ group }: Start, message: string): void {
+function halt({ group }: Instance, message: string): void {
   LocalGroup.memberOf(group)?.fail(new RaftError("stopped", message));
 }

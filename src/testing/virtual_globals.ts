@@ -108,11 +108,11 @@ function replacementsFor(globals: VirtualGlobals): Replacement[] {
     ...clocks,
     [Math, "random", random],
     [crypto, "getRandomValues", fill],
-    [crypto, "randomUUID", () => uuidOf(random)],
+    [crypto, "randomUUID", () => drawUuid(random)],
   ];
 }
 
-function uuidOf(random: () => number): string {
+function drawUuid(random: () => number): string {
   return "xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx".replace(/[xy]/g, (place) => {
     const digit = Math.floor(random() * 16);
     return (place === "x" ? digit : 8 + digit % 4).toString(16);

@@ -320,15 +320,15 @@ describe("GroupDisk", () => {
   it("has different digests for logs that only differ in the middle", () => {
     const disk = newDisk(newTime());
     const [one, two] = [show(disk, 1), show(disk, 2)];
-    one.handOut({ entries: [command(1, 1), command(3, 2)] });
-    two.handOut({ entries: [command(2, 1), command(3, 2)] });
+    one.recordWrite({ entries: [command(1, 1), command(3, 2)] });
+    two.recordWrite({ entries: [command(2, 1), command(3, 2)] });
     assert(one.written.digestAt(2) !== two.written.digestAt(2));
   });
 
   it("only keeps durable entries after a crash", () => {
     const view = show(newDisk(newTime()), 1);
     const entries = [command(1, 1), command(1, 2)];
-    view.handOut({ entries });
+    view.recordWrite({ entries });
     view.persist({ group: 1, entries: entries.slice(0, 1) });
     assertEquals([view.written.lastIndex, view.durable.lastIndex], [2, 1]);
     view.revert();

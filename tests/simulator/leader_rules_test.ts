@@ -19,8 +19,8 @@ import { WitnessChecks } from "../../src/simulator/checks/leader_checks.ts";
 import { BoundChecks } from "../../src/simulator/checks/member_checks.ts";
 import type { MemberView } from "../../src/simulator/checks/member_view.ts";
 import {
+  announcesCommit,
   drawJointPlan,
-  tellsOfCommit,
 } from "../../src/simulator/faults/schedules.ts";
 import { drawOptions } from "../../src/simulator/options/draw_options.ts";
 import { assertViolation } from "../verification/simulator/bench.ts";
@@ -240,9 +240,9 @@ describe("drawJointPlan() (thesis §4.3)", () => {
       prevLogTerm: 5,
       entries: [],
     } as const;
-    assertEquals(tellsOfCommit(trap, { ...append, commitIndex: 7 }), false);
-    assertEquals(tellsOfCommit(trap, { ...append, commitIndex: 8 }), true);
+    assertEquals(announcesCommit(trap, { ...append, commitIndex: 7 }), false);
+    assertEquals(announcesCommit(trap, { ...append, commitIndex: 8 }), true);
     const later = { ...append, term: 6, commitIndex: 8 };
-    assertEquals(tellsOfCommit(trap, later), false);
+    assertEquals(announcesCommit(trap, later), false);
   });
 });

@@ -206,18 +206,18 @@ describe("the simulated network", () => {
     network.send({ group: 7, message }, 1, 0);
     const packet = sent[1]?.packet;
     assert(packet !== undefined);
-    assertEquals(network.changesOnTheirWay(7), changes);
-    assertEquals(network.entriesOnTheirWay(7, 2), entries);
-    assertEquals(network.changesOnTheirWay(8), []);
-    assertEquals(network.entriesOnTheirWay(8, 2), []);
-    assertEquals(network.entriesOnTheirWay(7, 1), []);
+    assertEquals(network.inflightChanges(7), changes);
+    assertEquals(network.inflightEntries(7, 2), entries);
+    assertEquals(network.inflightChanges(8), []);
+    assertEquals(network.inflightEntries(8, 2), []);
+    assertEquals(network.inflightEntries(7, 1), []);
     // Packets on a clogged link are still on their way.
     network.clog({ from: 1, to: 2 }, 50);
     assertEquals(network.arrive(packet, 2), 48);
-    assertEquals(network.changesOnTheirWay(7), changes);
-    assertEquals(network.entriesOnTheirWay(7, 2), entries);
+    assertEquals(network.inflightChanges(7), changes);
+    assertEquals(network.inflightEntries(7, 2), entries);
     assertEquals(network.arrive(packet, 50), "delivered");
-    assertEquals(network.changesOnTheirWay(7), []);
-    assertEquals(network.entriesOnTheirWay(7, 2), []);
+    assertEquals(network.inflightChanges(7), []);
+    assertEquals(network.inflightEntries(7, 2), []);
   });
 });

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { drawOptions } from "../../src/simulator/options/draw_options.ts";
-import { overridden } from "../../src/simulator/options/overrides.ts";
+import { applyOverrides } from "../../src/simulator/options/overrides.ts";
 import type { SimOptions } from "../../src/simulator/options/options.ts";
 import { simulate } from "../../src/simulator/mod.ts";
 import { Adder, adding } from "../verification/simulator/adder.ts";
@@ -14,7 +14,7 @@ function start(options: object): Promise<unknown> {
 describe("options of simulate()", () => {
   it("can be overridden individually, even in nested objects", () => {
     const drawn = drawOptions(3);
-    const changed = overridden(drawn, {
+    const changed = applyOverrides(drawn, {
       protocol: { snapshots: { everyCount: 5 } },
     });
     const { protocol } = drawn;
@@ -29,18 +29,18 @@ describe("options of simulate()", () => {
     assert(all.some(drifts));
     const protocol = { leaseReads: true };
     for (const drawn of all) {
-      assert(!drifts(overridden(drawn, { protocol })));
+      assert(!drifts(applyOverrides(drawn, { protocol })));
     }
     const clock = { rates: [0.9] };
     const [drawn = drawOptions(0)] = all;
-    assertEquals(overridden(drawn, { clock, protocol }).clock.rates, [0.9]);
+    assertEquals(applyOverrides(drawn, { clock, protocol }).clock.rates, [0.9]);
   });
 
   it("accept all values that drawOptions() returns", () => {
     for (let seed = 0; seed < 300; seed++) {
       const drawn = drawOptions(seed);
       const { seed: _, ...overrides } = drawn;
-      assertEquals(overridden(drawn, overrides), drawn);
+      assertEquals(applyOverrides(drawn, overrides), drawn);
     }
   });
 
@@ -93,7 +93,7 @@ describe("options of simulate()", () => {
       await assertRejects(() => start({ overrides }), RangeError, message);
     }
     assertThrows(
-      () => overridden(drawOptions(1), { members: 9 }),
+      () => applyOverrides(drawOptions(1), { members: 9 }),
       RangeError,
       "Cannot simulate: overrides.members is 9",
     );

@@ -57,7 +57,7 @@ class Group {
       const { committed } = this.oracle;
       const disk = newView(committed);
       const entries = log(1, 1);
-      disk.handOut({ entries });
+      disk.recordWrite({ entries });
       disk.persist({ group: 1, entries });
       const core = new Core(disk);
       this.cores.push(core);

@@ -148,7 +148,7 @@ describe("SimClock", () => {
     assertEquals([clock.wall(1_000), clock.mono(1_000)], [300, 1_000]);
   });
 
-  it("keeps mono() monotonic, with timeOf() as its inverse", () => {
+  it("keeps mono() monotonic, with toVirtualTime() as its inverse", () => {
     const random = new SimRandom(1);
     for (const rate of [0.9, 0.999, 1, 1.001, 1.1]) {
       const clock = new SimClock(rate);
@@ -164,7 +164,7 @@ describe("SimClock", () => {
       }
       clock.wake(now);
       const wanted = clock.mono(now) + 17;
-      const time = clock.timeOf(wanted, now);
+      const time = clock.toVirtualTime(wanted, now);
       assert(clock.mono(time) >= wanted && clock.mono(time - 1) < wanted);
     }
   });

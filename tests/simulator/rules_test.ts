@@ -3,7 +3,7 @@ import { assertEquals, assertThrows } from "@std/assert";
 import type { RawNode } from "../../src/core/raw_node.ts";
 import { type ConfState, EMPTY_CONF } from "../../src/core/types.ts";
 import {
-  checkTaken,
+  checkAcceptedChange,
   PromotionChecks,
 } from "../../src/simulator/checks/conf_checks.ts";
 import { CommittedLog } from "../../src/simulator/checks/logs.ts";
@@ -127,9 +127,9 @@ describe("Checks of accepted membership changes", () => {
   } as const;
 
   it("reject a change for another version of the configuration (H90)", () => {
-    checkTaken({ ...taken, change, guard: { expect: 7 } });
+    checkAcceptedChange({ ...taken, change, guard: { expect: 7 } });
     assertViolation(
-      () => checkTaken({ ...taken, change, guard: { expect: 6 } }),
+      () => checkAcceptedChange({ ...taken, change, guard: { expect: 6 } }),
       "expects configuration 6",
     );
   });
@@ -137,7 +137,7 @@ describe("Checks of accepted membership changes", () => {
   it("reject a change that adds a removed member again (H80)", () => {
     const steps = [{ type: "addVoter", id: 9 }] as const;
     assertViolation(
-      () => checkTaken({ ...taken, change: { ...change, steps } }),
+      () => checkAcceptedChange({ ...taken, change: { ...change, steps } }),
       "which was removed",
     );
   });
@@ -146,9 +146,12 @@ describe("Checks of accepted membership changes", () => {
     const conf = { ...CONF, voters: [1], learners: [], staging: [] };
     const steps = [{ type: "addVoter", id: 2 }] as const;
     const lonely = { ...taken, conf, change: { ...change, steps } };
-    checkTaken({ ...lonely, holders: [1, 2] });
-    checkTaken({ ...lonely, holders: [1], guard: { force: true } });
-    assertThrows(() => checkTaken({ ...lonely, holders: [1] }), Violation);
+    checkAcceptedChange({ ...lonely, holders: [1, 2] });
+    checkAcceptedChange({ ...lonely, holders: [1], guard: { force: true } });
+    assertThrows(
+      () => checkAcceptedChange({ ...lonely, holders: [1] }),
+      Violation,
+    );
   });
 
   it("reject the promotion of a member that has not caught up (§4.2.1)", () => {

@@ -52,7 +52,7 @@ export type CheckName =
   | "lostDisk"
   | "bootstrap"
   | "catalog"
-  | "stateVerdict"
+  | "divergenceDetection"
   | "convergence"
   | "progress";
 

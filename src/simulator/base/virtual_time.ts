@@ -12,7 +12,7 @@ import { fail } from "./violation.ts";
  *
  * @internal
  */
-export interface Happening {
+export interface SimEvent {
   /** What happened, such as `"timer"`. */
   readonly type: string;
   /** The host of the event, if the event belongs to one. */
@@ -22,13 +22,13 @@ export interface Happening {
 }
 
 interface Planned {
-  readonly happening: Happening;
+  readonly event: SimEvent;
   readonly run: () => void;
 }
 
 export interface TimeOptions {
   /** Called after an event and all its consequences are complete. */
-  readonly observe: (happening: Happening) => void;
+  readonly observe: (event: SimEvent) => void;
   /**
    * Returns the maximum number of events that a run may process in its first
    * `timeMs` virtual milliseconds.
@@ -67,8 +67,8 @@ export class VirtualTime {
   }
 
   /** Schedules an event after `delayMs` milliseconds. */
-  later(delayMs: number, happening: Happening, run: () => void): void {
-    this.#queue.schedule(Math.ceil(delayMs), { happening, run });
+  later(delayMs: number, event: SimEvent, run: () => void): void {
+    this.#queue.schedule(Math.ceil(delayMs), { event, run });
   }
 
   /**
@@ -116,7 +116,7 @@ export class VirtualTime {
       this.steps++;
       planned.run();
       await this.#settle();
-      this.#options.observe(planned.happening);
+      this.#options.observe(planned.event);
       if (this.#failure !== undefined) throw this.#failure.error;
     }
     this.#queue.advanceTo(timeMs);

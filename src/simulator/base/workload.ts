@@ -110,7 +110,6 @@ export interface Workload<Command, Result, Query, Answer> {
   ): void | Promise<void>;
 }
 
-/** A machine with any types. */
 export type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;
 
 export interface AnyWorkload

@@ -48,11 +48,11 @@ export function expectSettled(
     isSettled = true;
   };
   settled.then(settle, settle);
-  const look = (delayMs: number) => {
+  const checkAfter = (delayMs: number) => {
     time.later(delayMs, { type: "deadline" }, () => {
       if (isSettled || process.isOver) return;
       const worked = workedMs();
-      if (worked < limitMs) return look(limitMs - worked);
+      if (worked < limitMs) return checkAfter(limitMs - worked);
       time.fail(
         new Error(
           `Host ${host.id} has not settled a ${kind} after ${limitMs} ms; its timeout was ${timeoutMs} ms`,
@@ -60,5 +60,5 @@ export function expectSettled(
       );
     });
   };
-  look(limitMs);
+  checkAfter(limitMs);
 }

@@ -10,6 +10,7 @@ import type { LogIndex, MemberId } from "../../core/types.ts";
 import { describeBoth, describeData } from "../../util/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 import { fail } from "../base/violation.ts";
+import { isRecord } from "../base/records.ts";
 
 /** The result of a command, and the index of an entry that contains it. */
 export interface Applied {
@@ -25,9 +26,13 @@ export interface Untagged {
 
 /** Restores the request that the workload has drawn. */
 export function removeTag(request: unknown): Untagged {
-  const { name, input: tagged } = Object(request);
-  const { $tag: tag, input } = Object(tagged);
-  return { request: tag === undefined ? request : { name, input }, tag };
+  if (isRecord(request) && isRecord(request.input)) {
+    const { $tag: tag, input } = request.input;
+    if (typeof tag === "number") {
+      return { request: { name: request.name, input }, tag };
+    }
+  }
+  return { request, tag: undefined };
 }
 
 /** The commands that the clients of a defined machine have sent. */

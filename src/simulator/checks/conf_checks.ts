@@ -213,7 +213,7 @@ export class ConfChecks {
     if (core === undefined) return false;
     const { conf, role, term } = core;
     const isGone = (voter: MemberId) => {
-      const view = this.#viewOf(voter);
+      const view = this.#findMember(voter);
       return view?.isDestroyed === true || view?.isRetired === true;
     };
     if (role === "leader") {
@@ -221,7 +221,7 @@ export class ConfChecks {
         conf,
         (voter) =>
           voter === id || !isGone(voter) &&
-            (this.#viewOf(voter)?.disk.hardState.term ?? 0) <= term,
+            (this.#findMember(voter)?.disk.hardState.term ?? 0) <= term,
       );
     }
     if (!votesIn(conf, id) || conf.witnesses.includes(id)) return false;
@@ -234,13 +234,13 @@ export class ConfChecks {
     // A member with an emptied disk votes only for candidates with an empty log
     // (H80).
     const cannotVote = (voter: MemberId) => {
-      const loss = this.#viewOf(voter)?.loss;
+      const loss = this.#findMember(voter)?.loss;
       return isGone(voter) || loss?.isRejected === true ||
         lastIndex > 0 && loss?.isEmptied === true;
     };
     if (cannotVote(id)) return false;
     return isQuorum(conf, (voter) => {
-      const log = this.#viewOf(voter)?.disk.durable;
+      const log = this.#findMember(voter)?.disk.durable;
       if (cannotVote(voter)) return false;
       return voter === id || log === undefined || log.lastTerm < lastTerm ||
         log.lastTerm === lastTerm && log.lastIndex <= lastIndex;
@@ -256,12 +256,12 @@ export class ConfChecks {
     return overlap;
   }
 
-  #viewOf(id: MemberId): MemberView | undefined {
+  #findMember(id: MemberId): MemberView | undefined {
     return this.#members.find((member) => member.id === id);
   }
 }
 
-export interface TakenChange {
+export interface AcceptedChange {
   readonly leader: MemberId;
   /** The leader's configuration when it accepted the change. */
   readonly conf: ConfState;
@@ -276,7 +276,7 @@ export interface TakenChange {
  * must match (H90). Removed ids must stay removed (H80). A majority of the new
  * voters must hold at least one log entry (H81).
  */
-export function checkTaken(taken: TakenChange): void {
+export function checkAcceptedChange(taken: AcceptedChange): void {
   const { leader, conf, change, guard, holders } = taken;
   const { expect, force } = guard;
   if (expect !== undefined && expect !== conf.version) {
@@ -361,7 +361,7 @@ export class ChangeChecks {
   }
 
   requested(steps: readonly ConfChangeStep[]): ChangeCount {
-    const key = keyOf(steps);
+    const key = serializeSteps(steps);
     const count = this.#counts.get(key) ?? { possible: 0 };
     this.#counts.set(key, count);
     count.possible++;
@@ -379,7 +379,7 @@ export class ChangeChecks {
       const before = this.#committed.confs[at - 1]?.conf;
       if (change === undefined || before === undefined) continue;
       const { steps } = change;
-      const key = keyOf(steps);
+      const key = serializeSteps(steps);
       const count = this.#counts.get(key);
       // A leader leaves joint configurations, promotes staging members and
       // updates the addresses of moved members by itself.
@@ -398,7 +398,7 @@ export class ChangeChecks {
   }
 }
 
-function keyOf(steps: readonly ConfChangeStep[]): string {
+function serializeSteps(steps: readonly ConfChangeStep[]): string {
   return steps.map((step) =>
     `${step.type} ${step.id} ${"address" in step ? step.address : ""}`
   ).join(", ");

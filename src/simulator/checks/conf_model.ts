@@ -27,7 +27,7 @@ interface Part {
 }
 
 export function rolesAfter(before: ConfRoles, change: ConfChange): ConfRoles {
-  const parts = partsOf(before);
+  const parts = splitByMember(before);
   const { transition, steps } = change;
   const leaves = transition === "auto" && steps.length === 0;
   const isForced = before.witnesses.length > 0 &&
@@ -59,7 +59,7 @@ export function rolesAfter(before: ConfRoles, change: ConfChange): ConfRoles {
     }
   }
   const autoLeave = enters && transition !== "explicit";
-  return rolesOf(parts, before, autoLeave);
+  return collectRoles(parts, before, autoLeave);
 }
 
 /** Equal roles have equal keys. */
@@ -162,7 +162,7 @@ function newPart(): Part {
   return { incoming: "none", outgoing: false, witness: false, staging: false };
 }
 
-function partsOf(conf: ConfRoles): Map<MemberId, Part> {
+function splitByMember(conf: ConfRoles): Map<MemberId, Part> {
   const parts = new Map<MemberId, Part>();
   const of = (id: MemberId): Part => {
     const part = parts.get(id) ?? newPart();
@@ -179,7 +179,7 @@ function partsOf(conf: ConfRoles): Map<MemberId, Part> {
   return parts;
 }
 
-function rolesOf(
+function collectRoles(
   parts: ReadonlyMap<MemberId, Part>,
   before: ConfRoles,
   autoLeave: boolean,

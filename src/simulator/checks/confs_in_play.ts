@@ -5,7 +5,7 @@
  * @module
  */
 import type { EntryId, GroupId, MemberId } from "../../core/types.ts";
-import type { ChangeOnItsWay, SimNetwork } from "../platform/network.ts";
+import type { InflightChange, SimNetwork } from "../platform/network.ts";
 import {
   type ConfRoles,
   membersOf,
@@ -25,7 +25,7 @@ import type { MemberView } from "./member_view.ts";
 export function confsInPlay(
   committed: CommittedLog,
   members: readonly MemberView[],
-  changesOnTheirWay: readonly ChangeOnItsWay[],
+  inflightChanges: readonly InflightChange[],
 ): ConfRoles[] {
   const { index, conf } = committed.lastConf;
   const confs = [conf];
@@ -41,7 +41,7 @@ export function confsInPlay(
       confs.push(rolesAfter(conf, entry.change));
     }
   }
-  for (const { index, change } of changesOnTheirWay) {
+  for (const { index, change } of inflightChanges) {
     if (index > committed.lastIndex) confs.push(rolesAfter(conf, change));
   }
   return confs;
@@ -53,7 +53,7 @@ export function confsInPlay(
  * for a candidate that is behind it, but cannot supply the missing payloads
  * (thesis §11.7.2). Entries in flight to a witness count as received.
  */
-export function someoneMayLead(
+export function canElectLeader(
   conf: ConfRoles,
   { group, members, network }: {
     readonly group: GroupId;
@@ -67,12 +67,12 @@ export function someoneMayLead(
   const isWitness = ({ id }: MemberView) => conf.witnesses.includes(id);
   const ends = voters.flatMap((voter) =>
     isWitness(voter)
-      ? [...endsOf(voter), ...network.entriesOnTheirWay(group, voter.id)]
-      : [endOf(voter.disk.durable)]
+      ? [...listLogEnds(voter), ...network.inflightEntries(group, voter.id)]
+      : [lastEntryId(voter.disk.durable)]
   );
   return voters.some((one) =>
     !isWitness(one) &&
-    ends.every((end) => !isNewer(end, endOf(one.disk.durable)))
+    ends.every((end) => !isNewer(end, lastEntryId(one.disk.durable)))
   );
 }
 
@@ -80,14 +80,16 @@ export function someoneMayLead(
  * Returns the last entries of a member's log: the last durable one, the last
  * written one, and the last one in the core.
  */
-function endsOf({ core, disk: { durable, written } }: MemberView): EntryId[] {
-  const ends = [endOf(durable), endOf(written)];
+function listLogEnds(
+  { core, disk: { durable, written } }: MemberView,
+): EntryId[] {
+  const ends = [lastEntryId(durable), lastEntryId(written)];
   if (core === undefined) return ends;
   const { lastIndex: index, lastTerm: term } = core.status();
   return [...ends, { term, index }];
 }
 
-function endOf({ lastTerm, lastIndex }: LogMirror): EntryId {
+function lastEntryId({ lastTerm, lastIndex }: LogMirror): EntryId {
   return { term: lastTerm, index: lastIndex };
 }
 

@@ -17,16 +17,16 @@ import type { MarkCounter } from "../base/marks.ts";
 import { fail } from "../base/violation.ts";
 
 /** State that a checker keeps for each leader during one term. */
-export class LeaderStates<Office> {
-  readonly #offices = new Map<MemberId, { term: Term; office: Office }>();
-  readonly #begin: (core: RawNode) => Office;
+export class LeaderStates<State> {
+  readonly #offices = new Map<MemberId, { term: Term; tenure: State }>();
+  readonly #begin: (core: RawNode) => State;
 
-  constructor(begin: (core: RawNode) => Office) {
+  constructor(begin: (core: RawNode) => State) {
     this.#begin = begin;
   }
 
   /** The state of a leader; `undefined` if the member does not lead. */
-  of(core: RawNode): Office | undefined {
+  of(core: RawNode): State | undefined {
     const { id, role, term } = core;
     if (role !== "leader") {
       this.#offices.delete(id);
@@ -34,20 +34,20 @@ export class LeaderStates<Office> {
     }
     const known = this.at(id, term);
     if (known !== undefined) return known;
-    const office = this.#begin(core);
-    this.#offices.set(id, { term, office });
-    return office;
+    const tenure = this.#begin(core);
+    this.#offices.set(id, { term, tenure });
+    return tenure;
   }
 
   /** The state of a member as leader of `term`. */
-  at(id: MemberId, term: Term): Office | undefined {
+  at(id: MemberId, term: Term): State | undefined {
     const known = this.#offices.get(id);
-    return known?.term === term ? known.office : undefined;
+    return known?.term === term ? known.tenure : undefined;
   }
 }
 
 /** How well a member keeps up, as seen by its leader. */
-interface Pace {
+interface FollowerLag {
   /**
    * Number of consecutive ticks in which the member lacked entries. The core's
    * own counter is never higher, because the core resets it after each short
@@ -57,7 +57,7 @@ interface Pace {
 }
 
 interface Watch {
-  readonly paces: Map<MemberId, Pace>;
+  readonly lags: Map<MemberId, FollowerLag>;
   /**
    * Last index that the leader may send to witnesses. This limit can decrease,
    * so the field holds its maximum since the last Ready.
@@ -68,7 +68,7 @@ interface Watch {
 
 export class WitnessChecks {
   readonly #offices = new LeaderStates<Watch>(({ commitIndex }) => ({
-    paces: new Map(),
+    lags: new Map(),
     sendLimit: 0,
     commitIndex,
   }));
@@ -85,15 +85,15 @@ export class WitnessChecks {
   }
 
   stepped(core: RawNode): void {
-    const office = this.#offices.of(core);
-    if (office === undefined) return;
-    const hasCommitted = core.commitIndex > office.commitIndex;
-    office.commitIndex = core.commitIndex;
+    const tenure = this.#offices.of(core);
+    if (tenure === undefined) return;
+    const hasCommitted = core.commitIndex > tenure.commitIndex;
+    tenure.commitIndex = core.commitIndex;
     if (core.conf.witnesses.length === 0) return;
     const { progress } = core.status();
-    const waited = this.#waitedLimit(core, office, progress);
+    const waited = this.#waitedLimit(core, tenure, progress);
     const limit = Math.min(waited, dataLimit(core.conf, progress));
-    office.sendLimit = Math.max(office.sendLimit, limit);
+    tenure.sendLimit = Math.max(tenure.sendLimit, limit);
     if (hasCommitted) this.#checkCommit(core, progress, waited);
   }
 
@@ -102,12 +102,12 @@ export class WitnessChecks {
    * may join later.
    */
   ticked(core: RawNode): void {
-    const office = this.#offices.of(core);
-    if (office === undefined) return;
+    const tenure = this.#offices.of(core);
+    if (tenure === undefined) return;
     for (const { id, matchIndex } of core.status().progress) {
-      const { lagTicks } = office.paces.get(id) ?? { lagTicks: 0 };
+      const { lagTicks } = tenure.lags.get(id) ?? { lagTicks: 0 };
       const isBehind = matchIndex < core.lastIndex;
-      office.paces.set(id, { lagTicks: isBehind ? lagTicks + 1 : 0 });
+      tenure.lags.set(id, { lagTicks: isBehind ? lagTicks + 1 : 0 });
     }
   }
 
@@ -116,16 +116,16 @@ export class WitnessChecks {
    * any time since the last Ready.
    */
   readyTaken(core: RawNode, ready: Ready): void {
-    const office = this.#offices.of(core);
-    if (office === undefined || core.conf.witnesses.length === 0) return;
+    const tenure = this.#offices.of(core);
+    if (tenure === undefined || core.conf.witnesses.length === 0) return;
     for (const message of [...ready.messages, ...ready.messagesAfterPersist]) {
       if (message.type !== "appendEntries" || message.term !== core.term) {
         continue;
       }
       if (!core.conf.witnesses.includes(message.to)) continue;
-      this.#checkSent(core, message, office.sendLimit);
+      this.#checkSent(core, message, tenure.sendLimit);
     }
-    office.sendLimit = 0;
+    tenure.sendLimit = 0;
     this.stepped(core);
   }
 
@@ -169,7 +169,7 @@ export class WitnessChecks {
    */
   #waitedLimit(
     { conf, id: self }: RawNode,
-    { paces }: Watch,
+    { lags }: Watch,
     progress: readonly ProgressStatus[],
   ): LogIndex {
     let limit = Infinity;
@@ -177,7 +177,7 @@ export class WitnessChecks {
       if (id === self || learner || conf.witnesses.includes(id)) continue;
       // The core has already counted the current tick, but this checker has
       // not.
-      const lagTicks = (paces.get(id)?.lagTicks ?? 0) + 1;
+      const lagTicks = (lags.get(id)?.lagTicks ?? 0) + 1;
       if (lagTicks >= this.#electionTicks) {
         this.#marks.hit("laggardNotWaitedFor");
         continue;

@@ -22,7 +22,7 @@ import { fail } from "../base/violation.ts";
  * Digest of the command that a client has proposed, even if the entry contains
  * its effect. -1 for a control entry or a command of a session.
  */
-function requestDigestOf(data: Uint8Array): number {
+function hashRequest(data: Uint8Array): number {
   const { command, control, executed, session } = decodeEntry(data);
   if (control !== undefined || session !== undefined) return -1;
   return executed?.digest ?? digestOf(command);
@@ -216,7 +216,7 @@ export class CommittedLog extends LogPrefix {
   /** Digest of a committed command without a session; -1 for any other entry. */
   commandDigestAt(index: LogIndex): number {
     const data = this.#commands[index - 1];
-    return data === undefined ? -1 : requestDigestOf(data);
+    return data === undefined ? -1 : hashRequest(data);
   }
 
   /** The last index that was committed by a leader of a term before `term`. */

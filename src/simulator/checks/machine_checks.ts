@@ -282,7 +282,7 @@ export class WriteCounts {
    * of the command in the log.
    */
   sent(command: unknown): WriteCount {
-    const count = this.#countOf(command);
+    const count = this.#ensureCount(command);
     count.possible++;
     return count;
   }
@@ -292,7 +292,7 @@ export class WriteCounts {
    * such a command any number of times.
    */
   due(command: unknown): void {
-    this.#countOf(command).possible = Infinity;
+    this.#ensureCount(command).possible = Infinity;
   }
 
   /**
@@ -344,7 +344,7 @@ export class WriteCounts {
     );
   }
 
-  #countOf(command: unknown): WriteCount {
+  #ensureCount(command: unknown): WriteCount {
     const digest = digestOf(command);
     const count = this.#counts.get(digest) ??
       { possible: 0, applied: 0, isUnknown: false };

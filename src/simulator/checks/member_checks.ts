@@ -184,27 +184,27 @@ export class QuorumContactChecks {
   }
 
   heard({ from, to, term, type }: Message): void {
-    const office = this.#offices.at(to, term);
+    const tenure = this.#offices.at(to, term);
     if (type === "appendEntriesResponse" || type === "heartbeatResponse") {
-      office?.heardAt.set(from, office.ticks);
+      tenure?.heardAt.set(from, tenure.ticks);
     }
   }
 
   /** Called for each tick of a member with check-quorum. */
   ticked(core: RawNode): void {
     const { id, term, conf, quiesced } = core;
-    const office = this.#offices.of(core);
-    if (office === undefined) return;
-    if (office.conf !== conf || quiesced) {
-      office.conf = quiesced ? undefined : conf;
-      office.ticks = 0;
-      office.heardAt.clear();
+    const tenure = this.#offices.of(core);
+    if (tenure === undefined) return;
+    if (tenure.conf !== conf || quiesced) {
+      tenure.conf = quiesced ? undefined : conf;
+      tenure.ticks = 0;
+      tenure.heardAt.clear();
       return;
     }
-    const oldest = ++office.ticks - this.#maxTicks;
+    const oldest = ++tenure.ticks - this.#maxTicks;
     if (oldest <= 0) return;
     const isHeard = (voter: MemberId) =>
-      voter === id || (office.heardAt.get(voter) ?? 0) >= oldest;
+      voter === id || (tenure.heardAt.get(voter) ?? 0) >= oldest;
     if (isQuorum(conf, isHeard)) return;
     fail(
       "leaderEligible",
@@ -307,7 +307,7 @@ function expectWithin(
 }
 
 /** The state of the group when a member requested a read index. */
-interface Asked {
+interface ReadRequest {
   readonly leastIndex: LogIndex;
   readonly newestTerm: Term;
 }
@@ -315,7 +315,7 @@ interface Asked {
 /** Checks the read indexes of one member (thesis §6.4). */
 export class ReadChecks {
   readonly #oracle: Oracle;
-  readonly #asked = new Map<number, Asked>();
+  readonly #asked = new Map<number, ReadRequest>();
 
   constructor(oracle: Oracle) {
     this.#oracle = oracle;

@@ -41,7 +41,7 @@ export type LossKind = "emptied" | "older";
 
 /** Tracks whether a disk was replaced by an empty or an older one (H80). */
 export class DiskLoss {
-  hasHappened = false;
+  wasInjected = false;
   /** Whether a process has run in the member's place with an empty disk. */
   wasUnmounted = false;
   /**
@@ -54,7 +54,7 @@ export class DiskLoss {
   isRejected = false;
   #kind: LossKind = "emptied";
   /** The index up to which the member must recover its log; 0 once it has. */
-  #owed: LogIndex = 0;
+  #missingThrough: LogIndex = 0;
   readonly #owner: Pick<MemberView, "disk">;
   readonly #marks: MarkCounter;
 
@@ -75,12 +75,12 @@ export class DiskLoss {
    *
    * @param committed Last index that the group has committed.
    */
-  happen(kind: LossKind, committed: LogIndex): void {
+  record(kind: LossKind, committed: LogIndex): void {
     const { durable } = this.#owner.disk;
-    this.hasHappened = true;
+    this.wasInjected = true;
     this.#kind = kind;
     this.heldThrough = Math.max(this.heldThrough, durable.lastIndex);
-    this.#owed = kind === "older"
+    this.#missingThrough = kind === "older"
       ? durable.lastIndex
       : Math.max(committed, durable.lastIndex);
   }
@@ -89,23 +89,24 @@ export class DiskLoss {
    * The last entry that the member may have acknowledged and lost, or 0. After
    * an emptied disk it never resets, because the group rejects the member.
    */
-  get owed(): LogIndex {
+  get missingThrough(): LogIndex {
     const isWhole = this.#kind === "older" &&
-      this.#owner.disk.durable.lastIndex >= this.#owed;
-    if (this.#owed > 0 && isWhole) {
-      this.#owed = 0;
+      this.#owner.disk.durable.lastIndex >= this.#missingThrough;
+    if (this.#missingThrough > 0 && isWhole) {
+      this.#missingThrough = 0;
       this.#marks.hit("replacedDiskRefilled");
     }
-    return this.#owed;
+    return this.#missingThrough;
   }
 
   /** Whether the member was rejected or has yet to recover its log. */
   get isOpen(): boolean {
-    return this.isRejected || this.owed > 0;
+    return this.isRejected || this.missingThrough > 0;
   }
 
   /** Whether the member runs on an empty disk and has not been rejected yet. */
   get isEmptied(): boolean {
-    return !this.isRejected && this.#kind === "emptied" && this.#owed > 0;
+    return !this.isRejected && this.#kind === "emptied" &&
+      this.#missingThrough > 0;
   }
 }

@@ -230,7 +230,7 @@ export class MessageChecks {
   /** Checks that the disk of member `to` was really replaced (H80). */
   #checkLost(member: MemberView, to: MemberId): void {
     const lost = this.#members.find(({ id }) => id === to)?.loss;
-    if (lost?.hasHappened === true || lost?.wasUnmounted === true) return;
+    if (lost?.wasInjected === true || lost?.wasUnmounted === true) return;
     fail(
       "lostDisk",
       `Member ${member.id} tells member ${to} that the disk of ${to} was replaced, which is not true`,
@@ -377,8 +377,9 @@ export function checkCounted(
   committed: CommittedLog,
   { from: voter, to: candidate }: RequestVoteResponse,
 ): void {
-  const owed = members.find(({ id }) => id === voter)?.loss?.owed ?? 0;
-  const index = Math.min(owed, committed.lastIndex);
+  const missingThrough =
+    members.find(({ id }) => id === voter)?.loss?.missingThrough ?? 0;
+  const index = Math.min(missingThrough, committed.lastIndex);
   if (index === 0 || !votesIn(committed.lastConf.conf, candidate)) return;
   const log = members.find(({ id }) => id === candidate)?.disk.durable;
   if (log?.digestAt(index) === committed.digestAt(index)) return;

@@ -106,7 +106,7 @@ export class Oracle {
   }
 
   observe(member: MemberView, core: RawNode): void {
-    const seen = this.#seenOf(member.id);
+    const seen = this.#lastSeen(member.id);
     const { role, term, commitIndex, appliedIndex, lastIndex } = core;
     if (term < seen.term) {
       fail(
@@ -154,7 +154,7 @@ export class Oracle {
 
   /** Called when the host has taken a Ready and is about to write it. */
   readyTaken(member: MemberView, core: RawNode, ready: Ready): void {
-    const seen = this.#seenOf(member.id);
+    const seen = this.#lastSeen(member.id);
     const { written } = member.disk;
     const { snapshot } = ready;
     if (snapshot !== undefined) this.#logReplaced(member, snapshot);
@@ -263,7 +263,7 @@ export class Oracle {
     );
   }
 
-  #seenOf(id: MemberId): Seen {
+  #lastSeen(id: MemberId): Seen {
     const seen = this.#seen[id];
     if (seen === undefined) {
       throw new RangeError(

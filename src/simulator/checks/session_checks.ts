@@ -29,7 +29,7 @@ interface Effect {
 /** The expected outcome of a session command. */
 interface Expected {
   readonly ref: SessionRef;
-  readonly verdict: Verdict;
+  readonly admission: Admission;
 }
 
 export interface ReplicaView {
@@ -44,7 +44,7 @@ export interface ReplicaView {
  * @param isDefined Whether the clients call `member.commands`, which always uses
  * a session.
  */
-export function sessionChecksOf(
+export function createSessionChecks(
   { sessions }: SimOptions,
   marks: MarkCounter,
   isDefined: boolean,
@@ -106,19 +106,19 @@ export class SessionChecks {
         `Member ${id} treated a command without a sequence number at index ${index} as ${effect.type}`,
       );
     }
-    const { ref, verdict } = expected;
-    const name = `command ${nameOf(ref)} at index ${index}`;
+    const { ref, admission } = expected;
+    const name = `command ${formatCommand(ref)} at index ${index}`;
     if (effect.type === "applied") {
-      this.#takesEffect(id, ref, { index, result: effect.result });
+      this.#recordEffect(id, ref, { index, result: effect.result });
     } else if (effect.type === "retried") {
       this.#checkAnswer(view, ref, effect.result, name);
     } else if (effect.type === "refused") {
-      this.#checkRefusal(id, effect.error, verdict, name);
+      this.#checkRefusal(id, effect.error, admission, name);
     }
-    if (this.#allows(verdict, effect)) return;
+    if (this.#allows(admission, effect)) return;
     fail(
       "sessionAgreement",
-      `Member ${id} treated ${name} as ${effect.type}, expected ${verdict.type}`,
+      `Member ${id} treated ${name} as ${effect.type}, expected ${admission.type}`,
     );
   }
 
@@ -145,7 +145,7 @@ export class SessionChecks {
    */
   acknowledged(id: MemberId, index: LogIndex, result: unknown): LogIndex {
     const ref = this.#expected[index]?.ref;
-    const effect = ref && this.#effects.get(nameOf(ref));
+    const effect = ref && this.#effects.get(formatCommand(ref));
     if (effect === undefined || !isSame(effect.result, result)) {
       fail(
         "exactlyOnce",
@@ -187,36 +187,36 @@ export class SessionChecks {
     if (control?.type === "result") this.#marks.hit("sessionResultLogged");
     if (ref === undefined) return undefined;
     const before = this.#model.retiredCount;
-    const verdict = this.#model.next(
+    const admission = this.#model.next(
       ref,
       index,
       executed?.digest ?? digestOf(command),
     );
     if (this.#model.retiredCount > before) this.#marks.hit("sessionRetired");
-    if (verdict.type === "retry") this.#marks.hit("sessionCopyCommitted");
-    if (verdict.type === "unanchored") this.#marks.hit("sessionUnanchored");
-    if (verdict.type === "expired" && verdict.isForgotten) {
+    if (admission.type === "retry") this.#marks.hit("sessionCopyCommitted");
+    if (admission.type === "unanchored") this.#marks.hit("sessionUnanchored");
+    if (admission.type === "expired" && admission.isForgotten) {
       this.#marks.hit("sessionForgotten");
     }
-    if (verdict.type === "apply" && verdict.isForgotten) {
+    if (admission.type === "apply" && admission.isForgotten) {
       this.#marks.hit("sessionResumed");
     }
-    if (verdict.type === "apply" && verdict.isBack) {
+    if (admission.type === "apply" && admission.isBack) {
       this.#marks.hit("sessionReturned");
     }
     this.#firstNumbered = Math.min(this.#firstNumbered, index);
-    this.#expected[index] = { ref, verdict };
+    this.#expected[index] = { ref, admission };
     return this.#expected[index];
   }
 
-  #takesEffect(id: MemberId, ref: SessionRef, effect: Effect): void {
-    const first = this.#effects.get(nameOf(ref));
-    if (first === undefined) this.#effects.set(nameOf(ref), effect);
+  #recordEffect(id: MemberId, ref: SessionRef, effect: Effect): void {
+    const first = this.#effects.get(formatCommand(ref));
+    if (first === undefined) this.#effects.set(formatCommand(ref), effect);
     else if (first.index !== effect.index) {
       fail(
         "exactlyOnce",
         `Member ${id} applies command ${
-          nameOf(ref)
+          formatCommand(ref)
         } at index ${effect.index}, but it already took effect at ${first.index}`,
       );
     }
@@ -228,7 +228,7 @@ export class SessionChecks {
     result: unknown,
     name: string,
   ): void {
-    const first = this.#effects.get(nameOf(ref));
+    const first = this.#effects.get(formatCommand(ref));
     if (first === undefined || !isSame(first.result, result)) {
       fail(
         "exactlyOnce",
@@ -247,7 +247,7 @@ export class SessionChecks {
   #checkRefusal(
     id: MemberId,
     error: Error,
-    { type }: Verdict,
+    { type }: Admission,
     name: string,
   ): void {
     const { code, outcome } = isRaftError(error) ? error : {};
@@ -261,15 +261,15 @@ export class SessionChecks {
     );
   }
 
-  #allows(verdict: Verdict, effect: EntryEffect): boolean {
-    switch (verdict.type) {
+  #allows(admission: Admission, effect: EntryEffect): boolean {
+    switch (admission.type) {
       case "apply":
         return effect.type === "applied" ||
           effect.type === "held" && this.isDurable;
       case "retry":
         if (effect.type === "retried") return true;
         if (effect.type !== "refused") return false;
-        if (!this.isDurable && !this.#isTooLarge(verdict.first)) return false;
+        if (!this.isDurable && !this.#isTooLarge(admission.first)) return false;
         this.#marks.hit("sessionResultNotKept");
         return true;
       case "reused":
@@ -300,7 +300,7 @@ export class SessionChecks {
  * What every member must do with a committed command. `isBack`: the client had
  * been retired. `isForgotten`: it had been evicted entirely.
  */
-export type Verdict =
+export type Admission =
   | {
     readonly type: "apply";
     readonly isBack: boolean;
@@ -323,13 +323,13 @@ interface ModelClient {
 /** The limits that decide which sessions expire. */
 export type ModelLimits = Omit<SessionLimits, "maxResultBytes">;
 
-function clientOf({ afterIndex, client, nonce }: SessionRef): string {
+function formatClient({ afterIndex, client, nonce }: SessionRef): string {
   return afterIndex === null ? client : `${client} (nonce ${nonce})`;
 }
 
 /** A unique name of a session command. */
-export function nameOf(ref: SessionRef): string {
-  return `${clientOf(ref)}/${ref.sequence}`;
+export function formatCommand(ref: SessionRef): string {
+  return `${formatClient(ref)}/${ref.sequence}`;
 }
 
 /** A model of the session table, computed from the log alone (H103). */
@@ -353,9 +353,9 @@ export class SessionModel {
   }
 
   /** Processes the next session command of the log. */
-  next(ref: SessionRef, index: LogIndex, digest: number): Verdict {
+  next(ref: SessionRef, index: LogIndex, digest: number): Admission {
     const { afterIndex, sequence } = ref;
-    const name = clientOf(ref);
+    const name = formatClient(ref);
     const known = this.#clients.find((client) => client.name === name);
     const client = known ?? this.#newClient(name, afterIndex !== null);
     if (client.kept.length > 0) this.#use(client);

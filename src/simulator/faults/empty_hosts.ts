@@ -48,7 +48,7 @@ export class EmptyHosts {
     if (!groups.every((group) => mayUnmount(group, keeper, ids))) return [];
     marks.hit("volumesUnmounted");
     for (const id of ids) {
-      const host = this.#world.hostOf(id);
+      const host = this.#world.ensureHost(id);
       this.#world.crash(host);
       for (const { loss } of host.members.values()) loss.wasUnmounted = true;
       this.#start(id, addresses);
@@ -154,7 +154,7 @@ export class EmptyHosts {
 function holdsData(group: SimGroup, id: MemberId): boolean {
   const member = group.memberOf(id);
   return member !== undefined && member.disk.durable.lastIndex > 0 &&
-    !group.hasHurtMember();
+    !group.hasDamagedMember();
 }
 
 /**
@@ -168,7 +168,7 @@ function mayUnmount(
 ): boolean {
   return holdsData(group, keeper) &&
     group.members.every(({ core, id: own, isRetired }) =>
-      !group.world.hostOf(own).isElsewhere && !isRetired &&
+      !group.world.ensureHost(own).isElsewhere && !isRetired &&
       ids.every((id) => core?.conf.storageIds.some((it) => it.id === id))
     );
 }

@@ -38,7 +38,7 @@ export class DiskNemesis {
    */
   rot(host: SimHost): void {
     const { groups, marks, options } = this.#world;
-    if (host.isHurt || host.members.size === 0) return;
+    if (host.isDamaged || host.members.size === 0) return;
     if (!groups.every((group) => group.mayLose(host.id))) return;
     const { disk, group } = this.#random.pick([...host.members.values()]);
     const { firstIndex, lastIndex } = disk.durable;
@@ -48,13 +48,13 @@ export class DiskNemesis {
       : host.disk.rotSnapshot(group);
     if (!hasRotted) return;
     marks.hit(isInLog ? "rotted" : "snapshotRotted");
-    if (options.faults.rotIsFinal) host.isDownForGood = true;
+    if (options.faults.rotIsFinal) host.isPermanentlyDown = true;
     else this.#later("mend", () => host.disk.mend());
   }
 
   /** Copies the disk of a host. Later replaces the disk with this old copy. */
   copy(host: SimHost): void {
-    if (this.#copies.has(host) || host.isHurt) return;
+    if (this.#copies.has(host) || host.isDamaged) return;
     const copy = host.disk.copy();
     this.#copies.add(host);
     this.#later("takeBack", () => {
@@ -70,10 +70,10 @@ export class DiskNemesis {
   replace(host: SimHost, copy?: DiskCopy): void {
     const mayReplace = (group: SimGroup) =>
       copy === undefined
-        ? mayForgetAll(group, host.id)
-        : mayGoBack(group, host.id, copy);
+        ? mayWipe(group, host.id)
+        : mayRollBack(group, host.id, copy);
     const { groups, marks } = this.#world;
-    if (!host.isUp || host.isHurt) return;
+    if (!host.isUp || host.isDamaged) return;
     if (!groups.every(mayReplace)) return;
     this.#world.crash(host);
     const delay = this.#random.below(AWAY_MS);
@@ -108,7 +108,7 @@ export class DiskNemesis {
  * - the group had several initial members: with an empty disk, a single initial
  *   member would create a new group and lead it alone.
  */
-function mayForgetAll(group: SimGroup, id: MemberId): boolean {
+function mayWipe(group: SimGroup, id: MemberId): boolean {
   const member = group.memberOf(id);
   if (member === undefined || member.isRetired) return true;
   const { members, oracle } = group;
@@ -131,7 +131,7 @@ function mayForgetAll(group: SimGroup, id: MemberId): boolean {
  * same entries, the leader must have no rival, and the copy must contain the
  * newest configuration.
  */
-function mayGoBack(
+function mayRollBack(
   group: SimGroup,
   id: MemberId,
   copy: DiskCopy,

@@ -106,7 +106,7 @@ export class Nemesis {
     olderDisk: () => this.#disks.copy(this.#anyHost()),
     unmountDisks: () => {
       for (const id of this.#emptyHosts.unmount()) {
-        this.#later("mount", () => this.#world.hostOf(id).start());
+        this.#later("mount", () => this.#world.ensureHost(id).start());
       }
     },
     extendMembers: () => {
@@ -116,13 +116,14 @@ export class Nemesis {
     },
     wrongState: () => {
       const { members, states } = this.#random.pick(this.#world.groups);
-      states.spoil([this.#random.pick(members)]);
+      states.diverge([this.#random.pick(members)]);
     },
     wrongStates: () => {
       const { members, states } = this.#random.pick(this.#world.groups);
-      states.spoil(members);
+      states.diverge(members);
     },
-    wrongCopy: () => this.#random.pick(this.#world.groups).states.spoilCopy(),
+    wrongCopy: () =>
+      this.#random.pick(this.#world.groups).states.divergeBeforeSnapshot(),
     stepClock: () => {
       const { clock } = this.#anyHost();
       this.#world.marks.hit("wallClockStepped");
@@ -143,7 +144,7 @@ export class Nemesis {
     stopGroup: () => {
       const { members } = this.#random.pick(this.#world.groups);
       const member = this.#random.pick(members);
-      this.#expect(this.#world.hostOf(member.id).restartMember(member));
+      this.#expect(this.#world.ensureHost(member.id).restartMember(member));
     },
   };
   #isStopped = false;
@@ -188,7 +189,7 @@ export class Nemesis {
    * fault, the sender crashes or is isolated.
    */
   #sees(message: Message): void {
-    if (message.type !== this.#trap || !isImportant(message)) return;
+    if (message.type !== this.#trap || !triggersAmbush(message)) return;
     this.#trap = undefined;
     this.#world.marks.hit("ambushed");
     const host = this.#world.hosts.find(({ id }) => id === message.from);
@@ -309,7 +310,7 @@ export class Nemesis {
   /** The host of the leader of a random group, if this group has a leader. */
   #leader(): SimHost | undefined {
     const leader = this.#random.pick(this.#world.groups).leader();
-    return leader && this.#world.hostOf(leader.id);
+    return leader && this.#world.ensureHost(leader.id);
   }
 
   #expect(work: Promise<void>): void {
@@ -332,7 +333,7 @@ export class Nemesis {
  * Returns false for refused votes, appends without entries, and responses that
  * acknowledge no entries.
  */
-function isImportant(message: Message): boolean {
+function triggersAmbush(message: Message): boolean {
   switch (message.type) {
     case "requestVoteResponse":
       return !message.reject;

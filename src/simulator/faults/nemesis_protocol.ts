@@ -14,7 +14,7 @@ import type {
 } from "../../core/types.ts";
 import { CHANGE_MARK, REFUSAL_MARK } from "../base/marks.ts";
 import type { SimRandom } from "../base/prng.ts";
-import { checkTaken } from "../checks/conf_checks.ts";
+import { checkAcceptedChange } from "../checks/conf_checks.ts";
 import {
   type ConfRoles,
   LEAVE_JOINT,
@@ -93,7 +93,7 @@ export class ProtocolNemesis {
       case "crash":
         return this.#crash(step.id);
       case "restart":
-        return this.#group.world.hostOf(step.id).start();
+        return this.#group.world.ensureHost(step.id).start();
       case "isolate":
         return this.#isolate(step.id);
       case "cut":
@@ -216,7 +216,7 @@ export class ProtocolNemesis {
         return marks.hitBy(REFUSAL_MARK, outcome.reason);
       }
       if (outcome.type === "appended") {
-        checkTaken({ leader: id, conf, change, guard, holders });
+        checkAcceptedChange({ leader: id, conf, change, guard, holders });
       }
       marks.hit(CHANGE_MARK[kind]);
       this.#joinAll(change);
@@ -412,7 +412,7 @@ export function drawChange(
 ): ConfChange | undefined {
   const { random } = inputs;
   if (kind === "replace") return drawReplacement(inputs);
-  if (kind === "narrow") return narrowed(inputs);
+  if (kind === "narrow") return toggleSoleVoter(inputs);
   if (kind === "nonsense") return drawNonsense(inputs);
   const step = drawStep(kind, inputs);
   if (step === undefined) return undefined;
@@ -434,17 +434,17 @@ function drawStep(
     case "addWitness":
       return hasRoom ? joining(kind, fresh) : undefined;
     case "promote":
-      return pickOf(random, conf.learners, "addVoter");
+      return pickStep(random, conf.learners, "addVoter");
     case "demote":
-      return isLast ? undefined : pickOf(random, conf.voters, "addLearner");
+      return isLast ? undefined : pickStep(random, conf.voters, "addLearner");
     case "remove":
       return isLast
-        ? pickOf(random, conf.learners, "remove")
-        : pickOf(random, members, "remove");
+        ? pickStep(random, conf.learners, "remove")
+        : pickStep(random, members, "remove");
     case "removeLeader":
       return isLast ? undefined : { type: "remove", id: leader };
     case "update": {
-      const step = pickOf(random, members, "update");
+      const step = pickStep(random, members, "update");
       const address = addressOf(step?.id ?? 0, random.between(1, 1_000));
       return step && { ...step, address };
     }
@@ -482,7 +482,9 @@ function drawReplacement(inputs: ChangeInputs): ConfChange | undefined {
  * Returns a change that demotes all voters except the leader. If the leader is
  * the only voter, the change promotes all learners instead.
  */
-function narrowed({ conf, leader }: ChangeInputs): ConfChange | undefined {
+function toggleSoleVoter(
+  { conf, leader }: ChangeInputs,
+): ConfChange | undefined {
   const { voters, learners, witnesses } = conf;
   if (witnesses.length > 0 || !voters.includes(leader)) return undefined;
   const others = voters.filter((id) => id !== leader);
@@ -524,7 +526,7 @@ function joining(
   return { type, id, address: addressOf(id) };
 }
 
-function pickOf(
+function pickStep(
   random: SimRandom,
   ids: readonly MemberId[],
   type: "addVoter" | "addLearner" | "remove" | "update",

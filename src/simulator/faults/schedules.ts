@@ -89,7 +89,7 @@ export interface JointTrap extends JointPlan {
 /**
  * Returns true if a message of the leader reports that the change is committed.
  */
-export function tellsOfCommit(trap: JointTrap, message: Message): boolean {
+export function announcesCommit(trap: JointTrap, message: Message): boolean {
   if (message.from !== trap.leader || message.term !== trap.term) return false;
   switch (message.type) {
     case "appendEntries":
@@ -255,7 +255,7 @@ export class Stranding {
    */
   sees(message: Message): void {
     const trap = this.#trap;
-    if (trap === undefined || !tellsOfCommit(trap, message)) return;
+    if (trap === undefined || !announcesCommit(trap, message)) return;
     this.#trap = undefined;
     this.#group.marks.hit("strandedInJoint");
     const { electionMs } = this.#group.world;
@@ -319,7 +319,7 @@ export class Stranding {
  *   a bare quorum.
  * - `revenge`: the first leader is cut off, and the second one is elected.
  */
-type Act = "idle" | "first" | "rival" | "again" | "revenge";
+type Phase = "idle" | "first" | "rival" | "again" | "revenge";
 
 /** A phase that takes more steps than this has failed. */
 const MAX_STEPS = 40;
@@ -328,7 +328,7 @@ const MAX_STEPS = 40;
 export class FigureEight {
   readonly #group: SimGroup;
   readonly #random: SimRandom;
-  #act: Act = "idle";
+  #act: Phase = "idle";
   #steps = 0;
   /** Links that are cut during the current phase. */
   #cut: readonly Link[] = [];
@@ -440,10 +440,10 @@ export class FigureEight {
     this.#cut = [...this.#cut, ...link];
     if (this.#receivers.length > 0) return;
     this.#group.marks.hit("figure8Quorum");
-    this.#enter("revenge", this.#outOf(this.#first));
+    this.#enter("revenge", this.#linksFrom(this.#first));
   }
 
-  #enter(act: Act, links: readonly Link[]): void {
+  #enter(act: Phase, links: readonly Link[]): void {
     this.#group.network.heal(this.#cut);
     this.#group.network.cut(links);
     this.#cut = links;
@@ -458,7 +458,7 @@ export class FigureEight {
     if (member?.core?.role !== "leader") member?.act((core) => core.campaign());
   }
 
-  #outOf(id: MemberId): Link[] {
+  #linksFrom(id: MemberId): Link[] {
     return linksOf(id, this.#group.ids).filter(({ from }) => from === id);
   }
 

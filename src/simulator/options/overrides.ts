@@ -18,6 +18,7 @@ import {
   STATE_KINDS,
   TAIL_SHAPES,
 } from "./options.ts";
+import { isRecord } from "../base/records.ts";
 
 /**
  * With `leaseReads`, this also clamps the clock drift that the seed drew.
@@ -25,21 +26,21 @@ import {
  * @throws {TypeError} If an override is unknown or has the wrong type.
  * @throws {RangeError} If an override is out of range.
  */
-export function overridden<Options extends SimOptions>(
+export function applyOverrides<Options extends SimOptions>(
   drawn: Options,
   overrides: SimOverrides,
 ): Options {
   const { seed, ...options } = drawn;
-  const schema = z.object({ overrides: schemaOf([], options) });
+  const schema = z.object({ overrides: buildSchema([], options) });
   parseOptions("Cannot simulate", schema, { overrides });
-  const all: Options = { ...drawn, ...merged(drawn, overrides), seed };
+  const all: Options = { ...drawn, ...deepMerge(drawn, overrides), seed };
   return all.protocol.leaseReads && overrides.clock?.rates === undefined
     ? { ...all, clock: withSmallDrift(all.clock) }
     : all;
 }
 
 /** A deep merge in which `second` wins. */
-export function merged(
+export function deepMerge(
   first: object,
   second: object,
 ): Record<string, unknown> {
@@ -47,17 +48,11 @@ export function merged(
   for (const [name, value] of Object.entries(second)) {
     const before = options[name];
     if (value === undefined) continue;
-    options[name] = isGroup(before) && isGroup(value)
-      ? merged(before, value)
+    options[name] = isRecord(before) && isRecord(value)
+      ? deepMerge(before, value)
       : value;
   }
   return options;
-}
-
-export function isGroup(
-  value: unknown,
-): value is { readonly [name: string]: unknown } {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
 /** Schemas that do not follow from the name of the option and its type. */
@@ -108,11 +103,11 @@ const POSITIVE: readonly string[] = [
  *
  * @param drawn The randomly chosen value. A group contains every allowed name.
  */
-function schemaOf(path: readonly string[], drawn: unknown): z.ZodMiniType {
-  if (isGroup(drawn)) {
+function buildSchema(path: readonly string[], drawn: unknown): z.ZodMiniType {
+  if (isRecord(drawn)) {
     const shape = Object.entries(drawn).map((
       [name, value],
-    ) => [name, z.optional(schemaOf([...path, name], value))]);
+    ) => [name, z.optional(buildSchema([...path, name], value))]);
     return z.strictObject(Object.fromEntries(shape));
   }
   // The core checks the values of its own options.

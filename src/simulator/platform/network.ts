@@ -16,7 +16,7 @@ import type { MarkCounter } from "../base/marks.ts";
 import type { NetworkOptions, PartitionShape } from "../options/options.ts";
 import type { SimRandom } from "../base/prng.ts";
 
-export type ChangeOnItsWay = Pick<ConfChangeEntry, "index" | "change">;
+export type InflightChange = Pick<ConfChangeEntry, "index" | "change">;
 
 export interface Packet {
   readonly group: GroupId;
@@ -120,11 +120,11 @@ export class SimNetwork {
       this.#parts.marks.hit("packetLost");
     } else {
       if (mayChangeLog(message)) this.#appends.add(packet);
-      this.#parts.deliver(this.travelMs(), packet);
+      this.#parts.deliver(this.drawLatency(), packet);
     }
     if (!random.chance(duplicateRate) || !this.#mayRepeat(message)) return;
     this.#parts.marks.hit("packetDuplicated");
-    const delay = this.travelMs() + random.below(this.#options.replayMs + 1);
+    const delay = this.drawLatency() + random.below(this.#options.replayMs + 1);
     this.#parts.deliver(delay, { ...packet, copy: true });
   }
 
@@ -161,9 +161,9 @@ export class SimNetwork {
    * Membership changes in undelivered messages of a group, without duplicates.
    * The index of a proposed change is `Infinity`.
    */
-  changesOnTheirWay(group: GroupId): ChangeOnItsWay[] {
+  inflightChanges(group: GroupId): InflightChange[] {
     return this.#onTheirWay().filter((packet) => packet.group === group)
-      .flatMap(({ message }): readonly (ChangeOnItsWay | Entry)[] =>
+      .flatMap(({ message }): readonly (InflightChange | Entry)[] =>
         message.type === "propose" && message.change !== null
           ? [{ index: Infinity, change: message.change.change }]
           : entriesIn(message)
@@ -174,19 +174,19 @@ export class SimNetwork {
   /**
    * Entries in undelivered messages to a member of a group, without duplicates.
    */
-  entriesOnTheirWay(group: GroupId, to: MemberId): Entry[] {
+  inflightEntries(group: GroupId, to: MemberId): Entry[] {
     return this.#onTheirWay()
       .filter(({ group: own, message }) => own === group && message.to === to)
       .flatMap(({ message }) => entriesIn(message));
   }
 
   arrive(packet: Packet, now: number): Arrival {
-    const arrival = this.#arrivalOf(packet, now);
+    const arrival = this.#decideArrival(packet, now);
     if (typeof arrival !== "number") this.#appends.delete(packet);
     return arrival;
   }
 
-  #arrivalOf(packet: Packet, now: number): Arrival {
+  #decideArrival(packet: Packet, now: number): Arrival {
     const { from, to } = packet.link;
     if (this.isCalm && packet.copy) return "void";
     const link = from * MAX_ID + to;
@@ -246,7 +246,7 @@ export class SimNetwork {
   }
 
   /** Draws the latency of a message that leaves now. */
-  travelMs(): number {
+  drawLatency(): number {
     const { minDelayMs, spreadMs, slowRate, slowSpreadMs } = this.#options;
     const slow = this.#parts.random.chance(slowRate)
       ? this.#parts.random.below(slowSpreadMs + 1)

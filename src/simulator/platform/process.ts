@@ -81,7 +81,7 @@ export class SimProcess implements Clock {
    * Simulates `ms` of CPU time. Virtual time advances only between events, so
    * this affects just the next clock reading.
    */
-  seemBusy(ms: number): void {
+  spendCpuTime(ms: number): void {
     this.#extraMs = ms;
   }
 
@@ -186,7 +186,7 @@ export class SimProcess implements Clock {
   #plan(timer: number, dueAt: number, callback: () => void): void {
     const { clock, host, jitterMs, random, time } = this.#parts;
     const lateMs = this.#parts.roundsDown ? 0 : random.below(jitterMs + 1);
-    const delay = clock.timeOf(dueAt, time.now) - time.now + lateMs;
+    const delay = clock.toVirtualTime(dueAt, time.now) - time.now + lateMs;
     time.later(delay, { type: "timer", host }, () => {
       this.enter(() => {
         if (!this.#timers.has(timer)) return;
@@ -231,7 +231,7 @@ export class SimClock {
    * The first virtual time, not before `now`, at which the monotonic clock
    * shows `mono`. Assumes that the server is not suspended.
    */
-  timeOf(mono: number, now: number): number {
+  toVirtualTime(mono: number, now: number): number {
     const awakeMs = Math.ceil(mono * 1000 / this.ratePermille);
     return Math.max(now, awakeMs + this.#suspendedMs);
   }

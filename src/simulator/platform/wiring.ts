@@ -41,7 +41,7 @@ const RETRY_MS = 500;
  * Splits each snapshot chunk this many ways. Most simulated snapshots are a
  * single chunk, and could otherwise never be interrupted.
  */
-const CHUNK_PIECES = 4;
+const CHUNK_SPLITS = 4;
 
 type LossReason = "refused" | "timed out";
 
@@ -85,7 +85,7 @@ export interface WiringParts {
   readonly random: SimRandom;
   readonly marks: MarkCounter;
   /** Returns the maximum latency of a snapshot chunk. */
-  readonly pieceMs: () => number;
+  readonly chunkMs: () => number;
   /** Called with each message when it is sent. */
   readonly onSend: (from: MemberId, envelope: Envelope) => void;
   /** Called with each message before it is delivered. */
@@ -244,7 +244,7 @@ export class Wiring implements HostNetwork {
       else if (this.#endpoints.has(to)) own.refused.add(address);
       else this.#lose(from, to, random.pick(["refused", "timed out"]));
     };
-    time.later(network.travelMs(), {
+    time.later(network.drawLatency(), {
       type: "dialled",
       host: from,
       about: { to },
@@ -395,8 +395,8 @@ export class Wiring implements HostNetwork {
   }
 
   #pause(host: MemberId): Promise<void> {
-    const { pieceMs, random, time } = this.#parts;
-    const delay = 1 + random.below(pieceMs());
+    const { chunkMs, random, time } = this.#parts;
+    const delay = 1 + random.below(chunkMs());
     return new Promise((resolve) => {
       time.later(delay, { type: "piece", host }, resolve);
     });
@@ -414,7 +414,7 @@ async function* inChunks(
   chunks: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   for await (const chunk of chunks) {
-    const bytes = Math.ceil(chunk.length / CHUNK_PIECES);
+    const bytes = Math.ceil(chunk.length / CHUNK_SPLITS);
     for (let at = 0; at < chunk.length; at += bytes) {
       yield chunk.subarray(at, at + bytes);
     }

@@ -47,7 +47,7 @@ export class Autopilots {
     const { autopilot, byApi } = options.protocol;
     if (!autopilot || !byApi || signal.aborted) return;
     const group: AutopilotGroup = {
-      status: () => statusOf(handle),
+      status: () => readScaledStatus(handle),
       whileLeading: (work, options) => handle.whileLeading(work, options),
       changeMembership: async (change, options) => {
         this.#check(member, handle, change);
@@ -64,7 +64,7 @@ export class Autopilots {
     runAutopilot(group, {
       voters: VOTERS,
       goneMs: AUTOPILOT_MS,
-      clock: clockOf(member.host.process),
+      clock: speedUpClock(member.host.process),
       signal,
       onEvent({ change: { remove = [] }, type }) {
         if (type === "blocked") marks.hit("autopilotBlocked");
@@ -117,7 +117,7 @@ export class Autopilots {
 }
 
 /** Returns the clock of a process, accelerated by the factor `SPEED`. */
-function clockOf(process: Clock): Clock {
+function speedUpClock(process: Clock): Clock {
   return {
     now: () => SPEED * process.now(),
     wallNow: () => SPEED * process.wallNow(),
@@ -130,7 +130,7 @@ function clockOf(process: Clock): Clock {
 }
 
 /** Returns a member's status, with `lastContactMs` multiplied by `SPEED`. */
-function statusOf(handle: GroupHandle): GroupStatus {
+function readScaledStatus(handle: GroupHandle): GroupStatus {
   const status = handle.status();
   const members = status.members.map((member) => {
     const { lastContactMs: ms } = member;

@@ -382,7 +382,7 @@ export class SimClients {
     for (let sent = 1;; sent++) {
       const reply = await ask(target);
       if (reply.outcome === "ok") {
-        const index = this.#took(target, reply.value);
+        const index = this.#findEffectIndex(target, reply.value);
         // The client sent an equal command with this sequence number before.
         // The result may belong to the earlier command.
         if (isRetry) return this.#end(client, request, "unknown");
@@ -390,7 +390,7 @@ export class SimClients {
         if (sequence === undefined || !this.#random.chance(forgetRate)) {
           return;
         }
-        return await this.#askAgain(target, reply.value, ask);
+        return await this.#retryLostResponse(target, reply.value, ask);
       }
       const isReused = isRaftError(reply.error, "sequenceReused");
       if (isReused) marks.hit("sessionSequenceReused");
@@ -449,7 +449,7 @@ export class SimClients {
    * Simulates a lost response: the client retries, possibly on another member,
    * and must get the same result.
    */
-  async #askAgain(
+  async #retryLostResponse(
     before: SimMember,
     { result }: Applied,
     ask: Ask,
@@ -545,7 +545,7 @@ export class SimClients {
   }
 
   /** Index at which a command of a session took effect. */
-  #took(member: SimMember, { index, result }: Applied): LogIndex {
+  #findEffectIndex(member: SimMember, { index, result }: Applied): LogIndex {
     return this.#group.sessions?.acknowledged(member.id, index, result) ??
       index;
   }

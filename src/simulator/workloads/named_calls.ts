@@ -19,6 +19,7 @@ import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
 import type { Connections, Reply } from "./connections.ts";
+import { isRecord } from "../base/records.ts";
 
 /** Fraction of calls with the option `timeoutMs`. */
 const TIMEOUT_RATE = 0.2;
@@ -94,7 +95,7 @@ export class CommandCaller {
 }
 
 function checkDeadline({ id }: SimMember, error: Error, leftMs: number): void {
-  // Allow for `seemBusy`, which simulates a slow handler by adding `SLICE_MS` to
+  // Allow for `spendCpuTime`, which simulates a slow handler by adding `SLICE_MS` to
   // the next clock reading.
   if (leftMs <= SLICE_MS) return;
   fail(
@@ -123,7 +124,8 @@ export function sendQuery(
   options: ReadOptions,
 ): Promise<unknown> {
   const queries: Methods<ReadOptions> = handle.queries;
-  const method = queries[Object(tracked.query).name];
+  const { query } = tracked;
+  const method = isRecord(query) ? queries[String(query.name)] : undefined;
   return method === undefined
     ? handle.read(tracked, options)
     : toReply(method(tracked, options));

@@ -103,7 +103,7 @@ export class Operators {
       return;
     }
     const member = this.#details.pick(retired);
-    const host = this.#group.world.hostOf(member.id);
+    const host = this.#group.world.ensureHost(member.id);
     host.destroyMember(member).catch((error) => {
       if (isRaftError(error, "stopped")) return;
       if (isRaftError(error, "storageFailed")) world.hostFailed(host);
@@ -234,7 +234,7 @@ export class Operators {
     const isForwarded = asked.core !== undefined && asked !== leader;
     const options: MembershipOptions = {
       // Combined with a concurrent change, this one could lose the quorum.
-      ...(this.#group.hasHurtMember() ? { expect: conf.version } : {}),
+      ...(this.#group.hasDamagedMember() ? { expect: conf.version } : {}),
       force: this.#random.chance(FORCED_RATE),
       forward: !this.#details.chance(DIRECT_RATE) &&
         asked.config.forwardProposals !== false,

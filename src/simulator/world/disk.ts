@@ -44,7 +44,7 @@ export class GroupDisk implements DiskView {
    */
   rottenSnapshot: LogIndex | undefined;
   /** Whether the disk stores any data of the group. */
-  isThere = false;
+  hasData = false;
   hardState: HardState = INITIAL_HARD_STATE;
   readonly #common: CommonLog;
 
@@ -55,7 +55,7 @@ export class GroupDisk implements DiskView {
   }
 
   /** Records a snapshot or entries as written but not yet durable. */
-  handOut(
+  recordWrite(
     { entries, snapshot }: Pick<GroupWrite, "entries" | "snapshot">,
   ): void {
     if (snapshot !== undefined) {
@@ -65,7 +65,7 @@ export class GroupDisk implements DiskView {
   }
 
   persist({ entries, hardState, snapshot }: GroupWrite): void {
-    this.isThere = true;
+    this.hasData = true;
     if (hardState !== undefined) this.hardState = hardState;
     if (snapshot !== undefined) {
       this.snapshotIndex = snapshot.index;
@@ -97,19 +97,19 @@ export class GroupDisk implements DiskView {
 
   copy(): GroupDisk {
     const copy = new GroupDisk(this.#common);
-    copy.become(this);
+    copy.copyFrom(this);
     return copy;
   }
 
   /**
    * Copies the durable state of `other`. Without `other`, deletes all state.
    */
-  become(other: GroupDisk = new GroupDisk(this.#common)): void {
+  copyFrom(other: GroupDisk = new GroupDisk(this.#common)): void {
     this.durable.copyFrom(other.durable);
     this.written.copyFrom(other.durable);
     this.snapshotIndex = other.snapshotIndex;
     this.mend();
-    this.isThere = other.isThere;
+    this.hasData = other.hasData;
     this.hardState = other.hardState;
   }
 
@@ -242,7 +242,7 @@ export class SimDisk {
         }),
       destroyGroup: (group) =>
         call(() => {
-          const persist = () => this.#groups.get(group)?.become();
+          const persist = () => this.#groups.get(group)?.copyFrom();
           return this.#submit(
             { type: "destroy", group, persist },
             () => storage.destroyGroup(group),
@@ -322,7 +322,7 @@ export class SimDisk {
   replace(copy?: DiskCopy): void {
     this.#content = copy?.content ?? this.#newContent();
     for (const [group, view] of this.#groups) {
-      view.become(copy?.groups.get(group));
+      view.copyFrom(copy?.groups.get(group));
     }
   }
 

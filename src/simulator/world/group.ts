@@ -39,9 +39,9 @@ import {
   rolesPromoted,
 } from "../checks/conf_model.ts";
 import {
+  canElectLeader,
   confsInPlay,
   isWritten,
-  someoneMayLead,
 } from "../checks/confs_in_play.ts";
 import { FeedChecks } from "../checks/feed_checks.ts";
 import { MachineChecks, WriteCounts } from "../checks/machine_checks.ts";
@@ -50,8 +50,8 @@ import type { MemberView } from "../checks/member_view.ts";
 import { MessageChecks } from "../checks/message_checks.ts";
 import { Oracle } from "../checks/oracle.ts";
 import {
+  createSessionChecks,
   type SessionChecks,
-  sessionChecksOf,
 } from "../checks/session_checks.ts";
 import type { SimOptions } from "../options/options.ts";
 import type { Packet, SimNetwork } from "../platform/network.ts";
@@ -151,7 +151,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     const machine = world.workload.machine(new Map());
     const isDefined = machine instanceof TableMachine;
     this.commands = isDefined ? new CommandChecks() : undefined;
-    this.sessions = sessionChecksOf(options, marks, isDefined);
+    this.sessions = createSessionChecks(options, marks, isDefined);
     this.#messages = new MessageChecks(this.oracle, members, marks);
     this.checks = new MemberChecks(this);
     for (const id of this.conf.voters) this.#add(id);
@@ -224,36 +224,39 @@ export class SimGroup implements GroupContext, MemberProgram {
   }
 
   crash(id: MemberId): void {
-    this.world.crash(this.world.hostOf(id));
+    this.world.crash(this.world.ensureHost(id));
   }
 
   /** Starts a joining member, unless it already exists. */
   join(id: MemberId): void {
     if (this.memberOf(id) !== undefined) return;
     const member = this.#add(id);
-    this.world.hostOf(id).startMember(member);
+    this.world.ensureHost(id).startMember(member);
   }
 
   /** Whether the host of a member is permanently down or has corrupt data. */
-  #isHurt(id: MemberId): boolean {
-    return this.world.hosts.find((host) => host.id === id)?.isHurt === true;
+  #isDamaged(id: MemberId): boolean {
+    return this.world.hosts.find((host) => host.id === id)?.isDamaged === true;
   }
 
   /**
    * Whether a member is permanently down, has corrupt data or lost its disk.
    */
-  hasHurtMember(): boolean {
-    return this.members.some(({ id, loss }) => this.#isHurt(id) || loss.isOpen);
+  hasDamagedMember(): boolean {
+    return this.members.some(({ id, loss }) =>
+      this.#isDamaged(id) || loss.isOpen
+    );
   }
 
   addressOf(id: MemberId): string {
-    return this.world.hostOf(id).address;
+    return this.world.ensureHost(id).address;
   }
 
   /** Whether a member exists and can still take part in the group. */
-  isLeft(id: MemberId): boolean {
+  canParticipate(id: MemberId): boolean {
     const member = this.memberOf(id);
-    return member !== undefined && !this.world.hostOf(id).isDownForGood &&
+    return member !== undefined &&
+      !this.world.ensureHost(id).isPermanentlyDown &&
       !member.loss.isRejected && !member.loss.isEmptied;
   }
 
@@ -265,7 +268,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     const { conf } = this.oracle.committed.lastConf;
     const isRight = reason === "removed"
       ? conf.removed.includes(member.id)
-      : member.loss.hasHappened;
+      : member.loss.wasInjected;
     if (!isRight) {
       const told =
         `Member ${member.id} stopped with the wrong reason "${reason}"`;
@@ -277,7 +280,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     if (reason === "replacedDisk") member.loss.isRejected = true;
     member.isRetired = true;
     // The host refuses to destroy a member whose machine is still busy.
-    member.machine?.spare();
+    member.machine?.preventHangs();
     member.end();
     this.lost(member.id);
   }
@@ -287,7 +290,9 @@ export class SimGroup implements GroupContext, MemberProgram {
   /** Members that must have the same log at the end of the run. */
   settledMembers(): readonly SimMember[] {
     const ids = membersOf(this.oracle.committed.lastConf.conf);
-    return this.members.filter(({ id }) => ids.includes(id) && this.isLeft(id));
+    return this.members.filter(({ id }) =>
+      ids.includes(id) && this.canParticipate(id)
+    );
   }
 
   /**
@@ -301,7 +306,7 @@ export class SimGroup implements GroupContext, MemberProgram {
       // The leader may still promote a staging member that has just gone down.
       .map((conf) => rolesPromoted(conf, (id) => !has(id)))
       .every((conf) =>
-        isQuorum(conf, hasVoice) && someoneMayLead(conf, this, hasVoice)
+        isQuorum(conf, hasVoice) && canElectLeader(conf, this, hasVoice)
       );
   }
 
@@ -318,7 +323,7 @@ export class SimGroup implements GroupContext, MemberProgram {
    *   unwritten entry could be such a change.
    */
   mayLose(lost: MemberId): boolean {
-    const has = (id: MemberId) => id !== lost && !this.#isHurt(id);
+    const has = (id: MemberId) => id !== lost && !this.#isDamaged(id);
     return this.changeCount === 0 &&
       this.members.some(({ disk, id }) =>
         has(id) && disk.durable.lastIndex > 0
@@ -377,7 +382,7 @@ export class SimGroup implements GroupContext, MemberProgram {
    */
   costsQuorum(before: ConfRoles, change: ConfChange): boolean {
     const isSound = (id: MemberId) =>
-      !this.#isHurt(id) && this.memberOf(id)?.loss.isOpen !== true;
+      !this.#isDamaged(id) && this.memberOf(id)?.loss.isOpen !== true;
     const after = rolesPromoted(
       rolesAfter(before, change),
       (id) => !isSound(id),
@@ -412,7 +417,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     if (this.options.groups > 1) return false;
     let hasMoved = false;
     for (const { id, address } of this.#newestConf.addresses) {
-      const host = this.world.hostOf(id);
+      const host = this.world.ensureHost(id);
       hasMoved ||= host.address !== address;
       host.moveTo(address);
     }
@@ -422,7 +427,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   // Events in the hosts.
 
   get mayDiverge(): boolean {
-    return this.states.hasHappened;
+    return this.states.wasInjected;
   }
 
   started(
@@ -477,14 +482,14 @@ export class SimGroup implements GroupContext, MemberProgram {
     if (core !== undefined) this.#messages.arrives(packet, core);
   }
 
-  optionsOf(member: SimMember): MemberOptions {
+  prepareStart(member: SimMember): MemberOptions {
     const { options } = this.world;
     const own = options.flags[member.id - 1] ?? [];
     const flags = own[(member.life >> 1) % Math.max(1, own.length)];
     const { leaseReads, snapshots } = options.protocol;
     // When a host has moved, operators start its members with the current
     // addresses of all initial members.
-    const addresses = this.world.hostOf(member.id).isElsewhere
+    const addresses = this.world.ensureHost(member.id).isElsewhere
       ? this.conf.voters.map((id) => ({ id, address: this.addressOf(id) }))
       : this.conf.addresses;
     const initialMembers = initialMembersOf({ ...this.conf, addresses });
@@ -501,7 +506,7 @@ export class SimGroup implements GroupContext, MemberProgram {
         member,
         process: member.host.process,
         random: this.random.fork("machine"),
-        flaw: this.states.flawOf(
+        flaw: this.states.attachFlaw(
           member,
           handlers.machine.appliedIndex !== undefined,
         ),
@@ -547,7 +552,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   }
 
   #add(id: MemberId): SimMember {
-    const host = this.world.hostOf(id);
+    const host = this.world.ensureHost(id);
     const member = new SimMember(host, this);
     this.members.push(member);
     host.members.set(this.group, member);
@@ -555,7 +560,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   }
 
   #confsInPlay(): ConfRoles[] {
-    const changes = this.network.changesOnTheirWay(this.group);
+    const changes = this.network.inflightChanges(this.group);
     return confsInPlay(this.oracle.committed, this.members, changes);
   }
 }

@@ -27,6 +27,7 @@ import { removeTag, type Untagged } from "../checks/command_checks.ts";
 import { describeEntry } from "../checks/machine_checks.ts";
 import type { SimClock } from "../platform/process.ts";
 import type { RunContext } from "./context.ts";
+import { isRecord } from "../base/records.ts";
 
 /** What a correct wall clock shows at the start of a run: 1 January 2030. */
 const EPOCH_MS = 1_893_456_000_000;
@@ -35,7 +36,7 @@ const EPOCH_MS = 1_893_456_000_000;
 const MIN_REFUSALS = 10;
 
 /** Everything that one call of a handler can see besides the state. */
-interface Circumstances {
+interface HandlerInputs {
   readonly wallNow: number;
   readonly now: number;
   /** Seed of the call's random numbers. */
@@ -43,7 +44,7 @@ interface Circumstances {
 }
 
 /** A request that a leader has executed. */
-interface Execution extends Circumstances, Untagged {
+interface Execution extends HandlerInputs, Untagged {
   readonly place: Parameters<MachineFork<unknown>["execute"]>[1];
   readonly release: number;
   isRepeated: boolean;
@@ -70,7 +71,8 @@ export class Executions {
     const { place, request, wallNow } = execution;
     this.#byEntry.set(`${place.term} ${place.index}`, execution);
     this.version = Math.max(this.version, version);
-    if (Object(request).name !== FIRE || wallNow === this.#firedAt) return;
+    const isTimer = isRecord(request) && request.name === FIRE;
+    if (!isTimer || wallNow === this.#firedAt) return;
     this.#firedAt = wallNow;
     this.firingCount++;
   }
@@ -109,7 +111,7 @@ export class Handlers {
   readonly #own: AnyMachine;
   readonly #parts: HandlersParts;
   /** Set while a request is executed. */
-  #call: (Circumstances & { readonly random: () => number }) | undefined;
+  #call: (HandlerInputs & { readonly random: () => number }) | undefined;
 
   constructor(own: AnyMachine, parts: HandlersParts) {
     this.#own = own;
@@ -184,12 +186,12 @@ export class Handlers {
     const { invariant } = this.#parts.world.workload;
     if (invariant === undefined) return;
     if (isUnfit(this.#own.versions ?? null)) return;
-    const { inspect }: { inspect?: (read: typeof invariant) => unknown } =
-      Object(this.machine);
     let cause: unknown = "it returned false";
     try {
-      const verdict = inspect ? inspect(invariant) : invariant(this.#own);
-      if (withoutPromise(verdict) !== false) return;
+      const result = isInspectable(this.machine)
+        ? this.machine.inspect(invariant)
+        : invariant(this.#own);
+      if (withoutPromise(result) !== false) return;
     } catch (error) {
       cause = error;
     }
@@ -273,4 +275,12 @@ export class Handlers {
     const key = message.replace(/\b\d+\b/g, "0");
     if (!warnings.has(key)) warnings.set(key, { code, message, cause });
   }
+}
+
+interface Inspectable {
+  inspect(read: (state: unknown) => unknown): unknown;
+}
+
+function isInspectable(machine: unknown): machine is Inspectable {
+  return isRecord(machine) && typeof machine.inspect === "function";
 }

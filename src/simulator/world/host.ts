@@ -39,7 +39,7 @@ export interface Cluster extends RunContext {
   /** False while checks need the in-memory state of all members. */
   readonly mayHibernate: boolean;
   /** Returns the host with this id. Creates it if necessary. */
-  hostOf(id: MemberId): SimHost;
+  ensureHost(id: MemberId): SimHost;
   /** Kills the process of a host and breaks the connections of its clients. */
   crash(host: SimHost): void;
   /** Called before a host starts a process. */
@@ -65,7 +65,7 @@ export interface MemberProgram {
    */
   readonly mayDiverge: boolean;
   /** The options that the program starts this member with. */
-  optionsOf(member: SimMember): MemberOptions;
+  prepareStart(member: SimMember): MemberOptions;
   started(member: SimMember, handle: GroupHandle, options: MemberOptions): void;
   /**
    * Called when the host has refused to start a member with a diverged state.
@@ -97,7 +97,7 @@ export class SimHost {
   /**
    * Whether the host stays down because its disk is damaged permanently (H62).
    */
-  isDownForGood = false;
+  isPermanentlyDown = false;
   /** The addresses that the latest process considers unreachable. */
   lostPeers: ReadonlySet<string> = new Set();
   readonly #world: Cluster;
@@ -151,18 +151,18 @@ export class SimHost {
   }
 
   /** Whether the host is permanently down or has unreadable data. */
-  get isHurt(): boolean {
-    return this.isDownForGood || this.disk.isDamaged;
+  get isDamaged(): boolean {
+    return this.isPermanentlyDown || this.disk.isDamaged;
   }
 
   /** True if the host has moved at least once and stores data of a group. */
   get hasMoved(): boolean {
     return this.isElsewhere &&
-      [...this.members.values()].some(({ disk }) => disk.isThere);
+      [...this.members.values()].some(({ disk }) => disk.hasData);
   }
 
   start(): void {
-    if (this.isUp || this.isDownForGood) return;
+    if (this.isUp || this.isPermanentlyDown) return;
     this.#world.hostStarts(this);
     this.life++;
     const process = this.#newProcess();
@@ -241,7 +241,7 @@ export class SimHost {
     const { handle } = member;
     if (raft === undefined || handle === undefined || !this.isRunning) return;
     // The host refuses to start a member whose old machine is still busy.
-    member.machine?.spare();
+    member.machine?.preventHangs();
     await this.#stopInTime(() => handle.stop());
     if (member.isRetired || member.handle !== handle) return;
     member.end();
@@ -258,12 +258,12 @@ export class SimHost {
     const raft = this.#raft;
     const isBusy = this.#destroying.has(member);
     if (raft === undefined || !this.isRunning || isBusy) return;
-    if (!member.disk.isThere && !member.isDestroyed) return;
+    if (!member.disk.hasData && !member.isDestroyed) return;
     this.#destroying.add(member);
     const { process } = this;
     const { group, id: id } = member;
     const { marks, workload } = this.#world;
-    if (member.disk.isThere) {
+    if (member.disk.hasData) {
       member.isDestroyed = true;
       const { disk: { durable }, loss } = member;
       loss.heldThrough = Math.max(loss.heldThrough, durable.lastIndex);
@@ -470,7 +470,7 @@ export class SimHost {
     if (process.isOver || isDone) return;
     this.#started.add(member);
     const program = this.#world.groupOf(member);
-    const options = program.optionsOf(member);
+    const options = program.prepareStart(member);
     let handle: GroupHandle;
     try {
       handle = await raft.startGroup(options);

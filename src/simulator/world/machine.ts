@@ -191,7 +191,7 @@ export class WatchedMachine
   }
 
   /** Heals the machine, and keeps it from hanging again. */
-  spare(): void {
+  preventHangs(): void {
     this.#isSpared = true;
     this.heal();
   }
@@ -223,7 +223,7 @@ export class WatchedMachine
   ): unknown {
     this.#expectOpen("query");
     if (isOutdated(this.versions ?? null)) {
-      this.#look(() =>
+      this.#check(() =>
         fail(
           "stateMachineSafety",
           `Member ${this.#member.id} answers a query although its release is older than the state`,
@@ -241,10 +241,12 @@ export class WatchedMachine
       // During a replay, the state of the machine is newer than `readAt`, so
       // the answer cannot be compared. A defined query may read the clock.
       if (!isReplaying && !this.handlers.isDefined) {
-        this.#look(() => machines.queried(reporter, { query, readAt }, answer));
+        this.#check(() =>
+          machines.queried(reporter, { query, readAt }, answer)
+        );
       }
       // The history keeps the answer, and later commands may change the object.
-      return copyOf(answer);
+      return tryClone(answer);
     };
     const answer = this.#work(this.#machine.query(query, at));
     return this.#later(
@@ -264,7 +266,7 @@ export class WatchedMachine
 
   /** Returns a digest of the bytes of a snapshot. */
   snapshotDigest(): Promise<number> {
-    return digestOf(this.#machine);
+    return hashSnapshot(this.#machine);
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
@@ -312,7 +314,7 @@ export class WatchedMachine
         ...this.#reporter,
         circumstance: ` after it restored the snapshot at index ${meta.index}`,
       };
-      this.#look(() => this.#restored(meta.index));
+      this.#check(() => this.#restored(meta.index));
       this.#compare(this.#machine.appliedIndex ?? meta.index);
     };
   }
@@ -326,7 +328,9 @@ export class WatchedMachine
     return {
       execute: (request, entry) => {
         marks.hit("requestExecuted");
-        if (entry.index % SLOW_EVERY === 0) this.#process.seemBusy(SLICE_MS);
+        if (entry.index % SLOW_EVERY === 0) {
+          this.#process.spendCpuTime(SLICE_MS);
+        }
         return fork.execute(request, entry);
       },
     };
@@ -334,7 +338,7 @@ export class WatchedMachine
 
   #expectOpen(method: string): void {
     if (this.#isOpen) return;
-    this.#look(() => {
+    this.#check(() => {
       throw new Error(
         `Member ${this.#member.id} calls ${method} of a machine that is not open`,
       );
@@ -387,7 +391,7 @@ export class WatchedMachine
     const { stored = 0 } = this.versions ?? {};
     const [first] = entries;
     if (first !== undefined && this.#group.world.workload.isRepeatable) {
-      this.#look(() => this.handlers.repeat(first));
+      this.#check(() => this.handlers.repeat(first));
     }
     const results = this.#work(this.#machine.apply(entries));
     if (stored > 0 && (this.versions?.stored ?? 0) > stored) {
@@ -409,7 +413,7 @@ export class WatchedMachine
       const entry = this.#entryAt(index);
       // `MachineRunner` reports an error if `results` has the wrong length.
       if (entry === undefined || results?.length !== entries.length) continue;
-      this.#look(() =>
+      this.#check(() =>
         this.#group.machines.answered(this.#reporter, entry, results[at])
       );
     }
@@ -449,10 +453,10 @@ export class WatchedMachine
     const entry = this.#entryAt(index);
     const from = this.#reporter;
     const compare = (digest: StateDigest) =>
-      this.#look(() =>
+      this.#check(() =>
         this.#group.machines.stateAt(from, { index, entry }, digest)
       );
-    this.#look(() =>
+    this.#check(() =>
       this.handlers.checkInvariant(() => {
         const place = this.handlers.describe(index, entry);
         return `member ${from.id}${from.circumstance}, at entry ${place}`;
@@ -462,10 +466,10 @@ export class WatchedMachine
     if (checksum !== 0) {
       return compare({ type: "checksum", value: checksum });
     }
-    Promise.resolve(this.#work(digestOf(this.#machine))).then(
+    Promise.resolve(this.#work(hashSnapshot(this.#machine))).then(
       (value) => compare({ type: "snapshot", value }),
       (error) =>
-        this.#look(() => {
+        this.#check(() => {
           const place = `after entry ${describeEntry(index, entry)}`;
           const action = `take a snapshot ${place}`;
           throw machineError(this.#member.id, action, error);
@@ -481,10 +485,10 @@ export class WatchedMachine
     for (const [at, entry] of entries.entries()) {
       const outcome = outcomes[at];
       if (outcome === undefined) continue;
-      const effect = this.#effectOf(entry, outcome);
-      this.#look(() => this.#entryDone(entry, effect));
+      const effect = this.#classifyEffect(entry, outcome);
+      this.#check(() => this.#entryDone(entry, effect));
     }
-    this.#look(() => this.#compareSessions(runner));
+    this.#check(() => this.#compareSessions(runner));
     return outcomes;
   }
 
@@ -524,7 +528,7 @@ export class WatchedMachine
   }
 
   /** Runs a check. A violation ends the run. A dead process is not checked. */
-  #look(check: () => void): void {
+  #check(check: () => void): void {
     if (this.#process.isOver) return;
     try {
       check();
@@ -533,7 +537,7 @@ export class WatchedMachine
     }
   }
 
-  #effectOf(entry: Entry, outcome: ApplyOutcome<unknown>): EntryEffect {
+  #classifyEffect(entry: Entry, outcome: ApplyOutcome<unknown>): EntryEffect {
     switch (outcome.type) {
       case "result":
         return {
@@ -555,7 +559,7 @@ export class WatchedMachine
 }
 
 /** Returns the answer itself if it cannot be cloned. */
-function copyOf(answer: unknown): unknown {
+function tryClone(answer: unknown): unknown {
   try {
     return structuredClone(answer);
   } catch {
@@ -575,7 +579,7 @@ export function machineError(
 }
 
 /** Independent of the chunk boundaries. */
-async function digestOf(machine: AnyMachine): Promise<number> {
+async function hashSnapshot(machine: AnyMachine): Promise<number> {
   const source = machine.snapshot();
   let digest = 0;
   for await (const chunk of source.chunks()) {

@@ -149,7 +149,7 @@ export class SimMember implements CheckedMember {
 
   /** Called when the disk was replaced while the process was down (H80). */
   lostDisk(kind: LossKind): void {
-    this.loss.happen(kind, this.#team.oracle.committed.lastIndex);
+    this.loss.record(kind, this.#team.oracle.committed.lastIndex);
     this.machineDisk = new Map();
     this.isDestroyed = false;
     this.#team.oracle.voteRegister.forget(this.id);
@@ -254,8 +254,8 @@ export class SimMember implements CheckedMember {
       if (result === "dropped") marks.hit("readDropped");
       return result;
     });
-    around(core, "reportSnapshot", (report, _, isThere) => {
-      if (!isThere) marks.hit("snapshotReportedFailed");
+    around(core, "reportSnapshot", (report, _, wasDelivered) => {
+      if (!wasDelivered) marks.hit("snapshotReportedFailed");
       report();
     });
     around(core, "transferLeadership", (transfer, to) => {
@@ -318,7 +318,7 @@ export class SimMember implements CheckedMember {
       }
       checks.readyTaken(this, core, ready);
       for (const state of ready.readStates) this.#reads.confirmed(core, state);
-      this.disk.handOut(ready);
+      this.disk.recordWrite(ready);
       oracle.entriesWritten(this, ready.entries);
       oracle.observe(this, core);
     });
@@ -338,10 +338,10 @@ export class SimMember implements CheckedMember {
   }
 
   /** Runs a check. A violation ends the whole run, not only this member. */
-  #check(look: () => void): void {
+  #check(check: () => void): void {
     if (this.host.process.isOver) return;
     try {
-      look();
+      check();
     } catch (error) {
       this.#team.world.time.fail(error);
       throw error;

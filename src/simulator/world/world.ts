@@ -11,7 +11,7 @@ import type { MachineWarning } from "../../machines/define/types.ts";
 import { MarkCounter } from "../base/marks.ts";
 import { SimRandom } from "../base/prng.ts";
 import { hashBytes, TraceHash } from "../base/trace_hash.ts";
-import { type Happening, VirtualTime } from "../base/virtual_time.ts";
+import { type SimEvent, VirtualTime } from "../base/virtual_time.ts";
 import type { AnyWorkload } from "../base/workload.ts";
 import type { SimOptions } from "../options/options.ts";
 import type { SimIdleLinks } from "../platform/idle_links.ts";
@@ -68,7 +68,7 @@ export interface TraceLine {
   /** Virtual time in milliseconds. */
   readonly at: number;
   /** The event as plain data. */
-  readonly event: Happening;
+  readonly event: SimEvent;
   /**
    * States of the host's members after the event. Members whose process is down
    * are missing.
@@ -95,7 +95,7 @@ const MAX_STEPS = 100;
 /** Keeps the event budget above 0 at the start of a run. */
 const STEP_ALLOWANCE_TICKS = 500;
 /** Maximum latency of a snapshot chunk in the recovery phase. */
-const CALM_PIECE_MS = 5;
+const CALM_CHUNK_MS = 5;
 
 export class World implements Cluster {
   readonly options: SimOptions;
@@ -131,7 +131,7 @@ export class World implements Cluster {
     this.hooks = hooks;
     this.#onEvent = onEvent;
     this.time = new VirtualTime({
-      observe: (happening) => this.#record(happening),
+      observe: (event) => this.#record(event),
       maxSteps: (timeMs) => this.#maxSteps(timeMs),
     });
     const random = new SimRandom(options.seed).fork("run");
@@ -149,8 +149,8 @@ export class World implements Cluster {
       network: this.network,
       random: random.fork("wiring"),
       marks,
-      pieceMs: () =>
-        this.isCalm ? CALM_PIECE_MS : options.protocol.snapshots.sendMs,
+      chunkMs: () =>
+        this.isCalm ? CALM_CHUNK_MS : options.protocol.snapshots.sendMs,
       onSend: (from, envelope) => {
         if (!isForMember(envelope)) return;
         const { message } = envelope;
@@ -192,7 +192,7 @@ export class World implements Cluster {
     return found;
   }
 
-  hostOf(id: MemberId): SimHost {
+  ensureHost(id: MemberId): SimHost {
     const known = this.hosts.find((host) => host.id === id);
     if (known !== undefined) return known;
     const host = new SimHost(id, this, this.random.fork(`host ${id}`));
@@ -231,11 +231,11 @@ export class World implements Cluster {
     return MAX_STEPS * members * (groups * ticks + requestCount);
   }
 
-  #record(happening: Happening): void {
-    const { host, type } = happening;
+  #record(event: SimEvent): void {
+    const { host, type } = event;
     const at = this.time.now;
     this.#hash.add(at);
-    this.#hash.add(this.#codeOf(type));
+    this.#hash.add(this.#hashEventType(type));
     const { members, process } = this.hosts.find(({ id }) => id === host) ?? {};
     const states: MemberState[] = [];
     for (const { core, group, id } of members?.values() ?? []) {
@@ -250,10 +250,10 @@ export class World implements Cluster {
       }
     }
     const isPaused = process?.isStopped === true;
-    this.#onEvent?.({ at, event: happening, states, isPaused });
+    this.#onEvent?.({ at, event: event, states, isPaused });
   }
 
-  #codeOf(type: string): number {
+  #hashEventType(type: string): number {
     const known = this.#codes.get(type);
     if (known !== undefined) return known;
     const code = hashBytes(new TextEncoder().encode(type));

@@ -42,7 +42,7 @@ export class WrongStates {
   /** The data voters of each configuration version. */
   readonly #voters = new Map<number, readonly MemberId[]>();
   /** The index at which each member was last found to have diverged. */
-  readonly #verdicts = new Map<MemberId, LogIndex>();
+  readonly #divergedAt = new Map<MemberId, LogIndex>();
   /** The option `recheck` of each member. Operators never remove it. */
   readonly #rechecks = new Map<MemberId, LogIndex>();
   #faultCount = 0;
@@ -56,12 +56,15 @@ export class WrongStates {
   }
 
   /** Whether divergence was ever injected into this group. */
-  get hasHappened(): boolean {
+  get wasInjected(): boolean {
     return this.#faultCount > 0;
   }
 
   /** Returns the flaw of a new machine; `undefined` in runs without flaws. */
-  flawOf({ id, machineDisk }: SimMember, isDurable: boolean): Flaw | undefined {
+  attachFlaw(
+    { id, machineDisk }: SimMember,
+    isDurable: boolean,
+  ): Flaw | undefined {
     const { kinds } = this.#group.world.options.faults;
     if (!STATE_KINDS.some((kind) => kinds.includes(kind))) return undefined;
     const isOnDisk = this.#disks.get(id) === machineDisk;
@@ -86,7 +89,7 @@ export class WrongStates {
   }
 
   /** Makes each of these members diverge in a different way. */
-  spoil(members: readonly SimMember[]): boolean {
+  diverge(members: readonly SimMember[]): boolean {
     const running = members.filter(({ handle }) => handle !== undefined);
     if (running.length === 0 || this.#faultCount >= MAX_FAULTS) return false;
     this.#faultCount++;
@@ -104,13 +107,13 @@ export class WrongStates {
    * Makes the leader diverge and take a snapshot while a follower is away, so
    * that the follower may inherit the flaw.
    */
-  spoilCopy(): void {
+  divergeBeforeSnapshot(): void {
     const { members, world } = this.#group;
     const leader = this.#group.leader();
     const others = members.filter((one) => one !== leader && one.isRunning);
     if (leader === undefined || others.length === 0) return;
-    if (!this.spoil([leader])) return;
-    const host = world.hostOf(this.#random.pick(others).id);
+    if (!this.diverge([leader])) return;
+    const host = world.ensureHost(this.#random.pick(others).id);
     world.crash(host);
     const awayMs = this.#random.between(AWAY_MS / 2, AWAY_MS);
     world.time.later(awayMs, { type: "fault", about: "snapshot" }, () => {
@@ -135,30 +138,30 @@ export class WrongStates {
   stopped({ id }: SimMember, { index = 0, message }: StopReason): void {
     const { world } = this.#group;
     const { marks, time } = world;
-    const host = world.hostOf(id);
+    const host = world.ensureHost(id);
     const isOutvoted = message.includes("empty disk");
     marks.hit(isOutvoted ? "stateOutvoted" : "statesTied");
     if (message.includes("copied from")) marks.hit("copyNotCounted");
     const isRight = this.#flaws.get(id)?.hasShown === false;
     if (isOutvoted && isRight && !this.#mayBeUnanimous) {
       const text = `Member ${id} has the right state, but stopped: ${message}`;
-      return time.fail(new Violation("stateVerdict", text));
+      return time.fail(new Violation("divergenceDetection", text));
     }
-    this.#verdicts.set(id, index);
+    this.#divergedAt.set(id, index);
     world.crash(host);
     this.#later(this.#random.below(RESTART_MS), () => host.start());
   }
 
   /** Called when a member has started with this value of `recheck`. */
   started({ id }: SimMember, recheck: LogIndex | undefined): void {
-    const verdict = this.#verdicts.get(id);
+    const verdict = this.#divergedAt.get(id);
     if (verdict === undefined) return;
     if (verdict === recheck) {
       return this.#group.world.marks.hit("stateRechecked");
     }
     const text =
       `Member ${id} has started, although it stopped with a wrong state at index ${verdict}`;
-    this.#group.world.time.fail(new Violation("stateVerdict", text));
+    this.#group.world.time.fail(new Violation("divergenceDetection", text));
   }
 
   /**
@@ -168,15 +171,15 @@ export class WrongStates {
   refused({ id }: SimMember, index: LogIndex): void {
     const { world } = this.#group;
     const { marks, options } = world;
-    const host = world.hostOf(id);
+    const host = world.ensureHost(id);
     marks.hit("divergedRefused");
-    this.#verdicts.set(id, index);
+    this.#divergedAt.set(id, index);
     const mostMs = world.isCalm ? RESTART_MS : options.faults.lastMs;
     this.#later(this.#random.below(Math.min(mostMs, AWAY_MS)), () => {
       // The host may have refused the member several times.
       if (index <= (this.#rechecks.get(id) ?? 0) && this.#isUp(id)) return;
       if (this.#random.chance(0.6)) this.correct();
-      this.#rechecks.set(id, this.#verdicts.get(id) ?? index);
+      this.#rechecks.set(id, this.#divergedAt.get(id) ?? index);
       world.crash(host);
       host.start();
     });

@@ -157,7 +157,7 @@ class MachineSuite<C, R, Q, A> {
     for (const command of this.#options.commands) {
       const checked = parse(command);
       assertSame(
-        throughCbor(checked),
+        roundTrip(checked),
         checked,
         "a command decoded from the log",
       );
@@ -171,7 +171,7 @@ class MachineSuite<C, R, Q, A> {
     const machine = await this.#open();
     for (const result of await this.#applyRange(machine, 0)) {
       assertSame(
-        throughCbor(result),
+        roundTrip(result),
         result,
         "a result decoded from the session table",
       );
@@ -187,7 +187,7 @@ class MachineSuite<C, R, Q, A> {
       const results: R[] = [];
       for (let from = 0; from < count; from += size) {
         const some = await this.#applyRange(machine, from, from + size);
-        results.push(...some.map(throughCbor));
+        results.push(...some.map(roundTrip));
       }
       const state = await this.#state(machine);
       wanted ??= { results, state };
@@ -210,8 +210,8 @@ class MachineSuite<C, R, Q, A> {
     // Queries may miss hidden state that affects later commands, such as a
     // cache's eviction order.
     assertSame(
-      await bytesOf(machine),
-      await bytesOf(untouched),
+      await readSnapshot(machine),
+      await readSnapshot(untouched),
       "the snapshot after queries",
     );
     assertSame(
@@ -255,18 +255,18 @@ class MachineSuite<C, R, Q, A> {
   }
 
   async restoredGoesOn(): Promise<void> {
-    await this.#assertGoesOn(await this.#machineAfter(this.#half), this.#half);
+    await this.#assertResumes(await this.#machineAfter(this.#half), this.#half);
   }
 
   async skipIsRestored(): Promise<void> {
     const machine = await this.#machineAfter(this.#half);
     if (machine.skipRevisions === undefined) return;
-    const before = await bytesOf(machine);
+    const before = await readSnapshot(machine);
     // The index of the next command, which this case leaves out.
     const index = this.#half + 1;
     await machine.skipRevisions(SKIP_COUNT, index);
     assertHolds(
-      !isSame(await bytesOf(machine), before),
+      !isSame(await readSnapshot(machine), before),
       "`skipRevisions` does not change the snapshot",
     );
     if (machine.appliedIndex !== undefined) {
@@ -276,7 +276,7 @@ class MachineSuite<C, R, Q, A> {
         "`appliedIndex` after `skipRevisions`",
       );
     }
-    await this.#assertGoesOn(machine, index);
+    await this.#assertResumes(machine, index);
   }
 
   async snapshotsAreEqual(): Promise<void> {
@@ -285,14 +285,14 @@ class MachineSuite<C, R, Q, A> {
     const restored = await this.#open();
     await restored.restore(stream(await drain(half.snapshot())));
     await this.#applyRange(restored, this.#half);
-    const wanted = await bytesOf(await this.#machineAfter(count));
+    const wanted = await readSnapshot(await this.#machineAfter(count));
     assertSame(
-      await bytesOf(await this.#machineAfter(count)),
+      await readSnapshot(await this.#machineAfter(count)),
       wanted,
       "the snapshot of a second machine with the same commands",
     );
     assertSame(
-      await bytesOf(restored),
+      await readSnapshot(restored),
       wanted,
       "the snapshot of a restored machine with the same commands",
       "Possible cause: `restore` loses data or its order",
@@ -300,7 +300,7 @@ class MachineSuite<C, R, Q, A> {
   }
 
   async chunkBordersMeanNothing(): Promise<void> {
-    const whole = await bytesOf(await this.#machineAfter(this.#half));
+    const whole = await readSnapshot(await this.#machineAfter(this.#half));
     await this.#assertRestores([whole], this.#half);
     for (const longest of [1, 2, 7, 1_000]) {
       if (whole.length / longest <= 100_000) {
@@ -323,7 +323,7 @@ class MachineSuite<C, R, Q, A> {
    * Checks that a machine restored from a snapshot of `original` behaves like
    * it for the commands from position `from` on.
    */
-  async #assertGoesOn(
+  async #assertResumes(
     original: ExtendedMachine<C, R, Q, A>,
     from: number,
   ): Promise<void> {
@@ -386,15 +386,19 @@ class MachineSuite<C, R, Q, A> {
   async #logged(): Promise<C[]> {
     const machine = await this.#open();
     const commands = this.#options.commands.map(parserOf(machine.command));
-    const before = machine.fork && await bytesOf(machine);
+    const before = machine.fork && await readSnapshot(machine);
     const fork = machine.fork?.();
     if (fork === undefined) return commands;
     const effects = commands.map((command, at) =>
-      throughCbor(
+      roundTrip(
         fork.execute(command, { index: at + 1, term: 1, maxBytes: Infinity }),
       )
     );
-    assertSame(await bytesOf(machine), before, "the snapshot after `execute`");
+    assertSame(
+      await readSnapshot(machine),
+      before,
+      "the snapshot after `execute`",
+    );
     return effects;
   }
 
@@ -436,7 +440,7 @@ class MachineSuite<C, R, Q, A> {
  *
  * @throws {Error} If `value` is not plain data.
  */
-function throughCbor<T>(value: T): T {
+function roundTrip<T>(value: T): T {
   // The cases check whether the decoded value still has the type T.
   return decodeCbor(encodePlain(value)) as T;
 }
@@ -455,7 +459,7 @@ function encodePlain(value: unknown): Uint8Array {
 }
 
 /** Returns the whole snapshot of a machine. */
-async function bytesOf(
+async function readSnapshot(
   machine: { snapshot(): SnapshotSource },
 ): Promise<Uint8Array> {
   return joinBytes(await drain(machine.snapshot()));

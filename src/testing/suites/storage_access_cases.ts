@@ -163,7 +163,7 @@ export const ACCESS_CASES: StorageCases = {
         await rejection(() => storage.write([write]), `a write after ${what}`);
       }
     }
-    const state = await bench.look(storage);
+    const state = await bench.readBack(storage);
     const wanted = commands(4, 1, 5);
     checkSame(
       state,

@@ -77,7 +77,7 @@ export class StorageBench {
   /**
    * Closes the storage, opens the data again and returns the stored content.
    */
-  async look(storage: Storage): Promise<unknown> {
+  async readBack(storage: Storage): Promise<unknown> {
     await storage.close();
     const [again, opened] = await this.open();
     const state = await contents(again, opened);

@@ -199,7 +199,7 @@ export const DURABILITY_CASES: StorageCases = {
     await storage.write([createGroup(3, 2 ** 45)]);
     await storage.write([{ group: 3, hardState, entries, conf }]);
     await storage.write([createGroup(2 ** 50)]);
-    const state = await bench.look(storage);
+    const state = await bench.readBack(storage);
     const wanted = [
       { ...emptyGroup(3, 2 ** 45), lastIndex: 400, hardState, conf, entries },
       emptyGroup(2 ** 50, 1),
@@ -264,14 +264,14 @@ export const DURABILITY_CASES: StorageCases = {
   async "the caller may change the entries that the storage returns"(bench) {
     const storage = await bench.openGroup(3);
     const range = { group: 1, from: 1, through: 3, maxBytes: 1 << 20 };
-    spoil(await storage.read(range));
+    overwrite(await storage.read(range));
     checkSame(
       await storage.read(range),
       commands(1, 1, 3),
       "read returned shared bytes",
     );
     const [again, opened] = await bench.reopen();
-    spoil(opened.groups[0]?.tail ?? []);
+    overwrite(opened.groups[0]?.tail ?? []);
     checkSame(
       await again.read(range),
       commands(1, 1, 3),
@@ -346,7 +346,7 @@ function mixedBatches(): GroupWrite[][] {
   ];
 }
 
-function spoil(entries: readonly Entry[]): void {
+function overwrite(entries: readonly Entry[]): void {
   for (const entry of entries) {
     if (entry.type === "command") entry.data.fill(0xdd);
   }

@@ -341,7 +341,7 @@ export const SNAPSHOT_CASES: StorageCases = {
     const begin = () => storage.snapshotWriter(1, metaAt(6, 1), { token: "t" });
     const committed = await begin();
     for (const chunk of chunks(6)) await committed.write(chunk);
-    await makeAgain(storage);
+    await recreateGroup(storage);
     await rejection(
       () => committed.commit(),
       "a commit to a group that was destroyed and created again",
@@ -349,7 +349,7 @@ export const SNAPSHOT_CASES: StorageCases = {
     await checkNone(storage, "the snapshot of the destroyed group is visible");
     const suspended = await begin();
     for (const chunk of chunks(6)) await suspended.write(chunk);
-    await makeAgain(storage);
+    await recreateGroup(storage);
     await suspended.suspend().catch(() => {});
     const writer = await begin();
     checkSame(
@@ -364,7 +364,7 @@ export const SNAPSHOT_CASES: StorageCases = {
 };
 
 /** Destroys group 1 and creates it again with the same entries. */
-async function makeAgain(storage: Storage): Promise<void> {
+async function recreateGroup(storage: Storage): Promise<void> {
   await storage.destroyGroup(1);
   await storage.write([createGroup(1), append(1, commands(1, 1, 10))]);
 }

@@ -65,7 +65,7 @@ export const HELLO: readonly Envelope[] = [
 ];
 
 /** How long a case waits for a condition. Correct transports need less. */
-const PATIENCE_MS = 20_000;
+const TIMEOUT_MS = 20_000;
 const PAUSE_MS = 10;
 
 /**
@@ -77,7 +77,7 @@ export async function eventually(
   what: string,
   condition: () => boolean,
 ): Promise<void> {
-  const giveUpMs = performance.now() + PATIENCE_MS;
+  const giveUpMs = performance.now() + TIMEOUT_MS;
   while (!condition()) {
     if (performance.now() > giveUpMs) {
       throw new Error(

@@ -155,12 +155,12 @@ export function sampleFrames(): readonly (readonly Envelope[])[] {
     machineVersion: at + 2,
     message,
   }));
-  const data = multiplesOf(31, 3_000_000);
-  return [...alone, together, versioned, [appendOf(8, data)]];
+  const data = fillPattern(31, 3_000_000);
+  return [...alone, together, versioned, [sampleAppend(8, data)]];
 }
 
 /** A message with one command. */
-export function appendOf(index: number, data: Uint8Array): Envelope {
+export function sampleAppend(index: number, data: Uint8Array): Envelope {
   const entries: Entry[] = [{ type: "command", term: 1, index, data }];
   const prevLogIndex = index - 1;
   const message = { ...SAMPLES.appendEntries, prevLogIndex, entries };
@@ -175,7 +175,7 @@ export function sampleSnapshot(): {
   readonly transfer: SnapshotTransfer;
   readonly bytes: Uint8Array;
 } {
-  const bytes = multiplesOf(7, 2_500_000);
+  const bytes = fillPattern(7, 2_500_000);
   const transfer = {
     group: 3,
     from: 4,
@@ -184,12 +184,12 @@ export function sampleSnapshot(): {
     meta: { index: 77, term: 5, conf: CONF },
     token: "the bytes of the sample",
     bytes: bytes.length,
-    chunks: (fromOffset = 0) => chunksOf(bytes.subarray(fromOffset)),
+    chunks: (fromOffset = 0) => splitIntoChunks(bytes.subarray(fromOffset)),
   };
   return { transfer, bytes };
 }
 
-async function* chunksOf(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
+async function* splitIntoChunks(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
   let size = 1;
   for (let at = 0; at < bytes.length; at += size) {
     size = Math.min(3 * size + 1, 700_000);
@@ -198,7 +198,7 @@ async function* chunksOf(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
 }
 
 /** Returns `length` bytes, each `step` above the previous one modulo 256. */
-function multiplesOf(step: number, length: number): Uint8Array {
+function fillPattern(step: number, length: number): Uint8Array {
   const bytes = new Uint8Array(length);
   // For megabytes, `map` takes many times longer than this loop.
   for (let at = 0; at < length; at++) bytes[at] = at * step;

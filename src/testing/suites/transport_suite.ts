@@ -17,7 +17,7 @@ import {
   type TransportSuiteOptions,
 } from "./transport_host.ts";
 import type { TestCase } from "./test_case.ts";
-import { appendOf, sampleFrames } from "./transport_samples.ts";
+import { sampleAppend, sampleFrames } from "./transport_samples.ts";
 import { SNAPSHOT_CASES } from "./transport_snapshot_cases.ts";
 
 const BURST_FRAMES = 20_000;
@@ -100,7 +100,7 @@ const MESSAGE_CASES: TransportCases = {
   ) {
     const [a, b] = await bench.pair();
     await a.connect(b);
-    const frame = [appendOf(1, new Uint8Array(BURST_ENTRY_BYTES))];
+    const frame = [sampleAppend(1, new Uint8Array(BURST_ENTRY_BYTES))];
     let taken = 0;
     while (taken < BURST_FRAMES && a.transport.send(b.address, frame)) taken++;
     check(taken > 0, "no frame was accepted");
@@ -181,7 +181,7 @@ const MESSAGE_CASES: TransportCases = {
       b.received.filter(({ envelopes }) => !isSame(envelopes, HELLO));
     let last = 0;
     await eventually("some frames arrive", () => {
-      a.transport.send(b.address, [appendOf(++last, new Uint8Array(10))]);
+      a.transport.send(b.address, [sampleAppend(++last, new Uint8Array(10))]);
       return earlier().length >= RESTART_FRAMES;
     });
     await b.transport.close();
@@ -212,7 +212,7 @@ const MESSAGE_CASES: TransportCases = {
     for (let round = 1; round <= 50; round++) {
       const data = new Uint8Array(10 + 40 * round).fill(round);
       const index = round;
-      const frame = [appendOf(index, data)];
+      const frame = [sampleAppend(index, data)];
       await eventually("the frame arrives", () => {
         a.transport.send(b.address, frame);
         return b.received.some(({ envelopes }) => isSame(envelopes, frame));
@@ -221,7 +221,7 @@ const MESSAGE_CASES: TransportCases = {
         isSame(envelopes, frame)
       );
       if (got !== undefined) kept.push(got.envelopes);
-      copies.push([appendOf(index, data.slice())]);
+      copies.push([sampleAppend(index, data.slice())]);
       data.fill(0xaa);
     }
     check(

@@ -6,7 +6,7 @@ import {
   type Host,
 } from "../../../src/testing/suites/transport_host.ts";
 import {
-  appendOf,
+  sampleAppend,
   SAMPLES,
 } from "../../../src/testing/suites/transport_samples.ts";
 import type { LinkOptions } from "../../../transports/link/options.ts";
@@ -110,7 +110,7 @@ describe("With idleMs, a link", () => {
     send();
     await network.run(120);
     network.weather = "slow";
-    const frame = [appendOf(1, new Uint8Array(15_000))];
+    const frame = [sampleAppend(1, new Uint8Array(15_000))];
     for (let i = 0; i < 5; i++) from.transport.send(to.address, frame);
     await network.run(3_000);
     assertEquals([network.dials.length, to.received.length], [2, 26]);

@@ -7,7 +7,7 @@ import {
   type TransportCases,
   type TransportSuiteOptions,
 } from "../../../src/testing/suites/transport_host.ts";
-import { appendOf } from "../../../src/testing/suites/transport_samples.ts";
+import { sampleAppend } from "../../../src/testing/suites/transport_samples.ts";
 import { isSame } from "../../../src/util/is_same.ts";
 import type {
   ConnectWebSocket,
@@ -83,7 +83,7 @@ function ownCases({ connect }: Platform): TransportCases {
       // The second frame is larger than the window.
       const frames = [1, 3 << 20, 2].map((
         bytes,
-      ) => [appendOf(1, new Uint8Array(bytes).fill(7))]);
+      ) => [sampleAppend(1, new Uint8Array(bytes).fill(7))]);
       for (const [at, frame] of frames.entries()) {
         check(a.transport.send(b.address, frame), "a frame was dropped");
         await eventually(

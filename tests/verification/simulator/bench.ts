@@ -110,7 +110,7 @@ export function newNetwork(
     network,
     random,
     marks,
-    pieceMs: () => 5,
+    chunkMs: () => 5,
     onSend: () => {},
     onArrival: () => {},
   };

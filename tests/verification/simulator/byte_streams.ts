@@ -220,7 +220,7 @@ export class Pipe {
       damage(bytes, random);
     }
     const before = this.#chunks.at(-1)?.dueAt ?? 0;
-    const dueAt = Math.max(before, time.now + network.travelMs());
+    const dueAt = Math.max(before, time.now + network.drawLatency());
     this.#chunks.push({ bytes, messages, dueAt });
     this.bytes += bytes.length;
     pipes.add(this);
@@ -233,7 +233,7 @@ export class Pipe {
   end(): void {
     if (this.#state !== "open") return;
     this.#state = "ending";
-    this.plan(this.#world.network.travelMs());
+    this.plan(this.#world.network.drawLatency());
   }
 
   /** Sends nothing more and does not retransmit. */
@@ -399,7 +399,7 @@ export class Pipe {
   ): void {
     const { network, time } = this.#world;
     const { host } = whom.owner;
-    time.later(network.travelMs(), { type: "reset", host }, () => {
+    time.later(network.drawLatency(), { type: "reset", host }, () => {
       const hasArrived = !network.isCut(by.owner.host, host);
       if (hasArrived) whom.fail();
       done(hasArrived);

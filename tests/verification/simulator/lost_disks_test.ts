@@ -41,8 +41,8 @@ function group(
   });
   const [, , third] = members;
   if (third === undefined) throw new Error("Cannot find member 3");
-  third.loss.happen(kind, 5);
-  third.disk.become();
+  third.loss.record(kind, 5);
+  third.disk.copyFrom();
   return (vote) => checkCounted(members, committed, vote);
 }
 
@@ -75,7 +75,7 @@ describe("Members with a lost disk (H80)", () => {
     });
     const [first, , third] = members;
     assertExists(first);
-    third?.loss.happen("emptied", 0);
+    third?.loss.record("emptied", 0);
     const checks = new MessageChecks(
       new Oracle({ members, conf: CONF, marks, handOverTicks: 1, mute: [] }),
       members,

@@ -275,7 +275,7 @@ class RealLinks implements HostNetwork {
         if (clogMs > 0) send(clogMs);
         else arrive();
       });
-    send(network.travelMs());
+    send(network.drawLatency());
   }
 }
 

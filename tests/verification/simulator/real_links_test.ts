@@ -98,7 +98,7 @@ async function pair() {
 describe("Entries sent over real connections", () => {
   it("count as in transit from the call of send() until they arrive", async () => {
     const { network, received, time, transports: [one] } = await pair();
-    const onTheirWay = () => network.entriesOnTheirWay(1, 2);
+    const onTheirWay = () => network.inflightEntries(1, 2);
     one.send("member-2:1", [{ group: 1, message: APPEND }]);
     assertEquals(onTheirWay(), [ENTRY], "while it waits for a connection");
     await time.runUntil(22);
@@ -127,8 +127,8 @@ describe("Entries sent over real connections", () => {
     network.cut([{ from: 1, to: 2 }]);
     one.send("member-2:1", [{ group: 1, message: APPEND }]);
     await time.runUntil(1_000);
-    assertEquals(network.entriesOnTheirWay(1, 2), [ENTRY]);
+    assertEquals(network.inflightEntries(1, 2), [ENTRY]);
     links.crashed(1);
-    assertEquals(network.entriesOnTheirWay(1, 2), []);
+    assertEquals(network.inflightEntries(1, 2), []);
   });
 });

@@ -10,7 +10,7 @@ import type {
   Overrides,
   SimOptions,
 } from "../../../src/simulator/options/options.ts";
-import { overridden } from "../../../src/simulator/options/overrides.ts";
+import { applyOverrides } from "../../../src/simulator/options/overrides.ts";
 import {
   runWorkload,
   type SimResult,
@@ -58,7 +58,7 @@ export function resolveOptions(
   if (overrides?.host?.definedMachine ?? host.definedMachine) {
     core.maxEntryBytes = Math.max(core.maxEntryBytes ?? 0, BANK_ENTRY_BYTES);
   }
-  const options = overridden({ ...drawn, core, host }, overrides);
+  const options = applyOverrides({ ...drawn, core, host }, overrides);
   if (options.host.releaseCount === 0) {
     throw new RangeError(
       "Cannot simulate: releaseCount is 0, expected at least 1",

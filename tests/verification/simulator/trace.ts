@@ -6,7 +6,7 @@
  */
 import { toHex } from "../../../src/util/bytes.ts";
 import type { SimOverrides } from "../../../src/simulator/options/options.ts";
-import { isGroup } from "../../../src/simulator/options/overrides.ts";
+import { isRecord } from "../../../src/simulator/base/records.ts";
 import type { SimResult } from "../../../src/simulator/simulate.ts";
 import { type BuiltinRun, resolveOptions, runBuiltin } from "./run_builtin.ts";
 
@@ -93,7 +93,7 @@ function readHeader(line: string): { seed: number; overrides: SimOverrides } {
   } catch {
     // Invalid JSON also causes the error below.
   }
-  if (!isGroup(header)) {
+  if (!isRecord(header)) {
     throw new TypeError(
       "Cannot replay: the first line is not a JSON object, expected the header of a trace",
     );
@@ -104,7 +104,7 @@ function readHeader(line: string): { seed: number; overrides: SimOverrides } {
       `Cannot replay: the trace has version ${version}, expected ${TRACE_VERSION}`,
     );
   }
-  const { seed, ...overrides } = isGroup(options) ? options : {};
+  const { seed, ...overrides } = isRecord(options) ? options : {};
   if (typeof seed !== "number") {
     throw new TypeError("Cannot replay: the header of the trace has no seed");
   }

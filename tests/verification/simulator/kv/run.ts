@@ -25,7 +25,7 @@ import {
 } from "../../../../src/simulator/mod.ts";
 import type { MachineOwner } from "../../../../src/simulator/base/workload.ts";
 import { drawOptions } from "../../../../src/simulator/options/draw_options.ts";
-import { overridden } from "../../../../src/simulator/options/overrides.ts";
+import { applyOverrides } from "../../../../src/simulator/options/overrides.ts";
 import type { TraceLine } from "../../../../src/simulator/world/world.ts";
 import { machineWith } from "../../../machines/kv/support.ts";
 import { type AppliedCommand, type Decision, LeaseChecks } from "./leases.ts";
@@ -77,7 +77,7 @@ export async function simulateKv(
     groups: 1,
     clients: { ...CLIENTS, ...clients },
   };
-  const { clock } = overridden(drawOptions(seed), all);
+  const { clock } = applyOverrides(drawOptions(seed), all);
   const store = new SimulatedStore(seed, clock.rates);
   const hooks: SimHooks = {
     createCore: (core) => store.newCore(core),

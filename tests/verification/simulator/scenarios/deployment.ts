@@ -116,7 +116,7 @@ export class Deployment {
       options,
       time,
       random: random.fork("wiring"),
-      pieceMs: () => this.isCalm ? 1 : options.protocol.snapshots.sendMs,
+      chunkMs: () => this.isCalm ? 1 : options.protocol.snapshots.sendMs,
       onSend: () => {},
       onArrival: () => {},
     };

@@ -8,12 +8,12 @@ import type {
   SimOptions,
   SimOverrides,
 } from "../../../../src/simulator/options/options.ts";
-import { overridden } from "../../../../src/simulator/options/overrides.ts";
+import { applyOverrides } from "../../../../src/simulator/options/overrides.ts";
 import { runScenario, type Scenario } from "./scenario.ts";
 import {
-  failureOf,
   type SimFailure,
   type SimResult,
+  toFailure,
 } from "../../../../src/simulator/simulate.ts";
 import type { SimParts } from "../../../../src/simulator/world/context.ts";
 
@@ -29,14 +29,17 @@ export async function simulateScenario(
     readonly parts?: SimParts | undefined;
   },
 ): Promise<SimResult> {
-  const options = overridden({ ...drawOptions(seed), ticks: TICKS }, overrides);
+  const options = applyOverrides(
+    { ...drawOptions(seed), ticks: TICKS },
+    overrides,
+  );
   const scenario = create(options, parts);
   const { counts, deployment } = scenario;
   let failure: SimFailure | undefined;
   try {
     await runScenario(scenario);
   } catch (error) {
-    failure = failureOf(error, deployment);
+    failure = toFailure(error, deployment);
   } finally {
     scenario.close?.();
   }
