@@ -1,8 +1,8 @@
 /**
- * Decides when an entry of the catalog moves on to its next stage.
+ * Decides when a catalog entry advances to its next stage.
  *
- * A group needs all its initial members for its first election. So the catalog's
- * leader chooses the voters that it hears from, and chooses again if one of them
+ * A group needs all its initial members for its first election, so the
+ * catalog's leader picks the reachable voters, and picks again if one of them
  * fails. The other hosts join the group later.
  *
  * @module

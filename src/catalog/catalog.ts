@@ -1,6 +1,6 @@
 /**
- * The calls of a catalog. They change the list, and then wait until the hosts
- * have followed.
+ * The catalog's API. Each change is committed to the list, and then waits for
+ * the hosts to act on it.
  *
  * @module
  */
@@ -48,11 +48,10 @@ import type {
   DeleteGroupOptions,
 } from "./types.ts";
 
-/** Asks a host for the revision of the list on which it has acted. */
+/** Asks a host for the latest list revision that it has reconciled. */
 const FOLLOWED = "balsa.catalog.followed";
 /** How long a host may take to respond before it counts as down. */
 const RESPONSE_MS = 1_000;
-/** Time between two checks of what a call waits for. */
 const POLL_MS = 25;
 
 const { group: _, ...OWN_GROUP_OPTIONS } = GROUP_OPTIONS;
@@ -77,8 +76,8 @@ const DELETE_OPTIONS = { ...CHANGE_OPTIONS, force: z.boolean() };
  * Resolves like `host.startGroup`. `catalog.ready` resolves when the host runs
  * the current groups.
  *
- * @throws {TypeError | RangeError} If an option is wrong, or if `RaftHost.start`
- * has not returned the host.
+ * @throws {TypeError | RangeError} If an option is wrong, or if the host does
+ * not come from `RaftHost.start`.
  * @throws {RaftError} `corrupt` if the storage has groups of a catalog, but has
  * lost the catalog itself. The codes of `RaftHost.startGroup`.
  */
@@ -117,7 +116,7 @@ export async function startCatalog<
 
 /** The limits of one call. */
 interface Wait {
-  /** Start of the call's error messages. */
+  /** Prefix of the call's error messages. */
   readonly action: string;
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
@@ -270,7 +269,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     return this.#groups.entries.all.get(name);
   }
 
-  /** Checks the arguments of a call. */
+  /** Validates a call's arguments and computes its deadline. */
   #waitOf(
     verb: string,
     name: string,
@@ -310,8 +309,8 @@ class LocalCatalog<C, R, Q, A, E, M>
   }
 
   /**
-   * Waits until the group that was requested at the revision `created` runs here.
-   * Returns `undefined` if it is deleted.
+   * Waits until the group that was requested at the revision `created` runs
+   * here. Returns `undefined` if it is deleted.
    */
   async #running(
     name: string,
@@ -330,7 +329,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     return member;
   }
 
-  /** Waits for the end of a deletion that has begun before the call. */
+  /** Waits for any deletion of this name that is already in progress. */
   async #untilFree(name: string, wait: Wait): Promise<void> {
     await asStepOf(wait, this.#groups.catchUp(this.#remaining(wait)));
     const entry = this.#entryOf(name);
@@ -347,7 +346,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     });
   }
 
-  /** Frees a name without a fence, when no host has the group any more. */
+  /** Frees a name without fencing its group, once every host has deleted it. */
   async #abandon(entry: Entry, wait: Wait): Promise<void> {
     const propose = (command: KvCommand) =>
       asStepOf(wait, this.#propose(command, wait));
@@ -362,8 +361,8 @@ class LocalCatalog<C, R, Q, A, E, M>
   }
 
   /**
-   * Waits until the hosts that respond have acted on a revision of the list, but
-   * at most until the deadline. With `needsAll`, fails unless all hosts have.
+   * Waits until all responsive hosts have reconciled a revision, or until the
+   * deadline. With `needsAll`, fails unless every host has done so.
    */
   async #untilFollowed(
     revision: number,
@@ -376,7 +375,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     const states = new Map<MemberStatus, "behind" | "done" | "silent">();
     const end = new AbortController();
     const { signal } = end;
-    // Ask each host on its own, because a host without power delays its response.
+    // Poll hosts independently, so that a dead one does not delay the others.
     const poll = async (host: MemberStatus) => {
       while (!signal.aborted) {
         const followed = await this.#host.request(
@@ -431,7 +430,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     }
   }
 
-  /** Returns false if this host knows that a group needs no removed host. */
+  /** Returns true unless the group is known not to depend on a removed host. */
   #needsRemoved(entry: Entry): boolean {
     const catalog = this.member.status();
     const hasRemoved = (members: readonly { readonly id: number }[]) =>
@@ -450,7 +449,7 @@ class LocalCatalog<C, R, Q, A, E, M>
   }
 }
 
-/** Gives the error of one step the outcome of the whole call. */
+/** Rethrows a step's error with the action and outcome of the whole call. */
 async function asStepOf(wait: Wait, step: Promise<unknown>): Promise<void> {
   const { action, outcome, signal } = wait;
   await step.catch((cause) => {

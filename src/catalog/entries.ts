@@ -5,8 +5,8 @@
  *
  * An entry passes through three stages: a client requests the name, the leader
  * issues a number and chooses the initial members, and the new group becomes
- * active. Programs get only active groups. So until then, the leader can give up
- * an attempt and issue another number without losing a write.
+ * active. Applications see only active groups, so until then the leader can
+ * abandon an attempt and issue another number without losing a write.
  *
  * A deletion adds a second key to the name, because its command must not depend
  * on the entry. The name stays taken until the group can accept no more writes.
@@ -33,7 +33,7 @@ const NAMES_END = `${CATALOG_PREFIX}names0`;
 const DELETIONS = `${CATALOG_PREFIX}deletions/`;
 const ISSUED = `${CATALOG_PREFIX}issued/`;
 
-/** A query that costs nothing, for reads that only wait for the log. */
+/** A trivial query, used as a read barrier. */
 export const ANY_QUERY: KvQuery = { type: "get", key: NAMES };
 
 export type Stage =
@@ -55,13 +55,15 @@ const STAGE: z.ZodMiniType<Stage> = z.discriminatedUnion("stage", [
   z.object({ stage: z.literal("active"), group: z.int() }),
 ]);
 
-/** The stages of a name after its deletion. */
+/** The stages of a name that is being deleted. */
 type Ending =
   /** The group runs until it has committed a fence. */
   | { readonly stage: "deleting"; readonly group: GroupId }
   /** The hosts delete the group without a fence, and all have to confirm it. */
   | { readonly stage: "abandoned" }
-  /** No program in this deployment has got the group, so the name can go. */
+  /**
+   * The group was never active in this deployment, so the name can be freed.
+   */
   | { readonly stage: "deleted" };
 
 const DELETION = z.object({ deployment: z.string(), isForced: z.boolean() });
@@ -69,13 +71,13 @@ const DELETION = z.object({ deployment: z.string(), isForced: z.boolean() });
 /** A name in the catalog. */
 export type Entry = (Stage | Ending) & {
   readonly name: string;
-  /** The revision of the request. It differs each time that a name is used. */
+  /** The revision of the request, which tells reuses of a name apart. */
   readonly created: number;
   /** The revision of the last change. */
   readonly revision: number;
 };
 
-/** The entries as far as this host has applied the catalog's log. */
+/** This host's applied view of the catalog's entries. */
 export class Entries {
   readonly #machine: KvMachine;
   readonly #deployment: string;
@@ -110,8 +112,7 @@ export class Entries {
   }
 
   /**
-   * Returns true if the catalog has issued this number. An issued number that no
-   * entry has any more is never used again.
+   * Returns true if the catalog ever issued this number. None is ever reused.
    */
   wasIssued(group: GroupId): boolean {
     return this.#itemAt(ISSUED + group) !== null;
@@ -136,7 +137,8 @@ export class Entries {
         DELETION,
         decodeCbor(deletion.value),
       );
-      // A restore or a forced new cluster has left the old members behind.
+      // Nothing to fence: the group never became active, or a restore or forced
+      // new cluster has left its old members behind.
       if (stage.stage !== "active" || deployment !== this.#deployment) {
         return { stage: "deleted", ...common };
       }
@@ -205,8 +207,8 @@ export function removal({ name, revision }: Entry): KvCommand {
 }
 
 /**
- * Issues a new number. It follows from a revision, because a restore skips the
- * revisions that the lost end of the log may have used.
+ * Issues a new group number. Deriving it from a revision keeps it unique across
+ * a restore, which skips any revisions that the lost log tail used.
  */
 export function attempt(entry: Entry, members: MemberAddress[]): KvCommand {
   const group = ISSUED_ABOVE + entry.revision;

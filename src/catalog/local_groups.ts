@@ -1,11 +1,11 @@
 /**
- * Starts, changes and deletes the groups of one host until they match the
- * catalog.
+ * Reconciles one host's groups with the catalog.
  *
  * After a restart, the catalog's group replays its log, so the list passes
- * through old versions that contain deleted groups. Until a linearizable read has
- * shown that the list is current, a host only resumes the active groups whose
- * data it has. They can then vote, even if the catalog never gets a quorum.
+ * through old versions that contain deleted groups. Until a linearizable read
+ * has shown that the list is current, a host only resumes the active groups
+ * whose data it has. They can then vote, even if the catalog never gets a
+ * quorum.
  *
  * @module
  */
@@ -33,22 +33,22 @@ import { GroupMembers, isRemoved } from "./members.ts";
 import { askForOverview, type Overview } from "./removed_host.ts";
 import type { Catalog, CatalogOptions, StartedGroup } from "./types.ts";
 
-/** Number of groups that start or stop at the same time. */
+/** Maximum number of groups starting or stopping concurrently. */
 const MAX_PARALLEL = 16;
-/** Number of addresses that a host remembers, to ask them after its removal. */
+/**
+ * Maximum number of peers remembered, for queries after this host's removal.
+ */
 const MAX_PEERS = 256;
-/** Time until a failed step is retried. */
 const RETRY_MS = 1_000;
-/** Time until the next check of everything if nothing changes. */
+/** Interval between full reconciliations while nothing changes. */
 const CHECK_MS = 30_000;
-/** Time between two looks at a group that bootstraps. */
+/** Polling interval while a group is being created or deleted. */
 const POLL_MS = 50;
-/** Shortest time between two checks, so that one covers many changes. */
+/** Minimum pause between reconciliations, which batches changes. */
 const PAUSE_MS = 20;
 /** Time until the same problem is reported again. */
 const REPORT_AGAIN_MS = 10 * 60_000;
 
-/** Dependencies of {@linkcode LocalGroups}. */
 export interface LocalGroupsOptions<C, R, Q, A, E, M> extends
   Pick<
     CatalogOptions<C, R, Q, A, E, M>,
@@ -65,7 +65,7 @@ export interface LocalGroupsOptions<C, R, Q, A, E, M> extends
 /** A member that this host has started. Its group may not be active yet. */
 interface Running<Member, Machine>
   extends Omit<StartedGroup<Member, Machine>, "signal"> {
-  /** Exists since the program was told of the group. */
+  /** Set once `onStart` has announced the group to the application. */
   announced?: AbortController;
 }
 
@@ -73,15 +73,15 @@ interface Running<Member, Machine>
 export class LocalGroups<C, R, Q, A, E, M> {
   readonly entries: Entries;
   /**
-   * The revision of the last current list on which this host has acted, or
-   * `null` if there was none yet.
+   * The latest reconciled revision, or `null` until the list is known to be
+   * current and has been reconciled.
    */
   followed: number | null = null;
   readonly #options: LocalGroupsOptions<C, R, Q, A, E, M>;
   readonly #running = new Map<GroupId, Running<RaftGroup<C, R, Q, A, E>, M>>();
   readonly #members: GroupMembers;
   readonly #ending = new AbortController();
-  /** Ends the current wait of the loop. */
+  /** Aborted to wake the reconciliation loop. */
   #waking = new AbortController();
   /** True if the list is at least as new as it was before the restart. */
   #isCurrent = false;
@@ -89,7 +89,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
   #isDeleting = false;
   /** When to compare the members of all groups with those of the catalog. */
   #membersAt = 0;
-  /** The hosts of which this one has heard, and what one has told it. */
+  /** Known peers, which this host asks for an overview after its removal. */
   readonly #peers = new Set<string>();
   #overview: Overview | undefined;
   /** Names for which a proposal of this host is pending. */
@@ -156,7 +156,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
       .find((group) => group > ISSUED_ABOVE && !this.#running.has(group));
   }
 
-  /** Returns the stored groups that only another host has told this one of. */
+  /**
+   * Returns the groups in the overview that are stored here but not running.
+   */
   #unresumed(): Overview["groups"] {
     if (this.#overview === undefined) return [];
     const stored = new Set(this.#options.host.groups());
@@ -174,7 +176,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
   /**
    * Follows the catalog until the host stops or the catalog's member fails.
    *
-   * @param onFollowed Called each time that `followed` was set.
+   * @param onFollowed Called whenever `followed` is set.
    */
   async run(onFollowed: () => void): Promise<void> {
     const { host: { clock }, machine } = this.#options;
@@ -221,8 +223,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
   }
 
   /**
-   * Resolves when the list changes. Until then, calls `skip` for the writes of a
-   * program to its own keys, which are too frequent for a new timer each.
+   * Resolves when the list changes. Writes to the application's own keys only
+   * call `skip`: they are too frequent to justify a new timer each.
    */
   async #listChanged(
     signal: AbortSignal,
@@ -288,7 +290,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
     }
   }
 
-  /** Acts on a version of the list. Returns the time until the next check. */
+  /**
+   * Reconciles one version of the list. Returns the delay until the next pass.
+   */
   async #reconcile(
     entries: readonly Entry[],
     isCurrent: boolean,
@@ -328,8 +332,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
 
   /**
    * Returns the groups whose data this host must delete. Absence from the list
-   * is not enough: the list may be an old version, and a repair of the catalog's
-   * log can lose an entry.
+   * is not enough: the list may be an old version, and a repair of the
+   * catalog's log can lose an entry.
    */
   #deleted(entries: readonly Entry[], isCurrent: boolean): GroupId[] {
     const listed = new Set(entries.map(groupOf));
@@ -359,8 +363,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
       this.#undeleted.delete(group);
       logOf(this.#options.host).groupNames.delete(group);
     } catch (error) {
-      // Some files can never be removed. So report only the first failure, and
-      // after the second one, retry the deletion only with the regular checks.
+      // Some files can never be removed, so only the first failure is reported
+      // and retried promptly. Later retries wait for the periodic pass.
       if (this.#undeleted.has(group)) return;
       this.#undeleted.add(group);
       this.#isDeleting = true;
@@ -378,7 +382,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     if (this.ended.aborted) return;
     const failedAt = this.#unstarted.get(group) ?? -Infinity;
     if (host.clock.now() - failedAt < RETRY_MS) return;
-    // No host ever bootstraps an active group again. It would be empty.
+    // Never bootstrap an active group again: it would start empty.
     const first = members === undefined
       ? { join: true, members: moved }
       : { members };
@@ -418,7 +422,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
     if (this.#proposing.has(name)) return;
     this.#proposing.add(name);
     const { clock } = this.#options.host;
-    // The commands are conditional, so any host can repeat them after a failure.
+    // The commands are conditional, so any host can repeat them after a
+    // failure.
     void this.#proposeNext(entry).catch(() => false).then(async (isOk) => {
       if (!isOk) await sleep(RETRY_MS, { clock, signal: this.ended });
       this.#proposing.delete(name);
@@ -431,8 +436,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
     const member = this.memberOf(entry);
     let command = nextStep(entry, catalog.status(), member?.status());
     if (entry.stage === "deleting" && member instanceof LocalGroup) {
-      // Only the group's own quorum can end it. It may have other voters than the
-      // catalog, and they may be cut off.
+      // Only the group's own quorum can fence it. Its voters may differ from
+      // the catalog's, and may be partitioned from them.
       await member.fence();
       command = removal(entry);
     }
@@ -468,7 +473,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
     );
   }
 
-  /** A step can fail again every second, until an operator acts. */
+  /**
+   * Rate-limited, because a step may fail every second until an operator acts.
+   */
   #report(name: string | null, message: string, cause?: unknown): void {
     for (const [old, at] of this.#reported) {
       if (this.#now - at < REPORT_AGAIN_MS) break;
@@ -481,7 +488,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     try {
       onProblem?.({ name, message, cause });
     } catch {
-      // The problem is in the log, and the other groups must continue.
+      // Already logged. A faulty callback must not affect other groups.
     }
   }
 }

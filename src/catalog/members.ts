@@ -1,5 +1,5 @@
 /**
- * Gives all groups the members of the catalog's group.
+ * Keeps each group's membership in sync with that of the catalog's group.
  *
  * @module
  */
@@ -10,8 +10,8 @@ import type { RaftGroup } from "../host/raft_group.ts";
 import { noop } from "../util/tasks.ts";
 
 /**
- * Number of groups that change their members at the same time. While a group
- * waits for a new voter, it cannot quiesce.
+ * Maximum number of concurrent membership changes. A group cannot quiesce while
+ * it waits for a new voter.
  */
 const MAX_PARALLEL = 16;
 
@@ -30,13 +30,12 @@ export interface WantedMembers {
   readonly removed: readonly MemberId[];
 }
 
-/** Dependencies of {@linkcode GroupMembers}. */
 export interface GroupMembersOptions {
   /** The address of this host. */
   readonly address: string;
   /** Returns the status of this host's member of the catalog's group. */
   readonly catalog: () => GroupStatus;
-  /** Returns what another host has told this removed host. */
+  /** Returns the membership learned from a peer after this host's removal. */
   readonly told?: () => WantedMembers | undefined;
   readonly onError: (name: string, error: unknown) => void;
 }
@@ -45,7 +44,7 @@ export interface GroupMembersOptions {
 export class GroupMembers {
   readonly #options: GroupMembersOptions;
   readonly #changing = new Set<NamedMember>();
-  /** Groups whose changes start later. The first one is next. */
+  /** Groups waiting for a free slot, in FIFO order. */
   readonly #waiting = new Set<NamedMember>();
 
   constructor(options: GroupMembersOptions) {
@@ -53,14 +52,13 @@ export class GroupMembers {
   }
 
   /**
-   * Starts to change the members of a group if they differ from those of the
-   * catalog. Only the leader of the group does this. The other members retry
-   * the check until the change is done, because one of them may become the
-   * leader in the meantime.
+   * Starts a membership change if the group differs from the catalog. Only the
+   * group's leader acts, but the other members keep checking, because they may
+   * become leader before the change completes.
    *
-   * The change runs in the background, because it waits until a new voter has
-   * caught up. It ends at the latest when the host stops. If too many changes
-   * are running, it starts later.
+   * The change runs in the background, since new voters must catch up first,
+   * and ends when the host stops at the latest. It is queued if too many are
+   * running.
    *
    * @param group Must be the same object in all calls for this group.
    * @returns True if there is nothing to change.
@@ -82,11 +80,11 @@ export class GroupMembers {
   }
 
   #knowsMembers({ conf, id, members, ready }: GroupStatus): boolean {
-    // A removed host never catches up. But no group that it still leads can have
-    // newer members than those at its removal.
+    // A removed host never catches up, but a group that it still leads cannot
+    // have a membership newer than the one at its removal.
     if (conf.removed.includes(id)) return true;
-    // After all hosts have moved, a group can record the new addresses before the
-    // catalog does. And a host that lags may know only old members.
+    // After all hosts have moved, a group can record the new addresses before
+    // the catalog does. A lagging host may also have a stale membership.
     const own = members.find((member) => member.id === id);
     return ready && own?.address === this.#options.address;
   }
@@ -103,7 +101,7 @@ export class GroupMembers {
         onError(name, error);
         return false;
       });
-    // Unlike this host, the next leader can learn the newest members.
+    // Unlike this host, the next leader can learn the current membership.
     if (!isDone && isRemoved(catalog())) {
       await member.transferLeadership().catch(noop);
     }
@@ -124,17 +122,14 @@ export function isRemoved({ conf, id, stopped }: GroupStatus): boolean {
 }
 
 /**
- * Returns the next change on the way to the members, roles and addresses of
- * `to`, or `null` if there is nothing to change.
+ * Returns the next change toward the members, roles and addresses of `to`, or
+ * `null` if there is nothing to change.
  *
- * A new member can have the address of a removed one. It is then added by the
- * change after the removal, because two members cannot share an address.
- *
- * The change leaves out witnesses. A witness does not know the list of groups, so
- * it runs only the catalog's group.
- *
- * A staging member of `to` is also added as a staging member. The change does
- * not wait for it, because its server may never return.
+ * A new member that reuses a removed member's address is added in a later
+ * change, because two members cannot share an address. Witnesses are skipped:
+ * without the list of groups, they run only the catalog's group. Staging
+ * members are added as staging, so that the change never waits for a server
+ * that may not return.
  */
 function changeBetween(
   from: GroupStatus,

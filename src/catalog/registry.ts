@@ -9,7 +9,9 @@ import type { AnyGroup } from "../host/raft_group.ts";
 import type { RaftHost } from "../host/raft_host.ts";
 import type { Catalog } from "./types.ts";
 
-/** A catalog as operators see it: its members also appear before it is ready. */
+/**
+ * The operator's view of a catalog, which has members even before it is ready.
+ */
 export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;
   readonly host: RaftHost;
@@ -26,7 +28,7 @@ export function register(found: HostCatalog): void {
   WAITING.get(host)?.splice(0).forEach((resolve) => resolve(found));
 }
 
-/** Finds a catalog by itself, by its own member, or by its host. */
+/** `owner` is the catalog itself, its member of group 1, or its host. */
 export function findCatalog(owner: object): HostCatalog | undefined {
   return CATALOGS.get(owner);
 }

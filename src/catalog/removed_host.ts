@@ -1,9 +1,10 @@
 /**
  * Keeps a removed host informed until its groups have removed it too.
  *
- * Its member of the catalog stops when it learns of the removal, possibly before
- * it has replayed the list after a restart. But a group may still need this host,
- * even as its only voter. So the host asks the others for the groups and members.
+ * Its member of the catalog stops when it learns of the removal, possibly
+ * before it has replayed the list after a restart. A group may still depend on
+ * the host, even as its only voter, so the host asks its peers for the groups
+ * and members.
  *
  * @module
  */
@@ -18,9 +19,9 @@ import type { WantedMembers } from "./members.ts";
 export const OVERVIEW = "balsa.catalog.overview";
 const RESPONSE_MS = 2_000;
 
-/** What a host that has caught up knows of the catalog. */
+/** An up-to-date host's view of the catalog. */
 export interface Overview extends WantedMembers {
-  /** Also those that still bootstrap or wait for their fence. */
+  /** Includes groups that are bootstrapping or waiting to be fenced. */
   readonly groups: readonly {
     readonly name: string;
     readonly group: GroupId;
@@ -37,7 +38,7 @@ const SCHEMA: z.ZodMiniType<Overview> = z.object({
   })),
 });
 
-/** Returns the response to the request, or `null` if this host cannot tell. */
+/** Returns `null` if this host is not ready or is a witness. */
 export function overviewOf(
   { conf, id, members, ready }: GroupStatus,
   groups: Overview["groups"],

@@ -22,7 +22,7 @@ export type NamedGroupOptions = Pick<
 >;
 
 /**
- * Options of `startCatalog`. Those that `host.startGroup` has too, such as `id`
+ * Options of `startCatalog`. Those shared with `host.startGroup`, such as `id`
  * and `members`, apply to the catalog's own group.
  *
  * @typeParam M The state machine of the named groups
@@ -57,13 +57,14 @@ export interface CatalogOptions<C, R, Q, A, E = C, M = unknown> extends
     | undefined;
   /**
    * Called when this host cannot start, change or delete a group. The catalog
-   * retries the step, and reports the same problem again only after ten minutes.
-   * Each problem is also a warning in the host's log.
+   * retries the step, and reports the same problem again only after ten
+   * minutes. Each problem is also a warning in the host's log.
    */
   readonly onProblem?: ((problem: CatalogProblem) => void) | undefined;
   /**
    * The machine of the catalog's own group. Pass it if your program stores its
-   * own keys there. Those of the catalog are reserved, so the two never collide.
+   * own keys there. Those of the catalog are reserved, so the two never
+   * collide.
    *
    * @default {new KvMachine()}
    */
@@ -76,7 +77,7 @@ export interface StartedGroup<Member, Machine> {
   readonly name: string;
   /** This host's member of the group. */
   readonly member: Member;
-  /** What `newMachine` has returned for this member. */
+  /** The machine that `newMachine` created for this member. */
   readonly machine: Machine;
   /** Aborts when this host deletes the group. See also `member.closed`. */
   readonly signal: AbortSignal;
@@ -86,7 +87,7 @@ export interface StartedGroup<Member, Machine> {
 export interface CatalogProblem {
   /** The name of the group, or `null` if the catalog no longer knows it. */
   readonly name: string | null;
-  /** The problem in plain words. */
+  /** A human-readable description. */
   readonly message: string;
   /** The original error, if there is one. */
   readonly cause: unknown;
@@ -95,9 +96,9 @@ export interface CatalogProblem {
 /** Options of the calls that change a catalog. */
 export interface CatalogChangeOptions extends WaitOptions {
   /**
-   * Identifies a client's request, with the name of a session and the options of
-   * `Session.propose`. If the client retries the request on any host, it takes
-   * effect only once.
+   * Identifies a client's request, with the name of a session and the options
+   * of `Session.propose`. If the client retries the request on any host, it
+   * takes effect only once.
    *
    * @default {none, so each call takes effect once}
    */
@@ -111,9 +112,10 @@ export interface CatalogChangeOptions extends WaitOptions {
 /** Options of {@linkcode Catalog.delete}. */
 export interface DeleteGroupOptions extends CatalogChangeOptions {
   /**
-   * Deletes a group that has lost its quorum for good, or finishes such a deletion.
-   * Instead of the group's quorum, all hosts of the catalog have to respond. With
-   * this option, you confirm that the hosts that were removed are shut down.
+   * Deletes a group that has lost its quorum for good, or finishes such a
+   * deletion. Instead of the group's quorum, all hosts of the catalog have to
+   * respond. With this option, you confirm that all removed hosts are shut
+   * down.
    *
    * @default {false}
    */
@@ -131,45 +133,46 @@ export interface CreateGroupOptions extends CatalogChangeOptions {
 }
 
 /**
- * A replicated list of named groups. Every host runs all groups in the list, and
- * deletes the data of the groups that were deleted. The catalog stops with its
- * host.
+ * A replicated list of named groups. Every host runs all groups in the list,
+ * and deletes the data of the groups that were deleted. The catalog stops with
+ * its host.
  *
- * A name has 1 to 256 characters, and is neither `.` nor `..`. A call with a wrong
- * name or option fails with a `TypeError` or `RangeError`.
+ * A name has 1 to 256 characters, and is neither `.` nor `..`. A call with a
+ * wrong name or option fails with a `TypeError` or `RangeError`.
  *
  * @typeParam Member This host's member of a named group
  */
 export interface Catalog<Member> {
   /**
-   * This host's member of the catalog's own group, group 1. Change the members of
-   * this group, and all named groups follow. Witnesses run only this group.
+   * This host's member of the catalog's own group, group 1. Change the members
+   * of this group, and all named groups follow. Witnesses run only this group.
    */
   readonly member: RaftGroup<KvCommand, KvResult, KvQuery, KvAnswer>;
 
   /**
-   * Resolves when a quorum has confirmed this host's list for the first time since
-   * its start, and the host has acted on it. Rejects if the catalog stops first.
+   * Resolves when a quorum has confirmed this host's list for the first time
+   * since its start, and the host has acted on it. Rejects if the catalog stops
+   * first.
    */
   readonly ready: Promise<void>;
 
   /**
    * Creates an empty group, and resolves with this host's member when the group
-   * has a leader and runs on all hosts that respond. A majority of the voters is
-   * enough. The other hosts join the group when they return. If the name is being
-   * deleted, the call first waits until it is free.
+   * has a leader and runs on all hosts that respond. A majority of the voters
+   * is enough. The other hosts join the group when they return. If the name is
+   * being deleted, the call first waits until it is free.
    *
    * @throws {RaftError} `conflict` with the outcome `notAppended` if the name
    * exists, and with `unknown` if the new group was deleted during the call.
-   * `tooLarge` if the catalog's machine is full. The codes of `Session.propose`.
-   * After a `timeout`, the hosts may still create the group.
+   * `tooLarge` if the catalog's machine is full. The codes of
+   * `Session.propose`. After a `timeout`, the hosts may still create the group.
    */
   create(name: string, options?: CreateGroupOptions): Promise<Member>;
 
   /**
-   * Returns this host's member of a group without waiting. Returns `undefined` if
-   * the group does not run here, and before the catalog is `ready`. A host that
-   * is cut off does not know of the latest creations and deletions.
+   * Returns this host's member of a group without waiting. Returns `undefined`
+   * if the group does not run here, and before the catalog is `ready`. A
+   * partitioned host may miss the latest creations and deletions.
    */
   get(name: string): Member | undefined;
 
@@ -189,21 +192,22 @@ export interface Catalog<Member> {
   list(): readonly { readonly name: string; readonly group: GroupId }[];
 
   /**
-   * Deletes a group. Resolves when a quorum of the group has agreed to accept no
-   * more writes, and its data is gone from all hosts that respond. The other
+   * Deletes a group. Resolves when a quorum of the group has agreed to accept
+   * no more writes, and its data is gone from all hosts that respond. The other
    * hosts delete their data when they return. A new group with the same name
    * starts empty.
    *
    * @returns False if the group did not exist, or another call has deleted it.
-   * @throws {RaftError} `tooLarge` if the catalog's machine is full. The codes of
-   * `Session.propose`. After a `timeout`, the hosts may still delete the group.
+   * @throws {RaftError} `tooLarge` if the catalog's machine is full. The codes
+   * of `Session.propose`. After a `timeout`, the hosts may still delete the
+   * group.
    */
   delete(name: string, options?: DeleteGroupOptions): Promise<boolean>;
 
   /**
-   * Resolves when no group needs the hosts any more that were removed from
-   * {@linkcode Catalog.member}. Keep these hosts running until then. You can call
-   * this after `changeMembership`, or on the removed host itself, as
+   * Resolves once no group depends on a host that was removed from
+   * {@linkcode Catalog.member}. Keep these hosts running until then. You can
+   * call this after `changeMembership`, or on the removed host itself, as
    * `shutDownOnSignal` does.
    *
    * @throws {RaftError} `timeout` with the name of a group that may still

@@ -1,6 +1,6 @@
 /**
- * Decides when the platform must run an object again. Hibernation, a crash or a
- * deployment ends all timers of an object, and only its alarm survives.
+ * Decides when the platform must wake an object. Hibernation, a crash or a
+ * deployment cancels all of an object's timers; only its alarm survives.
  *
  * @module
  */
@@ -9,18 +9,20 @@ import { noop } from "../util/tasks.ts";
 import type { AlarmStorage } from "./platform.ts";
 
 /**
- * Milliseconds between the alarms of an object that must stay awake. They restart
- * it after a crash, and prevent the eviction of an object without requests.
+ * Alarm interval for an object that must stay awake. The alarms restart it
+ * after a crash, and prevent eviction while it gets no requests.
  */
 const WATCHDOG_MS = 10_000;
-/** Objects wake this much before their work is due, to elect a leader. */
+/**
+ * Objects wake this long before their work is due, to elect a leader in time.
+ */
 const HEAD_START_MS = 3_000;
 
 /** The alarm of one object. */
 export class Alarm {
   readonly #storage: AlarmStorage;
   readonly #clock: Clock;
-  /** The stored time on the wall clock, or `Infinity`. */
+  /** The wall-clock time of the stored alarm, or `Infinity`. */
   #at: number;
   /** The latest plan of the member. */
   #wakeUp: WakeUp | undefined;

@@ -1,5 +1,5 @@
 /**
- * The calls from a Worker to a member. They are CBOR in the body of a request,
+ * The calls from a Worker to a member. They travel as CBOR request bodies,
  * because the platform's RPC drops the fields of errors.
  *
  * @module
@@ -96,12 +96,14 @@ async function recentCommitIndex(
   return member.status().commitIndex;
 }
 
-/** Whatever keeps one member from running, the client should try the others. */
+/**
+ * Makes one member's failure retryable, so that the client tries the others.
+ */
 export function asRetryable(
   error: unknown,
   outcome?: ProposalOutcome,
 ): unknown {
-  // Wrong options are wrong on every member.
+  // Invalid options would fail on every member.
   if (error instanceof TypeError || error instanceof RangeError) return error;
   const known = isRaftError(error) ? error : undefined;
   return new RaftError(

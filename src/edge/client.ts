@@ -35,8 +35,8 @@ import {
 export interface DurableWriteOptions extends WaitOptions {
   /**
    * Together with `sequence`, identifies the command, so that you can retry it
-   * after the outcome `unknown`, also in another request. The rules are those of
-   * `session(client).propose(command, { sequence })` of a member.
+   * after the outcome `unknown`, also in another request. The rules are those
+   * of `session(client).propose(command, { sequence })` of a member.
    *
    * @default {a new client for each call}
    */
@@ -46,12 +46,12 @@ export interface DurableWriteOptions extends WaitOptions {
 }
 
 /**
- * A connection from a Worker to a group. If a member fails, each call continues
- * on another one until its deadline, by default after 10 s. A command takes effect
- * at most once, however often it is sent.
+ * A connection from a Worker to a group. If a member fails, calls fail over to
+ * another one until their deadline (10 s by default). A command takes effect at
+ * most once, however often it is sent.
  *
- * The calls reject with the same errors as those of a `RaftGroup`, including `code`
- * and `outcome`, or with `unreachable` if no object responds.
+ * The calls reject with the same errors as those of a `RaftGroup`, including
+ * `code` and `outcome`, or with `unreachable` if no object responds.
  */
 export interface DurableClient<C, R, Q, A> {
   /** A method for each command of a machine from `defineMachine`. */
@@ -68,13 +68,12 @@ export interface DurableClient<C, R, Q, A> {
    * Removes a member from the group for good.
    *
    * @param member Its current or former entry in `members`.
-   * @throws {RaftError} `unknownMember` if the group has no such member, or a code
-   * of `changeMembership`.
+   * @throws {RaftError} `unknownMember` if the group has no such member, or a
+   * code of `changeMembership`.
    */
   removeMember(member: string, options?: WaitOptions): Promise<void>;
 }
 
-/** Dependencies of {@linkcode FailoverClient}. */
 export interface ClientContext {
   readonly clock: Clock;
   readonly names: CallNames | undefined;
@@ -90,13 +89,15 @@ interface Wait {
   readonly signal: AbortSignal | undefined;
 }
 
-/** The time that one member gets for a call, enough for an election. */
+/** Timeout per member in the first round; long enough for an election. */
 const ATTEMPT_MS = 3_000;
-/** Additional time for the response, which says why a call has timed out. */
+/** Grace period for the response, which explains why a call timed out. */
 const RESPONSE_MS = 500;
-/** The pause after all members have failed. It doubles, as subrequests are limited. */
+/** Initial backoff after all members fail. It doubles, to save subrequests. */
 const FIRST_PAUSE_MS = 100;
-/** Age up to which the group still remembers all commands after an anchor. */
+/**
+ * Maximum anchor age: the group must still remember all commands since then.
+ */
 const ANCHOR_MS = 5_000;
 
 const WRITE_OPTIONS: CallShape<DurableWriteOptions> = {
@@ -116,7 +117,7 @@ export class FailoverClient<C, R, Q, A> implements DurableClient<C, R, Q, A> {
   readonly #context: ClientContext;
   /** The address that is tried first. */
   #preferred = "";
-  /** A committed index for `afterIndex`, and the time at which it was recent. */
+  /** A recent commit index for `afterIndex`, and when it was observed. */
   #anchor = { index: 0, at: -Infinity };
 
   constructor(context: ClientContext) {
@@ -211,8 +212,8 @@ export class FailoverClient<C, R, Q, A> implements DurableClient<C, R, Q, A> {
     if (client !== undefined && sequence !== undefined) {
       return { client, options: { sequence } };
     }
-    // `undefined` usually comes from a missing header, and a retry of that request
-    // would be applied twice.
+    // `undefined` usually comes from a missing header, and a retry of that
+    // request would be applied twice.
     if ("client" in options || "sequence" in options) {
       throw new TypeError(
         "Cannot propose: client or sequence is missing, expected both or neither",
@@ -308,7 +309,7 @@ export class FailoverClient<C, R, Q, A> implements DurableClient<C, R, Q, A> {
   }
 }
 
-/** Makes all attempts equal, even if the caller changes its object. */
+/** Keeps retries identical, even if the caller mutates its input. */
 function copyInput(input: unknown, outcome?: ProposalOutcome): unknown {
   try {
     return decodeOwnCbor(encodeCbor(input));

@@ -1,6 +1,6 @@
 /**
  * A Durable Object that runs one member. The first request or alarm starts the
- * member, and the next one after a failure starts it again.
+ * member, and the next one after a failure restarts it.
  *
  * @module
  */
@@ -43,7 +43,9 @@ import type { Settings } from "./settings.ts";
 /** Milliseconds before a failed member or a failed `whileLeading` runs again. */
 const RETRY_MS = 1_000;
 
-/** One start of the member. Its transport takes sockets while it looks for its group. */
+/**
+ * One run of the member. Its transport accepts sockets even during discovery.
+ */
 interface Run {
   readonly transport: WebSocketTransport;
   readonly member: Promise<AnyGroup>;
@@ -79,7 +81,7 @@ export class MemberObject<Group> {
     if (request.url === REGISTRY_URL) {
       return await serveRegistry(request, this.#state);
     }
-    // A Worker that passes on public requests must not expose the member.
+    // A Worker that forwards public requests must not expose the member.
     if (request.url !== OBJECT_URL) {
       return new Response("Use connect() or fetch() of the group\n", {
         status: 404,
@@ -173,7 +175,8 @@ export class MemberObject<Group> {
       });
     const stored = await registeredAddress(this.#state);
     if (stored !== undefined && stored !== address) {
-      // The object is no longer listed, or `url` has changed. It remains a member.
+      // The object is no longer listed, or `url` has changed. It remains a
+      // member.
       return await start({ address: stored, members: undefined });
     }
     if (address === undefined) {
@@ -194,7 +197,7 @@ export class MemberObject<Group> {
     );
   }
 
-  /** Accompanies a run until it has released the storage. Never rejects. */
+  /** Supervises a run until it has released the storage. Never rejects. */
   async #supervise(run: Run): Promise<void> {
     let code: string | undefined;
     try {
@@ -214,7 +217,10 @@ export class MemberObject<Group> {
     run.expiresAt = this.#clock.now() + RETRY_MS;
   }
 
-  /** An object exists only after its first request. It then joins by itself. */
+  /**
+   * Sends each new object its first request, which creates it and makes it
+   * join.
+   */
   async #wakeNewcomers(member: AnyGroup): Promise<void> {
     const { objectAt, objects } = this.#settings;
     const known = member.status().members.map(({ address }) => address);

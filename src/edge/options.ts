@@ -11,8 +11,9 @@ import type { MemberOptions } from "../service/start_member.ts";
 import type { LinkOptions } from "../../transports/websocket/mod.ts";
 
 /**
- * The options that groups and witnesses share. Those of `startMember` have smaller
- * defaults here, which fit the 128 MB of an object (see `docs/deployment/edge.md`).
+ * The options that groups and witnesses share. Those of `startMember` have
+ * smaller defaults here, which fit the 128 MB of an object (see
+ * `docs/deployment/edge.md`).
  */
 export interface DurableOptions extends
   Pick<
@@ -41,26 +42,28 @@ export interface DurableOptions extends
 /** Options of {@linkcode durableGroup}. */
 export interface DurableGroupOptions<C, R, Q, A, E = C> extends DurableOptions {
   /**
-   * The names of the objects, and the `wss://` URLs of any servers. A name is one
-   * of Cloudflare's location hints, optionally with a number: `"weur"`, `"weur-2"`.
-   * A new entry joins the running group. A member whose entry you delete stays in
-   * the group until you call `removeMember`.
+   * The names of the objects, and the `wss://` URLs of any servers. A name is
+   * one of Cloudflare's location hints, optionally with a number: `"weur"`,
+   * `"weur-2"`. A new entry joins the running group. A member whose entry you
+   * delete stays in the group until you call `removeMember`.
    */
   readonly members: readonly string[];
   /** Creates an empty state machine, as the result of `defineMachine` does. */
   readonly machine: () => ExtendedMachine<C, R, Q, A, E>;
   /**
-   * The `wss://` URL at which the Worker passes requests to `fetch` of the group.
-   * Servers list an object as this URL, a slash and the object's name. An object
-   * keeps the address with which it has joined, even if this option changes.
+   * The `wss://` URL at which the Worker passes requests to `fetch` of the
+   * group. Servers list an object as this URL, a slash and the object's name.
+   * An object keeps the address with which it has joined, even if this option
+   * changes.
    *
    * @default {none: only the Worker can reach the objects}
    */
   readonly url?: string | undefined;
   /**
    * Runs in the object that leads, like `whileLeading` of a member. With this
-   * option, the objects never hibernate, so the work fails over without a call. If the
-   * function throws, the error is logged and it runs again after a second.
+   * option, the objects never hibernate, so the work fails over even without
+   * incoming calls. If the function throws, the error is logged and it runs
+   * again after a second.
    */
   readonly whileLeading?:
     | ((
@@ -87,8 +90,8 @@ export interface DurableWitnessOptions extends DurableOptions {
    */
   readonly address?: string | undefined;
   /**
-   * Where Cloudflare should create the object, such as `"enam"`. Choose a region
-   * without a server.
+   * Where Cloudflare should create the object, such as `"enam"`. Choose a
+   * region without a server.
    *
    * @default {near the server that connects first}
    */

@@ -1,7 +1,8 @@
 /**
- * Remembers which objects have belonged to the group. Otherwise, a deployment that
- * renames all `members` would bootstrap a second, empty group. One additional
- * object keeps the list, and each member needs it only for its first start.
+ * Remembers which objects have belonged to the group. Otherwise, a deployment
+ * that renames all `members` would bootstrap a second, empty group. One
+ * additional object keeps the list, and each member needs it only for its first
+ * start.
  *
  * @module
  */
@@ -27,7 +28,7 @@ export async function serveRegistry(
   return Response.json([...addresses]);
 }
 
-/** Returns the address with which an object's member has first started, if any. */
+/** Returns the address with which the object's member first started, if any. */
 export function registeredAddress(
   { storage }: ObjectState,
 ): Promise<string | undefined> {

@@ -1,5 +1,5 @@
 /**
- * Checks the options of groups and witnesses, and brings both into one form.
+ * Validates and normalizes the options of groups and witnesses.
  *
  * @module
  */
@@ -50,7 +50,7 @@ interface ObjectRef {
   stub(): Stub;
 }
 
-/** The start of the addresses of objects that have no public URL. */
+/** Address prefix for objects that have no public URL. */
 const PRIVATE_URL = "ws://durable-object.invalid";
 const SOCKET_URL = /^wss?:\/\//;
 const HINTS = [
@@ -85,7 +85,7 @@ const COMMON = {
   snapshots,
   tuning,
   binding: z._default(text(), "MEMBER"),
-  // Left to the transport, whose messages never show the value.
+  // Validated by the transport, whose errors never reveal the value.
   secret: z.optional(z.custom<DurableOptions["secret"]>()),
 } satisfies OptionShape<DurableOptions>;
 
@@ -301,7 +301,7 @@ function withDefaults(
   };
 }
 
-/** An explicit `undefined` must not bring back the default for servers. */
+/** An explicit `undefined` must not fall back to the server default. */
 function withoutUndefined<T extends object>(options: T | undefined): T {
   const given = Object.entries(options ?? {}).filter(([, it]) =>
     it !== undefined

@@ -21,16 +21,19 @@ import { groupSettings, type Settings, witnessSettings } from "./settings.ts";
 
 /** A Durable Object with one member. Its alarm belongs to the member. */
 export interface DurableMember<Env, Group> {
-  /** Only a type: the output of `wrangler types` requires it of a bound class. */
+  /** Type-only brand that `wrangler types` requires of a bound class. */
   readonly __DURABLE_OBJECT_BRAND: never;
   /** The bindings of the Worker. */
   readonly env: Env;
   /**
-   * Starts the member if necessary. A subclass can use it for everything that the
-   * client lacks, such as `watch()`, `backup()` and `explain()`.
+   * Starts the member if necessary. A subclass can use it for everything that
+   * the client lacks, such as `watch()`, `backup()` and `explain()`.
    */
   member(): Promise<Group>;
-  /** Serves calls and other members. A subclass passes on all unknown requests. */
+  /**
+   * Serves calls and other members. Subclasses must delegate unknown requests
+   * to it.
+   */
   fetch(request: Request): Promise<Response>;
   /** Called by the platform when the machine has work. */
   alarm(): Promise<void>;
@@ -44,9 +47,9 @@ export interface DurableMembers<Env, Group = AnyGroup> {
     env: Env,
   ) => DurableMember<Env, Group>;
   /**
-   * Passes the WebSocket of a server to the object whose address has the path of
-   * the request. Responds with 404 for other paths, 426 without an upgrade, and
-   * 403 to a peer without the secret. None of these wakes an object.
+   * Routes a server's WebSocket to the object whose address matches the request
+   * path. Responds with 404 for other paths, 426 without an upgrade, and 403 to
+   * a peer without the secret. None of these wakes an object.
    */
   readonly fetch: (request: Request, env: Env) => Promise<Response>;
 }
@@ -63,9 +66,9 @@ export interface DurableGroup<Env, C, R, Q, A, E = C>
 }
 
 /**
- * Defines a group whose members are Durable Objects. They bootstrap at the first
- * call. A write resolves when a majority of them has stored it. The module's
- * documentation has an example.
+ * Defines a group whose members are Durable Objects. They bootstrap at the
+ * first call. A write resolves when a majority of them has stored it. The
+ * module's documentation has an example.
  *
  * @param options The options, or a function that derives them from the Worker's
  * variables and secrets. They are checked at their first use.
@@ -92,9 +95,10 @@ export function durableGroup<
 }
 
 /**
- * Defines a witness in a Durable Object, so that a group of two servers survives
- * the loss of either. It votes, but never receives the content of a command. It
- * hibernates while the group is idle, if the servers' transports have `idleMs`.
+ * Defines a witness in a Durable Object, so that a group of two servers
+ * survives the loss of either. It votes, but never receives the content of a
+ * command. It hibernates while the group is idle, if the servers' transports
+ * have `idleMs`.
  *
  * @example
  * ```ts

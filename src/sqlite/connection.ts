@@ -1,6 +1,7 @@
 /**
- * A connection that runs the program's SQL. Many callers share it, so it refuses
- * every statement that would leave state behind outside the database file.
+ * A connection that runs the application's SQL. Many callers share it, so it
+ * refuses every statement that would leave state behind outside the database
+ * file.
  *
  * @module
  */
@@ -23,9 +24,11 @@ export type Outcome = { readonly value: unknown } | { readonly error: unknown };
 
 /** How one transaction runs. */
 export interface Rules {
-  /** If false, the keys are checked only before the commit, and do not cascade. */
+  /** If false, foreign keys do not cascade, and are checked only at commit. */
   readonly foreignKeys?: boolean | undefined;
-  /** True for a call of another member, which must not be recursive. */
+  /**
+   * True for a call forwarded by another member, which may not be recursive.
+   */
   readonly isForwarded?: boolean;
 }
 
@@ -81,12 +84,12 @@ const READABLE_PRAGMAS =
 
 export class Connection {
   /**
-   * True if the latest transaction has only read and changed rows: no recursive
-   * query, which may never end, no PRAGMA, and no change of the schema. Only such
-   * statements stay prepared, since the authorizer sees a statement just once.
+   * True if the latest transaction only read and wrote rows, with no PRAGMA,
+   * schema change or recursive query (which might never end). Only plain
+   * statements are cached, because the authorizer runs only at prepare time.
    */
   isPlain = true;
-  /** The error that has left the content of the file unknown. */
+  /** Set after an error that leaves the file in an unknown state. */
   failure: SqlError | undefined;
   readonly #database: DatabaseSync;
   readonly #isReader: boolean;
@@ -96,7 +99,9 @@ export class Connection {
   #hasWritten = false;
   #mustCheckKeys = false;
   #isRunningUserSql = false;
-  /** Why the authorizer or a function of the program has failed the statement. */
+  /**
+   * The statement's first error, such as one from the authorizer or a function.
+   */
   #thrown: { readonly error: unknown } | undefined;
 
   constructor(
@@ -116,7 +121,8 @@ export class Connection {
           "Cannot open the database: node:sqlite lacks setAuthorizer. Use Node 24.10 or later, or a current Deno or Bun",
         );
       }
-      // Runtimes differ in whether SQL may write to the internal tables of FTS5.
+      // Runtimes differ in whether SQL may write to the internal tables of
+      // FTS5.
       database.enableDefensive?.(true);
       if (mode === "write") {
         for (const pragma of WRITER_PRAGMAS) database.exec(`PRAGMA ${pragma}`);
@@ -136,12 +142,12 @@ export class Connection {
     }
   }
 
-  /** False also after SQLite has rolled back by itself, as for `OR ROLLBACK`. */
+  /** Also false after an automatic rollback, as with `OR ROLLBACK`. */
   get isInTransaction(): boolean {
     return this.#database.isOpen && this.#database.isTransaction;
   }
 
-  /** Runs a statement of the program. */
+  /** Runs one of the application's statements. */
   run(statement: Statement): Result {
     if (this.#isReader) {
       this.isPlain = true;
@@ -152,7 +158,7 @@ export class Connection {
     const table = this.#rowsOf(statement);
     this.#hasWritten ||= !/^select\b/i.test(statement[0]);
     const [after, changes, rowid] = this.control(counters);
-    // After a statement of another kind, `changes` is that of an earlier caller.
+    // If this statement changed nothing, `changes` may be an earlier caller's.
     const count = after === before ? 0 : Number(changes);
     return [...table, count, narrow(rowid as bigint)];
   }
@@ -230,7 +236,7 @@ export class Connection {
     throw new Error("SQLite has refused a checkpoint");
   }
 
-  /** Runs a statement of this library, and returns its first row. */
+  /** Runs an internal statement, and returns its first row. */
   control(sql: string): readonly SqlValue[] {
     if (!this.#database.isOpen) throw closedError();
     try {
@@ -306,14 +312,15 @@ export class Connection {
         if (this.#hasWritten) return undefined;
         return `Cannot call ${second}() before the same transaction has written, because it would describe another caller's write. Use the result of run(), or RETURNING`;
       case AUTH.PRAGMA:
-        // Switching this PRAGMA off makes SQLite forget the deferred violations.
+        // Switching this PRAGMA off makes SQLite forget the deferred
+        // violations.
         this.#mustCheckKeys ||= /^defer_/i.test(first);
         if (PRAGMAS.test(first) && !/^max_/i.test(first)) return undefined;
         if (second === null && READABLE_PRAGMAS.test(first)) return undefined;
         if (first.toLowerCase() !== "foreign_keys") {
           return `Cannot run PRAGMA ${first}: Balsa manages the settings of the connection. Remove the statement`;
         }
-        // Generated migrations contain it. In a transaction, it has no effect.
+        // Generated migrations set this PRAGMA. It is a no-op in a transaction.
         if (this.#rules.foreignKeys === false) return undefined;
         return "Cannot set PRAGMA foreign_keys: the keys are enforced unless a call has the option { foreignKeys: false }";
     }

@@ -1,6 +1,6 @@
 /**
- * The two requests that a writer sends to the leader, and the leader's side of
- * them: for a turn, and to run calls. Both may get lost or arrive twice.
+ * Both ends of the two requests that a writer sends to the leader: claiming a
+ * turn, and forwarding calls. Either may be lost or duplicated.
  *
  * @module
  */
@@ -25,14 +25,14 @@ export interface Batch {
   readonly member: number;
   readonly id: number;
   /**
-   * The sender's version. Any later receipt of the sender fences the batch, so it
-   * runs at most once, and never after the sender has run the calls itself.
+   * The sender's version. Any later receipt of the sender fences the batch, so
+   * it runs at most once, and never after the sender has run the calls itself.
    */
   readonly after: number;
   readonly calls: readonly (readonly Statement[])[];
 }
 
-/** After this time without a response, a member asks again or helps itself. */
+/** How long a member waits for the leader before it retries or runs locally. */
 const PATIENCE_MS = 1_000;
 
 const VALUE = z.custom<SqlValue>((value: unknown) =>
@@ -109,7 +109,7 @@ export class Coordinator {
     await this.#ask(batch, () => receipt()?.batch === batch.id);
   }
 
-  /** Waits until `isMet`, but not for long, and only while the leader stays. */
+  /** Waits for `isMet`, giving up on a timeout, a leader change or a stop. */
   async #until(isMet: () => boolean): Promise<boolean> {
     const leader = this.#leader;
     let isLate = false;

@@ -35,7 +35,7 @@ import { Writer, type WriterSettings } from "./writer.ts";
 
 /** Default timeout of the calls that can rewrite the whole database. */
 const LONG_TIMEOUT_MS = 600_000;
-/** Default turn of a transaction that cannot run again. */
+/** Default turn length for a transaction with `retry: false`. */
 const SINGLE_TURN_MS = 2_000;
 const IMPORT_TURN_MS = 30_000;
 const DRAIN_MS = 1_000;
@@ -54,7 +54,7 @@ interface Context extends WriterSettings {
   readonly group: SqliteGroup;
   readonly machine: SqliteMachine;
   readonly writer: Writer;
-  /** The transaction in whose callback the program is running. */
+  /** The transaction whose callback is currently running. */
   readonly scopes: AsyncLocalStorage<Scope>;
 }
 
@@ -141,14 +141,15 @@ class Handle implements Transaction {
     const action = "Cannot run the transaction";
     checkOptions(action, options, TRANSACTION);
     const context = this.#context;
-    // Without `bind`, the callback would see the async context of another caller.
+    // Without `bind`, the callback would see the async context of another
+    // caller.
     const enter = AsyncLocalStorage.bind((scope: Scope) =>
       context.scopes.run(scope, callback, new Handle(context, scope))
     );
     const outer = this.#enclosing;
     if (outer !== undefined) return await outer.nest(enter, options);
     const {
-      // The writes behind a callback that hangs still meet their deadlines.
+      // Halved, so that writes queued behind a hung callback still have time.
       timeoutMs = context.timeoutMs / 2,
       turnMs = Math.max(
         context.turnMs,
@@ -177,8 +178,9 @@ class Handle implements Transaction {
   }
 
   /**
-   * A statement on `db` can neither wait for the enclosing transaction, which would
-   * deadlock, nor join it: it may be another request's, and would be rolled back.
+   * A statement on `db` cannot wait for the enclosing transaction, which would
+   * deadlock. Nor can it join it: the statement may belong to an unrelated
+   * request, and must not be lost in a rollback.
    */
   get #scope(): Scope | undefined {
     const scope = this.#enclosing;

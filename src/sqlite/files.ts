@@ -1,9 +1,11 @@
 /**
- * The files of a replicated database. All are caches that each start rebuilds from
- * the snapshot and the log, so nothing waits for a flush, and a crash cannot damage them.
+ * The files of a replicated database. All are caches that each start rebuilds
+ * from the snapshot and the log, so nothing waits for a flush, and a crash
+ * cannot damage them.
  *
- * File calls are synchronous and small, and long work pauses through the clock.
- * That keeps the member responsive, and lets the simulator run this code.
+ * File calls are synchronous and small, and long operations yield through the
+ * injected clock. That keeps the member responsive, and lets the simulator run
+ * this code.
  *
  * @module
  */
@@ -25,12 +27,12 @@ const FLUSH_BYTES = 8 << 20;
 
 export const PREFETCH_BLOCKS: number = 16 * RUN_BLOCKS;
 
-/** Lets the event loop run. */
+/** Yields to the event loop. */
 export function pause(clock: Clock): Promise<void> {
   return new Promise((resolve) => clock.schedule(resolve));
 }
 
-/** A directory that is empty when a member starts, and gone when it has stopped. */
+/** A directory that is emptied on start and deleted on stop. */
 export class CacheDirectory {
   readonly path: string;
   readonly clock: Clock;
@@ -65,7 +67,7 @@ export class CacheDirectory {
     if (size <= SHRINK_BYTES) {
       return fs.rmSync(path, { recursive: true, force: true });
     }
-    // If this fails, the file goes with the directory.
+    // On failure, the file is deleted later along with the directory.
     const unlink = () => fs.promises.unlink(path).catch(() => {});
     this.#removals = this.#removals?.then(unlink) ?? unlink();
   }
@@ -85,7 +87,7 @@ export class CacheDirectory {
   }
 }
 
-/** A file that is deleted when its last user releases it. */
+/** A reference-counted file, deleted when its last user releases it. */
 export class CacheFile {
   readonly path: string;
   readonly #directory: CacheDirectory;
@@ -112,8 +114,8 @@ export class CacheFile {
   }
 
   /**
-   * Pauses before a range is read. A large file may have left the page cache, so
-   * another thread loads the range meanwhile.
+   * Yields to the event loop before a range is read. A large file may have been
+   * evicted from the page cache, so the range is read ahead meanwhile.
    */
   prefetch(position: number, length: number): Promise<void> {
     const { size } = this;
@@ -146,7 +148,7 @@ export class CacheFile {
     };
   }
 
-  /** Takes one step toward a smaller size. Returns true if it is reached. */
+  /** Truncates one step toward `size`. Returns true once it is reached. */
   shrink(size: number): boolean {
     const next = Math.max(size, this.size - SHRINK_BYTES);
     fs.ftruncateSync(this.#open, next);
@@ -174,7 +176,7 @@ export class CacheFile {
   #flush(position: number): void {
     this.#isFlushing = true;
     this.#flushAt = position + FLUSH_BYTES;
-    // A failure is harmless, because the flush only spares later calls a wait.
+    // The flush is only an optimization, so errors are ignored.
     fs.fdatasync(this.#descriptor, () => {
       this.#isFlushing = false;
       if (!this.#directory.files.has(this)) {
@@ -183,14 +185,14 @@ export class CacheFile {
     });
   }
 
-  /** With its own descriptor, the read may outlast `close`. */
+  /** Opens its own descriptor, because the read may outlast `close`. */
   async #load(position: number, length: number): Promise<void> {
     try {
       const handle = await fs.promises.open(this.path, "r");
       await handle.read(new Uint8Array(length), 0, length, position)
         .finally(() => handle.close());
     } catch {
-      // The read only spares later calls a wait.
+      // Reading ahead is only an optimization.
     }
   }
 
@@ -200,18 +202,18 @@ export class CacheFile {
       this.close();
       this.#directory.remove(this.path);
     } catch {
-      // The file goes with its directory.
+      // The file is deleted later along with its directory.
     }
   }
 
-  /** After `close`, the same number may belong to any other file. */
+  /** Throws after `close`, when the descriptor may have been reused. */
   get #open(): number {
     if (!this.#directory.files.has(this)) throw closedError();
     return this.#descriptor;
   }
 }
 
-/** The content that a {@linkcode StateFile} had at one moment. */
+/** A point-in-time view of a {@linkcode StateFile}. */
 export interface Capture {
   readonly blockCount: number;
   /** Returns up to `count` further blocks. */
@@ -234,7 +236,8 @@ export class StateFile {
 
   constructor(directory: CacheDirectory) {
     this.#directory = directory;
-    // Only our descriptor can write, so a database tool opens the file read-only.
+    // Only our descriptor can write, so a database tool opens the file
+    // read-only.
     this.file = directory.create("state", 0o400);
   }
 
@@ -272,7 +275,7 @@ export class StateFile {
     this.file.write(first * BLOCK_BYTES, bytes);
   }
 
-  /** Cuts off a few blocks, and keeps `blockCount`. */
+  /** Truncates to `blockCount` blocks. Remove only a few per call. */
   truncate(blockCount: number): void {
     while (this.blockCount > blockCount) {
       this.#forget(this.blockCount - 1);
@@ -281,7 +284,7 @@ export class StateFile {
     this.file.shrink(blockCount * BLOCK_BYTES);
   }
 
-  /** Takes constant time: blocks are copied on write, until they have been read. */
+  /** O(1): blocks that the capture has not yet read are copied on write. */
   capture(): Capture {
     const { blockCount } = this;
     const spill = this.#directory.create("snapshot");

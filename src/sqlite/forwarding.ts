@@ -1,10 +1,11 @@
 /**
- * Lets the leader run the calls of all members in one round, which is several times
- * faster than taking turns.
+ * Lets the leader run the calls of all members in one round, which is several
+ * times faster than taking turns.
  *
- * Nothing can interrupt SQLite, so a runaway statement would freeze the leader, and
- * its retry the next member. A follower therefore forwards only plain statements
- * that it has seen finish quickly, and runs everything else itself.
+ * Nothing can interrupt SQLite, so a runaway statement would freeze the leader,
+ * and a retry would freeze the next member. A follower therefore forwards only
+ * plain statements that it has seen finish quickly, and runs everything else
+ * itself.
  *
  * @module
  */
@@ -41,9 +42,9 @@ export class QuickStatements {
 }
 
 /**
- * Runs the first calls of a batch, and returns their encoded results. It stops at a
- * call whose result is too large, or whose error may be due to this member, such as
- * a missing function. The sender runs the rest itself.
+ * Runs a prefix of a batch, and returns the encoded results. It stops at a call
+ * whose result is too large, or whose error may be specific to this member,
+ * such as a missing function. The sender runs the rest itself.
  */
 export function runBatch(
   connection: Connection,

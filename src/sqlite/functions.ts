@@ -1,9 +1,10 @@
 /**
- * Defines the program's SQL functions so that they cannot throw into SQLite.
+ * Wraps user-defined SQL functions so that they cannot throw into SQLite.
  *
- * On Deno 2.9, `all()` loops forever if a function throws, or if the runtime cannot
- * convert a large integer for it. So integers are converted here, and an error
- * becomes an object, which as a result fails the statement on every runtime.
+ * On Deno 2.9, `all()` loops forever if a function throws, or if the runtime
+ * cannot convert a large integer for it. The wrapper therefore converts
+ * integers itself, and signals an error by returning an object, an invalid
+ * result that fails the statement on every runtime.
  *
  * @module
  */
@@ -13,14 +14,14 @@ import type { SqlFunctions } from "./types.ts";
 type Callback = (...values: unknown[]) => unknown;
 type Options = Readonly<Record<string, unknown>>;
 
-/** Turns a bigint into a number if that loses nothing. */
+/** Converts a bigint to a number if that is lossless. */
 export function narrow<T>(value: T): T | number {
   const isSafe = typeof value === "bigint" &&
     Number.isSafeInteger(Number(value));
   return isSafe ? Number(value) : value;
 }
 
-/** @param onError Gets what a function has thrown, while its statement runs. */
+/** @param onError Receives whatever a function throws during a statement. */
 export function functionsOf(
   database: DatabaseSync,
   onError: (error: unknown) => void,
@@ -44,7 +45,7 @@ export function functionsOf(
         return {};
       }
     };
-    // The length is the number of arguments in SQL.
+    // `length` determines the function's arity in SQL.
     return Object.defineProperty(guarded, "length", { value: callback.length });
   };
   return {

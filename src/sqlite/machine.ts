@@ -1,10 +1,11 @@
 /**
  * The state machine of a replicated database: a compare-and-swap on a file.
  *
- * `apply` runs no SQL, so members stay equal whichever SQLite their runtimes have.
- * It accepts a round only if its base is the current version, which makes all
- * transactions serializable. A counter suffices as the base because calls run only
- * on applied states, never on top of a round that is still in flight.
+ * `apply` runs no SQL, so replicas stay identical regardless of their SQLite
+ * versions. It accepts a round only if its base is the current version, which
+ * makes all transactions serializable. A counter suffices as the base because
+ * calls run only on applied states, never on top of a round that is still in
+ * flight.
  *
  * @module
  */
@@ -44,7 +45,7 @@ import { Scratch } from "./scratch.ts";
 import type { Statement } from "./statements.ts";
 import type { DatabaseOptions } from "./types.ts";
 
-/** Offset of the number in SQLite's header that changes with the schema. */
+/** Offset of the schema cookie in SQLite's file header. */
 const SCHEMA_COOKIE = 40;
 
 export interface MachineOptions
@@ -129,7 +130,7 @@ export class SqliteMachine
     return results;
   }
 
-  /** Changed bytes mean nothing to a reader of the change feed. */
+  /** Page diffs are meaningless to readers of the change feed. */
   eventsOf(): readonly never[] {
     return [];
   }
@@ -244,7 +245,7 @@ export class SqliteMachine
         block === 0 && viewOf(content).getInt32(SCHEMA_COOKIE);
       const oldSchema = schema();
       for (const [offset, bytes] of ranges) content.set(bytes, offset);
-      // The reader's prepared statements know the old columns.
+      // The reader's prepared statements would have stale columns.
       if (schema() !== oldSchema) this.#closeReader();
       this.state.write(block, content);
       this.scratch.invalidate(block);

@@ -10,7 +10,7 @@ import { dropsTable, normalize, scriptOf } from "./statements.ts";
 import type { ExecOptions, Transaction } from "./types.ts";
 
 const TABLE = "balsa_migrations";
-/** Generated migrations switch the keys off themselves. */
+/** Generated migrations disable foreign keys themselves. */
 const SETS_KEYS = /^PRAGMA\s+foreign_keys\b/i;
 
 /** See `migrate` of `Database`. */

@@ -1,6 +1,6 @@
 /**
- * A highly available SQLite database with serializable transactions, on Deno, Bun
- * and Node 24. SQL runs once, and the group replicates the changed pages.
+ * A highly available SQLite database with serializable transactions, on Deno,
+ * Bun and Node 24. SQL runs once, and the group replicates the changed pages.
  *
  * @example A group of one member; list three to survive the loss of a server
  * ```ts
@@ -48,11 +48,13 @@ const OPTIONS = z.object({
 });
 
 /**
- * Starts this process's member of a replicated database. It bootstraps, joins or
- * resumes as `startMember` does, and every member accepts reads and writes.
+ * Starts this process's member of a replicated database. It bootstraps, joins
+ * or resumes as `startMember` does, and every member accepts reads and writes.
  *
- * @throws {TypeError | RangeError} If an option is wrong, or the import is refused.
- * @throws {RaftError} The codes of `startMember`; `unsupported` before Node 24.10.
+ * @throws {TypeError | RangeError} If an option is wrong, or the import is
+ * refused.
+ * @throws {RaftError} The codes of `startMember`; `unsupported` before Node
+ * 24.10.
  * @experimental
  */
 export async function openDatabase(
@@ -62,7 +64,7 @@ export async function openDatabase(
   const { importFrom, setup, turnMs = 200, ...member } = options;
   const { clock = systemClock(), directory, limits, signal, transport } =
     member;
-  // An old runtime or a faulty `setup` fails the start instead of every call.
+  // Fail fast on an old runtime or a faulty `setup`.
   new Connection(":memory:", "read", setup).close();
   const machine = new SqliteMachine({ clock, directory, setup });
   const group = await startMember({ ...member, clock, machine });

@@ -9,7 +9,7 @@ import { SqlError, SQLITE } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { Caller } from "./writer.ts";
 
-/** All transactions share a connection, so an ended scope must never reach it. */
+/** Transactions share one connection, which an ended scope must never use. */
 export class Scope {
   readonly #connection: Connection;
   readonly #caller: Caller;
@@ -47,7 +47,8 @@ export class Scope {
     const complete = async () => {
       try {
         const value = await callback(this);
-        // Statements that the callback has not awaited are part of the transaction.
+        // Statements that the callback has not awaited are part of the
+        // transaction.
         await this.#enqueue(() => this.#hasEnded = true);
         return value;
       } finally {

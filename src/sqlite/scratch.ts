@@ -1,8 +1,9 @@
 /**
  * The private copy of the database on which a member runs writes. It is in WAL
- * mode, because the WAL names the pages that SQLite has changed.
+ * mode, because the WAL lists the pages that SQLite has changed.
  *
- * The offsets are from https://sqlite.org/fileformat2.html, sections 1.3 and 4.1.
+ * The offsets are from https://sqlite.org/fileformat2.html, sections 1.3 and
+ * 4.1.
  *
  * @module
  */
@@ -34,7 +35,7 @@ const WAL = {
   frameBytes: 24,
 } as const;
 
-/** A copy of the state file that is brought up to date only when it is needed. */
+/** A lazily refreshed copy of the state file. */
 export class Scratch {
   /** True if the current round has replaced the whole database. */
   isImport = false;
@@ -43,7 +44,7 @@ export class Scratch {
   readonly #setup: DatabaseOptions["setup"];
   #created: CacheFile | undefined;
   #connection: Connection | undefined;
-  /** The blocks below this number equal the state, except the stale ones. */
+  /** Blocks below this number match the state, except those in `#stale`. */
   #copiedCount = 0;
   readonly #stale = new Set<number>();
   /** SQLite draws new salts when it writes the first frame after a checkpoint. */
@@ -100,12 +101,12 @@ export class Scratch {
     return this.#file.shrink(size);
   }
 
-  /** Pauses before the next {@linkcode refresh}. */
+  /** Yields and reads ahead before the next {@linkcode refresh}. */
   prefetch(): Promise<void> {
     return this.#source.state.prefetch(this.#copiedCount);
   }
 
-  /** Fills the copy of an empty database from an SQLite file. */
+  /** Imports an SQLite file into the copy. The database must be empty. */
   async import(path: string): Promise<void> {
     this.discard();
     const source = new DatabaseSync(path, { readOnly: true });
@@ -126,8 +127,8 @@ export class Scratch {
   }
 
   /**
-   * Ends a round, and returns the new size and the blocks that may have changed,
-   * in ascending order. They count as stale until {@linkcode confirm}.
+   * Ends a round, and returns the new size and the blocks that may have
+   * changed, in ascending order. They count as stale until {@linkcode confirm}.
    *
    * @param oldCount Number of blocks when the round began.
    */

@@ -1,5 +1,5 @@
 /**
- * The errors of SQLite, in one form for all runtimes.
+ * SQLite errors, normalized across runtimes.
  *
  * @module
  */

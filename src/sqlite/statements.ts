@@ -1,6 +1,7 @@
 /**
- * Checks SQL text and values before SQLite gets them. `node:sqlite` would silently
- * ignore a second statement, bind NULL for a missing value, and store 1 as `1.0`.
+ * Checks SQL text and values before SQLite gets them. `node:sqlite` would
+ * silently ignore a second statement, bind NULL for a missing value, and store
+ * 1 as `1.0`.
  *
  * @module
  */
@@ -41,12 +42,12 @@ export function scriptOf(sql: string): Statement[] {
   return Array.from(split(sql), (statement) => bind(...statement, []));
 }
 
-/** With foreign keys on, rebuilding a table would delete the rows of its children. */
+/** With foreign keys on, rebuilding a table would cascade to its child rows. */
 export function dropsTable([sql]: Statement): boolean {
   return /^drop\b/i.test(sql) && /^drop table\b/i.test(normalize(sql));
 }
 
-/** Returns a script without its comments and layout. */
+/** Strips a script's comments and normalizes its whitespace. */
 export function normalize(sql: string): string {
   return Array.from(split(sql), ([, tokens]) => tokens.join(" ")).join("; ");
 }
@@ -129,7 +130,7 @@ function valueOf(value: unknown, name: string): SqlValue {
   );
 }
 
-/** Not every runtime would read such text back unchanged. */
+/** Rejects text that would not round-trip on every runtime. */
 function checkText(text: string, name: string): string {
   if (!text.includes("\0") && text.isWellFormed()) return text;
   throw new RangeError(

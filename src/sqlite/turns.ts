@@ -1,5 +1,5 @@
 /**
- * The line in which members wait to write. The leader keeps it in memory, and it
+ * The queue of members waiting to write. The leader keeps it in memory, and it
  * only avoids conflicts: safety rests on the machine's base check alone.
  *
  * @module
@@ -34,7 +34,7 @@ export class Turns {
     });
   }
 
-  /** Restarts the time of a member that is making progress. */
+  /** Restarts the turn timer of a member that is making progress. */
   extend(member: MemberId): void {
     if (this.#current?.member !== member) return;
     this.#clock.clearTimer(this.#current.timer);

@@ -19,7 +19,7 @@ export type SqlValues =
   | readonly (SqlValue | boolean)[]
   | Readonly<Record<string, SqlValue | boolean>>;
 
-/** The values of a row by the names of their columns. */
+/** A row, keyed by column name. */
 export type Row = Record<string, SqlValue>;
 
 /** Defines SQL functions, with the two methods of `DatabaseSync` in `node:sqlite`. */
@@ -34,31 +34,34 @@ export interface DatabaseOptions extends
   /** The directory for this member's log, snapshots and database files. */
   readonly directory: string;
   /**
-   * Path of an SQLite file from which a new group starts. It is imported once and
-   * never changed, so the option can stay. `openDatabase` then waits for a quorum,
-   * and fails if the group has a database that was not imported.
+   * Path of an SQLite file from which a new group starts. It is imported once
+   * and never changed, so the option can stay. `openDatabase` then waits for a
+   * quorum, and fails if the group has a database that was not imported.
    */
   readonly importFrom?: string | undefined;
   /**
-   * Defines your own SQL functions; called for each new connection. They need not
-   * be deterministic, but a write outside a transaction may use those of the leader.
+   * Defines your own SQL functions; called for each new connection. They need
+   * not be deterministic, but a write outside a transaction may use those of
+   * the leader.
    */
   readonly setup?: ((connection: SqlFunctions) => void) | undefined;
   /**
-   * Milliseconds for which the other members wait for one that is writing. If it
-   * takes longer and another member writes, it runs again with a longer turn.
-   * Choose at least twice the round trip between members.
+   * How long the other members wait for one that is writing, in milliseconds. A
+   * write that overruns its turn and conflicts is retried with a longer turn.
+   * Choose at least twice the round-trip time between members.
    *
    * @default {200}
    */
   readonly turnMs?: number | undefined;
 }
 
-/** Options of a write. Inside a transaction, its timeout and signal apply instead. */
+/**
+ * Options of a write. An enclosing transaction overrides timeout and signal.
+ */
 export interface ExecOptions extends WaitOptions {
   /**
-   * If `false`, foreign keys do not cascade, and all of them are checked before the
-   * commit. Rebuilding a table needs this.
+   * If `false`, foreign keys do not cascade, and all of them are checked before
+   * the commit. Rebuilding a table needs this.
    *
    * @default {true, unless a call other than `transaction` drops a table}
    */
@@ -68,8 +71,8 @@ export interface ExecOptions extends WaitOptions {
 /** Options of `run` and `batch`. */
 export interface RunOptions extends ExecOptions {
   /**
-   * Returns each row as an array, in the order of the columns. Name its type as in
-   * `all<[number, string]>(…)`.
+   * Returns each row as an array, in the order of the columns. Name its type as
+   * in `all<[number, string]>(…)`.
    *
    * @default {false}
    */
@@ -79,7 +82,8 @@ export interface RunOptions extends ExecOptions {
 /** Options of `all` and `get`. */
 export interface QueryOptions extends Omit<RunOptions, "foreignKeys"> {
   /**
-   * A `stale` read needs no other member, and may miss their recent writes.
+   * A `stale` read is served locally, and may miss other members' recent
+   * writes.
    *
    * @default {"linearizable"}
    */
@@ -107,7 +111,9 @@ export interface TransactionOptions extends ExecOptions {
 export interface RunResult<T = Row> {
   /** The rows of a `RETURNING` clause or a query. */
   readonly rows: T[];
-  /** Number of rows that were inserted, updated or deleted, without triggers. */
+  /**
+   * Number of rows inserted, updated or deleted, excluding changes by triggers.
+   */
   readonly changes: number;
   /** Meaningful only if the statement has inserted a row that has a rowid. */
   readonly lastInsertRowid: number | bigint;
@@ -115,8 +121,8 @@ export interface RunResult<T = Row> {
 
 /**
  * The methods that a database and a transaction share. On a database, a write
- * resolves when a quorum has it on disk, and takes effect exactly once, even across
- * a failover. All methods reject with:
+ * resolves when a quorum has it on disk, and takes effect exactly once, even
+ * across a failover. All methods reject with:
  *
  * - `SqlError` if SQLite refuses a statement. The call has changed nothing.
  * - `TypeError` or `RangeError` if a value or an option is wrong or missing.
@@ -147,15 +153,16 @@ export interface Transaction {
     statements: readonly (readonly [sql: string, values?: SqlValues])[],
     options?: RunOptions,
   ): Promise<RunResult<T>[]>;
-  /** Runs a script of statements without parameters atomically. */
+  /** Runs a multi-statement script atomically. It cannot have parameters. */
   exec(script: string, options?: ExecOptions): Promise<void>;
   /**
-   * Runs a serializable transaction, and resolves with the callback's result. It is
-   * rolled back if the callback throws or exceeds the timeout (5 s by default).
+   * Runs a serializable transaction, and resolves with the callback's result.
+   * It is rolled back if the callback throws or exceeds the timeout (5 s by
+   * default).
    *
-   * The callback may run more than once, and its reads are confirmed only when the
-   * call resolves, so act on them afterwards. Inside the callback, statements must
-   * run on `tx`, and a nested transaction is a savepoint.
+   * The callback may run more than once, and its reads are confirmed only when
+   * the call resolves, so act on them afterwards. Inside the callback,
+   * statements must run on `tx`, and a nested transaction is a savepoint.
    */
   transaction<T>(
     callback: (tx: Transaction) => T | Promise<T>,
@@ -168,10 +175,11 @@ export interface Database extends Transaction, AsyncDisposable {
   /** The member, for its status, backups, membership changes and the admin app. */
   readonly group: AnyGroup;
   /**
-   * Applies the scripts that the database has not seen yet, each in a transaction.
-   * Call it on every member at every start, and only ever append to the list; a
-   * release with a shorter list still starts. The default timeout is 10 minutes,
-   * and a script that drops a table defaults to `foreignKeys: false`.
+   * Applies the scripts that the database has not seen yet, each in a
+   * transaction. Call it on every member at every start, and only ever append
+   * to the list; a release with a shorter list still starts. The default
+   * timeout is 10 minutes, and a script that drops a table defaults to
+   * `foreignKeys: false`.
    *
    * @throws {RangeError} If a script differs from the one that was applied.
    */

@@ -1,10 +1,11 @@
 /**
  * Turns the writes of one member into rounds.
  *
- * A round runs the waiting calls on the scratch copy, each in its own transaction,
- * and proposes the changed bytes. If the machine refuses them because another round
- * came first, the calls run again. Callers learn nothing before their round is
- * accepted, not even an error, since it may come from an outdated state.
+ * A round runs the waiting calls on the scratch copy, each in its own
+ * transaction, and proposes the changed bytes. If the machine refuses them
+ * because another round came first, the calls run again. Callers learn nothing
+ * before their round is accepted, not even an error, since it may come from an
+ * outdated state.
  *
  * @module
  */
@@ -32,11 +33,11 @@ export interface WriterSettings {
   readonly clock: Clock;
   readonly timeoutMs: number;
   readonly turnMs: number;
-  /** Limit for the blocks of one entry, and separately for its results. */
+  /** Size limit per entry, applied separately to blocks and to results. */
   readonly partBytes: number;
 }
 
-/** What running work knows about its caller. */
+/** Lets running work detect that its caller has given up. */
 export interface Caller {
   /** Rejects when the caller has given up. */
   readonly promise: Promise<unknown>;
@@ -55,7 +56,7 @@ interface Call extends Caller {
   settle(outcome: Outcome): void;
 }
 
-/** A round takes no further calls of a member after this time. */
+/** Each member's time slice within a round. */
 const SLICE_MS = 20;
 const MAX_CALLS = 65_536;
 const MAX_BATCH_CALLS = 256;
@@ -73,7 +74,9 @@ export class Writer {
   readonly #calls = new Set<Call>();
   /** The calls that the current round has run. */
   readonly #outcomes = new Map<Call, Outcome>();
-  /** The batch that the leader may still run, until this member gets a receipt. */
+  /**
+   * The forwarded batch. The leader may run it until we get our next receipt.
+   */
   #forwarded: { readonly id: number; readonly calls: Call[] } | undefined;
   /** The batches of followers, with the functions that respond to them. */
   readonly #batches = new Map<Batch, () => void>();
@@ -97,7 +100,7 @@ export class Writer {
     group.closed.then(() => this.#isStopped());
   }
 
-  /** Resolves with the result of `work` when a round with it was accepted. */
+  /** Resolves with the result of `work` once its round is accepted. */
   submit(work: Work, options: TransactionOptions): Promise<unknown> {
     const { clock, timeoutMs } = this.#settings;
     const { signal, turnMs = this.#settings.turnMs } = options;
@@ -146,12 +149,12 @@ export class Writer {
     });
   }
 
-  /** Works until nothing waits. Never rejects. */
+  /** Runs rounds until no calls or batches remain. Never rejects. */
   async #run(): Promise<void> {
     if (this.#isRunning) return;
     this.#isRunning = true;
     while (this.#calls.size + this.#batches.size > 0) {
-      // The callers of the last round get the chance to join the next one.
+      // Yield, so that the previous round's callers can join the next one.
       await pause(this.#clock);
       try {
         await this.#step();
@@ -195,7 +198,10 @@ export class Writer {
     return !this.#machine.isApplying && this.#machine.scratch.refresh();
   }
 
-  /** Sends the first calls to the leader. Returns false if they have to run here. */
+  /**
+   * Forwards the oldest calls to the leader. Returns false if they must run
+   * here.
+   */
   async #forward(): Promise<boolean> {
     if (this.#forwarded !== undefined) return this.#takeReceipt();
     if (this.#group.status().leader === null) return false;
@@ -289,8 +295,8 @@ export class Writer {
   }
 
   /**
-   * Sends the changes in parts. The state may change while they are computed, but
-   * then so does its version, and the machine refuses them.
+   * Sends the changes in parts. The state may change while they are computed,
+   * but then so does its version, and the machine refuses them.
    */
   async #propose(
     base: number,
@@ -336,7 +342,7 @@ export class Writer {
     }
   }
 
-  /** Handles an error of the files, which comes before a round's last part. */
+  /** Handles a file error, which can only occur before a round's last part. */
   #abandon(cause: unknown): void {
     this.#outcomes.clear();
     this.#turnEndsAt = Infinity;

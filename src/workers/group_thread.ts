@@ -27,24 +27,22 @@ import type {
 } from "./worker.ts";
 
 /**
- * Maximum size of the data that waits for a worker, in bytes: messages from
- * other hosts, and reports about refused connections. Above this limit, new
- * messages and reports are dropped. The senders resend most messages.
+ * Limit on the peer messages and refusal reports queued for a worker. Any
+ * excess is dropped; the senders retransmit most messages.
  */
 const MAX_WAITING_BYTES = 64 << 20;
-/** Memory for a call that waits for a worker, in bytes. */
+/** Estimated overhead of a queued call. */
 const CALL_BYTES = 1_024;
-/** Memory for each message in such a call, in addition to its data. */
+/** Estimated overhead of each message in a queued call. */
 const MESSAGE_BYTES = 192;
 /**
- * Number of election timeouts that a worker may need to stop. In this time, its
- * host waits for unfinished writes and transfers the leadership of its groups.
+ * Election timeouts allowed for a worker's graceful shutdown, in which it
+ * finishes pending writes and transfers leadership.
  */
 const STOP_TIMEOUTS = 4;
 /**
- * Milliseconds that a worker may take to stop, in addition to
- * `STOP_TIMEOUTS`. If a state machine blocks the thread, the host in the worker
- * never stops.
+ * Shutdown time allowed on top of `STOP_TIMEOUTS`. Without a limit, a state
+ * machine that blocks its thread would hang the shutdown.
  */
 const STOP_WORK_MS = 15_000;
 /** Milliseconds that a worker may take to load its file and call `runWorker`. */
@@ -55,7 +53,7 @@ const MAX_PEERS = 4_096;
 /** A worker thread that runs groups. */
 export class GroupThread {
   readonly rpc: RpcChannel;
-  /** The groups that belong to this worker, also stopped ones. */
+  /** The groups assigned to this worker, including stopped ones. */
   readonly groups: Set<GroupId> = new Set();
   /** True if a group could not start or has stopped because of the storage. */
   hasFailedStorage = false;
@@ -99,12 +97,15 @@ export class GroupThread {
     this.#onEvent = onEvent;
     const port = portToThread(thread, (reason) => this.#ended(reason));
     const served = {
-      /** Called by the worker. Returns the time of this thread. */
+      /** Called by the worker. Returns this thread's clock reading. */
       report: (_context: CallContext, status = this.#status) => {
         this.#status = status;
         return this.#clock.now();
       },
-      /** Called by the worker, which has already limited and escaped the line. */
+      /**
+       * Called by the worker, which has already rate-limited and escaped the
+       * line.
+       */
       log: async (_context: CallContext, ...line: Parameters<LogSink>) => {
         await sink?.(...line);
       },
@@ -127,8 +128,8 @@ export class GroupThread {
     options: SharedOptions & { readonly data?: unknown },
   ): Promise<WorkerStarted> {
     this.#tickMs = options.tuning.tickMs;
-    // The channel keeps this message until the worker listens. The caller may
-    // change `data` meanwhile.
+    // Clone now: the message is queued until the worker listens, and the caller
+    // may mutate `data` meanwhile.
     const args = [this.#number, cloneOf(options)];
     const timer = this.#clock.setTimer(() => {
       if (this.rpc.isOpen) return;
@@ -141,7 +142,6 @@ export class GroupThread {
     return started;
   }
 
-  /** Starts a group in the worker. */
   startGroup<C, R, Q, A, E>(
     options: WorkerGroupSettings,
   ): Promise<RemoteGroup<C, R, Q, A, E>> {
@@ -179,7 +179,7 @@ export class GroupThread {
     });
   }
 
-  /** Passes messages of another host to the worker. */
+  /** Forwards a peer's messages to the worker. */
   receive(
     address: string,
     envelopes: readonly Envelope[],
@@ -194,7 +194,7 @@ export class GroupThread {
     this.#handle(["refused", ...problem], 0);
   }
 
-  /** Lets the worker install a snapshot of another host. */
+  /** Streams a peer's snapshot to the worker. */
   async receiveSnapshot(
     address: string,
     transfer: SnapshotTransfer,
@@ -211,8 +211,7 @@ export class GroupThread {
   }
 
   /**
-   * Stops the worker's host, then ends the thread. Ends the thread earlier if the
-   * host does not stop in time.
+   * Stops the worker's host and terminates the thread, by force on a timeout.
    */
   async stop(): Promise<void> {
     const limitMs = STOP_WORK_MS +
@@ -237,8 +236,8 @@ export class GroupThread {
 
   /** @param dataBytes Size of the messages in the call. */
   #handle(args: readonly unknown[], dataBytes: number): void {
-    // The last message may exceed the limit. Otherwise, the sender of a very
-    // large message would resend it forever.
+    // Let the last message overshoot the limit, or a very large one would be
+    // retransmitted forever.
     if (this.#waitingBytes >= MAX_WAITING_BYTES) return;
     const bytes = CALL_BYTES + dataBytes;
     this.#waitingBytes += bytes;

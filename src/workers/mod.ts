@@ -1,7 +1,7 @@
 /**
- * Runs groups in worker threads, so that they use several cores. The main thread
- * starts a {@linkcode WorkerHost}, and each worker calls {@linkcode runWorker}.
- * See `docs/guides/multi-raft.md`.
+ * Runs groups in worker threads, so that they use several cores. The main
+ * thread starts a {@linkcode WorkerHost}, and each worker calls
+ * {@linkcode runWorker}. See `docs/guides/multi-raft.md`.
  *
  * @example A key-value store in a worker thread
  * ```ts

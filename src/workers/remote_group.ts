@@ -73,15 +73,14 @@ import {
   type SentBackup,
 } from "./served_group.ts";
 
-/** Dependencies of {@linkcode RemoteGroup}. */
 export interface RemoteGroupOptions {
   readonly rpc: RpcChannel;
   /** Identifies the group in the worker. */
   readonly number: number;
   readonly clock: ViewClock;
-  /** Largest number of calls without a result. */
+  /** Maximum number of calls in flight. */
   readonly maxPendingCount: number;
-  /** Largest total size of the commands without a result. */
+  /** Maximum total size of the commands in flight. */
   readonly maxPendingBytes: number;
   readonly host: { readonly isDraining: boolean };
 }
@@ -95,7 +94,6 @@ const PROPOSALS: ReadonlySet<string> = new Set([
   "leaveJoint",
 ]);
 
-/** A group whose member runs in a worker thread. */
 export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   readonly closed: Promise<StopReason>;
   readonly commands: Methods<C, CommandOptions>;
@@ -159,10 +157,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     if (stopped !== null && lastEvents.length > 0) this.#onClosed(stopped);
   }
 
-  /**
-   * Called if the worker thread has ended while the member was running. Returns
-   * the reason of the stop.
-   */
+  /** Marks a running member as stopped because its thread has died. */
   lost({ code, message }: RaftError): StopReason {
     const reason = { code, message };
     const status = { ...this.status(), ready: false, stopped: reason };
@@ -356,7 +351,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       client,
       method,
       args: copyOf(args),
-      // The worker reports options that are not an object.
+      // Pass non-objects through, for the worker to reject.
       options: Object(options) === options ? others : options,
       isObserved,
     };
@@ -381,10 +376,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     }
   }
 
-  /**
-   * Returns true if the group cannot accept another call whose commands have
-   * this size.
-   */
+  /** Returns true if another call of this size would exceed a limit. */
   #isFull(bytes: number): boolean {
     const { maxPendingBytes, maxPendingCount } = this.#options;
     const waiting = this.#pendingBytes;
@@ -449,8 +441,8 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 }
 
 /**
- * Returns the size of all texts and bytes in a value, or 0 for a value that
- * contains itself. The worker refuses such a value.
+ * Sums the strings and byte arrays in a value. Returns 0 for a cyclic value,
+ * which is rejected later.
  */
 function sizeOf(value: unknown): number {
   try {
@@ -496,7 +488,7 @@ class RemoteSession<C, R> implements Session<C, R> {
 export class ViewClock {
   readonly #clock: Pick<Clock, "now" | "wallNow">;
   readonly #guard: LeaseGuard;
-  /** Time at which this thread noticed that the clock had stood still. */
+  /** When this thread last detected that its clock had paused. */
   #jumpedAt = -Infinity;
 
   constructor(clock: Pick<Clock, "now" | "wallNow">) {
@@ -505,8 +497,8 @@ export class ViewClock {
   }
 
   /**
-   * Returns the age of the state at the time `at`. The age is not certain if
-   * the clock may have stood still since then.
+   * Returns the age of a state captured at `at`. The age is uncertain if the
+   * clock may have paused since.
    */
   look(at: number): { readonly ageMs: number; readonly isCertain: boolean } {
     const now = this.#clock.now();

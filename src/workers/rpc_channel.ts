@@ -1,6 +1,6 @@
 /**
- * Calls between two threads. Each end of a {@linkcode RpcChannel} has an object whose
- * methods the other end can call. Arguments and results are copied by
+ * Calls between two threads. Each end of a {@linkcode RpcChannel} has an object
+ * whose methods the other end can call. Arguments and results are copied by
  * structured clone.
  *
  * @module
@@ -25,24 +25,20 @@ export interface Port {
 
 /** The first argument of each method that the other thread calls. */
 export interface CallContext {
-  /** Aborts when the caller gives up. `undefined` if the caller never does. */
+  /** Aborts when the caller gives up. `undefined` if it passed no signal. */
   readonly signal: AbortSignal | undefined;
   /** Sends a value to `onNotice` of the caller. */
   readonly notify: (value: unknown) => void;
 }
 
-/** Options of {@linkcode RpcChannel.call}. */
 export interface CallOptions {
-  /**
-   * If this signal aborts, the signal of the called method aborts too. The call
-   * still waits for the response of the other thread.
-   */
+  /** Propagated to the remote method. The call still waits for its response. */
   readonly signal?: AbortSignal | undefined;
   /** Called with the values that the other thread passes to `notify`. */
   readonly onNotice?: ((value: never) => void) | undefined;
 }
 
-/** An error in a form that can be copied. */
+/** An error in a form that survives structured clone. */
 type SentError =
   | RaftErrorOptions & {
     readonly type: "raft";
@@ -86,13 +82,13 @@ export class RpcChannel {
   readonly #port: Port;
   readonly #clock: Pick<Clock, "schedule">;
   readonly #served: object;
-  /** Calls to the other thread, by number. */
+  /** Outgoing calls, by id. */
   readonly #pending = new Map<number, Pending>();
-  /** For calls from the other thread that can be aborted, by number. */
+  /** Abort controllers of incoming calls, by id. */
   readonly #aborts = new Map<number, AbortController>();
-  /** Messages that leave at the end of the current macrotask. */
+  /** Messages to be flushed at the end of the current macrotask. */
   #outgoing: RpcMessage[] = [];
-  /** True if the other thread listens. Messages wait until then. */
+  /** True once the other thread listens. Messages are queued until then. */
   #isOpen: boolean;
   #lastId = 0;
   #closedBy: RaftError | null = null;
@@ -186,7 +182,7 @@ export class RpcChannel {
     this.call("release", [source]).catch(() => {});
   }
 
-  /** Rejects all calls to the other thread, now and later. */
+  /** Rejects all pending and future calls to the other thread. */
   close(error: RaftError): void {
     this.#closedBy ??= error;
     for (const id of [...this.#pending.keys()]) {
@@ -232,7 +228,6 @@ export class RpcChannel {
     }
   }
 
-  /** Removes a call from the pending ones. */
   #take(id: number): Pending | undefined {
     const pending = this.#pending.get(id);
     if (pending === undefined) return undefined;
@@ -310,8 +305,8 @@ export function copyOf(
 }
 
 /**
- * Copies a value by structured clone. Unlike {@linkcode copyOf}, the copy uses
- * the same shared memory as the original.
+ * Copies a value by structured clone. Unlike {@linkcode copyOf}, this keeps
+ * shared memory shared.
  *
  * @throws {TypeError} If the value cannot be copied.
  */

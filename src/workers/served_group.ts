@@ -39,33 +39,26 @@ export interface GroupView {
   readonly explanation: Explanation;
   /** The methods of `commands` and `queries`. */
   readonly names: CallNames;
-  /** Time of the state on the clock of the other thread. May be too low. */
+  /** When the state was captured: a lower bound on the other thread's clock. */
   readonly at: number;
-  /**
-   * The events that a new subscriber gets after the member has stopped. Empty
-   * before.
-   */
+  /** The events for late subscribers. Empty until the member has stopped. */
   readonly lastEvents: readonly GroupEvent[];
 }
 
 /** A backup whose data the other thread can read. */
 export interface SentBackup {
   readonly manifest: GroupBackup["manifest"];
-  /** Number of the data, for `RpcChannel.read`. */
+  /** The source id for `RpcChannel.read`. */
   readonly source: number;
 }
 
 /**
- * Methods that programs call very often. After these calls, the other thread
- * gets the new state of the group later. The other thread limits the number of
- * these calls.
+ * Hot-path methods. The state after these calls is reported lazily, and the
+ * main thread limits how many are in flight.
  */
 export const FREQUENT: ReadonlySet<string> = new Set(["propose", "read"]);
 
-/**
- * Maximum number of open sessions of a group. If a session was closed because
- * of this limit, its next command opens it again.
- */
+/** Size of a group's session cache. Evicted sessions reopen on demand. */
 const MAX_SESSIONS = 1_024;
 
 /** The methods that {@linkcode ServedGroup} implements itself. */
@@ -76,12 +69,11 @@ const OWN_METHODS: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * Size of the entries whose events go to the other thread in one message. Larger
- * pages would save little time, and each reader holds one in memory.
+ * Size of one feed page, measured by its log entries. Larger pages would save
+ * little time, and each reader holds one in memory.
  */
 const PAGE_BYTES = 64 * 1024;
 
-/** Dependencies of {@linkcode ServedGroup}. */
 export interface ServedGroupOptions {
   readonly rpc: RpcChannel;
   /** Returns the time on the clock of the other thread. */
@@ -91,8 +83,8 @@ export interface ServedGroupOptions {
 }
 
 /**
- * Handles calls from another thread to a group of this worker. It passes most
- * of them on to the group or to a session.
+ * Serves the main thread's calls to one group, mostly by delegating to the
+ * group or a session.
  */
 export class ServedGroup {
   readonly group: AnyGroup;
@@ -150,7 +142,6 @@ export class ServedGroup {
     }
   }
 
-  /** Takes a backup. */
   async backup(options: BackupOptions): Promise<SentBackup> {
     const backup = await this.group.backup(options);
     const source = this.#options.rpc.sources.add(backup);
@@ -162,7 +153,9 @@ export class ServedGroup {
     return this.group.feed.open(after);
   }
 
-  /** Returns the number of the pages after a position, for `RpcChannel.read`. */
+  /**
+   * Opens the feed after `from`, and returns a source id for `RpcChannel.read`.
+   */
   readFeed(from: FeedPosition): number {
     const left = new AbortController();
     return this.#options.rpc.sources.add({

@@ -1,5 +1,6 @@
 /**
- * Data that another thread reads, such as a snapshot, a backup or a change feed.
+ * Data that another thread reads, such as a snapshot, a backup or a change
+ * feed.
  *
  * @module
  */
@@ -20,12 +21,12 @@ interface OpenSource {
   iterator: AsyncIterator<object> | undefined;
 }
 
-/** The data that a thread offers. The other thread requests each chunk. */
+/** The streams that a thread offers. The other thread pulls each chunk. */
 export class Sources {
   readonly #open = new Map<number, OpenSource>();
   #lastNumber = 0;
 
-  /** Adds data. Returns its number. */
+  /** Registers a source, and returns its id. */
   add(source: Source): number {
     this.#open.set(++this.#lastNumber, { source, iterator: undefined });
     return this.#lastNumber;
@@ -45,7 +46,7 @@ export class Sources {
     return done === true ? null : value;
   }
 
-  /** Frees data. Does nothing if it was freed before. */
+  /** Idempotent. */
   release(number: number): void {
     const open = this.#open.get(number);
     if (open === undefined) return;

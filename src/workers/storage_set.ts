@@ -2,8 +2,9 @@
  * Checks that a {@linkcode WorkerHost} has opened all of its storages.
  *
  * Only the storage of a group's worker knows that the group exists. If that
- * storage were left out, another worker would create the group again without its
- * data. So each storage records the ids of all storages of its host.
+ * storage were left out, another worker would create the group again without
+ * its data. To prevent that, each storage records the ids of all storages of
+ * its host.
  *
  * @module
  */
@@ -16,8 +17,8 @@ import type { StorageSet } from "../codec/host_records.ts";
  *
  * @param found The record of each worker's storage.
  * @param lost Ids of the storages that may be missing.
- * @throws {RaftError} `identityMismatch` if another storage is missing, or if two
- * workers have copies of the same storage.
+ * @throws {RaftError} `identityMismatch` if another storage is missing, or if
+ * two workers have copies of the same storage.
  */
 export function checkStorages(
   found: readonly StorageSet[],

@@ -1,7 +1,6 @@
 /**
- * Connects a {@linkcode RpcChannel} to a worker thread. Deno and Bun have the web's
- * `Worker` and the `Worker` of `node:worker_threads`. Node has only the
- * `Worker` of `node:worker_threads`.
+ * Connects a {@linkcode RpcChannel} to a worker thread. All runtimes have
+ * `node:worker_threads`; Deno and Bun also have Web Workers.
  *
  * @module
  */
@@ -10,8 +9,7 @@ import { messageOf } from "../contracts/errors.ts";
 import type { Port } from "./rpc_channel.ts";
 
 /**
- * A worker thread: `Worker` of `node:worker_threads`, or on Deno and Bun also
- * `Worker` of the web.
+ * A `Worker` from `node:worker_threads`, or a Web Worker on Deno and Bun.
  *
  * @internal
  */
@@ -35,8 +33,7 @@ export function portToThread(
   const add = Reflect.get(thread, isNode ? "on" : "addEventListener");
   const listen = (name: string, listener: (value: unknown) => void) =>
     Reflect.apply(add, thread, [name, listener]);
-  // `Worker` of the web passes events. `Worker` of Node passes errors and
-  // messages.
+  // Web Workers wrap errors and messages in events; Node's pass them directly.
   listen("error", (error) => {
     // Otherwise Deno ends the process.
     if (error instanceof Event) error.preventDefault();
@@ -58,9 +55,9 @@ export function portToThread(
 /** Returns the port from a worker thread to the thread that started it. */
 export function portToParent(): Port {
   const port = parentPort;
-  // On Deno, `parentPort` is missing if the thread is a `Worker` of the web. It
-  // also needs much more time for messages with many bytes. On Bun, the global
-  // events are missing if the thread is a `Worker` of `node:worker_threads`.
+  // On Deno, `parentPort` is missing in Web Workers, and is much slower for
+  // large messages. On Bun, `node:worker_threads` workers lack the global
+  // events.
   if (port !== null && !("Deno" in globalThis)) {
     return {
       post: (messages) => port.postMessage(messages),
@@ -73,8 +70,7 @@ export function portToParent(): Port {
       "Cannot run groups: this is not a worker thread. Call runWorker() only in the file that the worker loads",
     );
   }
-  // On Deno, the other thread gets no event when this thread exits. So send
-  // `null`.
+  // Deno gives the parent no exit event, so signal the exit with `null`.
   globalThis.addEventListener("unload", () => post(null));
   return {
     post: (messages) => post(messages),

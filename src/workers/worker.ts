@@ -32,7 +32,7 @@ import { type GroupCall, ServedGroup } from "./served_group.ts";
 import { portToParent } from "./threads.ts";
 
 /**
- * Functions that create state machines, by the names of the machines.
+ * State machine factories, by name.
  *
  * @internal
  */
@@ -44,12 +44,13 @@ export type Machines = Readonly<Record<string, () => object>>;
  * @typeParam D Type of the option `data` of `WorkerHost.start`
  */
 export interface WorkerOptions<D> {
-  /** `WorkerHost.startGroup` selects one of them by its name. */
+  /** State machine factories, which `WorkerHost.startGroup` selects by name. */
   readonly machines: Machines;
   /**
    * Returns the storage of a worker. Each worker needs its own.
    *
-   * @param worker Number of the worker, from 0. It is the same at each start.
+   * @param worker The worker's zero-based index, which is stable across
+   * restarts.
    * @param data The option `data` of `WorkerHost.start`.
    */
   readonly storage: (worker: number, data: D) => Storage;
@@ -80,21 +81,21 @@ export interface WorkerGroupSettings extends CheckedGroupOptions {
   readonly machine: string;
 }
 
-/** The groups in the storage of a worker when the worker started. */
+/** What a worker found in its storage at startup. */
 export interface WorkerStarted {
   readonly address: string;
   /** The groups that have data. */
   readonly groups: readonly GroupId[];
-  /** The groups of which a member was destroyed. */
+  /** The groups in which a local member was destroyed. */
   readonly destroyed: readonly GroupId[];
   readonly storages: StorageSet;
 }
 
-/** Milliseconds between two reports. */
+/** Interval between status reports to the main thread. */
 const REPORT_MS = 50;
 /**
- * Largest number of groups in a report. The other groups wait for the next
- * report. This limit keeps the cost of reports at a few percent of a core.
+ * Maximum number of groups per report, which keeps reporting to a few percent
+ * of a core. The rest wait for the next report.
  */
 const MAX_REPORTED = 50;
 
@@ -137,12 +138,9 @@ class GroupRunner<D> {
   readonly #numbers = new Map<GroupId, number>();
   /** The numbers of the groups that may have changed since the last report. */
   readonly #changed = new Set<number>();
-  /** True if a report is planned, or if the other thread has not received it. */
+  /** True while a report is scheduled or in flight. */
   #isReporting = false;
-  /**
-   * Clock of the other thread minus clock of this thread, in milliseconds. May
-   * be too low, but never too high.
-   */
+  /** Lower bound on the main thread's clock minus this thread's, in ms. */
   #shift = -Infinity;
   #host: Promise<LocalHost> | undefined;
   /** Handles the messages from other hosts. */
@@ -155,7 +153,6 @@ class GroupRunner<D> {
     this.#report().catch(() => {});
   }
 
-  /** Starts the host of this worker. */
   async start(
     _context: CallContext,
     worker: number,
@@ -236,7 +233,6 @@ class GroupRunner<D> {
     }
   }
 
-  /** Deletes the data of a group. */
   async destroyGroup(
     _context: CallContext,
     group: GroupId,
@@ -246,16 +242,15 @@ class GroupRunner<D> {
     await host.destroyGroup(group, options);
   }
 
-  /** Stops the host of this worker. */
   async stop(): Promise<void> {
     // If the host is still starting, its storage must be closed as well.
     const host = await this.#host?.catch(() => undefined);
     await host?.stop();
-    // The results of all other calls leave before this call returns.
+    // Flush the results of all other calls before this one returns.
     await this.#report();
   }
 
-  /** Passes a call of the listening transport to the host. */
+  /** Dispatches a callback from the main thread's transport to the host. */
   handle(
     _context: CallContext,
     method: "receive" | "refused",
@@ -270,7 +265,7 @@ class GroupRunner<D> {
   /**
    * Installs a snapshot from another host.
    *
-   * @param source Number of the data, for `RpcChannel.read`.
+   * @param source The source id for `RpcChannel.read`.
    */
   async receiveSnapshot(
     _context: CallContext,
@@ -311,8 +306,7 @@ class GroupRunner<D> {
     try {
       return await start(shared.recovery);
     } catch (error) {
-      // This worker has no groups, so it must start without `moved`. The other
-      // workers have groups.
+      // This worker has no groups, so `moved` applies only to the others.
       if (!moved || !isRaftError(error, "identityMismatch")) throw error;
       return await start({ moved: false });
     }
@@ -342,7 +336,7 @@ class GroupRunner<D> {
   }
 
   /**
-   * Creates the transport. Keeps the handler that the host passes to `start`.
+   * Creates the transport, and intercepts the handler passed to its `start`.
    */
   #newTransport(worker: number, data: D): Transport {
     const transport = this.#options.transport(worker, data);

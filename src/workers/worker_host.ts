@@ -60,15 +60,17 @@ export interface WorkerHostOptions
   /**
    * Ids of storages that are lost for good, copied from the error of a refused
    * start. The host then starts without them and forgets their groups, so its
-   * members of these groups must be replaced. Other storages are still required.
+   * members of these groups must be replaced. Other storages are still
+   * required.
    *
    * @default {[]}
    */
   readonly lostStorages?: readonly string[] | undefined;
   /**
-   * Starts a thread that loads a file with a call of `runWorker`. For example
-   * `() => new Worker(new URL("./worker.ts", import.meta.url))`, with `Worker`
-   * from `node:worker_threads`. On Deno and Bun, `Worker` of the web also works.
+   * Starts a thread whose module calls `runWorker`. For example `() => new
+   * Worker(new URL("./worker.ts",
+   * import.meta.url))`, with `Worker` from `node:worker_threads`. On Deno and
+   * Bun, a Web Worker also works.
    */
   readonly newWorker: () => WorkerThread;
   /**
@@ -101,7 +103,7 @@ const OPTIONS = z.strictObject(
 
 type Settings = z.output<typeof OPTIONS>;
 
-// A signal cannot be passed to a thread. `stop` ends the wait of a start.
+// Signals cannot cross threads. Use `stop` to cancel a pending start.
 const { signal: _signal, ...WORKER_GROUP_OPTIONS } = GROUP_OPTIONS;
 const GROUP = z.strictObject(
   {
@@ -115,7 +117,7 @@ const GROUP = z.strictObject(
  * all groups have the same address.
  *
  * Commands, results, queries and answers are copied between the threads by
- * structured clone. Objects of a class arrive as plain objects.
+ * structured clone. Class instances arrive as plain objects.
  *
  * The status of a group can be about 50 ms old, and older if a worker has more
  * than 50 busy groups. After an event and after each call except `propose`,
@@ -127,8 +129,8 @@ const GROUP = z.strictObject(
  * While a state machine blocks its thread, calls to the groups of this thread
  * wait, even beyond their `timeoutMs`. Use the option `signal` to limit this
  * time. Jobs of `whileLeading` run in the main thread, so they continue during
- * this time, although another member may have become the leader. If two running
- * jobs can do harm, use the argument `term` of the job.
+ * this time, although another member may have become the leader. If overlapping
+ * jobs can do harm, use the job's `term` as a fencing token.
  *
  * @typeParam M Type of the option `machines` of `runWorker`. It determines the
  * types of the groups.
@@ -143,8 +145,8 @@ export class WorkerHost<M extends Machines = Machines>
     this.#threads.flatMap((thread) => thread.currentEvents)
   );
   /**
-   * The thread of each group. It never changes, because only the storage of
-   * this thread knows the destroyed members of the group.
+   * Each group is pinned to one thread, because only that thread's storage
+   * knows the group's destroyed members.
    */
   readonly #places = new Map<GroupId, GroupThread>();
   /** Groups that run or have data. */
@@ -167,8 +169,8 @@ export class WorkerHost<M extends Machines = Machines>
    *
    * @throws {TypeError | RangeError} If an option is wrong.
    * @throws {RaftError} The same codes as `RaftHost.start`, and `machineFailed`
-   * if a worker ends before it has started. `identityMismatch` also if no worker
-   * opens one of the storages of the last start.
+   * if a worker ends before it has started. `identityMismatch` also if no
+   * worker opens one of the storages of the last start.
    */
   static async start<M extends Machines = Machines>(
     options: WorkerHostOptions,
@@ -180,7 +182,7 @@ export class WorkerHost<M extends Machines = Machines>
       try {
         await host.#start();
       } catch (error) {
-        // Ignore a second failure. The caller must get the first one.
+        // A cleanup failure must not mask the original error.
         await host.stop().catch(() => {});
         throw error;
       }
@@ -231,8 +233,8 @@ export class WorkerHost<M extends Machines = Machines>
 
   /**
    * Starts this host's member of a group, like `RaftHost.startGroup`. A new
-   * group gets the worker with the fewest groups, and stays there. A worker
-   * whose storage has failed gets no new groups.
+   * group is assigned to the worker with the fewest groups, and stays there. A
+   * worker whose storage has failed gets no new groups.
    *
    * @throws {TypeError | RangeError | RaftError} Like `RaftHost.startGroup`.
    */
@@ -243,7 +245,7 @@ export class WorkerHost<M extends Machines = Machines>
     const { group } = checked;
     const thread = this.#placeOf(group);
     const isNew = !thread.groups.has(group);
-    // Count the group now, so that groups that start together are spread.
+    // Count the group now, so that concurrent starts are balanced too.
     thread.groups.add(group);
     const started = await thread.startGroup(checked).catch((error) => {
       if (isNew) thread.groups.delete(group);
@@ -282,9 +284,9 @@ export class WorkerHost<M extends Machines = Machines>
   }
 
   /**
-   * Stops all groups, then the transport. Ends a worker that does not stop within
-   * 15 seconds plus four election timeouts, for example because a state machine
-   * blocks its thread. Further calls return the same promise.
+   * Stops all groups, then the transport. Ends a worker that does not stop
+   * within 15 seconds plus four election timeouts, for example because a state
+   * machine blocks its thread. Further calls return the same promise.
    */
   stop(): Promise<void> {
     this.#stopping ??= this.#stop();
@@ -299,7 +301,8 @@ export class WorkerHost<M extends Machines = Machines>
   async #start(): Promise<void> {
     const { log, lostStorages, newWorker, transport, workers, ...others } =
       this.#options;
-    // A logger cannot be copied, so the workers send their lines to this thread.
+    // A logger cannot be copied, so the workers send their lines to this
+    // thread.
     const shared = { ...others, log: log === false ? log : undefined };
     const sink = sinkOf(log);
     attachLog(this, new Log(sink, `host ${this.address}`));
@@ -407,9 +410,9 @@ export class WorkerHost<M extends Machines = Machines>
       else part.push(envelope);
     }
     for (const [thread, part] of parts) {
-      // The messages are views of a buffer that contains the whole frame, and
-      // sometimes other frames. Copy the bytes of each message. Otherwise, the
-      // thread would get and keep a copy of the whole buffer.
+      // The messages are views into a buffer with one or more whole frames.
+      // Copy them out, or the worker would receive and retain the entire
+      // buffer.
       thread.receive(address, part.map(copyEnvelope), storageId);
     }
   }

@@ -1,4 +1,4 @@
-/** Tests when an entry of the catalog moves on to its next stage. */
+/** Tests when a catalog entry advances to its next stage. */
 import { assertEquals } from "@std/assert";
 import { it } from "node:test";
 import type { GroupStatus, MemberStatus } from "@balsa/raft";
@@ -12,7 +12,7 @@ function membersOf(...ids: number[]) {
   return ids.map((id) => ({ id, address: addressOf(id) }));
 }
 
-/** Passes a function that returns the status of member 1 as one of three. */
+/** Gives the test a factory for the status of member 1 in a group of three. */
 function withLeader(
   test: (
     leader: (
@@ -37,7 +37,7 @@ function withLeader(
   });
 }
 
-it("the leader chooses the voters that it hears from, if they are a majority", () =>
+it("the leader picks the reachable voters if they form a majority", () =>
   withLeader((leader) => {
     const entry = { ...NAME, stage: "requested" } as const;
     const step = (status: GroupStatus) => nextStep(entry, status, undefined);

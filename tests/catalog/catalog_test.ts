@@ -35,7 +35,7 @@ describe("a catalog", () => {
       assertEquals(await has(await catalog.create("orders"), "a"), false);
     }));
 
-  it("refuses a name that exists, unless the caller accepts that", () =>
+  it("refuses an existing name unless ifMissing is set", () =>
     withHosts(3, async (hosts) => {
       const all = await hosts.startAll();
       const groups = await Promise.all(
@@ -74,7 +74,7 @@ describe("a catalog", () => {
       await assertRejects(() => hosts.start(2, noFunction), TypeError);
     }));
 
-  it("keeps the program's own groups away from its numbers", () =>
+  it("refuses application groups in its reserved range of numbers", () =>
     withHosts(1, async (hosts) => {
       const { host } = await hosts.start(1);
       const start = (group: number) =>
@@ -137,7 +137,7 @@ describe("a catalog", () => {
     }));
 });
 
-/** A machine that holds its replay when the group "a" has a stage. */
+/** A machine that pauses its replay when group "a" reaches `stage`. */
 function heldMachine(stage: string) {
   const machine = new KvMachine();
   const entries = new Entries(machine, "catalog");
@@ -172,7 +172,7 @@ describe("a host that restarts", () => {
         const { catalog, host } = await hosts.start(1, { machine });
         try {
           await reached;
-          // The host gets time to make the mistake.
+          // Give the host time to start the group by mistake.
           await sleep(200);
           assertEquals(host.groups(), before);
         } finally {
@@ -232,7 +232,7 @@ describe("a host that restarts", () => {
       await assertRejects(() => hosts.start(1), RaftError, "has lost group 1");
     }));
 
-  it("does not bootstrap an active group again whose data it lacks", () =>
+  it("does not bootstrap an active group again after losing its data", () =>
     withHosts(1, async (hosts) => {
       const old = await hosts.start(1);
       const group = await old.catalog.create("a");

@@ -18,8 +18,8 @@ import {
 const SOON = { timeoutMs: 2_000 };
 
 /**
- * Cuts off host 1, the only voter of the group "a", from the catalog's majority.
- * Returns that group, and the catalog of host 2.
+ * Cuts off host 1, the only voter of the group "a", from the catalog's
+ * majority. Returns that group, and the catalog of host 2.
  */
 async function cutOffGroup(hosts: Hosts) {
   const first = await hosts.start(1);
@@ -41,7 +41,7 @@ async function cutOffGroup(hosts: Hosts) {
 }
 
 describe("a deletion", () => {
-  it("keeps the name while the group's quorum is cut off, and ends afterwards", () =>
+  it("holds the name while the group's quorum is partitioned, then completes", () =>
     withHosts(1, async (hosts) => {
       const { catalog, old } = await cutOffGroup(hosts);
       await assertRejects(
@@ -99,7 +99,7 @@ describe("a deletion", () => {
     }));
 });
 
-describe("a group with a fence", () => {
+describe("a fenced group", () => {
   it("refuses writes, reads and backups, also after a restart", () =>
     withHosts(1, async (hosts) => {
       const group = await (await hosts.start(1)).catalog.create("a");

@@ -26,7 +26,7 @@ import {
 
 export type KvGroup = Catalog<unknown>["member"];
 
-/** Options that replace those of the tests. */
+/** Overrides for the default test options. */
 export interface StartOptions
   extends Partial<CatalogOptions<KvCommand, KvResult, KvQuery, KvAnswer>> {
   readonly host?: Partial<RaftHostOptions>;

@@ -10,7 +10,7 @@ import { addressOf, has, put, untilMembers, withHosts } from "./hosts.ts";
 const FOURTH = { id: 4, address: addressOf(4) };
 
 describe("the groups of a catalog", () => {
-  it("get new members with their roles, and follow changes of the roles", () =>
+  it("add new members with their roles, and follow role changes", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }] = await hosts.startAll();
       const group = await catalog.create("a");
@@ -98,7 +98,7 @@ describe("the groups of a catalog", () => {
       for (const group of old) await untilMembers(group, [1, 4]);
     }));
 
-  it("keep their quorum if removed hosts wait for them before they stop", () =>
+  it("keep their quorum if removed hosts delay stopping until every group has removed them", () =>
     withHosts(3, async (hosts) => {
       const all = await hosts.startAll();
       const [{ catalog }] = all;
@@ -208,7 +208,7 @@ function membersFor(wanted: GroupStatus): GroupMembers {
 }
 
 describe("the leader of a group", () => {
-  it("changes at most 16 groups at the same time, in turn", () =>
+  it("runs at most 16 membership changes at once, and queues the rest", () =>
     withStatuses(async (own, wanted) => {
       const turns: string[] = [];
       /** Each function makes a running change fail. */
@@ -234,7 +234,7 @@ describe("the leader of a group", () => {
       assertEquals(turns.slice(0, 40), groups.map(({ name }) => name));
     }));
 
-  it("acts only if its host knows the newest members, or leaves that to another leader", () =>
+  it("acts only if its host knows the current membership, or else defers to another leader", () =>
     withStatuses(async (own, wanted) => {
       const behind = { ...wanted, ready: false };
       const stopped = { code: "removed", message: "It was removed" } as const;

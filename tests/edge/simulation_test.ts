@@ -143,7 +143,7 @@ class World {
     do await setImmediate(); while (this.clock.runScheduled());
   }
 
-  /** Delivers a call over a network that loses and delays. */
+  /** Delivers a call over a lossy network with delays. */
   async send(address: string, call: Uint8Array): Promise<Uint8Array> {
     const { clock } = this;
     const travel = async () => {

@@ -54,7 +54,7 @@ describe("durableGroup", () => {
     });
   }
 
-  it("refuses half of a command's identity, and input that is not plain data", async () => {
+  it("refuses client or sequence on its own, and input that is not plain data", async () => {
     const { commands } = durableGroup(GROUP).connect(env);
     await assertRejects(() => commands.add(1, { sequence: 1 }), TypeError);
     await assertRejects(() => commands.add(1, { client: "c" }), TypeError);
@@ -85,7 +85,7 @@ describe("durableGroup", () => {
     assertEquals([code, outcome], ["tooLarge", "unknown"]);
   });
 
-  it("passes on only the sockets of peers with the secret", async () => {
+  it("forwards only the sockets of peers with the secret", async () => {
     const { fetch } = durableGroup({
       ...GROUP,
       members: ["weur-2", ...SERVERS],

@@ -41,7 +41,7 @@ describe("The shared connections of a database", () => {
     assertEquals(await db.all("SELECT id FROM child"), [{ id: 7 }]);
   });
 
-  it("check keys that were deferred for a while", async () => {
+  it("check foreign keys that were temporarily deferred", async () => {
     const script = `PRAGMA defer_foreign_keys = ON;
       INSERT INTO child VALUES (99);
       PRAGMA defer_foreign_keys = OFF`;
@@ -57,7 +57,7 @@ describe("The shared connections of a database", () => {
     assertEquals(await db.all("SELECT id FROM b"), [{ id: 1 }]);
   });
 
-  it("refuse a migration that leaves a key without its table", async () => {
+  it("refuse a migration that leaves a foreign key without its parent table", async () => {
     const migrations = [
       "CREATE TABLE u (id PRIMARY KEY); CREATE TABLE o (id REFERENCES u)",
       "ALTER TABLE u RENAME TO old; CREATE TABLE u (id); DROP TABLE old",

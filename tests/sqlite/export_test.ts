@@ -1,4 +1,4 @@
-/** Tests the ways from a backup back to a database. */
+/** Tests restoring and exporting database backups. */
 import { assertEquals, assertRejects } from "@std/assert";
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import { DatabaseSync } from "node:sqlite";

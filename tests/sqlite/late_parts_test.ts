@@ -1,6 +1,6 @@
 /**
- * A round that was displaced between its parts still has the current base, so the
- * machine would accept a copy. Only the writer's session keeps it refused.
+ * A round that was displaced between its parts still has the current base, so
+ * the machine would accept a copy. Only the writer's session keeps it refused.
  */
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";

@@ -54,7 +54,8 @@ async function write(machine: SqliteMachine, script: string): Promise<Part[]> {
 
 const source = create();
 await source.open();
-// With an odd number of rounds, the cases take their snapshots between two parts.
+// With an odd number of rounds, the cases take their snapshots between two
+// parts.
 const commands = await write(
   source,
   `CREATE TABLE t (a); INSERT INTO t VALUES (1), (randomblob(20000));
@@ -70,7 +71,7 @@ describe("SqliteMachine", () => {
     it(name, run);
   }
 
-  it("refuses parts that are early, of another round or outdated", async () => {
+  it("refuses parts that are out of order, outdated or from another round", async () => {
     await using machine = create();
     await machine.open();
     const [first, last] = roundOf(machine, "CREATE TABLE t (a)");
@@ -81,7 +82,7 @@ describe("SqliteMachine", () => {
     );
   });
 
-  it("repairs the pages that a refused VACUUM has cut off", async () => {
+  it("repairs the pages that a refused VACUUM has truncated", async () => {
     await using machine = create();
     await machine.open();
     await write(

@@ -1,4 +1,4 @@
-/** Tests the ways in which a database gets its schema. */
+/** Tests migrations and imports. */
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
@@ -59,7 +59,7 @@ describe("migrate", () => {
   });
 });
 
-/** Returns a database as its program would leave it in a crash. */
+/** Returns a database file as a crash would leave it. */
 function fileWith(pragma: string, suffixes = [""]): string {
   const path = `${temporaryDirectory()}/db`;
   const plain = new DatabaseSync(`${path}.live`);

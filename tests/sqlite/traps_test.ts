@@ -183,7 +183,7 @@ describe("A statement", () => {
     await assertValues(db, [1, 2, 3, 4]);
   });
 
-  it("fails only for the table whose function the member lacks", async () => {
+  it("fails only on a table that needs a function this member lacks", async () => {
     const directory = temporaryDirectory();
     {
       await using db = await open({
@@ -224,7 +224,7 @@ describe("A statement", () => {
 });
 
 describe("A transaction", () => {
-  it("cannot continue after SQLite's rollback, which spares its round", async () => {
+  it("cannot continue after an automatic rollback, which leaves the rest of its round intact", async () => {
     await using db = await open();
     await Promise.all([
       db.run(INSERT, [1]),
@@ -245,7 +245,7 @@ describe("A transaction", () => {
     await assertValues(db, [1, 4]);
   });
 
-  it("does not join another one after its end, even from a timer", async () => {
+  it("cannot leak statements into a later transaction, even from a timer", async () => {
     await using db = await open();
     const next = Promise.withResolvers<void>();
     const late = Promise.withResolvers();
@@ -298,7 +298,7 @@ describe("A transaction", () => {
     await assertValues(db, [2]);
   });
 
-  it("is a savepoint inside another one", async () => {
+  it("becomes a savepoint when nested", async () => {
     await using db = await open();
     await db.transaction(async () => {
       await db.transaction((tx) => tx.run(INSERT, [1]));

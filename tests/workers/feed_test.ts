@@ -37,7 +37,7 @@ async function waitingReader(
 }
 
 describe("watch() of a group in a worker", () => {
-  it("begins at the call, and continues after a cursor", () =>
+  it("starts at the time of the call, and resumes from a cursor", () =>
     withWorker(async ({ group }) => {
       await group.propose("before");
       const feed = group.watch();
@@ -50,7 +50,7 @@ describe("watch() of a group in a worker", () => {
       assertEquals(rest.items, all.items.slice(1));
     }));
 
-  it("sends nothing to a reader that does not ask, which then gets a gap", () =>
+  it("sends nothing to an idle reader, which later gets a gap", () =>
     withWorker(async ({ group, machine }) => {
       const slow = group.watch()[Symbol.asyncIterator]();
       await group.propose("a");
@@ -62,8 +62,8 @@ describe("watch() of a group in a worker", () => {
       assertEquals(error.code, "compacted");
     }));
 
-  // A large batch is applied in slices whose size depends on the clock, so only a
-  // single entry is certain to be one burst.
+  // A large batch is applied in slices whose size depends on the clock, so only
+  // a single entry is certain to be one burst.
   it("gives a waiting reader an entry that is larger than the history", () =>
     withWorkerGroup(new Lengths(), { maxFeedBytes: 100 }, async (scene) => {
       const reader = await waitingReader(scene);

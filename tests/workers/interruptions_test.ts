@@ -87,7 +87,7 @@ class Rig {
     });
   }
 
-  /** Starts the host again after a stop. */
+  /** Restarts the host after a stop. */
   again(): Rig {
     return new Rig([...this.#disks]);
   }
@@ -106,7 +106,7 @@ function errorOf(call: Promise<unknown>): Promise<unknown> {
 describe("WorkerHost with interrupted workers", () => {
   it("fails to start if a worker does not call runWorker()", async () => {
     const { setTimeout } = globalThis;
-    // Let the time limit pass at once.
+    // Make the timeout fire immediately.
     const hurried = (callback: () => void) => setTimeout(callback, 0);
     const silent = { on: () => {}, postMessage: () => {}, terminate: () => {} };
     Object.assign(globalThis, { setTimeout: hurried });
@@ -193,8 +193,7 @@ describe("WorkerHost with interrupted workers", () => {
     });
     rig.threads[0]?.block();
     const { setTimeout } = globalThis;
-    // The host waits for 15 seconds and four election timeouts of 8 seconds. Let
-    // the test continue at once.
+    // Skip the host's wait of 15 s plus four election timeouts of 8 s.
     Reflect.set(
       globalThis,
       "setTimeout",
@@ -209,7 +208,7 @@ describe("WorkerHost with interrupted workers", () => {
     assertStringIncludes(message, "did not stop within 47 seconds");
   });
 
-  it("limits the messages and reports that wait for a blocked worker", async () => {
+  it("limits the messages and reports queued for a blocked worker", async () => {
     const rig = new Rig([new MemoryStorage()]);
     const host = await rig.start();
     const [thread] = rig.threads;
@@ -406,7 +405,7 @@ describe("RaftGroup in a worker", () => {
     await host.stop();
   });
 
-  it("limits the number and the size of the calls that wait for a blocked worker", async () => {
+  it("limits the number and size of calls queued for a blocked worker", async () => {
     const rig = new Rig();
     const host = await rig.start();
     const limits = [
@@ -456,7 +455,7 @@ describe("RaftGroup in a worker", () => {
     await host.stop();
   });
 
-  it("limits the size of the commands of sessions that wait for a worker", async () => {
+  it("limits the size of session commands queued for a worker", async () => {
     const rig = new Rig();
     const host = await rig.start();
     const list = await host.startGroup({

@@ -11,20 +11,19 @@ import { serveGroups, type WorkerOptions } from "../../src/workers/worker.ts";
 type Messages = readonly RpcMessage[];
 
 /**
- * A thread that exists only for the code under test. Messages are copied as
- * between real threads. Like a real thread, this thread needs some time to load
- * its file. Messages that arrive before the file is loaded are lost. After the
- * thread has ended, its host stops in the background.
+ * A fake thread. Like a real one, it clones messages and takes time to load,
+ * and messages that arrive before then are lost. After it terminates, its host
+ * stops in the background.
  */
 export class LocalThread<D> implements WorkerThread {
-  /** Resolves when the host of this worker has stopped after the end. */
+  /** Resolves once the terminated worker's host has stopped. */
   ended: Promise<void> | undefined;
   /** The types of all messages to this thread. */
   readonly received: RpcMessage["type"][] = [];
   readonly #clock = systemClock();
   readonly #listeners = new Map<string, (value: unknown) => void>();
   #receive: (messages: Messages) => void = () => {};
-  /** Messages to the thread while it is blocked. */
+  /** Messages held back while the thread is blocked. */
   #held: Messages[] | undefined;
   #onStopped: () => void = () => {};
 

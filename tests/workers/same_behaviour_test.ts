@@ -24,7 +24,7 @@ async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
   return found;
 }
 
-/** Calls that a running and a stopped member respond. */
+/** Calls to make on both a running and a stopped member. */
 const calls: Calls = {
   propose: (group) => group.propose("a"),
   "propose with null": (group) => group.propose("a", JSON.parse("null")),

@@ -73,7 +73,7 @@ describe("The storages of a WorkerHost", () => {
     assertEquals(await append([first, second]), [2, 2]);
   });
 
-  it("can change their order and become more, but not fewer again", async () => {
+  it("can be reordered and added to, but not removed", async () => {
     const [first, second] = await usedDisks();
     const third = new MemoryStorage();
     assertEquals(await append([second, first]), [2, 2]);
@@ -87,7 +87,7 @@ describe("The storages of a WorkerHost", () => {
     await refusalOf(RaftHost.start({ ...common, storage, transport }));
   });
 
-  it("can be given up one by one, with the id in the error", async () => {
+  it("can be declared lost one by one, using the id from the error", async () => {
     const [first] = await usedDisks();
     const message = await refusalOf(append([first]));
     const lost = JSON.parse(/lostStorages: (.*)`/.exec(message)?.[1] ?? "");

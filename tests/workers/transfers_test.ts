@@ -91,7 +91,7 @@ function countingJournal(used: Set<object>): () => ExtendedMachine<
 }
 
 describe("WorkerHost", () => {
-  it("continues an interrupted snapshot from a host without workers", async () => {
+  it("resumes an interrupted snapshot from a host without workers", async () => {
     const [address, other] = [await freeAddress(), await freeAddress()];
     const plain = await RaftHost.start({
       log: false,

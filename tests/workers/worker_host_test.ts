@@ -205,7 +205,7 @@ describe("WorkerHost", () => {
     assertEquals((await first.session("first").propose("b")).result, 1);
   });
 
-  it("starts a stopped group again and destroys its data", async () => {
+  it("restarts a stopped group and destroys its data", async () => {
     const { first, second, third } = await startGroup(15);
     await first.session("first").propose("a");
     await first.stop();
@@ -296,7 +296,7 @@ describe("WorkerHost on virtual time", () => {
 });
 
 describe("WorkerHost with one member", () => {
-  it("continues from its data after a restart", async () => {
+  it("resumes from its data after a restart", async () => {
     const address = await freeAddress();
     const members = [{ id: 1, address }];
     const groups = [1, 2, 3];
@@ -361,7 +361,7 @@ describe("WorkerHost with one member", () => {
       }));
   });
 
-  it("passes on messages between two hosts that cannot reach each other", async () => {
+  it("relays messages between two hosts that cannot reach each other", async () => {
     const members: { id: number; address: string }[] = [];
     for (let id = 1; id <= 3; id++) {
       members.push({ id, address: await freeAddress() });
@@ -503,7 +503,7 @@ describe("WorkerHost with one member", () => {
       await first.transferLeadership(1);
       await all(({ leader, quiesced }) => leader === 1 && quiesced);
       if (failing === "thread") {
-        // A thread that has ended does not stop its groups in order.
+        // A dead thread does not stop its groups gracefully.
         thread.terminate = () => Promise.resolve();
         thread.crash();
       } else {

@@ -22,12 +22,12 @@ export const FIRE = "$fire";
 /** The request that upgrades the state or rewrites some of its rows. */
 export const MIGRATE = "$migrate";
 
-/** An error travels through the log, so its texts are bounded. */
+/** Errors are stored in the log, so their code and message are truncated. */
 const MAX_ERROR_LENGTH = 10_000;
 
 /**
- * Checks only the form of a call. The leader's schema checks the input, so that
- * a transform runs once.
+ * Checks only the shape of a call. The leader's schema checks the input, so
+ * that a transform runs once.
  */
 export function parseCall(call: unknown): NamedCall {
   const { name, input } = Object(call);

@@ -28,7 +28,8 @@ export class CallContext {
     timers: Timers,
     { index, maxBytes, term }: EntryId & { readonly maxBytes: number },
   ) {
-    // The effect that postpones a failed timer contains its input, and must fit.
+    // The effect that postpones a failed timer contains its input, and must
+    // fit.
     this.#maxInputBytes = Math.floor(maxBytes / 2);
     this.#release = release;
     this.#timers = timers;
@@ -42,7 +43,10 @@ export class CallContext {
     };
   }
 
-  /** Called when the handler has returned. Later calls would be lost silently. */
+  /**
+   * Called when the handler returns, so that later calls throw rather than
+   * vanish.
+   */
   end(): void {
     this.#isOver = true;
   }
@@ -90,7 +94,7 @@ export class CallContext {
       );
     }
     const raw = decodeOwnCbor(bytes);
-    // A wrong input fails this call, rather than the timer much later.
+    // Validate now, so that bad input fails this call instead of the timer.
     try {
       handler.parse(input);
     } catch (cause) {

@@ -16,10 +16,11 @@ import type {
  * Defines the state of a service, with its commands and queries. Returns a
  * function that creates such machines, one for each start of a member.
  *
- * The leader runs the handler of a command once and replicates what it wrote. The
- * other members store those bytes and run none of your code. So handlers need not
- * be deterministic, and a release with new commands, changed handlers or new
- * fields needs only a rolling restart. Snapshots and state checks do not block a
+ * The leader runs a command's handler and replicates what it wrote. The other
+ * members store those bytes and run none of your code, so handlers need not be
+ * deterministic, and a release with new commands, changed handlers or new
+ * fields needs only a rolling restart. A handler may run again after a
+ * failover, so it must not do I/O. Snapshots and state checks do not block a
  * member, whatever the size of the state.
  *
  * @throws {TypeError | RangeError} If a part of the definition is wrong, for

@@ -1,8 +1,9 @@
 /**
  * Executes the requests of a defined machine on its leader.
  *
- * The handlers read a copy-on-write fork of the store, to which every effect is
- * applied at once, with the same code as on the members later.
+ * The handlers read a copy-on-write fork of the store. Each effect is applied
+ * to the fork immediately, by the same code that later applies it on every
+ * member.
  *
  * @module
  */
@@ -50,13 +51,13 @@ type Place = Parameters<MachineFork<unknown>["execute"]>[1];
 const NO_VALUE: Reply = { value: undefined };
 
 /**
- * Every write makes the fork and the store share one page less. After about this
- * many writes, the fork starts again from the store, which frees the copies.
+ * Each write can unshare a page between the fork and the store. After about
+ * this many writes, the fork is rebased onto the store to free the copies.
  */
 const REBASE_WRITES = 1_024;
 /**
- * After this many writes, the fork also starts again when the store has caught up.
- * That replays nothing, and an idle leader then keeps few copies.
+ * After this many writes, the fork is also rebased once the store catches up.
+ * That needs no replay, and keeps an idle leader's memory use low.
  */
 const IDLE_REBASE_WRITES = 256;
 
@@ -65,7 +66,7 @@ export class Fork implements MachineFork<unknown> {
   readonly #source: ForkSource;
   /** The state after all effects so far. `undefined` before the first request. */
   #store: Store | undefined;
-  /** The writes of the upgrade, until an effect contains them. */
+  /** The upgrade's writes, held until the next effect carries them. */
   #upgrade: readonly Write[] = [];
   /** The effects since the last rebase. Some of them are applied already. */
   #recent: { readonly index: LogIndex; readonly writes: readonly Write[] }[] =
@@ -122,7 +123,8 @@ export class Fork implements MachineFork<unknown> {
       effect = this.#run(this.#begin(store), handler, input, place);
     } catch (error) {
       this.#source.warnings.handlerThrew(call.name, error);
-      // The error is a result, so a retry in a session gets it too.
+      // Errors are replicated as results, so a session's retry gets the same
+      // one.
       effect = [replyFor(error), [], []];
     }
     return this.#complete(effect, call.name, place);
@@ -207,10 +209,10 @@ export class Fork implements MachineFork<unknown> {
   }
 
   /**
-   * Puts the upgrade in front of an effect's writes.
+   * Prepends the upgrade to an effect's writes.
    *
-   * @throws {RaftError} `tooLarge`. The host would check this too, but only after
-   * the fork has changed, and would then have to wait for a new fork.
+   * @throws {RaftError} `tooLarge`. The host would check this too, but only
+   * after the fork has changed, and would then have to wait for a new fork.
    */
   #complete(own: Effect, name: string, { maxBytes }: Place): Effect {
     const [reply, writes, events] = own;
@@ -234,7 +236,7 @@ export class Fork implements MachineFork<unknown> {
       for (const write of writes) store.write(write);
       this.#recentCount += 1 + writes.length;
     }
-    // The more writes were replayed now, the longer the next rebase waits.
+    // Amortize the replay: the longer it was, the later the next rebase.
     this.#rebaseCount = REBASE_WRITES + 5 * this.#recentCount;
   };
 }

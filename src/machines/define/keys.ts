@@ -41,8 +41,8 @@ export interface KeyRange<Key = TableKey> {
   /** The lowest key, inclusive. */
   readonly from?: KeyStart<Key> | undefined;
   /**
-   * Continues after this key, exclusive: above it, or below it with `reverse`. Pass
-   * the last key of a page to get the next one.
+   * Continues after this key, exclusive: above it, or below it with `reverse`.
+   * Pass the last key of a page to get the next one.
    */
   readonly after?: KeyStart<Key> | undefined;
   /** The highest key, exclusive. */
@@ -52,18 +52,18 @@ export interface KeyRange<Key = TableKey> {
 }
 
 /**
- * A range with the order and the number of its rows.
+ * A range with a direction and a limit.
  *
  * @internal
  */
 export interface Scan<Key = TableKey> extends KeyRange<Key> {
   /** Starts at the highest key. @default {false} */
   readonly reverse?: boolean | undefined;
-  /** Largest number of rows, 0 or more. @default {all} */
+  /** Maximum number of rows, 0 or more. @default {all} */
   readonly limit?: number | undefined;
 }
 
-/** The sort keys from `from` up to, but not including, `to`. */
+/** The half-open range of sort keys `[from, to)`. */
 export interface Bounds {
   readonly from: string;
   readonly to: string;
@@ -173,8 +173,8 @@ function encodePart(part: unknown): string {
 }
 
 /**
- * The bits of floats are ordered like their values once the sign is flipped, and
- * all other bits of a negative number too.
+ * Floats sort by their bits once the sign bit is flipped for positive numbers,
+ * and all bits for negative ones.
  */
 function encodeNumber(value: number): string {
   float.setFloat64(0, value + 0); // Turns -0 into 0.

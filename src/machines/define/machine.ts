@@ -1,6 +1,6 @@
 /**
- * The state machine behind `defineMachine`. It applies effects without any code of
- * the user. Only its fork and its queries run handlers.
+ * The state machine behind `defineMachine`. It applies effects without running
+ * user code: only its fork and its queries run handlers.
  *
  * @module
  */
@@ -41,9 +41,9 @@ import { Transaction } from "./transaction.ts";
 import { containsBytes, copyValue } from "./values.ts";
 import { Warnings } from "./warnings.ts";
 
-/** Largest number of timers that are proposed at the same time. */
+/** Maximum number of timers proposed at once. */
 const MAX_DUE_TIMERS = 256;
-/** Pause after a migration has failed. Only a new release usually helps. */
+/** Backoff after a failed migration, which usually needs a new release. */
 const MIGRATION_RETRY_MS = 60_000;
 
 /** See `DefinedMachine`, which adds the types of one definition. */
@@ -59,8 +59,8 @@ export class TableMachine
   /** What queries read while the group still has an older version. */
   #upgraded: Store | undefined;
   /**
-   * The tables that have passed a trial upgrade since the last failure. A trial
-   * may take long, so an effect causes another one only if it adds a table.
+   * The tables that have passed a trial upgrade since the last failure. Trials
+   * can be slow, so they are repeated only when a table is added.
    */
   readonly #triedTables = new Set<string>();
   #hasCheckedDeclared = false;
@@ -196,7 +196,7 @@ export class TableMachine
     this.#upgraded = undefined;
   }
 
-  /** Finds a broken migration at the start, while a rollback costs nothing. */
+  /** Detects a broken migration early, while a rollback is still possible. */
   #findProblem(): string | undefined {
     const { release, store } = this.#own;
     try {
@@ -205,7 +205,7 @@ export class TableMachine
         store.names.every((name) => this.#triedTables.has(name));
       if (isTried) return undefined;
       this.#readableStore();
-      // A query runs the migration again, with the clock of its own time.
+      // Discard the trial, so that a query migrates with a current clock.
       this.#upgraded = undefined;
       return undefined;
     } catch (error) {

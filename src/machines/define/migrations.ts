@@ -1,8 +1,8 @@
 /**
  * Brings a store to the version of a release, in two phases. The *upgrade* is
  * part of the release's first effect: it raises the version, converts the plain
- * fields and drops tables. From then on, old rows are converted whenever they are
- * read. The *rewrite* stores them in the new form, in many small effects.
+ * fields and drops tables. From then on, old rows are converted whenever they
+ * are read. The *rewrite* stores them in the new form, in many small effects.
  *
  * @module
  */
@@ -21,7 +21,7 @@ const CURSOR_KEY = encodeKey("cursor");
 /** One step of the rewrite takes a few milliseconds with these limits. */
 const REWRITE_ROWS = 500;
 const REWRITE_BYTES = 128 << 10;
-/** Ends a step earlier if the migration is slow, so that the leader stays one. */
+/** Cuts a slow step short, so that the leader does not lose leadership. */
 const REWRITE_MS = 20;
 
 /** A store in the version of a release, and the writes that led to it. */
@@ -31,8 +31,9 @@ export interface Upgraded {
 }
 
 /**
- * Upgrades a fork of the store, and adds the fields that it lacks. Storing their
- * defaults lets a later release change a default without changing the state.
+ * Upgrades a fork of the store, and adds the fields that it lacks. Storing
+ * their defaults lets a later release change a default without changing the
+ * state.
  *
  * @throws {RaftError} `outdated` if the store is newer than the release, and
  * `machineFailed` if a migration is missing or throws.
@@ -80,7 +81,8 @@ export function upgrade(
 
 /**
  * Refuses a migration that fails at both ends of its table, because it is then
- * probably wrong for every row. One bad row among others must not stop the group.
+ * probably wrong for every row. One bad row among others must not stop the
+ * group.
  */
 function tryRowMigrations(store: Store, release: Release): void {
   const { migrations, version } = release;
@@ -134,8 +136,8 @@ export function assertReadable(store: Store, release: Release): void {
 /**
  * Rewrites the next rows of an upgraded store, and records the progress.
  *
- * @param maxBytes The limit of the effect. Half of it is used, which leaves room
- * for the cursor.
+ * @param maxBytes The limit of the effect. Half of it is used, which leaves
+ * room for the cursor.
  */
 export function rewriteSome(
   store: Store,
@@ -145,7 +147,7 @@ export function rewriteSome(
 ): void {
   const { migrations, version } = release;
   if (store.versions[1] === version) return;
-  // The size of a row is known only after its conversion, which must not write yet.
+  // Convert read-only first: only then do we know whether a row still fits.
   const reader = new Transaction(store, {
     migrations,
     version,
@@ -180,7 +182,6 @@ export function rewriteSome(
   meta.set(VERSIONS_KEY, [version, version]);
 }
 
-/** Returns the error for a state that stays as it is, because of `why`. */
 export function migrationFailed(
   version: number,
   why: string,
@@ -222,8 +223,8 @@ function takeStep(
 }
 
 /**
- * Describes what is wrong with the result of a migration of the fields. The old
- * values are gone afterwards, so a doubtful result is refused.
+ * Describes what is wrong with the result of a `$fields` migration, if
+ * anything. The check is strict, because the old values cannot be recovered.
  */
 function mistakeIn(
   result: unknown,
@@ -242,7 +243,7 @@ function mistakeIn(
     return `did not return ${name}, which this release still declares. Pass on the other fields, as in ({ a, ...rest }) => ({ ...rest, b: a })`;
   }
   for (const [name, value] of fields) {
-    // Only a field whose old value was stored as such can yield these on purpose.
+    // `undefined` and `NaN` suggest a missing field, unless they were stored.
     const isMissing = (value === undefined || Number.isNaN(value)) &&
       ![...old.values()].includes(value);
     if (isMissing) {

@@ -1,6 +1,5 @@
 /**
- * Checks the definition of a machine, and brings it into the form that the other
- * modules use.
+ * Validates and normalizes a machine definition.
  *
  * @module
  */
@@ -24,7 +23,7 @@ export interface Handler<Context> {
   readonly run: (state: object, input: unknown, context: Context) => unknown;
 }
 
-/** What happens at once when the group moves to a version. */
+/** The eager part of a migration. Rows are converted lazily. */
 export interface VersionStep {
   readonly migrateFields:
     | ((fields: object, tables: object) => unknown)
@@ -32,7 +31,7 @@ export interface VersionStep {
   readonly droppedTables: readonly string[];
 }
 
-/** A checked definition. */
+/** A validated definition. */
 export interface Release {
   readonly version: number;
   /** The encoded initial value of each plain field. */
@@ -41,7 +40,7 @@ export interface Release {
   readonly commands: ReadonlyMap<string, Handler<object>>;
   readonly queries: ReadonlyMap<string, Handler<{ readonly index: LogIndex }>>;
   readonly parseEvent: (event: unknown) => unknown;
-  /** By version. They end at `version` and have no gaps. */
+  /** Keyed by consecutive versions, ending at `version`. */
   readonly steps: ReadonlyMap<number, VersionStep>;
   /** By table, in ascending order. */
   readonly migrations: ReadonlyMap<string, readonly RowMigration[]>;
@@ -149,7 +148,7 @@ export function releaseOf(given: unknown): Release {
   };
 }
 
-/** Returns the entries of an object whose keys the user has chosen. */
+/** Like `Object.entries`, but validates the user-chosen names. */
 function namedIn<T>(parts: Readonly<Record<string, T>>): [string, T][] {
   for (const name of Object.keys(parts)) {
     if (name.startsWith("$") || name.length > MAX_NAME_LENGTH) {
@@ -178,7 +177,7 @@ function migrationsOf(
 ): Pick<Release, "migrations" | "steps"> {
   const steps = new Map<number, VersionStep>();
   const migrations = new Map<string, RowMigration[]>();
-  // The newest comes first, because a table may be dropped later than migrated.
+  // Go newest first, because a later version may drop a migrated table.
   const known = new Set(tables);
   let version = definition.version;
   const given = Object.entries(definition.migrations).reverse();

@@ -102,7 +102,7 @@ export async function readSnapshot(
 
 async function readFormat(reader: SnapshotFrameReader): Promise<void> {
   const [name, version] = await reader.next().catch((error) => {
-    // The bytes of another machine are rarely a frame at all.
+    // Another machine's snapshot is unlikely to parse as a frame at all.
     if (isRaftError(error, "corrupt")) return [];
     throw error;
   });
@@ -115,7 +115,7 @@ async function readFormat(reader: SnapshotFrameReader): Promise<void> {
   );
 }
 
-/** @param parts The start of the first value. The function empties the list. */
+/** @param parts Leading fragments of the first value, consumed by this call. */
 function readRows(
   store: Store,
   frame: readonly unknown[],

@@ -10,8 +10,9 @@ import { boundTable, type Table } from "./table.ts";
 import type { Transaction } from "./transaction.ts";
 
 /**
- * The state holds no data itself. Its accessors and tables go to the transaction
- * of the running handler, so a reference that a handler keeps is harmless.
+ * The state holds no data itself. Its accessors and tables delegate to the
+ * transaction of the running handler, so a reference that a handler keeps is
+ * harmless.
  */
 export class StateView {
   /** Sealed, so that a write to a field that is not declared throws. */
@@ -34,7 +35,7 @@ export class StateView {
   }
 
   /**
-   * Calls a user's function, during which the state shows `transaction`.
+   * Runs user code with the state bound to `transaction`.
    *
    * @throws {TypeError} If the function returns a promise.
    */
@@ -55,7 +56,8 @@ export class StateView {
       get: () => {
         const fields = this.#current("read", name).rows(FIELDS);
         const value = fields.get(key);
-        // Only a query finds a field missing: a leader stores the defaults first.
+        // Only a query finds a field missing: a leader stores the defaults
+        // first.
         return value !== undefined || fields.has(key)
           ? value
           : decodeOwnCbor(initial);
@@ -99,7 +101,7 @@ export class StateView {
 /** @throws {TypeError} If a user's function has returned a promise. */
 export function withoutPromise<T>(result: T): T {
   if (!(result instanceof Promise)) return result;
-  // It usually rejects when it touches the state, which must not end the process.
+  // It rejects if it touches the state later, which must not crash the process.
   result.catch(() => {});
   throw new TypeError(
     "Cannot use a promise: handlers and migrations must be synchronous. Do I/O before the call, or on an event",

@@ -1,6 +1,7 @@
 /**
- * The replicated state of a defined machine: tables of encoded records. It knows
- * nothing about the release that runs, so every release stores the same bytes.
+ * The replicated state of a defined machine: tables of encoded records. It
+ * knows nothing about the release that runs, so every release stores the same
+ * bytes.
  *
  * @module
  */
@@ -10,14 +11,14 @@ import { RecordTree, type TreeCapture } from "../tree/record_tree.ts";
 import type { StoredValue } from "../tree/records.ts";
 import { ALL, encodeKey } from "./keys.ts";
 
-/** The plain fields of the state, by name. A user's table has no `$`. */
+/** The table of plain fields. User tables cannot start with `$`. */
 export const FIELDS = "$fields";
 /** The versions of the data, and the progress of a migration. */
 export const META = "$meta";
 /** The key in {@linkcode META} of `[stored, oldest]`, see `MachineVersions`. */
 export const VERSIONS_KEY: string = encodeKey("versions");
 
-/** A change of the store. Its length tells its kind. */
+/** A put, a delete or a range delete, distinguished by length. */
 export type Write =
   | readonly [table: string, key: string, version: number, value: Uint8Array]
   | readonly [table: string, key: string]
@@ -35,14 +36,14 @@ export function versionOf(record: StoredValue): number {
   return record.revision;
 }
 
-/** Writes a record. Returns the change of the sum of the hashes. */
+/** Writes a record, and returns the delta to the table's hash. */
 export function putRecord(
   tree: RecordTree,
   key: string,
   version: number,
   value: Uint8Array,
 ): number {
-  // With these values, a record has its shortest form.
+  // These values let the record omit its revision metadata.
   const data = { revision: version, created: version, version: 1, lease: 0 };
   const { after, before } = tree.put(key, value, () => data);
   return after.hash - (before?.hash ?? 0);

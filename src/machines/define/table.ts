@@ -17,10 +17,12 @@ import {
 } from "./keys.ts";
 import type { Rows } from "./transaction.ts";
 
-/** Returns the rows that the running handler sees, or throws if it may not. */
+/** Returns the running handler's rows, or throws if access is not allowed. */
 type RowAccess = (access: "read" | "write") => Rows;
 
-/** The tables that belong to a machine. All others only declare a table. */
+/**
+ * Tables that are bound to a machine. Any other `Table` is a mere declaration.
+ */
 const accesses = new WeakMap<object, RowAccess>();
 
 /** Returns a table whose methods use `access`. */
@@ -39,16 +41,16 @@ export type ReadonlyTable<Key extends TableKey, Row> = Omit<
 >;
 
 /**
- * An ordered map in the state of {@linkcode defineMachine}, for data that grows.
- * Each row is stored and replicated on its own, so the cost of a command depends
- * only on the rows that it touches. Every method takes O(log n) per row, and sees
- * the earlier writes of its handler.
+ * An ordered map in the state of {@linkcode defineMachine}, for data that
+ * grows. Each row is stored and replicated on its own, so the cost of a command
+ * depends only on the rows that it touches. Every method takes O(log n) per
+ * row, and sees the earlier writes of its handler.
  *
  * Rows are plain data. A command can change a row in place: the changes are
  * stored when its handler returns.
  *
- * A table is usable only in a handler. Elsewhere its methods throw a `TypeError`,
- * as they do for an invalid key and for a write in a query.
+ * A table is usable only in a handler. Elsewhere its methods throw a
+ * `TypeError`, as they do for an invalid key and for a write in a query.
  *
  * @example The newest messages of a room
  * ```ts
@@ -98,8 +100,8 @@ export class Table<Key extends TableKey = TableKey, Row = unknown> {
   }
 
   /**
-   * Adds or replaces a row. Like a `Map`, the table holds the object itself, but
-   * only until the handler returns. Then it stores a copy.
+   * Adds or replaces a row. Like a `Map`, the table holds the object itself,
+   * but only until the handler returns. Then it stores a copy.
    */
   set(key: Readonly<Key>, row: Row): void {
     this.#rows("write").set(encodeKey(key), row);

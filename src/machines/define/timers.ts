@@ -1,6 +1,6 @@
 /**
- * The timers of a defined machine. They are rows, ordered by their time on the
- * wall clock. A timer fires exactly once, because one effect both deletes its row
+ * The timers of a defined machine. They are rows, ordered by wall-clock
+ * deadline. A timer fires exactly once, because one effect both deletes its row
  * and contains the writes of its command.
  *
  * @module
@@ -9,9 +9,9 @@ import { decodeKey, encodeKey } from "./keys.ts";
 import type { Store } from "./store.ts";
 import type { Transaction } from "./transaction.ts";
 
-/** From `[dueAt, id]` to the {@linkcode Timer}. */
+/** Maps `[dueAt, id]` to a {@linkcode Timer}. */
 const TIMERS = "$timers";
-/** From the id of a timer whose command has failed to its new `dueAt`. */
+/** Maps the id of a failed timer to its new `dueAt`. */
 const POSTPONED = "$postponed";
 
 const MAX_ID_LENGTH = 100;
@@ -30,7 +30,7 @@ export function* scheduleOf(
   }
 }
 
-/** Puts the number of digits in front, as a letter: "a9" comes before "b10". */
+/** Prefixes the digit count as a letter, so that "a9" sorts before "b10". */
 function sortable(whole: number): string {
   const digits = String(whole);
   return (9 + digits.length).toString(36) + digits;
@@ -45,8 +45,8 @@ export class Timers {
   }
 
   /**
-   * Adds a timer, and returns its id. The id begins with `dueAt`, so it leads to
-   * the row without an index.
+   * Adds a timer, and returns its id. The id begins with `dueAt`, so the row
+   * can be found without an index.
    *
    * @param serial Whole numbers that increase with each timer of the group, and
    * so order the timers of one millisecond.
@@ -79,7 +79,7 @@ export class Timers {
     return timer as Timer | undefined;
   }
 
-  /** Moves a due timer to its next attempt, so that it blocks no other timer. */
+  /** Reschedules a due timer with backoff, so that it blocks no others. */
   postpone(id: string, now: number): void {
     const timer = this.takeDue(id, now);
     if (timer === undefined) return;
@@ -93,7 +93,7 @@ export class Timers {
     this.#transaction.rows(TIMERS).set(encodeKey([dueAt, id]), timer);
   }
 
-  /** Returns `NaN` for a text that is no id. */
+  /** Returns `NaN` for an invalid id. */
   #dueAt(id: string): number {
     if (id.length > MAX_ID_LENGTH) return NaN;
     const postponed = this.#transaction.rows(POSTPONED).get(encodeKey(id));

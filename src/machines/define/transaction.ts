@@ -1,7 +1,7 @@
 /**
  * What one call of a handler reads and writes. The handler works on decoded
- * copies, and never changes the store. At its end, the copies are encoded, and
- * those with other bytes become writes.
+ * copies, and never changes the store. When it returns, the copies are
+ * re-encoded, and those that differ become writes.
  *
  * @module
  */
@@ -30,14 +30,18 @@ export interface RowMigration {
 /** A row that the handler has read, set or deleted. */
 interface Copy {
   readonly value: unknown;
-  /** The stored bytes, if the row needs no write as long as it equals them. */
+  /**
+   * The stored bytes, for change detection. Without them, the row is written.
+   */
   readonly bytes?: Uint8Array | undefined;
 }
 
 const DELETED: Copy = { value: undefined };
 const NO_RECORDS = new RecordTree();
 const PLACEHOLDER = new Uint8Array(0);
-/** The values of writes. They are dropped soon after their effect is applied. */
+/**
+ * Holds written values, which are dropped soon after their effect is applied.
+ */
 const WRITTEN = new Slab({ maxBytes: 8 << 10, maxShared: 1 << 10 });
 
 /** How a transaction treats the records of its store. */
@@ -89,8 +93,8 @@ export class Rows {
   readonly #copies = new Map<string, Copy>();
   readonly #deletedRanges: Bounds[] = [];
   /**
-   * The store's own tree, or a fork of it once the order or the number of rows is
-   * needed after a write. In the fork, a new row is a placeholder.
+   * The store's tree, forked lazily when a scan or count follows a write. The
+   * fork holds placeholders for new rows.
    */
   #tree: RecordTree;
   #isForked = false;
@@ -111,7 +115,7 @@ export class Rows {
       : copy !== DELETED;
   }
 
-  /** Returns the same object for each call with a key, so changes add up. */
+  /** Returns the same object for the same key, so mutations accumulate. */
   get(key: string): unknown {
     const copy = this.#copies.get(key);
     if (copy !== undefined) return copy.value;
@@ -121,7 +125,7 @@ export class Rows {
     const steps = this.migrationsOf(record);
     let value = decodeOwnCbor(bytes);
     if (steps.length > 0) value = this.#migrated(key, value, steps);
-    // A query may scan any number of rows without holding them.
+    // Queries do not cache rows, because they may scan any number of them.
     if (!this.#options.isReadOnly || this.#name === FIELDS) {
       this.#copies.set(key, steps.length > 0 ? { value } : { value, bytes });
     }

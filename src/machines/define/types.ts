@@ -15,7 +15,8 @@ import type { LogIndex, Term } from "../../core/types.ts";
 import type { ReadonlyTable, Table } from "./table.ts";
 
 /**
- * What {@linkcode defineMachine} needs. The compiler infers all type parameters.
+ * What {@linkcode defineMachine} needs. The compiler infers all type
+ * parameters.
  *
  * @typeParam Inputs The schema of each command
  * @typeParam QueryInputs The schema of each query
@@ -31,24 +32,25 @@ export interface MachineDefinition<
 > {
   /**
    * The parts of the state: {@linkcode Table}s, and plain fields with their
-   * initial values. A release can add parts freely. An initial value applies only
-   * until the group has stored the field, which happens as soon as the release leads.
+   * initial values. A release can add parts freely. An initial value applies
+   * only until the group has stored the field, which happens as soon as the
+   * release leads.
    *
    * Fields and rows are plain data: `null`, `undefined`, booleans, numbers,
-   * bigints, strings, dates, `Uint8Array`s, and arrays, `Map`s, `Set`s and plain
-   * objects of these. A field is replicated whole on every change, so keep
-   * anything that grows in a table.
+   * bigints, strings, dates, `Uint8Array`s, and arrays, `Map`s, `Set`s and
+   * plain objects of these. A field is replicated whole on every change, so
+   * keep anything that grows in a table.
    */
   readonly state: State;
   /**
    * The commands by name. `input` is any Standard Schema, or an object with a
-   * method `parse`; omit it for a command without input. `run` changes the state
-   * in place and returns the result, which is plain data.
+   * method `parse`; omit it for a command without input. `run` changes the
+   * state in place and returns the result, which is plain data.
    *
-   * Only the leader calls `run`, so it may use the clock and random numbers. If it
-   * throws, the call changes nothing and rejects with a {@linkcode HandlerError}.
-   * It is synchronous, and after a failover the next leader may call it again, so
-   * I/O belongs in a reader of the events.
+   * Only the leader calls `run`, so it may use the clock and random numbers. If
+   * it throws, the call changes nothing and rejects with a
+   * {@linkcode HandlerError}. It is synchronous, and after a failover the next
+   * leader may call it again, so I/O belongs in a reader of the events.
    */
   readonly commands:
     & {
@@ -95,15 +97,15 @@ export interface MachineDefinition<
   /**
    * For each version, how to get there from the previous one. You can delete a
    * migration once `status().versions.oldest` has reached its version in every
-   * group, and you no longer need older backups. A release that lacks a migration
-   * for the stored data refuses all calls and changes nothing.
+   * group, and you no longer need older backups. A release that lacks a
+   * migration for the stored data refuses all calls and changes nothing.
    */
   readonly migrations?:
     | Readonly<Record<number, Migration<NoInfer<State>>>>
     | undefined;
   /**
-   * Called once for each problem that no caller would notice, on the member that
-   * ran the handler or the migration.
+   * Called once for each problem that no caller would notice, on the member
+   * that ran the handler or the migration.
    *
    * @default {writes to the `log` of the member}
    */
@@ -114,8 +116,8 @@ export interface MachineDefinition<
 export interface CommandContext<Inputs = unknown, Event = never> {
   /**
    * The command's position in the log. It increases with every command, so it
-   * makes a good id. After an operator has restored a backup, the indexes of the
-   * lost commands are used again.
+   * makes a good id. After an operator has restored a backup, the indexes of
+   * the lost commands are used again.
    */
   readonly index: LogIndex;
   /** Term of the leader that runs the command. */
@@ -124,11 +126,11 @@ export interface CommandContext<Inputs = unknown, Event = never> {
   emit(event: Event): void;
   /**
    * Starts a timer that runs a command once after `delayMs` milliseconds, and
-   * returns its id. The timer is part of the state, so it survives failovers and
-   * restarts. It fires by the wall clock of the member that then leads. Timers for
-   * the same time fire in the order in which they were started. If its command
-   * throws, the timer is retried after 1 s, then at intervals that double up to a
-   * minute.
+   * returns its id. The timer is part of the state, so it survives failovers
+   * and restarts. It fires by the current leader's wall clock. Timers for the
+   * same time fire in the order in which they were started. If its command
+   * throws, the timer is retried after 1 s, then at intervals that double up to
+   * a minute.
    */
   after<Name extends unknown extends Inputs ? string : keyof Inputs>(
     delayMs: number,
@@ -149,9 +151,9 @@ export type ReadonlyState<State> = {
 /**
  * Converts the state from the previous version. Under the name of a table, a
  * function converts one row, and `null` deletes the whole table. Rows are
- * converted when they are read, and rewritten in the background, so a large table
- * causes no pause. Until a row is rewritten, each query converts it anew, so derive
- * a new id from the row's key rather than from random numbers.
+ * converted when they are read, and rewritten in the background, so a large
+ * table causes no pause. Until a row is rewritten, each query converts it anew,
+ * so derive a new id from the row's key rather than from random numbers.
  *
  * @example
  * ```ts
@@ -166,11 +168,11 @@ export type ReadonlyState<State> = {
  */
 export interface Migration<State = unknown> {
   /**
-   * Gets the stored plain fields as one object, and returns all new ones. It can
-   * also write to the tables, for example to move a field into one. The migration
-   * fails if the result lacks a stored field that the release still declares, or
-   * has an unknown field, `undefined` or `NaN`. The tables
-   * that this migration deletes are still there.
+   * Gets the stored plain fields as one object, and returns all new ones. It
+   * can also write to the tables, for example to move a field into one. The
+   * migration fails if the result lacks a stored field that the release still
+   * declares, or has an unknown field, `undefined` or `NaN`. The tables that
+   * this migration deletes are still there.
    */
   readonly $fields?: (fields: OldShape, tables: TablesOf<State>) => object;
   /** Returns the new form of a row. */
@@ -230,7 +232,7 @@ export interface DefinedMachine<
   readonly checksCommands?: undefined;
   /** See {@linkcode ForkingMachine}. */
   readonly commandVersion?: undefined;
-  /** For tests: calls `read` like a query, and passes on what it throws. */
+  /** For tests: calls `read` like a query, and propagates its errors. */
   inspect<T>(read: (state: ReadonlyState<State>) => T): T;
 }
 
@@ -307,9 +309,9 @@ export type Checked<Handlers> = NoInfer<
 >;
 
 /**
- * The handlers as their callers see them. The condition here, in `CallOf` and in
- * `ReplyOf` is always true. It makes the compiler write out the result in a user's
- * declarations, which could not import these internal names.
+ * The handlers as their callers see them. The condition here, in `CallOf` and
+ * in `ReplyOf` is always true. It makes the compiler write out the result in a
+ * user's declarations, which could not import these internal names.
  *
  * @internal
  */
@@ -335,8 +337,8 @@ export type ArgumentsFor<Input> = undefined extends Input ? [input?: Input]
 
 /**
  * Because of `infer`, here and in `ReplyOf`, the compiler accepts the `out`
- * modifiers of {@linkcode DefinedMachine}. It then compares two such types by their
- * signatures.
+ * modifiers of {@linkcode DefinedMachine}. It then compares two such types by
+ * their signatures.
  *
  * @internal
  */

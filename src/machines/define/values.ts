@@ -10,7 +10,7 @@ import { NotPlainError } from "../../codec/cbor_writer.ts";
 const MAX_VALUE_DEPTH = 200;
 
 /**
- * Encodes plain data. The next call of an encoder overwrites the result.
+ * Encodes plain data. The result is valid only until the next encoding.
  *
  * @param nameOf Names the value for an error, such as "the result".
  * @throws {TypeError} If the value is not plain data.

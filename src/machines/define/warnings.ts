@@ -12,7 +12,9 @@ import { FIELDS, type Store, type Write } from "./store.ts";
 import type { MachineWarning } from "./types.ts";
 
 const LARGE_FIELD_BYTES = 8 << 10;
-/** A handler's bugs are reported only this often, as messages may contain input. */
+/**
+ * Caps distinct reports per handler, because messages may vary with the input.
+ */
 const MAX_BUGS = 5;
 
 /** The errors that the runtime throws. */
@@ -23,9 +25,12 @@ export function isBug(error: unknown): error is Error {
   return BUGS.some((kind) => error instanceof kind);
 }
 
-/** Reports each problem once. Subjects are names in the code, so they are few. */
+/**
+ * Reports each problem once. Subjects are identifiers, so their number is
+ * bounded.
+ */
 export class Warnings {
-  /** Gets the warnings. Without it, they go to the log of the machine's member. */
+  /** Without a listener, warnings go to the member's log. */
   listener: Release["onWarning"];
   readonly #release: Release;
   readonly #machine: object;
@@ -111,7 +116,8 @@ export class Warnings {
     if (this.#reported.has(key)) return false;
     this.#reported.add(key);
     const listener = this.listener ?? ((it) => this.#log(it));
-    // A listener that throws or rejects must neither fail a command nor end the process.
+    // A listener that throws or rejects must neither fail a command nor end the
+    // process.
     new Promise((resolve) => resolve(listener(warning))).catch(noop);
     return true;
   }

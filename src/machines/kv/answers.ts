@@ -1,6 +1,6 @@
 /**
  * Converts the stored data into the items, changes and leases that callers
- * receive. Also contains the watch of `KvMachine`.
+ * receive. Also implements `KvMachine.watch`.
  *
  * @module
  */
@@ -128,7 +128,7 @@ export async function* watchMachine(
   }
 }
 
-/** Returns a lease with its keys in order, except for that of its lock. */
+/** Returns a lease with its sorted keys, omitting reserved ones. */
 export function toLeaseItem({ id, keys, ttlMs }: Lease): KvLeaseItem {
   const all = [...keys].sort().map(fromSortKey);
   return { lease: id, ttlMs, keys: all.filter((key) => !isReserved(key)) };

@@ -31,7 +31,9 @@ const ITEM_BYTES = 64;
  * change, see {@linkcode mostResultBytes}.
  */
 const RESULT_BYTES = 128;
-/** Reading a key takes time for each byte, so a long one counts as several visits. */
+/**
+ * Reading a key is linear in its length, so long keys count as several visits.
+ */
 const KEY_BYTES_PER_VISIT = 256;
 
 /**
@@ -93,14 +95,14 @@ function holdsForAll(comparison: KvComparison, reading: Reading): boolean {
 
 /**
  * Measures how much a transaction reads. The size depends only on replicated
- * state, so all members refuse the same transactions. This calculation must never
- * change.
+ * state, so all members refuse the same transactions. This calculation must
+ * never change.
  */
 export class Reading {
   readonly content: Content;
   /**
-   * Size of the data. The calculated size can be too high if an operation reads
-   * a range that an earlier operation has changed.
+   * Bytes read. May be an overestimate if an operation reads a range that an
+   * earlier one has changed.
    */
   bytes = 0;
   /** Number of visited keys and past changes. */
@@ -121,13 +123,13 @@ export class Reading {
       this.visits + this.comparedBytes / 1024 > KV_LIMITS.maxTxnVisits;
   }
 
-  /** Counts a key of which the transaction reads some bytes. */
+  /** Accounts for one visited key and the bytes read from it. */
   visit(sortKey: string, bytes: number): void {
     this.visits += Math.ceil(sortKey.length / KEY_BYTES_PER_VISIT);
     this.bytes += bytes;
   }
 
-  /** Adds what the operations read, but stops at the limit. */
+  /** Accounts for the operations' reads, stopping at the limit. */
   add(steps: readonly Step[]): void {
     /** The sizes of the values that earlier operations wrote, by sort key. */
     const written = new Map<string, number>();
@@ -166,8 +168,8 @@ export class Reading {
     if (isPast) this.visits += store.changesAfter(revision).length + changes;
     let count = 0;
     for (const [key, { length }] of this.content.entries(range, revision)) {
-      // Stop at the limit if the range reads the current state. A range in the
-      // past visits all keys, even those after its limit.
+      // A current read stops at its limit, but a historical one visits every
+      // key.
       if (this.isTooLarge || count === limit && !isPast) break;
       const isFound = count < limit;
       const bytes = key.length + (keysOnly ? 0 : length) + ITEM_BYTES;
@@ -216,13 +218,12 @@ function isOrdered(order: number, is: KvComparison["is"]): boolean {
 }
 
 /**
- * Returns how large the result of a command can be, in bytes. The number
- * includes a fixed amount for each condition and operation, and the data that
- * comparisons of ranges read. So this number also limits the work.
+ * Returns an upper bound on the size of a command's result, in bytes. It also
+ * bounds the work, because it charges for each condition and operation and for
+ * the data that range comparisons read.
  *
- * The number decides which commands of a batch are applied. So this calculation
- * must never change. Otherwise, members that run different versions would
- * disagree.
+ * This calculation must never change: it decides which commands of a batch are
+ * applied, so members on different versions would diverge.
  */
 export function mostResultBytes(
   command: KvSingleCommand,
@@ -247,7 +248,7 @@ function mostTxnBytes(txn: KvTxn, content: Content): number {
   const reading = new Reading(content, txn);
   const conditions = txn.if ?? [];
   for (const condition of conditions) {
-    // The result does not matter here.
+    // Evaluated only to measure what it reads.
     if ("field" in condition) holdsForAll(condition, reading);
   }
   let bytes = RESULT_BYTES * (1 + conditions.length) +
@@ -270,7 +271,7 @@ function mostTxnBytes(txn: KvTxn, content: Content): number {
   return bytes + reading.bytes;
 }
 
-/** Returns the length of encoded texts. */
+/** Estimates the encoded size of the strings. */
 function textBytes(texts: Iterable<string>): number {
   let bytes = 0;
   for (const text of texts) bytes += utf8Length(text) + 3;

@@ -1,5 +1,5 @@
 /**
- * The keys and leases of the key-value machine, and the reads of ranges.
+ * The keys and leases of the key-value machine, and range reads.
  *
  * @module
  */
@@ -40,7 +40,6 @@ export class Content {
   /** See `KvIdentify`. 0 means none. */
   id = 0;
 
-  /** Uses a restored state. Default: an empty one. */
   constructor(store: Store = new Store(), leases: Leases = new Leases()) {
     this.store = store;
     this.leases = leases;
@@ -68,7 +67,9 @@ export class Content {
     return before;
   }
 
-  /** Returns why the leases cannot get these keys, or `undefined`. */
+  /**
+   * Returns why these keys cannot be attached to their leases, or `undefined`.
+   */
   leaseRefusal(
     writes: readonly {
       readonly key: string;
@@ -88,7 +89,7 @@ export class Content {
     return undefined;
   }
 
-  /** Returns the keys of a range in order. Default: as they are now. */
+  /** Yields a range in key order, at `revision` or else the current one. */
   *entries(
     { from, to }: SortRange,
     revision?: number,
@@ -124,7 +125,7 @@ export class Content {
     const isPast = revision !== undefined && revision !== store.latest;
     const items: KvItem[] = [];
     let count = 0;
-    // A lookup takes a fraction of the time of an iterator over the tree.
+    // A point lookup is much faster than a tree iterator.
     const entries = query.end === undefined && !isPast
       ? this.#lookUp(range.from)
       : this.entries(range, revision);

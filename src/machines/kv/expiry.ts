@@ -1,5 +1,5 @@
 /**
- * Creates the commands that end expired leases.
+ * Creates the commands that revoke expired leases.
  *
  * @module
  */
@@ -9,8 +9,8 @@ import type { Lease } from "./leases.ts";
 import { KV_LIMITS, type KvCommand, type KvRevoke } from "./types.ts";
 
 /**
- * Returns the commands for these leases. They share log entries, because an
- * entry costs many times as much as the end of a small lease.
+ * Batches the revocations, because a log entry costs far more than revoking a
+ * small lease.
  */
 export function expiryCommands(
   expired: readonly Lease[],

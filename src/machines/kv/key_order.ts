@@ -3,8 +3,8 @@
  *
  * A key is a sequence of bytes, written as a string: valid UTF-8 is text, and
  * any other byte is the lone surrogate U+DC00 + byte, as in Python's
- * `surrogateescape`. Keys are ordered by their bytes, which is the same on every
- * runtime and in every locale (H127).
+ * `surrogateescape`. Keys are ordered by their bytes, which is the same on
+ * every runtime and in every locale (H127).
  *
  * JavaScript compares strings by UTF-16 code units, so the store uses *sort
  * keys*, which have one code unit for each byte. ASCII keys are their own sort
@@ -20,13 +20,15 @@ import { fromCodeUnits } from "../../util/utf8_text.ts";
 import { KV_LIMITS } from "./limits.ts";
 
 const ESCAPE = 0xdc00;
-/** It would escape the byte 0, which is valid UTF-8 and needs no escape. */
+/**
+ * Free for use as a mark, because byte 0 is valid UTF-8 and is never escaped.
+ */
 const RESERVED = "\udc00";
 const RESERVED_SORT_KEY = "\u0100";
 const AFTER_RESERVED = "\u0101";
 
 const NOT_ASCII = /[\x80-\uffff]/;
-/** The lowest code point for each length of a sequence of UTF-8. */
+/** The lowest code point for each UTF-8 sequence length. */
 const LOWEST = [0, 0, 0x80, 0x800, 0x1_0000] as const;
 
 const encoder = new TextEncoder();
@@ -79,8 +81,8 @@ export function isSortKey(text: string): boolean {
     !/[\u0100-\uffff]/.test(bytes);
 }
 
-// All members wait while keys are converted. The next two functions are loops,
-// because `replace` with a function needs milliseconds for a long key.
+// Key conversion blocks `apply`, so the next two functions use loops: `replace`
+// with a callback takes milliseconds on a long key.
 
 function bytesOf(key: string): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(3 * key.length);
@@ -136,8 +138,7 @@ export function utf8Length(text: string): number {
   for (let at = 0; at < text.length; at++) {
     const unit = text.charCodeAt(at);
     if (unit >= 0x80) {
-      // Two surrogates form a code point of four bytes, so each counts as two
-      // bytes.
+      // A surrogate pair takes four bytes, so each half counts as two.
       bytes += unit < 0x800 || isSurrogate(unit) ? 1 : 2;
     }
   }
@@ -153,7 +154,7 @@ export function isKvKey(key: string): boolean {
   return key !== "" && standsForBytes(key, KV_LIMITS.maxKeyBytes);
 }
 
-/** Returns true if `text` is the one spelling of at most `most` bytes. */
+/** Returns true if `text` is the canonical form of at most `most` bytes. */
 export function standsForBytes(text: string, most: number): boolean {
   if (text.length > most) return false;
   if (text.isWellFormed()) {
@@ -179,9 +180,10 @@ export function withoutMark(key: string): string {
 }
 
 /**
- * Returns the reserved key that shows who holds a lock. It exists while the lock
- * is held: its value is the owner, its revision the token, and its lease that of
- * the holder. You can read and watch it, but the machine refuses to write it.
+ * Returns the reserved key that shows who holds a lock. It exists while the
+ * lock is held: its value is the owner, its revision the token, and its lease
+ * that of the holder. You can read and watch it, but the machine refuses to
+ * write it.
  *
  * @example
  * ```ts
@@ -222,7 +224,6 @@ export interface SortRange {
   readonly to: string;
 }
 
-/** Converts a range of keys. */
 export function toSortRange({ end, key }: KvRange): SortRange {
   const from = toSortKey(key);
   if (end === undefined) return { from, to: `${from}\0` };
@@ -238,7 +239,6 @@ export function prefixRange(prefix: string): SortRange {
   return { from, to: from + RESERVED_SORT_KEY };
 }
 
-/** Returns true if a range contains a sort key. */
 export function contains({ from, to }: SortRange, sortKey: string): boolean {
   return sortKey >= from && sortKey < to;
 }

@@ -10,29 +10,27 @@ import { hashInteger, hashInteger64, hashText } from "../../codec/hash.ts";
 import { KV_LIMITS, type KvLeaseId } from "./types.ts";
 
 /**
- * A lease lasts this many milliseconds longer than its `ttlMs`. A client may
- * measure the duration from the time at which it receives the response to its
- * renewal. At this time, the lease has already been running for a moment.
+ * Added to every TTL, because a client may count from the response to its
+ * renewal, by which time the lease is already running.
  */
 const GRACE_MS = 500;
 
-/** Shortest time between two searches for expired leases, in milliseconds. */
+/** Minimum interval between scans for expired leases. */
 const SEARCH_MS = 100;
 
 /**
- * Maximum number of leases and keys that expire in one step, unless a single lease
- * has more. The next step begins when this one is applied, so writes and renewals
- * never wait for more than one step.
+ * Maximum number of leases and keys that expire in one step, unless a single
+ * lease has more. The next step begins when this one is applied, so writes and
+ * renewals never wait for more than one step.
  */
 const STEP_SIZE = 10_000;
 
-/** A lease. */
 export interface Lease {
   readonly id: KvLeaseId;
   readonly ttlMs: number;
   /**
-   * Number of renewals. A command that ends an expired lease contains this
-   * number, so it has no effect if the lease was renewed in the meantime.
+   * Number of renewals. An expiry command carries this number, so that it is a
+   * no-op if the lease was renewed in the meantime.
    */
   renewals: number;
   /** The keys that belong to the lease, as sort keys (see `key_order.ts`). */
@@ -40,9 +38,9 @@ export interface Lease {
   /** The lock that the lease holds or waits for. */
   lock: Lock | undefined;
   /**
-   * True from the time at which the client begins to wait for a lock until it
-   * renews the lease as the holder. During this time, the lease lasts only
-   * `KV_LIMITS.waitingTtlMs`, because the client may be gone. Not replicated.
+   * True from when the client queues for a lock until its first renewal as the
+   * holder. Meanwhile the TTL is only `KV_LIMITS.waitingTtlMs`, because the
+   * client may be gone. Not replicated.
    */
   isWaiting: boolean;
   /**
@@ -61,13 +59,13 @@ export interface LockClient {
 /** A lock. It exists while a client holds it. */
 export interface Lock {
   readonly name: string;
-  /** The revision at which the holder got the lock. */
+  /** The fencing token: the revision at which the holder acquired the lock. */
   token: number;
   /** The holder, then the waiting clients in their order. Never empty. */
   readonly clients: LockClient[];
 }
 
-/** The content of a table of leases at one time. */
+/** A point-in-time copy of all leases and locks. */
 export interface LeasesCapture {
   readonly lastId: number;
   readonly digest: number;
@@ -95,7 +93,9 @@ export class Leases {
   /** Earliest time at which a lease can expire. */
   #earliest = Infinity;
   #searchedAt = -Infinity;
-  /** The time of the search before the last one. */
+  /**
+   * When the second-to-last scan ran. Only leases expired by then are revoked.
+   */
   #cutoff = -Infinity;
   /** The leases of the current step that have neither ended nor been renewed. */
   readonly #ending = new Set<Lease>();
@@ -114,7 +114,6 @@ export class Leases {
     return this.#lastId;
   }
 
-  /** Number of leases. */
   get size(): number {
     return this.#leases.size;
   }
@@ -124,7 +123,6 @@ export class Leases {
     return hashInteger(this.#lastId, this.#digest >>> 0);
   }
 
-  /** Returns a lease. */
   get(id: KvLeaseId): Lease | undefined {
     return this.#leases.get(id);
   }
@@ -157,7 +155,7 @@ export class Leases {
     };
   }
 
-  /** Creates a lease with the next id that is free. */
+  /** Creates a lease with the next free id. */
   grant(ttlMs: number): Lease {
     do this.#lastId += 1; while (this.#leases.has(this.#lastId));
     return this.restore(this.#lastId, ttlMs, 0);
@@ -180,13 +178,13 @@ export class Leases {
     return lease;
   }
 
-  /** Gives a lease its full time again, at the request of its client. */
+  /** Resets a lease's TTL at its client's request. */
   renew(lease: Lease): void {
     if (holdsLock(lease)) lease.isWaiting = false;
     this.restart(lease);
   }
 
-  /** Restarts the time of a lease. */
+  /** Resets a lease's TTL without ending its waiting state. */
   restart(lease: Lease): void {
     this.#digest = (this.#digest - hashOf(lease)) | 0;
     lease.renewals += 1;
@@ -248,18 +246,14 @@ export class Leases {
   // replicated state.
 
   /**
-   * Returns the next step of expired leases, and the time at which to call this
-   * method again.
+   * Returns the next batch of expired leases, and when to call again.
    *
-   * In a new term, every lease gets its full time again, because this member
-   * does not know how much of it the former leader had measured.
+   * A new term resets every TTL, because this member cannot know how much had
+   * elapsed on the former leader. Time during which the group was stalled does
+   * not count, since clients could not renew.
    *
-   * Returns a lease only if the lease had already expired at the previous
-   * search. So after a suspension, the process can first read the renewals that
-   * have arrived.
-   *
-   * Clients cannot renew their leases while the group is stalled. So this time
-   * does not count.
+   * A lease is returned only if it had already expired at the previous scan,
+   * which lets a process read pending renewals after a suspension.
    */
   expired(
     now: number,
@@ -310,7 +304,7 @@ export class Leases {
     }
   }
 
-  /** Returns how long a lease lasts if nobody renews it, in milliseconds. */
+  /** Returns a lease's remaining TTL. */
   remainingMs(lease: Lease, now: number): number {
     const { expiresAt = Infinity } = lease;
     const remaining = Math.min(expiresAt - GRACE_MS - now, durationOf(lease));

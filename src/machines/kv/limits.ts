@@ -1,9 +1,8 @@
 /**
  * The limits of the key-value machine.
  *
- * The machine checks some of them while it applies commands. These limits must
- * never change. Otherwise, members that run different versions would disagree.
- * `tests/machines/kv/limits_test.ts` checks their values.
+ * Those that `apply` checks must never change, or members on different versions
+ * would diverge. `tests/machines/kv/limits_test.ts` pins their values.
  *
  * @module
  */
@@ -32,15 +31,16 @@ export const KV_LIMITS = {
   maxBatchCount: 1_024,
 
   /**
-   * Maximum size of the results of a batch in bytes. Each command, condition and
-   * operation counts as at least 128 bytes. So a session can store the results,
-   * and a batch cannot occupy the members for long. Must never change.
+   * Maximum size of the results of a batch in bytes. Each command, condition
+   * and operation counts as at least 128 bytes. This keeps the results small
+   * enough for a session, and bounds the time to apply a batch. Must never
+   * change.
    */
   maxBatchResultBytes: 1_048_576,
 
   /**
-   * Maximum number of keys of a lease. The end of the lease removes them in one
-   * step, and watches get them in one event. Must never change.
+   * Maximum number of keys per lease. Revoking the lease deletes them
+   * atomically, in one watch event. Must never change.
    */
   maxLeaseKeys: 10_000,
 
@@ -57,10 +57,10 @@ export const KV_LIMITS = {
   highestTxnResultBytes: 268_435_456,
 
   /**
-   * Maximum number of keys and past changes that the comparisons and ranges of one
-   * transaction visit. A key counts once for each 256 bytes or part of them, and
-   * each KiB of compared values counts as one more. All members wait while a
-   * transaction runs. Must never change.
+   * Maximum number of keys and past changes that the comparisons and ranges of
+   * one transaction visit. A key counts once for each 256 bytes or part of
+   * them, and each KiB of compared values counts as one more. This bounds how
+   * long a transaction blocks the members. Must never change.
    */
   maxTxnVisits: 200_000,
 
@@ -68,20 +68,20 @@ export const KV_LIMITS = {
   historyChanges: 10_000,
 
   /**
-   * Default maximum size of all values that the changes in the history replaced or
-   * removed, in bytes (256 MiB). If the values exceed this size, the store
+   * Default maximum size of all values that the changes in the history replaced
+   * or removed, in bytes (256 MiB). If the values exceed this size, the store
    * removes the oldest changes. Must never change.
    */
   maxHistoryBytes: 268_435_456,
 
-  /** Shortest duration of a lease, in milliseconds. */
+  /** Minimum TTL of a lease, in milliseconds. */
   minTtlMs: 1_000,
 
-  /** Longest duration of a lease, in milliseconds: about 285 years. */
+  /** Maximum TTL of a lease, in milliseconds: about 285 years. */
   maxTtlMs: 9_000_000_000_000,
 
   /**
-   * Duration of the lease of a client that waits for a lock, in milliseconds. See
+   * TTL of a lease while its client waits for a lock, in milliseconds. See
    * {@linkcode KvLock}.
    */
   waitingTtlMs: 2_000,

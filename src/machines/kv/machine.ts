@@ -65,32 +65,32 @@ export interface KvOptions {
    * Minimum number of past changes that the store keeps, for watches and for
    * reads of earlier revisions. The store keeps at most twice as many. With
    * `"manual"`, it keeps all changes until a client proposes `compact`, as etcd
-   * does, and they count towards `maxBytes`. The value of the leader applies to
+   * does, and they count towards `maxBytes`. The leader's setting applies to
    * all members. Default: 10,000.
    */
   readonly history?: number | "manual" | undefined;
   /**
    * Maximum size of the values that the changes in the history replaced or
    * removed, in bytes. If they are larger, the store keeps fewer changes than
-   * `history`. The memory is not limited exactly: a change of a short value can
-   * need five times the size of its key and value. The value of the leader
-   * applies to all members, unless its `history` is `"manual"`. Default:
+   * `history`. This is not an exact memory limit: a change to a short value can
+   * need five times the size of its key and value. The leader's setting applies
+   * to all members, unless its `history` is `"manual"`. Default:
    * `KV_LIMITS.maxHistoryBytes`.
    */
   readonly historyBytes?: number | undefined;
   /**
-   * Size of the store, in bytes, at which it refuses all commands that add data.
-   * Their result is `full`. Deletions, renewals and the end of leases still
+   * Size of the store, in bytes, at which it refuses all commands that add
+   * data. Their result is `full`. Deletions, renewals and lease expiry still
    * work, and make room for new writes. See {@linkcode KvMachine.bytes}.
    *
-   * The value of the leader applies to all members. Writes that were proposed
+   * The leader's setting applies to all members. Writes that were proposed
    * before the store reached the limit still succeed. Default: no limit.
    */
   readonly maxBytes?: number | undefined;
   /**
-   * If `true`, values in answers are views of the stored bytes instead of copies,
-   * and the caller must not change them. Then many clients can read large values
-   * at the same time without using much memory. Default: `false`.
+   * If `true`, values in answers are views of the stored bytes instead of
+   * copies, and the caller must not mutate them. This saves memory when many
+   * clients read large values concurrently. Default: `false`.
    */
   readonly shareValues?: boolean | undefined;
 }
@@ -115,7 +115,7 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<KvOptions>,
 );
 
-/** Its write takes revision 1. A skipped revision would count as compacted. */
+/** Written to consume revision 1, which would count as compacted if skipped. */
 const FIRST_KEY = toSortKey(reservedKey("first"));
 
 const encoder = new TextEncoder();
@@ -182,7 +182,7 @@ export class KvMachine
     return this.#content.id;
   }
 
-  /** The last lease id that the store has chosen itself. */
+  /** The last lease id that the store generated. */
   get lastLeaseId(): number {
     return this.#leases.lastId;
   }
@@ -281,11 +281,10 @@ export class KvMachine
   }
 
   /**
-   * Reports the changes on this member in the order of their revisions, each
-   * once. The watch continues while the leader changes. If the history no
-   * longer contains the next change, the watch ends: `compacted` is then the
-   * oldest revision from which a new watch can start. This can happen if the
-   * reader is slow, or if the member was behind and received a snapshot.
+   * Yields this member's changes in revision order, exactly once, even across
+   * leader changes. If the next change has been compacted, the watch ends with
+   * `compacted`, the oldest revision from which a new watch can start. This can
+   * happen if the reader is slow, or if the member installs a snapshot.
    */
   watch(
     options: KvWatchOptions = {},
@@ -327,9 +326,8 @@ export class KvMachine
   }
 
   /**
-   * Returns the time until a lease ends if nobody renews it, in milliseconds.
-   * `undefined` if the lease does not exist. The leader measures the time, so
-   * the value of another member is an estimate.
+   * Returns a lease's remaining TTL in milliseconds, or `undefined` if it does
+   * not exist. The leader tracks expiry, so other members can only estimate it.
    */
   remainingMs(lease: KvLeaseId, now: number): number | undefined {
     const found = this.#leases.get(lease);
@@ -350,13 +348,12 @@ export class KvMachine
   }
 
   /**
-   * Returns the commands that end expired leases, and those that apply the
-   * limits of this member to the store.
+   * Returns the commands that revoke expired leases and that replicate this
+   * member's limits.
    *
-   * The members may have different limits, for example while an operator
-   * changes the limit. So `apply` must not compare the size with the limit, or
-   * the states could differ. Instead, the leader decides, and the log tells all
-   * members.
+   * Members may be configured with different limits, for example during a
+   * rolling restart, and would diverge if `apply` used them. The leader decides
+   * instead, and records the decision in the log.
    */
   dueCommands(
     now: number,
@@ -379,8 +376,8 @@ export class KvMachine
   }
 
   /**
-   * Captures the store and streams it in chunks. The time of the capture depends
-   * on the length of the history and the number of leases.
+   * Captures the store and streams it in chunks. The time of the capture
+   * depends on the length of the history and the number of leases.
    */
   snapshot(): SnapshotSource {
     const capture = this.#store.capture();
@@ -433,7 +430,7 @@ export class KvMachine
     };
   }
 
-  /** Executes the commands until their results could be too large. */
+  /** Runs commands until their combined results might exceed the limit. */
   #runBatch({ commands }: KvBatch): KvResult {
     const results: KvSingleResult[] = [];
     let bytes = 0;
@@ -561,7 +558,7 @@ export class KvMachine
     return { type: "lock", lease: Number(lease.id), token };
   }
 
-  /** Gives a lock to the first client in its queue. Returns the new token. */
+  /** Grants a lock to the head of its queue, and returns the new token. */
   #giveToFirst(lock: Lock): number {
     const [first] = lock.clients;
     if (first !== undefined) {
@@ -573,10 +570,7 @@ export class KvMachine
     return lock.token;
   }
 
-  /**
-   * Returns the result `conflict` if the expectation does not hold, or else
-   * `undefined`.
-   */
+  /** Returns a `conflict` result if the expectation fails. */
   #conflict(
     sortKey: string,
     expect: KvExpectation | undefined,

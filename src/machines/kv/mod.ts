@@ -1,6 +1,6 @@
 /**
  * A replicated key-value store with conditional writes, transactions, ordered
- * lists, reads of the past, watches, leases and locks.
+ * lists, historical reads, watches, leases and locks.
  *
  * @example Apply a command without a cluster
  * ```ts

@@ -6,9 +6,9 @@
 import type { KvRange } from "./key_order.ts";
 
 /**
- * The id of a lease: a signed 64-bit integer other than 0, which means no lease.
- * It is a `bigint` only if it is not a safe integer, so equal ids are always
- * `===`. The ids that the store chooses are positive numbers.
+ * The id of a lease: a signed 64-bit integer other than 0, which means no
+ * lease. It is a `bigint` only if it is not a safe integer, so equal ids are
+ * always `===`. The ids that the store chooses are positive numbers.
  */
 export type KvLeaseId = number | bigint;
 
@@ -20,7 +20,7 @@ export interface KvGet {
   readonly key: string;
 }
 
-/** Reads one key, now or in the past. */
+/** Reads one key, optionally at a past revision. */
 export interface KvGetQuery extends KvGet {
   /** Reads the state after this revision. Default: the current state. */
   readonly revision?: number | undefined;
@@ -108,7 +108,7 @@ export interface KvItem {
   readonly revision: number;
   /** Revision of the write that created the key. */
   readonly created: number;
-  /** Number of writes since the key was created. The creation counts, too. */
+  /** Number of writes to the key, including the one that created it. */
   readonly version: number;
   /** The lease that the key belongs to, or 0. */
   readonly lease: KvLeaseId;
@@ -165,9 +165,9 @@ export interface KvUnavailable {
 export interface KvLeaseItem {
   /** The id. */
   readonly lease: KvLeaseId;
-  /** Duration after each renewal, in milliseconds. */
+  /** The TTL in milliseconds. */
   readonly ttlMs: number;
-  /** The keys that the end of the lease removes, in order. */
+  /** The attached keys, in order. */
   readonly keys: readonly string[];
 }
 
@@ -191,7 +191,7 @@ export interface KvLeaseIdsAnswer {
 export interface KvLockHolder {
   /** The name of the holder, as given in its request for the lock. */
   readonly owner: string;
-  /** The revision at which the client got the lock. */
+  /** The fencing token: the revision at which the holder acquired the lock. */
   readonly token: number;
   /** The lease of the lock. */
   readonly lease: number;

@@ -40,7 +40,6 @@ const writable = key.check(z.refine((text) => !text.startsWith(lockKey("")), {
   error: "must not be the key of a lock",
 }));
 
-/** The value of a key. */
 export const value: z.ZodMiniType<Uint8Array> = z.instanceof(Uint8Array).check(
   z.refine((bytes) => bytes.length <= KV_LIMITS.maxValueBytes, {
     error: `must have at most ${KV_LIMITS.maxValueBytes} bytes`,
@@ -55,11 +54,9 @@ export const leaseOrNone: z.ZodMiniType<KvLeaseId> = z.custom<KvLeaseId>(
       : Number.isSafeInteger(id),
   "must be a safe integer, or a larger bigint of 64 bits",
 );
-/** The id of a lease. */
 export const leaseId: z.ZodMiniType<KvLeaseId> = leaseOrNone.check(
   z.refine((id) => id !== 0, "must not be 0"),
 );
-/** A limit of the history. */
 export const historyLimit: z.ZodMiniType<number> = z.union([
   z.number().check(z.minimum(0)),
   z.literal(Infinity),
@@ -119,7 +116,7 @@ const comparison = {
   ...range,
   is: z.enum(["equal", "notEqual", "greater", "less"]),
 };
-// Each option that does not match costs time, so the most common one is first.
+// Alternatives are tried in order, so the most common one comes first.
 const condition = z.union([
   strictObject({
     ...comparison,
@@ -301,8 +298,7 @@ function parse<T>(schema: z.ZodMiniType<T>, input: unknown): T {
 }
 
 /**
- * Parses a command. Throws if `input` is not a valid command. The message of the
- * error is one line, while the message of zod's own error is JSON.
+ * Throws on an invalid command, with a one-line message instead of zod's JSON.
  */
 export function parseKvCommand(input: unknown): KvCommand {
   return plainPut(input) ?? plainPuts(input) ?? parse(command, input);

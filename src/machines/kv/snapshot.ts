@@ -11,9 +11,9 @@
  * [5, revision, keys, digest of the store, digest of leases]   the end
  * ```
  *
- * All keys are sort keys (see `key_order.ts`). The items are those of the oldest
- * revision in the history. The changes of the history then lead to the current
- * state. Equal stores have equal bytes (H127).
+ * All keys are sort keys (see `key_order.ts`). The items are those of the
+ * oldest revision in the history. Replaying the history on them yields the
+ * current state. Equal stores encode to identical bytes (H127).
  *
  * @module
  */
@@ -35,7 +35,7 @@ import { type Change, Store, type StoreCapture } from "./store.ts";
 import { historyLimit, leaseId, leaseOrNone, name, value } from "./schema.ts";
 import { KV_LIMITS, type KvLeaseId } from "./types.ts";
 
-/** Number of clients of a lock in a frame. A frame has a maximum size. */
+/** Keeps a long lock queue within the maximum frame size. */
 const CLIENTS_PER_FRAME = 1_000;
 const NAME = "balsa.kv";
 const VERSION = 1;
@@ -279,10 +279,10 @@ function restoreItems(
   return previous;
 }
 
-/** Applies all changes of the stored history to `store`, in order. */
+/** Replays the stored history on `store`. */
 function restoreChanges(store: Store, rows: readonly unknown[]): void {
   for (const [revision, key, value, lease] of parseRows(change, rows)) {
-    // The next change shows that the previous revision is complete.
+    // A change with a higher revision completes the previous one.
     if (revision > store.revision + 1) store.commit();
     if (revision !== store.revision + 1) {
       throw corrupt(`revision ${revision} of its history is not in order`);
@@ -307,7 +307,7 @@ function restoreLock(
   }
 }
 
-/** Completes the state and compares it with the end frame. */
+/** Finishes the restore, and verifies the state against the end frame. */
 function assertComplete(
   { leases, store }: Content,
   end: readonly [unknown, number, number, number, number],

@@ -16,14 +16,15 @@ import { type KeyData, StoredValue } from "../tree/records.ts";
 
 /** Approximate memory that a key needs besides its text and its value. */
 const KEY_BYTES = 100;
-/** The same for a change in the history, with the record that it replaced. */
+/**
+ * Approximate overhead of a change in the history, with its replaced record.
+ */
 const CHANGE_BYTES = 200;
 
 /**
- * A write or a removal of one key. The history keeps thousands of changes, and
- * every object in it slows down garbage collection. So a change stores only the
- * buffer and the offset of each record. The getters create the `StoredValue`
- * objects.
+ * A put or delete of one key. The history holds thousands of these, so to
+ * reduce GC pressure a change stores only each record's buffer and offset, and
+ * creates `StoredValue` objects on demand.
  */
 export class Change {
   readonly revision: number;
@@ -71,19 +72,18 @@ export class Change {
  */
 export interface HistoryLimits {
   /**
-   * Number of changes to keep. The store removes older changes only when it has
-   * more than twice this number. With `Infinity`, only clients compact.
+   * Number of changes to keep. Compaction starts at twice this number. With
+   * `Infinity`, only clients compact.
    */
   readonly changes: number;
   /**
-   * Maximum total size of the old values in the history, in bytes. An old value
-   * is one that a change has replaced or removed. If the old values are larger,
-   * the store keeps fewer changes.
+   * Maximum total size of the replaced and deleted values in the history, in
+   * bytes. Takes precedence over `changes`.
    */
   readonly bytes: number;
 }
 
-/** The content of a store at one time. */
+/** A point-in-time view of a store. */
 export interface StoreCapture {
   readonly limits: HistoryLimits;
   readonly revision: number;
@@ -101,9 +101,9 @@ export interface StoreCapture {
 /**
  * The store uses sort keys; see `key_order.ts`.
  *
- * `put` and `delete` use the next revision. {@linkcode Store.commit} ends a
- * command. So all changes of a command have the same revision, and a command
- * without changes uses none.
+ * `put` and `delete` write at the next revision, which {@linkcode Store.commit}
+ * finalizes. All changes of a command thus share one revision, and a command
+ * that changes nothing consumes none.
  */
 export class Store {
   limits: HistoryLimits = {
@@ -113,17 +113,14 @@ export class Store {
   readonly #records = new RecordTree();
   /** The last assigned revision. */
   #revision: number;
-  /**
-   * Sum of the hashes of all stored values, modulo 2^32. It does not depend on
-   * their order.
-   */
+  /** Order-independent sum of all record hashes, modulo 2^32. */
   #digest = 0;
   /** See {@linkcode Store.bytes}. */
   #bytes = 0;
   /** The changes after `#oldest`, in order. */
   #changes: Change[] = [];
   /**
-   * Changes that have left the history, in order. They end at `#oldest`. See
+   * Compacted changes up to `#oldest`, in order, retained for watches. See
    * {@linkcode Store.forget}.
    */
   #removed: Change[] = [];
@@ -134,9 +131,8 @@ export class Store {
   /** The oldest revision that can be read. */
   #oldest: number;
   /**
-   * The history contains all changes after this revision. Usually, this is
-   * `#oldest`. If `#oldest` was skipped, there are no changes at `#oldest`, and
-   * this is the revision before it.
+   * The history is complete after this revision. Equals `#oldest`, or
+   * `#oldest - 1` if that revision was skipped and so has no changes.
    */
   #knownAfter: number;
 
@@ -229,8 +225,8 @@ export class Store {
   }
 
   /**
-   * Returns the changes after a revision for a watch, in order. They can include
-   * changes that have left the history. Returns `null` if changes are missing.
+   * Like `changesAfter`, but includes the compacted changes retained for
+   * watches. Returns `null` if any are missing.
    */
   unreadAfter(revision: number): Change[] | null {
     if (revision >= this.#knownAfter) return this.changesAfter(revision);
@@ -241,9 +237,9 @@ export class Store {
   }
 
   /**
-   * Frees the changes that have left the history, unless a watch still has to
-   * read them. But the next removal frees them in any case. So a watch that
-   * does not read cannot keep much memory in use.
+   * Frees compacted changes, unless a watch has yet to read them. The next
+   * compaction frees them regardless, so a stalled watch cannot pin much
+   * memory.
    *
    * @param oldest The oldest revision before the latest commands.
    */
@@ -292,17 +288,14 @@ export class Store {
     return before;
   }
 
-  /**
-   * Ends a command. If it changed something, its revision is now the last
-   * assigned one.
-   */
+  /** Ends a command, advancing the revision if it changed anything. */
   commit(): void {
     this.#revision = this.latest;
   }
 
   /**
-   * Removes old changes if the history exceeds a limit, but never a part of a
-   * revision. Call this method only between two commands.
+   * Compacts whole revisions if the history exceeds a limit. Call only between
+   * commands.
    */
   trim(): void {
     const { bytes, changes } = this.limits;
@@ -311,7 +304,7 @@ export class Store {
       const first = this.#changes[length - changes];
       if (first !== undefined) this.compact(first.revision - 1);
     }
-    // Remove more than necessary, so that the next removal is not needed soon.
+    // Trim to half the limit, to amortize the cost.
     if (this.#oldBytes > bytes) this.#trimBytes(bytes / 2);
   }
 
@@ -437,9 +430,8 @@ function* undo(
   changes: readonly Change[],
   { from, revision }: { readonly from: string; readonly revision: number },
 ): Generator<KeyEntry, void, undefined> {
-  // Each change contains the value that it replaced. The first change of a key
-  // after `revision` contains the value that the key had at `revision`. Later
-  // changes of the same key contain newer values, so ignore them.
+  // Only a key's first change after `revision` replaced the value that the key
+  // had at `revision`.
   const earlier: KeyEntry[] = [];
   for (const { before, sortKey } of changes) {
     const isEarlier = before !== undefined && before.revision <= revision;

@@ -75,7 +75,7 @@ function firstOf<S extends Step>(
   return undefined;
 }
 
-/** Returns why a write is not possible. Ignores the other operations. */
+/** Returns why a write must be refused, considered in isolation. */
 function refusalOf(content: Content, step: Step): KvSingleResult | undefined {
   const { key, type } = step;
   if (type === "update" && content.store.get(toSortKey(key)) === undefined) {

@@ -50,9 +50,9 @@ export interface KvPut {
   /** The condition for the write. Default: `any`. */
   readonly expect?: KvExpectation | undefined;
   /**
-   * The lease that the key belongs to. When the lease ends, the key is removed.
-   * Default: no lease. A later write without `lease` detaches the key from its
-   * lease. The key then remains when the lease ends.
+   * Attaches the key to a lease, so that it is deleted when the lease expires
+   * or is revoked. A later write without `lease` detaches it. Default: no
+   * lease.
    */
   readonly lease?: KvLeaseId | undefined;
 }
@@ -68,20 +68,19 @@ export interface KvDelete {
 }
 
 /**
- * Reads and writes several keys in one step. If all conditions hold, the
- * operations of `then` are carried out, otherwise those of `else`. Later
- * operations see the effects of earlier ones. All writes have the same
- * revision. Each list has at most `KV_LIMITS.maxTxnSteps` items. The
- * operations together may read at most `maxResultBytes`, and visit at most
- * `KV_LIMITS.maxTxnVisits` keys.
+ * Reads and writes several keys atomically. If all conditions hold, the
+ * operations of `then` run, otherwise those of `else`. Later operations see the
+ * effects of earlier ones. All writes have the same revision. Each list has at
+ * most `KV_LIMITS.maxTxnSteps` items. The operations together may read at most
+ * `maxResultBytes`, and visit at most `KV_LIMITS.maxTxnVisits` keys.
  *
- * An operation can be a transaction, too. All conditions, including those of
- * inner transactions, see the state before the first operation.
+ * Transactions can be nested. All conditions, including those of inner
+ * transactions, see the state before the first operation.
  */
 export interface KvTxn {
   /** The type of the command. */
   readonly type: "txn";
-  /** The conditions. Default: none, so `then` is carried out. */
+  /** The conditions. Default: none, so `then` runs. */
   readonly if?: readonly KvCondition[] | undefined;
   /** Default: no operations. Each key may be written only once. */
   readonly then?: readonly KvOperation[] | undefined;
@@ -89,8 +88,8 @@ export interface KvTxn {
   readonly else?: readonly KvOperation[] | undefined;
   /**
    * Maximum size of the data that the transaction reads, in bytes, up to
-   * `KV_LIMITS.highestTxnResultBytes`. Inner transactions share the limit of the
-   * outermost one. Default: `KV_LIMITS.maxTxnResultBytes`.
+   * `KV_LIMITS.highestTxnResultBytes`. Inner transactions share the limit of
+   * the outermost one. Default: `KV_LIMITS.maxTxnResultBytes`.
    */
   readonly maxResultBytes?: number | undefined;
 }
@@ -165,10 +164,9 @@ export interface KvDeleteRange extends KvRange {
 }
 
 /**
- * Creates a lease. If nobody renews the lease in time, the leader ends it, and
- * its keys are removed in one step. A lease never ends early. It ends at most
- * two seconds late if the group has a leader. A new leader gives each lease its
- * full time again.
+ * Creates a lease. Unless renewed, it expires after `ttlMs`, and its keys are
+ * deleted atomically. A lease never expires early, and at most two seconds late
+ * while the group has a leader. A leader change resets every TTL.
  */
 export interface KvGrant {
   /** The type of the command. */
@@ -180,16 +178,16 @@ export interface KvGrant {
   readonly ttlMs: number;
   /**
    * The id of the lease. If a lease has this id, the result is `leaseExists`.
-   * Default: a new id, which differs from all earlier default ids. But a client
-   * may have chosen the same id for a lease that has ended.
+   * Default: a generated id. These never repeat, but may equal a client-chosen
+   * id whose lease has ended.
    *
-   * Choose each id only once. The leader may be ending an expired lease while a
-   * client revokes it and uses its id again. The new lease can then end early.
+   * Never reuse an id: an expiry of the old lease that is still in flight could
+   * revoke the new one early.
    */
   readonly lease?: KvLeaseId | undefined;
 }
 
-/** Gives a lease its full time again. */
+/** Resets a lease's TTL. */
 export interface KvRenew {
   /** The type of the command. */
   readonly type: "renew";
@@ -197,16 +195,15 @@ export interface KvRenew {
   readonly lease: KvLeaseId;
 }
 
-/** Ends a lease, removes its keys, and releases its lock. */
+/** Revokes a lease, which deletes its keys and releases its lock. */
 export interface KvRevoke {
   /** The type of the command. */
   readonly type: "revoke";
   /** The id of the lease. */
   readonly lease: KvLeaseId;
   /**
-   * Expected number of renewals. If the lease has another number, the command
-   * has no effect. So the leader cannot end a lease that was renewed just
-   * before. Default: any number.
+   * Revokes only if the lease has been renewed exactly this many times, so that
+   * an expiry cannot override a concurrent renewal. Default: any number.
    */
   readonly renewals?: number | undefined;
   /**
@@ -217,13 +214,12 @@ export interface KvRevoke {
 }
 
 /**
- * Takes a lock. The lock belongs to a new lease. The client must renew the
- * lease. It releases the lock with {@linkcode KvRevoke}.
+ * Acquires a lock under a new lease, which the client must keep renewing.
+ * {@linkcode KvRevoke} releases it.
  *
- * While the client waits for the lock, the lease lasts only
- * `KV_LIMITS.waitingTtlMs` after each renewal. The lease gets its full
- * duration at the first renewal after the client has got the lock. This rule
- * limits how long a stopped client can block other clients.
+ * Until the client's first renewal as the holder, the TTL is only
+ * `KV_LIMITS.waitingTtlMs`. This limits how long a dead client can block the
+ * queue.
  */
 export interface KvLock {
   /** The type of the command. */
@@ -236,7 +232,7 @@ export interface KvLock {
   readonly ttlMs: number;
   /**
    * Whether to wait in the queue if another client holds the lock. Waiting
-   * clients get the lock in the order of their commands. Default: false.
+   * clients acquire it in FIFO order. Default: false.
    */
   readonly wait?: boolean | undefined;
 }
@@ -264,10 +260,10 @@ export interface KvStartAt {
 }
 
 /**
- * Gives the store an id, unless it has one. Clients can then tell the store from
- * one that replaces it, if the id is random. A restore from a backup removes the
- * id. The command takes no revision, except that it moves a new store to
- * revision 1, with which clients of etcd expect it to begin.
+ * Assigns the store an id, unless it has one. A random id lets clients detect
+ * that the store was replaced; restoring a backup clears it. The command
+ * consumes no revision, except that it moves a new store to revision 1, as etcd
+ * clients expect.
  *
  * @internal
  */
@@ -293,8 +289,8 @@ export interface KvSetFull {
 }
 
 /**
- * Sets how much history the store keeps. The leader writes this command when the
- * limits of the store differ from its own, see `history` of `KvOptions`.
+ * Sets how much history the store keeps. The leader writes this command when
+ * the limits of the store differ from its own, see `history` of `KvOptions`.
  */
 export interface KvSetHistory {
   /** The type of the command. */
@@ -306,14 +302,12 @@ export interface KvSetHistory {
 }
 
 /**
- * Carries out many commands. A batch takes much less time than the same
- * commands in separate log entries. Each command succeeds or fails on its own,
- * with its own revision, as if it were a separate command.
+ * Runs many commands in one log entry, which is much faster than proposing them
+ * separately. Each succeeds or fails on its own, with its own revision.
  *
- * The machine stops before a command if its result could make the results
- * larger than `KV_LIMITS.maxBatchResultBytes` in total. This command and all
- * later ones have no effect and no result. Propose this command alone, and the
- * later ones in another batch.
+ * The batch stops before the first command that could take the results over
+ * `KV_LIMITS.maxBatchResultBytes`. That command and all later ones have no
+ * effect and no result: propose it alone, and the rest in another batch.
  */
 export interface KvBatch {
   /** The type of the command. */
@@ -367,7 +361,7 @@ export type KvSingleResult =
    * current revision of the key, or 0 if the key does not exist.
    */
   | { readonly type: "conflict"; readonly revision: number }
-  /** The transaction was carried out. */
+  /** The transaction was executed. */
   | KvTxnResult
   /**
    * The transaction exceeds a limit, see {@linkcode KvTxn}, so nothing changed.
@@ -404,8 +398,9 @@ export type KvSingleResult =
     readonly type: "lock";
     readonly lease: number;
     /**
-     * The revision at which the client got the lock. Every later holder has a
-     * higher token, so a resource can refuse requests with a lower one.
+     * The fencing token: the revision at which the client acquired the lock.
+     * Every later holder has a higher token, so a resource can refuse requests
+     * with a lower one.
      */
     readonly token: number | null;
   }
@@ -433,7 +428,7 @@ export interface KvTxnResult {
   readonly revision: number;
   /** Whether all conditions held. */
   readonly succeeded: boolean;
-  /** The results of the operations that were carried out. */
+  /** The results of the operations that were executed. */
   readonly results: readonly KvOperationResult[];
 }
 

@@ -1,5 +1,5 @@
 /**
- * The callers that wait for a change of the store.
+ * Callers waiting for the store to change.
  *
  * @module
  */
@@ -11,7 +11,7 @@ type Subject = string | KvLeaseId;
 /** Stands for the whole store. No key is empty. */
 const STORE = "";
 
-/** The waiting callers, by the subjects that they wait for. */
+/** Waiting callers, indexed by subject. */
 export class Waiters {
   readonly #callbacks = new Map<Subject, Set<() => void>>();
 
@@ -41,7 +41,6 @@ export class Waiters {
     for (const end of this.#callbacks.get(subject) ?? []) end();
   }
 
-  /** Wakes all callers. */
   wakeAll(): void {
     for (const subject of this.#callbacks.keys()) this.wake(subject);
   }

@@ -13,19 +13,19 @@ import {
 } from "../../codec/options.ts";
 import { KV_LIMITS, type KvResult, type KvSingleCommand } from "./types.ts";
 
-/** Time between two renewals while this process waits for a lock. */
+/** Renewal interval while waiting for a lock. */
 const RENEW_MS = Math.floor(KV_LIMITS.waitingTtlMs / 3);
 /**
- * Longest time between two checks of a lease. Timers stand still while the
- * computer sleeps, so a longer timer would fire too late.
+ * Maximum interval between lease checks. Timers pause while the system is
+ * suspended, so a longer one would fire too late.
  */
 const MAX_CHECK_MS = 1_000;
 /**
- * If this many renewals in a row come too late, the group is too slow for the
- * duration of the lease, and further attempts would fail in the same way.
+ * After this many consecutive late renewals, the group is considered too slow
+ * for the lease's TTL.
  */
 const MAX_LATE_RENEWALS = 5;
-/** How long a proposal is retried while one leader after another fails. */
+/** How long a proposal is retried across leader changes. */
 const REPEAT_MS = 10_000;
 
 /** Options of {@linkcode withLock}. */
@@ -85,8 +85,8 @@ export interface LockMachine {
   /** Returns the token of the lock that belongs to a lease, if it has one. */
   tokenOf(lease: number): number | undefined | Promise<number | undefined>;
   /**
-   * Resolves when one of the leases gets a lock or ends, or when `signal` aborts.
-   * May also resolve after other changes of the store.
+   * Resolves when one of the leases gets a lock or ends, or when `signal`
+   * aborts. May also resolve after other changes of the store.
    */
   changed(signal: AbortSignal, leases: readonly number[]): Promise<void>;
 }
@@ -98,11 +98,11 @@ export interface LockMachine {
  *
  * If this process loses contact with the group, the signal given to `work`
  * aborts before another process can get the lock. `work` must then stop at
- * once. If a process was suspended, it may continue for a moment although
- * another process has the lock. So pass `token` to the system that `work`
- * changes. This system must refuse a token that is lower than the highest one
- * that it has received. If `work` needs time to stop, it can ask `remainingMs()`
- * how long the lock is certain to last without another renewal.
+ * once. A suspended process may still resume briefly after losing the lock, so
+ * pass the fencing `token` to the system that `work` changes, and have it
+ * reject any token below the highest it has seen. If `work` needs time to stop,
+ * it can ask `remainingMs()` how long the lock is certain to last without
+ * another renewal.
  *
  * @example
  * ```ts ignore
@@ -130,7 +130,7 @@ export async function withLock<T>(
   const settings = parseOptions("Cannot take a lock", OPTIONS, options);
   const lock = new HeldLock(group, machine, settings);
   const { lost, token } = await lock.take().catch((error) => {
-    // Do not wait for the release, because no member may respond.
+    // Do not await the release: the group may be unreachable.
     void lock.release();
     throw error;
   });
@@ -174,9 +174,8 @@ class HeldLock {
         failures = 0;
         signal?.throwIfAborted();
         const token = await this.#machine.tokenOf(lease.id);
-        // The renewal above may have been applied before this process got the
-        // lock. Renew the lease again, so that the lock starts with its full
-        // time.
+        // The renewal above may predate the acquisition, so renew again to
+        // start with the full TTL.
         if (token !== undefined && await renew()) {
           const lost = await lease.keep(signal);
           if (!lost.aborted) return { token, lost };
@@ -196,10 +195,9 @@ class HeldLock {
     const timer = setTimeout(() => renewal.abort(), RENEW_MS);
     const end = joinSignals(signal, renewal.signal);
     try {
-      // The machine may report changes that have nothing to do with this lock. Do
-      // not renew the lease after each of them.
+      // Unrelated changes may wake us, and must not each trigger a renewal.
       while (!end.signal.aborted) {
-        // Begin to wait before the read, so that no change is missed.
+        // Subscribe before reading, so that no change is missed.
         const changed = this.#machine.changed(end.signal, [id]);
         if (await this.#machine.tokenOf(id) !== undefined) return;
         await changed;
@@ -212,9 +210,8 @@ class HeldLock {
   }
 
   /**
-   * Enters the queue of the lock. If the signal aborts before the result of the
-   * proposal arrives, the promise rejects immediately. The process then leaves
-   * the queue when the result arrives.
+   * Joins the lock's queue. An abort rejects immediately, and leaves the queue
+   * once the proposal's result arrives.
    */
   #enqueue(): Promise<KeptLease> {
     const { name, owner, signal, ttlMs } = this.#options;
@@ -222,9 +219,8 @@ class HeldLock {
     return new Promise((resolve, reject) => {
       const abort = () => reject(signal?.reason);
       signal?.addEventListener("abort", abort);
-      // If the proposal is retried, the group may apply it twice and create
-      // two leases. Nobody renews the first lease, so it delays this process by
-      // at most `ttlMs`.
+      // A retry may create a second lease. The first is never renewed, so it
+      // delays this process by at most `ttlMs`.
       const command = { type: "lock", name, owner, ttlMs, wait: true } as const;
       const propose = () => this.#group.propose(command);
       retryIfLeaderFails(propose, signal).then(async ({ result }) => {
@@ -255,20 +251,17 @@ class HeldLock {
   }
 }
 
-/** A time on both clocks. */
+/** A timestamp on both the monotonic and the wall clock. */
 interface Instant {
-  /** By `performance.now()`, which can stand still while the computer sleeps. */
+  /** From `performance.now()`, which may pause during a system suspend. */
   readonly monotonicMs: number;
-  /** By `Date.now()`, which a user can set at any time. */
+  /** From `Date.now()`, which may jump at any time. */
   readonly wallMs: number;
 }
 
-/** Why a lease is lost if the group says that the lease does not exist. */
 const ENDED = "it has expired or was revoked";
-/** Why a lease is lost if no response to a renewal has arrived in time. */
 const LATE =
   "it was not renewed in time, or the clock of this computer was changed";
-/** Why a lease is lost after {@linkcode MAX_LATE_RENEWALS}. */
 const SLOW = "the group responds too slowly to renew it in time";
 
 const LONG_AGO: Instant = { monotonicMs: 0, wallMs: 0 };
@@ -283,11 +276,10 @@ function msSince({ monotonicMs, wallMs }: Instant): number {
   return Math.max(current.monotonicMs - monotonicMs, current.wallMs - wallMs);
 }
 
-/** A lease that this process renews regularly. */
+/** A lease that this process keeps alive. */
 export class KeptLease {
-  /** The id of the lease. */
   readonly id: number;
-  /** True once the group has said that the lease does not exist. */
+  /** True once the group has reported that the lease does not exist. */
   hasEnded = false;
   readonly #group: LockGroup;
   readonly #ttlMs: number;
@@ -315,12 +307,11 @@ export class KeptLease {
     this.#what = lease.what;
   }
 
-  /** Creates a lease. */
   static async grant(group: LockGroup, ttlMs: number): Promise<KeptLease> {
     const sentAt = now();
     const { result } = await group.propose({ type: "grant", ttlMs });
     if (result.type !== "lease") throw refusalOf(result, "create a lease");
-    // The ids that the store chooses are numbers.
+    // Generated ids are never bigints.
     const id = Number(result.lease);
     const lease = new KeptLease(group, { id, ttlMs, what: `the lease ${id}` });
     lease.#renewedAt = sentAt;
@@ -328,9 +319,8 @@ export class KeptLease {
   }
 
   /**
-   * Renews the lease regularly. Resolves with a signal that aborts when the lease
-   * may have ended. If the lease has already ended, the signal is already
-   * aborted.
+   * Starts renewing in the background. Resolves with a signal that aborts as
+   * soon as the lease may have expired, and may already be aborted.
    */
   async keep(signal?: AbortSignal): Promise<AbortSignal> {
     // If the last response was late, the next renewal is already due, or the
@@ -349,9 +339,9 @@ export class KeptLease {
   }
 
   /**
-   * Aborts the signal of {@linkcode keep} if the lease may have ended. Call this
-   * after the work: if the computer has slept, the timer that notices the end may
-   * not have fired yet.
+   * Aborts the signal of {@linkcode keep} if the lease may have ended. Call
+   * this after the work: after a system suspend, the expiry timer may not have
+   * fired yet.
    */
   check(): void {
     if (this.#safeMs() <= 0) this.#watch();
@@ -389,14 +379,13 @@ export class KeptLease {
     return true;
   }
 
-  /** Returns the error that reports the loss of the lease. */
   errorOf(reason: string): Error {
     const message = `Cannot keep ${this.#what}: ${reason}`;
     return this.#group.lossError?.(message) ??
       new RaftError("leadershipLost", message);
   }
 
-  /** Returns for how long the lease is certain to last, in milliseconds. */
+  /** The guaranteed remaining TTL; negative once the lease may have expired. */
   #safeMs(): number {
     return this.#ttlMs - msSince(this.#renewedAt);
   }
@@ -406,8 +395,7 @@ export class KeptLease {
     const safeMs = this.#safeMs();
     if (safeMs <= 0) return this.#lose(LATE);
     const thirdMs = this.#ttlMs / 3;
-    // The response to the last renewal may be lost, so do not wait for it too
-    // long.
+    // A response may be lost, so resend after a third of the TTL.
     const isDue = safeMs <= 2 * thirdMs && msSince(this.#askedAt) >= thirdMs;
     if (isDue) void this.#renewAgain();
     const delayMs = Math.min(safeMs, thirdMs / 4, MAX_CHECK_MS);

@@ -1,10 +1,9 @@
 /**
  * An ordered map from sort keys to records: a B+ tree whose pages are buffers.
  *
- * A capture or a fork costs O(1). Each node has a generation, and both begin a
- * new one. Before a tree changes a node of an earlier generation, it replaces the
- * node by a copy. So the content of a capture never changes, and a tree and its
- * fork do not see each other's writes.
+ * Captures and forks cost O(1): each starts a new generation, and nodes of
+ * earlier generations are copied on write. A capture is therefore immutable,
+ * and a tree and its fork do not see each other's writes.
  *
  * @module
  */
@@ -21,31 +20,26 @@ import {
 } from "./records.ts";
 
 /**
- * If the buffer of a page is full and its records would be longer than this, the
- * page is split. With a lower limit, the pages would need more memory. With a
- * higher limit, the tree would copy more bytes when a value changes.
+ * A page with a full buffer splits if its records would exceed this size.
+ * Smaller pages use more memory; larger ones copy more bytes on updates.
  */
 const MAX_PAGE_BYTES = 8 << 10;
 /** Maximum free space in a new buffer. */
 const MAX_FREE_BYTES = 3 << 10;
 const MIN_BUFFER_BYTES = 128;
 /**
- * Minimum length of the buffer of a page whose values are replaced. With less, a
- * single counter would need a new buffer after every few writes.
+ * Minimum buffer size for a page whose values are overwritten. Otherwise, a
+ * single counter would force a reallocation every few writes.
  */
 const MIN_REWRITTEN_BYTES = 512;
-/**
- * Length of the first buffer of a page for ascending keys, of which more will
- * probably follow.
- */
+/** Initial buffer size of a page that is being filled with ascending keys. */
 const SHORT_BUFFER_BYTES = 2 << 10;
 /**
- * Length of the next buffer of such a page, and of the first one if the previous
- * page needed a long one. A long buffer never has to grow, so most
- * records are written only once.
+ * The size to which a page of ascending keys grows, or with which it starts if
+ * its predecessor did so. This buffer never has to grow, so most records are
+ * written only once.
  */
 const LONG_BUFFER_BYTES = MAX_PAGE_BYTES + MAX_FREE_BYTES;
-/** Maximum number of children of a branch. */
 const MAX_CHILDREN = 256;
 
 const NO_BYTES = new Uint8Array(0);
@@ -57,13 +51,12 @@ export type KeyEntry = [sortKey: string, stored: StoredValue];
 /** Returns the new data of a key. `before` is its current data, if it exists. */
 export type NextData = (before: StoredValue | undefined) => KeyData;
 
-/** The result of a write. */
 export interface Written {
   readonly before: StoredValue | undefined;
   readonly after: StoredValue;
 }
 
-/** The content of a tree at one time; see {@linkcode RecordTree.capture}. */
+/** A point-in-time view of a tree; see {@linkcode RecordTree.capture}. */
 export interface TreeCapture {
   readonly size: number;
   /** The entries from a key on, ascending. Default: all. */
@@ -72,29 +65,26 @@ export interface TreeCapture {
 
 /** The time between two captures or forks of a tree. */
 interface Generation {
-  /** Is the same for all generations of one tree, and differs for a fork. */
+  /** Identifies the tree. A fork gets a new symbol. */
   readonly tree: symbol;
-  /** Is higher than in all earlier generations, also those before a fork. */
+  /** Increases monotonically, even across forks. */
   readonly number: number;
 }
 
 /** A leaf of the tree: the records of neighbouring keys in one buffer. */
 class Page {
   readonly generation: Generation;
-  /**
-   * The buffer. Written bytes never change, because captures and the history
-   * still read them.
-   */
+  /** Append-only, because captures and the history still read old records. */
   #view = NO_RECORDS;
   /** The buffer of `#view` as bytes, which is faster for copying. */
   #bytes = NO_BYTES;
   /** Number of written bytes. */
   #length = 0;
-  /** Where the space ends that this page may write to. */
+  /** End of the space that this page may write to. */
   #end = 0;
-  /** Position of each record in use, in the order of the keys. */
+  /** Offsets of the live records, in key order. */
   #positions: number[] = [];
-  /** Total length of the records in use. */
+  /** Total size of the live records. */
   #usedBytes = 0;
   /** The long values, by the positions of their records. Most pages have none. */
   #longValues: Map<number, Uint8Array<ArrayBuffer>> | undefined;
@@ -108,12 +98,12 @@ class Page {
     return this.#positions.length;
   }
 
-  /** Returns this page if it has the generation, and otherwise a copy. */
+  /** Copy-on-write: returns a copy unless the page belongs to `generation`. */
   own(generation: Generation): Page {
     if (this.generation === generation) return this;
     const copy = new Page(generation);
-    // The free space of the buffer stays with its tree. If a fork took it, the
-    // tree would need a new buffer, with new free space, for its next write.
+    // Only the original tree inherits the buffer's free space. If a fork took
+    // it, the original would have to reallocate on its next write.
     const isSameTree = generation.tree === this.generation.tree;
     copy.#end = isSameTree ? this.#end : this.#length;
     copy.#view = this.#view;
@@ -256,7 +246,7 @@ class Page {
     return [readKey(page.#view, 0), page];
   }
 
-  /** Gives up the free space, unless there is too little to pay for the copy. */
+  /** Releases the free space, if there is enough to justify the copy. */
   shrink(): void {
     const freeBytes = this.#bytes.length - this.#usedBytes;
     if (freeBytes > this.#usedBytes / 16) this.#move(this.#usedBytes);
@@ -290,19 +280,19 @@ class Page {
     }
   }
 
-  /** True if most of the written records are no longer in use. */
+  /** True if most of the buffer is garbage. */
   get #isWasteful(): boolean {
     const bytes = 2 * this.#usedBytes;
     return this.#length >
       Math.max(MIN_REWRITTEN_BYTES, bytes + Math.min(bytes, MAX_FREE_BYTES));
   }
 
-  /** The length of a buffer for the records in use and some more. */
+  /** Buffer size for the live records plus headroom. */
   get #usualRoom(): number {
     return this.#usedBytes + Math.min(this.#usedBytes, MAX_FREE_BYTES);
   }
 
-  /** Copies the records in use to a new buffer of this length. */
+  /** Compacts the live records into a new buffer of `room` bytes. */
   #move(room = this.#usualRoom): void {
     const source = this.#bytes;
     // A record with a long key can be larger than a whole page.
@@ -312,7 +302,7 @@ class Page {
     const oldValues = this.#longValues;
     this.#longValues = undefined;
     let length = 0;
-    // Copy records that follow each other in the buffer in one step.
+    // Copy each run of adjacent records at once.
     let start = 0;
     let end = 0;
     const copy = () => {
@@ -373,7 +363,9 @@ class Branch {
     return this.#children.length > MAX_CHILDREN;
   }
 
-  /** Returns this branch if it has the generation, and otherwise a copy. */
+  /**
+   * Copy-on-write: returns a copy unless the branch belongs to `generation`.
+   */
   own(generation: Generation): Branch {
     return this.generation === generation
       ? this
@@ -462,7 +454,7 @@ class Branch {
     this.#children.splice(index, 1);
   }
 
-  /** Drops the children inside the range whole, and cuts the two at its ends. */
+  /** Drops the children inside the range, and trims the two at its ends. */
   deleteRange(from: string, to: string): void {
     const first = this.#indexOf(from);
     const last = this.#indexOf(to);
@@ -482,9 +474,9 @@ class Branch {
   /**
    * Moves the upper half of the children to a new branch.
    *
-   * Concurrent clients write ascending keys slightly out of order, which leaves a
-   * trail of pages with free space that no key will use. So if the latest key,
-   * `sortKey`, is far above the lower half, the pages of that half shrink.
+   * Concurrent clients write ascending keys slightly out of order, which leaves
+   * a trail of pages with free space that no key will use. The lower half's
+   * pages are therefore shrunk if the latest key, `sortKey`, is far above them.
    */
   split(sortKey: string): [low: string, branch: Branch] {
     const from = this.#children.length >>> 1;
@@ -535,10 +527,7 @@ class Branch {
     return low - 1;
   }
 
-  /**
-   * Returns a child that may be changed. If a capture may use the child, first
-   * replaces the child with a copy.
-   */
+  /** Returns a writable child, copying it first if it may be shared. */
   #own(index: number): Page | Branch {
     const child = this.#children[index] ?? new Page(this.generation);
     return this.#children[index] = child.own(this.generation);
@@ -547,7 +536,7 @@ class Branch {
 
 /** An ordered map from sort keys to stored values. */
 export class RecordTree {
-  /** No other tree and no capture uses a node of this generation. */
+  /** Nodes of this generation are not shared with any fork or capture. */
   #generation: Generation = { tree: Symbol(), number: 0 };
   #root = new Branch(this.#generation, [""], [new Page(this.#generation)]);
 
@@ -592,7 +581,7 @@ export class RecordTree {
     this.#root.deleteRange(from, to);
   }
 
-  /** Returns the sum of the hashes in such a range, modulo 2^32. O(range). */
+  /** Sums the record hashes in `[from, to)`, modulo 2^32. O(range). */
   hashOf(from: string, to: string): number {
     return this.#root.hashOf(from, to);
   }

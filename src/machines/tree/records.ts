@@ -1,6 +1,6 @@
 /**
- * The format in which a `RecordTree` keeps its keys in memory. A record contains a
- * key, its value and its data:
+ * The format in which a `RecordTree` keeps its keys in memory. A record
+ * contains a key, its value and its data:
  *
  * ```text
  * 0   flags: 1 if the key has units of 16 bits, 2 if the record has revision
@@ -14,10 +14,9 @@
  * …   sort key, and the value unless it is long
  * ```
  *
- * Many records share one buffer. With an object for each key, the store would
- * need much more memory, and each garbage collection would visit all objects.
- * But each long value has its own buffer. The tree often copies the shared
- * buffers, and the old copies stay in memory for a while.
+ * Records share buffers, because an object per key would cost far more memory
+ * and GC time. Long values are stored out of line, because shared buffers are
+ * copied often and the old copies linger.
  *
  * @module
  */
@@ -29,13 +28,13 @@ import {
   hashText,
 } from "../../codec/hash.ts";
 
-/** The data of a key, without its value. */
+/** A key's metadata. */
 export interface KeyData {
   /** Revision of the key's last write. */
   readonly revision: number;
   /** Revision of the write that created the key. */
   readonly created: number;
-  /** Number of writes since the key was created. The creation counts, too. */
+  /** Number of writes to the key, including the one that created it. */
   readonly version: number;
   /** The lease that the key belongs to, or 0. */
   readonly lease: number | bigint;
@@ -55,16 +54,13 @@ const LEASE = 35;
 /** Length of a record without its key and value. */
 const HEAD_BYTES = 19;
 const HEAD_BYTES_WITH_METADATA = 43;
-/** Nearly all processors read numbers in this order faster. */
+/** The native byte order of nearly all processors. */
 const LITTLE_ENDIAN = true;
 
-/** Maximum length of a value that is part of its record. */
+/** Maximum size of an inline value. */
 const MAX_SHORT_BYTES = 512;
 
-/**
- * The stored data of a key at one time. Later writes of the key do not change
- * it.
- */
+/** An immutable view of a record, unaffected by later writes to its key. */
 export class StoredValue implements KeyData {
   /** The buffer that contains the record. */
   readonly view: DataView<ArrayBuffer>;
@@ -84,22 +80,18 @@ export class StoredValue implements KeyData {
     this.longValue = longValue;
   }
 
-  /** Revision of the key's last write. */
   get revision(): number {
     return this.#number(REVISION);
   }
 
-  /** Revision of the write that created the key. */
   get created(): number {
     return this.#hasMetadata ? this.#number(CREATED) : this.revision;
   }
 
-  /** Number of writes since the key was created. The creation counts, too. */
   get version(): number {
     return this.#hasMetadata ? this.#number(VERSION) : 1;
   }
 
-  /** The lease that the key belongs to, or 0. */
   get lease(): number | bigint {
     if ((this.view.getUint8(this.at) & HAS_BIG_LEASE) !== 0) {
       return this.view.getBigInt64(this.at + LEASE, LITTLE_ENDIAN);
@@ -137,7 +129,7 @@ export class StoredValue implements KeyData {
   }
 }
 
-/** Returns true if the value is too long to be part of its record. */
+/** Returns true if the value is too long to store inline. */
 export function isLong(value: Uint8Array): boolean {
   return value.length > MAX_SHORT_BYTES;
 }
@@ -208,12 +200,10 @@ export function writeRecord(
   view.setInt32(at + HASH, hash, LITTLE_ENDIAN);
 }
 
-/** Returns the hash of the record at position `at`. */
 export function readHash(view: DataView, at: number): number {
   return view.getInt32(at + HASH, LITTLE_ENDIAN);
 }
 
-/** Returns the sort key of the record at position `at`. */
 export function readKey(view: DataView<ArrayBuffer>, at: number): string {
   const flags = view.getUint8(at);
   const length = view.getUint16(at + KEY_LENGTH, LITTLE_ENDIAN);

@@ -8,7 +8,7 @@ const run = () => {};
 const asynchronous = async () => {};
 const VALID = { state: { jobs: new Table(), done: 0 }, commands: {} };
 
-/** What a definition has instead of the valid parts, and the error's facts. */
+/** Invalid parts of a definition, and what each error must mention. */
 const MISTAKES: Record<string, [parts: object, ...Fact[]]> = {
   "no state": [{ state: undefined }, "state is missing"],
   "a state that is not an object": [{ state: 0 }, "state", "an object"],
@@ -103,7 +103,7 @@ describe("defineMachine", () => {
     assertEquals(new Leader(newList).call("push"), 1);
   });
 
-  it("lets names of Object.prototype be neither inherited nor special", () => {
+  it("treats names from Object.prototype like any others", () => {
     const leader = new Leader(defineMachine({
       state: { valueOf: 1, length: new Table<string, number>() },
       commands: {

@@ -105,7 +105,7 @@ describe("a handler that fails", () => {
     }
   });
 
-  it("is told which row, field, result or event is not plain data", () => {
+  it("reports which row, field, result or event is not plain data", () => {
     const machine = new Scripted();
     const url = new URL("https://example.org/");
     const scripts: Record<string, Script> = {
@@ -189,7 +189,7 @@ describe("a table", () => {
     assertCode(failure(({ rows }) => rows.keys()), "TypeError", "an iterator");
   });
 
-  it("keeps half a surrogate pair in a row", () => {
+  it("preserves a lone surrogate in a row", () => {
     const machine = new Scripted();
     const tags = ["a😀".slice(0, 2)];
     machine.command(({ rows }) => rows.set(1, { tags }));
@@ -275,7 +275,7 @@ describe("a reference that a handler keeps", () => {
     assertEquals(machine.all, [[[1, { tags: [] }]], [], 0]);
   });
 
-  it("to stored bytes does not lead into the store", () => {
+  it("to stored bytes does not alias the store", () => {
     const machine = new Scripted();
     const bytesIn = ({ rows }: State) => rows.get(1)?.tags as Uint8Array[];
     for (const length of [4, 4_000]) {
@@ -305,7 +305,7 @@ describe("a reference that a handler keeps", () => {
     assertEquals(empty, { tags: [] });
   });
 
-  it("to the definition's state reaches no machine", () => {
+  it("to the definition's state affects no machine", () => {
     const machine = new Scripted();
     machine.declared.list.push("spoiled");
     machine.assertFails(
@@ -400,7 +400,7 @@ describe("the input of a handler", () => {
 });
 
 describe("a warning", () => {
-  it("names a growing plain field and Table, once", () => {
+  it("suggests a Table for a growing plain field, once", () => {
     const machine = new Scripted();
     const grow: Script = ({ list }) => list.push("x".repeat(5_000));
     machine.command(({ rows }) => rows.set(1, { tags: ["x".repeat(20_000)] }));
@@ -415,7 +415,7 @@ describe("a warning", () => {
     ]);
   });
 
-  it("has the stack of a bug, but is not given for a refusal", () => {
+  it("includes the stack for a bug, and is not raised for a deliberate error", () => {
     const machine = new Scripted();
     machine.assertFails(() => {
       throw new HandlerError("taken");

@@ -49,7 +49,7 @@ describe("a defined machine", () => {
     assertEquals(leader.machine.versions.oldest, 2);
   });
 
-  it("passes on an error whose message is not a string", () => {
+  it("propagates an error whose message is not a string", () => {
     const error = assertThrows(() => new Leader(release()).call("fail"));
     assertCode(error, "TypeError", "odd");
   });

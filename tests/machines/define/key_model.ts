@@ -1,5 +1,6 @@
 /**
- * The order and the ranges of keys, as the documentation of `Table` states them.
+ * The order and the ranges of keys, as the documentation of `Table` states
+ * them.
  *
  * @module
  */

@@ -25,7 +25,7 @@ const tuple = fc.array(fc.oneof(text, number), { maxLength: 3 });
 const key = fc.oneof(text, number, tuple);
 
 describe("a sort key", () => {
-  it("decodes to its key, also after it has been in the log", () =>
+  it("round-trips, including through the log", () =>
     property(
       fc.property(key, (one) => {
         const logged = decodeCbor(encodeCbor(encodeKey(one)));
@@ -53,7 +53,7 @@ describe("a sort key", () => {
     assertEquals(encodeKey([-0]), encodeKey([0]));
   });
 
-  it("keeps the form that logs and snapshots contain", () => {
+  it("has a stable encoding for logs and snapshots", () => {
     assertEquals([1, -1, "a\0\x01", ["a", 0]].map(encodeKey), [
       "n\x0b\x7f\x40\0\0\0\0\0\0\0",
       "n\x04\0\x3f\x7f\x7f\x0f\x7f\x7f\x7f\x7f",
@@ -62,14 +62,14 @@ describe("a sort key", () => {
     ]);
   });
 
-  it("does not exist for other values", () => {
+  it("cannot be made from an invalid key", () => {
     const others = [NaN, undefined, null, 1n, true, {}, new Date(), [[1]]];
     for (const other of [...others, [NaN], [undefined], new Array(1)]) {
       assertThrows(() => encodeKey(other), TypeError, "Cannot use the key");
     }
   });
 
-  it("exists for at most 2,000 characters", () => {
+  it("is limited to 2,000 characters", () => {
     encodeKey("x".repeat(2_000));
     const error = assertThrows(() => encodeKey("x".repeat(2_001)), RangeError);
     assertMentions(error.message, 2_001, 2_000);

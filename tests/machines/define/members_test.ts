@@ -72,7 +72,7 @@ describe("member.commands", () => {
       assertEquals(await world.value(follower.queries.count()), 1);
     }));
 
-  it("applies a call once if a leader that is cut off has executed it first", () =>
+  it("applies a call once if a partitioned leader has executed it first", () =>
     withTrio(newLedger, async ({ follower, leader, trio, world }) => {
       world.network.isolate(addressOf(leader.id));
       const call = watch(leader.commands.book(1, { timeoutMs: 60_000 }));
@@ -132,7 +132,8 @@ describe("member.commands", () => {
         [{ session, sequence: undefined }, "sequence"],
         [{ session: "ada", sequence: 1 }, "member.session"],
         [{ session: null }, "member.session"],
-        // That member might belong to another group, which would get the command.
+        // That member might belong to another group, which would get the
+        // command.
         [{ session: follower.session("ada"), sequence: 1 }, "this member"],
         [{ afterIndex: 1 }, "sequence"],
         [{ timeout: 5 }, "timeoutMs"],
@@ -146,7 +147,7 @@ describe("member.commands", () => {
       assertEquals(await world.value(leader.queries.count()), 0);
     }));
 
-  it("gives only results and overloaded for too many calls, and stores exactly the successful ones", () => {
+  it("rejects excess calls only with overloaded, and stores exactly the successful ones", () => {
     const isFull = STRIDE === 1;
     return withTrio(newLedger, async ({ follower, leader, trio, world }) => {
       const booked: [number, number | undefined][] = [];
@@ -242,7 +243,7 @@ describe("the values of a defined machine", () => {
       assertEquals(all, [newBox(), newBox()]);
     }));
 
-  it("are intact when a request that its handler has changed is executed again", () =>
+  it("are intact when a request is re-executed after its handler mutated it", () =>
     withTrio(newBoxes, async ({ follower, leader, world }) => {
       const input = newBox();
       world.network.isolate(addressOf(leader.id));

@@ -191,7 +191,7 @@ describe("a migration of rows", () => {
       assertEquals(leader.ask("old"), jobsOf3(700));
     }));
 
-  it("is applied to fewer rows in each step if it is slow", () =>
+  it("converts fewer rows per step if it is slow", () =>
     withWallClock(async (clock) => {
       const leader = leaderWith(100);
       const jobs = (job: Fields) => ({ ...job, at: clock.now += 50 });
@@ -204,7 +204,7 @@ describe("a migration of rows", () => {
       assertEquals(versionsOf(leader), [2, 2]);
     }));
 
-  it("starts the rewrite again if the version is raised during it", async () => {
+  it("restarts the rewrite if the version is raised midway", async () => {
     const leader = leaderWith(700);
     await leader.restart(second);
     leader.runDue();
@@ -277,7 +277,7 @@ describe("a release that cannot migrate the state", () => {
     }
   });
 
-  it("hands over even if it has the group's version", async () => {
+  it("transfers leadership even if it has the group's version", async () => {
     const jobs = (job: Fields, id: number) => id === 1 ? undefined : job;
     const failing = { 2: { jobs } };
     const cluster = await startTestCluster(release());
@@ -298,7 +298,7 @@ describe("a release that cannot migrate the state", () => {
 });
 
 describe("a migration of fields", () => {
-  it("renames and deletes fields over several versions, before and after the raise", async () => {
+  it("renames and deletes fields over several versions, before and after the upgrade", async () => {
     const leader = leaderWith(0, { done: 89, gone: 1 });
     const warnings = new WarningLog();
     await leader.restart(release({
@@ -357,7 +357,7 @@ describe("a migration of fields", () => {
     assertEquals(leader.ask("fields"), { owner: undefined });
   });
 
-  it("follows the effects of an old leader until the raise", () => {
+  it("follows the effects of an old leader until the upgrade", () => {
     const leader = leaderWith(0, { done: 1 });
     const upgraded = new Leader(release({
       fields: { total: 0 },
@@ -502,7 +502,7 @@ describe("a migration that fails", () => {
     });
   }
 
-  it("is missing if it was deleted before the rewrite had ended", async () => {
+  it("is reported as missing if it was deleted before the rewrite finished", async () => {
     const leader = leaderWith(1);
     await leader.restart(second);
     leader.call("later", {});

@@ -267,7 +267,7 @@ async function compare(
   assertEquals(follower.checksum(), leader.machine.checksum());
   const bytes = await snapshotBytes(follower);
   assertEquals(bytes, await snapshotBytes(leader.machine));
-  // A restore adds up the hashes anew, and refuses another sum.
+  // A restore recomputes the checksum, and fails on a mismatch.
   await leader.restart(newMachine);
 }
 

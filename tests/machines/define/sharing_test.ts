@@ -71,7 +71,8 @@ describe("The memory of a defined machine", () => {
     const fill = (from: number, to: number) =>
       runner.encode({ name: "fill", input: { from, to } });
     const execute = forkOf(runner);
-    // The fork can know this effect of another fork only from the applied state.
+    // This effect comes from another fork, so it is visible only after a
+    // rebase.
     const marker = forkOf(runner)(2, fill(1_000, 1_001));
     await runner.apply([execute(1, fill(0, 300)), marker]);
     assertEquals(await valuesOf(runner, [execute(3, fill(0, 0))]), [301]);

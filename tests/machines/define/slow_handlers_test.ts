@@ -1,4 +1,4 @@
-/** Many slow requests at once must not keep a leader from its other work. */
+/** A burst of slow requests must not starve the leader's other work. */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import * as z from "zod";
@@ -86,14 +86,14 @@ function upTo(count: number): number[] {
 
 describe("a leader with slow handlers", () => {
   for (const role of ["leader", "follower"] as const) {
-    it(`takes breaks between the calls on the ${role}, and keeps their order`, () =>
+    it(`yields between calls on the ${role}, and keeps their order`, () =>
       withSlowTrio(async ({ runs, world, [role]: member }) => {
         assertEquals(await world.value(workOn(member)), upTo(COUNT));
         assertEquals(runs.longest, 2);
       }));
   }
 
-  it("takes breaks between timers that are due at once", () =>
+  it("yields between timers that are due together", () =>
     withSlowTrio(async ({ leader, runs, world }) => {
       await world.value(leader.commands.start(COUNT));
       await world.settle();
@@ -114,7 +114,7 @@ describe("a leader with slow handlers", () => {
       assertEquals(await world.value(own), [10]);
     }));
 
-  it("executes forwarded calls again if a membership change takes their place", () =>
+  it("re-executes forwarded calls that a membership change has displaced", () =>
     withSlowTrio(async ({ follower, leader, runs, world }) => {
       const change = runs.inNext(() =>
         leader.changeMembership({ add: [{ ...memberAt(4), role: "learner" }] })

@@ -91,7 +91,7 @@ describe("the contract of state machines holds for a defined machine", () => {
 
 describe("the snapshot of a defined machine", () => {
   it("holds rows of any size", async () => {
-    // A text of this size has a head of five bytes.
+    // A string of this size has a five-byte CBOR header.
     const lengths = [-6, -5, -4].map((rest) => FRAME_TARGET_BYTES + rest);
     const files = [1, ...lengths, 2, MAX_FRAME_BYTES + 1, 3]
       .map((length, at): [string, string] => [`${at}`, `${at}`.repeat(length)]);
@@ -178,7 +178,7 @@ describe("the log of a defined machine", () => {
 });
 
 describe("the state check of a defined machine", () => {
-  it("notices another key, another value and another table", () => {
+  it("detects a differing key, value or table", () => {
     const moved = leaderWith(["a", "1"]);
     moved.call("move");
     const { machine } = leaderWith(["a", "1"]);

@@ -55,7 +55,7 @@ export async function* streamOf(
 
 /** A leader without a host, whose machine applies the effects on demand. */
 export class Leader {
-  /** The limit of an effect. */
+  /** Maximum size of an effect. */
   maxBytes = 1_000_000;
   /** The encoded effects. The first one has the index 1. */
   readonly log: Uint8Array[] = [];
@@ -241,7 +241,7 @@ export class Trio<NewMachine extends () => unknown> {
     return { leader, follower } as Record<string, GroupOf<NewMachine>>;
   }
 
-  /** Asserts that all running members come to have the same snapshot. */
+  /** Asserts that all running members converge on the same snapshot. */
   async assertEqualStates(): Promise<void> {
     await this.world.advance(500);
     const [first, ...others] = await Promise.all(

@@ -100,7 +100,7 @@ describe("a timer", () => {
       assertEquals(leader.events, ["a"]);
     }));
 
-  it("fires after earlier timers, and after those started before it for the same time", () =>
+  it("fires in deadline order, with ties broken by start order", () =>
     withWallClock((clock) => {
       const leader = new Leader(alarms());
       const labels = Array.from({ length: 320 }, (_, at) => `${at}`);
@@ -114,7 +114,7 @@ describe("a timer", () => {
       assertEquals(leader.events, ["first", ...labels, "last"]);
     }));
 
-  it("follows the clock of the member that leads, also if that is behind", () =>
+  it("follows the leader's clock, even if it is behind", () =>
     withWallClock(async (clock) => {
       const leader = new Leader(alarms());
       start(leader, 0, "a");
@@ -128,7 +128,7 @@ describe("a timer", () => {
       assertEquals(leader.events, ["a"]);
     }));
 
-  it("can be cancelled until it fires, even when its request is on the way", () =>
+  it("can be cancelled until it fires, even when its request is in flight", () =>
     withWallClock(async () => {
       const leader = new Leader(alarms());
       const [one, other] = [start(leader, 0, "a"), start(leader, 0, "b")];

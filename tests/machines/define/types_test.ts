@@ -28,7 +28,7 @@ function typeOf<Found>(
   return { is() {} };
 }
 
-/** A Standard Schema of no library, which turns a text into its length. */
+/** A hand-written Standard Schema that maps a string to its length. */
 const LENGTH: {
   readonly "~standard": {
     readonly version: 1;

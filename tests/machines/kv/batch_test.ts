@@ -42,7 +42,7 @@ function repeat<T>(item: T, count: number): T[] {
 }
 
 describe("KvMachine batch", () => {
-  it("ends before its comparisons read too much", () => {
+  it("stops before its comparisons read too much", () => {
     const value = new Uint8Array(200_000);
     const compareValue: KvSingleCommand = {
       type: "txn",
@@ -80,7 +80,7 @@ describe("KvMachine batch", () => {
     assertEquals(changes, [...other.changesAfter(0) ?? []]);
   });
 
-  it("ends before a command that could make the results too large", () => {
+  it("stops before a command that could make the results too large", () => {
     const machine = new KvMachine({ shareValues: true });
     run(machine, { type: "put", key: "big", value: new Uint8Array(600_000) });
     const write: KvSingleCommand = { type: "delete", key: "a" };
@@ -101,7 +101,7 @@ describe("KvMachine batch", () => {
     assertEquals(types([large]), ["txn"]);
   });
 
-  it("ends before a command that would exceed the limit of conditions", () => {
+  it("stops before a command that would exceed the limit of conditions", () => {
     const machine = new KvMachine();
     const condition = { key: "a", exists: false };
     const txn = { type: "txn", if: repeat(condition, 100) } as const;
@@ -133,7 +133,7 @@ describe("KvMachine batch", () => {
     assert(length > 500 && length < 1_000, `${length} locks`);
   });
 
-  it("leaves no value that keeps the memory of the whole batch", () => {
+  it("stores no value that retains the whole batch's buffer", () => {
     const machine = new KvMachine({ shareValues: true });
     const buffer = new Uint8Array(100_000).fill(7);
     runBatch(machine, [

@@ -79,7 +79,7 @@ describe("toSortKey()", () => {
     }
   });
 
-  it("converts the longest keys, also if a character crosses a multiple of 4,096", () => {
+  it("converts the longest keys, even if a character crosses a multiple of 4,096", () => {
     for (const part of ["\udcff", "é", "鍵", "\u{1f600}", "\udce0\udc80"]) {
       const count = Math.floor(32_767 / keyToBytes(part).length);
       const key = `a${part.repeat(count)}`;
@@ -153,7 +153,7 @@ describe("isKvKey()", () => {
     }
   });
 
-  it("rejects empty, too long and reserved keys, and text that stands for no bytes", () => {
+  it("rejects empty, oversized, reserved and non-canonical keys", () => {
     for (
       const key of [
         "",

@@ -118,7 +118,7 @@ function assertInTime(passedMs: number, ttlMs: number): void {
 }
 
 describe("A lease", () => {
-  it("ends when its duration is over, and removes all its keys at one revision", () =>
+  it("expires after its TTL, and deletes all its keys at one revision", () =>
     withWorld(3, async (world) => {
       const [leader, follower] = await start(world);
       for (const ttlMs of [1_000, 1_234, 10_000]) {
@@ -154,7 +154,7 @@ describe("A lease", () => {
       }
     }));
 
-  it("gets its full time from a new leader", () =>
+  it("has its TTL reset by a new leader", () =>
     withWorld(3, async (world) => {
       const [former, ...others] = await start(world);
       const lease = await former.grant(5_000);
@@ -167,7 +167,7 @@ describe("A lease", () => {
       assertInTime(passedMs, 5_000);
     }));
 
-  it("gets its full time after a restart of all members", () =>
+  it("has its TTL reset when all members restart", () =>
     withWorld(3, async (world) => {
       const stores = await start(world);
       const lease = await stores[0].grant(5_000);
@@ -215,7 +215,7 @@ describe("A lease", () => {
       assertInTime(await leader.ended(lease) - renewedAt, 5_000);
     }));
 
-  it("survives a time in which the disks of a quorum hang and the leader refuses renewals", () =>
+  it("survives a stall in which a quorum's disks hang and the leader refuses renewals", () =>
     withWorld(3, async (world) => {
       const [leader, ...followers] = await start(world, { maxPendingCount: 1 });
       const disks = followers.map(({ id }) => world.place(id).disk);
@@ -247,7 +247,7 @@ describe("A lease", () => {
       assertInTime(await leader.ended(lease) - renewedAt, 6_000);
     }));
 
-  it("ends although the disks of a quorum need more than a second for each write", () =>
+  it("expires even if a quorum's disks take over a second per write", () =>
     withWorld(3, async (world) => {
       const [leader, ...followers] = await start(world);
       const disks = followers.map(({ id }) => world.place(id).disk);
@@ -370,7 +370,7 @@ describe("Many leases that expire together", () => {
     assertEquals(answer, { type: "leaseIds", leases: [2, 11_000] });
   });
 
-  it("get their full time again if the leader changes between two steps", () => {
+  it("have their TTLs reset if the leader changes between two steps", () => {
     const machine = machineWith(12_000, 1);
     apply(machine, machine.dueCommands(1_600, 1)?.commands ?? []);
     assert(machine.size > 0);
@@ -397,7 +397,7 @@ describe("A client that waits for a lock", () => {
       assertEquals(leader.machine.tokenOf(alive), leader.machine.revision);
     }));
 
-  it("loses the lock soon if it does not renew its lease after it got the lock", () =>
+  it("loses the lock soon unless it renews after acquiring it", () =>
     withWorld(1, async (world) => {
       const [leader] = await start(world);
       const holder = await leader.lock("holder");
@@ -412,8 +412,7 @@ describe("A client that waits for a lock", () => {
       }
       assertInTime(world.clock.now() - gotAt, KV_LIMITS.waitingTtlMs);
       assertEquals(leader.machine.tokenOf(alive), leader.machine.revision);
-      // After the lease has got the lock, its first renewal gives the lease its
-      // full duration.
+      // The first renewal as the holder grants the full TTL.
       await leader.run({ type: "renew", lease: alive });
       const renewedAt = world.clock.now();
       assertInTime(await leader.ended(alive) - renewedAt, 30_000);

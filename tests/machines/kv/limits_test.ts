@@ -1,6 +1,6 @@
 /**
- * Checks the numbers that decide which commands the machine applies. Members of
- * different releases must agree. So never change the expected values.
+ * Pins the numbers that decide which commands are applied. Never change the
+ * expected values: members on different releases must agree on them.
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";

@@ -1,4 +1,4 @@
-/** Tests that `withLock` and leases end if another attempt cannot succeed. */
+/** Tests that `withLock` and leases give up when retrying cannot succeed. */
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { afterEach, beforeEach, describe, it } from "node:test";
 import { RaftError } from "../../../mod.ts";
@@ -13,7 +13,7 @@ import {
 } from "../../../src/machines/kv/with_lock.ts";
 
 const LOCK = { name: "job", owner: "a", ttlMs: 1_000 };
-/** Ends a test whose call would never end. */
+/** Guards against endless retries. */
 const MAX_PROPOSALS = 1_000;
 
 const { now } = performance;

@@ -265,7 +265,7 @@ describe("KvMachine get", () => {
     assertEquals(machine.checksum(), checksum);
   });
 
-  it("returns copies from ranges too, also of values that only the history has (H121)", () => {
+  it("returns copies from ranges too, including historical values (H121)", () => {
     const machine = machineWith({ history: 10 });
     run(machine, put("a", "value"));
     const all = { key: "a", end: "b" };
@@ -528,7 +528,7 @@ describe("KvMachine schemas", () => {
     }
   });
 
-  it("describes a wrong query in one line", () => {
+  it("describe an invalid query in one line", () => {
     const query = { type: "get", key: "" } as const;
     const error = assertThrows(() => new KvMachine().query(query), RaftError);
     assertMentions(error.message, "key:", 32_768, /^[^\n]*$/);

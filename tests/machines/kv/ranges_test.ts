@@ -52,7 +52,7 @@ describe("ranges of KvMachine", () => {
     assertEquals(store.keys("", "c", 4), ["a", "b", "b/1"]);
   });
 
-  it("count all keys, also in the past and above the limit", () => {
+  it("count all keys, even at past revisions and beyond the limit", () => {
     const store = new Store();
     const keys = Array.from({ length: 500 }, (_, at) => `k${1000 + at}`);
     store.put(...keys);
@@ -113,7 +113,7 @@ describe("ranges of KvMachine", () => {
   });
 });
 
-describe("transactions in transactions of KvMachine", () => {
+describe("nested transactions of KvMachine", () => {
   it("check all conditions first, and have the same revision", () => {
     const store = new Store();
     const value = utf8("x");
@@ -156,7 +156,7 @@ describe("transactions in transactions of KvMachine", () => {
     assertThrows(() => store.txn({ type: "txn", then: [same, same] }), Error);
   });
 
-  it("read the past without their own writes, and write nothing if it is not available", () => {
+  it("read past revisions without their own writes, and write nothing if a revision is unavailable", () => {
     const store = new Store();
     store.put("a", "b");
     const all = { type: "range", key: "", end: null } as const;
@@ -207,7 +207,7 @@ describe("transactions in transactions of KvMachine", () => {
     assertEquals(store.txn(past).type, "txn");
   });
 
-  it("counts the keys that the transaction has written towards its result", () => {
+  it("count their own writes toward the result size", () => {
     const key = "k".repeat(32_768);
     const write = { type: "put", key, value: new Uint8Array() } as const;
     const keys = { type: "range", key: "", end: null, keysOnly: true } as const;
@@ -220,7 +220,7 @@ describe("transactions in transactions of KvMachine", () => {
     assertEquals([run(3), run(4)], ["txn", "tooLarge"]);
   });
 
-  it("counts a long key as several visits", () => {
+  it("count a long key as several visits", () => {
     const store = new Store();
     for (const letter of "abcdefghijklm") {
       store.run({
@@ -235,7 +235,7 @@ describe("transactions in transactions of KvMachine", () => {
     assertEquals([run(120), run(121)], ["txn", "tooLarge"]);
   });
 
-  it("counts the removals of the transaction that a read of the past must undo", () => {
+  it("count their own deletions that a historical read must undo", () => {
     const store = new Store();
     for (let at = 0; at < 2_000; at++) {
       store.run({ type: "put", key: `k${at}`, value: new Uint8Array() });

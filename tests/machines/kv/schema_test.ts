@@ -11,7 +11,7 @@ const WRONG_KEYS = [
   "",
   "k".repeat(KV_LIMITS.maxKeyBytes + 1),
   "\ud800",
-  // These bytes are the UTF-8 of "é", which is their only spelling.
+  // The escaped UTF-8 bytes of "é", whose canonical form is "é" itself.
   "\udcc3\udca9",
   1,
 ];
@@ -29,7 +29,7 @@ describe("parseKvCommand()", () => {
     assertEquals(parseKvCommand(batch), batch);
   });
 
-  it("refuses a wrong put, alone and in a batch", () => {
+  it("refuses an invalid put, alone and in a batch", () => {
     const wrong = [
       ...WRONG_KEYS.map((key) => ({ ...put, key })),
       { ...put, value: "text" },
@@ -66,7 +66,7 @@ describe("parseKvQuery()", () => {
     assertEquals(parseKvQuery(get), get);
   });
 
-  it("refuses a get with a wrong key or an unknown field", () => {
+  it("refuses a get with an invalid key or an unknown field", () => {
     for (const key of WRONG_KEYS) {
       assertThrows(() => parseKvQuery({ type: "get", key }));
     }

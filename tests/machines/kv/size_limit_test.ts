@@ -29,7 +29,7 @@ const put = (key: string, bytes = 500) =>
   ({ type: "put", key, value: new Uint8Array(bytes) }) as const;
 
 describe("KvMachine with maxBytes", () => {
-  it("refuses new data while it is full, and goes on after a deletion", () => {
+  it("refuses new data while it is full, and recovers after a deletion", () => {
     const machine = new KvMachine({ maxBytes: 1_500 });
     const lease = 1;
     run({ type: "grant", ttlMs: 1_000 }, machine);
@@ -74,7 +74,7 @@ describe("KvMachine with maxBytes", () => {
     assertEquals(run(put("c"), machine)?.type, "put");
   });
 
-  it("gives the same results on members with other limits", () => {
+  it("gives the same results on members with different limits", () => {
     const leader = new KvMachine({ maxBytes: 2_000 });
     const others = [new KvMachine({ maxBytes: 100 }), new KvMachine()];
     for (const key of ["a", "b", "c", "d", "e"]) {

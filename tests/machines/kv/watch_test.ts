@@ -90,7 +90,7 @@ describe("KvMachine.watch()", () => {
     assertEquals(machine.watchers.size, 0);
   });
 
-  it("reports the oldest available revision and ends if the next change was already removed from the history", async () => {
+  it("ends with the oldest available revision if the next change was compacted", async () => {
     const machine = machineWith({ history: 2 });
     const watch = machine.watch();
     run(machine, put("a"));

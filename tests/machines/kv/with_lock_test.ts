@@ -43,10 +43,9 @@ function useGroup(): void {
 }
 
 /**
- * Calls `run` with a function that simulates a sleeping computer: it advances
- * only the wall clock. Then it fires all timers that are due within a second.
- * `run` may only wait for `KeptLease`. Otherwise, this function would also fire
- * timers of the host.
+ * Gives `run` a function that simulates a system suspend: it advances only the
+ * wall clock, then fires the timers due within a second. `run` may await only
+ * `KeptLease`, or the host's timers would fire too.
  */
 async function withSleep(
   run: (sleep: (ms: number) => void) => Promise<void>,
@@ -203,7 +202,7 @@ describe("KeptLease", () => {
 describe("withLock()", () => {
   useGroup();
 
-  it("runs one function at a time, in the order of the calls, with growing tokens", async () => {
+  it("runs one function at a time, in FIFO order, with increasing tokens", async () => {
     const tokens: number[] = [];
     let running = 0;
     const results = await Promise.all([1, 2, 3, 4].map((id) =>
@@ -286,7 +285,7 @@ describe("withLock()", () => {
     }
   });
 
-  it("leaves nothing on the caller's signal", async () => {
+  it("leaks nothing on the caller's signal", async () => {
     // On Node 20, `signal` would keep some memory for each of these calls.
     const any = mock.method(AbortSignal, "any");
     const { signal } = new AbortController();
