@@ -38,17 +38,17 @@ export function nextStep(
   }
   if (catalog.role !== "leader") return undefined;
   const voters = catalog.members.filter(({ role }) => role === "voter");
-  const isHeard = ({ id, lastContactMs }: MemberStatus) =>
+  const isReachable = ({ id, lastContactMs }: MemberStatus) =>
     id === catalog.id || (lastContactMs ?? Infinity) < SILENT_MS;
-  const heard = voters.filter(isHeard)
+  const reachable = voters.filter(isReachable)
     .map(({ id, address }) => ({ id, address }));
   const canSucceed = entry.stage === "bootstrapping" &&
     entry.members.every(({ id, address }) =>
-      heard.some((one) => one.id === id && one.address === address)
+      reachable.some((one) => one.id === id && one.address === address)
     );
   // Like the catalog itself, a new group stores its data on a majority.
-  const isMajority = heard.length > voters.length / 2;
-  return !canSucceed && isMajority ? attempt(entry, heard) : undefined;
+  const isMajority = reachable.length > voters.length / 2;
+  return !canSucceed && isMajority ? attempt(entry, reachable) : undefined;
 }
 
 /**

@@ -39,7 +39,7 @@ import {
 import { LocalGroups, type LocalGroupsOptions } from "./local_groups.ts";
 import { isRemoved } from "./members.ts";
 import { register } from "./registry.ts";
-import { OVERVIEW, overviewOf } from "./removed_host.ts";
+import { OVERVIEW, toOverview } from "./removed_host.ts";
 import type {
   Catalog,
   CatalogChangeOptions,
@@ -147,7 +147,7 @@ class LocalCatalog<C, R, Q, A, E, M>
       this.#host.respond(
         OVERVIEW,
         () =>
-          overviewOf(
+          toOverview(
             this.member.status(),
             this.#entries().filter((entry) => "group" in entry).map((
               { group, name },
@@ -165,7 +165,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     register({
       catalog: this,
       host: this.#host,
-      named: (name) => groups.activeMemberOf(this.#entryOf(name)),
+      named: (name) => groups.findActiveMember(this.#findEntry(name)),
       numbered: (group) => groups.activeMemberAt(group),
     });
     this.ready = new Promise((resolve, reject) => {
@@ -181,7 +181,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     name: string,
     options: CreateGroupOptions = {},
   ): Promise<RaftGroup<C, R, Q, A, E>> {
-    const wait = this.#waitOf("create", name, options, CREATE_OPTIONS);
+    const wait = this.#beginCall("create", name, options, CREATE_OPTIONS);
     if (name === "." || name === "..") {
       // Operators could not reach the group, because URLs drop these segments.
       throw new RangeError(
@@ -196,10 +196,13 @@ class LocalCatalog<C, R, Q, A, E, M>
     }
     const created = result.type === "put"
       ? result.revision
-      : this.#entryOf(name)?.created;
+      : this.#findEntry(name)?.created;
     const outcome = "unknown";
-    const member = await this.#running(name, created, { ...wait, outcome });
-    const { revision } = this.#entryOf(name) ?? {};
+    const member = await this.#untilRunning(name, created, {
+      ...wait,
+      outcome,
+    });
+    const { revision } = this.#findEntry(name) ?? {};
     if (member === undefined || revision === undefined) {
       const message = `${wait.action}: it was created, and deleted later`;
       throw new RaftError("conflict", message, { outcome });
@@ -210,16 +213,16 @@ class LocalCatalog<C, R, Q, A, E, M>
 
   get(name: string): RaftGroup<C, R, Q, A, E> | undefined {
     if (this.#groups.followed === null) return undefined;
-    return this.#groups.activeMemberOf(this.#entryOf(name));
+    return this.#groups.findActiveMember(this.#findEntry(name));
   }
 
   async open(
     name: string,
     options: WaitOptions = {},
   ): Promise<RaftGroup<C, R, Q, A, E> | undefined> {
-    const wait = this.#waitOf("open", name, options, WAIT_OPTIONS);
+    const wait = this.#beginCall("open", name, options, WAIT_OPTIONS);
     await this.#groups.catchUp(options);
-    return await this.#running(name, this.#entryOf(name)?.created, wait);
+    return await this.#untilRunning(name, this.#findEntry(name)?.created, wait);
   }
 
   list(): ReturnType<Catalog<unknown>["list"]> {
@@ -231,12 +234,12 @@ class LocalCatalog<C, R, Q, A, E, M>
     name: string,
     options: DeleteGroupOptions = {},
   ): Promise<boolean> {
-    const limits = this.#waitOf("delete", name, options, DELETE_OPTIONS);
+    const limits = this.#beginCall("delete", name, options, DELETE_OPTIONS);
     const wait = { ...limits, outcome: "unknown" } as const;
     const command = deletion(name, this.#host.deployment);
     const result = await this.#propose(command, wait, options);
     const hasBegun = result.type === "txn" && result.succeeded;
-    const entry = this.#entryOf(name);
+    const entry = this.#findEntry(name);
     if (!hasBegun && !isEnding(entry)) return false;
     const isForced = options.force === true;
     if (isEnding(entry)) {
@@ -251,26 +254,32 @@ class LocalCatalog<C, R, Q, A, E, M>
     const action = "Cannot confirm the removal";
     checkOptions(action, options, WAIT_OPTIONS);
     const outcome = "unknown";
-    await this.#until({ action, outcome, ...this.#limitsOf(options) }, () => {
-      // `find` would stop at the first group and serialize the confirmations.
-      const name = isRemoved(this.member.status())
-        ? this.#groups.findDependent()
-        : this.#entries().filter((entry) => this.#needsRemoved(entry))[0]?.name;
-      if (name === undefined) return null;
-      return `group ${JSON.stringify(name)} may still contain a removed member`;
-    });
+    await this.#until(
+      { action, outcome, ...this.#resolveLimits(options) },
+      () => {
+        // `find` would stop at the first group and serialize the confirmations.
+        const name = isRemoved(this.member.status())
+          ? this.#groups.findDependent()
+          : this.#entries().filter((entry) => this.#needsRemoved(entry))[0]
+            ?.name;
+        if (name === undefined) return null;
+        return `group ${
+          JSON.stringify(name)
+        } may still contain a removed member`;
+      },
+    );
   }
 
   #entries(): Entry[] {
     return [...this.#groups.entries.all.values()];
   }
 
-  #entryOf(name: string): Entry | undefined {
+  #findEntry(name: string): Entry | undefined {
     return this.#groups.entries.all.get(name);
   }
 
   /** Validates a call's arguments and computes its deadline. */
-  #waitOf(
+  #beginCall(
     verb: string,
     name: string,
     options: WaitOptions,
@@ -279,10 +288,10 @@ class LocalCatalog<C, R, Q, A, E, M>
     parseOptions(`Cannot ${verb} a group`, NAMED, { name });
     const action = `Cannot ${verb} group ${JSON.stringify(name)}`;
     checkOptions(action, options, shape);
-    return { action, ...this.#limitsOf(options) };
+    return { action, ...this.#resolveLimits(options) };
   }
 
-  #limitsOf({ signal, timeoutMs }: WaitOptions): Omit<Wait, "action"> {
+  #resolveLimits({ signal, timeoutMs }: WaitOptions): Omit<Wait, "action"> {
     const now = this.#host.clock.now();
     return { signal, deadline: now + (timeoutMs ?? this.#timeoutMs) };
   }
@@ -312,14 +321,14 @@ class LocalCatalog<C, R, Q, A, E, M>
    * Waits until the group that was requested at the revision `created` runs
    * here. Returns `undefined` if it is deleted.
    */
-  async #running(
+  async #untilRunning(
     name: string,
     created: number | undefined,
     wait: Wait,
   ): Promise<RaftGroup<C, R, Q, A, E> | undefined> {
     let member: RaftGroup<C, R, Q, A, E> | undefined;
     await this.#until(wait, () => {
-      const entry = this.#entryOf(name);
+      const entry = this.#findEntry(name);
       if (entry === undefined || entry.created !== created) return null;
       if (isEnding(entry)) return null;
       if (entry.stage !== "active") return "it has not elected a leader yet";
@@ -331,14 +340,14 @@ class LocalCatalog<C, R, Q, A, E, M>
 
   /** Waits for any deletion of this name that is already in progress. */
   async #untilFree(name: string, wait: Wait): Promise<void> {
-    await asStepOf(wait, this.#groups.catchUp(this.#remaining(wait)));
-    const entry = this.#entryOf(name);
+    await runStep(wait, this.#groups.catchUp(this.#remaining(wait)));
+    const entry = this.#findEntry(name);
     if (isEnding(entry)) await this.#untilGone(entry, wait);
   }
 
   async #untilGone({ created, name }: Entry, wait: Wait): Promise<void> {
     await this.#until(wait, () => {
-      const entry = this.#entryOf(name);
+      const entry = this.#findEntry(name);
       if (entry?.created !== created) return null;
       return entry.stage === "abandoned"
         ? "a forced deletion has not finished, and has to be repeated"
@@ -349,11 +358,11 @@ class LocalCatalog<C, R, Q, A, E, M>
   /** Frees a name without fencing its group, once every host has deleted it. */
   async #abandon(entry: Entry, wait: Wait): Promise<void> {
     const propose = (command: KvCommand) =>
-      asStepOf(wait, this.#propose(command, wait));
+      runStep(wait, this.#propose(command, wait));
     if (entry.stage === "deleting") {
       await propose(abandonment(entry, this.#host.deployment));
     }
-    const now = this.#entryOf(entry.name);
+    const now = this.#findEntry(entry.name);
     if (now?.stage !== "abandoned" || now.created !== entry.created) return;
     // A host that joins from now on never starts the group.
     await this.#untilFollowed(now.revision, wait, { needsAll: true });
@@ -439,7 +448,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     if (entry.stage === "requested") return true;
     if (entry.stage === "bootstrapping") return hasRemoved(entry.members);
     if (!isInUse(entry)) return false;
-    const member = this.#groups.memberOf(entry);
+    const member = this.#groups.findMember(entry);
     if (!(member instanceof LocalGroup)) return true;
     const { members, ready } = member.status();
     // Before a member is ready, its configuration may be old or empty.
@@ -450,7 +459,7 @@ class LocalCatalog<C, R, Q, A, E, M>
 }
 
 /** Rethrows a step's error with the action and outcome of the whole call. */
-async function asStepOf(wait: Wait, step: Promise<unknown>): Promise<void> {
+async function runStep(wait: Wait, step: Promise<unknown>): Promise<void> {
   const { action, outcome, signal } = wait;
   await step.catch((cause) => {
     signal?.throwIfAborted();

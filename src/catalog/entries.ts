@@ -104,7 +104,7 @@ export class Entries {
     const [change] = changes ?? [null];
     if (change === undefined) return this.#all;
     const entries = [...machine.entries({ key: NAMES, end: NAMES_END })]
-      .flatMap((item) => this.#entryOf(item) ?? []);
+      .flatMap((item) => this.#parseEntry(item) ?? []);
     const isSame = entries.length === this.#all.size &&
       entries.every((entry) => this.#all.get(entry.name) === entry);
     if (!isSame) this.#all = new Map(entries.map((one) => [one.name, one]));
@@ -123,7 +123,7 @@ export class Entries {
     return answer.type === "get" ? answer.item : null;
   }
 
-  #entryOf(item: KvItem): Entry | undefined {
+  #parseEntry(item: KvItem): Entry | undefined {
     const name = item.key.slice(NAMES.length);
     const deletion = this.#itemAt(DELETIONS + name);
     const { revision } = deletion ?? item;

@@ -111,9 +111,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
     this.#members = new GroupMembers({
       address: options.host.address,
       catalog: () => options.catalog.status(),
-      told: () => this.#overview,
+      overview: () => this.#overview,
       onError: (name, error) =>
-        this.#failed("change the members of", name, error),
+        this.#reportFailure("change the members of", name, error),
     });
   }
 
@@ -123,12 +123,12 @@ export class LocalGroups<C, R, Q, A, E, M> {
   }
 
   /** Returns this host's member of an entry's group, in whatever stage. */
-  memberOf(entry: Entry | undefined): RaftGroup<C, R, Q, A, E> | undefined {
+  findMember(entry: Entry | undefined): RaftGroup<C, R, Q, A, E> | undefined {
     return this.#running.get(groupOf(entry) ?? 0)?.member;
   }
 
-  /** Like {@linkcode memberOf}, but only if the program may use the member. */
-  activeMemberOf(
+  /** Like {@linkcode findMember}, but only for an active group. */
+  findActiveMember(
     entry: Entry | undefined,
   ): RaftGroup<C, R, Q, A, E> | undefined {
     if (entry?.stage !== "active") return undefined;
@@ -300,7 +300,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     const { catalog, host } = this.#options;
     // Delete first, so that the program never has two groups with one name.
     this.#isDeleting = false;
-    const deleted = this.#deleted(entries, isCurrent);
+    const deleted = this.#findDeleted(entries, isCurrent);
     await inParallel(deleted, MAX_PARALLEL, (one) => this.#delete(one));
     const stored = new Set(host.groups());
     const unstarted = entries.filter((entry) => "group" in entry).filter(
@@ -318,7 +318,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     );
     if (this.ended.aborted) return 0;
     for (const entry of entries) this.#announce(entry);
-    const untilMembers = this.#correctMembers(isCurrent);
+    const untilMembers = this.#reconcileMembers(isCurrent);
     const pending = entries.filter(({ stage }) =>
       stage !== "active" && stage !== "abandoned"
     );
@@ -335,7 +335,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
    * is not enough: the list may be an old version, and a repair of the
    * catalog's log can lose an entry.
    */
-  #deleted(entries: readonly Entry[], isCurrent: boolean): GroupId[] {
+  #findDeleted(entries: readonly Entry[], isCurrent: boolean): GroupId[] {
     const listed = new Set(entries.map(groupOf));
     for (const group of this.#unstarted.keys()) {
       if (!listed.has(group)) this.#unstarted.delete(group);
@@ -368,7 +368,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
       if (this.#undeleted.has(group)) return;
       this.#undeleted.add(group);
       this.#isDeleting = true;
-      this.#failed("delete", running?.name ?? group, error);
+      this.#reportFailure("delete", running?.name ?? group, error);
     }
   }
 
@@ -396,7 +396,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
       this.#unstarted.delete(group);
     } catch (error) {
       this.#unstarted.set(group, host.clock.now());
-      this.#failed("start", name, error);
+      this.#reportFailure("start", name, error);
     } finally {
       this.#starting.delete(group);
     }
@@ -412,7 +412,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     try {
       this.#options.onStart?.({ name, member, machine, signal });
     } catch (error) {
-      this.#failed("call onStart for", name, error);
+      this.#reportFailure("call onStart for", name, error);
     }
   }
 
@@ -433,7 +433,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
   /** Returns false if the catalog is full. */
   async #proposeNext(entry: Entry): Promise<boolean> {
     const { catalog } = this.#options;
-    const member = this.memberOf(entry);
+    const member = this.findMember(entry);
     let command = nextStep(entry, catalog.status(), member?.status());
     if (entry.stage === "deleting" && member instanceof LocalGroup) {
       // Only the group's own quorum can fence it. Its voters may differ from
@@ -446,14 +446,14 @@ export class LocalGroups<C, R, Q, A, E, M> {
   }
 
   /** Returns the time until the members have to be checked again. */
-  #correctMembers(isCurrent: boolean): number {
+  #reconcileMembers(isCurrent: boolean): number {
     const isGone = isRemoved(this.#options.catalog.status());
     if (!isCurrent && !isGone) return CHECK_MS;
     if (this.#now >= this.#membersAt) {
       // A removed host does not learn that a group has become active.
       const results = [...this.#running.values()]
         .filter(({ announced }) => announced !== undefined || isGone)
-        .map((running) => this.#members.correct(running));
+        .map((running) => this.#members.reconcile(running));
       const waitMs = results.includes(false) ? RETRY_MS : CHECK_MS;
       this.#membersAt = this.#now + waitMs;
     }
@@ -464,7 +464,11 @@ export class LocalGroups<C, R, Q, A, E, M> {
     return this.#options.host.clock.now();
   }
 
-  #failed(action: string, group: string | GroupId, cause: unknown): void {
+  #reportFailure(
+    action: string,
+    group: string | GroupId,
+    cause: unknown,
+  ): void {
     if (isRaftError(cause, "stopped")) return;
     this.#report(
       typeof group === "string" ? group : null,

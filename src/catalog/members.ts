@@ -36,7 +36,7 @@ export interface GroupMembersOptions {
   /** Returns the status of this host's member of the catalog's group. */
   readonly catalog: () => GroupStatus;
   /** Returns the membership learned from a peer after this host's removal. */
-  readonly told?: () => WantedMembers | undefined;
+  readonly overview?: () => WantedMembers | undefined;
   readonly onError: (name: string, error: unknown) => void;
 }
 
@@ -63,12 +63,12 @@ export class GroupMembers {
    * @param group Must be the same object in all calls for this group.
    * @returns True if there is nothing to change.
    */
-  correct(group: NamedMember): boolean {
+  reconcile(group: NamedMember): boolean {
     const status = group.member.status();
     if (status.stopped !== null) return true;
     const catalog = this.#options.catalog();
     const own = { members: catalog.members, removed: catalog.conf.removed };
-    const wanted = this.#options.told?.() ??
+    const wanted = this.#options.overview?.() ??
       (this.#knowsMembers(catalog) ? own : undefined);
     const change = wanted && changeBetween(status, wanted);
     if (change === null) return true;
@@ -107,11 +107,11 @@ export class GroupMembers {
     }
     this.#changing.delete(group);
     // Some changes need several steps.
-    if (isDone) this.correct(group);
+    if (isDone) this.reconcile(group);
     for (const next of this.#waiting) {
       if (this.#changing.size >= MAX_PARALLEL) return;
       this.#waiting.delete(next);
-      this.correct(next);
+      this.reconcile(next);
     }
   }
 }
@@ -141,7 +141,7 @@ function changeBetween(
       return { id, address, role, own };
     });
   const known = pairs.filter(({ own }) => own !== undefined);
-  const idsOf = (list: typeof pairs) => list.map(({ id }) => id);
+  const toIds = (list: typeof pairs) => list.map(({ id }) => id);
   const isFree = (address: string) =>
     !from.members.some((member) => member.address === address);
   const change = {
@@ -151,13 +151,13 @@ function changeBetween(
     remove: from.members.filter(({ id }) => to.removed.includes(id)).map((
       { id },
     ) => id),
-    promote: idsOf(
+    promote: toIds(
       known.filter(({ own, role }) =>
         (own?.role === "learner" || own?.role === "staging") &&
         role === "voter"
       ),
     ),
-    demote: idsOf(
+    demote: toIds(
       known.filter(({ own, role }) =>
         own?.role === "voter" && role === "learner"
       ),

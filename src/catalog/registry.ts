@@ -34,7 +34,7 @@ export function findCatalog(owner: object): HostCatalog | undefined {
 }
 
 export function isCatalog(owner: object): owner is Catalog<unknown> {
-  return "create" in Object(owner) && CATALOGS.has(owner);
+  return CATALOGS.has(owner) && "create" in owner;
 }
 
 /** Never settles if the host starts no catalog. */

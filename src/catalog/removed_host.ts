@@ -39,7 +39,7 @@ const SCHEMA: z.ZodMiniType<Overview> = z.object({
 });
 
 /** Returns `null` if this host is not ready or is a witness. */
-export function overviewOf(
+export function toOverview(
   { conf, id, members, ready }: GroupStatus,
   groups: Overview["groups"],
 ): Overview | null {

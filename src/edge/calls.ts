@@ -128,7 +128,7 @@ export function encodeFailure(thrown: unknown): Uint8Array {
 }
 
 /** Rebuilds the error of a {@linkcode CallResult}. */
-export function errorOf(sent: SentError): Error {
+export function toError(sent: SentError): Error {
   if ("code" in sent) return new RaftError(sent.code, sent.message, sent);
   const known = [TypeError, RangeError].find(({ name }) => name === sent.name);
   return new (known ?? Error)(sent.message);

@@ -26,9 +26,9 @@ import { sleep } from "../util/timers.ts";
 import {
   type Call,
   type CallResult,
-  errorOf,
   isWrite,
   type Operation,
+  toError,
 } from "./calls.ts";
 
 /** Options of a write through a {@linkcode DurableClient}. */
@@ -302,7 +302,7 @@ export class FailoverClient<C, R, Q, A> implements DurableClient<C, R, Q, A> {
       clock.clearTimer(timer);
       either.release();
     }
-    if ("error" in result) throw errorOf(result.error);
+    if ("error" in result) throw toError(result.error);
     const { leader, value } = result;
     this.#preferred = addresses.find((it) => it === leader) ?? address;
     return value;

@@ -25,11 +25,11 @@ import {
   serveCall,
 } from "./calls.ts";
 import {
+  acceptSocket,
   isUpgrade,
   OBJECT_URL,
   type ObjectState,
   requestUpgrade,
-  socketOf,
   upgrade,
 } from "./platform.ts";
 import {
@@ -74,7 +74,7 @@ export class MemberObject<Group> {
   }
 
   member(): Promise<Group> {
-    return this.#running().member as Promise<Group>; // the type of its machine
+    return this.#ensureRunning().member as Promise<Group>; // the type of its machine
   }
 
   async fetch(request: Request): Promise<Response> {
@@ -94,7 +94,7 @@ export class MemberObject<Group> {
         await this.#serve(decodeOwnCbor(body) as Call) as BodyInit,
       );
     }
-    const { transport } = this.#running();
+    const { transport } = this.#ensureRunning();
     return isUpgrade(request)
       ? upgrade((socket) => transport.accept(socket, { origin: null }))
       : new Response(null, { status: 204 });
@@ -102,7 +102,7 @@ export class MemberObject<Group> {
 
   async alarm(): Promise<void> {
     (await this.#alarm).ring();
-    this.#running();
+    this.#ensureRunning();
   }
 
   async #serve(call: Call): Promise<Uint8Array> {
@@ -120,7 +120,7 @@ export class MemberObject<Group> {
   }
 
   #startedWithin(timeoutMs: number): Promise<AnyGroup> {
-    const { member } = this.#running();
+    const { member } = this.#ensureRunning();
     return new Promise((resolve, reject) => {
       const timer = this.#clock.setTimer(
         () =>
@@ -136,7 +136,7 @@ export class MemberObject<Group> {
     });
   }
 
-  #running(): Run {
+  #ensureRunning(): Run {
     if (this.#run !== undefined && this.#clock.now() < this.#run.expiresAt) {
       return this.#run;
     }
@@ -146,7 +146,7 @@ export class MemberObject<Group> {
         const object = this.#settings.objectAt(withoutToken(url));
         return object === undefined
           ? new WebSocket(url)
-          : await socketOf(await requestUpgrade(object.stub()));
+          : await acceptSocket(await requestUpgrade(object.stub()));
       },
     });
     const run = {

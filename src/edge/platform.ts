@@ -60,7 +60,7 @@ export function requestUpgrade(stub: Stub): Promise<Response> {
 }
 
 /** Returns the open socket of a response from {@linkcode requestUpgrade}. */
-export async function socketOf(response: Response): Promise<WebSocketLike> {
+export async function acceptSocket(response: Response): Promise<WebSocketLike> {
   const socket: PairedSocket | null = Reflect.get(response, "webSocket");
   if (socket === null) {
     throw new Error(`Cannot connect: ${await response.text()}`);

@@ -154,7 +154,7 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
       `${action}: url is missing, expected the URL at which ${server} reaches this Worker`,
     );
   }
-  const namespace = namespaceIn(env, binding, action);
+  const namespace = findNamespace(env, binding, action);
   const prefix = `${url ?? PRIVATE_URL}/`;
   const addressOf = (entry: string) =>
     SOCKET_URL.test(entry) ? entry : prefix + entry;
@@ -171,7 +171,7 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
       members: members.map(addressOf),
     },
     ...url === undefined ? PRIVATE_ACCESS : publicAccess(options, action),
-    registry: objectIn(namespace, "registry", undefined),
+    registry: toObjectRef(namespace, "registry", undefined),
     machine,
     whileLeading,
     objectAt(address) {
@@ -179,7 +179,9 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
       // Only the name counts, because older members may have an earlier `url`.
       const name = address.slice(address.lastIndexOf("/") + 1);
       const hint = OBJECT_NAME.exec(name)?.[1];
-      return hint === undefined ? undefined : objectIn(namespace, name, hint);
+      return hint === undefined
+        ? undefined
+        : toObjectRef(namespace, name, hint);
     },
   };
 }
@@ -206,8 +208,8 @@ export function witnessSettings(
     );
   }
   // A restored cluster has a new deployment name, and needs an empty witness.
-  const object = objectIn(
-    namespaceIn(env, binding, action),
+  const object = toObjectRef(
+    findNamespace(env, binding, action),
     `${deployment} ${own.address}`,
     locationHint,
   );
@@ -309,7 +311,11 @@ function withoutUndefined<T extends object>(options: T | undefined): T {
   return Object.fromEntries(given) as T;
 }
 
-function namespaceIn(env: object, binding: string, action: string): Namespace {
+function findNamespace(
+  env: object,
+  binding: string,
+  action: string,
+): Namespace {
   const namespace = Reflect.get(env, binding);
   if (typeof namespace?.idFromName === "function") return namespace;
   throw new TypeError(
@@ -317,7 +323,7 @@ function namespaceIn(env: object, binding: string, action: string): Namespace {
   );
 }
 
-function objectIn(
+function toObjectRef(
   namespace: Namespace,
   name: string,
   locationHint: string | undefined,

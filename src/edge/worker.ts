@@ -85,12 +85,12 @@ export function durableGroup<
     | DurableGroupOptions<C, R, Q, A, E>
     | ((env: Env) => DurableGroupOptions<C, R, Q, A, E>),
 ): DurableGroup<Env, C, R, Q, A, E> {
-  const settingsOf = perEnv((env: Env) =>
+  const getSettings = perEnv((env: Env) =>
     groupSettings(typeof options === "function" ? options(env) : options, env)
   );
   return {
-    ...membersOf(settingsOf),
-    connect: perEnv((env: Env) => clientOf(settingsOf(env))),
+    ...defineMembers(getSettings),
+    connect: perEnv((env: Env) => createClient(getSettings(env))),
   };
 }
 
@@ -121,7 +121,7 @@ export function durableGroup<
 export function durableWitness<Env extends object = object>(
   options: DurableWitnessOptions | ((env: Env) => DurableWitnessOptions),
 ): DurableMembers<Env> {
-  return membersOf(
+  return defineMembers(
     perEnv((env: Env) =>
       witnessSettings(
         typeof options === "function" ? options(env) : options,
@@ -131,8 +131,8 @@ export function durableWitness<Env extends object = object>(
   );
 }
 
-function membersOf<Env, Group>(
-  settingsOf: (env: Env) => Settings,
+function defineMembers<Env, Group>(
+  getSettings: (env: Env) => Settings,
 ): DurableMembers<Env, Group> {
   return {
     Member: class extends MemberObject<Group> {
@@ -140,12 +140,12 @@ function membersOf<Env, Group>(
       readonly env: Env;
 
       constructor(state: ObjectState, env: Env) {
-        super(state, settingsOf(env));
+        super(state, getSettings(env));
         this.env = env;
       }
     },
     fetch: async (request, env) => {
-      const { objectAt, objects, secrets } = settingsOf(env);
+      const { objectAt, objects, secrets } = getSettings(env);
       const { pathname } = new URL(request.url);
       // An object that is no longer listed may still be a member.
       const object = objectAt(
@@ -166,7 +166,7 @@ function membersOf<Env, Group>(
   };
 }
 
-function clientOf<C, R, Q, A>(
+function createClient<C, R, Q, A>(
   { machine, member, objectAt, objects }: Settings,
 ): DurableClient<C, R, Q, A> {
   return new FailoverClient({

@@ -7,8 +7,9 @@
  */
 import { DatabaseSync, type StatementSync } from "node:sqlite";
 import { messageOf, RaftError } from "../contracts/errors.ts";
+import { isObject } from "../util/is_object.ts";
 import { closedError } from "./files.ts";
-import { functionsOf, narrow } from "./functions.ts";
+import { guardFunctions, narrow } from "./functions.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { DatabaseOptions, SqlValue } from "./types.ts";
@@ -127,11 +128,17 @@ export class Connection {
       if (mode === "write") {
         for (const pragma of WRITER_PRAGMAS) database.exec(`PRAGMA ${pragma}`);
       }
-      setup?.(functionsOf(database, (error) => this.#thrown ??= { error }));
+      setup?.(guardFunctions(database, (error) => this.#thrown ??= { error }));
       database.setAuthorizer((action, first, second, schema, trigger) => {
         if (!this.#isRunningUserSql) return AUTH.OK;
         this.isPlain &&= PLAIN_ACTIONS.has(action);
-        const why = this.#refusal(action, first ?? "", second, schema, trigger);
+        const why = this.#denialReason(
+          action,
+          first ?? "",
+          second,
+          schema,
+          trigger,
+        );
         if (why === undefined) return AUTH.OK;
         this.#thrown ??= { error: new SqlError(SQLITE.auth, why) };
         return AUTH.DENY;
@@ -151,11 +158,11 @@ export class Connection {
   run(statement: Statement): Result {
     if (this.#isReader) {
       this.isPlain = true;
-      return [...this.#rowsOf(statement), 0, 0];
+      return [...this.#execute(statement), 0, 0];
     }
     const counters = "SELECT total_changes(), changes(), last_insert_rowid()";
     const [before] = this.control(counters);
-    const table = this.#rowsOf(statement);
+    const table = this.#execute(statement);
     this.#hasWritten ||= !/^select\b/i.test(statement[0]);
     const [after, changes, rowid] = this.control(counters);
     // If this statement changed nothing, `changes` may be an earlier caller's.
@@ -252,7 +259,7 @@ export class Connection {
     this.#database.close();
   }
 
-  #rowsOf([sql, positional, named]: Statement): [string[], SqlValue[][]] {
+  #execute([sql, positional, named]: Statement): [string[], SqlValue[][]] {
     this.#isRunningUserSql = true;
     this.#thrown = undefined;
     let outcome: [string[], SqlValue[][]] = [[], []];
@@ -286,7 +293,7 @@ export class Connection {
     return statement;
   }
 
-  #refusal(
+  #denialReason(
     action: number,
     first: string,
     second: string | null,
@@ -328,7 +335,7 @@ export class Connection {
   }
 
   #translate(cause: unknown): unknown {
-    const errcode: unknown = Reflect.get(Object(cause), "errcode");
+    const errcode = isObject(cause) ? cause["errcode"] : undefined;
     if (typeof errcode !== "number") return cause;
     let message = messageOf(cause);
     if (errcode === SQLITE.readOnly) message += ". Use run() for writes";

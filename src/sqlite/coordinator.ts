@@ -10,6 +10,7 @@ import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { parseWith } from "../codec/parse.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type { Clock } from "../util/clock.ts";
+import { isObject } from "../util/is_object.ts";
 import { noop } from "../util/tasks.ts";
 import type { Outcome } from "./connection.ts";
 import type { Part } from "../codec/sqlite_format.ts";
@@ -33,10 +34,10 @@ export interface Batch {
 }
 
 /** How long a member waits for the leader before it retries or runs locally. */
-const PATIENCE_MS = 1_000;
+const RESPONSE_TIMEOUT_MS = 1_000;
 
 const VALUE = z.custom<SqlValue>((value: unknown) =>
-  value instanceof Uint8Array || Object(value) !== value
+  value instanceof Uint8Array || !isObject(value)
 );
 const REQUEST = z.union([
   z.strictObject({
@@ -116,7 +117,7 @@ export class Coordinator {
     const timer = this.#clock.setTimer(() => {
       isLate = true;
       this.#wake();
-    }, PATIENCE_MS);
+    }, RESPONSE_TIMEOUT_MS);
     const isOver = () =>
       isLate || leader !== this.#leader || this.#group.status().stopped;
     while (!isMet() && !isOver()) {

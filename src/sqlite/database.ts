@@ -17,9 +17,9 @@ import { migrate } from "./migrations.ts";
 import { Scope } from "./scope.ts";
 import {
   dropsTable,
-  scriptOf,
+  parseScript,
+  parseStatement,
   type Statement,
-  statementOf,
 } from "./statements.ts";
 import type {
   Database,
@@ -59,7 +59,7 @@ interface Context extends WriterSettings {
 }
 
 /** Returns the database of a member that was started with `machine`. */
-export function databaseOf(
+export function createDatabase(
   group: SqliteGroup,
   machine: SqliteMachine,
   settings: WriterSettings,
@@ -84,8 +84,8 @@ class Handle implements Transaction {
     options: RunOptions = {},
   ): Promise<RunResult<T>> {
     checkOptions("Cannot run the statement", options, RUN);
-    const [result] = await this.#write([statementOf(sql, values)], options);
-    return present(result as Result, options);
+    const [result] = await this.#write([parseStatement(sql, values)], options);
+    return toRunResult(result as Result, options);
   }
 
   async all<T>(
@@ -97,9 +97,9 @@ class Handle implements Transaction {
     const { arrays, ...read } = options;
     if (this.#scope) return (await this.run<T>(sql, values, { arrays })).rows;
     const answer = await this.#context.group
-      .read(statementOf(sql, values), read);
+      .read(parseStatement(sql, values), read);
     if ("error" in answer) throw answer.error;
-    return present<T>(answer.value as Result, options).rows;
+    return toRunResult<T>(answer.value as Result, options).rows;
   }
 
   async get<T>(
@@ -119,9 +119,11 @@ class Handle implements Transaction {
     if (!Array.isArray(statements) || !statements.every(Array.isArray)) {
       throw new TypeError(`${action}: expected an array of [sql, values]`);
     }
-    const checked = statements.map(([sql, values]) => statementOf(sql, values));
+    const checked = statements.map(([sql, values]) =>
+      parseStatement(sql, values)
+    );
     const results = await this.#write(checked, options);
-    return results.map((result) => present(result, options));
+    return results.map((result) => toRunResult(result, options));
   }
 
   async exec(script: string, options: ExecOptions = {}): Promise<void> {
@@ -131,7 +133,7 @@ class Handle implements Transaction {
       );
     }
     checkOptions("Cannot run the script", options, WRITE);
-    await this.#write(scriptOf(script), options);
+    await this.#write(parseScript(script), options);
   }
 
   async transaction<T>(
@@ -216,20 +218,20 @@ class MemberDatabase extends Handle implements Database {
     options: ExecOptions = {},
   ): Promise<void> {
     checkOptions("Cannot migrate", options, WRITE);
-    await migrate(this, scripts, this.#longCall("migrate", options));
+    await migrate(this, scripts, this.#longCallOptions("migrate", options));
   }
 
   async vacuum(options: WaitOptions = {}): Promise<void> {
     checkOptions("Cannot vacuum", options, WAIT_OPTIONS);
     const { machine: { scratch }, writer } = this.#context;
     const vacuum = () => scratch.connection.control("VACUUM");
-    await writer.submit(vacuum, this.#longCall("vacuum", options));
+    await writer.submit(vacuum, this.#longCallOptions("vacuum", options));
   }
 
   /** Must be the member's first call, because an import replaces the scratch copy. */
   async importOnce(path: string, wait: WaitOptions): Promise<void> {
     const { group, machine, writer } = this.#context;
-    const options = this.#longCall("import", wait);
+    const options = this.#longCallOptions("import", wait);
     if (!machine.summary.wasImported) await group.barrier(options);
     if (machine.summary.wasImported) return;
     await writer.submit(async () => {
@@ -258,7 +260,7 @@ class MemberDatabase extends Handle implements Database {
     return this.close();
   }
 
-  #longCall(name: string, options: ExecOptions): ExecOptions {
+  #longCallOptions(name: string, options: ExecOptions): ExecOptions {
     if (this.#context.scopes.getStore()?.root.isRunning) {
       throw new TypeError(`Cannot ${name} inside a transaction`);
     }
@@ -266,7 +268,7 @@ class MemberDatabase extends Handle implements Database {
   }
 }
 
-function present<T>(
+function toRunResult<T>(
   [columns, lists, changes, lastInsertRowid]: Result,
   { arrays }: Pick<RunOptions, "arrays">,
 ): RunResult<T> {

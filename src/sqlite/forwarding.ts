@@ -63,9 +63,9 @@ export function runBatch(
     try {
       return connection.runAll(statements, { isForwarded: true }, reserve);
     } catch (error) {
-      const isAboutData = error instanceof SqlError &&
+      const isConstraintViolation = error instanceof SqlError &&
         error.code === "SQLITE_CONSTRAINT";
-      if (!isAboutData) throw error;
+      if (!isConstraintViolation) throw error;
       return reserve({ errcode: error.errcode, message: error.message });
     }
   };
@@ -81,7 +81,7 @@ export function runBatch(
 }
 
 /** Decodes what {@linkcode runBatch} has returned. */
-export function outcomesIn(results: Uint8Array): Outcome[] {
+export function decodeOutcomes(results: Uint8Array): Outcome[] {
   return (decodeOwnCbor(results) as Reply[]).map((reply) =>
     "errcode" in reply
       ? { error: new SqlError(reply.errcode, reply.message) }

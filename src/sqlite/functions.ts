@@ -22,7 +22,7 @@ export function narrow<T>(value: T): T | number {
 }
 
 /** @param onError Receives whatever a function throws during a statement. */
-export function functionsOf(
+export function guardFunctions(
   database: DatabaseSync,
   onError: (error: unknown) => void,
 ): SqlFunctions {

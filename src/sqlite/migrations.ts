@@ -6,7 +6,7 @@
 import { messageOf } from "../contracts/errors.ts";
 import { describeFound } from "../util/option_checks.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
-import { dropsTable, normalize, scriptOf } from "./statements.ts";
+import { dropsTable, normalize, parseScript } from "./statements.ts";
 import type { ExecOptions, Transaction } from "./types.ts";
 
 const TABLE = "balsa_migrations";
@@ -41,7 +41,7 @@ export async function migrate(
   };
   const appliedCount = await countApplied(db);
   for (const [at, script] of [...scripts.entries()].slice(appliedCount)) {
-    const isRebuild = scriptOf(script).some((it) =>
+    const isRebuild = parseScript(script).some((it) =>
       dropsTable(it) || SETS_KEYS.test(it[0])
     );
     await db.transaction(async (tx) => {

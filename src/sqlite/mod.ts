@@ -26,7 +26,7 @@ import { startMember } from "../service/mod.ts";
 import { systemClock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
 import { Connection } from "./connection.ts";
-import { databaseOf } from "./database.ts";
+import { createDatabase } from "./database.ts";
 import { SqliteMachine } from "./machine.ts";
 import type { Database, DatabaseOptions } from "./types.ts";
 
@@ -69,7 +69,7 @@ export async function openDatabase(
   const machine = new SqliteMachine({ clock, directory, setup });
   const group = await startMember({ ...member, clock, machine });
   const entryBytes = limits?.maxEntryBytes ?? transport?.maxCommandBytes;
-  const db = databaseOf(group, machine, {
+  const db = createDatabase(group, machine, {
     clock,
     turnMs,
     timeoutMs: limits?.timeoutMs ?? 10_000,

@@ -111,10 +111,10 @@ export class Scratch {
     this.discard();
     const source = new DatabaseSync(path, { readOnly: true });
     try {
-      const { quick_check: verdict } = {
+      const { quick_check: result } = {
         ...source.prepare("PRAGMA quick_check(1)").get(),
       };
-      if (verdict !== "ok") throw new Error(`The file is damaged: ${verdict}`);
+      if (result !== "ok") throw new Error(`The file is damaged: ${result}`);
       // Unlike a file copy, a backup includes the content of the source's WAL.
       await backup(source, this.#file.path);
       this.isImport = true;

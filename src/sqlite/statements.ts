@@ -6,6 +6,7 @@
  * @module
  */
 import { copyBytes } from "../util/bytes.ts";
+import { isObject } from "../util/is_object.ts";
 import { describeFound } from "../util/option_checks.ts";
 import type { SqlValue, SqlValues } from "./types.ts";
 
@@ -27,7 +28,7 @@ const TRIGGER = /^(?:explain )?create (?:temp\w* )?trigger\b/i;
 const ACTION = "Cannot run the statement";
 
 /** @throws {TypeError | RangeError} Unless `sql` is one statement that fits `values`. */
-export function statementOf(sql: string, values: SqlValues = []): Statement {
+export function parseStatement(sql: string, values: SqlValues = []): Statement {
   const [first, ...others] = split(sql);
   if (first !== undefined && others.length === 0) return bind(...first, values);
   throw new TypeError(
@@ -38,7 +39,7 @@ export function statementOf(sql: string, values: SqlValues = []): Statement {
 }
 
 /** Returns the statements of a script, which has no parameters. */
-export function scriptOf(sql: string): Statement[] {
+export function parseScript(sql: string): Statement[] {
   return Array.from(split(sql), (statement) => bind(...statement, []));
 }
 
@@ -78,7 +79,7 @@ function* split(sql: string): Generator<[string, string[]]> {
 }
 
 function bind(sql: string, tokens: string[], values: SqlValues): Statement {
-  if (Object(values) !== values || ArrayBuffer.isView(values)) {
+  if (!isObject(values) || ArrayBuffer.isView(values)) {
     throw new TypeError(
       `${ACTION}: the values are ${
         describeFound(values)
@@ -92,13 +93,13 @@ function bind(sql: string, tokens: string[], values: SqlValues): Statement {
     if (token[0] === "?") {
       count = Math.max(count, Number(token.slice(1)) || count + 1);
     } else if (/^[:@$]./.test(token)) {
-      if (list === values) {
+      if (Array.isArray(values)) {
         throw new TypeError(
           `${ACTION}: ${token} is a named parameter. Pass the values as an object, or use ?`,
         );
       }
       const name = token in values ? token : token.slice(1);
-      named[token] = valueOf(Reflect.get(values, name), token);
+      named[token] = toSqlValue(Reflect.get(values, name), token);
     }
   }
   if (count !== list.length) {
@@ -106,10 +107,14 @@ function bind(sql: string, tokens: string[], values: SqlValues): Statement {
       `${ACTION}: found ${list.length} values, expected an array of ${count}`,
     );
   }
-  return [sql, Array.from(list, (it, at) => valueOf(it, `?${at + 1}`)), named];
+  return [
+    sql,
+    Array.from(list, (it, at) => toSqlValue(it, `?${at + 1}`)),
+    named,
+  ];
 }
 
-function valueOf(value: unknown, name: string): SqlValue {
+function toSqlValue(value: unknown, name: string): SqlValue {
   if (value === null) return null;
   if (value instanceof Uint8Array) return copyBytes(value);
   if (typeof value === "string") return checkText(value, name);

@@ -14,7 +14,7 @@ interface Claim {
 
 export class Turns {
   readonly #clock: TimerClock;
-  readonly #line = new Map<MemberId, Claim>();
+  readonly #queue = new Map<MemberId, Claim>();
   #current: { member: MemberId; turnMs: number; timer: number } | undefined;
 
   constructor(clock: TimerClock) {
@@ -27,8 +27,8 @@ export class Turns {
    */
   claim(member: MemberId, turnMs: number): Promise<"granted" | "dropped"> {
     return new Promise((resolve) => {
-      this.#line.get(member)?.resolve("dropped");
-      this.#line.set(member, { turnMs, resolve });
+      this.#queue.get(member)?.resolve("dropped");
+      this.#queue.set(member, { turnMs, resolve });
       if (this.#current === undefined) this.#next();
       else this.end(member);
     });
@@ -46,18 +46,18 @@ export class Turns {
   }
 
   clear(): void {
-    for (const { resolve } of this.#line.values()) resolve("dropped");
-    this.#line.clear();
+    for (const { resolve } of this.#queue.values()) resolve("dropped");
+    this.#queue.clear();
     this.#next();
   }
 
   #next(): void {
     if (this.#current) this.#clock.clearTimer(this.#current.timer);
     this.#current = undefined;
-    const [first] = this.#line;
+    const [first] = this.#queue;
     if (first === undefined) return;
     const [member, { resolve, turnMs }] = first;
-    this.#line.delete(member);
+    this.#queue.delete(member);
     this.#begin(member, turnMs);
     resolve("granted");
   }

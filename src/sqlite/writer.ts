@@ -24,7 +24,7 @@ import {
   type Part,
   type Receipt,
 } from "../codec/sqlite_format.ts";
-import { outcomesIn, QuickStatements, runBatch } from "./forwarding.ts";
+import { decodeOutcomes, QuickStatements, runBatch } from "./forwarding.ts";
 import type { SqliteMachine } from "./machine.ts";
 import type { Statement } from "./statements.ts";
 import type { TransactionOptions } from "./types.ts";
@@ -97,7 +97,7 @@ export class Writer {
     this.#session = group.session();
     const take = (batch: Batch) => this.#take(batch);
     this.#coordinator = new Coordinator(group, machine, this.#clock, take);
-    group.closed.then(() => this.#isStopped());
+    group.closed.then(() => this.#failIfStopped());
   }
 
   /** Resolves with the result of `work` once its round is accepted. */
@@ -112,7 +112,7 @@ export class Writer {
     }
     const { promise, reject, resolve } = Promise.withResolvers();
     const abort = () => settle({ error: signal?.reason });
-    const expire = () => this.#fail([call], this.#timeout());
+    const expire = () => this.#fail([call], this.#timeoutError());
     const timer = clock.setTimer(expire, deadline - clock.now());
     const settle = (outcome: Outcome) => {
       if (!this.#calls.delete(call)) return;
@@ -124,7 +124,7 @@ export class Writer {
     const check = () => {
       // No timer fires while SQLite runs.
       if (clock.now() > deadline) expire();
-      if (!this.#calls.has(call)) throw this.#timeout();
+      if (!this.#calls.has(call)) throw this.#timeoutError();
     };
     const call = { work, options, deadline, turnMs, promise, check, settle };
     if (signal !== undefined) addOnAbort(signal, abort);
@@ -171,7 +171,7 @@ export class Writer {
       const why = `member ${id} is a witness and keeps no data`;
       this.#fail(this.#calls, notWritten("unsupported", why));
     }
-    const isStopped = this.#isStopped();
+    const isStopped = this.#failIfStopped();
     if (isStopped || !this.#coordinator.isLeader) {
       this.#respond([...this.#batches.keys()]);
       if (this.#calls.size === 0 || await this.#forward()) return;
@@ -233,7 +233,7 @@ export class Writer {
     if (!this.#forwarded || receipt?.batch !== this.#forwarded.id) return false;
     const { calls } = this.#forwarded;
     this.#forwarded = undefined;
-    const outcomes = outcomesIn(receipt.results);
+    const outcomes = decodeOutcomes(receipt.results);
     outcomes.forEach((outcome, at) => calls[at]?.settle(outcome));
     return outcomes.length > 0;
   }
@@ -242,7 +242,7 @@ export class Writer {
   async #round(turnMs: number): Promise<boolean> {
     const machine = this.#machine;
     const { scratch, state: { blockCount }, summary: { version } } = machine;
-    const hasTime = this.#slice();
+    const hasTime = this.#startSlice();
     for (const call of this.#calls) {
       // A call that needs a longer turn begins a round of its own.
       if (call.turnMs > turnMs) break;
@@ -268,7 +268,7 @@ export class Writer {
     try {
       if (typeof work === "function") return { value: await work(call) };
       const { connection } = this.#machine.scratch;
-      const hasTime = this.#slice();
+      const hasTime = this.#startSlice();
       const value = connection.runAll(work, options, check);
       if (connection.isPlain && hasTime()) this.#quick.add(work);
       else this.#quick.delete(work);
@@ -288,7 +288,12 @@ export class Writer {
       const isFenced = (summary.receipts.get(member)?.version ?? 0) > after ||
         receipts.some(([other]) => other === member);
       if (isFenced || after > base) continue;
-      const results = runBatch(scratch.connection, batch, room, this.#slice());
+      const results = runBatch(
+        scratch.connection,
+        batch,
+        room,
+        this.#startSlice(),
+      );
       receipts.push([member, id, results]);
     }
     return receipts;
@@ -347,14 +352,14 @@ export class Writer {
     this.#outcomes.clear();
     this.#turnEndsAt = Infinity;
     this.#respond([...this.#batches.keys()]);
-    if (this.#isStopped()) return;
+    if (this.#failIfStopped()) return;
     const message = `Cannot write to the database: ${messageOf(cause)}`;
     this.#fail(this.#calls, new RaftError("storageFailed", message, { cause }));
     this.#machine.scratch.discard();
   }
 
   /** If the member has stopped, fails all calls and returns true. */
-  #isStopped(): boolean {
+  #failIfStopped(): boolean {
     const { stopped } = this.#group.status();
     if (stopped === null) return false;
     this.#refusal = notWritten(stopped.code, stopped.message);
@@ -378,7 +383,7 @@ export class Writer {
     }
   }
 
-  #timeout(): RaftError {
+  #timeoutError(): RaftError {
     const { reasons } = this.#group.explain();
     return notWritten(
       "timeout",
@@ -387,7 +392,7 @@ export class Writer {
   }
 
   /** Returns a function that is true for the next {@linkcode SLICE_MS}. */
-  #slice(): () => boolean {
+  #startSlice(): () => boolean {
     const endsAt = this.#clock.now() + SLICE_MS;
     return () => this.#clock.now() < endsAt;
   }

@@ -16,7 +16,7 @@ import type {
   SnapshotTransfer,
   TransportHandler,
 } from "../contracts/transport.ts";
-import { type CallContext, cloneOf, RpcChannel } from "./rpc_channel.ts";
+import { type CallContext, clone, RpcChannel } from "./rpc_channel.ts";
 import { RemoteGroup, ViewClock } from "./remote_group.ts";
 import type { GroupView } from "./served_group.ts";
 import { portToThread, type WorkerThread } from "./threads.ts";
@@ -130,14 +130,14 @@ export class GroupThread {
     this.#tickMs = options.tuning.tickMs;
     // Clone now: the message is queued until the worker listens, and the caller
     // may mutate `data` meanwhile.
-    const args = [this.#number, cloneOf(options)];
+    const args = [this.#number, clone(options)];
     const timer = this.#clock.setTimer(() => {
       if (this.rpc.isOpen) return;
       this.#ended(`it did not call runWorker() within ${LOAD_MS / 1_000} s`);
     }, LOAD_MS);
     const started = await this.rpc.call<WorkerStarted>("start", args)
       .finally(() => this.#clock.clearTimer(timer));
-    const onNotice = (event: HostEvent) => this.#note(event);
+    const onNotice = (event: HostEvent) => this.#recordEvent(event);
     this.rpc.call("hostEvents", [], { onNotice }).catch(() => {});
     return started;
   }
@@ -246,7 +246,7 @@ export class GroupThread {
       .finally(() => this.#waitingBytes -= bytes);
   }
 
-  #note(event: HostEvent): void {
+  #recordEvent(event: HostEvent): void {
     if (event.type === "repaired" || event.type === "damaged") {
       this.#findings.push(event);
     }

@@ -59,13 +59,14 @@ import type {
 } from "../host/options.ts";
 import type { GroupHost, RaftGroup } from "../host/raft_group.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
+import { isObject } from "../util/is_object.ts";
 import type {
   Explanation,
   GroupEvent,
   GroupStatus,
   StopReason,
 } from "../contracts/status.ts";
-import { copyOf, type RpcChannel } from "./rpc_channel.ts";
+import { deepCopy, type RpcChannel } from "./rpc_channel.ts";
 import {
   FREQUENT,
   type GroupCall,
@@ -208,7 +209,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     const { at, status: sent } = this.#view;
     const status = this.#isDraining ? drained(sent) : sent;
     if (status.stopped !== null) return status;
-    const { ageMs, isCertain } = this.#options.clock.look(at);
+    const { ageMs, isCertain } = this.#options.clock.age(at);
     const grow = (ms: number | null) => ms === null ? null : ms + ageMs;
     return {
       ...status,
@@ -334,7 +335,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     if (status.stopped !== null) {
       throw stopError(status, status.stopped, outcome("notAppended"));
     }
-    const bytes = PROPOSALS.has(method) ? sizeOf(args) : 0;
+    const bytes = PROPOSALS.has(method) ? payloadBytes(args) : 0;
     if (FREQUENT.has(method) && this.#isFull(bytes)) {
       throw new RaftError(
         "overloaded",
@@ -350,9 +351,9 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       number,
       client,
       method,
-      args: copyOf(args),
+      args: deepCopy(args),
       // Pass non-objects through, for the worker to reject.
-      options: Object(options) === options ? others : options,
+      options: isObject(options) ? others : options,
       isObserved,
     };
     const onNotice = (entry: EntryId) => {
@@ -444,15 +445,15 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
  * Sums the strings and byte arrays in a value. Returns 0 for a cyclic value,
  * which is rejected later.
  */
-function sizeOf(value: unknown): number {
+function payloadBytes(value: unknown): number {
   try {
-    return sumOf(value);
+    return sumBytes(value);
   } catch {
     return 0;
   }
 }
 
-function sumOf(value: unknown): number {
+function sumBytes(value: unknown): number {
   if (typeof value === "string") return value.length;
   if (ArrayBuffer.isView(value) || value instanceof ArrayBuffer) {
     return value.byteLength;
@@ -460,7 +461,7 @@ function sumOf(value: unknown): number {
   if (typeof value !== "object" || value === null) return 0;
   const isCollection = value instanceof Map || value instanceof Set;
   const parts: unknown[] = isCollection ? [...value] : Object.values(value);
-  return parts.reduce<number>((sum, part) => sum + sumOf(part), 0);
+  return parts.reduce<number>((sum, part) => sum + sumBytes(part), 0);
 }
 
 /** A session of a group whose member runs in a worker thread. */
@@ -500,7 +501,7 @@ export class ViewClock {
    * Returns the age of a state captured at `at`. The age is uncertain if the
    * clock may have paused since.
    */
-  look(at: number): { readonly ageMs: number; readonly isCertain: boolean } {
+  age(at: number): { readonly ageMs: number; readonly isCertain: boolean } {
     const now = this.#clock.now();
     if (!this.#guard.look(now, this.#clock.wallNow())) this.#jumpedAt = now;
     return { ageMs: Math.max(0, now - at), isCertain: at > this.#jumpedAt };

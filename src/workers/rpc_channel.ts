@@ -129,7 +129,7 @@ export class RpcChannel {
 
   /**
    * Calls a method of the other thread. The arguments must not change until the
-   * end of the current macrotask, see {@linkcode copyOf}.
+   * end of the current macrotask, see {@linkcode deepCopy}.
    *
    * @throws {TypeError} If an argument cannot be copied.
    */
@@ -265,7 +265,7 @@ export class RpcChannel {
       const error = uncopyable(cause);
       if (type === "call") this.#take(id)?.reject(error);
       else if (type !== "result") {
-        this.#port.post([copyOf(message, withPlainCause)]);
+        this.#port.post([deepCopy(message, withPlainCause)]);
       } else this.#port.post([{ type: "error", id, error: pack(error) }]);
     }
   }
@@ -280,37 +280,37 @@ export class RpcChannel {
  * @param replace Returns the value to copy for a property.
  * @throws {TypeError} If the value cannot be copied.
  */
-export function copyOf<T>(
+export function deepCopy<T>(
   value: T,
   replace?: (name: string, part: unknown) => unknown,
 ): T;
-export function copyOf(
+export function deepCopy(
   value: unknown,
   replace = (_name: string, part: unknown) => part,
 ): unknown {
   if (typeof value !== "object" || value === null) return value;
-  if (Array.isArray(value)) return value.map((part) => copyOf(part, replace));
+  if (Array.isArray(value)) return value.map((part) => deepCopy(part, replace));
   if (value instanceof Uint8Array) return new Uint8Array(value);
-  if (value instanceof Map) return new Map(copyOf([...value], replace));
-  if (value instanceof Set) return new Set(copyOf([...value], replace));
+  if (value instanceof Map) return new Map(deepCopy([...value], replace));
+  if (value instanceof Set) return new Set(deepCopy([...value], replace));
   if (Object.getPrototypeOf(value) === Object.prototype) {
     return Object.fromEntries(
       Object.entries(value).map(([name, part]) => [
         name,
-        copyOf(replace(name, part), replace),
+        deepCopy(replace(name, part), replace),
       ]),
     );
   }
-  return cloneOf(value);
+  return clone(value);
 }
 
 /**
- * Copies a value by structured clone. Unlike {@linkcode copyOf}, this keeps
+ * Copies a value by structured clone. Unlike {@linkcode deepCopy}, this keeps
  * shared memory shared.
  *
  * @throws {TypeError} If the value cannot be copied.
  */
-export function cloneOf<T>(value: T): T {
+export function clone<T>(value: T): T {
   try {
     return structuredClone(value);
   } catch (cause) {

@@ -14,6 +14,7 @@ import type {
   GroupStatus,
 } from "../contracts/status.ts";
 import type { CallNames } from "../contracts/named_calls.ts";
+import { isObject } from "../util/is_object.ts";
 import type { CallContext, RpcChannel } from "./rpc_channel.ts";
 
 /** A group of any type. The other thread knows the types. */
@@ -100,7 +101,7 @@ export class ServedGroup {
   }
 
   /** Sends the current state of the group to the other thread. */
-  tell(): void {
+  sendView(): void {
     const { group, lastEvents } = this;
     const { now, notify } = this.#options;
     const at = now();
@@ -117,7 +118,7 @@ export class ServedGroup {
   async events({ notify, signal }: CallContext): Promise<void> {
     for await (const event of this.group.events({ signal })) {
       // A caller that handles the event must not see an older status.
-      this.tell();
+      this.sendView();
       notify(event);
     }
   }
@@ -127,8 +128,10 @@ export class ServedGroup {
     { notify, signal }: CallContext,
     { args, client, isObserved, method, options }: GroupCall,
   ): Promise<unknown> {
-    if (signal !== undefined) Object.assign(Object(options), { signal });
-    if (isObserved) Object.assign(Object(options), { onAppended: notify });
+    if (isObject(options)) {
+      if (signal !== undefined) Object.assign(options, { signal });
+      if (isObserved) Object.assign(options, { onAppended: notify });
+    }
     const target: object = client !== undefined
       ? this.#session(client)
       : OWN_METHODS.has(method)
@@ -138,7 +141,7 @@ export class ServedGroup {
       const called = Reflect.get(target, method);
       return await Reflect.apply(called, target, [...args, options]);
     } finally {
-      if (!FREQUENT.has(method)) this.tell();
+      if (!FREQUENT.has(method)) this.sendView();
     }
   }
 

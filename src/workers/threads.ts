@@ -37,14 +37,14 @@ export function portToThread(
   listen("error", (error) => {
     // Otherwise Deno ends the process.
     if (error instanceof Event) error.preventDefault();
-    onEnd(isNode ? messageOf(error) : Object(error).message);
+    onEnd(isNode ? messageOf(error) : (error as ErrorEvent).message);
   });
   listen(isNode ? "exit" : "close", () => onEnd("it exited"));
   return {
     post: (messages) => thread.postMessage(messages),
     listen: (receive) =>
       listen("message", (value) => {
-        const messages = isNode ? value : Object(value).data;
+        const messages = isNode ? value : (value as MessageEvent).data;
         // See `portToParent`.
         if (messages === null) onEnd("it exited");
         else receive(messages);

@@ -141,7 +141,7 @@ class GroupRunner<D> {
   /** True while a report is scheduled or in flight. */
   #isReporting = false;
   /** Lower bound on the main thread's clock minus this thread's, in ms. */
-  #shift = -Infinity;
+  #clockOffset = -Infinity;
   #host: Promise<LocalHost> | undefined;
   /** Handles the messages from other hosts. */
   #handler: TransportHandler | undefined;
@@ -194,17 +194,17 @@ class GroupRunner<D> {
     );
     const served = new ServedGroup(group, {
       rpc: this.#rpc,
-      now: () => this.#clock.now() + this.#shift,
+      now: () => this.#clock.now() + this.#clockOffset,
       notify,
     });
     this.#groups.set(number, served);
     this.#numbers.set(options.group, number);
-    served.tell();
+    served.sendView();
     await group.closed;
     const lastEvents: GroupEvent[] = [];
     for await (const event of group.events()) lastEvents.push(event);
     served.lastEvents = lastEvents;
-    served.tell();
+    served.sendView();
     // The other thread may call the group until it has received the last state.
     await this.#report();
     this.#groups.delete(number);
@@ -229,7 +229,7 @@ class GroupRunner<D> {
       notify(event);
       if (event.type !== "peer") continue;
       // The status of a group contains the client addresses of other hosts.
-      for (const number of this.#groups.keys()) this.#note(number);
+      for (const number of this.#groups.keys()) this.#markChanged(number);
     }
   }
 
@@ -259,7 +259,7 @@ class GroupRunner<D> {
     const handler = this.#handler;
     if (handler === undefined) return;
     Reflect.apply(Reflect.get(handler, method), handler, args);
-    this.#note();
+    this.#markChanged();
   }
 
   /**
@@ -299,7 +299,7 @@ class GroupRunner<D> {
           logSink: shared.log === false
             ? undefined
             : (...line) => this.#rpc.call("log", line),
-          onWork: (group) => this.#note(this.#numbers.get(group)),
+          onWork: (group) => this.#markChanged(this.#numbers.get(group)),
         },
       );
     const { moved } = shared.recovery;
@@ -349,14 +349,14 @@ class GroupRunner<D> {
   }
 
   /** Adds a group to the next report. The report always includes the host. */
-  #note(number = 0): void {
+  #markChanged(number = 0): void {
     this.#changed.add(number);
     if (this.#isReporting) return;
     this.#isReporting = true;
     this.#clock.setTimer(() => {
       this.#report().catch(() => {}).finally(() => {
         this.#isReporting = false;
-        for (const next of this.#changed) return this.#note(next);
+        for (const next of this.#changed) return this.#markChanged(next);
       });
     }, REPORT_MS);
   }
@@ -369,10 +369,10 @@ class GroupRunner<D> {
     for (const number of this.#changed) {
       if (++count > MAX_REPORTED) break;
       this.#changed.delete(number);
-      this.#groups.get(number)?.tell();
+      this.#groups.get(number)?.sendView();
     }
     const host = await this.#host?.catch(() => undefined);
     const time = await this.#rpc.call<number>("report", [host?.status()]);
-    this.#shift = Math.max(this.#shift, time - this.#clock.now());
+    this.#clockOffset = Math.max(this.#clockOffset, time - this.#clock.now());
   }
 }

@@ -243,7 +243,7 @@ export class WorkerHost<M extends Machines = Machines>
   ): Promise<GroupOf<M[N]>> {
     const checked = parseOptions("Cannot start a group", GROUP, options);
     const { group } = checked;
-    const thread = this.#placeOf(group);
+    const thread = this.#assignThread(group);
     const isNew = !thread.groups.has(group);
     // Count the group now, so that concurrent starts are balanced too.
     thread.groups.add(group);
@@ -259,7 +259,7 @@ export class WorkerHost<M extends Machines = Machines>
       if (code === "storageFailed") thread.hasFailedStorage = true;
       if (code !== "stopped") this.#wakeOthers(started.status());
     });
-    return Object(started);
+    return started as unknown as GroupOf<M[N]>;
   }
 
   /**
@@ -272,7 +272,7 @@ export class WorkerHost<M extends Machines = Machines>
     options: DestroyOptions = {},
   ): Promise<void> {
     checkGroupId("Cannot destroy a group", group);
-    const { groups, rpc } = this.#placeOf(group);
+    const { groups, rpc } = this.#assignThread(group);
     await rpc.call("destroyGroup", [group, options]);
     groups.delete(group);
     this.#known.delete(group);
@@ -326,12 +326,12 @@ export class WorkerHost<M extends Machines = Machines>
     await transport.start(identity, {
       receive: (...frame) => this.#receive(...frame),
       snapshot: async (from, transfer, storageId) =>
-        await this.#threadOf(transfer.group)
+        await this.#findThread(transfer.group)
           .receiveSnapshot(from, transfer, storageId),
       // The workers connect to other hosts. This transport only listens, and
       // sends messages on behalf of leaders that have failed.
       peerState: () => {},
-      refused: (...problem) => this.#threadOf(0).refused(...problem),
+      refused: (...problem) => this.#findThread(0).refused(...problem),
     });
     // Write last, so that a start with a wrong option leaves no record behind.
     await Promise.all(
@@ -404,7 +404,7 @@ export class WorkerHost<M extends Machines = Machines>
   ): void {
     const parts = new Map<GroupThread, Envelope[]>();
     for (const envelope of envelopes) {
-      const thread = this.#threadOf(envelope.group);
+      const thread = this.#findThread(envelope.group);
       const part = parts.get(thread);
       if (part === undefined) parts.set(thread, [envelope]);
       else part.push(envelope);
@@ -421,7 +421,7 @@ export class WorkerHost<M extends Machines = Machines>
    * Returns the thread of a group. Messages for unknown groups go to the first
    * running thread, which reports them.
    */
-  #threadOf(group: GroupId): GroupThread {
+  #findThread(group: GroupId): GroupThread {
     const thread = this.#places.get(group) ??
       this.#threads.find(({ rpc }) => rpc.closedBy === null) ??
       this.#threads[0];
@@ -433,7 +433,7 @@ export class WorkerHost<M extends Machines = Machines>
    * Returns the thread of a group. For a new group, chooses a running thread
    * whose storage works.
    */
-  #placeOf(group: GroupId): GroupThread {
+  #assignThread(group: GroupId): GroupThread {
     const known = this.#places.get(group);
     if (known !== undefined) return known;
     const load = ({ groups, hasFailedStorage, rpc }: GroupThread) =>

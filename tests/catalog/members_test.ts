@@ -226,7 +226,7 @@ describe("the leader of a group", () => {
       }));
       const members = membersFor(wanted);
       while (turns.length < groups.length) {
-        for (const group of groups) members.correct(group);
+        for (const group of groups) members.reconcile(group);
         assertEquals(running.length, 16);
         for (const fail of running.splice(0)) fail();
         await sleep(0);
@@ -260,7 +260,7 @@ describe("the leader of a group", () => {
           changeMembership: fail("change"),
           transferLeadership: fail("transfer"),
         };
-        assertEquals(membersFor(known).correct({ name: "a", member }), false);
+        assertEquals(membersFor(known).reconcile({ name: "a", member }), false);
         await sleep(0);
         assertEquals(calls, expected);
       }

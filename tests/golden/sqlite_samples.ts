@@ -5,7 +5,7 @@
  */
 import { join } from "node:path";
 import { KvStorage, openSqliteKv } from "@balsa/raft/storage/kv";
-import { databaseOf } from "../../src/sqlite/database.ts";
+import { createDatabase } from "../../src/sqlite/database.ts";
 import { SqliteMachine } from "../../src/sqlite/machine.ts";
 import { systemClock } from "../../src/util/clock.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
@@ -25,7 +25,7 @@ export const DATABASE: Sample = {
     });
     const group = await host.startGroup({ ...MEMBER, group: 1, machine });
     const options = { ...MEMBER.limits, clock, turnMs: 200, partBytes: 1_024 };
-    const db = databaseOf(group, machine, options);
+    const db = createDatabase(group, machine, options);
     return {
       async write(round) {
         await db.migrate(MIGRATIONS);

@@ -5,7 +5,7 @@ import { machineCases } from "@balsa/raft/testing";
 import type { CommittedCommand } from "../../src/contracts/state_machine.ts";
 import { type Part, RUN_BLOCKS } from "../../src/codec/sqlite_format.ts";
 import { SqliteMachine } from "../../src/sqlite/machine.ts";
-import { scriptOf } from "../../src/sqlite/statements.ts";
+import { parseScript } from "../../src/sqlite/statements.ts";
 import { systemClock } from "../../src/util/clock.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 
@@ -23,7 +23,7 @@ function apply(machine: SqliteMachine, parts: Part[]): Promise<boolean[]> {
 }
 
 /** Runs a statement on the scratch copy, and returns its round in two parts. */
-function roundOf(
+function runRound(
   { scratch, state, summary }: SqliteMachine,
   sql: string,
 ): [Part, Part] {
@@ -45,8 +45,8 @@ function roundOf(
 
 async function write(machine: SqliteMachine, script: string): Promise<Part[]> {
   const parts = [];
-  for (const [sql] of scriptOf(script)) {
-    parts.push(...roundOf(machine, sql));
+  for (const [sql] of parseScript(script)) {
+    parts.push(...runRound(machine, sql));
     assertEquals(await apply(machine, parts.slice(-2)), [true, true]);
   }
   return parts;
@@ -64,7 +64,7 @@ const commands = await write(
 await source.close();
 
 describe("SqliteMachine", () => {
-  const queries = scriptOf(
+  const queries = parseScript(
     "SELECT * FROM sqlite_schema; PRAGMA page_count; PRAGMA freelist_count; PRAGMA integrity_check",
   );
   for (const { name, run } of machineCases({ create, commands, queries })) {
@@ -74,7 +74,7 @@ describe("SqliteMachine", () => {
   it("refuses parts that are out of order, outdated or from another round", async () => {
     await using machine = create();
     await machine.open();
-    const [first, last] = roundOf(machine, "CREATE TABLE t (a)");
+    const [first, last] = runRound(machine, "CREATE TABLE t (a)");
     const strays = [{ ...last, round: 8 }, { ...last, position: 2 }];
     assertEquals(
       await apply(machine, [last, first, ...strays, last, first, last]),
@@ -89,7 +89,7 @@ describe("SqliteMachine", () => {
       machine,
       "CREATE TABLE gap AS SELECT zeroblob(99999); CREATE TABLE t AS SELECT 5; DROP TABLE gap",
     );
-    const [, { commit }] = roundOf(machine, "VACUUM");
+    const [, { commit }] = runRound(machine, "VACUUM");
     assertEquals(commit?.blockCount, 2);
     while (!machine.scratch.refresh());
     assertEquals(
@@ -130,7 +130,7 @@ describe("SqliteMachine", () => {
         }),
     });
     await machine.open();
-    const [first, last] = roundOf(
+    const [first, last] = runRound(
       machine,
       "CREATE TABLE t AS SELECT randomblob(14000)",
     );

@@ -99,7 +99,7 @@ async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
   return found;
 }
 
-function errorOf(call: Promise<unknown>): Promise<unknown> {
+function catchError(call: Promise<unknown>): Promise<unknown> {
   return call.then(() => undefined, (error) => error);
 }
 
@@ -137,9 +137,9 @@ describe("WorkerHost with interrupted workers", () => {
     const [thread] = rig.threads;
     thread?.block();
     const lost = [
-      errorOf(list.propose(["b"])),
-      errorOf(list.session("client").propose(["c"])),
-      errorOf(list.read(undefined)),
+      catchError(list.propose(["b"])),
+      catchError(list.session("client").propose(["c"])),
+      catchError(list.read(undefined)),
     ];
     thread?.crash();
     const found = (await Promise.all(lost)).map((error) =>
@@ -148,7 +148,7 @@ describe("WorkerHost with interrupted workers", () => {
     assertEquals(found, ["unknown", "unknown", undefined]);
     // Some runtimes continue to run a thread after an error.
     assert(thread?.ended !== undefined);
-    const late = await errorOf(list.propose(["d"]));
+    const late = await catchError(list.propose(["d"]));
     assert(isRaftError(late, "machineFailed"));
     assertEquals(late.outcome, "notAppended");
     assertEquals((await events).filter(isStopped).length, 1);
@@ -258,12 +258,12 @@ describe("WorkerHost with interrupted workers", () => {
       const start = (id: number) => host.startGroup({ ...group, group: id });
       const list = isUsed ? await start(1) : undefined;
       isBroken = true;
-      const error = await errorOf(list?.propose(["a"]) ?? start(1));
+      const error = await catchError(list?.propose(["a"]) ?? start(1));
       assert(isRaftError(error, "storageFailed"));
       await list?.closed;
       for (const id of [2, 3, 4]) await (await start(id)).propose(["a"]);
       // The broken disk may have data of this group.
-      assert(isRaftError(await errorOf(start(1)), "storageFailed"));
+      assert(isRaftError(await catchError(start(1)), "storageFailed"));
       await host.stop();
     }
   });
@@ -343,14 +343,14 @@ describe("WorkerHost with interrupted workers", () => {
     await host.stop();
     const next = await rig.again().start();
     assertEquals(next.groups(), [3]);
-    const error = await errorOf(next.startGroup(group));
+    const error = await catchError(next.startGroup(group));
     assert(isRaftError(error, "removedMember"));
     await next.stop();
   });
 
   it("refuses a wrong address and a move without groups", async () => {
     const rig = new Rig();
-    const refused = await errorOf(rig.start({ recovery: { moved: true } }));
+    const refused = await catchError(rig.start({ recovery: { moved: true } }));
     assert(isRaftError(refused, "identityMismatch"));
     const host = await rig.again().start();
     await (await host.startGroup(group)).ready;
@@ -416,7 +416,7 @@ describe("RaftGroup in a worker", () => {
       const list = await host.startGroup({ ...group, limits: limit });
       await list.ready;
       for (const thread of rig.threads) thread.block();
-      const waiting = [1, 2, 3].map(() => errorOf(list.propose(["a"])));
+      const waiting = [1, 2, 3].map(() => catchError(list.propose(["a"])));
       let error: unknown;
       list.propose(["a"]).catch((thrown) => error = thrown);
       await sleep(0);
@@ -440,7 +440,7 @@ describe("RaftGroup in a worker", () => {
     for (const thread of rig.threads) thread.block();
     for (let count = 0; count < 3; count++) {
       const given = new AbortController();
-      const call = errorOf(list.propose(["a"], { signal: given.signal }));
+      const call = catchError(list.propose(["a"], { signal: given.signal }));
       given.abort("no time");
       assertEquals(await call, "no time");
     }
@@ -464,7 +464,9 @@ describe("RaftGroup in a worker", () => {
     });
     await list.ready;
     for (const thread of rig.threads) thread.block();
-    const waiting = [1, 2, 3].map(() => errorOf(list.session().propose(["a"])));
+    const waiting = [1, 2, 3].map(() =>
+      catchError(list.session().propose(["a"]))
+    );
     let error: unknown;
     list.session().propose(["a"]).catch((thrown) => error = thrown);
     await sleep(0);
@@ -479,7 +481,7 @@ describe("RaftGroup in a worker", () => {
     for (const command of ["throw", "abort"]) {
       const host = await new Rig().start();
       const list = await host.startGroup(group);
-      await errorOf(list.propose([command]));
+      await catchError(list.propose([command]));
       const { cause, code, message } = await list.closed;
       assertEquals(code, "machineFailed");
       assertStringIncludes(message, "no room");
@@ -497,12 +499,12 @@ describe("RaftGroup in a worker", () => {
     const clock = new ViewClock({ now: () => now, wallNow: () => wall });
     now += 50;
     wall += 50;
-    assertEquals(clock.look(100), { ageMs: 50, isCertain: true });
+    assertEquals(clock.age(100), { ageMs: 50, isCertain: true });
     wall += 60_000;
-    assertEquals(clock.look(100).isCertain, false);
+    assertEquals(clock.age(100).isCertain, false);
     now += 10;
     wall += 10;
-    assertEquals(clock.look(155), { ageMs: 5, isCertain: true });
+    assertEquals(clock.age(155), { ageMs: 5, isCertain: true });
   });
 });
 

@@ -140,7 +140,7 @@ const endings: Calls = {
 };
 
 /** Describes a result or an error as text, without log positions. */
-async function outcomeOf(call: () => unknown): Promise<string> {
+async function describeOutcome(call: () => unknown): Promise<string> {
   const describe = (_name: string, value: unknown): unknown => {
     if (!(value instanceof Error)) return value;
     const { message } = value;
@@ -191,7 +191,7 @@ describe("RaftGroup in a worker", () => {
     for (const table of [calls, endings, calls]) {
       for (const [name, call] of Object.entries(table)) {
         const [expected, found] = await Promise.all(
-          groups.map((group) => outcomeOf(() => call(group))),
+          groups.map((group) => describeOutcome(() => call(group))),
         );
         assertEquals(`${name}: ${found}`, `${name}: ${expected}`);
       }

@@ -46,7 +46,7 @@ async function append(
   return counts;
 }
 
-async function refusalOf(start: Promise<unknown>): Promise<string> {
+async function expectRefusal(start: Promise<unknown>): Promise<string> {
   const error = await assertRejects(() => start, RaftError);
   assertEquals(error.code, "identityMismatch");
   return error.message;
@@ -69,7 +69,7 @@ describe("The storages of a WorkerHost", () => {
       second,
       second.copy(),
     ]];
-    for (const disks of wrong) await refusalOf(append(disks));
+    for (const disks of wrong) await expectRefusal(append(disks));
     assertEquals(await append([first, second]), [2, 2]);
   });
 
@@ -78,21 +78,21 @@ describe("The storages of a WorkerHost", () => {
     const third = new MemoryStorage();
     assertEquals(await append([second, first]), [2, 2]);
     assertEquals(await append([third, first, second]), [3, 3]);
-    await refusalOf(append([first, second]));
+    await expectRefusal(append([first, second]));
   });
 
   it("are refused by a host without workers", async () => {
     const [storage] = await usedDisks();
     const transport = new SilentTransport();
-    await refusalOf(RaftHost.start({ ...common, storage, transport }));
+    await expectRefusal(RaftHost.start({ ...common, storage, transport }));
   });
 
   it("can be declared lost one by one, using the id from the error", async () => {
     const [first] = await usedDisks();
-    const message = await refusalOf(append([first]));
+    const message = await expectRefusal(append([first]));
     const lost = JSON.parse(/lostStorages: (.*)`/.exec(message)?.[1] ?? "");
     assertEquals(await append([first, new MemoryStorage()], lost), [2, 1]);
     // The option does not cover the storage that replaced the lost one.
-    await refusalOf(append([first], lost));
+    await expectRefusal(append([first], lost));
   });
 });

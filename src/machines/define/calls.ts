@@ -6,6 +6,7 @@
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import { describeRefusal } from "../../contracts/state_machine.ts";
+import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/option_checks.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./release.ts";
 import type { Write } from "./store.ts";
@@ -30,7 +31,7 @@ const MAX_ERROR_LENGTH = 10_000;
  * that a transform runs once.
  */
 export function parseCall(call: unknown): NamedCall {
-  const { name, input } = Object(call);
+  const { name, input } = isObject(call) ? call : {};
   if (typeof name === "string" && name.length <= MAX_NAME_LENGTH) {
     return { name, input };
   }
@@ -42,7 +43,7 @@ export function parseCall(call: unknown): NamedCall {
 }
 
 /** @throws {RaftError} `invalidCommand` if the handler's schema refuses it. */
-export function inputFor(
+export function parseInput(
   handler: Handler<never>,
   { input, name }: NamedCall,
 ): unknown {
@@ -58,8 +59,9 @@ export function inputFor(
 }
 
 /** Returns the reply for a handler that has thrown. */
-export function replyFor(thrown: unknown): Reply {
-  const { code, name, message = messageOf(thrown) } = Object(thrown);
+export function toErrorReply(thrown: unknown): Reply {
+  const fields = isObject(thrown) ? thrown : {};
+  const { code, name, message = messageOf(thrown) } = fields;
   const text = (value: unknown) => messageOf(value).slice(0, MAX_ERROR_LENGTH);
   return {
     error: {
@@ -70,7 +72,7 @@ export function replyFor(thrown: unknown): Reply {
 }
 
 /** @throws {RaftError} `unsupportedFormat` if another machine wrote the entry. */
-export function effectOf(command: unknown): Effect {
+export function parseEffect(command: unknown): Effect {
   if (Array.isArray(command) && command.length === 3) {
     const [reply, writes, events] = command;
     if (
@@ -89,8 +91,9 @@ function isWrite(write: unknown): write is Write {
   if (!Array.isArray(write)) return false;
   const [table, key, third, value] = write;
   if (typeof table !== "string" || typeof key !== "string") return false;
-  return write.length === 2 ||
-    write.length === 3 && typeof third === "string" ||
-    write.length === 4 && typeof third === "number" &&
-      value instanceof Uint8Array;
+  const isDelete = write.length === 2;
+  const isRangeDelete = write.length === 3 && typeof third === "string";
+  const isPut = write.length === 4 && typeof third === "number" &&
+    value instanceof Uint8Array;
+  return isDelete || isRangeDelete || isPut;
 }

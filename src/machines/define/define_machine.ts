@@ -4,7 +4,7 @@
  * @module
  */
 import { TableMachine } from "./machine.ts";
-import { releaseOf } from "./release.ts";
+import { parseDefinition } from "./release.ts";
 import type {
   DefinedMachine,
   MachineDefinition,
@@ -84,7 +84,7 @@ export function defineMachine<
   OutputOf<EventSchema>,
   State
 > {
-  const release = releaseOf(definition);
+  const release = parseDefinition(definition);
   // The machine checks its values at run time, with the definition's schemas.
   return () => new TableMachine(release) as never;
 }

@@ -4,7 +4,7 @@
  * @module
  */
 import { decodeCbor } from "../../codec/cbor.ts";
-import { effectOf } from "./calls.ts";
+import { parseEffect } from "./calls.ts";
 import { ALL, decodeKey, encodeKey } from "./keys.ts";
 import type { Write } from "./store.ts";
 
@@ -14,7 +14,7 @@ import type { Write } from "./store.ts";
  */
 export function describeEffect(effect: unknown): unknown {
   try {
-    const [{ error, value }, writes, events] = effectOf(effect);
+    const [{ error, value }, writes, events] = parseEffect(effect);
     return { result: value, error, writes: writes.map(describeWrite), events };
   } catch {
     return effect;

@@ -16,10 +16,10 @@ import { describeFound } from "../../util/option_checks.ts";
 import {
   type Effect,
   FIRE,
-  inputFor,
   MIGRATE,
   parseCall,
-  replyFor,
+  parseInput,
+  toErrorReply,
 } from "./calls.ts";
 import { CallContext } from "./command_context.ts";
 import { migrationFailed, rewriteSome, upgrade } from "./migrations.ts";
@@ -117,7 +117,7 @@ export class Fork implements MachineFork<unknown> {
 
   #call(store: Store, call: NamedCall, place: Place): Effect {
     const handler = this.#handler(call.name);
-    const input = inputFor(handler, call);
+    const input = parseInput(handler, call);
     let effect: Effect;
     try {
       effect = this.#run(this.#begin(store), handler, input, place);
@@ -125,7 +125,7 @@ export class Fork implements MachineFork<unknown> {
       this.#source.warnings.handlerThrew(call.name, error);
       // Errors are replicated as results, so a session's retry gets the same
       // one.
-      effect = [replyFor(error), [], []];
+      effect = [toErrorReply(error), [], []];
     }
     return this.#complete(effect, call.name, place);
   }
@@ -148,7 +148,7 @@ export class Fork implements MachineFork<unknown> {
     const [name, raw] = timer;
     try {
       const handler = this.#handler(name);
-      const input = inputFor(handler, { name, input: raw });
+      const input = parseInput(handler, { name, input: raw });
       const [, writes, events] = this.#run(transaction, handler, input, place);
       return this.#complete([NO_VALUE, writes, events], name, place);
     } catch (error) {

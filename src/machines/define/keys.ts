@@ -133,7 +133,7 @@ export function successor(sortKey: string): string {
 }
 
 /** @throws {TypeError | RangeError} If an option is unknown or not a key. */
-export function boundsOf(
+export function toBounds(
   range: Scan<unknown>,
   options: CallShape<KeyRange> = RANGE_OPTIONS,
 ): Bounds {

@@ -23,20 +23,20 @@ import type {
 } from "../../contracts/state_machine.ts";
 import type { LogIndex } from "../../core/types.ts";
 import {
-  effectOf,
   FIRE,
-  inputFor,
   MIGRATE,
   parseCall,
-  replyFor,
+  parseEffect,
+  parseInput,
+  toErrorReply,
 } from "./calls.ts";
 import { Fork, type ForkSource } from "./fork.ts";
 import { assertReadable, lacksFields, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
-import { readSnapshot, snapshotOf } from "./snapshot.ts";
+import { captureSnapshot, readSnapshot } from "./snapshot.ts";
 import { StateView, withoutPromise } from "./state_view.ts";
 import { Store } from "./store.ts";
-import { scheduleOf } from "./timers.ts";
+import { scheduledTimers } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
 import { containsBytes, copyValue } from "./values.ts";
 import { Warnings } from "./warnings.ts";
@@ -105,7 +105,7 @@ export class TableMachine
     const own = this.#own;
     this.#upgraded = undefined;
     const replies = entries.map(({ command, index }) => {
-      const [reply, writes] = effectOf(command);
+      const [reply, writes] = parseEffect(command);
       for (const write of writes) own.store.write(write);
       own.lastIndex = index;
       return containsBytes(reply.value)
@@ -121,7 +121,7 @@ export class TableMachine
   }
 
   eventsOf(command: unknown): readonly unknown[] {
-    return effectOf(command)[2];
+    return parseEffect(command)[2];
   }
 
   query(
@@ -137,7 +137,7 @@ export class TableMachine
         `Cannot call ${call.name}: this release has no query with this name`,
       );
     }
-    const input = inputFor(handler, call);
+    const input = parseInput(handler, call);
     const transaction = this.#beginRead();
     try {
       return view.run(transaction, () => {
@@ -146,7 +146,7 @@ export class TableMachine
       });
     } catch (error) {
       warnings.handlerThrew(call.name, error);
-      return replyFor(error);
+      return toErrorReply(error);
     }
   }
 
@@ -174,7 +174,7 @@ export class TableMachine
     }
     // Timers wait for the upgrade, and for a release that has all migrations.
     const canRun = stored === own && oldest >= own - release.steps.size;
-    for (const [dueAt, id] of canRun ? scheduleOf(store) : []) {
+    for (const [dueAt, id] of canRun ? scheduledTimers(store) : []) {
       if (dueAt > wallNow) wakeAt = Math.min(wakeAt, dueAt);
       if (dueAt > wallNow || commands.length >= MAX_DUE_TIMERS) break;
       commands.push({ name: FIRE, input: id });
@@ -188,7 +188,7 @@ export class TableMachine
   }
 
   snapshot(): SnapshotSource {
-    return snapshotOf(this.#own.store);
+    return captureSnapshot(this.#own.store);
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {

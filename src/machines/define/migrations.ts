@@ -8,6 +8,7 @@
  */
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
+import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/option_checks.ts";
 import { ALL, decodeKey, encodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
@@ -163,7 +164,7 @@ export function rewriteSome(
     const rows = reader.rows(table);
     const from = table === startTable ? startKey ?? "" : "";
     for (const [key, record] of store.tree(table)?.from(from) ?? []) {
-      const isOld = rows.migrationsOf(record).length > 0;
+      const isOld = rows.pendingMigrations(record).length > 0;
       const row = isOld ? rows.get(key) : undefined;
       if (isOld) {
         const { length } = encodeCborBriefly([table, key, version, row]);
@@ -211,11 +212,11 @@ function takeStep(
     const fields = withoutPromise(
       migrateFields(Object.fromEntries(old), view.tables),
     );
-    const mistake = mistakeIn(fields, old, release, version);
+    const mistake = findMistake(fields, old, release, version);
     if (mistake !== undefined) {
       throw new TypeError(`The function ${FIELDS} ${mistake}`);
     }
-    for (const [name, value] of Object.entries(Object(fields))) {
+    for (const [name, value] of Object.entries(fields as object)) {
       rows.set(encodeKey(name), value);
     }
   }
@@ -226,18 +227,18 @@ function takeStep(
  * Describes what is wrong with the result of a `$fields` migration, if
  * anything. The check is strict, because the old values cannot be recovered.
  */
-function mistakeIn(
+function findMistake(
   result: unknown,
   old: ReadonlyMap<string, unknown>,
   release: Release,
   version: number,
 ): string | undefined {
-  if (Object(result) !== result || Array.isArray(result)) {
+  if (!isObject(result) || Array.isArray(result)) {
     return `returned ${
       describeFound(result)
     }, expected an object with the new fields`;
   }
-  const fields = new Map(Object.entries(Object(result)));
+  const fields = new Map(Object.entries(result));
   for (const name of old.keys()) {
     if (fields.has(name) || !release.defaults.has(name)) continue;
     return `did not return ${name}, which this release still declares. Pass on the other fields, as in ({ a, ...rest }) => ({ ...rest, b: a })`;

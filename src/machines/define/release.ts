@@ -8,6 +8,7 @@ import { callback, parseOptions, wholeNumber } from "../../codec/options.ts";
 import { parserOf, type Schema } from "../../contracts/state_machine.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { copyBytes } from "../../util/bytes.ts";
+import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/option_checks.ts";
 import { withoutPromise } from "./state_view.ts";
 import { FIELDS } from "./store.ts";
@@ -53,7 +54,7 @@ export const MAX_NAME_LENGTH = 200;
 const ACTION = "Cannot define a machine";
 
 const SCHEMA = z.custom<Schema<unknown>>(
-  (value) => "parse" in Object(value) || "~standard" in Object(value),
+  (value) => isObject(value) && ("parse" in value || "~standard" in value),
   {
     error: "a Standard Schema or an object with a method parse",
     params: { isTypeError: true },
@@ -63,8 +64,7 @@ const SCHEMA = z.custom<Schema<unknown>>(
 function synchronous<T>(): z.ZodMiniType<T, T> {
   return callback<T>().check(
     z.refine(
-      (work) =>
-        Reflect.get(Object(work), Symbol.toStringTag) !== "AsyncFunction",
+      (work) => !isObject(work) || work[Symbol.toStringTag] !== "AsyncFunction",
       {
         error: "a synchronous function",
         params: { isTypeError: true, found: "is async" },
@@ -122,12 +122,12 @@ type Definition = z.output<typeof DEFINITION>;
 const ANYTHING: Schema<unknown> = { parse: (input) => input };
 
 /** @throws {TypeError | RangeError} If a part of the definition is wrong. */
-export function releaseOf(given: unknown): Release {
+export function parseDefinition(given: unknown): Release {
   const definition = parseOptions(ACTION, DEFINITION, given, CLASS_FORM);
   const { event, onWarning, version } = definition;
   const defaults = new Map<string, Uint8Array>();
   const tables: string[] = [];
-  for (const [name, value] of namedIn(definition.state)) {
+  for (const [name, value] of checkedEntries(definition.state)) {
     if (value instanceof Table) tables.push(name);
     else {
       defaults.set(
@@ -140,16 +140,16 @@ export function releaseOf(given: unknown): Release {
     version,
     defaults,
     tables,
-    commands: handlersOf(definition.commands),
-    queries: handlersOf(definition.queries),
+    commands: parseHandlers(definition.commands),
+    queries: parseHandlers(definition.queries),
     parseEvent: event === undefined ? refuseEvent : parserOf(event),
-    ...migrationsOf(definition, tables),
+    ...parseMigrations(definition, tables),
     onWarning,
   };
 }
 
 /** Like `Object.entries`, but validates the user-chosen names. */
-function namedIn<T>(parts: Readonly<Record<string, T>>): [string, T][] {
+function checkedEntries<T>(parts: Readonly<Record<string, T>>): [string, T][] {
   for (const name of Object.keys(parts)) {
     if (name.startsWith("$") || name.length > MAX_NAME_LENGTH) {
       throw new RangeError(
@@ -160,18 +160,18 @@ function namedIn<T>(parts: Readonly<Record<string, T>>): [string, T][] {
   return Object.entries(parts);
 }
 
-function handlersOf(
+function parseHandlers(
   handlers: Definition["commands"],
 ): Map<string, Handler<object>> {
   return new Map(
-    namedIn(handlers).map(([name, { input, run }]) => [name, {
+    checkedEntries(handlers).map(([name, { input, run }]) => [name, {
       parse: input === undefined ? refuseInput : parserOf(input),
       run,
     }]),
   );
 }
 
-function migrationsOf(
+function parseMigrations(
   definition: Definition,
   tables: readonly string[],
 ): Pick<Release, "migrations" | "steps"> {
@@ -193,7 +193,7 @@ function migrationsOf(
       );
     }
     const droppedTables: string[] = [];
-    for (const [table, convert] of namedIn(byTable)) {
+    for (const [table, convert] of checkedEntries(byTable)) {
       if (convert === undefined) continue;
       if (convert === null) {
         droppedTables.push(table);

@@ -26,14 +26,14 @@ import { Store, versionOf } from "./store.ts";
 const FORMAT = ["tables", 1] as const;
 
 /** Captures the store in O(tables). */
-export function snapshotOf(store: Store): SnapshotSource {
+export function captureSnapshot(store: Store): SnapshotSource {
   const { checksum } = store;
   const tables = store.capture();
   function* frames(): Generator<Uint8Array, void> {
     const writer = new SnapshotFrameWriter();
     yield writer.frame(FORMAT);
     for (const [name, records] of tables) {
-      for (const content of contentsOf(name, records)) {
+      for (const content of tableFrames(name, records)) {
         yield writer.frame(content);
       }
     }
@@ -47,7 +47,7 @@ export function snapshotOf(store: Store): SnapshotSource {
 }
 
 /** Yields the content of each frame of a table. */
-function* contentsOf(
+function* tableFrames(
   name: string,
   records: TreeCapture,
 ): Generator<unknown[], void> {

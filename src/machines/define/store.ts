@@ -97,7 +97,7 @@ export class Store {
     } else {
       const to = write[2];
       const isAll = key === ALL.from && to === ALL.to;
-      table.hash -= isAll ? table.hash : tree.hashOf(key, to);
+      table.hash -= isAll ? table.hash : tree.hashRange(key, to);
       tree.deleteRange(key, to);
     }
     table.hash |= 0;

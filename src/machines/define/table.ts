@@ -6,7 +6,6 @@
 import {
   ALL,
   type Bounds,
-  boundsOf,
   decodeKey,
   encodeKey,
   type KeyRange,
@@ -14,6 +13,7 @@ import {
   SCAN_OPTIONS,
   successor,
   type TableKey,
+  toBounds,
 } from "./keys.ts";
 import type { Rows } from "./transaction.ts";
 
@@ -120,7 +120,7 @@ export class Table<Key extends TableKey = TableKey, Row = unknown> {
    * missing value. Use `clear` to delete all rows.
    */
   deleteRange(range: KeyRange<Key>): number {
-    const bounds = boundsOf(range);
+    const bounds = toBounds(range);
     if (Object.values(range).every((bound) => bound === undefined)) {
       throw new TypeError(
         "Cannot delete a range: it has no bound. To delete all rows, call clear()",
@@ -136,18 +136,18 @@ export class Table<Key extends TableKey = TableKey, Row = unknown> {
 
   /** Returns the number of rows in a range, without reading them. */
   count(range: KeyRange<Key> = {}): number {
-    return this.#rows("read").count(boundsOf(range));
+    return this.#rows("read").count(toBounds(range));
   }
 
   /** Returns the key and the row with the lowest key of a range. */
   first(range: KeyRange<Key> = {}): [key: Key, row: Row] | undefined {
-    const key = this.#rows("read").first(boundsOf(range));
+    const key = this.#rows("read").first(toBounds(range));
     return key === undefined ? undefined : this.#entry(key);
   }
 
   /** Returns the key and the row with the highest key of a range. */
   last(range: KeyRange<Key> = {}): [key: Key, row: Row] | undefined {
-    const key = this.#rows("read").last(boundsOf(range));
+    const key = this.#rows("read").last(toBounds(range));
     return key === undefined ? undefined : this.#entry(key);
   }
 
@@ -176,7 +176,7 @@ export class Table<Key extends TableKey = TableKey, Row = unknown> {
   }
 
   *#scan<T>(scan: Scan<Key>, read: (key: string) => T): Generator<T, void> {
-    let bounds: Bounds = boundsOf(scan, SCAN_OPTIONS);
+    let bounds: Bounds = toBounds(scan, SCAN_OPTIONS);
     const { limit = Infinity, reverse = false } = scan;
     for (let count = 0; count < limit; count++) {
       const rows = this.#rows("read");

@@ -22,7 +22,7 @@ const LAST_RETRY_MS = 60_000;
 export type Timer = readonly [name: string, input: unknown, failures: number];
 
 /** Yields the time and the id of each timer, the earliest first. */
-export function* scheduleOf(
+export function* scheduledTimers(
   store: Store,
 ): Generator<readonly [dueAt: number, id: string], void> {
   for (const [key] of store.tree(TIMERS)?.from("") ?? []) {

@@ -122,7 +122,7 @@ export class Rows {
     const record = this.#tree.get(key);
     if (record === undefined) return undefined;
     const bytes = record.value;
-    const steps = this.migrationsOf(record);
+    const steps = this.pendingMigrations(record);
     let value = decodeOwnCbor(bytes);
     if (steps.length > 0) value = this.#migrated(key, value, steps);
     // Queries do not cache rows, because they may scan any number of them.
@@ -175,7 +175,7 @@ export class Rows {
   }
 
   /** Returns the migrations that a stored record has not gone through. */
-  migrationsOf(record: StoredValue): readonly RowMigration[] {
+  pendingMigrations(record: StoredValue): readonly RowMigration[] {
     const steps = this.#options.migrations.get(this.#name) ?? [];
     if (steps.length === 0) return steps;
     const written = versionOf(record);

@@ -12,12 +12,12 @@ const MAX_VALUE_DEPTH = 200;
 /**
  * Encodes plain data. The result is valid only until the next encoding.
  *
- * @param nameOf Names the value for an error, such as "the result".
+ * @param describe Names the value for an error, such as "the result".
  * @throws {TypeError} If the value is not plain data.
  */
 export function encodeBriefly(
   value: unknown,
-  nameOf: () => string,
+  describe: () => string,
 ): Uint8Array {
   try {
     return encodeCborBriefly(value, Infinity, MAX_VALUE_DEPTH);
@@ -26,7 +26,7 @@ export function encodeBriefly(
     const { path, what } = cause;
     const place = path.length === 0 ? "it" : path.join(".");
     throw new TypeError(
-      `Cannot encode ${nameOf()}: ${place} is ${what}, expected plain data`,
+      `Cannot encode ${describe()}: ${place} is ${what}, expected plain data`,
       { cause },
     );
   }

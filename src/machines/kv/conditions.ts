@@ -23,12 +23,12 @@ export type Step = Exclude<KvOperation, KvTxn>;
 /**
  * Approximate memory that an item of a range needs besides its key and value.
  * In the size limit of a batch, each key that a comparison visits also counts
- * as this many bytes. Must never change, see {@linkcode mostResultBytes}.
+ * as this many bytes. Must never change, see {@linkcode resultSizeBound}.
  */
 const ITEM_BYTES = 64;
 /**
  * Longest encoded result of an operation, without keys and values. Must never
- * change, see {@linkcode mostResultBytes}.
+ * change, see {@linkcode resultSizeBound}.
  */
 const RESULT_BYTES = 128;
 /**
@@ -225,14 +225,14 @@ function isOrdered(order: number, is: KvComparison["is"]): boolean {
  * This calculation must never change: it decides which commands of a batch are
  * applied, so members on different versions would diverge.
  */
-export function mostResultBytes(
+export function resultSizeBound(
   command: KvSingleCommand,
   content: Content,
 ): number {
   const { leases } = content;
   switch (command.type) {
     case "txn":
-      return mostTxnBytes(command, content);
+      return txnSizeBound(command, content);
     case "revoke":
       return RESULT_BYTES + textBytes(leases.get(command.lease)?.keys ?? []);
     case "lock": {
@@ -244,7 +244,7 @@ export function mostResultBytes(
   }
 }
 
-function mostTxnBytes(txn: KvTxn, content: Content): number {
+function txnSizeBound(txn: KvTxn, content: Content): number {
   const reading = new Reading(content, txn);
   const conditions = txn.if ?? [];
   for (const condition of conditions) {
@@ -257,7 +257,7 @@ function mostTxnBytes(txn: KvTxn, content: Content): number {
     const steps: Step[] = [];
     for (const step of branch) {
       if (step.type === "txn") {
-        bytes += mostTxnBytes(step, content);
+        bytes += txnSizeBound(step, content);
         continue;
       }
       bytes += RESULT_BYTES + textBytes([step.key]);

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { mostResultBytes } from "./conditions.ts";
+import { resultSizeBound } from "./conditions.ts";
 import type { Content } from "./content.ts";
 import type { Lease } from "./leases.ts";
 import { KV_LIMITS, type KvCommand, type KvRevoke } from "./types.ts";
@@ -21,7 +21,7 @@ export function expiryCommands(
   let bytes = Infinity;
   for (const { id, renewals } of expired) {
     const command = { type: "revoke", lease: id, renewals } as const;
-    const own = mostResultBytes(command, content);
+    const own = resultSizeBound(command, content);
     bytes += own;
     // A batch skips the commands whose results do not fit.
     if (

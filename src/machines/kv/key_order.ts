@@ -50,12 +50,12 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
  */
 export function keyFromBytes(bytes: Uint8Array): string {
   const text = decoder.decode(bytes);
-  return text.includes("\ufffd") ? keyOf(fromCodeUnits(bytes)) : text;
+  return text.includes("\ufffd") ? decodeEscaped(fromCodeUnits(bytes)) : text;
 }
 
 /** Returns the bytes of a key. The inverse of {@linkcode keyFromBytes}. */
 export function keyToBytes(key: string): Uint8Array<ArrayBuffer> {
-  return key.isWellFormed() ? encoder.encode(key) : bytesOf(key);
+  return key.isWellFormed() ? encoder.encode(key) : encodeEscaped(key);
 }
 
 /** Returns the sort key of a key, a prefix or the bound of a range. */
@@ -63,7 +63,7 @@ export function toSortKey(key: string): string {
   if (!NOT_ASCII.test(key)) return key;
   return isReserved(key)
     ? RESERVED_SORT_KEY + toSortKey(key.slice(1))
-    : fromCodeUnits(bytesOf(key));
+    : fromCodeUnits(encodeEscaped(key));
 }
 
 /** The inverse of {@linkcode toSortKey}. */
@@ -71,7 +71,7 @@ export function fromSortKey(sortKey: string): string {
   if (!NOT_ASCII.test(sortKey)) return sortKey;
   return sortKey >= RESERVED_SORT_KEY
     ? RESERVED + fromSortKey(sortKey.slice(1))
-    : keyOf(sortKey);
+    : decodeEscaped(sortKey);
 }
 
 /** Returns true for the sort key of an ordinary or a reserved key. */
@@ -84,7 +84,7 @@ export function isSortKey(text: string): boolean {
 // Key conversion blocks `apply`, so the next two functions use loops: `replace`
 // with a callback takes milliseconds on a long key.
 
-function bytesOf(key: string): Uint8Array<ArrayBuffer> {
+function encodeEscaped(key: string): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(3 * key.length);
   let end = 0;
   for (let at = 0; at < key.length; at++) {
@@ -104,7 +104,7 @@ function bytesOf(key: string): Uint8Array<ArrayBuffer> {
 }
 
 /** Decodes the well-formed sequences of RFC 3629, and escapes all other bytes. */
-function keyOf(bytes: string): string {
+function decodeEscaped(bytes: string): string {
   const units = new Uint16Array(bytes.length);
   let end = 0;
   for (let at = 0; at < bytes.length; at++) {
@@ -151,17 +151,17 @@ export function utf8Length(text: string): number {
  * false for reserved keys, so check the keys of untrusted clients with it.
  */
 export function isKvKey(key: string): boolean {
-  return key !== "" && standsForBytes(key, KV_LIMITS.maxKeyBytes);
+  return key !== "" && isCanonical(key, KV_LIMITS.maxKeyBytes);
 }
 
 /** Returns true if `text` is the canonical form of at most `most` bytes. */
-export function standsForBytes(text: string, most: number): boolean {
+export function isCanonical(text: string, most: number): boolean {
   if (text.length > most) return false;
   if (text.isWellFormed()) {
     return text.length * 3 <= most || utf8Length(text) <= most;
   }
-  const bytes = bytesOf(text);
-  return bytes.length <= most && keyOf(fromCodeUnits(bytes)) === text;
+  const bytes = encodeEscaped(text);
+  return bytes.length <= most && decodeEscaped(fromCodeUnits(bytes)) === text;
 }
 
 /** Returns the reserved key or prefix with this name. */

@@ -174,7 +174,7 @@ export class Leases {
     };
     this.#leases.set(id, lease);
     this.#renewed.add(lease);
-    this.#digest = (this.#digest + hashOf(lease)) | 0;
+    this.#digest = (this.#digest + hashLease(lease)) | 0;
     return lease;
   }
 
@@ -186,12 +186,12 @@ export class Leases {
 
   /** Resets a lease's TTL without ending its waiting state. */
   restart(lease: Lease): void {
-    this.#digest = (this.#digest - hashOf(lease)) | 0;
+    this.#digest = (this.#digest - hashLease(lease)) | 0;
     lease.renewals += 1;
     lease.expiresAt = undefined;
     this.#ending.delete(lease);
     this.#renewed.add(lease);
-    this.#digest = (this.#digest + hashOf(lease)) | 0;
+    this.#digest = (this.#digest + hashLease(lease)) | 0;
   }
 
   /** Removes a lease that has no keys and no lock. */
@@ -199,7 +199,7 @@ export class Leases {
     this.#leases.delete(lease.id);
     this.#renewed.delete(lease);
     this.#ending.delete(lease);
-    this.#digest = (this.#digest - hashOf(lease)) | 0;
+    this.#digest = (this.#digest - hashLease(lease)) | 0;
   }
 
   /** Moves a key from one lease to another. 0 means no lease. */
@@ -216,7 +216,7 @@ export class Leases {
     lease.lock = lock;
     lease.isWaiting = lock.clients.length > 1;
     this.#locks.set(name, lock);
-    this.#digest = (this.#digest + hashOfClient(name, owner, lease)) | 0;
+    this.#digest = (this.#digest + hashClient(name, owner, lease)) | 0;
     return lock;
   }
 
@@ -231,7 +231,7 @@ export class Leases {
     lease.lock = undefined;
     const at = lock.clients.findIndex((client) => client.lease === lease);
     for (const { owner } of lock.clients.splice(at, 1)) {
-      this.#digest = (this.#digest - hashOfClient(lock.name, owner, lease)) | 0;
+      this.#digest = (this.#digest - hashClient(lock.name, owner, lease)) | 0;
     }
     if (lock.clients.length === 0) this.#locks.delete(lock.name);
     return at === 0 ? lock : undefined;
@@ -271,7 +271,7 @@ export class Leases {
     const isNewTerm = term !== this.#term;
     this.#term = term;
     for (const lease of isNewTerm ? this.#leases.values() : this.#renewed) {
-      lease.expiresAt = now + durationOf(lease) + GRACE_MS;
+      lease.expiresAt = now + effectiveTtlMs(lease) + GRACE_MS;
       this.#earliest = Math.min(this.#earliest, lease.expiresAt);
     }
     this.#renewed.clear();
@@ -307,7 +307,10 @@ export class Leases {
   /** Returns a lease's remaining TTL. */
   remainingMs(lease: Lease, now: number): number {
     const { expiresAt = Infinity } = lease;
-    const remaining = Math.min(expiresAt - GRACE_MS - now, durationOf(lease));
+    const remaining = Math.min(
+      expiresAt - GRACE_MS - now,
+      effectiveTtlMs(lease),
+    );
     return Math.max(Math.floor(remaining), 0);
   }
 }
@@ -317,14 +320,14 @@ export function holdsLock(lease: Lease): boolean {
   return lease.lock?.clients[0]?.lease === lease;
 }
 
-function durationOf({ isWaiting, ttlMs }: Lease): number {
+function effectiveTtlMs({ isWaiting, ttlMs }: Lease): number {
   return isWaiting ? KV_LIMITS.waitingTtlMs : ttlMs;
 }
 
-function hashOf({ id, renewals, ttlMs }: Lease): number {
+function hashLease({ id, renewals, ttlMs }: Lease): number {
   return hashInteger64(id, hashInteger(ttlMs, renewals));
 }
 
-function hashOfClient(name: string, owner: string, { id }: Lease): number {
+function hashClient(name: string, owner: string, { id }: Lease): number {
   return hashText(name, hashText(owner, hashInteger64(id)));
 }

@@ -7,7 +7,7 @@ import {
 import { interruptible } from "../../util/aborts.ts";
 import { hashInteger } from "../../codec/hash.ts";
 import { toItem, toLeaseItem, toRevisions, watchMachine } from "./answers.ts";
-import { holds, mostResultBytes, unknownType } from "./conditions.ts";
+import { holds, resultSizeBound, unknownType } from "./conditions.ts";
 import { Content } from "./content.ts";
 import { expiryCommands } from "./expiry.ts";
 import {
@@ -435,7 +435,7 @@ export class KvMachine
     const results: KvSingleResult[] = [];
     let bytes = 0;
     for (const command of commands) {
-      bytes += mostResultBytes(command, this.#content);
+      bytes += resultSizeBound(command, this.#content);
       if (bytes > KV_LIMITS.maxBatchResultBytes && commands.length > 1) break;
       results.push(this.#run(command));
     }
@@ -523,26 +523,27 @@ export class KvMachine
 
   #revoke({ lease, renewals, waiting = false }: KvRevoke): KvSingleResult {
     const found = this.#leases.get(lease);
-    if (
-      found === undefined ||
-      renewals !== undefined && renewals !== found.renewals ||
-      waiting && (found.lock === undefined || holdsLock(found))
-    ) return { type: "noSuchLease", lease };
+    if (found === undefined) return { type: "noSuchLease", lease };
+    const wasRenewed = renewals !== undefined && renewals !== found.renewals;
+    const isQueued = found.lock !== undefined && !holdsLock(found);
+    if (wasRenewed || waiting && !isQueued) {
+      return { type: "noSuchLease", lease };
+    }
     const lock = this.#leases.dequeue(found);
-    const heir = lock?.clients[0];
-    const ofLock = lock === undefined ? "" : lockKeyOf(lock);
+    const nextHolder = lock?.clients[0];
+    const ofLock = lock === undefined ? "" : lockSortKey(lock);
     const deleted: string[] = [];
     for (const sortKey of [...found.keys].sort()) {
       if (sortKey !== ofLock) deleted.push(fromSortKey(sortKey));
       // The next holder overwrites the key of the lock below.
-      else if (heir !== undefined) continue;
+      else if (nextHolder !== undefined) continue;
       this.#content.remove(sortKey);
     }
     this.#leases.remove(found);
     this.#content.waiters.wake(lease);
-    if (lock !== undefined && heir !== undefined) {
-      this.#leases.restart(heir.lease);
-      this.#giveToFirst(lock);
+    if (lock !== undefined && nextHolder !== undefined) {
+      this.#leases.restart(nextHolder.lease);
+      this.#grantLock(lock);
     }
     return { type: "revoke", revision: this.#store.latest, deleted };
   }
@@ -554,16 +555,16 @@ export class KvMachine
     }
     const lease = this.#leases.grant(ttlMs);
     const lock = this.#leases.enqueue(name, owner, lease);
-    const token = holder === undefined ? this.#giveToFirst(lock) : null;
+    const token = holder === undefined ? this.#grantLock(lock) : null;
     return { type: "lock", lease: Number(lease.id), token };
   }
 
   /** Grants a lock to the head of its queue, and returns the new token. */
-  #giveToFirst(lock: Lock): number {
+  #grantLock(lock: Lock): number {
     const [first] = lock.clients;
     if (first !== undefined) {
       const value = encoder.encode(first.owner);
-      this.#content.write(lockKeyOf(lock), value, first.lease.id);
+      this.#content.write(lockSortKey(lock), value, first.lease.id);
       lock.token = this.#store.latest;
       this.#content.waiters.wake(first.lease.id);
     }
@@ -616,6 +617,6 @@ export class KvMachine
   }
 }
 
-function lockKeyOf({ name }: Lock): string {
+function lockSortKey({ name }: Lock): string {
   return toSortKey(lockKey(name));
 }

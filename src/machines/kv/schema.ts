@@ -9,10 +9,10 @@ import { safeParseWith } from "../../codec/parse.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import { describeIssue } from "../../contracts/state_machine.ts";
 import {
+  isCanonical,
   isKvKey,
   isReserved,
   lockKey,
-  standsForBytes,
   utf8Length,
   withoutMark,
 } from "./key_order.ts";
@@ -103,7 +103,7 @@ const keyCondition = strictObject({
  */
 const bound = z.string().check(
   z.refine(
-    (text) => standsForBytes(withoutMark(text), KV_LIMITS.maxKeyBytes + 4),
+    (text) => isCanonical(withoutMark(text), KV_LIMITS.maxKeyBytes + 4),
     {
       error: `must be well-formed text of at most ${
         KV_LIMITS.maxKeyBytes + 4

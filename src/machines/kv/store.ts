@@ -282,7 +282,7 @@ export class Store {
     const before = this.#records.delete(sortKey);
     if (before === undefined) return undefined;
     this.#digest = (this.#digest - before.hash) | 0;
-    this.#bytes -= sizeOf(sortKey, before);
+    this.#bytes -= entryBytes(sortKey, before);
     const revision = this.#revision + 1;
     this.#record(new Change(revision, sortKey, before));
     return before;
@@ -320,7 +320,7 @@ export class Store {
       const { revision } = change;
       if (revision > last && (left <= bytes || revision === newest)) break;
       last = revision;
-      left -= oldBytesOf(change);
+      left -= replacedBytes(change);
     }
     this.compact(last);
   }
@@ -386,7 +386,7 @@ export class Store {
   }
 
   #countChange(change: Change, sign: 1 | -1): void {
-    this.#oldBytes += sign * oldBytesOf(change);
+    this.#oldBytes += sign * replacedBytes(change);
     this.#changeBytes += sign * (CHANGE_BYTES + change.sortKey.length);
   }
 
@@ -396,7 +396,7 @@ export class Store {
     after: StoredValue,
   ): void {
     this.#digest = (this.#digest + after.hash - (before?.hash ?? 0)) | 0;
-    this.#bytes += sizeOf(sortKey, after) - sizeOf(sortKey, before);
+    this.#bytes += entryBytes(sortKey, after) - entryBytes(sortKey, before);
   }
 }
 
@@ -412,11 +412,11 @@ function after(changes: readonly Change[], revision: number): Change[] {
   return changes.slice(low);
 }
 
-function oldBytesOf(change: Change): number {
+function replacedBytes(change: Change): number {
   return change.before?.length ?? 0;
 }
 
-function sizeOf(sortKey: string, stored: StoredValue | undefined): number {
+function entryBytes(sortKey: string, stored: StoredValue | undefined): number {
   return stored === undefined ? 0 : KEY_BYTES + sortKey.length + stored.length;
 }
 

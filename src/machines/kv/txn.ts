@@ -38,9 +38,9 @@ export function runTxn(
   );
   const ranges = steps.filter((step) => step.type === "range");
   // If several operations fail, report the same one as etcd.
-  const refusal = firstOf(writes, (step) => refusalOf(content, step)) ??
+  const refusal = findRefusal(writes, (step) => checkWrite(content, step)) ??
     content.leaseRefusal(writes) ??
-    firstOf(ranges, (range) => content.unavailable(range));
+    findRefusal(ranges, (range) => content.unavailable(range));
   if (refusal !== undefined) return refusal;
   reading.add(steps);
   if (reading.isTooLarge) return { type: "tooLarge", bytes: reading.bytes };
@@ -64,7 +64,7 @@ function flatten({ steps }: Branch): Step[] {
 }
 
 /** Returns the first result that is not `undefined`. */
-function firstOf<S extends Step>(
+function findRefusal<S extends Step>(
   steps: readonly S[],
   check: (step: S) => KvSingleResult | undefined,
 ): KvSingleResult | undefined {
@@ -76,7 +76,7 @@ function firstOf<S extends Step>(
 }
 
 /** Returns why a write must be refused, considered in isolation. */
-function refusalOf(content: Content, step: Step): KvSingleResult | undefined {
+function checkWrite(content: Content, step: Step): KvSingleResult | undefined {
   const { key, type } = step;
   if (type === "update" && content.store.get(toSortKey(key)) === undefined) {
     return { type: "noSuchKey", key };

@@ -183,7 +183,7 @@ class HeldLock {
         }
         await this.#waitForToken(lease);
       }
-      if (failures === MAX_LATE_RENEWALS) throw lease.errorOf(SLOW);
+      if (failures === MAX_LATE_RENEWALS) throw lease.lossError(SLOW);
     }
   }
 
@@ -224,7 +224,7 @@ class HeldLock {
       const command = { type: "lock", name, owner, ttlMs, wait: true } as const;
       const propose = () => this.#group.propose(command);
       retryIfLeaderFails(propose, signal).then(async ({ result }) => {
-        if (result.type !== "lock") throw refusalOf(result, `take ${what}`);
+        if (result.type !== "lock") throw refusalError(result, `take ${what}`);
         const { lease: id } = result;
         const lease = new KeptLease(this.#group, { id, ttlMs, what });
         resolve(lease);
@@ -310,7 +310,7 @@ export class KeptLease {
   static async grant(group: LockGroup, ttlMs: number): Promise<KeptLease> {
     const sentAt = now();
     const { result } = await group.propose({ type: "grant", ttlMs });
-    if (result.type !== "lease") throw refusalOf(result, "create a lease");
+    if (result.type !== "lease") throw refusalError(result, "create a lease");
     // Generated ids are never bigints.
     const id = Number(result.lease);
     const lease = new KeptLease(group, { id, ttlMs, what: `the lease ${id}` });
@@ -379,7 +379,7 @@ export class KeptLease {
     return true;
   }
 
-  errorOf(reason: string): Error {
+  lossError(reason: string): Error {
     const message = `Cannot keep ${this.#what}: ${reason}`;
     return this.#group.lossError?.(message) ??
       new RaftError("leadershipLost", message);
@@ -416,7 +416,7 @@ export class KeptLease {
 
   #lose(reason: string): void {
     clearTimeout(this.#timer);
-    this.#lost.abort(this.errorOf(reason));
+    this.#lost.abort(this.lossError(reason));
   }
 }
 
@@ -443,7 +443,7 @@ async function retryIfLeaderFails<T>(
 }
 
 /** Returns the error for a command that has created no lease. */
-function refusalOf({ type }: KvResult, action: string): RaftError {
+function refusalError({ type }: KvResult, action: string): RaftError {
   return type === "full"
     ? new RaftError(
       "storeFull",

@@ -135,7 +135,7 @@ class Page {
     return rank > 0 ? this.entry(rank - 1) : undefined;
   }
 
-  hashOf(from: string, to: string): number {
+  hashRange(from: string, to: string): number {
     const end = this.rank(to);
     let sum = 0;
     for (let rank = this.rank(from); rank < end; rank++) {
@@ -183,10 +183,10 @@ class Page {
       this.#bytes.length >= SHORT_BUFFER_BYTES;
     if (before !== undefined) this.#remove(index);
     this.#usedBytes += length;
-    if (!hasRoom && isAscending) this.#move(LONG_BUFFER_BYTES);
+    if (!hasRoom && isAscending) this.#reallocate(LONG_BUFFER_BYTES);
     else if (before !== undefined && (!hasRoom || this.#isWasteful)) {
-      this.#move(Math.max(MIN_REWRITTEN_BYTES, this.#usualRoom));
-    } else if (!hasRoom) this.#move();
+      this.#reallocate(Math.max(MIN_REWRITTEN_BYTES, this.#defaultCapacity));
+    } else if (!hasRoom) this.#reallocate();
     const at = this.#length;
     writeRecord(this.#view, this.#bytes, at, sortKey, value, data);
     if (isLong(value)) {
@@ -201,13 +201,13 @@ class Page {
   /** Removes an existing key. */
   delete(sortKey: string): void {
     this.#remove(this.rank(sortKey));
-    if (this.#isWasteful) this.#move();
+    if (this.#isWasteful) this.#reallocate();
   }
 
   deleteRange(from: string, to: string): void {
     const start = this.rank(from);
     this.#remove(start, this.rank(to) - start);
-    if (this.#isWasteful) this.#move();
+    if (this.#isWasteful) this.#reallocate();
   }
 
   /**
@@ -226,9 +226,9 @@ class Page {
     const page = new Page(this.generation);
     if (followsLatest && index === this.size) {
       const isLong = this.#bytes.length >= LONG_BUFFER_BYTES;
-      page.#move(isLong ? LONG_BUFFER_BYTES : SHORT_BUFFER_BYTES);
+      page.#reallocate(isLong ? LONG_BUFFER_BYTES : SHORT_BUFFER_BYTES);
       // This page will probably get no more keys. Free its replaced records.
-      if (this.#length > this.#usedBytes) this.#move(this.#usedBytes);
+      if (this.#length > this.#usedBytes) this.#reallocate(this.#usedBytes);
       return [sortKey, page];
     }
     page.#view = this.#view;
@@ -241,15 +241,15 @@ class Page {
       page.#usedBytes += recordLength(this.#view, at);
     }
     this.#usedBytes -= page.#usedBytes;
-    page.#move();
-    this.#move();
+    page.#reallocate();
+    this.#reallocate();
     return [readKey(page.#view, 0), page];
   }
 
   /** Releases the free space, if there is enough to justify the copy. */
   shrink(): void {
     const freeBytes = this.#bytes.length - this.#usedBytes;
-    if (freeBytes > this.#usedBytes / 16) this.#move(this.#usedBytes);
+    if (freeBytes > this.#usedBytes / 16) this.#reallocate(this.#usedBytes);
   }
 
   /** See {@linkcode RecordTree.check}. */
@@ -288,12 +288,12 @@ class Page {
   }
 
   /** Buffer size for the live records plus headroom. */
-  get #usualRoom(): number {
+  get #defaultCapacity(): number {
     return this.#usedBytes + Math.min(this.#usedBytes, MAX_FREE_BYTES);
   }
 
   /** Compacts the live records into a new buffer of `room` bytes. */
-  #move(room = this.#usualRoom): void {
+  #reallocate(room = this.#defaultCapacity): void {
     const source = this.#bytes;
     // A record with a long key can be larger than a whole page.
     const target = new Uint8Array(
@@ -400,11 +400,11 @@ class Branch {
     return undefined;
   }
 
-  hashOf(from: string, to: string): number {
+  hashRange(from: string, to: string): number {
     const last = this.#indexOf(to);
     let sum = 0;
     for (let at = this.#indexOf(from); at <= last; at++) {
-      sum = (sum + (this.#children[at]?.hashOf(from, to) ?? 0)) | 0;
+      sum = (sum + (this.#children[at]?.hashRange(from, to) ?? 0)) | 0;
     }
     return sum;
   }
@@ -582,8 +582,8 @@ export class RecordTree {
   }
 
   /** Sums the record hashes in `[from, to)`, modulo 2^32. O(range). */
-  hashOf(from: string, to: string): number {
-    return this.#root.hashOf(from, to);
+  hashRange(from: string, to: string): number {
+    return this.#root.hashRange(from, to);
   }
 
   /** Returns the entry with the lowest key that is at least `from`. O(log n). */

@@ -140,12 +140,16 @@ export function newLength(
   value: Uint8Array,
   data: KeyData,
 ): number {
-  return bytesOf(flagsOf(sortKey, value, data), sortKey.length, value.length);
+  return recordBytes(
+    computeFlags(sortKey, value, data),
+    sortKey.length,
+    value.length,
+  );
 }
 
 /** Returns the length of the record at position `at`. */
 export function recordLength(view: DataView, at: number): number {
-  return bytesOf(
+  return recordBytes(
     view.getUint8(at),
     view.getUint16(at + KEY_LENGTH, LITTLE_ENDIAN),
     view.getUint32(at + VALUE_LENGTH, LITTLE_ENDIAN),
@@ -166,7 +170,7 @@ export function writeRecord(
   data: KeyData,
 ): void {
   const { created, lease, revision, version } = data;
-  const flags = flagsOf(sortKey, value, data);
+  const flags = computeFlags(sortKey, value, data);
   view.setUint8(at, flags);
   view.setUint16(at + KEY_LENGTH, sortKey.length, LITTLE_ENDIAN);
   view.setUint32(at + VALUE_LENGTH, value.length, LITTLE_ENDIAN);
@@ -178,13 +182,13 @@ export function writeRecord(
       view.setBigInt64(at + LEASE, lease, LITTLE_ENDIAN);
     } else view.setFloat64(at + LEASE, lease, LITTLE_ENDIAN);
   }
-  const keyAt = at + bytesOf(flags, 0, 0);
+  const keyAt = at + recordBytes(flags, 0, 0);
   for (let unit = 0; unit < sortKey.length; unit++) {
     const code = sortKey.charCodeAt(unit);
     if ((flags & IS_WIDE) === 0) view.setUint8(keyAt + unit, code);
     else view.setUint16(keyAt + 2 * unit, code, LITTLE_ENDIAN);
   }
-  const valueAt = at + bytesOf(flags, sortKey.length, 0);
+  const valueAt = at + recordBytes(flags, sortKey.length, 0);
   if (!isLong(value)) bytes.set(value, valueAt);
   const numbers = hashInteger(
     revision,
@@ -207,7 +211,7 @@ export function readHash(view: DataView, at: number): number {
 export function readKey(view: DataView<ArrayBuffer>, at: number): string {
   const flags = view.getUint8(at);
   const length = view.getUint16(at + KEY_LENGTH, LITTLE_ENDIAN);
-  const keyAt = at + bytesOf(flags, 0, 0);
+  const keyAt = at + recordBytes(flags, 0, 0);
   const units = new Array<number>(length);
   for (let unit = 0; unit < length; unit++) {
     units[unit] = unitAt(view, flags, keyAt, unit);
@@ -226,7 +230,7 @@ export function compareKey(
 ): number {
   const flags = view.getUint8(at);
   const length = view.getUint16(at + KEY_LENGTH, LITTLE_ENDIAN);
-  const keyAt = at + bytesOf(flags, 0, 0);
+  const keyAt = at + recordBytes(flags, 0, 0);
   const shorter = Math.min(length, sortKey.length);
   for (let unit = 0; unit < shorter; unit++) {
     const difference = unitAt(view, flags, keyAt, unit) -
@@ -247,7 +251,7 @@ function unitAt(
     : view.getUint16(keyAt + 2 * unit, LITTLE_ENDIAN);
 }
 
-function flagsOf(
+function computeFlags(
   sortKey: string,
   value: Uint8Array,
   { created, lease, revision, version }: KeyData,
@@ -266,7 +270,7 @@ function isWide(sortKey: string): boolean {
 }
 
 /** Returns the length of a record with a key of `units` units. */
-function bytesOf(flags: number, units: number, valueBytes: number): number {
+function recordBytes(flags: number, units: number, valueBytes: number): number {
   const head = (flags & HAS_METADATA) === 0
     ? HEAD_BYTES
     : HEAD_BYTES_WITH_METADATA;

@@ -4,9 +4,9 @@ import fc from "fast-check";
 import { decodeCbor, encodeCbor } from "../../../src/codec/cbor.ts";
 import {
   ALL,
-  boundsOf,
   decodeKey,
   encodeKey,
+  toBounds,
 } from "../../../src/machines/define/keys.ts";
 import { property } from "../../core/properties/property.ts";
 import { assertMentions } from "../../support/messages.ts";
@@ -84,7 +84,7 @@ describe("the bounds of a range", () => {
     );
     property(
       fc.property(range, key, text, (range, other, end) => {
-        const { from, to } = boundsOf(range);
+        const { from, to } = toBounds(range);
         const near = Object.values(range).flatMap((bound) => [
           bound,
           typeof bound === "object" ? [...bound, end] : bound + end,

@@ -27,7 +27,7 @@ const newMachine = defineMachine({
 type Runner = MachineRunner<unknown, unknown, unknown, unknown>;
 
 /** Returns a function that executes a call on one fork of the runner. */
-function forkOf(runner: Runner) {
+function createFork(runner: Runner) {
   const fork = runner.fork(1);
   return (index: number, request: Uint8Array): CommandEntry => {
     const place = { first: { index, term: 1 }, maxEntryBytes: 1 << 20 };
@@ -52,7 +52,7 @@ async function valuesOf(
 describe("The memory of a defined machine", () => {
   it("is not shared between a result and the log", async () => {
     const runner: Runner = new MachineRunner(newMachine());
-    const entry = forkOf(runner)(1, runner.encode({ name: "nested" }));
+    const entry = createFork(runner)(1, runner.encode({ name: "nested" }));
     const [value] = await valuesOf(runner, [entry]);
     entry.data.fill(0);
     assertEquals(value, [new Map([["a", { bytes: Uint8Array.of(1, 2) }]])]);
@@ -62,7 +62,7 @@ describe("The memory of a defined machine", () => {
     const runner: Runner = new MachineRunner(newMachine());
     const request = runner.encode({ name: "erase", input: Uint8Array.of(7) });
     const before = request.slice();
-    forkOf(runner)(1, request);
+    createFork(runner)(1, request);
     assertEquals(request, before);
   });
 
@@ -70,10 +70,10 @@ describe("The memory of a defined machine", () => {
     const runner: Runner = new MachineRunner(newMachine());
     const fill = (from: number, to: number) =>
       runner.encode({ name: "fill", input: { from, to } });
-    const execute = forkOf(runner);
+    const execute = createFork(runner);
     // This effect comes from another fork, so it is visible only after a
     // rebase.
-    const marker = forkOf(runner)(2, fill(1_000, 1_001));
+    const marker = createFork(runner)(2, fill(1_000, 1_001));
     await runner.apply([execute(1, fill(0, 300)), marker]);
     assertEquals(await valuesOf(runner, [execute(3, fill(0, 0))]), [301]);
   });

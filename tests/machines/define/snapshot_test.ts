@@ -20,7 +20,7 @@ import {
   assertCode,
   Leader,
   snapshotBytes,
-  streamOf,
+  toStream,
   untyped,
 } from "./support.ts";
 
@@ -71,7 +71,7 @@ function leaderWith(...files: [name: string, text: string][]): Leader {
 function restoreFrames(...frames: readonly unknown[][]): Promise<void> {
   const writer = new SnapshotFrameWriter();
   const chunks = frames.map((frame) => writer.frame(frame));
-  return untyped(newFiles).restore(streamOf(...chunks));
+  return untyped(newFiles).restore(toStream(...chunks));
 }
 
 describe("the contract of state machines holds for a defined machine", () => {
@@ -126,7 +126,7 @@ describe("the snapshot of a defined machine", () => {
     const leader = leaderWith(["b", "2"]);
     for (const one of damaged) {
       await assertRejects(
-        () => leader.machine.restore(streamOf(one)),
+        () => leader.machine.restore(toStream(one)),
         RaftError,
       );
     }
@@ -156,7 +156,7 @@ describe("the snapshot of a defined machine", () => {
     const json = new TextEncoder().encode('{"total":5}');
     for (
       const [restore, fact] of [
-        [() => untyped(newFiles).restore(streamOf(json)), "defineMachine"],
+        [() => untyped(newFiles).restore(toStream(json)), "defineMachine"],
         [() => restoreFrames(["kv", 1]), "defineMachine"],
         [() => restoreFrames(["tables", 2]), "later version"],
       ] as const

@@ -47,7 +47,7 @@ export async function snapshotBytes(
   return joinBytes(chunks);
 }
 
-export async function* streamOf(
+export async function* toStream(
   ...chunks: readonly Uint8Array[]
 ): AsyncGenerator<Uint8Array, void> {
   yield* chunks;
@@ -126,7 +126,7 @@ export class Leader {
     this.apply();
     const bytes = await snapshotBytes(this.#machine);
     this.#machine = untyped(newMachine);
-    await this.#machine.restore(streamOf(bytes));
+    await this.#machine.restore(toStream(bytes));
     this.#fork = this.#machine.fork();
   }
 }

@@ -230,9 +230,9 @@ describe("A lease", () => {
       );
       for (let count = 0; count < 10; count++) {
         await world.advance(2_000);
-        const fate = await renew();
-        assert(fate.type === "rejected" && isRaftError(fate.error));
-        assertEquals(fate.error.code, "overloaded");
+        const renewal = await renew();
+        assert(renewal.type === "rejected" && isRaftError(renewal.error));
+        assertEquals(renewal.error.code, "overloaded");
       }
       await world.advance(1_900);
       for (const disk of disks) disk.release();
@@ -240,9 +240,13 @@ describe("A lease", () => {
       await world.advance(2_000);
       const remainingMs = leader.machine.remainingMs(lease, world.clock.now());
       assert(remainingMs !== undefined && remainingMs > 0);
-      const fate = await renew();
-      assert(fate.type === "resolved");
-      assertEquals(fate.value.result, { type: "lease", lease, ttlMs: 6_000 });
+      const renewal = await renew();
+      assert(renewal.type === "resolved");
+      assertEquals(renewal.value.result, {
+        type: "lease",
+        lease,
+        ttlMs: 6_000,
+      });
       const renewedAt = world.clock.now();
       assertInTime(await leader.ended(lease) - renewedAt, 6_000);
     }));

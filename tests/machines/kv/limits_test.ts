@@ -4,7 +4,7 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { mostResultBytes } from "../../../src/machines/kv/conditions.ts";
+import { resultSizeBound } from "../../../src/machines/kv/conditions.ts";
 import { Content } from "../../../src/machines/kv/content.ts";
 import { lockKey, toSortKey } from "../../../src/machines/kv/key_order.ts";
 import {
@@ -62,7 +62,7 @@ describe("limits of KvMachine, which must be equal in all releases", () => {
       [{ type: "txn", then: [{ type: "txn" }] }, 256],
     ];
     assertEquals(
-      cases.map(([command]) => mostResultBytes(command, content)),
+      cases.map(([command]) => resultSizeBound(command, content)),
       cases.map(([, bytes]) => bytes),
     );
   });

@@ -39,7 +39,7 @@ function groupWith(before: (command: KvCommand) => void = () => {}): LockGroup {
   };
 }
 
-function failureOf(group: LockGroup): Promise<RaftError> {
+function catchFailure(group: LockGroup): Promise<RaftError> {
   const work = () => assert(false, "the work has begun");
   return assertRejects(() => withLock(group, machine, LOCK, work), RaftError);
 }
@@ -58,7 +58,7 @@ describe("withLock()", () => {
     const group = groupWith();
     for (
       const { code, outcome, retryable } of [
-        await failureOf(group),
+        await catchFailure(group),
         await assertRejects(() => KeptLease.grant(group, 1_000), RaftError),
       ]
     ) {
@@ -70,7 +70,7 @@ describe("withLock()", () => {
   });
 
   it("gives up if every leader fails", async () => {
-    const error = await failureOf(groupWith(() => {
+    const error = await catchFailure(groupWith(() => {
       skippedMs += 1_000;
       throw new RaftError("leadershipLost", "?", { outcome: "unknown" });
     }));
@@ -78,14 +78,14 @@ describe("withLock()", () => {
   });
 
   it("gives up and releases the lock if every renewal takes longer than the lock lasts", async () => {
-    const error = await failureOf(groupWith(() => skippedMs += LOCK.ttlMs));
+    const error = await catchFailure(groupWith(() => skippedMs += LOCK.ttlMs));
     assertEquals(error.code, "leadershipLost");
     const answer = machine.query({ type: "lock", name: LOCK.name });
     assertEquals(answer, { type: "lock", holder: null });
   });
 
   it("gives up if every lease ends before its first renewal arrives", async () => {
-    const error = await failureOf(groupWith((command) => {
+    const error = await catchFailure(groupWith((command) => {
       if (command.type === "renew") apply({ ...command, type: "revoke" });
     }));
     assertEquals(error.code, "leadershipLost");

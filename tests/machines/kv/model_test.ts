@@ -160,24 +160,24 @@ class Model {
 
   #revoke(lease: KvLeaseId): KvResult {
     this.leases.delete(lease);
-    let heir: [string, ModelClient] | undefined;
+    let nextHolder: [string, ModelClient] | undefined;
     for (const [name, lock] of this.locks) {
       const held = lock.clients[0]?.lease === lease;
       lock.clients = lock.clients.filter((client) => client.lease !== lease);
       const [next] = lock.clients;
       if (next === undefined) this.locks.delete(name);
-      else if (held) heir = [name, next];
+      else if (held) nextHolder = [name, next];
     }
     const deleted: string[] = [];
     const all = [...this.keys].sort(([a], [b]) => utf8Order(a, b));
     for (const [key, item] of all) {
       if (item.lease !== lease) continue;
-      if (heir !== undefined && key === lockKey(heir[0])) continue;
+      if (nextHolder !== undefined && key === lockKey(nextHolder[0])) continue;
       this.#remove(key);
       if (isKvKey(key)) deleted.push(key);
     }
-    if (heir !== undefined) {
-      const [name, { lease: next, owner }] = heir;
+    if (nextHolder !== undefined) {
+      const [name, { lease: next, owner }] = nextHolder;
       const token = this.#write(lockKey(name), utf8(owner), next);
       const lock = this.locks.get(name);
       if (lock !== undefined) lock.token = token;

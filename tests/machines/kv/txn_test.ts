@@ -38,12 +38,12 @@ class Store {
   }
 
   read(...keys: string[]): unknown[] {
-    return summaryOf(this.txn({ then: keys.map(get) }));
+    return summarize(this.txn({ then: keys.map(get) }));
   }
 }
 
 /** Returns the results, with the value and the revision for each key that was read. */
-function summaryOf({ results }: KvTxnResult): unknown[] {
+function summarize({ results }: KvTxnResult): unknown[] {
   return results.map((result) => {
     if (result.type !== "get") return result;
     return result.item && [result.item.value, result.item.revision];
@@ -58,7 +58,7 @@ describe("a transaction", () => {
     });
     const written = { type: "put", revision: 2 };
     assertEquals(result.revision, 2);
-    assertEquals(summaryOf(result), [
+    assertEquals(summarize(result), [
       written,
       { type: "delete", deleted: true },
       written,
@@ -82,7 +82,7 @@ describe("a transaction", () => {
     const store = new Store();
     const result = store.txn({ then: [remove("b"), get("a"), get("b")] });
     assertEquals(result.revision, 1);
-    assertEquals(summaryOf(result), [{ type: "delete", deleted: false }, [
+    assertEquals(summarize(result), [{ type: "delete", deleted: false }, [
       utf8("hi"),
       1,
     ], null]);
@@ -93,7 +93,7 @@ describe("a transaction", () => {
     const store = new Store();
     store.run(put("b", ""));
     const then = [get("a"), put("a", "new"), get("a"), remove("b"), get("b")];
-    assertEquals(summaryOf(store.txn({ then })), [
+    assertEquals(summarize(store.txn({ then })), [
       [utf8("hi"), 1],
       { type: "put", revision: 3 },
       [utf8("new"), 3],

@@ -77,7 +77,7 @@ class Family {
       rank: tree.rank(this.#key(to)),
       first: numberOf(tree.first(this.#key(from))),
       last: numberOf(tree.last(this.#key(to))),
-      hash: tree.hashOf(this.#key(from), this.#key(to)),
+      hash: tree.hashRange(this.#key(from), this.#key(to)),
     }, {
       size: model.size,
       rank: keysIn(model, 0, to).length,

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import type { LocalHost } from "../../../src/host/raft_host.ts";
-import { databaseOf } from "../../../src/sqlite/database.ts";
+import { createDatabase } from "../../../src/sqlite/database.ts";
 import { SqliteMachine } from "../../../src/sqlite/machine.ts";
 import { type Database, SqlError } from "../../../src/sqlite/mod.ts";
 import type { SimRandom } from "../../../src/simulator/base/prng.ts";
@@ -155,7 +155,7 @@ export class SqliteScenario implements Scenario {
       snapshots,
       tuning: { electionTicks, heartbeatTicks, maxCommittedBytes },
     });
-    const db = databaseOf(group, machine, {
+    const db = createDatabase(group, machine, {
       ...settings,
       clock,
       timeoutMs: CALL_MS,

@@ -232,7 +232,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a new group stores its data on a minority of the voters",
     patches: [{
       file: BOOTSTRAP,
-      find: `heard.length > voters.length / 2`,
+      find: `reachable.length > voters.length / 2`,
       replace: `true`,
     }],
   },

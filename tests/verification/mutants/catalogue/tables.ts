@@ -66,7 +66,7 @@ export const TABLES: readonly Mutant[] = [
     tests: MODEL_TESTS,
     patches: [{
       file: `${DEFINE}/store.ts`,
-      find: `tree.hashOf(key, to)`,
+      find: `tree.hashRange(key, to)`,
       replace: `0`,
     }],
   },

@@ -1,0 +1,13 @@
+/**
+ * Narrows values of unknown origin, such as user input and thrown errors.
+ *
+ * @module
+ */
+
+/** Returns true for anything but a primitive, including a function. */
+export function isObject(
+  value: unknown,
+): value is Readonly<Record<PropertyKey, unknown>> {
+  return typeof value === "function" ||
+    typeof value === "object" && value !== null;
+}
