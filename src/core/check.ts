@@ -19,8 +19,9 @@ import type { HardState } from "./types.ts";
 export function checkRaft(raft: Raft): void {
   raft.log.check();
   assertRole(raft);
-  // Production asserts this only of a new leader, because callers of the core may
-  // bootstrap as in etcd, with a snapshot of term 1 and no stored term.
+  // In production, only a new leader asserts this, because callers may
+  // bootstrap the core as in etcd: with a snapshot of term 1 and no stored
+  // term.
   assertOrder(
     raft.log.runs.lastTerm,
     raft.term,

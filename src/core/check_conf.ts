@@ -81,8 +81,8 @@ export function checkConf(conf: ConfState): void {
 }
 
 /**
- * Returns true if a group can have this configuration. Every group has a voter.
- * Without this check, a damaged configuration could give one member a majority.
+ * Returns true if the configuration has a voter and breaks no rule. A corrupt
+ * configuration could otherwise give a single member a majority.
  */
 export function isValidConf(conf: ConfState): boolean {
   return conf.voters.length > 0 && brokenRule(conf) === undefined;

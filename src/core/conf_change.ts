@@ -34,7 +34,7 @@ export type ConfMisfit =
   | "witness"
   | "otherStorage";
 
-/** A configuration travels in single messages, so its size needs a limit. */
+/** A configuration must fit into one message, so this list is capped. */
 const MAX_REMOVED_ADDRESSES = 100;
 
 /** A mutable copy of a configuration. */
@@ -59,7 +59,6 @@ export function leavesJoint(change: ConfChange): boolean {
   return change.transition === "auto" && change.steps.length === 0;
 }
 
-/** Returns true if a configuration is joint. */
 export function isJoint(conf: ConfState): boolean {
   return conf.votersOutgoing.length > 0;
 }
@@ -114,12 +113,10 @@ export function applySimple(
  * Returns true if a data member loses its vote in a group with witnesses. Such
  * a change needs a joint configuration.
  *
- * Without a joint configuration, a majority before the change and a majority
- * after it may have only witnesses in common. The member that loses its vote
- * may be the only data member with the latest entries. The logs of all other
- * candidates are then too short, and the witnesses vote for none of them. A
- * joint configuration prevents this: the group leaves it only when a data voter
- * of the new configuration has all committed entries.
+ * Otherwise the old and new majorities might overlap only in witnesses. If the
+ * outgoing voter were the only data member with the latest entries, the
+ * witnesses would reject every remaining candidate. A joint configuration ends
+ * only once a data voter of the new half has all committed entries.
  */
 function takesVoteBesideWitness(
   conf: ConfState,
@@ -148,7 +145,6 @@ export function enterJoint(
   return confOf(draft);
 }
 
-/** Leaves a joint configuration. */
 export function leaveJoint(conf: ConfState): ConfState | ConfMisfit {
   if (!isJoint(conf)) return "notJoint";
   const draft = draftOf(conf);

@@ -110,8 +110,7 @@ export interface CoreConfig {
   readonly forwardProposals: boolean;
   /**
    * Whether the group is protected against members whose disk was replaced by
-   * an empty one, and which therefore lack entries that they have acknowledged
-   * (H80):
+   * an empty one, and which therefore lack entries that they have acknowledged:
    *
    * - The first election needs the votes of all initial members. A member that
    *   has entries never votes for a candidate without any, so members with empty
@@ -144,18 +143,17 @@ export interface CoreConfig {
    */
   readonly quiesceTicks: number;
   /**
-   * A disk counts as stalled if a flush is pending and no flush has completed
-   * for this many ticks. The state machine of a host's member counts as stalled
-   * if one call of `apply` takes 5 times as long, or up to 60 times as long if
-   * recent calls were slow too. A leader with a stalled disk or state machine
-   * gives up its leadership. 0 turns this off.
+   * A disk counts as stalled once a pending flush has made no progress for this
+   * many ticks. In a host, the state machine counts as stalled once a call of
+   * `apply` takes 5 times as long (up to 60 times if recent calls were also
+   * slow). A stalled leader gives up leadership. 0 turns this off.
    *
    * @default {20}
    */
   readonly stallTicks: number;
 }
 
-/** The settings that differ from the defaults, as tests may give them. */
+/** Overrides of the default settings. Only tests override the profile. */
 export interface ConfigOverrides extends Partial<CoreConfig> {
   readonly [PROFILE]?: Partial<Profile>;
 }

@@ -1,15 +1,14 @@
 /**
- * Detects a disk that does not complete its writes (H20).
+ * Detects a stalled disk (H20).
  *
  * @module
  */
 
-/** Watches whether this member's disk completes its writes. */
+/** Measures how long this member has been waiting for a flush. */
 export class DiskWatch {
   /**
-   * Whether a term is on disk. This is true from the first flushed write on,
-   * because that write always contains a term. After a restart, a member
-   * without a stored term counts as new.
+   * Whether a term is on disk, as it is after the first flush. Without one, a
+   * restarted member counts as new.
    */
   holdsTerm: boolean;
   /**
@@ -51,7 +50,6 @@ export class DiskWatch {
     this.ticks = 0;
   }
 
-  /** Called at every tick. */
   tick(): void {
     if (this.#awaited > this.#durable) this.ticks++;
   }

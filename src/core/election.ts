@@ -15,7 +15,6 @@ import { broadcastAppend } from "./replication.ts";
 import { allVoters } from "./tracker.ts";
 import type { ConfState, EntryId, LogIndex, MemberId, Term } from "./types.ts";
 
-/** Which kind of campaign a member starts. */
 export type CampaignKind = "preVote" | "election" | "transfer";
 
 /**
@@ -33,16 +32,16 @@ export function maybeCampaign(raft: Raft, kind: CampaignKind): boolean {
   // Terms above 2^53 - 1 cannot be counted exactly.
   if (raft.term >= Number.MAX_SAFE_INTEGER) return false;
   if (raft.log.mayHoldUnappliedConf || raft.isStalled) return false;
-  // The lease that it has granted binds this member's own vote too.
+  // A granted lease also forbids this member to vote for itself.
   if (kind !== "transfer" && raft.lease.ignoreCandidateTicks > 0) return false;
   campaign(raft, kind);
   return true;
 }
 
 /**
- * Campaigns after a timeout or on request. Starts with a pre-vote if the option
- * `preVote` is true. A bootstrap always does, so that a member stays in term 0
- * for as long as it waits for the others.
+ * Campaigns after a timeout or on request. Starts with a pre-vote if `preVote`
+ * is on, and always during bootstrap, so that a member stays in term 0 while it
+ * waits for the others.
  */
 export function timeoutCampaign(raft: Raft): boolean {
   const isPre = raft.config.preVote || needsAllVotes(raft);
@@ -86,11 +85,10 @@ function campaign(raft: Raft, kind: CampaignKind): void {
 }
 
 /**
- * Called at every tick of a pre-candidate. Retries the request for pre-votes
- * once, shortly after the first request, for all voters that have not
- * responded. These voters may have ignored the first request because their last
- * contact with the leader was slightly later than this member's. Without the
- * second request, this member would have to wait for its next election timeout.
+ * Repeats the pre-vote request once, shortly after the first, to the voters
+ * that have not responded. They may have ignored it because they heard from the
+ * leader slightly later than this member did, which would otherwise cost a
+ * whole election timeout.
  */
 export function retryPreVotes(raft: Raft): void {
   const { config, electionElapsed, log, profile, term, tracker } = raft;
@@ -121,10 +119,9 @@ function sendVoteRequest(raft: Raft, request: VoteRequest): void {
   };
   if (kind === "preVote") raft.send({ type: "requestPreVote", ...header });
   else {
-    // Send this only after the term, the vote and the log are durable. The
-    // votes of the other members may be enough to win. If this member then
-    // crashed and forgot the term, it could campaign again in the same term
-    // with another log, and win twice.
+    // Wait until the term, the vote and the log are durable. Otherwise this
+    // member could win on the others' votes alone, crash, forget the term, and
+    // win it again with a different log.
     raft.sendAfterPersist({
       type: "requestVote",
       ...header,

@@ -1,11 +1,11 @@
 /**
- * Fast failover. If a follower learns that the leader's process has ended, it
- * asks for pre-votes without waiting for its election timeout. All other rules
- * still apply. A leader that is still in contact with a quorum remains leader
- * (thesis §4.2.3, §9.6). Members keep their lease grants.
+ * Fast failover: a follower that learns that the leader's process has exited
+ * asks for pre-votes without waiting for its election timeout. Granted leases
+ * still hold, and a leader in contact with a quorum stays in office (thesis
+ * §4.2.3, §9.6).
  *
- * If two members ask for pre-votes at the same time, one of them gives up its
- * campaign, so that they do not split the votes (see `settleTie`).
+ * If two members ask for pre-votes at once, one withdraws to avoid a split vote
+ * (see `settleTie`).
  *
  * @module
  */
@@ -16,8 +16,8 @@ import { allVoters, isVoter, isWitness } from "./tracker.ts";
 import type { MemberId } from "./types.ts";
 
 /**
- * After a leader has failed, its followers campaign one after another. This is
- * the delay between two campaigns, in heartbeat intervals.
+ * Heartbeat intervals between the staggered campaigns of a failed leader's
+ * followers.
  */
 const HEARTBEATS_PER_RANK = 2;
 
@@ -41,10 +41,7 @@ export function forgetLeader(raft: Raft): void {
   raft.failureDetector.clear();
 }
 
-/**
- * Called at every tick. If the leader has failed, campaigns after this member's
- * delay.
- */
+/** Counts down to this member's campaign while the leader is suspected. */
 export function tickFailureDetector(raft: Raft): void {
   const { failureDetector } = raft;
   if (failureDetector.suspect === null || raft.role !== "follower") return;
@@ -55,9 +52,9 @@ export function tickFailureDetector(raft: Raft): void {
 }
 
 /**
- * Keeps a pre-vote request that this member ignored because it has a leader.
- * The leader may have failed, and the candidate may have noticed the failure
- * first. When this member also notices the failure, it responds to the request.
+ * Saves a pre-vote request that was ignored because this member has a leader.
+ * The candidate may just have noticed the leader's failure first, so the
+ * request is answered if this member comes to suspect the leader too.
  */
 export function holdPreVote(
   raft: Raft,
@@ -68,9 +65,8 @@ export function holdPreVote(
 }
 
 /**
- * Called after this member has responded to a pre-vote request. Campaigns
- * immediately if this member's log is more up to date than the candidate's and
- * this member directly follows the candidate in the order of `rankOf`.
+ * Campaigns early if this member is next in line after the candidate (see
+ * `rankOf`) and has a more up-to-date log.
  */
 export function maybeTakeTurn(raft: Raft, message: RequestPreVote): void {
   const { failureDetector, lease, log } = raft;
@@ -86,15 +82,12 @@ export function maybeTakeTurn(raft: Raft, message: RequestPreVote): void {
 }
 
 /**
- * Called for a pre-vote request. If this member also asks for pre-votes, both
- * members could win the pre-vote and then split the votes in the election. To
- * prevent this, the member with the less up-to-date log gives up its campaign.
- * If the logs are equal, the member with the greater id gives up.
+ * Breaks the tie between two pre-candidates, which could otherwise both win the
+ * pre-vote and then split the vote. The one with the less up-to-date log
+ * withdraws or, if the logs are equal, the one with the higher id.
  *
- * @returns False if this member must not respond to the request. In this case,
- * this
- *   member continues its campaign. The sender gives up its own campaign when it
- *   receives the request of this member.
+ * @returns False if the request must go unanswered. The sender will withdraw
+ * when it receives this member's own request.
  */
 export function settleTie(raft: Raft, message: RequestPreVote): boolean {
   const { log, profile, role, term, tracker } = raft;
@@ -112,10 +105,7 @@ export function settleTie(raft: Raft, message: RequestPreVote): boolean {
   return true;
 }
 
-/**
- * If this member's lease grant has ended, responds to the last pre-vote request
- * that it ignored.
- */
+/** Answers the saved pre-vote request once the granted lease has expired. */
 function respondToHeld(raft: Raft): void {
   const { held } = raft.failureDetector;
   if (held === null || raft.lease.ignoreCandidateTicks > 0) return;

@@ -92,7 +92,6 @@ export class Inflights {
     }
   }
 
-  /** Removes all appends. */
   reset(): void {
     this.#start = 0;
     this.#count = 0;
@@ -134,8 +133,8 @@ export class BatchSize {
   readonly #least: number;
   readonly #most: number;
   /**
-   * Last index of an append that the limit has shortened; 0 for none. When the
-   * follower has acknowledged this index, the limit doubles.
+   * Last index of an append that hit the limit; 0 for none. The limit doubles
+   * when the follower acknowledges this index.
    */
   #cutAt: LogIndex = 0;
 
@@ -148,10 +147,7 @@ export class BatchSize {
       : this.#most;
   }
 
-  /**
-   * Called when an append was shortened to fit into `bytes`. `lastIndex` is the
-   * last index of the shortened append.
-   */
+  /** Records that the append ending at `lastIndex` hit the size limit. */
   cut(lastIndex: LogIndex): void {
     if (this.#cutAt === 0) this.#cutAt = lastIndex;
   }
@@ -183,21 +179,20 @@ const MAX_BYTES_PER_TICK = 256 << 10;
 const MIN_BYTES_PER_TICK = 16 << 10;
 
 /**
- * Estimates whether large appends are still on their way to a follower. Small
+ * Estimates whether large appends are still in transit to a follower. Small
  * messages can overtake them, so the response to a later message does not prove
- * that they are lost. If the leader sent the entries again too early, the
- * copies could fill the connection. Has no effect if `adaptiveFlow` is off.
+ * that they are lost, and retransmitting too early could saturate the
+ * connection. Has no effect if `adaptiveFlow` is off.
  *
- * The estimated speed halves each time the leader sends the same entries again.
- * It grows by a quarter when entries arrive earlier than expected.
+ * The estimated bandwidth halves with each retransmission, and grows by a
+ * quarter when entries arrive earlier than expected.
  */
 export class Delivery {
-  /** Bytes of entries that may still be on their way. */
+  /** Bytes of entries that may still be in transit. */
   bytes = 0;
   /**
-   * True after the follower has rejected an append because it lacks earlier
-   * entries. Later entries cannot replace the missing ones, so `bytes` does not
-   * include them.
+   * Whether the follower has rejected an append because it lacks earlier
+   * entries. Later entries cannot fill the gap, so they do not add to `bytes`.
    */
   hasGap = false;
   /** Index of the last entry that was sent. */
@@ -223,14 +218,14 @@ export class Delivery {
 
   /**
    * Called when the transport has refused the entries after `index`. `bytes` is
-   * the size of the earlier entries that may still be on their way.
+   * the size of the earlier entries that may still be in transit.
    */
   unsent(index: LogIndex, bytes: number): void {
     this.bytes = Math.min(this.bytes, bytes);
     this.#lastIndex = Math.min(this.#lastIndex, index);
   }
 
-  /** Called when entries have arrived. `bytes` may still be on their way. */
+  /** Records an acknowledgement, after which `bytes` may remain in transit. */
   arrived(bytes: number): void {
     if (this.isPending) {
       const faster = 1.25 * this.#bytesPerTick;
@@ -239,27 +234,26 @@ export class Delivery {
     this.restart(bytes);
   }
 
-  /** Called when only the last `bytes` may still be on their way. */
+  /** Resets the estimate to `bytes` in transit. */
   restart(bytes: number): void {
     this.bytes = bytes;
     this.hasGap = false;
   }
 
   /**
-   * Called when nothing is on its way any more. The next entries are not repeated
-   * because of a slow connection.
+   * Records that nothing is in transit, so that the next retransmission is not
+   * blamed on a slow connection.
    */
   forget(): void {
     this.restart(0);
     this.#lastIndex = 0;
   }
 
-  /** Whether it is too early to send the same entries again. */
+  /** Whether it is too early to retransmit. */
   get isPending(): boolean {
     return this.bytes >= this.#bytesPerTick;
   }
 
-  /** Called at every tick of the leader. */
   tick(): void {
     this.bytes = Math.max(0, this.bytes - this.#bytesPerTick);
   }

@@ -6,10 +6,7 @@
 import { InvariantError } from "./invariant.ts";
 import { type Entry, entryBytes, type LogIndex } from "./types.ts";
 
-/**
- * `Tail` shortens its array when more than this many slots at the front are
- * unused.
- */
+/** Unused slots that `Tail` tolerates at the front of its array. */
 const MAX_DEAD_SLOTS = 1_024;
 
 /** Contiguous entries and their total size. */
@@ -58,7 +55,6 @@ export class Tail {
     return this.firstIndex + this.#slots.length - this.#head - 1;
   }
 
-  /** Appends an entry. */
   push(entry: Entry): void {
     if (entry.index !== this.lastIndex + 1) {
       throw new InvariantError(

@@ -1,7 +1,6 @@
 /**
- * Changes of the configuration, by log entries and by snapshots. A change takes
- * effect when it is applied. In thesis §4.1, it takes effect when it is
- * appended.
+ * Configuration changes, through log entries and snapshots. Unlike in thesis
+ * §4.1, a change takes effect when it is applied, not when it is appended.
  *
  * @module
  */
@@ -58,9 +57,9 @@ export function proposeChange(
 }
 
 /**
- * Proposes a membership change that another member forwarded. The sender cannot
- * see whether new voters have caught up. The leader responds with
- * `changePending` until they have, and the sender tries again later (H81).
+ * Proposes a forwarded membership change. The sender cannot see whether new
+ * voters have caught up, so the leader responds with `changePending` until they
+ * have, and the sender retries (H81).
  */
 export function proposeForwardedChange(
   raft: Raft,
@@ -79,8 +78,7 @@ export function proposeForwardedChange(
     progress.get(id)?.catchUp.isForeign === true
   );
   if (isForeign) return "invalidChange";
-  // Check for other problems first. If the change is invalid, the sender must
-  // learn this now, and not after the new voters have caught up.
+  // Report an invalid change now, not after the new voters have caught up.
   return objectionTo(raft, { ...proposed, force: true }) ?? "changePending";
 }
 
@@ -135,7 +133,7 @@ export function isAlone({ id, log, tracker }: Raft): boolean | null {
   return holdsChange === null ? null : !holdsChange;
 }
 
-/** Called when a membership change is applied on this member. */
+/** See `RawNode.applyConfChange`. */
 export function applyConfChange(
   raft: Raft,
   change: ConfChange,
@@ -180,13 +178,12 @@ export function isRestorable(raft: Raft, snapshot: SnapshotMeta): boolean {
   const { log } = raft;
   if (snapshot.index <= log.commitIndex) return false;
   if (log.matches(snapshot)) return false;
-  // Leaders send snapshots only to members. So ignore a snapshot whose
+  // Leaders send snapshots only to members, so ignore a snapshot whose
   // configuration does not contain this member, except in two cases:
   // - This member is joining. The change that adds it may be newer than the
   //   snapshot (H69).
-  // - This member has no entries, and its configuration has a different
-  //   `clusterId` than the snapshot. Then the member was started with a wrong
-  //   configuration.
+  // - This member has no entries and a different `clusterId`, which means that
+  //   it was started with the wrong configuration.
   const isMisled = log.lastIndex === 0 &&
     snapshot.conf.clusterId !== raft.tracker.conf.clusterId;
   if (isMisled) return true;

@@ -191,8 +191,8 @@ export interface Heartbeat extends MessageHeader {
   readonly leaderCommit?: LogIndex | undefined;
   /**
    * The `timestamp` of the receiver's response to an earlier heartbeat; absent
-   * or 0 if there is none yet. All writes that were acknowledged before the
-   * receiver created it have an index of at most `leaderCommit`.
+   * or 0 if there is none yet. `leaderCommit` covers every write that was
+   * acknowledged before that timestamp.
    */
   readonly echoedTimestamp?: number | undefined;
 }
@@ -366,10 +366,9 @@ export interface Removed extends MessageHeader {
   readonly type: "removed";
   /**
    * - `removed`: a membership change removed the receiver.
-   * - `replacedDisk`: the configuration has another storage id for the
-   *   receiver than the one that it uses. Or, if `term` is not 0, the leader of
-   *   this term has found that the receiver lacks entries that it had
-   *   acknowledged.
+   * - `replacedDisk`: the receiver's storage id differs from the registered one
+   *   or, if `term` is not 0, the leader of that term has found that the
+   *   receiver lost acknowledged entries.
    * - `otherGroup`: the sender belongs to a different group with the same group
    *   id.
    * - `otherMembers`: the sender has no entries yet, and its initial members

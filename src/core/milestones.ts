@@ -5,14 +5,12 @@
  */
 
 /**
- * Collects values and returns the newest valid one. Each value becomes valid at
- * its level, which is a time or an index. For example, a leader sends a
- * timestamp back to a follower only after a quorum has responded to a later
- * heartbeat.
+ * Tracks the newest of a series of values, each of which becomes valid when a
+ * time or an index reaches its level. For example, a leader echoes a follower's
+ * timestamp only after a quorum has responded to a later heartbeat.
  *
- * At most two values are pending: the oldest and the newest. A new value
- * replaces only the newest one. If it replaced both, frequent new values could
- * prevent every value from becoming valid.
+ * Only the oldest and the newest pending value are kept. Keeping the oldest
+ * ensures progress under a steady stream of new values.
  */
 export class Milestones {
   /** The newest valid value; 0 if no value is valid yet. */
@@ -29,10 +27,7 @@ export class Milestones {
     if (this.#waitingLevel === Infinity) this.#waitForNewest();
   }
 
-  /**
-   * Called when the time or the index has reached `level`. Sets `value` to the
-   * newest pending value that is now valid, if there is one.
-   */
+  /** Advances `value` to the newest pending value that is valid at `level`. */
   reach(level: number): void {
     if (this.#waitingLevel === Infinity || level < this.#waitingLevel) return;
     if (level < this.#newestLevel) {

@@ -78,8 +78,7 @@ export const PRODUCTION: Profile = {
 };
 
 /**
- * The key under which the settings of a test name the rules that differ from
- * {@linkcode PRODUCTION}. As a symbol, it cannot come from a program's options
- * or from a file.
+ * The key under which a test overrides rules of {@linkcode PRODUCTION}. It is a
+ * symbol so that it cannot come from user options or a file.
  */
 export const PROFILE: unique symbol = Symbol("profile");

@@ -13,7 +13,6 @@ import type { LogIndex } from "./types.ts";
 /** How a leader replicates to a follower (thesis §10.2). */
 export type ProgressState = "probe" | "replicate" | "snapshot";
 
-/** The start values of a {@linkcode Progress}. */
 export interface ProgressOptions {
   readonly matchIndex: LogIndex;
   readonly nextIndex: LogIndex;
@@ -24,7 +23,7 @@ export interface ProgressOptions {
 /**
  * A leader's view of one member.
  *
- * These conditions always hold:
+ * Invariants:
  *
  * - `matchIndex` is below `nextIndex`.
  * - `matchIndex` never decreases within a term (H26).
@@ -65,7 +64,7 @@ export class Progress {
   readonly inflights: Inflights;
   /** Maximum size of an append. */
   readonly batch: BatchSize;
-  /** Estimates whether large appends are still on their way. */
+  /** Estimates whether large appends are still in transit. */
   readonly delivery: Delivery;
   /**
    * Whether the member has lost entries that it had acknowledged (H80).
@@ -98,9 +97,8 @@ export class Progress {
    */
   respondedAt: number = -Infinity;
   /**
-   * The timestamps in the member's responses to heartbeats. The leader sends a
-   * timestamp back to the member when a quorum has responded to a heartbeat
-   * that was sent after the timestamp arrived.
+   * Timestamps from the member's heartbeat responses. Each is echoed once a
+   * quorum has responded to a heartbeat sent after its arrival.
    */
   readonly timestamps: Milestones = new Milestones();
   /** Measures whether the member is alive and keeps up. */
@@ -127,9 +125,9 @@ export class Progress {
   }
 
   /**
-   * Whether the member has certainly lost entries that it had acknowledged. The
-   * member then counts in no quorum. It counts again when it acknowledges a new
-   * entry, for example after an operator has brought the lost disk back.
+   * Whether the member is known to have lost acknowledged entries. It counts in
+   * no quorum until it acknowledges a new entry, for example after an operator
+   * has reattached the lost disk.
    */
   get lostLog(): boolean {
     return this.loss === "proven";
@@ -141,10 +139,9 @@ export class Progress {
   }
 
   /**
-   * Checks whether the member has rejected the last entry that it had
-   * acknowledged. After such a denial, the leader waits for the response to a
-   * heartbeat before it sends the next probe. Otherwise, probes and rejections
-   * could follow each other endlessly.
+   * Detects a denial: a rejection of the last entry that the member had
+   * acknowledged. The next probe then waits for a heartbeat response, to avoid
+   * a tight loop of probes and rejections.
    *
    * @param isRecheck Whether the rejected append was a recheck. Only such a
    * rejection is certainly newer than the acknowledgement: the network can delay
@@ -167,10 +164,7 @@ export class Progress {
     return this.loss !== "none" && this.nextIndex === this.matchIndex + 1;
   }
 
-  /**
-   * Switches to `probe`. Continues with the entry that follows the last
-   * matching entry or the snapshot.
-   */
+  /** Switches to `probe`, resuming after the last match or the snapshot. */
   becomeProbe(): void {
     const next = Math.max(this.matchIndex, this.pendingSnapshotIndex) + 1;
     this.#reset("probe");
@@ -178,10 +172,7 @@ export class Progress {
     this.sentCommit = Math.min(this.sentCommit, next - 1);
   }
 
-  /**
-   * Switches to `replicate`. Continues with the entry that follows the last
-   * matching entry.
-   */
+  /** Switches to `replicate`, resuming after the last match. */
   becomeReplicate(): void {
     this.#reset("replicate");
     this.nextIndex = this.matchIndex + 1;
@@ -250,9 +241,9 @@ export class Progress {
   }
 
   /**
-   * Called when the transport has refused the append with this `prevLogIndex`.
-   * Earlier appends are still on their way. When the member responds, the
-   * leader continues with the refused append.
+   * Rewinds to the append with this `prevLogIndex`, which the transport has
+   * refused. Earlier appends remain in flight, and sending resumes when the
+   * member responds.
    */
   unsent(prevLogIndex: LogIndex): void {
     if (this.state === "snapshot") return;
@@ -266,9 +257,8 @@ export class Progress {
   }
 
   /**
-   * Returns true if the leader should send the commit index now, even without
-   * entries. This is necessary if the follower has entries that are committed,
-   * but the leader has not told it so yet.
+   * Returns true if the follower was sent entries that it does not yet know to
+   * be committed, which justifies an empty append.
    */
   canBumpCommit(commitIndex: LogIndex): boolean {
     return commitIndex > this.sentCommit &&
@@ -298,9 +288,8 @@ export class CatchUpTracker {
    */
   silentTicks: number = Infinity;
   /**
-   * Number of consecutive ticks at which the member lacked entries. Counting
-   * starts again after each round of replication that took less than an election
-   * timeout.
+   * Consecutive ticks for which the member has lacked entries. Restarts after
+   * each round of replication that took less than an election timeout.
    */
   lagTicks = 0;
   /**

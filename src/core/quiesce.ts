@@ -2,17 +2,15 @@
  * Idle groups quiesce: their members stop their timers and heartbeats until an
  * event, such as a message or a call, wakes them (H107).
  *
- * Some members may be quiesced while others are awake. A follower that missed
- * the leader's request to quiesce stays awake. After its election timeout, it
- * asks for pre-votes. This wakes the quiesced members. They refuse the
- * pre-vote, because they still have a leader.
+ * A follower that misses the request to quiesce stays awake and eventually asks
+ * for pre-votes. This wakes the other members, which refuse because they still
+ * have a leader.
  *
- * A group can quiesce even if some members do not respond, as long as a
- * quorum responds. A silent voter that was down asks for pre-votes when it
- * returns. But a learner never does this, and a silent member that was only
- * disconnected may be quiesced. These members send nothing, although they may
- * lack entries. So the leader remembers the silent members (see `absent`), and
- * the leader's host tries to reach them.
+ * A group can quiesce as long as a quorum responds. A voter that was down asks
+ * for pre-votes when it returns, but a learner never does, and a member that
+ * was only disconnected may itself be quiesced. Since such members stay silent
+ * even if they lack entries, the leader records them in `absent`, and its host
+ * keeps trying to reach them.
  *
  * @module
  */
@@ -44,9 +42,8 @@ export function maybeQuiesce(raft: Raft): boolean {
   quiescence.idleTicks = isIdle ? quiescence.idleTicks + 1 : 0;
   if (quiescence.idleTicks < quiesceTicks) return false;
   for (const [to, { countedIndex }] of raft.tracker.progress) {
-    // The receiver of `quiesce` commits its whole log. So do not send `quiesce`
-    // to a member that has not acknowledged the leader's whole log: that member
-    // may have other entries at the same indexes.
+    // The receiver commits its whole log, which is safe only if it has
+    // acknowledged the leader's: it might have other entries at these indexes.
     if (to === raft.id || countedIndex < log.lastIndex) continue;
     raft.send({
       type: "quiesce",
@@ -62,22 +59,20 @@ export function maybeQuiesce(raft: Raft): boolean {
 }
 
 /**
- * Returns true if the leader has nothing to do. A quorum must respond. Every
- * member that responds must have all entries of the log. No read, membership
- * change or transfer may be pending.
+ * Returns true if the leader has nothing to do: a quorum responds, every
+ * responsive member has the whole log, and no read, membership change or
+ * transfer is pending.
  *
- * The leader must have applied all entries. If its state machine fails, the
- * leader stops. The other members would not notice this while they are
- * quiesced.
+ * The leader must also have applied every entry, because quiesced followers
+ * would not notice if its state machine failed and stopped it.
  *
- * Always false without check-quorum. Without check-quorum, quiesced members
- * could grant pre-votes, and a member that is awake could win an election.
+ * Always false without check-quorum, because quiesced members could then grant
+ * pre-votes to a member that is awake.
  */
 export function isSettled(raft: Raft): boolean {
   const { config, log, tracker, readOnly } = raft;
   const { conf } = tracker;
   if (!config.checkQuorum || raft.transferTarget !== null) return false;
-  // This leader is about to transfer leadership to another member.
   if (isHandingOver(raft)) return false;
   if (readOnly.count > 0 || log.appliedIndex < log.lastIndex) return false;
   // A staging member that responds will soon become a voter.
@@ -113,8 +108,7 @@ export function handleQuiesce(raft: Raft, message: Quiesce): void {
     ping(raft, message.from);
     return;
   }
-  // This follower has the leader's whole log. Otherwise, the leader would not
-  // have asked it to quiesce.
+  // Safe, because the leader asks only followers that have its whole log.
   log.commitTo(message.commitIndex);
   quiescence.isQuiesced = true;
 }
@@ -130,9 +124,9 @@ export function wake(raft: Raft, cause: MemberId | null): void {
   const { quiescence, leader } = raft;
   if (!quiescence.isQuiesced) return;
   quiescence.end();
-  // If the group stays idle, it quiesces again after two election timeouts. By
-  // then, the leader knows which members respond. The leader does not wait for
-  // the full `quiesceTicks`, because it wakes often while a member is absent.
+  // An idle group quiesces again after two election timeouts, enough for the
+  // leader to learn who responds. It skips the rest of `quiesceTicks` because
+  // it wakes often while a member is absent.
   const { electionTicks, quiesceTicks } = raft.config;
   quiescence.idleTicks = Math.max(0, quiesceTicks - 2 * electionTicks);
   if (raft.role === "leader") {
@@ -146,8 +140,8 @@ export function wake(raft: Raft, cause: MemberId | null): void {
   } else if (leader !== null && leader !== cause) {
     ping(raft, leader);
     if (cause !== null) return;
-    // If the leader has failed, the other voters must wait for it at the same
-    // time. Otherwise, they would ignore this member's first campaign.
+    // Start the other voters' election timers too. If the leader has failed,
+    // they would otherwise ignore this member's first campaign.
     for (const id of allVoters(raft.tracker.conf)) {
       if (id !== leader && id !== raft.id) ping(raft, id);
     }
@@ -168,10 +162,8 @@ export function wakeWithout(raft: Raft, peer: MemberId): void {
 
 /**
  * Returns true if a message wakes this quiesced member. Late responses and
- * `quiesce` start no new work, so they do not wake it. However, every message
- * from a member in `absent` wakes this member, because the message shows that
- * the absent member has returned. A heartbeat response with `sentAt` 0 is a
- * ping, which also wakes this member.
+ * `quiesce` do not, unless they show that an absent member has returned. A
+ * heartbeat response with `sentAt` 0 is a ping, which does.
  */
 export function isWaking(raft: Raft, message: Message): boolean {
   if (raft.quiescence.absent.includes(message.from)) return true;
@@ -188,8 +180,8 @@ export function isWaking(raft: Raft, message: Message): boolean {
 }
 
 /**
- * Wakes another member, usually the leader. The message has the type of a
- * heartbeat response, but responds to no heartbeat.
+ * Wakes another member, usually the leader, with an unsolicited heartbeat
+ * response.
  */
 export function ping(
   raft: Pick<Raft, "id" | "send" | "term">,

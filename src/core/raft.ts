@@ -1,8 +1,7 @@
 /**
- * The state of one member, and the changes of its role. The functions in the
- * other files of this folder operate on it. Callers outside of the core use
- * `RawNode`. Those files import this one, so the state of their features is in
- * `state/`, in files of the same names.
+ * The state of one member and its role transitions. The other files in this
+ * folder operate on this class, while outside callers use `RawNode`. To avoid
+ * import cycles, the state of each feature lives in `state/`.
  *
  * Numbers such as H02 refer to known errors of Raft implementations, which
  * `docs/internals/hazards.md` lists. Sections such as §6.4 refer to Ongaro's thesis about
@@ -75,8 +74,8 @@ export class Raft {
   /** The member to which the leader transfers leadership; `null` for none. */
   transferTarget: MemberId | null = null;
   /**
-   * A leader proposes a membership change only after it has applied this index,
-   * because the log may contain an earlier change up to this index (H83).
+   * The log may contain a membership change up to this index, so the leader
+   * must apply it before proposing another change (H83).
    */
   pendingConfIndex: LogIndex = 0;
   /**
@@ -108,13 +107,12 @@ export class Raft {
    * Index of the entry that created the current configuration. Never decreases.
    */
   confIndex: LogIndex;
-  /** A commit index that this member still knows after a crash. */
+  /** The highest commit index that is sure to survive a crash. */
   durableCommit: LogIndex;
   /**
-   * Ticks that remain for this follower to campaign for a leadership transfer.
-   * 0 if no transfer is pending. The follower may have to apply a membership
-   * change first. It gives up after an election timeout, as the leader does
-   * (H113).
+   * Ticks left to act on a leadership transfer; 0 if none is pending. The
+   * follower may have to apply a membership change first, and gives up after an
+   * election timeout, as the leader does (H113).
    */
   pendingTransferTicks = 0;
   /**
@@ -130,7 +128,6 @@ export class Raft {
   readonly lease: LeaderLease;
   /** The report that the leader's process has ended, if there is one. */
   readonly failureDetector: FailureDetector = new FailureDetector();
-  /** Detects a disk that does not complete its writes. */
   readonly disk: DiskWatch;
   /** Whether the host cannot do a leader's work, as of the last tick. */
   isHostStalled = false;
@@ -140,7 +137,6 @@ export class Raft {
   readonly quiescence: Quiescence = new Quiescence();
   /** What this member knows about removals. */
   readonly removal: RemovalState = new RemovalState();
-  /** Removes the payloads from entries for witnesses. */
   readonly witnessFilter: WitnessFilter = new WitnessFilter();
   /**
    * Whether this member may have lost entries that it has acknowledged (H80).
@@ -212,9 +208,8 @@ export class Raft {
     const isEmpty = this.config.guardEmptyLog && isVoter(conf, id) &&
       this.term === 0 && this.log.lastIndex === 0;
     this.fresh = isEmpty || (known?.index ?? 0) > this.log.lastIndex;
-    // After a restart, this member does not know whether it has granted a
-    // lease. So it assumes that it has (H95). A member
-    // without a stored term has granted none.
+    // Lease grants are not stored, so a restarted member assumes that it has
+    // granted one (H95), unless it has no stored term.
     this.disk = new DiskWatch(this.term > 0, this.config.stallTicks);
     const mayHaveGranted = this.config.leaseMs > 0 && this.disk.holdsTerm;
     this.lease = new LeaderLease(
@@ -229,10 +224,9 @@ export class Raft {
   }
 
   /**
-   * The leader, or `null` if the leader has been silent for an election
-   * timeout. After this time, members that may lead also set `leader` to
-   * `null`. Other members keep `leader`, because they may have to wake the
-   * leader.
+   * The leader, or `null` if it has been silent for an election timeout.
+   * Members that cannot campaign keep `leader` set beyond that, because they
+   * may have to wake it.
    */
   get liveLeader(): MemberId | null {
     const isLost = this.role === "follower" &&
@@ -263,12 +257,10 @@ export class Raft {
   }
 
   /**
-   * Whether this member may campaign. It must be a voter, but not a witness
-   * (H12, H89), and must not have been removed. A member whose log is still
-   * being restored does not campaign: its configuration may be an old one, in
-   * which it is the only voter (H80). A member whose state machine is still
-   * being restored does not campaign either, because as leader it could not
-   * serve any request.
+   * Whether this member may campaign: it must be a voter that is neither a
+   * witness (H12, H89) nor removed. It must not be refilling a lost log,
+   * because it may be the only voter of an outdated configuration (H80). Nor
+   * may it be restoring its state machine, because it could serve no requests.
    */
   get promotable(): boolean {
     const { conf } = this.tracker;
@@ -289,9 +281,8 @@ export class Raft {
   }
 
   /**
-   * Sends a message after all changes up to now are durable (thesis §3.8). This
-   * is for messages that commit this member to something, such as a vote or an
-   * acknowledgement of entries.
+   * Sends a message after all changes up to now are durable (thesis §3.8).
+   * Required for promises such as votes and acknowledgements.
    */
   sendAfterPersist(message: Message): void {
     this.messagesAfterPersist.push(message);

@@ -46,10 +46,10 @@ export type Unavailable = "compacted" | "evicted";
 /**
  * The log of one member.
  *
- * These conditions always hold: `snapshotIndex <= appliedIndex <= applyingIndex
- * <= commitIndex <= lastIndex` and `stableIndex <= writtenIndex <= lastIndex`.
- * `applyingIndex` is at most `stableIndex`, or at most `writtenIndex` if writes
- * are synchronous.
+ * Invariants: `snapshotIndex <= appliedIndex <= applyingIndex <= commitIndex <=
+ * lastIndex` and `stableIndex <= writtenIndex <=
+ * lastIndex`. `applyingIndex` is at most `stableIndex`, or at most `writtenIndex`
+ * if writes are synchronous.
  */
 export class RaftLog {
   /** Terms of all entries in the log. */
@@ -173,7 +173,6 @@ export class RaftLog {
       (id.term === lastTerm && id.index >= this.runs.lastIndex);
   }
 
-  /** Appends an entry. */
   append(entry: Entry): void {
     this.runs.append(entry.index, entry.term);
     this.tail.push(entry);
@@ -365,8 +364,7 @@ export class RaftLog {
   }
 
   /**
-   * Accepts the entries that the storage returned for a load. They can then be
-   * applied. Ignores the results of earlier loads.
+   * Queues loaded entries to be applied, unless the load is outdated.
    *
    * @throws {InvariantError} If the entries do not match the log (H60).
    */

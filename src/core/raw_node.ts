@@ -59,10 +59,7 @@ import { isValidMessage } from "./validate_message.ts";
 
 export type { RawNodeOptions };
 
-/**
- * Messages of this member to itself. They wait until the write of their Ready
- * is durable.
- */
+/** Self-addressed messages, delivered once their Ready is durable. */
 interface OwnMessages {
   readonly number: number;
   readonly messages: readonly Message[];
@@ -85,7 +82,7 @@ export class RawNode {
   #softState: SoftState;
   /** Pending flushes, with the commit index that each one makes durable. */
   #flushes: { number: number; commitIndex: LogIndex }[] = [];
-  /** Messages of this member to itself, in the order of their Readys. */
+  /** In the order of their Readys. */
   #own: OwnMessages[] = [];
 
   /**
@@ -206,12 +203,10 @@ export class RawNode {
     return this.#raft.quiescence.isQuiesced;
   }
   /**
-   * The members that did not respond when this leader quiesced; empty while
-   * the leader is awake. Such a member may lack entries. If the absent member
-   * is quiesced too, it does not request the missing entries. So call
-   * {@linkcode wake} when it is reachable again. Also call {@linkcode wake}
-   * from time to time, because the host may not notice that the member is
-   * reachable.
+   * The members that were unresponsive when this leader quiesced; empty while
+   * it is awake. They may lack entries and never ask for them. Call
+   * {@linkcode wake} when one becomes reachable, and also periodically, in case
+   * its return goes unnoticed.
    */
   get absent(): readonly MemberId[] {
     return this.#raft.quiescence.absent;
@@ -242,14 +237,14 @@ export class RawNode {
   }
 
   /**
-   * Handles a message of another member. No content makes this call fail: a
-   * message that no correct member sends has no effect. Your decoder must only
-   * ensure that the message fits its type, with natural numbers and with entries
-   * that are numbered from `prevLogIndex + 1` on.
+   * Handles a message from another member. Invalid messages have no effect and
+   * never throw. Your decoder need only ensure that the message fits its type,
+   * that its numbers are non-negative integers, and that its entries are
+   * numbered from `prevLogIndex + 1`.
    *
-   * @param timestamp A number that identifies the time of this call; 0 for
-   * none. The response to a heartbeat contains this timestamp, and the leader
-   * later returns the timestamp in `Heartbeat.echoedTimestamp`.
+   * @param timestamp Identifies the time of this call; 0 for none. A heartbeat
+   * response carries it to the leader, which later returns it in
+   * `Heartbeat.echoedTimestamp`.
    */
   step(message: Message, timestamp = 0): StepResult {
     this.#raft.timestamp = timestamp;
@@ -277,11 +272,10 @@ export class RawNode {
 
   /**
    * Reports that the process of a member is gone, for example because it
-   * refuses connections. If the lost member is the leader, this member asks for
-   * pre-votes without waiting for its election timeout. However, it first waits
-   * until its lease grant has ended. The next message of the
-   * leader revokes a false report. Without check-quorum, the report has no
-   * effect.
+   * refuses connections. If it is the leader, this member asks for pre-votes
+   * once any lease that it granted has expired, without waiting for its
+   * election timeout. The leader's next message cancels a false report. Without
+   * check-quorum, the report has no effect.
    */
   suspectLeader(id: MemberId): void {
     if (id !== this.#raft.leader) return;
@@ -376,8 +370,8 @@ export class RawNode {
   }
 
   /**
-   * Reports that messages to a member get lost. A leader then sends this member
-   * only one append at a time.
+   * Reports that messages to a member are being lost. A leader then sends this
+   * member only one append at a time.
    */
   reportUnreachable(peer: MemberId): void {
     wakeWithout(this.#raft, peer);
@@ -548,9 +542,9 @@ export class RawNode {
   }
 
   /**
-   * Returns true if a quorum knows that the latest removals are committed. Then
-   * no member needs the votes of the removed members. Otherwise, a follower asks
-   * its leader for a proof. So call this method again later.
+   * Returns true if a quorum knows that the latest removals are committed, so
+   * that nobody needs the removed members' votes. If it returns false, retry
+   * later: a follower asks its leader for proof in the meantime.
    */
   confirmRemovals(): boolean {
     return confirmRemovals(this.#raft);
@@ -578,10 +572,7 @@ export class RawNode {
     checkRaft(this.#raft);
   }
 
-  /**
-   * Stores the messages from this member to itself in `#own`. Returns the
-   * messages to other members.
-   */
+  /** Moves self-addressed messages to `#own` and returns the rest. */
   #splitOwn(number: number): readonly Message[] {
     const { id, messagesAfterPersist } = this.#raft;
     if (!messagesAfterPersist.some((message) => message.to === id)) {

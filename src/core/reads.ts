@@ -1,6 +1,6 @@
 /**
- * Linearizable reads without a log write (thesis §6.4). A leader must know that
- * it still leads. The responses to its heartbeats prove this in two ways:
+ * Linearizable reads without a log write (thesis §6.4). Heartbeat responses
+ * prove in one of two ways that the leader still leads:
  *
  * - Rounds: a quorum responds to a heartbeat that was sent after the read
  *   arrived.
@@ -8,7 +8,7 @@
  *   some time (§6.4.1). During this time, the leader serves reads without
  *   asking the followers.
  *
- * From the same responses, each member also learns how old its state can be.
+ * The same responses bound the staleness of each member's state.
  * `docs/internals/protocol.md` explains why these methods are safe.
  *
  * @module
@@ -44,9 +44,8 @@ export function requestRead(raft: Raft, context: number): boolean {
  * Accepts a read on the leader. The read gets the current commit index and
  * waits until the leader has confirmed its leadership.
  *
- * Until the leader has committed an entry of its term, its commit index may be
- * too low. During this time, reads wait for the first commit of the term (H93,
- * H97).
+ * A new leader's commit index may be too low, so reads are held until it has
+ * committed an entry of its own term (H93, H97).
  *
  * @returns False if too many reads are waiting.
  */
@@ -63,8 +62,7 @@ export function takeRead(raft: Raft, request: ReadRequest): boolean {
     respondToRead(raft, request, log.commitIndex);
     return true;
   }
-  // The next Ready sends the heartbeats that confirm this read. Reads that
-  // arrive before that Ready share the heartbeats.
+  // All reads that arrive before the next Ready share one round of heartbeats.
   readOnly.add(request, log.commitIndex);
   return true;
 }
@@ -91,10 +89,7 @@ export function releaseHeldReads(raft: Raft): void {
   beginRound(raft);
 }
 
-/**
- * Records that the member `from` has confirmed a round of heartbeats. Then
- * responds to the reads that a quorum has confirmed.
- */
+/** Counts a member's response to a round, and releases the confirmed reads. */
 export function confirmReads(raft: Raft, from: MemberId, round: number): void {
   raft.readOnly.acknowledge(from, round);
   releaseReads(raft);
@@ -156,8 +151,7 @@ export function broadcastHeartbeat(raft: Raft, round: number): void {
     if (id === raft.id) continue;
     const progress = raft.tracker.progress.get(id);
     if (progress === undefined) continue;
-    // The field `commitIndex` must not exceed the last index that the member is
-    // known to have (H28).
+    // Never let a member commit beyond what it is known to have (H28).
     const commitIndex = Math.min(progress.countedIndex, raft.log.commitIndex);
     progress.timestamps.reach(certainAt);
     raft.send({
@@ -176,11 +170,9 @@ export function broadcastHeartbeat(raft: Raft, round: number): void {
 }
 
 /**
- * Called when a follower responds to a heartbeat. The follower grants the
- * leader a lease, so it ignores other candidates for some time. A member
- * without a term on disk grants no lease, because it would forget the grant in
- * a restart (H95). Without check-quorum, members do not ignore candidates, so
- * there is no lease grant either (H06).
+ * Grants the leader a lease, that is, promises to ignore other candidates for a
+ * while. This requires check-quorum (H06) and a term on disk, without which a
+ * restart would forget the promise (H95).
  *
  * @returns The duration of the grant in milliseconds; 0 for no lease grant.
  */
@@ -193,8 +185,8 @@ export function grantLease(raft: Raft, leader: MemberId): number {
 }
 
 /**
- * Returns true if this member ignores this candidate because it has granted a
- * lease. The grant does not apply to two candidates:
+ * Returns true if a granted lease obliges this member to ignore the candidate.
+ * Two candidates are exempt:
  *
  * - the leader itself, because it gives up its lease before it campaigns (H07);
  * - the target of a leadership transfer, because the leader gives up its lease
@@ -210,9 +202,8 @@ export function isBoundByLease(
 }
 
 /**
- * Called when the leader receives a heartbeat response. Stores the follower's
- * lease grant, which counts from the time at which the leader sent the
- * heartbeat.
+ * Records a follower's lease grant, which runs from when the heartbeat was
+ * sent.
  */
 export function recordLeaseGrant(
   raft: Raft,
@@ -244,7 +235,7 @@ export function leaseUntil(raft: Raft): number {
 
 /**
  * See `RawNode.ledAt`. A voter that responded to a heartbeat was still in this
- * term when the heartbeat was sent. So the responses of a quorum prove that no
+ * term when the heartbeat was sent, so the responses of a quorum prove that no
  * newer leader had been elected by then.
  */
 export function ledAt(raft: Raft): number {
@@ -255,10 +246,10 @@ export function ledAt(raft: Raft): number {
 }
 
 /**
- * Returns the latest time that a quorum has reached. `timeOf` returns the time
- * that a member has reached. The leader itself always counts, because it votes
- * for no other member before it steps down. A member that lost its log never
- * counts, because it may also have forgotten a lease grant or a vote (H80).
+ * Returns the latest time that a quorum has reached, given each member's time.
+ * The leader itself always counts, because it votes for no other member before
+ * it steps down. A member that lost its log never counts, because it may also
+ * have forgotten a lease grant or a vote (H80).
  */
 function quorumTime(
   raft: Raft,
@@ -273,10 +264,7 @@ function quorumTime(
   return jointIndex(conf.voters, conf.votersOutgoing, reachedBy);
 }
 
-/**
- * Called when a member responds to a heartbeat. Records the sending time of
- * that heartbeat, and the timestamp in the response.
- */
+/** Records when the answered heartbeat was sent, and the member's timestamp. */
 export function recordResponseTime(
   raft: Raft,
   progress: Progress,
@@ -287,9 +275,8 @@ export function recordResponseTime(
   if (sentAt === 0) return;
   const respondedAt = Math.min(sentAt, raft.now);
   progress.respondedAt = Math.max(progress.respondedAt, respondedAt);
-  // A heartbeat contains the time of the last tick, not its exact sending time.
-  // So a heartbeat with the time `now` may have been sent before this timestamp
-  // arrived. Wait for the response to a heartbeat with a later time.
+  // Heartbeats carry the time of the last tick, so one stamped `now` may
+  // predate this timestamp's arrival. Wait for the response to a later one.
   if (timestamp > 0) progress.timestamps.add(raft.now + 1, timestamp);
 }
 

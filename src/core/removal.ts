@@ -102,10 +102,9 @@ export function rememberRemoved(raft: Raft): void {
 }
 
 /**
- * Called on a leader when it has applied a membership change, when its commit
- * index moves, and after each election timeout. If the log has no proof of the
- * latest removals, appends one. Notifies the removed members once the proof is
- * committed.
+ * Appends a proof of the latest removals if the log has none, and notifies the
+ * removed members once it is committed. A leader calls this after applying a
+ * membership change, after a commit, and once per election timeout.
  */
 export function notifyRemoved(raft: Raft): void {
   const { confIndex, removal, log, profile } = raft;
@@ -125,9 +124,8 @@ export function notifyRemoved(raft: Raft): void {
  *
  * - A membership change is not committed yet. The other members would later
  *   treat the entry as a proof of this change.
- * - A leadership transfer is in progress. The target may already campaign
- *   without this entry. Voters that have the entry would not vote for the
- *   target.
+ * - A leadership transfer is in progress. The target may already be campaigning
+ *   without this entry, and voters that have it would reject the target.
  */
 function appendProof(raft: Raft): void {
   assertInvariant(
@@ -153,10 +151,9 @@ export function confirmRemovals(raft: Raft): boolean {
 }
 
 /**
- * Returns true if this member knows that a quorum has stored a commit index
- * that includes the removal of the member `removed`. Before that, this member
- * must not notify the removed member. A notified member stops, but the other
- * members may still need its vote (H79).
+ * Returns true if a quorum is known to have stored a commit index that covers
+ * the removal. Until then, the removed member must not be notified, because it
+ * would stop while others may still need its vote (H79).
  *
  * If this member is the only voter, it is the quorum. Otherwise, it needs one of
  * these proofs:
@@ -164,8 +161,8 @@ export function confirmRemovals(raft: Raft): boolean {
  * - a later membership change;
  * - the commit of the empty entry that the leader appends after a removal.
  *
- * The empty entry at the start of a term is no proof. Members recognise this
- * entry because the previous entry has a lower term.
+ * The empty entry that starts a term is not a proof. It is recognisable by the
+ * lower term of its predecessor.
  */
 function isProven(raft: Raft, removed: MemberId): boolean {
   const { removal, id, tracker } = raft;
@@ -184,9 +181,9 @@ function hasProof({ confIndex, log }: Raft): boolean {
 }
 
 /**
- * Tells a removed member of its removal. The message is sent only after this
- * member's commit index is on disk. Otherwise, this member could forget the
- * removal in a crash and need the vote of a member that has stopped (H79).
+ * Notifies a removed member once this member's commit index is on disk.
+ * Otherwise, this member could forget the removal in a crash and need the vote
+ * of a member that has stopped (H79).
  */
 function tellRemoved(raft: Raft, to: MemberId): void {
   raft.sendAfterPersist({
@@ -208,10 +205,9 @@ function tellRemoved(raft: Raft, to: MemberId): void {
  * - The notice is about a replaced disk, and both configurations have the same
  *   version.
  *
- * All other notices are ignored, because they are outdated or come from another
- * group. In the same group, this member's configuration would also list the
- * removal, because it is at least as new as the sender's configuration, and
- * removed ids are never deleted.
+ * Any other notice is outdated or from another group: removed ids are never
+ * deleted, so a configuration at least as new as the sender's would list the
+ * removal.
  */
 export function handleRemoved(raft: Raft, message: Removed): void {
   const { from, reason, version } = message;
@@ -236,9 +232,9 @@ export function handleRemoved(raft: Raft, message: Removed): void {
  * Returns false if a faulty member may have sent a notice:
  *
  * - A notice with a term must come from the leader of this term.
- * - A follower that hears from its leader is probably still a member. So it
- *   believes only this leader. If the follower was removed, it soon stops
- *   hearing from the leader. Then it asks the voters and gets another notice.
+ * - A follower that hears from its leader is probably still a member, so it
+ *   trusts only that leader. If it really was removed, the heartbeats soon
+ *   stop, and it gets another notice by asking the voters.
  */
 function isCredible(
   { config, leader, liveLeader, role, term }: Raft,
@@ -251,11 +247,10 @@ function isCredible(
 }
 
 /**
- * Called at every tick of a member that is not leader. A member that has
- * applied its own removal, or may have missed it, asks the voters for
- * confirmation. It sends pre-vote requests, because they change no state. Until
- * a voter confirms the removal, the member continues to vote. Members that do
- * not know of the removal may need its vote (H78, H79).
+ * Makes a member that has applied its own removal, or may have missed it, poll
+ * the voters for confirmation. It uses pre-vote requests, which change no
+ * state. Meanwhile it keeps voting, because members that are unaware of the
+ * removal may need its vote (H78, H79).
  */
 export function tickRemoval(raft: Raft): void {
   const { removal, tracker, config } = raft;
@@ -270,9 +265,8 @@ export function tickRemoval(raft: Raft): void {
 }
 
 /**
- * Returns true if this member cannot campaign and hears from no leader. Such a
- * member sends no vote requests. So it must ask the voters whether it was
- * removed.
+ * Returns true if this member cannot campaign and hears from no leader. It
+ * sends no vote requests, so nothing would prompt a removal notice.
  */
 function cannotLearnOfRemoval(raft: Raft): boolean {
   return raft.profile.validateConfChanges === true && !raft.promotable &&

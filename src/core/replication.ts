@@ -283,7 +283,7 @@ function maybeSendSnapshot(
 export function reportUnreachable(raft: Raft, peer: MemberId): void {
   const progress = raft.tracker.progress.get(peer);
   if (raft.role !== "leader" || progress === undefined) return;
-  // What was on its way is lost.
+  // Whatever was in transit is lost.
   progress.delivery.forget();
   if (progress.state !== "replicate") return;
   progress.batch.shrink();
@@ -307,8 +307,7 @@ export function reportSnapshot(raft: Raft, peer: MemberId, ok: boolean): void {
 }
 
 /**
- * Called when entries are durable on the leader. Only then does the leader's
- * own copy count in a commit (H41).
+ * Counts the leader's own entries toward a commit once they are durable (H41).
  */
 export function acknowledgeOwn(raft: Raft): void {
   assertInvariant(
@@ -420,11 +419,10 @@ function handleAcknowledgement(
 }
 
 /**
- * Called if a member that has lost its log acknowledges entries. The member may
- * have sent this response before the loss, so the response does not count
- * (H27). However, an operator may have restored the lost directory. So the
- * leader sends the entries after `index`. The member counts again when it
- * acknowledges an entry that is newer than the loss.
+ * Handles an acknowledgement from a member that has lost its log. It may
+ * predate the loss, so it does not count (H27). But an operator may also have
+ * restored the directory, so the leader sends the entries after `index`. The
+ * member counts again once it acknowledges an entry newer than the loss.
  */
 function sendMissing(
   raft: Raft,
@@ -434,9 +432,9 @@ function sendMissing(
   const { log, term, transferTarget } = raft;
   const hasAll = index === log.lastIndex && index === log.commitIndex;
   if (hasAll && transferTarget === null) {
-    // Append an empty entry. Otherwise, the member would count in quorums only
-    // after the next write. Append nothing during a transfer, because voters
-    // that have this entry would not vote for a target without it.
+    // Give the member something to acknowledge without waiting for the next
+    // write. Not during a transfer, though: voters that have this entry would
+    // reject a target that lacks it.
     log.append({ type: "noop", term, index: index + 1 });
   }
   progress.nextIndex = Math.max(progress.nextIndex, index + 1);
@@ -449,7 +447,6 @@ function sendWhilePossible(raft: Raft, to: MemberId): void {
   while (maybeSendAppend(raft, to, "withEntries"));
 }
 
-/** Handles the response to a heartbeat. */
 export function handleHeartbeatResponse(
   raft: Raft,
   progress: Progress,
@@ -481,10 +478,9 @@ export function sendTimeoutNow(raft: Raft, to: MemberId): void {
 }
 
 /**
- * The highest index that this leader may send. Usually, a leader may send
- * entries before they are on its own disk. Entries after a membership change
- * are an exception: they must be on the leader's disk first. The exception ends
- * when the commit of the change is durable on the leader.
+ * Returns the highest index that this leader may send. Entries normally go out
+ * in parallel with the leader's own write, but those after a membership change
+ * wait for that write until the commit of the change is durable here.
  *
  * Otherwise a crash could leave the group without a leader: this member
  * restarts with the old configuration and may need the vote of a member that
@@ -593,9 +589,9 @@ function learnBootstrapConf(raft: Raft, conf: ConfState): void {
   const isOwn = conf.clusterId === tracker.conf.clusterId;
   if (isOwn && allMembers(tracker.conf).length > 0) return;
   if (!isValidConf(conf)) return;
-  // This member may have moved since the group was bootstrapped. Its host needs
-  // the new address for the next start. The addresses of the other members must
-  // be the same on all members, because no log entry would correct a wrong one.
+  // Keep this member's own address: it may have moved since the bootstrap, and
+  // its host needs the new one to restart. All other addresses come from the
+  // leader, because no log entry would correct a wrong one.
   const own = tracker.conf.addresses.find(({ id }) => id === raft.id);
   const addresses = conf.addresses.map((member) =>
     member.id === raft.id ? own ?? member : member
@@ -607,10 +603,10 @@ function learnBootstrapConf(raft: Raft, conf: ConfState): void {
 /**
  * Clears `fresh` once this member has everything that it may have lost (H80).
  *
- * A leader's log has all entries that were committed before its term (§3.6.3).
- * So this member needs an entry of the leader's term, and all entries up to the
- * leader's commit index. The commit index alone is not sufficient, because the
- * commit index of a new leader may be too low.
+ * A leader's log has every entry committed before its term (§3.6.3), so this
+ * member needs an entry of that term and everything up to the leader's commit
+ * index. The latter alone is not enough, because a new leader's commit index
+ * may be too low.
  *
  * This member may also have lost the record of its vote in this term. It still
  * cannot vote for a second candidate: its log has an entry of this term, and

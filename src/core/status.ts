@@ -35,10 +35,7 @@ export interface ProgressStatus {
    * disk back, or replace the member.
    */
   readonly lostLog: boolean;
-  /**
-   * Whether the member has lacked entries for two election timeouts, without
-   * storing them as fast as they arrive.
-   */
+  /** Whether the member has failed to keep up for two election timeouts. */
   readonly lagging: boolean;
 }
 

@@ -142,9 +142,9 @@ function stepVoteRequest(
   if (raft.role === "leader" && message.type === "requestPreVote") {
     proveRemovals(raft);
   }
-  // The candidate has an entry of a later term, so a later leader was elected.
-  // This member's leader has therefore lost its quorum and its lease. Without
-  // check-quorum, that leader may still send heartbeats.
+  // An entry of a later term proves that this member's leader has been replaced
+  // and has lost its lease, even if it still sends heartbeats, as it may
+  // without check-quorum.
   const isReplaced = message.lastLogTerm > raft.term;
   if (
     !isReplaced &&
@@ -155,9 +155,9 @@ function stepVoteRequest(
   }
   // A pre-vote request does not change the receiver's term.
   if (isNew && message.type === "requestVote") {
-    // Only a granted vote restarts the election timeout. Otherwise, repeated
-    // vote requests from members that cannot win could prevent the campaign of
-    // the only member that can win.
+    // Only a granted vote restarts the election timeout. Otherwise, candidates
+    // that cannot win could keep the only electable member from ever
+    // campaigning.
     const { electionElapsed } = raft;
     raft.becomeFollower(message.term, null);
     raft.electionElapsed = electionElapsed;
@@ -280,7 +280,7 @@ function stepLeader(raft: Raft, message: Message): StepResult {
     case "propose":
       return takeForwarded(raft, message);
     case "readIndex":
-      // Ignore the request, because a witness has no data to read (H89).
+      // A witness has no data to read (H89).
       if (isWitness(raft.tracker.conf, message.from)) return "accepted";
       takeRead(raft, { from: message.from, context: message.context });
       return "accepted";
@@ -372,10 +372,10 @@ function stepFollower(raft: Raft, message: Message): StepResult {
 }
 
 /**
- * Returns true if only leaders send this message, but this member follows
- * another leader of the same term. A term has only one leader (thesis §3.4). If
- * this member has not heard from its leader for an election timeout, it may
- * have followed the wrong member, so it accepts another one.
+ * Returns true if the sender acts as leader although this member follows
+ * another one in the same term, which Raft rules out (thesis §3.4). After an
+ * election timeout of silence the sender is accepted, in case this member
+ * followed the wrong one.
  */
 export function isOfSecondLeader(
   { liveLeader }: Pick<Raft, "liveLeader">,
@@ -424,7 +424,7 @@ function handleHeartbeat(raft: Raft, message: Heartbeat): void {
  * Returns true if the leader sent this heartbeat after the last received
  * snapshot, and its commit index was still the index of the snapshot.
  *
- * A heartbeat from before the loss of the log may arrive late. So the first
+ * A heartbeat from before the loss of the log may arrive late, so the first
  * heartbeat after the snapshot does not count.
  */
 function followsSnapshot(
@@ -445,8 +445,7 @@ function handleInstallSnapshot(raft: Raft, message: InstallSnapshot): void {
     acknowledge(raft, message.from, raft.log.lastIndex);
     return;
   }
-  // This member does not install the snapshot. But if its log has the
-  // snapshot's last entry, that entry is committed (H63).
+  // If the log has the snapshot's last entry, that entry is committed (H63).
   if (raft.log.matches(snapshot)) raft.log.commitTo(snapshot.index);
   acknowledge(raft, message.from, raft.log.commitIndex);
 }
@@ -486,7 +485,7 @@ export function submit(raft: Raft, proposal: Proposal): ProposeOutcome {
 /** Appends or refuses a proposal that another member forwarded to this leader. */
 function takeForwarded(raft: Raft, message: Propose): StepResult {
   const { change, commands, leaderTerm = raft.term, requestId } = message;
-  // The sender may have seen an entry of this term and proposed it all again.
+  // On seeing an entry of this term, the sender may already have retried.
   if (leaderTerm !== raft.term) {
     return respondToProposal(raft, message, "notLeader");
   }
@@ -497,9 +496,8 @@ function takeForwarded(raft: Raft, message: Propose): StepResult {
 }
 
 /**
- * Handles a proposal that another member forwarded to this one. If the sender
- * wants a response, tells it that this member is not the leader. Otherwise,
- * forwards the proposal to the leader.
+ * Handles a proposal that was forwarded to a follower: refuses it if the sender
+ * wants a response, and otherwise relays it to the leader.
  */
 function forward(raft: Raft, message: Propose): StepResult {
   if (

@@ -96,8 +96,8 @@ export class TermRuns {
 
   /**
    * Finds the largest index at or below `index` whose term is at most `term`.
-   * All later entries up to `index` have higher terms. So a log whose terms are
-   * all at most `term` does not contain these entries (thesis §3.5).
+   * The skipped entries have higher terms, so they cannot be in a log that ends
+   * in `term` (thesis §3.5).
    *
    * @returns The index and its term. The term is 0 if the search reached an
    * index whose term this log does not know.

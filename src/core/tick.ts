@@ -64,7 +64,7 @@ function tickLeader(raft: Raft): void {
     raft.electionElapsed = 0;
     checkQuorum(raft);
     if (raft.role !== "leader") return;
-    // Give up the current transfer, because this member still leads (H113).
+    // Abort a transfer that has timed out (H113).
     raft.transferTarget = null;
     // A removal that was applied during the transfer may lack its proof.
     notifyRemoved(raft);
@@ -92,8 +92,7 @@ function checkQuorum(raft: Raft): void {
   for (const [id, progress] of raft.tracker.progress) {
     if (id === raft.id) continue;
     if (!progress.recentActive && profile.adaptiveFlow) {
-      // Send a silent member only one append at a time, because appends may get
-      // lost.
+      // Fall back to probing, since appends may be getting lost.
       reportUnreachable(raft, id);
     }
     progress.recentActive = false;
@@ -114,8 +113,8 @@ function tickMembers(raft: Raft): void {
     delivery.tick();
     catchUp.tick(matchIndex, log.lastIndex, config.electionTicks);
   }
-  // Witnesses get an entry only after all data voters that keep up have it. If
-  // a data voter has fallen behind, witnesses may get more entries now.
+  // Witnesses wait for the data voters that keep up, so a voter that has just
+  // fallen behind may unblock them.
   const { witnesses } = tracker.conf;
   if (witnesses.length > 0 && log.commitIndex < log.lastIndex) {
     if (raft.maybeCommit()) afterCommit(raft);

@@ -128,8 +128,8 @@ export class Tracker {
 
   /**
    * Returns the highest index that may be sent to a member. Witnesses get an
-   * entry only after all data voters that keep up have it. So each of these
-   * data voters can become leader if the leader fails.
+   * entry only after all data voters that keep up have it, so that any of those
+   * voters can succeed the leader.
    */
   sendLimit(to: MemberId): LogIndex {
     if (!isWitness(this.conf, to)) return Infinity;
@@ -264,10 +264,7 @@ type AckedIndex = (id: MemberId) => LogIndex | undefined;
 /** Returns a voter's response; `undefined` if it has not responded. */
 type VoteOf = (id: MemberId) => boolean | undefined;
 
-/**
- * Array for sorting indexes. It is reused, so that counting allocates no
- * memory.
- */
+/** Reused for sorting, so that counting a quorum allocates nothing. */
 const scratch: LogIndex[] = [];
 
 /** The smallest number of voters that is a majority. */

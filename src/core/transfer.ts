@@ -14,8 +14,8 @@ import { maybeSendAppend, sendTimeoutNow } from "./replication.ts";
 import type { MemberId } from "./types.ts";
 
 /**
- * A leader without a vote waits this many election timeouts for a successor.
- * Then it steps down anyway.
+ * Election timeouts for which a leader that has lost its vote waits for a
+ * successor before stepping down.
  */
 const MAX_HAND_OVER_TIMEOUTS = 4;
 
@@ -43,10 +43,9 @@ export function requestTransfer(raft: Raft, target: MemberId): boolean {
 }
 
 /**
- * Handles a request of another member for a transfer. This leader accepts no
- * proposals during a transfer. So it refuses a target that has not responded
- * for an election timeout, unless the request comes from the target itself
- * (H113).
+ * Handles another member's request for a transfer. A transfer blocks proposals,
+ * so a target that has been silent for an election timeout is refused, unless
+ * it made the request itself (H113).
  */
 export function takeTransferRequest(
   raft: Raft,
@@ -55,10 +54,9 @@ export function takeTransferRequest(
   const progress = raft.tracker.progress.get(target);
   if (progress === undefined) return;
   const { matchIndex, catchUp: { lagTicks, silentTicks } } = progress;
-  // `silentTicks` is `Infinity` until the target first responds to this leader.
-  // Until then, use `lagTicks`: the time for which the target has lacked
-  // entries. A target that lacks no entries has a new address, and has not
-  // responded from there yet.
+  // `silentTicks` is `Infinity` until the target first responds, so fall back
+  // on how long it has lacked entries. If it lacks none, it has moved and has
+  // yet to respond from its new address.
   const isNew = silentTicks === Infinity && matchIndex < raft.log.lastIndex;
   const waitTicks = isNew ? lagTicks : silentTicks;
   const isOther = target !== from && target !== raft.id;
@@ -107,19 +105,15 @@ export function takeOver(raft: Raft): void {
   }
 }
 
-/**
- * Called after an entry was applied or a snapshot was restored. Campaigns if
- * the leader has asked this member to take over, and this member was not ready
- * to campaign at that time.
- */
+/** Starts the campaign that `takeOver` had to postpone, if there is one. */
 export function resumeTransfer(raft: Raft): void {
   if (raft.pendingTransferTicks > 0) maybeCampaign(raft, "transfer");
 }
 
 /**
- * Called when a membership change removes the leader's vote. The leader looks
- * for a successor. In the meantime, it continues to lead, so that the other
- * members learn of the change. It does not count itself in quorums (H78).
+ * Starts looking for a successor after a membership change has removed the
+ * leader's vote. The leader stays in office meanwhile, so that the others learn
+ * of the change, but no longer counts itself in quorums (H78).
  */
 export function beginHandOver(raft: Raft): void {
   raft.removal.ticks = 0;
@@ -182,10 +176,9 @@ function findSuccessor(raft: Raft): MemberId | null {
 }
 
 /**
- * If the leader's disk or host is stalled, transfers leadership to the live
- * voter that has stored the most entries. If no voter can take over now, or if
- * the transfer fails, the leader steps down and the other members elect a new
- * one. If the group has no other member that can lead, the leader continues.
+ * Makes a stalled leader hand over to the live voter with the longest log, or
+ * step down if there is none or the transfer fails. It stays in office only if
+ * no other member could lead.
  */
 export function tickStall(raft: Raft): void {
   if (!raft.isStalled || raft.transferTarget !== null) return;

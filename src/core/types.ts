@@ -186,9 +186,9 @@ export interface ConfState {
   /** Ids of removed members. They cannot be added again. */
   readonly removed: readonly MemberId[];
   /**
-   * Addresses of the last 100 removed members, oldest first, unless a member has
-   * the address again. A host at such an address cannot join by itself. Missing if
-   * there are none.
+   * Addresses of the last 100 removed members, oldest first, except those that
+   * are in use again. A host at such an address cannot join by itself. Absent
+   * if there are none.
    */
   readonly removedAddresses?: readonly string[];
   /** Addresses of the members, ascending by id. */

@@ -15,9 +15,8 @@ import type {
 } from "./types.ts";
 
 /**
- * Maximum number of members of a configuration. The number is limited because a
- * leader keeps a record for each member. In a joint configuration, the members
- * of both halves count.
+ * Maximum number of members, limited because a leader keeps a record for each
+ * member. In a joint configuration, the members of both halves count.
  */
 export const MAX_MEMBERS = 100;
 /** Maximum length of an address in UTF-16 code units. */
@@ -101,7 +100,7 @@ function isWellFormed(step: ConfChangeStep): boolean {
       : storageId === undefined);
 }
 
-/** The decoder of changes accepts only text that survives UTF-8. */
+/** The decoder accepts only text that survives a round trip through UTF-8. */
 function isText(text: string | undefined, maxLength: number): boolean {
   return text !== undefined && text.length > 0 && text.length <= maxLength &&
     text.isWellFormed() && !text.startsWith("\ufeff");
@@ -126,10 +125,7 @@ function sharesAddress(
   );
 }
 
-/**
- * Returns the members with their roles, addresses and data directories as a
- * text, so that two configurations can be compared.
- */
+/** Serializes the roles, addresses and storage ids for comparison. */
 function rolesKey(conf: ConfState): string {
   const { voters, learners, learnersNext, staging, witnesses } = conf;
   const listeners = [...learners, ...learnersNext].sort((a, b) => a - b);
@@ -155,10 +151,8 @@ function isAtRisk(
   result: ConfState,
   isLive: (id: MemberId) => boolean,
 ): boolean {
-  // A voter with a new address does not count as alive. In a group with one or
-  // two voters, a quorum needs all voters, so this rule would prevent every new
-  // address. Therefore the rule applies only to groups with more than two
-  // voters.
+  // With one or two voters, a quorum needs all of them, so discounting a moved
+  // voter would forbid every change of address.
   const moved = result.voters.length > 2 ? movedBetween(conf, result) : [];
   if (
     String(conf.voters) === String(result.voters) &&

@@ -11,17 +11,16 @@ import type { Raft } from "./raft.ts";
 import type { EntryId } from "./types.ts";
 
 /**
- * The term of a message may exceed this member's term by at most this number.
- * The terms of working members differ only by a few elections. A damaged or
- * forged message could otherwise use up all terms, and no member could ever
- * campaign again.
+ * How far a message's term may be ahead of this member's. Healthy members
+ * differ by only a few elections, whereas a corrupt or forged term could
+ * exhaust the range and prevent all future campaigns.
  */
 const MAX_TERM_LEAD = 2 ** 32;
 
 /** After a snapshot with a higher index, a log could run out of safe integers. */
 const MAX_SNAPSHOT_INDEX = 2 ** 52;
 
-/** Returns true if a correct member can have sent this message. */
+/** Returns true if a correct member could have sent this message. */
 export function isValidMessage(raft: Raft, message: Message): boolean {
   if (message.term - raft.term > MAX_TERM_LEAD) return false;
   const isOwn = message.from === raft.id;

@@ -6,9 +6,9 @@
 import type { RequestPreVote } from "../message.ts";
 import type { MemberId } from "../types.ts";
 
-/** Tracks a follower's report that its leader's process has ended. */
+/** A follower's suspicion that its leader's process has exited. */
 export class FailureDetector {
-  /** The leader whose process is reported as ended; `null` for none. */
+  /** The suspected leader; `null` for none. */
   suspect: MemberId | null = null;
   /** Ticks until this member asks for pre-votes; 0 once it has asked. */
   waitTicks = 0;

@@ -22,11 +22,10 @@ interface PendingRead extends ReadRequest {
 }
 
 /**
- * Reads that wait until a quorum has responded to the leader's heartbeats. The
- * leader sends heartbeats in numbered rounds. It uses each number only once in
- * a term, so a late response cannot confirm a newer read (H96). A response to a
- * round also confirms all earlier rounds. All reads that arrive between two
- * rounds share the next round.
+ * Reads that wait for a quorum to confirm the leadership. Heartbeats go out in
+ * rounds whose numbers are unique within a term, so a late response cannot
+ * confirm a newer read (H96). A response also confirms all earlier rounds, and
+ * reads that arrive between two rounds share the next one.
  */
 export class ReadOnly {
   /**
@@ -124,9 +123,8 @@ export class ReadOnly {
 }
 
 /**
- * A follower grants its leader a lease: it ignores other candidates for some
- * time. This class stores that grant. On a leader, it stores the limits of the
- * lease.
+ * On a follower, the lease that it has granted. On a leader, the limits of the
+ * lease that it holds.
  */
 export class LeaderLease {
   /**
