@@ -53,7 +53,7 @@ export interface MemoryNetworkOptions {
    */
   readonly wire?: boolean | undefined;
   /**
-   * Maximum number of bytes that wait for one receiver. If a frame would exceed
+   * Maximum number of bytes queued for one receiver. If a frame would exceed
    * this limit, `send` returns `false`. Default 32 MiB.
    */
   readonly maxQueueBytes?: number | undefined;
@@ -282,9 +282,8 @@ export class MemoryNetwork {
     const twice = duplication > 0 && this.#random() < duplication;
     const bytes = envelopesBytes(envelopes);
     for (let copy = 0; copy < (twice ? 2 : 1); copy++) {
-      // If the queue has room for the first copy but not for the duplicate, the
-      // frame counts as sent. An empty queue accepts a frame of any size, so
-      // that commands that are larger than the queue limit can be sent too.
+      // A frame counts as sent even if its duplicate does not fit. An empty
+      // queue accepts any size, or oversized commands could never be sent.
       const queued = target.queuedBytes;
       if (queued > 0 && queued + bytes > this.#maxQueueBytes) return copy > 0;
       const deliver = this.#delivery(from, target, envelopes);

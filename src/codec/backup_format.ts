@@ -35,7 +35,6 @@ import {
 /** The only format version that this library writes and reads. */
 const BACKUP_VERSION = 1;
 
-/** Length of a SHA-256 in bytes. */
 const DIGEST_BYTES = 32;
 
 const MAGIC: Uint8Array = new TextEncoder().encode("BALSABAK");
@@ -132,7 +131,6 @@ function manifestToArray(manifest: BackupManifest): unknown[] {
  * digest is verified at the end.
  */
 export class BackupReader {
-  /** Describes the content of the backup. */
   readonly manifest: BackupManifest;
   readonly #frames: SnapshotFrameReader;
   readonly #hashing: HashedBytes;

@@ -153,7 +153,7 @@ async function* dataOf(
   }
 }
 
-/** Says in the error of a frame that it belongs to a backup. */
+/** Rewords a frame error so that it names the backup. */
 function checked<T>(reading: Promise<T>): Promise<T> {
   return reading.catch((error) => {
     throw isRaftError(error, "corrupt") ? corrupt(error.message, error) : error;

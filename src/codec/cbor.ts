@@ -26,9 +26,8 @@ const OPTIONS = {
 let decoders: { viewing: Decoder; copying: Decoder } | undefined;
 
 /**
- * cbor-x has one table of tags for the whole process. Balsa adds only its two
- * private tags, and only when it first decodes something. So a program's own use
- * of cbor-x is not affected.
+ * The tag table of cbor-x is process-wide. To leave a program's own use of
+ * cbor-x alone, Balsa adds only two private tags, and only on first use.
  */
 function getDecoders(): { viewing: Decoder; copying: Decoder } {
   if (decoders !== undefined) return decoders;
@@ -41,9 +40,8 @@ function getDecoders(): { viewing: Decoder; copying: Decoder } {
 }
 
 /**
- * Changes only how cbor-x decodes a tag. The types also require `Class` and
- * `encode`. But with them, the encoder of cbor-x would use the tag for the
- * objects of all programs in this process.
+ * Registers only a decoder for a tag. The types also require `Class` and
+ * `encode`, but those would affect every cbor-x encoder in the process.
  */
 function addDecoding(
   tag: number,
@@ -78,8 +76,9 @@ const MAX_KEPT_BYTES = 4 << 20;
 let scratch = new CborWriter(8_192);
 
 /**
- * Short data is decoded from a copy in this buffer, through one view per length.
- * cbor-x needs longer to prepare an unknown array than to decode a small command.
+ * Short input is copied here and decoded through one cached view per length,
+ * because cbor-x takes longer to set up a new array than to decode a small
+ * command.
  */
 const input = new Uint8Array(1_024);
 const inputViews = new Array<Uint8Array | undefined>(input.length + 1);
@@ -100,8 +99,8 @@ export function encodeCbor(value: unknown): Uint8Array {
  * call of any function in this module overwrites it. This saves an allocation
  * for each small command.
  *
- * @param maxBytes If the result is much longer than this, the function stops
- * early with a `RangeError`. It may return a slightly longer result.
+ * @param maxBytes A soft limit: encoding stops with a `RangeError` once the
+ * output is well beyond it.
  * @param maxDepth Largest nesting of arrays and objects.
  * @throws {NotPlainError} Like {@linkcode encodeCbor}.
  */
@@ -149,7 +148,7 @@ export function decodeOwnCbor(bytes: Uint8Array): unknown {
   return getDecoders().copying.decode(asInput(bytes));
 }
 
-/** Returns a plain `Uint8Array`, because the parts of a `Buffer` are `Buffer`s. */
+/** Returns a plain `Uint8Array`, because slices of a `Buffer` are `Buffer`s. */
 function asInput(bytes: Uint8Array): Uint8Array {
   const { length } = bytes;
   if (length > input.length) {

@@ -34,8 +34,8 @@ const TAG_OF = {
 } as const;
 
 /**
- * Private tag for text as UTF-16 code units. It is used for text with half a
- * surrogate pair or with a byte order mark at the start.
+ * Private tag for text that UTF-8 would alter because it has a lone surrogate
+ * or a leading byte order mark. It is written as UTF-16 code units.
  */
 export const RAW_TEXT_TAG = 0x62_616c;
 
@@ -54,10 +54,7 @@ const SHORT_TEXT = 24;
 const utf8 = new TextEncoder();
 const float = new DataView(new ArrayBuffer(8));
 
-/**
- * Thrown if a value cannot be written, because a reader would not get back an
- * equal value.
- */
+/** Thrown for a value that would not survive a round trip. */
 export class NotPlainError extends TypeError {
   /**
    * Keys and array positions that lead to the value. Empty for the outermost
@@ -82,10 +79,7 @@ export function describePlace(path: readonly (string | number)[]): string {
 
 /** Appends CBOR items to a buffer that grows by doubling. */
 export class CborWriter {
-  /**
-   * If the output is longer than this number of bytes, the writer throws a
-   * `RangeError` as soon as it needs a larger buffer.
-   */
+  /** Soft limit on the output, checked only when the buffer has to grow. */
   maxBytes: number = Infinity;
   /** Largest nesting of a value, see {@linkcode MAX_DEPTH}. */
   maxDepth: number = MAX_DEPTH;
@@ -93,10 +87,7 @@ export class CborWriter {
   #buffer: Uint8Array;
   #length = 0;
   #items = 0;
-  /**
-   * Keys and array positions that lead to the value that is being written. For
-   * error messages.
-   */
+  /** Path to the value being written, for error messages. */
   readonly #path: (string | number)[] = [];
 
   /** Creates a writer with room for `capacity` bytes, at least 16. */
@@ -124,13 +115,11 @@ export class CborWriter {
     this.#head(UINT, value);
   }
 
-  /** Writes `true` or `false`. */
   bool(value: boolean): void {
     this.#items++;
     this.byte(value ? 0xf5 : 0xf4);
   }
 
-  /** Writes `null`. */
   null(): void {
     this.#items++;
     this.byte(0xf6);
@@ -409,10 +398,7 @@ export class CborWriter {
     this.#length += written;
   }
 
-  /**
-   * Creates the error for a value that is not plain data. The first `depth`
-   * parts of `#path` lead to that value.
-   */
+  /** Creates the error for the value at the first `depth` parts of `#path`. */
   #notPlain(depth: number, what: string): NotPlainError {
     return new NotPlainError(this.#path.slice(0, depth), what);
   }

@@ -24,7 +24,9 @@ const TABLE: Int32Array = Int32Array.from({ length: 256 }, (_, byte) => {
   return value;
 });
 
-/** Chosen at the first call, so that loading this module has no effect. */
+/**
+ * Chosen at the first call, so that loading this module has no side effects.
+ */
 let fastest: Crc32 | undefined;
 
 /**
@@ -32,14 +34,14 @@ let fastest: Crc32 | undefined;
  * checksum of the data before them, the result is the checksum of all the data.
  */
 export function crc32(bytes: Uint8Array, seed = 0): number {
-  // zlib ignores the seed if an empty array has no memory.
+  // zlib ignores the seed if an empty array has no backing memory.
   if (bytes.length === 0) return seed;
   fastest ??= nativeCrc32() ?? portableCrc32;
   return fastest(bytes, seed);
 }
 
 /**
- * Returns the function of zlib, which is many times faster. An import of
+ * Returns zlib's implementation, which is many times faster. An import of
  * `node:zlib` would keep this module from loading in browsers.
  */
 function nativeCrc32(): Crc32 | undefined {

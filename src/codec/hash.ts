@@ -36,9 +36,8 @@ export function hashBytes(bytes: Uint8Array, seed = 0): number {
 }
 
 /**
- * Hashes `length` bytes of `view`, starting at offset `start`. The result
- * equals `hashBytes` of these bytes. This function is faster for short data,
- * because it does not create a `DataView`.
+ * Like `hashBytes` for a range of `view`. Faster for short data, because it
+ * creates no `DataView`.
  */
 export function hashPart(
   view: DataView,

@@ -1,6 +1,6 @@
 /**
  * The records that a host stores about itself: tombstones of destroyed members,
- * verdicts on their states, and the set of its storages.
+ * results of state comparisons, and the set of its storages.
  *
  * @module
  */
@@ -8,9 +8,8 @@ import { decodeCbor, encodeCbor } from "./cbor.ts";
 import type { Entry, GroupId, LogIndex, MemberId } from "../core/types.ts";
 
 /**
- * Number of the group in which a host stores its tombstones of destroyed
- * members and its verdicts. No Raft group can have this number. Storages treat it
- * like any other group.
+ * The reserved group number under which a host stores its own records. Storage
+ * backends treat it like any other group.
  */
 export const TOMBSTONE_GROUP: GroupId = Number.MAX_SAFE_INTEGER;
 
@@ -25,9 +24,9 @@ export function tombstoneEntry(
   return { type: "command", term: 1, index, data: encodeCbor([group, id]) };
 }
 
-/** What the comparisons of the states have found about a host's member. */
+/** Whether a member's state has been found to diverge from its peers'. */
 export interface Verdict {
-  /** Index of a comparison. A start disregards it and all earlier ones. */
+  /** On startup, comparisons up to this index are ignored. */
   readonly index: LogIndex;
   /** Why the member must not serve, or `null` if it may. */
   readonly message: string | null;

@@ -42,7 +42,7 @@ export type OptionShape<
 /** A schema for each option of a call, for {@linkcode checkOptions}. */
 export type CallShape<T> = Readonly<Record<keyof T, z.ZodMiniType>>;
 
-/** The options `T` after every omitted one has got its default. */
+/** The options `T` with their defaults filled in. */
 export type WithDefaults<T> = {
   readonly [Name in keyof T]-?: Exclude<T[Name], undefined>;
 };
@@ -205,7 +205,7 @@ function withinUnion(issue: z.core.$ZodIssue): z.core.$ZodIssue[] {
   );
 }
 
-/** Words the expectation of a schema that has no `error` of its own. */
+/** Supplies the "expected …" text for a schema without its own `error`. */
 function expectation(
   issue: z.core.$ZodRawIssue,
 ): ReturnType<z.core.$ZodErrorMap> {
@@ -251,12 +251,12 @@ function describeInput(issue: z.core.$ZodIssue, verb: string): string {
     return issue.params.found;
   }
   if (code === "too_small" || code === "too_big") {
-    // Only the length, because the text can be a secret.
+    // Show only the length, because the text may be a secret.
     if (typeof input === "string") return `has ${input.length} characters`;
     if (Array.isArray(input)) return `has ${input.length} items`;
   }
   if (code === "invalid_type" && issue.expected === "object") {
-    // Not the text, because `tcp: secret` is an easy mistake.
+    // Hide the text, because `tcp: secret` is an easy mistake to make.
     if (typeof input === "string") return `${verb}a string`;
   }
   const isPlain = typeof input === "string" && !isTypeError(issue);

@@ -10,11 +10,11 @@
 import * as z from "zod/mini";
 import english from "zod/v4/locales/en.js";
 
-/** Words an issue as the classic API of zod does. */
+/** Formats an issue as the classic API of zod does. */
 export const inEnglish: z.core.$ZodErrorMap = english().localeError;
 
 /**
- * Returns what `schema` makes of `input`.
+ * Returns the parsed `input`.
  *
  * @throws {z.core.$ZodError} If `input` does not match.
  */
@@ -29,7 +29,7 @@ export function safeParseWith<T>(
   schema: z.core.$ZodType<T>,
   input: unknown,
 ): z.core.util.SafeParseResult<T> {
-  // zod copies the options of each call, so only invalid input pays for them.
+  // zod copies its options on every call, so pass them only after a failure.
   const result = z.safeParse(schema, input);
   return result.success
     ? result

@@ -165,9 +165,9 @@ const proposedChange: z.ZodMiniType<WireChange | null> = z.nullable(z.tuple([
 ]));
 
 /**
- * Validates an id in a message. This function and some others run for
- * every message. So they check the value without the schema, which is ten times
- * as fast. They use the schema only to create the error for an invalid value.
+ * Validates an id in a message. Like the other parsers on the hot path, it
+ * checks by hand, which is ten times faster, and uses the schema only to build
+ * the error.
  */
 export function parseId(input: unknown): number {
   return isNatural(input) && input > 0 ? input : parseWith(id, input);

@@ -23,13 +23,13 @@ const FIRST_BYTES = 128;
 const NO_SLAB = new Uint8Array(0);
 
 /**
- * Copies many small byte arrays into few buffers, called slabs. In V8 a
- * separate buffer costs more than encoding a small command. Entries must not be
- * views of the encoder's buffer. This buffer also holds frames of many
- * megabytes, and a single entry would keep the whole buffer in memory.
+ * Packs small byte arrays into shared buffers, because allocating a buffer in
+ * V8 costs more than encoding a small command. Views of the encoder's buffer
+ * are no alternative: it can grow to many megabytes, which a single entry would
+ * keep alive.
  *
- * A single array in use keeps its whole slab in memory. So large slabs suit only
- * arrays that are dropped in order, such as the entries of the log.
+ * One live array retains its whole slab, so large slabs suit only arrays that
+ * are dropped in order, such as log entries.
  *
  * The first slab is tiny, because a host may have thousands of groups with only
  * one write each. Each further slab is twice as large, up to `maxBytes`.
@@ -40,7 +40,6 @@ export class Slab {
   /** Number of bytes of `#slab` in use. These bytes never change again. */
   #used = 0;
 
-  /** Starts without a slab. */
   constructor(sizes: SlabSizes) {
     this.#sizes = sizes;
   }
@@ -53,7 +52,7 @@ export class Slab {
     return copy;
   }
 
-  /** Returns `length` zeros, which the caller overwrites. */
+  /** Returns `length` zeroed bytes. */
   allocate(length: number): Uint8Array {
     if (length > this.#sizes.maxShared) return new Uint8Array(length);
     if (this.#used + length > this.#slab.length) {

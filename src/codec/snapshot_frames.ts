@@ -3,8 +3,8 @@
  *
  * A frame is `length (u32) · checksum (u32) · payload`, big endian. The payload
  * is one CBOR array that starts with a number or a name. The checksum is the
- * CRC-32 of the payload, with the frame's position in the stream as the seed.
- * So it detects lost, duplicated, swapped and truncated frames as well as
+ * CRC-32 of the payload, with the frame's position in the stream as the seed,
+ * so it detects lost, duplicated, swapped and truncated frames as well as
  * flipped bits (H65). A stream can be split into chunks of any size.
  *
  * @module

@@ -9,10 +9,10 @@ import { SnapshotFrameReader } from "./snapshot_frames.ts";
 import { RaftError } from "../contracts/errors.ts";
 
 export const BLOCK_BYTES = 4_096;
-/** Number of blocks that are moved between two turns of the event loop. */
+/** Blocks to copy before yielding to the event loop. */
 export const RUN_BLOCKS = 64;
 export const SNAPSHOT_FORMAT = "balsa-sqlite-1";
-/** Fewer equal bytes than this cost less than starting another range. */
+/** Unchanged gaps shorter than this are cheaper to include than to skip. */
 const MIN_GAP_BYTES = 8;
 
 /** The changed ranges of a block, each with its offset in the block. */

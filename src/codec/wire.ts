@@ -64,15 +64,15 @@ export const FRAME_KIND = {
 } as const;
 
 /**
- * Content of a pong that does not respond to a ping. Such a pong shows that the
- * peer is still receiving the frames before the next ping.
+ * Payload of an unsolicited pong, which reports that the peer is still
+ * receiving the frames ahead of the next ping.
  */
 export const RECEIVING = 1;
 
 /**
- * Content of the ping of a dialler that wants to close an idle connection, and
- * of its pong. Other pongs do not say which ping they respond to. This one proves
- * that all earlier frames were delivered.
+ * Payload of the ping that precedes closing an idle connection, and of its
+ * pong. Unlike other pongs, this one identifies its ping, and so proves that
+ * all earlier frames were delivered.
  */
 export const IDLE = 2;
 

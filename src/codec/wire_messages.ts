@@ -1,8 +1,8 @@
 /**
- * The form of messages on the network:
- * `[tag, group, from, to, term, cluster id, …]`. The cluster id is 0 if it is
- * unknown. {@linkcode LAYOUTS} lists the remaining items of every message. If the
- * sender's machine has a version above 1, this version follows as the last item.
+ * The wire format of messages: `[tag, group, from, to, term, cluster id, …]`.
+ * The cluster id is 0 if it is unknown. {@linkcode LAYOUTS} lists the remaining
+ * items of every message. If the sender's machine has a version above 1, this
+ * version follows as the last item.
  *
  * @module
  */
@@ -58,7 +58,7 @@ interface Field<T> {
   readonly read: (items: readonly unknown[], at: number) => T;
 }
 
-/** The tag of a message, and its fields in the order on the network. */
+/** The tag of a message, and its fields in wire order. */
 type Layout<M extends Message> = readonly [
   tag: number,
   fields: {
@@ -99,7 +99,7 @@ const optionalStorageId: Field<string | undefined> = {
     items[at] === null ? undefined : parseStorageId(items[at]),
 };
 
-/** A number that can be missing. It is then sent as 0. */
+/** An optional number, sent as 0 if absent. */
 const optional: Field<number | undefined> = {
   width: 1,
   write: (writer, value) => writer.uint(value ?? 0),
@@ -119,10 +119,7 @@ const entryId: Field<EntryId | undefined> = {
   },
 };
 
-/**
- * One of several texts. It is sent as its position in `texts`, so the positions
- * must never change.
- */
+/** An enum, sent as its position in `texts`. The order must never change. */
 function choice<const Texts extends readonly string[]>(
   texts: Texts,
 ): Field<Texts[number]> {
@@ -136,7 +133,7 @@ function choice<const Texts extends readonly string[]>(
   };
 }
 
-/** A field that can be `null`. It is then sent as 0. */
+/** A nullable field, sent as 0 if `null`. */
 function nullable<T>(field: Field<T>): Field<T | null> {
   return {
     ...field,
@@ -308,18 +305,12 @@ const LAYOUTS: {
   }],
 };
 
-/**
- * Maximum size of the buffer that entries or commands keep in memory, as a
- * multiple of their own size.
- */
+/** Entries or commands may retain a buffer of this many times their size. */
 const MOST_OVERHEAD = 4;
 /** A single entry or command may keep a buffer of this size in memory. */
 export const SMALL_BUFFER_BYTES = 4_096;
 
-/**
- * A field of any type. `write` is declared as a method, because TypeScript then
- * accepts fields of all types.
- */
+/** A field of any type. `write` is a method to make its parameter bivariant. */
 interface AnyField extends Omit<Field<unknown>, "write"> {
   write(writer: CborWriter, value: unknown): void;
 }

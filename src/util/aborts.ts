@@ -13,10 +13,8 @@ interface Watch {
 }
 
 /**
- * The watch of each signal. A signal has only one listener, because a runtime
- * compares each new listener with all other listeners of the signal. With one
- * listener per call, the total time would grow with the square of the number of
- * calls.
+ * Each signal gets a single listener. Runtimes compare a new listener with all
+ * existing ones, so one listener per call would take quadratic time.
  */
 const watches = new WeakMap<AbortSignal, Watch>();
 
@@ -57,9 +55,8 @@ export interface JoinedSignal {
 /**
  * Returns a signal that aborts with the first of several signals.
  *
- * Use this instead of `AbortSignal.any` for signals of callers, which can exist
- * as long as the process: on Node 20, a signal keeps some memory for each call of
- * `any`.
+ * Use this instead of `AbortSignal.any` for callers' signals, which may live as
+ * long as the process: on Node 20, each call of `any` leaks memory into them.
  */
 export function joinSignals(
   ...signals: readonly (AbortSignal | undefined)[]
@@ -97,8 +94,8 @@ export function unlessAborted<T>(
 }
 
 /**
- * Creates a generator whose method `return` ends a pending call of `next`.
- * Otherwise, `return` would wait for the next item, which may never come.
+ * Creates a generator whose `return()` interrupts a pending `next()` instead of
+ * waiting for an item that may never come.
  *
  * @param generate Creates the items. Must end or throw when its signal aborts.
  * @param outer Also aborts the signal of `generate`.

@@ -17,7 +17,6 @@ export function copyBytes(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes);
 }
 
-/** Concatenates all parts into a new array. */
 export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   let length = 0;
   for (const part of parts) length += part.length;
@@ -30,10 +29,7 @@ export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   return joined;
 }
 
-/**
- * Returns a negative number, 0 or a positive number if `left` sorts before,
- * equal to or after `right`.
- */
+/** Compares lexicographically, as a comparator for `sort`. */
 export function compareBytes(left: Uint8Array, right: Uint8Array): number {
   const shared = Math.min(left.length, right.length);
   for (let at = 0; at < shared; at++) {
@@ -52,12 +48,10 @@ export function isSameBytes(
   return left.length === right.length && compareBytes(left, right) === 0;
 }
 
-/** True if `bytes` begins with all of `prefix`. */
 export function startsWith(bytes: Uint8Array, prefix: Uint8Array): boolean {
   return isSameBytes(bytes.subarray(0, prefix.length), prefix);
 }
 
-/** Returns the hexadecimal digits of bytes. */
 export function toHex(bytes: Uint8Array): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0"))
     .join("");

@@ -15,8 +15,8 @@ import { scheduler, type Timers } from "./scheduler.ts";
  *
  * 1. `now` never goes backwards.
  * 2. A callback never runs inside the call that requested it.
- * 3. Callbacks given to `schedule` run in order, in a later macrotask. So one
- *    turn of the host can process everything that has arrived.
+ * 3. Callbacks given to `schedule` run in order, in a later macrotask, so that
+ *    one turn of the host can process everything that has arrived.
  * 4. A timer fires at most once and never early. It may fire late. The clock may
  *    round a delay down to whole milliseconds, as Cloudflare Workers do.
  */
@@ -42,8 +42,8 @@ export interface Clock {
    */
   random(): number;
   /**
-   * Only for a host with one group, on a platform that unloads idle programs.
-   * Arranges that the host runs again when its machine has work.
+   * Arranges for the host to be woken when its machine has work. Only for
+   * single-group hosts on platforms that unload idle programs.
    *
    * @returns True if the host may be unloaded until then, and so sets no timer.
    * @internal
@@ -77,9 +77,8 @@ export type TimerClock = Pick<Clock, "now" | "setTimer" | "clearTimer">;
 const MAX_TIMER_MS = 2_147_483_647;
 
 /**
- * If callbacks keep scheduling new callbacks for this many milliseconds, the
- * next callback waits for a timer. Without this pause, Deno would not read its
- * sockets, and messages could wait for up to a second.
+ * After this long, a chain of callbacks yields to a timer. Otherwise Deno would
+ * starve its sockets, delaying messages by up to a second.
  */
 const MAX_BURST_MS = 5;
 
@@ -101,8 +100,8 @@ export interface TimeGlobals extends Timers {
 /** See {@linkcode systemClock}. */
 export class SystemClock implements Clock {
   readonly #globals: TimeGlobals;
-  // These two are created at their first use. Cloudflare Workers refuse to
-  // provide entropy while a module loads, and a message channel costs resources.
+  // Both are created lazily: Cloudflare Workers provide no entropy while a
+  // module loads, and a message channel holds resources.
   #random: (() => number) | undefined;
   #schedule: ((callback: () => void) => void) | undefined;
   /** Timers that have not fired, by their number. */

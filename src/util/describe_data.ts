@@ -1,5 +1,5 @@
 /**
- * Short texts of commands, results and queries for error messages.
+ * Abbreviates commands, results and queries for error messages.
  *
  * @module
  */

@@ -25,8 +25,8 @@ export async function isExposed(
       ip !== "::1" && !ip.startsWith("127.")
     );
   } catch (error) {
-    // Nobody can listen on a name that does not exist. But with some permissions
-    // of Deno, a program can listen on a name that it cannot look up.
+    // An unknown name cannot be listened on. But Deno's permissions may deny
+    // the lookup of a name while allowing a listener on it.
     return error instanceof Error && "code" in error && error.code === "EPERM";
   }
 }

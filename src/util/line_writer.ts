@@ -12,7 +12,7 @@ import { sleep } from "./timers.ts";
  */
 export type WriteBytes = (bytes: Uint8Array) => Promise<void>;
 
-/** Maximum number of characters that wait for standard error. */
+/** Maximum number of characters buffered for standard error. */
 export const MAX_WAITING_LENGTH: number = 64 << 10;
 /** Delay before another write to a full pipe. */
 const FULL_PIPE_MS = 50;
@@ -40,10 +40,9 @@ export class LineWriter {
   #unreported = 0;
 
   /**
-   * Writes lines with `write`, one call at a time. Drops a line if the waiting
-   * lines would then have more than `maxLength` characters in total. If no
-   * other line is waiting, accepts a line of any length. `format` returns the
-   * line that reports dropped lines.
+   * Calls `write` serially. Lines that would grow the backlog beyond
+   * `maxLength` characters are dropped, unless the backlog is empty. `format`
+   * builds the line that reports the drops.
    */
   constructor(
     write: WriteBytes,
@@ -55,7 +54,6 @@ export class LineWriter {
     this.#format = format;
   }
 
-  /** Number of dropped lines. */
   get dropped(): number {
     return this.#dropped;
   }
@@ -65,7 +63,7 @@ export class LineWriter {
     return isClosedPipe(this.#failure) ? undefined : this.#failure;
   }
 
-  /** Writes a line, or drops it if too many characters wait. */
+  /** Writes a line, or drops it if the backlog is full. */
   line(text: string): void {
     const length = this.#waitingLength + text.length;
     if (this.#waiting.length > 0 && length > this.#maxLength) this.#drop(1);
@@ -153,7 +151,7 @@ export function writerOf(name: "stdout" | "stderr"): WriteBytes {
     };
   }
   const stream: NodeStream = Reflect.get(globalThis, "process")[name];
-  // Each write reports its own error. But without a listener, the "error" event
+  // Each write reports its own error, but without a listener, the "error" event
   // would end the process.
   stream.on("error", noop);
   return (bytes) =>

@@ -1,5 +1,5 @@
 /**
- * The log for people, as opposed to the Raft log.
+ * The diagnostic log, as opposed to the Raft log.
  *
  * @module
  */
@@ -21,9 +21,9 @@ export type LogFields = Readonly<Record<string, string | number>>;
 /**
  * A logger, such as `console`, or one of pino, winston or LogTape.
  *
- * Each method gets only the message, because loggers disagree about further
- * arguments. If the logger has a method `child` or `with`, this method first gets
- * the {@linkcode LogFields} of the line. Errors of a logger are ignored.
+ * Each method receives only the message, because loggers disagree about further
+ * arguments. The {@linkcode LogFields} are bound through `child` or `with`, if
+ * the logger has either. Errors thrown by the logger are ignored.
  */
 export interface Logger {
   /** A member has failed. */
@@ -50,7 +50,7 @@ interface Details {
   readonly cause?: unknown;
 }
 
-/** Longer lines are cut, because other hosts choose parts of some messages. */
+/** Longer lines are truncated, because peers control parts of some messages. */
 const MAX_LINE_LENGTH = 4_000;
 /** Maximum number of lines of an error and its causes. */
 const MAX_STACK_LINES = 60;
@@ -67,13 +67,13 @@ export function escapeControls(text: string): string {
 }
 
 /**
- * Limits and escapes log lines, and passes them to a sink. The lines of each
- * event are limited separately, so that a flood of one event hides no other one.
+ * Rate-limits and escapes log lines on their way to a sink. Each event has its
+ * own limit, so a flood of one cannot hide the others.
  */
 export class Log {
   /** Names the host or the member in messages, for example "member 1". */
   readonly subject: string;
-  /** What messages call the groups of a host, instead of their numbers. */
+  /** Names to show in place of group numbers. */
   readonly groupNames: Map<number, string> = new Map();
   readonly #sink: LogSink | undefined;
   #fields: LogFields = {};
@@ -103,7 +103,7 @@ export class Log {
    * Writes a line after the current synchronous work, so that a logger never runs
    * in the middle of a turn.
    *
-   * @param event One of a few names in the code. It becomes the field `event`.
+   * @param event A fixed name, logged as the field `event`.
    */
   write(
     level: Level,
@@ -119,7 +119,7 @@ export class Log {
         .catch(noop);
     });
     this.#throttles.set(key, throttle);
-    // With the indentation, no part of an error can imitate a log line.
+    // Indenting prevents the text of an error from forging a log line.
     const text = [message, ...stackOf(cause)]
       .map((line) => escapeControls(line.slice(0, MAX_LINE_LENGTH)))
       .join("\n  ");
@@ -154,7 +154,7 @@ export function sinkOf(
     const bound: Logger = typeof bind === "function"
       ? bind.call(logger, fields)
       : logger;
-    // LogTape takes text in single braces for a placeholder.
+    // LogTape treats text in single braces as a placeholder.
     const isLogTape = getChild !== undefined && withFields !== undefined;
     return bound[level]?.(
       isLogTape ? message.replace(/[{}]/g, "$&$&") : message,
@@ -170,7 +170,7 @@ function toStandardError(
   message: string,
   { event }: LogFields,
 ): void {
-  // Why a process ends is worth a line even if nothing is wrong.
+  // The reason for a shutdown is worth logging even if nothing is wrong.
   if (level === "info" && event !== "shutdown") return;
   if (!hasStandardError()) {
     // deno-lint-ignore balsa/no-console-in-library -- the runtime has nothing else

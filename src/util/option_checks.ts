@@ -4,12 +4,12 @@
  * @module
  */
 
-/** Largest number of wrong letters in a name that is taken for a misspelling. */
+/** Largest edit distance that still counts as a typo. */
 const MAX_WRONG_LETTERS = 2;
 
 /**
  * Returns the known name that is most similar to `name`, or `undefined` if all
- * are too different. Upper and lower case count as the same letter.
+ * are too different. Ignores case.
  */
 export function closestTo(
   name: string,
@@ -29,10 +29,7 @@ export function closestTo(
   return closest;
 }
 
-/**
- * Returns how many letters must be added, removed, replaced or swapped with
- * their neighbour to turn `from` into `to` (the Damerau-Levenshtein distance).
- */
+/** Returns the Damerau-Levenshtein distance. */
 function wrongLetters(from: string, to: string): number {
   // `row[i]` is the distance between the read part of `from` and the first `i`
   // letters of `to`.

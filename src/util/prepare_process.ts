@@ -23,8 +23,8 @@ export function prepareProcess(process: Process): void {
   const exempt = process.env.no_proxy ?? process.env.NO_PROXY ?? "";
   process.env.no_proxy = `${exempt},localhost,127.0.0.1,::1`;
 
-  // The first process of a container gets no signal without a listener. Commands
-  // that clean up add their own.
+  // As PID 1 in a container, a process ignores signals that it has no listener
+  // for. Commands that need to clean up add their own.
   if (process.pid !== 1) return;
   for (const [signal, code] of STOP_SIGNALS) {
     process.on(signal, () => {

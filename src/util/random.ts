@@ -7,7 +7,7 @@
 /**
  * Returns random numbers that also depend on the time. With a fixed seed, as in
  * `deno run --seed`, even `crypto` repeats its values after a restart. A group
- * would then take new commands for retries of old ones, and not apply them (H96).
+ * would then mistake new commands for retries and skip them (H96).
  */
 export function uniqueWords(count: number): Uint32Array {
   const now = Date.now();

@@ -14,7 +14,7 @@ interface Process {
   exit(code: number): never;
 }
 
-/** A signal to stop that repeats within this time is the same request. */
+/** Repeats of a signal within this time count as one request. */
 const REPEAT_MS = 1_000;
 /** The exit codes with which a shell reports the signals. */
 const STOP_SIGNALS = { SIGINT: 130, SIGTERM: 143 } as const;
@@ -31,9 +31,9 @@ export function ownProcess(): Process {
 }
 
 /**
- * Calls `listener` each time the process receives the signal. A signal for a whole
- * process group, as systemd and `timeout` send it, can arrive twice, because
- * wrappers such as `deno task` pass their copy on. It counts once.
+ * Calls `listener` each time the process receives the signal. Duplicates count
+ * once: when systemd or `timeout` signals a process group, wrappers such as
+ * `deno task` forward their copy too.
  *
  * @returns A function that removes the listener.
  */

@@ -4,12 +4,11 @@
  * @module
  */
 
-/** Does nothing. Use it for the result of a promise that nobody needs. */
 export function noop(): void {}
 
 /**
- * The asynchronous work that no caller awaits, such as storage writes. Every
- * task has a function that handles its failure (H125).
+ * Tracks background work, such as storage writes, and ensures that every
+ * failure is handled (H125).
  */
 export class Tasks {
   /** One promise for each running task. It resolves even if the task fails. */

@@ -1,5 +1,5 @@
 /**
- * Limits the number of log lines that clients and other hosts can cause.
+ * Rate-limits the log lines that clients and peers can trigger.
  *
  * @module
  */
@@ -9,14 +9,12 @@ type Fields = Readonly<Record<string, string | number>>;
 
 /** Maximum number of lines in one window. */
 const MAX_LINES = 20;
-/** Length of a window. */
 const WINDOW_MS = 10_000;
 
 /**
- * Writes a limited number of lines in each window, and counts the omitted
- * lines. Otherwise anyone who can reach a port could fill the disk with log
- * lines. If lines were omitted, the next window begins with a line that says
- * how many.
+ * Caps the number of lines per window, so that anyone who can reach a port
+ * cannot use it to fill the disk. The next window starts with a count of the
+ * omitted lines.
  */
 export class Throttle {
   readonly #write: (line: string, fields?: Fields) => void;

@@ -31,9 +31,9 @@ export interface TickerOptions {
   readonly clock: TimerClock;
   readonly tickMs: number;
   /**
-   * Gives the ticks a fixed rate, and shifts them by this fraction of `tickMs`.
-   * The tick after a late one then comes sooner. A random phase makes hosts that
-   * start together tick at different times (H16).
+   * Runs at a fixed rate, offset by this fraction of `tickMs`, so that a late
+   * tick shortens the next interval. A random phase desynchronizes hosts that
+   * start together (H16).
    *
    * Without a phase, two ticks are always at least `tickMs` apart.
    */
@@ -45,9 +45,8 @@ export interface TickerOptions {
 /**
  * Calls `onTick` periodically. Unlike `setInterval`, it skips missed ticks.
  *
- * After a long delay, a ticker with a fixed rate first lets the process read the
- * network. Otherwise, its next ticks could make a peer seem silent although the
- * messages of this peer wait in a socket buffer (H116).
+ * After a stall, a fixed-rate ticker first yields to network I/O. Otherwise a
+ * peer could seem silent while its messages sit in a socket buffer (H116).
  */
 export class Ticker {
   readonly #options: TickerOptions;
@@ -74,7 +73,6 @@ export class Ticker {
     return this;
   }
 
-  /** Stops the ticks. */
   stop(): void {
     if (this.#timer === null) return;
     this.#options.clock.clearTimer(this.#timer);

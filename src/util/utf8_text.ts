@@ -1,6 +1,6 @@
 /**
- * The text that survives UTF-8. Names and messages between hosts must be such
- * text, because a host refuses the CBOR tag with which other text is written.
+ * Text that survives a round trip through UTF-8. Names and messages between
+ * hosts are restricted to it, because hosts reject the CBOR tag for other text.
  *
  * @module
  */

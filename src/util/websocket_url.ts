@@ -5,8 +5,8 @@
  */
 
 /**
- * Host names that mean all addresses of a server, so peers cannot dial them. URL
- * parsers turn the other spellings, such as `0`, into these.
+ * Wildcard addresses, which peers cannot dial. URL parsers normalize other
+ * spellings, such as `0`, to these.
  */
 export const WILDCARDS: readonly string[] = ["0.0.0.0", "[::]", "[::ffff:0:0]"];
 

@@ -90,8 +90,7 @@ function openStream(
   const ready = new Promise<void>((resolve, reject) => {
     [responded, refused] = [resolve, reject];
   });
-  // The reader receives this error later. Until then, it must not count as
-  // unhandled.
+  // Avoid an unhandled rejection until the reader sees this error.
   ready.catch(() => {});
   const { channel, handler } = channelOf(call, {
     remote: target[":authority"],

@@ -98,8 +98,8 @@ interface Connection extends Omit<Sender, "openStream"> {
   /** True if the peer has sent the hello of a host. */
   isHost: boolean;
   /**
-   * Number of calls from clients that are not hosts, since the last call from
-   * a host. If `isHost` is true, the count restarts every second.
+   * Calls since the last accepted hello. If `isHost` is true, the count also
+   * resets every second.
    */
   unknownCalls: number;
   /** When the current second of `unknownCalls` began. */
@@ -241,8 +241,7 @@ class ServerConnections {
     frameStreams.add(call);
     return {
       accept() {
-        // Before the handshake, the peer may send at most 64 KiB more than this
-        // host has read.
+        // Until the handshake, the window is only 64 KiB.
         call.widen(WINDOW_BYTES);
         connection.isHost = true;
         connection.unknownCalls = 0;

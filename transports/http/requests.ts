@@ -1,5 +1,5 @@
 /**
- * Converts requests of HTTP connections to standard ones.
+ * Converts HTTP/2 calls to standard `Request`s.
  *
  * @module
  */

@@ -12,9 +12,8 @@ export const DEFAULT_PATH = "/balsa/v1/frames";
 export const CONTENT_TYPE = "application/vnd.balsa.frames";
 
 /**
- * Number of bytes that may be sent before the receiver reads some. With the
- * HTTP/2 default of 64 KiB, the sender would pause several times in each batch
- * of entries.
+ * The flow-control window. With the HTTP/2 default of 64 KiB, the sender would
+ * stall several times per batch of entries.
  */
 export const WINDOW_BYTES: number = 4 << 20;
 

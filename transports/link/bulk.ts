@@ -1,9 +1,8 @@
 /**
- * Transfers a snapshot on a separate connection. The sender sends a start
- * frame. The receiver responds with the offset to start from. Then the sender
- * sends chunks with offsets and checksums, and an end frame. Finally, the
- * receiver confirms the snapshot. Meanwhile, the receiver sends pongs, so that
- * the sender does not give up while the receiver's disk is busy.
+ * Transfers a snapshot on its own connection. The sender announces it, the
+ * receiver replies with the offset to resume from, and checksummed chunks
+ * follow up to an end frame, which the receiver acknowledges. Throughout, the
+ * receiver sends pongs so that a busy disk does not look like a dead peer.
  *
  * @module
  */
@@ -66,8 +65,8 @@ class Watch {
     this.#isWaiting = true;
     try {
       for (;;) {
-        // On a slow network, a frame can take longer than the time limit.
-        // Therefore the limit starts again whenever data arrives.
+        // Time out on silence, not per frame: a slow network can take longer
+        // than the limit to deliver one.
         this.#silentTicks = 0;
         const frame = reader.poll();
         if (frame !== undefined) return frame;
@@ -161,10 +160,7 @@ function failed(address: string, what: string, cause?: unknown): RaftError {
 
 /** The responses of the receiver. Neither promise rejects. */
 interface Responses {
-  /**
-   * Resolves with an empty text if the receiver accepted the snapshot.
-   * Otherwise, resolves with the reason for the failure.
-   */
+  /** Resolves with the reason for the failure, or "" on success. */
   readonly verdict: Promise<string>;
   /**
    * Resolves with the offset to start from. Never settles if the receiver
@@ -360,8 +356,8 @@ interface Intake {
 }
 
 /**
- * Passes the snapshot to the host. Returns the reason for a failure, or an
- * empty text.
+ * Passes the snapshot to the host. Returns the reason for a failure, or "" on
+ * success.
  */
 async function take(
   { handler, ...intake }: Intake & { readonly handler: TransportHandler },
@@ -425,13 +421,12 @@ async function* readCheckedChunks(
       return;
     }
     if (frame.kind !== FRAME_KIND.snapshotChunk) throw misplaced(frame.kind);
-    // The host may keep the chunk. So copy bytes that the reader will overwrite
-    // (H121).
+    // The host may keep the chunk, so copy bytes that the reader reuses (H121).
     const body = frame.owned ? frame.body : new Uint8Array(frame.body);
     const [at, bytes, sum] = decodeControl(body, parseSnapshotChunk);
     checksum = crc32(bytes, checksum);
-    // A partial snapshot is kept when the connection breaks. So check each
-    // chunk before it is used (H65).
+    // A partial snapshot outlives a broken connection, so verify each chunk
+    // before using it (H65).
     const isWhole = sum === checksum;
     // A member receives one snapshot at a time. Refuse empty chunks, because
     // they would let a sender block other snapshots forever.

@@ -17,7 +17,7 @@ export interface HostPort {
   readonly port: number;
 }
 
-/** Where a connection leads. */
+/** The host and port to dial. */
 export interface DialTarget extends HostPort {
   /**
    * True if the dialler does not know the name of the host yet. The certificate
@@ -162,7 +162,7 @@ export class DialError extends Error {
     brandClass(this, "DialError");
   }
 
-  /** True if the server responded that no process listens on the port. */
+  /** Whether the connection was refused because nothing listens on the port. */
   readonly refused: boolean;
 
   /** Creates an error with the reason and the `refused` flag. */

@@ -43,10 +43,7 @@ export interface DuplexTraits {
 
 /** The stream pauses when this many bytes are waiting for the reader. */
 const MAX_READ_AHEAD_BYTES = 256 << 10;
-/**
- * Milliseconds that `end` waits for the stream to close. Then it destroys the
- * stream.
- */
+/** How long `end` waits for the stream to close before destroying it. */
 const END_TIMEOUT_MS = 1_000;
 
 interface Waiter<T> {
@@ -89,7 +86,6 @@ export class DuplexChannel implements ByteChannel {
   readonly #closed: Promise<void>;
   #markClosed: () => void = () => {};
 
-  /** Creates a channel that takes over the stream. */
   constructor(stream: DuplexLike, traits: DuplexTraits) {
     this.#stream = stream;
     this.#traits = traits;

@@ -25,7 +25,7 @@ export class ByteBudget {
   #left: number;
   readonly #whole: ByteBudget | undefined;
 
-  /** Creates a budget of `bytes`. It can be a part of a `whole` budget. */
+  /** @param whole A parent budget that is charged as well. */
   constructor(bytes: number, whole?: ByteBudget) {
     this.#left = bytes;
     this.#whole = whole;
@@ -41,7 +41,7 @@ export class ByteBudget {
     return true;
   }
 
-  /** Adds bytes to the budget again after their use. */
+  /** Returns bytes to the budget. */
   give(bytes: number): void {
     this.#left += bytes;
     this.#whole?.give(bytes);
@@ -54,7 +54,7 @@ export class ByteBudget {
  */
 const FIRST_PART_BYTES = 64 << 10;
 
-/** During this many calls of `isSlow`, a frame never counts as slow. */
+/** A frame's grace period, in calls of `isSlow`. */
 const UNCOUNTED_CHECKS = 3;
 
 /** The first two bytes of a TLS connection. */
@@ -87,7 +87,6 @@ export class FrameReader {
   /** Number of calls of `isSlow` since the current frame started. */
   #checkCount = 0;
 
-  /** Creates a reader for `channel` that takes its memory from `budget`. */
   constructor(
     channel: ByteChannel,
     { maxBytes, budget }: { maxBytes: number; budget: ByteBudget },
@@ -103,9 +102,8 @@ export class FrameReader {
   }
 
   /**
-   * Call this method regularly. It returns true if fewer than `leastBytes` of
-   * the current frame have arrived per call, on average. The first
-   * {@linkcode UNCOUNTED_CHECKS} calls do not count.
+   * Returns true if the current frame has arrived at an average of less than
+   * `leastBytes` per call, after a grace period. Call it at regular intervals.
    */
   isSlow(leastBytes: number): boolean {
     if (this.#part === undefined) return false;

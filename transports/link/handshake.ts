@@ -56,7 +56,6 @@ export interface OpenedChannel<Response = Accept> {
   readonly secret: string | undefined;
 }
 
-/** The context of a dialler. */
 export interface Dialler {
   readonly sockets: SocketFactory;
   readonly identity: TransportIdentity;
@@ -88,7 +87,7 @@ export function openChannel(
 }
 
 /**
- * Asks the host at `target` for the address that it has for itself. Fails like
+ * Asks the host at `target` for its advertised address. Fails like
  * {@linkcode openChannel}.
  */
 export async function askAddress(
@@ -107,7 +106,7 @@ export async function askAddress(
   return accept;
 }
 
-/** `read` checks the response to the hello. It gets the channel of the socket. */
+/** `read` checks the response to the hello, given the underlying channel. */
 function shakeHands<Response>(
   dialler: Dialler,
   address: string,
@@ -338,7 +337,7 @@ function objectTo(
         `${hello.address} belongs to "${hello.deployment}", ${identity.address} to "${identity.deployment}"`,
     };
   }
-  // The dialler does not know whom it has reached, and it may be this host.
+  // An address query may reach any host, including the dialler itself.
   if (hello.purpose === "address") return null;
   if (hello.target !== identity.address) {
     return {

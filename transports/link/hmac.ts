@@ -37,7 +37,7 @@ export function mac(
   return state.digest();
 }
 
-/** Compares in a time that does not depend on the contents. */
+/** Compares in constant time. */
 export function isSameMac(left: Uint8Array, right: Uint8Array): boolean {
   let difference = left.length ^ right.length;
   for (let i = 0; i < right.length; i++) {

@@ -50,13 +50,12 @@ const PROGRESS = encodeControlFrame(FRAME_KIND.pong, RECEIVING);
 const MAX_SILENT_SWEEPS = 2;
 
 /**
- * The part of all connections, and of the memory for incomplete frames, that one
- * host may use. The rest remains for the other hosts.
+ * The share of the connections and of the receive memory that one host may use.
  */
 const HOST_SHARE = 1 / 4;
 /**
- * Number of connections that a host may always have. While a network fails
- * repeatedly, some connections of the host are dead and not closed yet.
+ * Connections that a host may always have. A flapping network leaves dead ones
+ * open for a while.
  */
 const LEAST_PER_HOST = 16;
 
@@ -98,7 +97,7 @@ interface Connection {
   silentSweeps: number;
   /** True while a pong is being written. */
   isResponding: boolean;
-  /** The response to the pings that have arrived during the current write. */
+  /** The pong owed for pings that arrived during the current write. */
   nextPong: Uint8Array | undefined;
   /** Time of the latest pong. */
   respondedAtMs: number;
@@ -121,7 +120,6 @@ export class Inbound {
   readonly #sweeper: Ticker;
   #closed = false;
 
-  /** Creates the object, without connections. */
   constructor(context: InboundContext) {
     this.#context = context;
     const { clock, keepaliveMs, maxMissedPings } = context.config;
@@ -190,9 +188,8 @@ export class Inbound {
   }
 
   /**
-   * Limits the number of connections that have not finished their handshake. If
-   * there are too many, closes one of them at random. Closing the oldest one
-   * instead would always hit distant peers, whose handshake takes longer.
+   * Evicts a random half-open connection if there are too many. Evicting the
+   * oldest would always hit distant peers, whose handshakes take longer.
    */
   #makeRoom(): void {
     const { maxHalfOpen, random } = this.#context.config;
@@ -283,8 +280,8 @@ export class Inbound {
       if (objection !== null || hello === undefined) return undefined;
       this.#halfOpen.delete(connection);
       reader.maxBytes = config.maxFrameBytes;
-      // A question for the address comes every second. It must not end a slow
-      // attempt to connect each time.
+      // Address queries arrive every second, and must not keep aborting a slow
+      // dial.
       if (hello.purpose !== "address") contact(hello.address);
       return hello;
     } finally {
@@ -292,7 +289,7 @@ export class Inbound {
     }
   }
 
-  /** Reads and checks a hello. Returns no verdict if the peer sent no data. */
+  /** Reads and checks a hello. There is no result if the peer sent nothing. */
   async #hear(
     connection: Connection,
   ): Promise<{ hello?: Hello; verdict: Verdict | undefined }> {
@@ -489,7 +486,7 @@ function hostOf(address: string): string {
   return address.replace(/\.?:\d+$/, "").toLowerCase();
 }
 
-/** A function of the host threw an error. */
+/** A callback of the host has thrown. */
 class HandlerError extends Error {}
 
 function readSecrets(secrets: () => readonly string[]): readonly string[] {

@@ -30,13 +30,12 @@ import type {
   TransportIdentity,
 } from "../../src/contracts/transport.ts";
 
-/** Room for everything in a message with one command, except the command. */
+/** Upper bound on the bytes that a message adds to a single command. */
 const MESSAGE_OVERHEAD_BYTES = 1 << 10;
 
 /**
- * For how long `start` waits for an address that is in use, in milliseconds.
- * After a listener has closed, its address can stay in use for a moment: a child
- * process that is just starting still has a copy of the socket.
+ * How long `start` retries an address that is in use. A starting child process
+ * can briefly hold a copy of a closed listener's socket.
  */
 const ADDRESS_IN_USE_MS = 500;
 
@@ -74,8 +73,8 @@ export class LinkTransport implements Transport {
   #closed: Promise<void> | undefined;
 
   /**
-   * Creates a transport that is not started. Without `findIps`, a name leads
-   * only to the host that the sockets reach by this name.
+   * Without `findIps`, a name resolves only to the one host that dialling it
+   * reaches.
    */
   constructor(
     sockets: SocketFactory,
@@ -237,8 +236,8 @@ export class LinkTransport implements Transport {
       budget,
       tasks,
       contact: (address) => this.#links.get(address)?.contact(),
-      // Certificates expire while a host is idle, too. No peer could then connect
-      // and cause a review.
+      // Review certificates even while idle: once they have expired, no peer
+      // can connect and trigger a review.
       needsReview: () => credentials !== undefined || this.#links.size > 0,
       closeOutdated: (secrets) => {
         if (credentials !== undefined) tasks.start(credentials.review());

@@ -100,7 +100,7 @@ export function createTransport(
 ): Transport {
   parseOptions(CONFIGURING, SOCKETS, { sockets });
   const parsed = parseOptions(CONFIGURING, OPTIONS, options);
-  // Sockets with addresses of their own also interpret `listen`.
+  // Sockets with their own address syntax interpret `listen` themselves.
   const config = sockets.checkAddress === undefined
     ? resolveLinkOptions(parsed)
     : {

@@ -34,12 +34,12 @@ export interface LinkOptions {
    */
   readonly maxFrameBytes?: number | undefined;
   /**
-   * Maximum number of bytes that wait for one peer, including the current
-   * write. If a frame would exceed this limit, `send` returns `false`, unless
-   * nothing else waits. While the peer is known to be unreachable, the transport
+   * Maximum number of bytes queued for one peer, including the current write.
+   * If a frame would exceed this limit, `send` returns `false`, unless nothing
+   * else waits. While the peer is known to be unreachable, the transport
    * instead drops the oldest frames. If a connection is stalled, heartbeats and
-   * small frames use a second connection, which has its own limit of 1 MiB. Must
-   * be at least `maxFrameBytes`. Default 32 MiB.
+   * small frames use a second connection, which has its own limit of 1 MiB.
+   * Must be at least `maxFrameBytes`. Default 32 MiB.
    */
   readonly maxQueueBytes?: number | undefined;
   /**
@@ -69,22 +69,20 @@ export interface LinkOptions {
    */
   readonly maxMissedPings?: number | undefined;
   /**
-   * Milliseconds without messages after which the connection to a peer closes,
-   * at its next ping. No message is lost, and the next one connects again. A
-   * transport without connections has no timers, except one that renews `tls`,
-   * so a Durable Object can hibernate. Only groups with `quiesceTicks` become
-   * idle. Each host closes the connections that it has opened, so set the option
-   * on all hosts. Default: connections stay open.
+   * Closes the connection to a peer at the first ping after this many
+   * milliseconds without messages. Nothing is lost, and the next message
+   * reconnects. Without connections, a transport has no timers (except to renew
+   * `tls`), so a Durable Object can hibernate. Only groups with `quiesceTicks`
+   * become idle. Each host closes only its outbound connections, so set this on
+   * all hosts. Default: connections stay open.
    */
   readonly idleMs?: number | undefined;
-  /**
-   * Shortest pause between attempts to connect, in milliseconds. Default 50.
-   */
+  /** Minimum reconnect backoff in milliseconds. Default 50. */
   readonly minBackoffMs?: number | undefined;
   /**
-   * Longest pause between attempts to connect, in milliseconds. A peer that has
-   * returned is connected after at most this time plus `dialTimeoutMs`. Keep it
-   * below half of the election timeout. Default 250.
+   * Maximum reconnect backoff in milliseconds. A returning peer is reconnected
+   * within this time plus `dialTimeoutMs`. Keep it below half of the election
+   * timeout. Default 250.
    */
   readonly maxBackoffMs?: number | undefined;
   /**
@@ -105,23 +103,21 @@ export interface LinkOptions {
     | { readonly min: number; readonly max: number }
     | undefined;
   /**
-   * Returns uniform random numbers in `[0, 1)`. They determine the jitter of the
-   * pauses, and which connection is dropped beyond `maxHalfOpen`.
+   * Returns uniform random numbers in `[0, 1)`. They determine the backoff
+   * jitter and which connection is dropped beyond `maxHalfOpen`.
    */
   readonly random?: (() => number) | undefined;
   /**
    * A shared secret with at least 32 random bytes in UTF-8, or a list of two.
    * Both hosts of a connection must prove that they know a common secret, and
-   * all their data is protected against changes. It is not encrypted.
+   * their traffic is protected against tampering, but not encrypted.
    *
-   * A host uses the first secret for its own connections, and accepts both from
-   * other hosts. To replace a secret without downtime, first set `[old, new]`
-   * on all hosts, then `[new, old]` on all hosts, then `[new]` on all hosts. A
-   * function is called for every new connection, so that its result can change
-   * without a restart. If it throws, the connection fails. The first call is in
-   * the constructor of the transport, which then throws the same error. The host
-   * also calls the function regularly, and closes inbound connections whose
-   * secret was removed.
+   * A host dials with the first secret and accepts either. To rotate without
+   * downtime, roll out `[old, new]`, then `[new, old]`, then `[new]` to all
+   * hosts. Pass a function to change secrets without a restart. It is called by
+   * the constructor and for every new connection, and its errors make these
+   * fail. It is also polled, and inbound connections whose secret was removed
+   * are closed.
    *
    * Default: no secret. Hosts with and without a secret refuse each other, with
    * the code `wrongSecret`. To use no secret, leave the option out. `undefined`
@@ -156,9 +152,8 @@ export const CONFIGURING = "Cannot configure the transport";
 
 const MAX_FRAME_LIMIT = 1 << 30;
 /**
- * Maximum value of each option that is a time. The transport multiplies some of
- * these times by `maxMissedPings`. The product must stay below 2^31 ms, because
- * runtimes fire longer timers immediately.
+ * Upper bound for durations. Some are multiplied by `maxMissedPings`, and the
+ * product must stay below 2^31 ms, beyond which timers fire at once.
  */
 const MAX_MS = 600_000;
 const MAX_BACKOFF_MS = 60_000;
@@ -240,7 +235,7 @@ export function requireSecret(config: LinkConfig, insecure = false): void {
   );
 }
 
-/** A later failure would be `unreachable`, which tells callers to try again. */
+/** Checked early, because `start` would report a retryable `unreachable`. */
 function checkListenAddress(listen: string): void {
   try {
     parseAddress(listen);
@@ -252,9 +247,7 @@ function checkListenAddress(listen: string): void {
   }
 }
 
-/**
- * Checks the secrets now, and those of a function also after each later call.
- */
+/** Validates the secrets now and every time they are read. */
 function resolveSecrets(options: LinkOptions): LinkConfig["secrets"] {
   if (!("secret" in options)) return undefined;
   const { secret } = options;

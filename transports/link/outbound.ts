@@ -26,14 +26,12 @@ const MAX_WAITING_FRAMES = 16;
 /** Maximum number of queued frames during the first attempt to connect. */
 const MAX_FIRST_FRAMES = 1_024;
 /**
- * If `send` was not called for this many milliseconds, the link stops dialling
- * an unreachable peer.
+ * A link stops dialling an unreachable peer this long after the last `send`.
  */
 const FORGET_AFTER_MS = 10_000;
 /**
- * An attempt to connect counts as hanging after this many milliseconds, for
- * example because a packet was lost. If the peer then contacts this host, the
- * link replaces the hanging attempt by a new one.
+ * A dial that takes this long may have lost a packet, and is restarted if the
+ * peer contacts this host.
  */
 const HANGING_MS = 250;
 /** A connection that lasted this many milliseconds resets the back-off. */
@@ -53,9 +51,8 @@ const FIRST_BUFFER_BYTES = 16 << 10;
 
 /**
  * A connection is stalled if a ping gets no response within this time plus two
- * round trips. If TCP loses the same data repeatedly, it waits up to several
- * seconds before it tries again, and all later heartbeats wait too. So followers
- * would start elections.
+ * round trips. Repeated TCP retransmissions can block the heartbeats behind
+ * them for seconds, which would trigger elections.
  */
 const STALLED_MS = 100;
 /** Maximum size of a frame with data that overtakes a stalled connection. */
@@ -87,22 +84,22 @@ export interface LinkContext extends Dialler {
  *   limit. If it succeeds, the link is closed again. Otherwise, the back-off
  *   doubles up to its maximum.
  *
- * A peer that has returned ends the back-off when it connects to this host. If
- * there are messages for a peer that has returned, the link connects to the
- * peer within `maxBackoffMs + dialTimeoutMs` plus the duration of a handshake.
+ * A returning peer cuts the back-off short by connecting to this host. Either
+ * way, a link with pending messages reconnects within
+ * `maxBackoffMs + dialTimeoutMs` plus one handshake.
  *
- * With `idleMs`, an unused link asks the peer to confirm all frames, and ends
- * when it has. A `send` before that keeps the connection. So the frames of the
- * next link to this peer cannot overtake any of this one.
+ * With `idleMs`, an unused link closes once the peer has confirmed all its
+ * frames, so that a later link cannot overtake them. A `send` in the meantime
+ * keeps it open.
  */
 export class OutboundLink {
   readonly #address: string;
   readonly #context: LinkContext;
   readonly #backoff: Backoff;
-  /** Ends the pause before the next attempt to connect. */
+  /** Cuts the back-off short. */
   #pause: AbortController | undefined;
   readonly #closing = new AbortController();
-  /** Ends the current attempt to connect. */
+  /** Aborts the current dial. */
   #attempt = new AbortController();
   /**
    * Time from which the current attempt counts as hanging. `Infinity` if the
@@ -126,13 +123,13 @@ export class OutboundLink {
   #waiting: (readonly Envelope[])[] = [];
   #waitingBytes = 0;
   /**
-   * True until the link has told the host whether it can reach the peer. The host
-   * assumes so, and therefore the link drops no frame that it has accepted.
+   * True until the link first reports the peer's state. Until then the host
+   * assumes that the peer is reachable, so accepted frames are not dropped.
    */
   #isUntried: boolean;
   /** Encoded frames for the next write. */
   readonly #out = new CborWriter();
-  /** The buffer of an earlier write. Using it again is cheaper than a new one. */
+  /** The buffer of an earlier write, kept for reuse. */
   #spare: Uint8Array | undefined;
   /** Size of the largest write since the last ping, in bytes. */
   #largestBytes = 0;
@@ -140,32 +137,32 @@ export class OutboundLink {
   #inFlightBytes = 0;
   #missedPings = 0;
   #lastSendMs = 0;
-  /** Time of the latest ping that was sent with a frame. */
+  /** When the latest probe, a ping piggybacked on a frame, was sent. */
   #probedAtMs = 0;
-  /** True until the ping of `#probedAtMs` has its response. */
+  /** Whether that probe is still unanswered. */
   #isProbing = false;
   /**
-   * True if the next response belongs to the ping of `#probedAtMs`, because the
-   * peer has had enough time to respond to all earlier pings.
+   * Whether the next pong can be attributed to the probe, because all earlier
+   * pings have had time to be answered.
    */
   #isMeasuring = false;
   /** Time of the latest ping. */
   #pingedAtMs = 0;
   /** Number of bytes in all writes on this connection. */
   #writtenBytes = 0;
-  /** Number of bytes before the oldest ping without a response. */
+  /** Stream offset of the oldest unanswered ping. */
   #pingedBytes: number | undefined;
-  /** Number of bytes before the latest ping with a response. */
+  /** Stream offset of the latest answered ping. */
   #confirmedBytes = 0;
   /**
-   * Until this time, the peer counts as alive even if it only reports that it
-   * is receiving data. Later reports do not count, because a damaged length may
-   * make the peer wait for a frame that never ends.
+   * Deadline until which `RECEIVING` pongs count as signs of life. It is needed
+   * because a corrupt length can leave the peer waiting for a frame that never
+   * ends.
    */
   #patientUntilMs: number | undefined;
   /**
-   * Shortest time on this connection from a ping that was sent with a frame to
-   * its response. At first, the duration of the handshake.
+   * The shortest round trip of a probe on this connection; initially the
+   * duration of the handshake.
    */
   #roundTripMs = 0;
   readonly #role: "main" | "second";
@@ -229,10 +226,9 @@ export class OutboundLink {
   }
 
   /**
-   * The peer has contacted this host, so connect without further delay (H33).
-   * But if the latest connection broke soon after the handshake, wait for the
-   * back-off. Otherwise, two hosts whose connections always break would make
-   * each other reconnect without a pause.
+   * Redials at once because the peer has contacted this host (H33). The
+   * back-off still applies if the last connection broke soon after its
+   * handshake, or two hosts could drive each other into a reconnect loop.
    */
   contact(): void {
     this.#second?.contact();
@@ -246,9 +242,8 @@ export class OutboundLink {
   }
 
   /**
-   * Must be called regularly with the current secrets. Closes the connection if
-   * its secret is missing at two consecutive calls. After the first one, the
-   * peer still has time to learn the new secret.
+   * Closes the connection if its secret is missing in two consecutive periodic
+   * checks. The delay gives the peer time to learn the new secret.
    */
   closeOutdated(secrets: readonly string[]): void {
     this.#second?.closeOutdated(secrets);
@@ -272,9 +267,8 @@ export class OutboundLink {
    * Sends messages while the connection is stalled. Urgent messages never wait,
    * whatever their number.
    *
-   * @returns Whether the other messages were queued, if there are any. If the
-   * result depended on the urgent ones too, an ordered message could arrive
-   * although the link has reported it as dropped.
+   * @returns Whether the non-urgent messages, if any, were queued. Counting the
+   * urgent ones could report an ordered message as dropped although it arrives.
    */
   #sendPastStall(envelopes: readonly Envelope[]): boolean {
     if (mayOvertake(envelopes)) return this.#overtake(envelopes);
@@ -357,8 +351,8 @@ export class OutboundLink {
       if (opened === undefined && this.#attempt.signal.aborted) continue;
       const wasReached = this.#wasReached;
       this.#wasReached = opened !== undefined;
-      // While a process ends, its port can accept a connection and reset it.
-      // The next attempt shows that the port is closed, so do not wait.
+      // An exiting process may accept a connection and then reset it. Retry at
+      // once to find out whether the port is closed.
       if (opened === undefined && wasReached) continue;
       this.#roundTripMs = this.#now() - startMs;
       if (opened !== undefined) {
@@ -372,10 +366,8 @@ export class OutboundLink {
         }
       }
       if (signal.aborted) break;
-      // While `send` is not called, each pause is about twice as long as the
-      // previous one. With short pauses, an attacker could send a single
-      // message that needs a response, and make this host dial any address many
-      // times.
+      // Without new sends, each pause roughly doubles. Otherwise one forged
+      // message could make this host dial an arbitrary address many times.
       const silentMs = this.#now() - this.#lastSendMs;
       this.#pause = new AbortController();
       await sleep(Math.max(this.#backoff.next(), silentMs), {
@@ -422,7 +414,7 @@ export class OutboundLink {
   #closeIfDrained(): void {
     if (this.#role === "second" || !this.#isDrained()) return;
     this.close();
-    // At once, so that the next `send` gets a new link.
+    // Report this at once, so that the next `send` gets a new link.
     this.#context.gaveUp(this.#address, this);
   }
 

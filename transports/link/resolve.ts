@@ -1,7 +1,7 @@
 /**
  * Finds the hosts behind a DNS name. DNS returns IP addresses, but hosts know
- * each other by addresses that stay the same when an IP address changes. So this
- * host asks each IP address in a handshake which host listens there.
+ * each other by addresses that stay the same when an IP address changes, so
+ * each IP address is asked in a handshake which host it is.
  *
  * @module
  */
@@ -29,8 +29,8 @@ export type FindIps = (host: string) => Promise<readonly string[]>;
  */
 const LOOKUP_MS = 12_000;
 /**
- * Maximum number of IP addresses of a name. A name with more is refused, because
- * hosts that each asked a different part of them would disagree.
+ * Maximum number of IP addresses of a name. Larger sets are refused, because
+ * hosts that sampled different subsets would disagree.
  */
 const MAX_IPS = 128;
 /** Number of failed IP addresses that an error message describes. */

@@ -6,16 +6,10 @@
 import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
 import type { TimerClock } from "../../src/util/clock.ts";
 
-/**
- * Slowest speed at which a large frame still arrives. On a slower connection,
- * both hosts give up before the end of the frame.
- */
+/** Minimum throughput, below which both hosts give up on a large frame. */
 export const LEAST_BYTES_PER_MS = 50;
 
-/**
- * Calculates growing pauses with jitter. After `reset`, they start at the
- * minimum again.
- */
+/** Exponential backoff with jitter. */
 export class Backoff {
   readonly #minMs: number;
   readonly #maxMs: number;
@@ -23,9 +17,7 @@ export class Backoff {
   /** Upper limit of the latest pause. 0 after `reset`. */
   #ceilingMs = 0;
 
-  /**
-   * Creates pauses from `minMs` to `maxMs`. `random` is uniform in `[0, 1)`.
-   */
+  /** `random` must be uniform in `[0, 1)`. */
   constructor(
     range: { readonly minMs: number; readonly maxMs: number },
     random: () => number,
@@ -35,10 +27,7 @@ export class Backoff {
     this.#random = random;
   }
 
-  /**
-   * Returns the next pause in milliseconds. It is between half of the upper
-   * limit and the upper limit.
-   */
+  /** Returns the next pause: 50 to 100 % of the current ceiling. */
   next(): number {
     // The old value is at most `#maxMs`, so doubling cannot overflow (H120).
     this.#ceilingMs = Math.min(

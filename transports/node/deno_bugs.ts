@@ -1,7 +1,7 @@
 /**
- * Workarounds for two bugs in the servers of Deno 2.9. No other module may touch
- * the internals of a server; a lint rule checks this. The tests of this module
- * fail when Deno no longer has a bug, or when a later version still has it.
+ * Workarounds for two bugs in the servers of Deno 2.9. No other module may
+ * touch the internals of a server; a lint rule checks this. Its tests fail if a
+ * bug is fixed in 2.9 or persists in a later version.
  *
  * @module
  */
@@ -18,11 +18,9 @@ const RESUME_MS = 100;
  * Makes a server of `node:net` or `node:http` recover from a shortage of file
  * descriptors. Call this function after each successful `server.listen()`.
  *
- * When the process has no free file descriptor, accepting a connection fails.
- * Deno reports no error and never accepts another connection on this port. So a
- * single burst of connections could block the port until a restart. This
- * function starts a timer that makes Deno retry. The timer ends when the server
- * closes, and it does not keep the process alive.
+ * After an accept has failed for lack of descriptors, Deno silently stops
+ * accepting, so one burst of connections could block the port until a restart.
+ * An unreferenced timer makes it retry until the server closes.
  *
  * @param backlog The `backlog` with which the server listens.
  */

@@ -1,5 +1,5 @@
 /**
- * Keeps a transport without authentication away from other servers.
+ * Restricts unauthenticated transports to loopback addresses.
  *
  * @module
  */

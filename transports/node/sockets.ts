@@ -64,7 +64,7 @@ function dialError(
     return new RejectedError("Cannot connect: the peer does not use TLS");
   }
   if (code.startsWith("ERR_SSL_")) {
-    // The message contains source files of OpenSSL.
+    // Show only the code: the message is cluttered with OpenSSL source paths.
     return new RejectedError(
       `Cannot connect: the TLS handshake failed: ${code}`,
     );
@@ -117,10 +117,7 @@ export class Handshakes<T> {
   /** The timer of each connection. */
   readonly #timers = new Map<T, ReturnType<typeof setTimeout>>();
 
-  /**
-   * Creates the object. It calls `drop` for each connection that exceeds a
-   * limit.
-   */
+  /** Calls `drop` for each connection that exceeds a limit. */
   constructor(
     limits: HandshakeLimits,
     drop: (connection: T, code: RefusalCode) => void,

@@ -28,13 +28,11 @@ const FIRST_READ_BYTES = 8 << 10;
 const READ_BYTES = 64 << 10;
 
 /**
- * After accepting this many connections, the listener pauses, so that the host
- * can read its other sockets. Without the pause, thousands of connections from
- * an unknown peer would delay the heartbeats.
+ * The listener yields after this many accepts, so that a flood of connections
+ * cannot delay heartbeats.
  */
 const MAX_ACCEPTED = 16;
 
-/** The sockets of Deno. */
 export const denoSockets: SocketFactory = { dial, listen };
 
 async function dial(
@@ -61,10 +59,8 @@ async function dial(
 async function resolve(host: string, signal: AbortSignal): Promise<string> {
   if (isIP(host) !== 0 || !mayUseAddresses()) return host;
   const [first, ...more] = await unlessAborted(names.find(host), signal);
-  // If a host has several addresses, pass its name, because Deno then tries all
-  // addresses at almost the same time. If the host has one address, pass this
-  // address. With a name, Deno would repeat the lookup, which can take too long
-  // if a name server does not respond.
+  // Given the name, Deno races all addresses. With only one, pass it directly
+  // to avoid a second lookup, which can hang on a dead name server.
   return first === undefined || more.length > 0 ? host : first.address;
 }
 
@@ -113,7 +109,6 @@ function closeQuietly(resource: { close(): void }): void {
   }
 }
 
-/** A TCP connection. */
 class DenoChannel implements ByteChannel {
   readonly remote: string;
   readonly #connection: Deno.TcpConn;
@@ -129,8 +124,7 @@ class DenoChannel implements ByteChannel {
     const { hostname, port } = connection.remoteAddr;
     this.remote = formatAddress({ host: hostname, port });
     try {
-      // Send small frames immediately. By default, a small frame waits until
-      // the previous one is acknowledged.
+      // Nagle's algorithm would delay small frames.
       connection.setNoDelay(true);
     } catch {
       // The peer has already disconnected. The first `read` shows that.

@@ -15,7 +15,6 @@ import { connectOptions } from "../node/names.ts";
 import { connected, listenOn } from "../node/sockets.ts";
 import type { ListenEvents, Listening } from "../link/channel.ts";
 
-/** The sockets of `node:net`. */
 export const nodeSockets: SocketFactory = { dial, listen };
 
 function dial(address: string, signal: AbortSignal): Promise<ByteChannel> {
@@ -37,8 +36,7 @@ async function listen(
 /** Returns a channel that takes over a connected socket. */
 export function channelOf(socket: Socket): ByteChannel {
   const { remoteAddress = "unknown", remotePort = 0 } = socket;
-  // Send small frames immediately. By default, a small frame waits until the
-  // previous one is acknowledged.
+  // Nagle's algorithm would delay small frames.
   socket.setNoDelay(true);
   return channelOfStream(
     socket,

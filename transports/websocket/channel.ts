@@ -1,7 +1,7 @@
 /**
- * A byte stream with flow control over a WebSocket. A WebSocket cannot pause its
- * peer, and on Workers it does not even say how much it has buffered. So each
- * side sends only as much as the other has granted, as in HTTP/2.
+ * A byte stream with flow control over a WebSocket. A WebSocket cannot pause
+ * its peer, and on Workers it does not even say how much it has buffered, so
+ * each side sends only as much as the other has granted, as in HTTP/2.
  *
  * Every message is binary: new credit for the peer in 4 bytes, big-endian,
  * followed by up to 64 KiB of data. A message with data costs the length of the
@@ -27,9 +27,9 @@ const FIRST_WINDOW = 16 << 10;
 const FULL_WINDOW = 2 << 20;
 const QUICK_ACK = 2 ** 31;
 /**
- * Deno's client delays a message of more than about 1 KiB even if no other one is
- * in flight. So each write starts with a smaller message, which the peer gets and
- * acknowledges at once.
+ * Deno's client delays a message of more than about 1 KiB even if no other one
+ * is in flight, so each write starts with a smaller message, which the peer
+ * gets and acknowledges at once.
  */
 const UNDELAYED_BYTES = 1_000;
 
@@ -235,8 +235,8 @@ export class WebSocketChannel implements ByteChannel {
   #end(reason?: Error): void {
     if (this.#ended !== undefined) return;
     this.#ended = reason ?? new Error("The WebSocket is closed");
-    // Also if the peer has closed first. Workers may leave the response to the
-    // program, and a Durable Object with a half-closed socket stays awake.
+    // Close even if the peer closed first: Workers may leave the reply to the
+    // program, and a half-closed socket keeps a Durable Object awake.
     this.#closeSocket();
     this.#wakeReader?.();
     this.#wakeWriter?.();

@@ -114,7 +114,7 @@ export function honoHandler<
   };
 }
 
-/** Gives a socket of Bun one listener for each event. */
+/** Adapts Bun's handlers to `addEventListener`, one listener per event. */
 class Adapter implements WebSocketLike {
   readonly readyState = 1;
   readonly #socket: ServerSocket;

@@ -44,8 +44,8 @@ export interface AcceptOptions {
   /**
    * The `Origin` header, or `null` or `undefined` if the request has none.
    * Browsers let every web page open a WebSocket to any address, even in a
-   * private network. So a transport without a secret requires this property, and
-   * refuses sockets that have an origin.
+   * private network, so a transport without a secret requires this property,
+   * and refuses sockets that have an origin.
    */
   readonly origin?: string | null | undefined;
   /** Network address of the peer, for log messages. Default `"unknown"`. */

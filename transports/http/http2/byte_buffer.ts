@@ -1,15 +1,13 @@
 const NOTHING = new Uint8Array();
 
 /**
- * Collects bytes that arrive in chunks. The size of the buffer depends on the
- * received bytes, not on the length that the sender declares. The buffer grows
- * by doubling, so many small chunks need little time.
+ * Accumulates chunks. It grows by doubling as bytes arrive, regardless of the
+ * length that the sender declares.
  */
 export class ByteBuffer {
   #bytes = NOTHING;
   #length = 0;
 
-  /** Number of bytes in the buffer. */
   get length(): number {
     return this.#length;
   }

@@ -48,8 +48,8 @@ export interface CallHandler {
   /** The response has begun. Only clients need this method. */
   headers?(headers: Headers): void;
   /**
-   * Receives a part of the body. When the promise has resolved, the peer may
-   * send the same number of bytes again.
+   * Receives part of the body. Its flow-control credit is returned to the peer
+   * when the promise resolves.
    */
   data(bytes: Uint8Array): Promise<void> | void;
   /** The body is complete. */
@@ -65,10 +65,7 @@ interface Part {
   readonly bytes: Uint8Array;
   /** How many of the bytes were sent. */
   at: number;
-  /**
-   * True if the part had to wait, because the peer or the socket did not accept
-   * all of its bytes immediately.
-   */
+  /** Whether flow control or a full socket has delayed this part. */
   isHeld?: boolean;
   readonly sent?: (() => void) | undefined;
 }
@@ -87,7 +84,7 @@ export interface Http2Options {
   readonly failed?: (error: Http2Error) => void;
   /** Maximum number of calls that a client may open at the same time. */
   readonly maxCalls: number;
-  /** How many bytes the peer may send in a call before the handler reads some. */
+  /** The receive window of each call, in bytes. */
   readonly window: number;
   /** Maximum memory for the content that the handlers have not read. */
   readonly maxReceived: number;
@@ -97,10 +94,9 @@ export interface Http2Options {
    */
   readonly held?: HeldData;
   /**
-   * Limits the memory and the time for data that waits for a peer: sent bytes
-   * that the peer does not read, and frames that the peer does not complete. If
-   * a limit is exceeded, closes the connections that have waited longest. All
-   * connections of a server share this object. Default: no limits.
+   * Limits the memory and time spent on unread output and incomplete frames, by
+   * closing the connections that have waited longest. Shared by all connections
+   * of a server. Default: no limits.
    */
   readonly waiting?: Budget;
   /** Maximum size of the headers of a call. */
@@ -112,14 +108,14 @@ export class Http2Call {
   readonly #connection: Http2Connection;
   readonly id: number;
   handler: CallHandler | undefined;
-  /** Number of bytes that the peer accepts now, minus the initial window. */
+  /** The send window, relative to the initial window. */
   credit = 0;
   readonly parts: Part[] = [];
   /** True if this side has sent everything. */
   isSent = false;
   /** True if the peer has sent everything. */
   isReceived = false;
-  /** How many more bytes the peer may send. */
+  /** The remaining receive window. */
   allowance: number;
   /** Bytes that the handler has read since the last window update. */
   read = 0;
@@ -137,8 +133,8 @@ export class Http2Call {
   }
 
   /**
-   * Allows the peer to send `bytes` more bytes before the handler has read any
-   * of the body. The memory limit of the connection grows, too.
+   * Grows the receive window by `bytes`, and the connection's memory limit with
+   * it.
    */
   widen(bytes: number): void {
     this.#connection.widen(this, bytes);
@@ -286,8 +282,8 @@ export class Http2Connection {
   }
 
   /**
-   * Sends a part of a call. If the server holds too many responses, it ends the
-   * calls whose clients have not read for the longest time.
+   * Sends a part of a call. If the server buffers too many responses, it
+   * cancels the calls that have been stalled longest.
    */
   send(call: Http2Call, part: Part): void {
     if (this.#calls.get(call.id) !== call) return part.sent?.();
@@ -509,8 +505,7 @@ export class Http2Connection {
         if (this.#calls.get(id) !== call) return;
         this.#forgetReceived(call, size);
         call.read += length;
-        // Each window update needs a write, so combine small updates into a
-        // large one.
+        // Batch window updates, because each costs a write.
         if (call.isReceived || call.read < call.allowance) return;
         call.allowance += call.read;
         this.#grant(id, call.read);
@@ -521,7 +516,7 @@ export class Http2Connection {
   }
 
   #receivePing(content: Uint8Array): void {
-    // Only one ping waits, so that a peer cannot fill the memory with them.
+    // Queue at most one ping, so that a peer cannot exhaust memory.
     this.#answerPing();
     this.#ping = content;
     if (this.#pingTimer === undefined) this.#answerPing();

@@ -49,17 +49,16 @@ const FRAME_HEAD_BYTES = 9;
 export const MAX_FRAME_BYTES: number = 16_384;
 const MAX_HEADER_BLOCK = 65_536;
 /**
- * The socket gets no more data while it holds this many bytes. The socket
- * reports a write as complete only after it has sent all bytes of the write.
- * With a low limit, even a slow client receives each write before the time
- * limit of `HeldData`.
+ * High-water mark of the socket. A write completes only once all of it is sent,
+ * so the mark is low enough for a slow client to finish each write within the
+ * time limit of `HeldData`.
  */
 const MAX_UNSENT_BYTES = 256 * 1024;
 /** If the peer leaves more than this many bytes unread, the connection ends. */
 const MAX_UNREAD_BYTES = 16 * MAX_UNSENT_BYTES;
-/** After this much work, the socket lets other tasks of the process run. */
+/** Units of work after which the socket yields to the event loop. */
 const MAX_WORK = 500;
-/** The work for the headers of a call. The work for any other frame is 1. */
+/** The cost of a HEADERS frame. Other frames cost 1. */
 const HEADERS_WORK = 10;
 /** Time for the peer to read why the connection ends. */
 const LINGER_MS = 1_000;
@@ -73,7 +72,6 @@ export class Http2Error extends Error {
   /** The error code of RFC 9113, section 7. */
   readonly code: number;
 
-  /** Creates an error with its code and message. */
   constructor(code: number, message: string) {
     super(message);
     this.code = code;
@@ -110,7 +108,7 @@ export interface FrameHandler {
   fail(error: Http2Error): void;
 }
 
-/** A socket for frames. */
+/** Reads and writes frames on a socket. */
 export class FrameSocket {
   readonly #socket: Duplex;
   readonly #handler: FrameHandler;
@@ -121,7 +119,7 @@ export class FrameSocket {
   #rest: Uint8Array = NOTHING;
   #hasPreface: boolean;
   #hasSettings = false;
-  /** Size of the incomplete frame and headers that `#waiting` contains. */
+  /** Bytes of incomplete frames and headers charged to `#waiting`. */
   #incompleteBytes = 0;
   /** Headers whose block continues in the next frame. */
   #unfinished: { first: Http2Frame; block: ByteBuffer } | undefined;
@@ -227,8 +225,8 @@ export class FrameSocket {
   }
 
   /**
-   * Handles the received frames. If they need much work, handles the rest in
-   * later turns of the event loop, and reads no more data until then.
+   * Handles the received frames. After `MAX_WORK`, pauses the socket and
+   * resumes in a later turn of the event loop.
    */
   #handle(): void {
     const socket = this.#socket;

@@ -14,9 +14,8 @@ interface Holder {
 export type Budget = Pick<HeldData, "add" | "remove">;
 
 /**
- * Limits the memory for data that waits for clients: responses that clients do
- * not read, or requests that clients do not finish. All connections of a server
- * share one object.
+ * Limits the memory that slow clients tie up in unread responses and unfinished
+ * requests. Shared by all connections of a server.
  */
 export class HeldData {
   readonly #maxBytes: number;
@@ -27,11 +26,7 @@ export class HeldData {
   /** One timer for all calls. It continues when a call is removed. */
   #timer: ReturnType<typeof setTimeout> | undefined;
 
-  /**
-   * Creates an object without data.
-   *
-   * @param maxMs How long a call may wait. Default: without limit.
-   */
+  /** @param maxMs How long a call may wait. Default: without limit. */
   constructor(maxBytes: number = MAX_HELD_BYTES, maxMs: number = Infinity) {
     this.#maxBytes = maxBytes;
     this.#maxMs = maxMs;
@@ -64,10 +59,7 @@ export class HeldData {
     }
   }
 
-  /**
-   * Called when a part of the data no longer waits, or the call drops all of its
-   * data.
-   */
+  /** Releases `bytes` of a call's data, by default all of it. */
   remove(call: object, bytes: number = Infinity): void {
     const holder = this.#holders.get(call);
     if (holder === undefined) return;
@@ -75,7 +67,7 @@ export class HeldData {
     this.#bytes -= Math.min(bytes, holder.bytes);
     holder.bytes -= bytes;
     if (holder.bytes <= 0) return;
-    // The client continues, so other calls have waited longer now.
+    // The client has made progress, so it moves to the back of the queue.
     holder.since = performance.now();
     this.#holders.set(call, holder);
   }

@@ -7,7 +7,7 @@
 /** Headers by their lower-case names. Repeated headers are joined by commas. */
 export type Headers = ReadonlyMap<string, string>;
 
-/** The first entries of every table. Their indexes start at 1. */
+/** The static table (appendix A). Its indexes start at 1. */
 const STATIC_TABLE: readonly (readonly [string, string])[] = `
 :authority
 :method GET
@@ -75,10 +75,7 @@ www-authenticate
   return [name, words.join(" ")];
 });
 
-/**
- * The number of bits in the code of each byte, as base-36 digits. The last
- * digit is the number of bits in the code for the end of the text.
- */
+/** The Huffman code length of each byte and of EOS, as base-36 digits. */
 const CODE_LENGTHS =
   "dnsssssssoussussssssssusssssssss6aacd68baa8b8666555666666678f6ca" +
   "d67777777777777777777777878djde6f56565666577666567655677777fbeds" +
@@ -86,7 +83,7 @@ const CODE_LENGTHS =
   "qqkjmnmpqqqrrqopjlqrrqrollqqsrrrkoklmllnmmppooqnqrqqrrrrrsrrrrrq" +
   "u";
 
-/** Maximum size of the table that a client can fill (RFC 7541, section 4.1). */
+/** Maximum size of the dynamic table (RFC 7541, section 4.1). */
 const TABLE_BYTES = 4_096;
 /** Size of a table entry in addition to its text. */
 const ENTRY_BYTES = 32;
@@ -141,7 +138,7 @@ export function encodeHeaders(
 
 /** Decodes the headers of one connection. */
 export class HeaderDecoder {
-  /** The entries that the client has added, the oldest first. */
+  /** The dynamic table, oldest entry first. */
   readonly #table: (readonly [string, string])[] = [];
   #tableBytes = 0;
   #maxTableBytes = TABLE_BYTES;
@@ -149,7 +146,7 @@ export class HeaderDecoder {
   #at = 0;
   readonly #maxBytes: number;
 
-  /** Creates a decoder. Headers of more than `maxBytes` are an error. */
+  /** Headers of more than `maxBytes` are an error. */
   constructor(maxBytes: number = MAX_HEADER_BYTES) {
     this.#maxBytes = maxBytes;
   }
