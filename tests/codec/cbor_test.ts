@@ -28,7 +28,7 @@ import { assertSameData, plainData } from "../support/plain_data.ts";
 const LIMITS = { maxDepth: 2, maxItems: 5 };
 
 describe("Entry payloads", () => {
-  it("can be decoded for every type of entry", () => {
+  it("round-trip for every type of entry", () => {
     for (const entry of ENTRIES) {
       const code = ENTRY_CODE[entry.type];
       const { term, index } = entry;
@@ -46,7 +46,7 @@ describe("Entry payloads", () => {
 });
 
 describe("Encoded membership changes", () => {
-  it("can be decoded, even if they contain ids above 2^32 (H122)", () => {
+  it("round-trip, even with ids above 2^32 (H122)", () => {
     const change = {
       transition: "explicit",
       steps: [
@@ -75,7 +75,7 @@ describe("Encoded membership changes", () => {
 });
 
 describe("Encoded configurations", () => {
-  it("can be decoded", () => {
+  it("round-trip", () => {
     const bytes = encodeCbor(confStateToArray(CONF));
     assertEquals(confStateFromArray(decodeCbor(bytes)), CONF);
   });
@@ -123,7 +123,7 @@ describe("encodeCbor()", () => {
     }
   });
 
-  it("writes any plain data so that it is decoded unchanged and in order", () => {
+  it("round-trips any plain data, preserving order", () => {
     fc.assert(
       fc.property(plainData, (value) => {
         const bytes = encodeCbor(value);
@@ -223,7 +223,7 @@ describe("decodeStrictCbor()", () => {
 });
 
 describe("The library cbor-x", () => {
-  it("still encodes the objects of other programs in the same process", () => {
+  it("is unaffected for its other users in the process", () => {
     const value = {
       at: new Date(0),
       bytes: new Uint8Array([1, 2]),

@@ -9,7 +9,7 @@ for (const checksum of [crc32, portableCrc32]) {
       assertEquals(checksum(digits, 0), 0xcbf43926);
     });
 
-    it("continues the checksum of the data before", () => {
+    it("can be computed incrementally", () => {
       const bytes = Uint8Array.from({ length: 1_000 }, (_, at) => at * 7);
       for (const at of [0, 1, 300, 1_000]) {
         const seed = checksum(bytes.slice(0, at), 0);

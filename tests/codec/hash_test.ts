@@ -39,7 +39,7 @@ describe("hashBytes()", () => {
     }
   });
 
-  it("returns another hash if any bit of a short input changes", () => {
+  it("changes if any bit of a short input flips", () => {
     for (let length = 1; length <= 9; length++) {
       const bytes = new Uint8Array(length).fill(0x5a);
       const whole = hashBytes(bytes);

@@ -27,7 +27,7 @@ describe("lendCopy()", () => {
     assertEquals(original, sample(1));
   });
 
-  it("gives each byte array a whole buffer, also in a nested call", () => {
+  it("gives each byte array its own buffer, even in a nested call", () => {
     for (const byte of [1, 11]) {
       lendCopy(sample(byte), (outer) => {
         lendCopy(sample(21), (inner) => assertEquals(inner, sample(21)));

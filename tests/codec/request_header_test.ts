@@ -10,7 +10,7 @@ import {
 const COMMAND = encodeCbor(["a"]);
 
 describe("the request header", () => {
-  it("has the golden bytes, and is decoded again", () => {
+  it("matches the golden bytes and round-trips", () => {
     const header = { member: 258, requestId: Number.MAX_SAFE_INTEGER };
     const entry = withRequestHeader(COMMAND, header);
     assertEquals([...entry], [

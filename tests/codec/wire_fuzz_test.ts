@@ -18,7 +18,7 @@ it("decodeFrame() returns messages or a typed error for damaged frames, with lim
     const frame = damagedFrame(draw);
     try {
       const envelopes = decodeFrame(frame);
-      // A decoded frame must be equal after it is encoded and decoded again.
+      // Whatever decodes must round-trip.
       assertEquals(decodeFrame(encodeFrame(envelopes)), envelopes);
       counts.taken++;
     } catch (error) {

@@ -193,7 +193,7 @@ describe("Wire format", () => {
     assertEquals(decodeControl(body, parseAccept), accept);
   });
 
-  it("encodes the question for an address as purpose 2, and decodes the golden bytes of the response", () => {
+  it("encodes an address query as purpose 2, and decodes the golden response", () => {
     assertEquals(helloToArray({ ...HELLO, purpose: "address" })[7], 2);
     const frame = encodeControlFrame(FRAME_KIND.address, ["a:1"]);
     assertEquals(toHex(frame), "0000000607" + "8163613a31");

@@ -75,8 +75,8 @@ export class Member {
     this.id = id;
     this.conf = conf;
     const config = { ...options.config, ...options.configs?.[id] };
-    // Directed tests cut members off from the start, and stage competing
-    // elections without preparing a log. So a majority elects the first leader.
+    // Let a majority elect the first leader, because directed tests isolate
+    // members from the start and stage elections on empty logs.
     const rules = { unanimousBootstrap: false, ...config[PROFILE] };
     this.config = { ...config, [PROFILE]: rules };
     this.tailEntries = options.tailEntries ?? Infinity;

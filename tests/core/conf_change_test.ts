@@ -82,7 +82,7 @@ describe("applyChange()", () => {
       steps: [{ type: "remove", id: 3 }],
     });
     // In the joint configuration, the removed member still votes and receives
-    // the log. So it keeps its address and data directory (H79).
+    // the log, so it keeps its address and data directory (H79).
     assertEquals(leaving.addresses, registered.addresses);
     assertEquals(leaving.storageIds, registered.storageIds);
     assertEquals(leaving.removed, []);

@@ -103,7 +103,7 @@ describe("an initial member with an empty disk (H80)", () => {
       entries: log(1, 1, 1, 1, 1, 2).slice(3),
       commitIndex: 2,
     });
-    // The member now has an entry of the leader's own term. So it also has all
+    // The member now has an entry of the leader's own term, so it also has all
     // entries that were committed in earlier terms.
     assert(votesFor(node, 6, 2));
     assert(!votesFor(node, 4, 1));

@@ -106,7 +106,7 @@ describe("elections", () => {
     );
   });
 
-  it("a member campaigns in time although candidates that it refuses come first (§3.4)", () => {
+  it("rejected candidates do not delay a member's own campaign (§3.4)", () => {
     const cluster = new Cluster(3, { config: { preVote: false } });
     cluster.elect(1);
     cluster.drop = (message) => message.to === 2;

@@ -64,7 +64,7 @@ describe("fast failover", () => {
     assertEquals(leaders(other.cluster), [1, at(other.heirs, 0)]);
   });
 
-  it("lets the next member campaign if the log of the first member in the campaign order is too short", () => {
+  it("lets the next member in line campaign if the first one's log is too short", () => {
     const { cluster, heirs } = orphans(3);
     const [first, second] = [at(heirs, 0), at(heirs, 1)];
     cluster.drop = (m) => m.to === first || m.from === first;
@@ -92,7 +92,7 @@ describe("fast failover", () => {
     assertEquals(leaders(cluster), [1, second]);
   });
 
-  it("lets the next member campaign after two heartbeat intervals if the first member in the campaign order does not respond", () => {
+  it("lets the next member in line campaign after two heartbeat intervals if the first is silent", () => {
     const { cluster, time, heirs } = orphans(5);
     const [first, second] = [at(heirs, 0), at(heirs, 1)];
     cluster.drop = (m) => isOfDead(m) || m.from === first || m.to === first;

@@ -117,7 +117,7 @@ describe("BatchSize", () => {
 });
 
 describe("Delivery", () => {
-  it("assumes a slower connection only after entries were sent again", () => {
+  it("lowers its bandwidth estimate only after a retransmission", () => {
     const delivery = new Delivery(resolveConfig({}));
     // The follower lacks many entries, so it rejects the first probe.
     delivery.sent(1_001, 1, 10);
@@ -134,7 +134,7 @@ describe("Delivery", () => {
   });
 });
 
-describe("flow to a follower", () => {
+describe("a leader's flow control", () => {
   it("starts with small appends and doubles their size while the follower accepts them", () => {
     const [cluster, time] = lagging(1_500);
     const sent: Message[] = [];
@@ -174,7 +174,7 @@ describe("flow to a follower", () => {
     assertEquals(progressOf(divergent, 2).batchBytes, 32 * KIB);
   });
 
-  it("contains a large entry only once while a slow connection delivers it", () => {
+  it("does not retransmit a large entry that is still in transit", () => {
     for (const state of ["probe", "replicate"]) {
       const { cluster, time, sent } = sendingLargeEntry(state);
       time.pass(10);
@@ -186,7 +186,7 @@ describe("flow to a follower", () => {
     }
   });
 
-  it("contains few copies of large entries on a very slow connection", () => {
+  it("rarely retransmits large entries on a very slow connection", () => {
     const { cluster, time, sent } = sendingLargeEntry("replicate");
     // The connection delivers 64 KiB per tick.
     let arrived = 0;
@@ -209,7 +209,7 @@ describe("flow to a follower", () => {
     assert(copies <= 14, `${copies} copies of 8 entries`);
   });
 
-  it("contains each entry once although the queue of the connection is full", () => {
+  it("sends each entry once even if the connection's queue fills up", () => {
     const cluster = new Cluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);
@@ -237,7 +237,7 @@ describe("flow to a follower", () => {
     assertEquals(queued, Array.from({ length: 20 }, (_, i) => i + 2));
   });
 
-  it("contains a large entry again if it was lost (H32)", () => {
+  it("retransmits a large entry that was lost (H32)", () => {
     for (const state of ["probe", "replicate"]) {
       const { cluster, time } = sendingLargeEntry(state);
       time.pass(3);
@@ -247,7 +247,7 @@ describe("flow to a follower", () => {
     }
   });
 
-  it("contains a lost entry again soon, even if many writes follow (H32)", () => {
+  it("retransmits a lost entry promptly, even if many writes follow (H32)", () => {
     const cluster = new Cluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);
@@ -263,7 +263,7 @@ describe("flow to a follower", () => {
     assertEquals(progressOf(cluster, 3).matchIndex, 7);
   });
 
-  it("contains a lost probe again as soon as the follower responds (H32)", () => {
+  it("retransmits a lost probe as soon as the follower responds (H32)", () => {
     const { cluster, time } = sendingLargeEntry("probe");
     cluster.node(1).reportUnreachable(3);
     cluster.drop = () => false;
@@ -271,7 +271,7 @@ describe("flow to a follower", () => {
     assertEquals(progressOf(cluster, 3).matchIndex, 2);
   });
 
-  it("consists of heartbeats and one probe while the follower is silent (H36)", () => {
+  it("sends a silent follower only heartbeats and one probe (H36)", () => {
     const cluster = new Cluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);

@@ -45,7 +45,7 @@ function answers(cluster: Cluster, message: Message): Message[] {
 }
 
 describe("a lease (§6.4.1)", () => {
-  it("is measured from the time at which the leader sent the responded to heartbeats (H95)", () => {
+  it("runs from when the acknowledged heartbeats were sent (H95)", () => {
     const [cluster, time] = led(5);
     assertEquals(cluster.node(1).leaseUntil, -Infinity);
     time.pass(1);
@@ -125,7 +125,7 @@ describe("a lease (§6.4.1)", () => {
     assertEquals(cluster.node(1).leaseUntil, -Infinity);
   });
 
-  it("gets no lease grant from a voter with an empty disk, because the voter would forget the grant in a restart (H95)", () => {
+  it("is not granted by a voter with an empty disk, which would forget it in a restart (H95)", () => {
     const cluster = new Cluster(3, { config: { leaseMs: LEASE_MS } });
     const time = new Timeline(cluster);
     const grants: number[] = [];
@@ -253,7 +253,7 @@ describe("a lease grant", () => {
     time.pass(1);
     cluster.member(2).restart();
     assertEquals(answers(cluster, requestVote(3, 2, 2)), []);
-    // After the restart, member 2 does not know which leader has the lease. So
+    // After the restart, member 2 does not know which leader has the lease, so
     // it ignores all vote requests, even those of member 1.
     assertEquals(answers(cluster, requestVote(1, 2, 2)), []);
     cluster.node(2).campaign();
@@ -300,7 +300,7 @@ describe("a lease grant", () => {
 });
 
 describe("a leader that receives a timestamp in a response to a heartbeat (H95)", () => {
-  it("sends the timestamp back to the follower only after a quorum has responded to a later heartbeat", () => {
+  it("echoes it only after a quorum has responded to a later heartbeat", () => {
     const [cluster, time] = led(3);
     time.pass(5);
     const timestamps = new Set<number | undefined>();

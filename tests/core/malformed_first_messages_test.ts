@@ -5,7 +5,7 @@
  * - A new member had to store both an initial configuration and a snapshot that
  *   replaced this configuration.
  * - A message raised a member's term to `Number.MAX_SAFE_INTEGER`. Above it,
- *   two consecutive terms can be the same number. So the member voted twice in
+ *   two consecutive terms can be the same number, so the member voted twice in
  *   one term.
  *
  * Cause: members trusted messages that a correct member never sends, or never

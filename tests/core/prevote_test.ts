@@ -71,7 +71,7 @@ describe("pre-vote and check-quorum", () => {
     const time = new Timeline(cluster);
     time.pass(5);
     cluster.drop = ({ from, to }) => from === 1 || to === 1;
-    // Member 3 is frozen for six ticks. So it notices later than member 2 that
+    // Member 3 is frozen for six ticks, so it notices later than member 2 that
     // the leader is silent.
     time.pass(6, [1, 2]);
     const next = () => leaders(cluster).some((id) => id !== 1);

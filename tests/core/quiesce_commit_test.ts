@@ -9,8 +9,8 @@
  * earlier leader.
  *
  * Why no test found it: the bug occurs only if the logs have the same length.
- * Also, the first message after the partition must be the one that puts the
- * group to quiesce.
+ * Also, the first message after the partition must be the one that quiesces the
+ * group.
  */
 import { it } from "node:test";
 import { assertEquals } from "@std/assert";

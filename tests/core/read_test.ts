@@ -31,7 +31,7 @@ describe("read index (§6.4)", () => {
     assertEquals(cluster.member(1).readStates, [{ context: 1, index: 1 }]);
   });
 
-  it("is not responded by a leader that has lost its quorum (H94)", () => {
+  it("is not served by a leader that has lost its quorum (H94)", () => {
     const cluster = new Cluster(3);
     cluster.elect(1);
     cluster.drop = (m) => m.from === 1 || m.to === 1;

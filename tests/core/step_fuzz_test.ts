@@ -1,7 +1,7 @@
 /**
  * Feeds forged messages into working groups. A forged message may mislead a
- * member, because Raft trusts its members. But it must never make an assertion
- * fail, neither at once nor in a later call.
+ * member, because Raft trusts its members, but must never trip an assertion,
+ * immediately or later.
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
@@ -176,7 +176,7 @@ function work(cluster: Cluster, random: SimRandom): void {
 }
 
 describe("RawNode.step()", () => {
-  it("lets no forged message make an assertion fail", () => {
+  it("never trips an assertion on a forged message", () => {
     const failures: string[] = [];
     for (let seed = 1; seed <= SEEDS; seed++) {
       try {

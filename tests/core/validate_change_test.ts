@@ -136,7 +136,7 @@ describe("validateChange()", () => {
     );
   });
 
-  it("refuses text that could be appended but not be decoded", () => {
+  it("refuses text that could be appended but not decoded", () => {
     for (const text of NOT_UTF8) {
       const steps: readonly ConfChangeStep[] = [
         { type: "update", id: 2, address: text },

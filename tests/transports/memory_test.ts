@@ -33,8 +33,8 @@ for (const wire of [false, true]) {
 }
 
 /**
- * Returns a wrong transport. When a lost peer is back, this transport sends all
- * earlier frames again.
+ * Returns a faulty transport that resends all earlier frames when a peer
+ * returns.
  */
 function resending(transport: Transport): Transport {
   const sent: (readonly Envelope[])[] = [];
@@ -53,7 +53,7 @@ function resending(transport: Transport): Transport {
 }
 
 describe("transportCases()", () => {
-  it("finds a transport that sends frames again after a restart of the peer", async () => {
+  it("detects a transport that resends frames after the peer restarts", async () => {
     const network = new MemoryNetwork();
     let last = 0;
     const cases = transportCases({

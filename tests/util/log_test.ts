@@ -7,7 +7,7 @@ import { sleep } from "../support/waiting.ts";
 const logTo = (logger: Logger) => new Log(sinkOf(logger), "host");
 
 describe("Log", () => {
-  it("writes no line that text from another host could have forged", async () => {
+  it("prevents a peer's text from forging a log line", async () => {
     const logger = new RecordingLogger();
     const cause = { stack: "Error: a\nforged\r" };
     logTo(logger).write("warn", "refused", "x\nforged\u001b[2J\u009b", {
@@ -19,7 +19,7 @@ describe("Log", () => {
     ]);
   });
 
-  it("limits each event for all members together, and hides no other event", async () => {
+  it("rate-limits each event separately, across all members", async () => {
     const logger = new RecordingLogger();
     const log = logTo(logger);
     for (let group = 1; group <= 100; group++) {

@@ -321,8 +321,8 @@ describe("a leader that removes or demotes itself (§4.2.2)", () => {
       cluster.deliver(({ type }) => type !== "timeoutNow");
     }
     assert(isApplied());
-    // The leader receives only responds to heartbeats, so it does not know
-    // which entries arrived.
+    // The leader receives only heartbeat responses, so it does not know which
+    // entries arrived.
     cluster.drop = ({ from, type }) =>
       type === "timeoutNow" || from !== 1 && type !== "heartbeatResponse";
     cluster.network = [];
@@ -377,8 +377,8 @@ describe("a leader that removes or demotes itself (§4.2.2)", () => {
 
   it("tells the remaining voter that the change is committed, even if heartbeats and empty appends are lost (H78)", () => {
     const { cluster, time } = led(2);
-    // Drop heartbeats and empty appends. So only appends with entries can tell
-    // member 2 that the change is committed.
+    // Drop heartbeats and empty appends, so that only appends with entries can
+    // tell member 2 that the change is committed.
     cluster.drop = (message: Message) =>
       message.from === 1 && !message.type.endsWith("Response") &&
       (message.type !== "appendEntries" || message.entries.length === 0);

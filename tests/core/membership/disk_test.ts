@@ -74,7 +74,7 @@ describe("a member whose log ends before its configuration (H80)", () => {
 describe("an initial member whose disk was replaced by an empty one (H80)", () => {
   it("does not vote for a member that lacks committed entries", () => {
     const { cluster, time } = behind();
-    // Member 3 loses its disk and member 1 is down. So no running member has
+    // Member 3 loses its disk and member 1 is down, so no running member has
     // all committed entries.
     cluster.member(3).wipe();
     cluster.drop = ({ from, to }) => from === 1 || to === 1;
@@ -390,7 +390,7 @@ describe("a follower that lost acknowledged entries (H80, H27)", () => {
     time.until(() => cluster.node(1).role === "follower", 25);
   });
 
-  it("does not help to confirm a read, a lease or the age of a state, because it may have forgotten a newer leader", () => {
+  it("confirms no read, lease or staleness bound, because it may have forgotten a newer leader", () => {
     const config = { leaseMs: 400, electionTicks: 10 };
     const cluster = new Cluster(3, { config });
     const time = new Timeline(cluster);
@@ -449,8 +449,8 @@ describe("a follower that lost acknowledged entries (H80, H27)", () => {
     cluster.node(1).reportUnreachable(3);
     const header = { from: 3, to: 1, term: 1 };
     for (let i = 0; i < 5; i++) {
-      // These responds are old. When member 3 sent them, it did not have all
-      // entries yet: it rejected an append and responded to a heartbeat.
+      // These responses are stale: member 3 sent the rejection and the
+      // heartbeat response before it had all entries.
       cluster.node(1).step({
         type: "appendEntriesResponse",
         ...header,
@@ -556,8 +556,8 @@ describe("a snapshot", () => {
       assertEquals([response.reject, response.index], [false, 3]);
       assertEquals([node.lastIndex, node.conf.version], [4, 0]);
     }
-    // This snapshot is newer, but the log already contains the last entry of
-    // the snapshot. So only the commit index changes.
+    // The log already has this newer snapshot's last entry, so only the commit
+    // index changes.
     install(node, { index: 4, term: 1, conf });
     assertEquals([node.commitIndex, node.conf.version], [4, 0]);
   });

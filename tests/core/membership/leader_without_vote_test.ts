@@ -1,8 +1,7 @@
 /**
- * Symptom: a group had two voters, and the leader had a slow disk. The leader
- * removed itself. The other voter had all entries and was the only voter of the
- * new configuration. But the leader never committed the entries that were
- * proposed before it applied the removal.
+ * Symptom: a leader with a slow disk removed itself from a group of two.
+ * Although the remaining voter had all entries, those proposed before the
+ * removal was applied were never committed.
  *
  * Cause: a leader recalculates the commit index after each change of the
  * voters. This step was missing after the change that removed the leader's own

@@ -173,7 +173,7 @@ describe("a commit in a group with witnesses", () => {
     }
   });
 
-  it("does not wait until a data voter that has returned has all entries", () => {
+  it("does not wait for a returning data voter to catch up", () => {
     const { cluster, time } = led({
       config: {
         maxAppendBytes: 1,

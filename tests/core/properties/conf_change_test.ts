@@ -267,7 +267,7 @@ function assertConsistent(conf: ConfState): void {
 }
 
 describe("configurations", () => {
-  it("are the same in a second implementation, which also refuses the same changes (H84)", () => {
+  it("match a reference model, including the changes that it refuses (H84)", () => {
     property(fc.property(listOf(command, 12), (commands) => {
       let conf = EMPTY_CONF;
       let model = START;

@@ -208,7 +208,7 @@ function take(progress: Progress, model: Model, one: Event): void {
 }
 
 describe("Progress", () => {
-  it("agrees with a second implementation after any sequence of events", () => {
+  it("matches a reference model after any sequence of events", () => {
     property(fc.property(listOf(event, 60), (events) => {
       const progress = new Progress({
         matchIndex: 0,

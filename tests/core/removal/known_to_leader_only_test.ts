@@ -1,8 +1,8 @@
 /**
  * Symptom: one of four voters was removed, received the notice and stopped.
  * Then the leader was lost. The other two were a quorum of the three remaining
- * voters and had the removal in their logs. But they did not know that it was
- * committed. So they needed a third vote, which they never got.
+ * voters and had the removal in their logs, but did not know that it was
+ * committed, so they waited forever for a third vote.
  *
  * Cause: the leader sent the notice as soon as it had applied the removal
  * itself. At that time, no other remaining member knew that the removal was

@@ -116,7 +116,7 @@ describe("the only remaining voter of three", () => {
     assertEquals(isLed(true), true);
   });
 
-  it("is not elected if vote responses lack the commit index, as before the fix", () => {
+  it("is not elected if vote responses lack the commit index", () => {
     assertEquals(isLed(false), false);
   });
 });

@@ -1,9 +1,7 @@
 /**
- * Symptom: one of two voters was removed. It received the notice of its removal
- * and stopped. Then the other voter lost power. After its restart, this voter
- * had the removal in its log, but did not know that the removal was committed.
- * So this voter still needed the votes of both voters, and no leader could be
- * elected.
+ * Symptom: one of two voters was removed, notified and stopped. The other lost
+ * power and restarted without knowing that the removal was committed, so it
+ * still needed both votes and could never be elected.
  *
  * Cause: a commit index is only a hint and is stored without a flush. The
  * notice to the removed member did not wait for a flush.

@@ -171,7 +171,7 @@ describe("a snapshot in large chunks", () => {
 });
 
 describe("a slow snapshot transfer", () => {
-  it("has a response every `keepaliveMs`", async () => {
+  it("gets a pong every `keepaliveMs`", async () => {
     const clock = new ManualClock();
     const host = receiver();
     let finish = () => {};

@@ -201,7 +201,7 @@ describe("a peer", () => {
     assertEquals(to.received.flatMap(({ envelopes }) => envelopes), BEAT);
   });
 
-  it("at a great distance gets all messages on one connection", async () => {
+  it("with high latency gets all messages on one connection", async () => {
     const { network, from, to } = await pair();
     network.weather = "distant";
     // The second message leaves just before the response to an earlier ping
@@ -214,7 +214,7 @@ describe("a peer", () => {
     assertEquals(network.dials.length, 1);
   });
 
-  it("at a great distance can connect while unknown peers open many connections", async () => {
+  it("with high latency can connect during a flood of unknown connections", async () => {
     const { network, from, to } = await pair();
     network.weather = "distant";
     // More than 64 of them arrive before the hello.

@@ -27,7 +27,7 @@ function statesOf(host: Host, peer = "b:1"): string[] {
 }
 
 describe("With idleMs, a link", () => {
-  it("stays open while it is used, closes without a report or a timer, and connects again", async () => {
+  it("stays open while in use, closes silently without leaving a timer, and reconnects", async () => {
     const { network, from, to, send } = await pair({ idleMs: 500 });
     assertEquals(network.clock.timerCount, 0);
     for (const round of [1, 2]) {
@@ -40,8 +40,8 @@ describe("With idleMs, a link", () => {
     assertEquals([to.received.length, to.refusals], [400, []]);
   });
 
-  it("delivers every frame once and in order, at whatever moment of the closing it is sent", async () => {
-    // A round trip takes 200 ms, so several pings are on their way.
+  it("delivers frames once and in order if they race with the close", async () => {
+    // A round trip takes 200 ms, so several pings are in flight.
     const { network, from, to } = await pair({ idleMs: 10, keepaliveMs: 70 });
     network.weather = "distant";
     const groups = Array.from({ length: 60 }, (_, at) => at + 1);
@@ -87,7 +87,7 @@ describe("With idleMs, a link", () => {
     assertEquals(to.received.length, 1);
   });
 
-  it("opens one second connection for all stalls, and closes it too", async () => {
+  it("reuses one second connection across stalls, and closes it too", async () => {
     const { network, send } = await pair({ idleMs: 500 });
     for (const weather of ["clear", "distant", "clear", "distant"] as const) {
       const [main] = network.dials;

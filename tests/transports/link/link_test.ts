@@ -186,7 +186,7 @@ describe("LinkTransport", () => {
       Array.from({ length: 2_000 }, () => transport.send("b:1", frame))
         .filter(Boolean).length;
     assertEquals(countAccepted(), 1_024);
-    // The attempt to connect fails. From now on, old frames make room.
+    // The dial fails. From now on, new frames evict old ones.
     await microtasks();
     assertEquals(countAccepted(), 2_000);
     const ordered = [{ group: 1, isOrdered: true, message }];

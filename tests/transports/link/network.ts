@@ -15,10 +15,7 @@ import { ManualClock } from "../../host/support/manual_clock.ts";
 import { microtasks } from "../../host/support/world.ts";
 import { seededRandom } from "../../support/random.ts";
 
-/**
- * What happens to written bytes. A lost byte causes no error. To a distant host,
- * bytes need 100 ms.
- */
+/** What happens to written bytes. Loss is silent, and `distant` adds 100 ms. */
 type Weather = "clear" | "distant" | "slow" | "lost" | "stuck";
 
 /** Bytes that arrive in each millisecond if the network is slow. */
@@ -90,7 +87,7 @@ export class Network {
   readonly clock = new ManualClock();
   /** The dialler's ends of all connections and attempts, the oldest first. */
   readonly dials: End[] = [];
-  /** The weather for new connections. */
+  /** The condition of new connections. */
   weather: Weather = "clear";
   readonly #listeners = new Map<string, ListenEvents>();
   readonly #random = seededRandom(1);

@@ -230,7 +230,7 @@ describe("A host with a shared secret", () => {
     await close(target);
   });
 
-  it("refuses a recorded handshake over HTTP/2", async () => {
+  it("refuses a replayed handshake over HTTP/2", async () => {
     const address = await freeAddress();
     const identity = { deployment: DEPLOYMENT, address };
     const target = new Host(new HttpTransport({ secret: [SECRET] }), identity);
@@ -365,7 +365,7 @@ describe("The option `secret`", () => {
     }
   });
 
-  it("can be replaced in three steps, and no host refuses a connection meanwhile", async () => {
+  it("can be rotated in three steps without a refused connection", async () => {
     const secrets = [[SECRET], [SECRET], [SECRET]];
     const hosts = [
       await host({ secret: () => secrets[0] ?? [] }),
@@ -509,7 +509,7 @@ describe("An attacker between two hosts with a shared secret", () => {
     await scene.close();
   });
 
-  it("cannot send a recorded connection again", async () => {
+  it("cannot replay a recorded connection", async () => {
     const scene = await Scene.open();
     const { relay, target } = scene;
     const recorded: Uint8Array[] = [];
@@ -530,7 +530,7 @@ describe("An attacker between two hosts with a shared secret", () => {
     await scene.close();
   });
 
-  it("cannot respond to a host with the host's own proof", async () => {
+  it("cannot reflect a host's proof back to it", async () => {
     const [dialler, listener] = [await host(), await RawListener.open()];
     listener.onData = (socket, bytes) => {
       const reflected = bytes.slice();

@@ -46,7 +46,7 @@ describe("Names", () => {
     assertEquals(lookups.length, 3);
   });
 
-  it("repeats a lookup that has ended if the caller needs a new result, but joins one that is running", async () => {
+  it("repeats a finished lookup on request, but joins one in progress", async () => {
     const { lookups, names } = slowNames();
     const running = [names.findAgain("a"), names.findAgain("a")];
     assertEquals(lookups.length, 1);

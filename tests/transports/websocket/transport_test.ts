@@ -163,7 +163,7 @@ describe("WebSocketTransport", () => {
     await Promise.all([early.close(), late.close()]);
   });
 
-  it("keeps few sockets before its start, and none after `close`", async () => {
+  it("queues a limited number of sockets before `start`, and none after `close`", async () => {
     const transport = new WebSocketTransport({
       secret,
       connect,

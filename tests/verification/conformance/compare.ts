@@ -131,7 +131,7 @@ export class Comparer {
   #compareProgress(found: Found): Difference | undefined {
     const { isComplete, level } = this.#comparison;
     const listed = new Map(Object.entries(this.#progress));
-    // A complete scenario lists the progress of every leader. So check all
+    // A complete scenario lists the progress of every leader, so check all
     // nodes: a node that is not listed must not be a leader.
     const ids = isComplete ? found.ids.map(String) : [...listed.keys()];
     return firstOf(ids.map((id) => () => {

@@ -11,7 +11,6 @@ import { parseTxt, type TxtCase } from "./txt.ts";
 
 /** The kit's folder does not exist, or a file in it cannot be read. */
 export class KitError extends Error {
-  /** Creates the error from a message. */
   constructor(message: string, options?: ErrorOptions) {
     super(message, options);
     this.name = "KitError";

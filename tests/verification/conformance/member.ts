@@ -91,7 +91,6 @@ export class Member {
    * writes, `disk` may be ahead of it.
    */
   readonly reported: Disk;
-  /** The state machine. */
   machine: Machine;
   /** Number of restarts of the core. */
   life = 0;

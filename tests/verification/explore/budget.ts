@@ -15,10 +15,7 @@ const COUNTS = 5;
 /** The largest allowed bound. */
 export const MAX_BOUND: number = MASK;
 
-/**
- * For each type of input, the number to add to the packed counts when such an
- * input occurs. The number is 0 if inputs of this type are not counted.
- */
+/** What each type of input adds to the packed counts; 0 if it is unlimited. */
 export const INPUT_COST: Readonly<Record<PlainInput["type"], number>> = {
   campaign: 0,
   persist: 0,
@@ -28,7 +25,7 @@ export const INPUT_COST: Readonly<Record<PlainInput["type"], number>> = {
   change: 1 << 3 * BITS,
 };
 
-/** To record one disk stall, add this number to the packed counts. */
+/** What a disk stall adds to the packed counts. */
 export const STALL_COST: number = 1 << 4 * BITS;
 
 /**

@@ -1,13 +1,11 @@
 /**
  * The states found so far, without states that are covered by others.
  *
- * State A covers state B if three conditions hold. The members are in the same
- * states. All messages in flight in B are also in flight in A. None of the
- * counts of `budget.ts` is higher in A than in B.
+ * State A covers state B if their members are in the same states, A has all of
+ * B's messages in flight, and A has used no more of any budget.
  *
- * A message stays in flight even after its delivery, because the network may
- * duplicate it. So every step that is possible in B is also possible in A, and
- * the search can leave out B.
+ * Delivered messages stay in flight, since the network may duplicate them.
+ * Every step from B is therefore also possible from A, and B can be pruned.
  *
  * @module
  */

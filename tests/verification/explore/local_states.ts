@@ -57,10 +57,7 @@ export interface LocalState {
  */
 export type Post = readonly number[];
 
-/**
- * Returns the number to add to the packed counts of `budget.ts` for a step.
- * `before` is the state before the step, and `member` is the member after it.
- */
+/** Returns the budget that a step from `before` to `member` consumes. */
 function costOf(step: number, before: LocalState, member: Member): number {
   const input = PLAIN_INPUTS[step >> 1]?.type;
   const stalls = !before.isStalled && member.writes.length > 0;
@@ -82,9 +79,9 @@ export interface Shared {
   readonly hooks: Hooks;
   /** The mailboxes, in the order of the members in the scenario. */
   readonly mailboxes: readonly Mailbox[];
-  /** All known `Facts` objects. Equal objects are stored only once. */
+  /** The interned `Facts` objects. */
   readonly facts: Map<string, Facts>;
-  /** All known `Hearing` objects. Equal objects are stored only once. */
+  /** The interned `Hearing` objects. */
   readonly hearings: Map<string, Hearing>;
 }
 

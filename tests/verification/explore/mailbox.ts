@@ -1,7 +1,6 @@
 /**
- * The messages to one member. A message stays in flight for ever, even after
- * its delivery. So the search also covers messages that are lost, late or
- * duplicated.
+ * The messages to one member. They stay in flight forever, even after delivery,
+ * which models loss, delay and duplication.
  *
  * @module
  */

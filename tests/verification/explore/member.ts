@@ -191,10 +191,9 @@ export class Member {
   }
 
   /**
-   * Adds a write to the queue. If it has no hard state and no entries, its
-   * messages are added to the previous write and sent after that write. The
-   * search still finds all cases, because it may deliver any message late. The
-   * only exception is this member's vote for itself. It gets a separate write.
+   * Queues a write. One without hard state or entries is merged into the
+   * previous write, which loses no schedules because any message may be
+   * delayed. Only this member's vote for itself always gets its own write.
    */
   #enqueue(ready: Ready, own: readonly Message[]): void {
     const { number, hardState, entries, messagesAfterPersist } = ready;

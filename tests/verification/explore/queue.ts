@@ -14,7 +14,6 @@ export class RankQueue {
   /** All ranks with items, as a heap with the lowest rank on top. */
   readonly #ranks: number[] = [];
 
-  /** Adds an index. */
   push(index: number, rank: number): void {
     let list = this.#lists.get(rank);
     if (list === undefined) {

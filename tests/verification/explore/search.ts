@@ -105,7 +105,7 @@ class Search {
   readonly #checked: RowSet;
   readonly #queue: RankQueue = new RankQueue();
   #transitions = 0;
-  // The search creates these four arrays only once and overwrites them.
+  // Scratch arrays, reused for every state.
   /** The current state. */
   readonly #state: Uint32Array;
   /** The successor of the current state. */

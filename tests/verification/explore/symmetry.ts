@@ -163,9 +163,8 @@ export class Symmetry {
   }
 
   /**
-   * Returns the number that a local state has after the members are renamed. To
-   * find this number, the method repeats the steps that led to the state, but
-   * with the renamed members.
+   * Returns the number of a local state under a renaming, by replaying the
+   * steps that led to it with renamed members.
    *
    * @throws {Error} If the renamed member behaves differently. The members are
    * then not equivalent, and the search would be wrong.

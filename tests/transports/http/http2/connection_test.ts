@@ -107,7 +107,7 @@ function headerBlocks(bytes: Uint8Array): Uint8Array[] {
 const turn = () => new Promise((resolve) => setTimeout(resolve));
 
 describe("An HTTP/2 connection", () => {
-  it("carries a long body in both directions, and stops while the receiver does not read", async () => {
+  it("streams a long body in both directions with backpressure", async () => {
     let resume = () => {};
     const paused = new Promise<void>((resolve) => {
       resume = resolve;
@@ -206,7 +206,7 @@ describe("An HTTP/2 connection", () => {
     assertEquals(held.bytes, 100_000);
   });
 
-  it("lets other tasks of the process run while it handles many calls", async () => {
+  it("yields to the event loop while it handles many calls", async () => {
     let opened = 0;
     let inFirstTurn = 0;
     const open = (call: Http2Call): CallHandler => {
@@ -226,7 +226,7 @@ describe("An HTTP/2 connection", () => {
     assert(inFirstTurn <= 50, `${inFirstTurn} calls`);
   });
 
-  it("begins the next headers with the size of the header table that the client has changed", async () => {
+  it("acknowledges a new header table size in its next header block", async () => {
     const open = (call: Http2Call): CallHandler => {
       call.sendHeaders(HEADERS, true);
       return IGNORED;
