@@ -262,9 +262,9 @@ export class MemoryNetwork {
     if (target === undefined) {
       return { type: "unreachable", reason: "refused", refused: true };
     }
-    const objection = objectTo(from, target);
-    if (objection === undefined) return target;
-    const [code, reason] = objection;
+    const refusal = findRefusal(from, target);
+    if (refusal === undefined) return target;
+    const [code, reason] = refusal;
     const { address } = from.identity;
     this.#later(() => {
       if (!target.isClosed) target.handler.refused(address, code, reason);
@@ -472,13 +472,13 @@ class MemoryTransport implements Transport {
     const found = this.#network.find(endpoint, address);
     if ("type" in found) {
       this.#connected.delete(address);
-      this.#tell(endpoint, address, found);
+      this.#reportState(endpoint, address, found);
       return undefined;
     }
     if (this.#connected.get(address) !== found) {
       this.#connected.set(address, found);
       const { clientAddress = null, storageId = null } = found.identity;
-      this.#tell(endpoint, address, {
+      this.#reportState(endpoint, address, {
         type: "connected",
         clientAddress,
         storageId,
@@ -487,7 +487,7 @@ class MemoryTransport implements Transport {
     return found;
   }
 
-  #tell(endpoint: Endpoint, address: string, state: PeerState): void {
+  #reportState(endpoint: Endpoint, address: string, state: PeerState): void {
     this.#network.later(() => {
       if (!this.#isClosed) endpoint.handler.peerState(address, state);
     });
@@ -520,7 +520,7 @@ function stopped(): RaftError {
   );
 }
 
-function objectTo(
+function findRefusal(
   from: Endpoint,
   target: Endpoint,
 ): readonly [string, string] | undefined {

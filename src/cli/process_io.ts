@@ -6,10 +6,10 @@
 import { writeSync } from "node:fs";
 import { isatty } from "node:tty";
 import {
+  createStreamWriter,
   LineWriter,
   MAX_WAITING_LENGTH,
   type WriteBytes,
-  writerOf,
 } from "../util/line_writer.ts";
 import { sleep } from "../util/timers.ts";
 
@@ -51,9 +51,13 @@ const MAX_BAR_LENGTH = 79;
 export function openProcessIo(
   format?: (message: string) => string,
 ): CommandIo & { readonly droppedLines: number } {
-  const writeOutput = writerOf("stdout");
+  const writeOutput = createStreamWriter("stdout");
   const output = new LineWriter(writeOutput, Infinity);
-  const errors = new LineWriter(writerOf("stderr"), MAX_WAITING_LENGTH, format);
+  const errors = new LineWriter(
+    createStreamWriter("stderr"),
+    MAX_WAITING_LENGTH,
+    format,
+  );
   return {
     out: (line) => output.line(line),
     write: (bytes) => output.written().then(() => writeOutput(bytes)),

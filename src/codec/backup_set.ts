@@ -78,7 +78,7 @@ export async function readBackup(
   const digests: string[] = [];
   let first: BackupManifest | undefined;
   let bytes = 0;
-  for await (const part of partsOf(source)) {
+  for await (const part of splitGroups(source)) {
     const reader = await BackupReader.open(part);
     const { manifest } = reader;
     first ??= manifest;
@@ -99,7 +99,7 @@ export async function readBackup(
 }
 
 /** Yields the bytes of each group's backup. */
-async function* partsOf(
+async function* splitGroups(
   source: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<AsyncIterable<Uint8Array>, void, undefined> {
   const bytes = (async function* () {
@@ -120,8 +120,8 @@ async function* partsOf(
       return yield after(start);
     }
     const frames = new SnapshotFrameReader(after(start.subarray(MAGIC.length)));
-    const count = countOf(await checked(frames.next()));
-    for (let at = 0; at < count; at++) yield dataOf(frames);
+    const count = parseGroupCount(await checked(frames.next()));
+    for (let at = 0; at < count; at++) yield readGroupData(frames);
     await checked(frames.end());
   } finally {
     await bytes.return();
@@ -129,7 +129,7 @@ async function* partsOf(
 }
 
 /** Returns the number of groups from the first frame. */
-function countOf(frame: readonly unknown[]): number {
+function parseGroupCount(frame: readonly unknown[]): number {
   const [name, version] = frame;
   if (name === "set" && version !== SET_VERSION) {
     throw new RaftError(
@@ -142,7 +142,7 @@ function countOf(frame: readonly unknown[]): number {
   return data[2];
 }
 
-async function* dataOf(
+async function* readGroupData(
   frames: SnapshotFrameReader,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   for (;;) {

@@ -149,7 +149,7 @@ export class HashPair {
  * Computes the `clusterId` of a group from its bootstrap data. The result is a
  * number from 1 to 2^32 - 1. Equal data gives equal numbers.
  */
-export function clusterIdOf(data: unknown): number {
+export function deriveClusterId(data: unknown): number {
   const text = JSON.stringify(data);
   return hashBytes(new TextEncoder().encode(text)) || 1;
 }

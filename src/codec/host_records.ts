@@ -25,7 +25,7 @@ export function tombstoneEntry(
 }
 
 /** Whether a member's state has been found to diverge from its peers'. */
-export interface Verdict {
+export interface Divergence {
   /** On startup, comparisons up to this index are ignored. */
   readonly index: LogIndex;
   /** Why the member must not serve, or `null` if it may. */
@@ -36,10 +36,10 @@ export interface Verdict {
  * Creates the entry of {@linkcode TOMBSTONE_GROUP} that records a verdict: the
  * CBOR array `[group, index, message]`.
  */
-export function verdictEntry(
+export function divergenceEntry(
   index: LogIndex,
   group: GroupId,
-  verdict: Verdict,
+  verdict: Divergence,
 ): Entry {
   const data = encodeCbor([group, verdict.index, verdict.message]);
   return { type: "command", term: 1, index, data };
@@ -68,7 +68,7 @@ export function storageSetEntry(index: LogIndex, set: StorageSet): Entry {
 /** The content of an entry of {@linkcode TOMBSTONE_GROUP}. */
 export type HostRecord =
   | { readonly group: GroupId; readonly id: MemberId }
-  | { readonly group: GroupId; readonly verdict: Verdict }
+  | { readonly group: GroupId; readonly verdict: Divergence }
   | StorageSet;
 
 /**

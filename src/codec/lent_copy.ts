@@ -17,7 +17,7 @@ const spares = new Array<Uint8Array | undefined>(MAX_SPARE_BYTES + 1);
 /** Lends `use` a deep copy, whose byte arrays are reused when `use` returns. */
 export function lendCopy(value: unknown, use: (copy: unknown) => void): void {
   const lent: Uint8Array[] = [];
-  use(deepCopy(value, (bytes) => copyOfBytes(bytes, lent)));
+  use(deepCopy(value, (bytes) => lendBytes(bytes, lent)));
   for (const bytes of lent) spares[bytes.length] = bytes;
 }
 
@@ -40,7 +40,7 @@ export function deepCopy(
   return record;
 }
 
-function copyOfBytes(bytes: Uint8Array, lent: Uint8Array[]): Uint8Array {
+function lendBytes(bytes: Uint8Array, lent: Uint8Array[]): Uint8Array {
   const { length } = bytes;
   if (length === 0 || length > MAX_SPARE_BYTES) return new Uint8Array(bytes);
   const copy = spares[length] ?? new Uint8Array(length);

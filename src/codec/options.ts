@@ -272,7 +272,7 @@ function describeUnknown(
 ): string {
   const found = `there is no option "${toDotPath([...path, name])}"`;
   const parent = path.filter((key) => typeof key === "string").join(".");
-  const all = optionsOf(schema, [], path);
+  const all = listOptions(schema, [], path);
   const siblings = all.filter((one) => one.slice(0, -1).join(".") === parent);
   const nameOf = (option: readonly string[]) => option.at(-1) ?? "";
   const closest = (options: typeof all, spell: typeof nameOf) => {
@@ -306,13 +306,13 @@ function describeUnknown(
  *
  * @param given The path of the caller's option, which supplies the keys of records.
  */
-function optionsOf(
+function listOptions(
   schema: z.core.$ZodType,
   path: readonly string[],
   given: readonly PropertyKey[],
 ): (readonly string[])[] {
   const within = (part: z.core.$ZodType, ...names: string[]) =>
-    optionsOf(part, [...path, ...names], given);
+    listOptions(part, [...path, ...names], given);
   if (schema instanceof z.ZodMiniObject) {
     return Object.entries<z.core.$ZodType>(schema.shape).flatMap((
       [name, option],

@@ -43,7 +43,7 @@ export function withRequestHeader(
 }
 
 /** Returns the header of an entry, or `undefined` if it has none. */
-export function requestHeaderOf(data: Uint8Array): RequestHeader | undefined {
+export function readRequestHeader(data: Uint8Array): RequestHeader | undefined {
   if (!hasHeader(data)) return undefined;
   return {
     member: readInteger(data, MEMBER_AT),

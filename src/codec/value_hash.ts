@@ -38,7 +38,7 @@ const scratch = new DataView(new ArrayBuffer(8));
  * Returns a 53-bit hash of a value. Two different values have the same hash
  * with a probability of about 1 in 9 * 10^15.
  */
-export function digestOf(value: unknown): number {
+export function digestValue(value: unknown): number {
   const hashes = new HashPair(SEED_LOW, SEED_HIGH);
   addValue(hashes, value);
   const { high, low } = hashes;

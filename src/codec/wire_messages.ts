@@ -306,7 +306,7 @@ const LAYOUTS: {
 };
 
 /** Entries or commands may retain a buffer of this many times their size. */
-const MOST_OVERHEAD = 4;
+const MAX_OVERHEAD = 4;
 /** A single entry or command may keep a buffer of this size in memory. */
 export const SMALL_BUFFER_BYTES = 4_096;
 
@@ -449,7 +449,7 @@ function repack<T>(list: readonly T[]): readonly T[] {
     total += item.length;
     frameBytes = item.buffer.byteLength;
   }
-  const maxBytes = Math.max(SMALL_BUFFER_BYTES, MOST_OVERHEAD * total);
+  const maxBytes = Math.max(SMALL_BUFFER_BYTES, MAX_OVERHEAD * total);
   if (frameBytes <= maxBytes) return list;
   const block = new Uint8Array(total);
   let at = 0;

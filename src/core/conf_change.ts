@@ -85,7 +85,7 @@ export function tryChange(
   if (leavesJoint(change)) return leaveJoint(conf);
   const { steps, transition } = change;
   const joint = transition === "auto"
-    ? steps.length > 1 || takesVoteBesideWitness(conf, steps)
+    ? steps.length > 1 || dropsDataVoterWithWitnesses(conf, steps)
     : transition !== "simple";
   return joint
     ? enterJoint(conf, steps, transition !== "explicit")
@@ -101,12 +101,12 @@ export function applySimple(
   steps: readonly ConfChangeStep[],
 ): ConfState | ConfMisfit {
   if (isJoint(conf)) return "joint";
-  const draft = draftOf(conf);
+  const draft = toDraft(conf);
   const misfit = applySteps(draft, steps) ?? witnessMisfit(conf, draft);
   if (misfit !== undefined) return misfit;
   if (differences(conf.voters, draft.voters) > 1) return "manyVoters";
-  if (takesVoteBesideWitness(conf, steps)) return "witness";
-  return confOf(draft);
+  if (dropsDataVoterWithWitnesses(conf, steps)) return "witness";
+  return fromDraft(draft);
 }
 
 /**
@@ -118,7 +118,7 @@ export function applySimple(
  * witnesses would reject every remaining candidate. A joint configuration ends
  * only once a data voter of the new half has all committed entries.
  */
-function takesVoteBesideWitness(
+function dropsDataVoterWithWitnesses(
   conf: ConfState,
   steps: readonly ConfChangeStep[],
 ): boolean {
@@ -137,24 +137,24 @@ export function enterJoint(
 ): ConfState | ConfMisfit {
   if (isJoint(conf)) return "joint";
   if (conf.voters.length === 0) return "zeroVoters";
-  const draft = draftOf(conf);
+  const draft = toDraft(conf);
   draft.outgoing = new Set(conf.voters);
   const misfit = applySteps(draft, steps) ?? witnessMisfit(conf, draft);
   if (misfit !== undefined) return misfit;
   draft.autoLeave = autoLeave;
-  return confOf(draft);
+  return fromDraft(draft);
 }
 
 export function leaveJoint(conf: ConfState): ConfState | ConfMisfit {
   if (!isJoint(conf)) return "notJoint";
-  const draft = draftOf(conf);
+  const draft = toDraft(conf);
   for (const id of draft.learnersNext) draft.learners.add(id);
   draft.learnersNext.clear();
   const outgoing = [...draft.outgoing];
   draft.outgoing.clear();
   for (const id of outgoing) if (!isMember(draft, id)) forget(draft, id);
   draft.autoLeave = false;
-  return confOf(draft);
+  return fromDraft(draft);
 }
 
 function applySteps(
@@ -257,7 +257,7 @@ function witnessMisfit(before: ConfState, draft: Draft): "witness" | undefined {
   let count = 0;
   for (const id of draft.voters) if (draft.witnesses.has(id)) count++;
   if (count >= majority(draft.voters.size)) return "witness";
-  const old = draftOf(before);
+  const old = toDraft(before);
   for (const id of new Set([...old.witnesses, ...draft.witnesses])) {
     if (!isMember(old, id) || !isMember(draft, id)) continue;
     if (old.witnesses.has(id) !== draft.witnesses.has(id)) return "witness";
@@ -270,7 +270,7 @@ function isMember(draft: Draft, id: MemberId): boolean {
     draft.learners.has(id) || draft.learnersNext.has(id);
 }
 
-function draftOf(conf: ConfState): Draft {
+function toDraft(conf: ConfState): Draft {
   return {
     clusterId: conf.clusterId,
     version: conf.version,
@@ -292,7 +292,7 @@ function draftOf(conf: ConfState): Draft {
   };
 }
 
-function confOf(draft: Draft): ConfState {
+function fromDraft(draft: Draft): ConfState {
   const used = new Set(draft.addresses.values());
   const removedAddresses = [...new Set(draft.removedAddresses)]
     .filter((address) => !used.has(address)).slice(-MAX_REMOVED_ADDRESSES);

@@ -159,7 +159,7 @@ export interface ConfigOverrides extends Partial<CoreConfig> {
 }
 
 /** Returns the rules that a member with these settings follows. */
-export function profileOf(config: ConfigOverrides): Profile {
+export function resolveProfile(config: ConfigOverrides): Profile {
   const rules = config[PROFILE];
   return rules === undefined ? PRODUCTION : { ...PRODUCTION, ...rules };
 }

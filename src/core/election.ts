@@ -168,13 +168,13 @@ export function handleVoteRequest(
     // (H04).
     term: grant ? message.term : raft.term,
     reject: !grant,
-    ...commitNews(raft),
+    ...commitHint(raft),
   });
 }
 
-function commitNews({ log, profile }: Raft): { committed?: EntryId } {
+function commitHint({ log, profile }: Raft): { committed?: EntryId } {
   const term = log.runs.termAt(log.commitIndex) ?? 0;
-  if (!profile.tellCommit || term === 0) return {};
+  if (!profile.commitInVotes || term === 0) return {};
   return { committed: { term, index: log.commitIndex } };
 }
 
@@ -187,7 +187,7 @@ export function learnCommit(
   raft: Raft,
   { committed }: RequestVoteResponse | RequestPreVoteResponse,
 ): void {
-  if (committed === undefined || !raft.profile.tellCommit) return;
+  if (committed === undefined || !raft.profile.commitInVotes) return;
   if (raft.liveLeader !== null || !raft.log.matches(committed)) return;
   raft.log.commitTo(committed.index);
 }

@@ -29,7 +29,7 @@ export function suspectLeader(raft: Raft, id: MemberId): void {
   if (failureDetector.suspect === id) return;
   failureDetector.suspect = id;
   failureDetector.waitTicks = raft.lease.ignoreCandidateTicks +
-    rankOf(raft, raft.id) * HEARTBEATS_PER_RANK * config.heartbeatTicks;
+    campaignRank(raft, raft.id) * HEARTBEATS_PER_RANK * config.heartbeatTicks;
   respondToHeld(raft);
   if (failureDetector.waitTicks === 0) maybeCampaign(raft, "preVote");
 }
@@ -66,7 +66,7 @@ export function holdPreVote(
 
 /**
  * Campaigns early if this member is next in line after the candidate (see
- * `rankOf`) and has a more up-to-date log.
+ * `campaignRank`) and has a more up-to-date log.
  */
 export function maybeTakeTurn(raft: Raft, message: RequestPreVote): void {
   const { failureDetector, lease, log } = raft;
@@ -74,9 +74,11 @@ export function maybeTakeTurn(raft: Raft, message: RequestPreVote): void {
     return;
   }
   if (raft.role !== "follower" || lease.ignoreCandidateTicks > 0) return;
-  const asked = { term: message.lastLogTerm, index: message.lastLogIndex };
-  if (log.isUpToDate(asked)) return;
-  if (rankOf(raft, raft.id) !== rankOf(raft, message.from) + 1) return;
+  const lastId = { term: message.lastLogTerm, index: message.lastLogIndex };
+  if (log.isUpToDate(lastId)) return;
+  if (campaignRank(raft, raft.id) !== campaignRank(raft, message.from) + 1) {
+    return;
+  }
   failureDetector.waitTicks = 0;
   maybeCampaign(raft, "preVote");
 }
@@ -96,10 +98,10 @@ export function settleTie(raft: Raft, message: RequestPreVote): boolean {
   if (!isVoter(tracker.conf, message.from)) return true;
   // Witnesses never campaign. They only ask whether they were removed.
   if (isWitness(tracker.conf, message.from)) return true;
-  const asked = { term: message.lastLogTerm, index: message.lastLogIndex };
-  if (!log.isUpToDate(asked)) return true;
-  const isEqual = asked.term === log.lastId.term &&
-    asked.index === log.lastId.index;
+  const lastId = { term: message.lastLogTerm, index: message.lastLogIndex };
+  if (!log.isUpToDate(lastId)) return true;
+  const isEqual = lastId.term === log.lastId.term &&
+    lastId.index === log.lastId.index;
   if (isEqual && raft.id < message.from) return tracker.votes.has(message.from);
   raft.becomeFollower(term, null);
   return true;
@@ -120,11 +122,13 @@ function respondToHeld(raft: Raft): void {
  * suspected leader. The order rotates with the term, so that a member with a
  * short log is not first every time.
  */
-function rankOf(raft: Raft, id: MemberId): number {
+function campaignRank(raft: Raft, id: MemberId): number {
   const { conf } = raft.tracker;
-  const heirs = allVoters(conf).filter((voter) =>
+  const successors = allVoters(conf).filter((voter) =>
     voter !== raft.failureDetector.suspect && !conf.witnesses.includes(voter)
   );
-  const place = heirs.indexOf(id);
-  return place < 0 ? heirs.length : (place + raft.term) % heirs.length;
+  const place = successors.indexOf(id);
+  return place < 0
+    ? successors.length
+    : (place + raft.term) % successors.length;
 }

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { type CoreConfig, profileOf } from "./config.ts";
+import { type CoreConfig, resolveProfile } from "./config.ts";
 import { assertInvariant } from "./invariant.ts";
 import type { LogIndex } from "./types.ts";
 
@@ -120,7 +120,7 @@ const INITIAL_BYTES = 64 << 10;
  * Lower bound for the size limit of appends. Smaller appends would have a high
  * overhead.
  */
-const LEAST_BYTES = 4 << 10;
+const MIN_BYTES = 4 << 10;
 
 /**
  * The maximum bytes of entries in one append to a follower. The limit doubles
@@ -130,8 +130,8 @@ const LEAST_BYTES = 4 << 10;
 export class BatchSize {
   /** Current maximum size of an append. A single entry may be larger. */
   bytes: number;
-  readonly #least: number;
-  readonly #most: number;
+  readonly #minBytes: number;
+  readonly #maxBytes: number;
   /**
    * Last index of an append that hit the limit; 0 for none. The limit doubles
    * when the follower acknowledges this index.
@@ -139,12 +139,14 @@ export class BatchSize {
   #cutAt: LogIndex = 0;
 
   constructor(config: CoreConfig) {
-    const { adaptiveFlow } = profileOf(config);
-    this.#most = config.maxAppendBytes;
-    this.#least = adaptiveFlow ? Math.min(LEAST_BYTES, this.#most) : this.#most;
+    const { adaptiveFlow } = resolveProfile(config);
+    this.#maxBytes = config.maxAppendBytes;
+    this.#minBytes = adaptiveFlow
+      ? Math.min(MIN_BYTES, this.#maxBytes)
+      : this.#maxBytes;
     this.bytes = adaptiveFlow
-      ? Math.min(INITIAL_BYTES, this.#most)
-      : this.#most;
+      ? Math.min(INITIAL_BYTES, this.#maxBytes)
+      : this.#maxBytes;
   }
 
   /** Records that the append ending at `lastIndex` hit the size limit. */
@@ -156,13 +158,13 @@ export class BatchSize {
   acknowledged(index: LogIndex): void {
     if (this.#cutAt === 0 || index < this.#cutAt) return;
     this.#cutAt = 0;
-    this.bytes = Math.min(2 * this.bytes, this.#most);
+    this.bytes = Math.min(2 * this.bytes, this.#maxBytes);
   }
 
   /** Called when an append has failed or the follower does not respond. */
   shrink(): void {
     this.#cutAt = 0;
-    this.bytes = Math.max(Math.floor(this.bytes / 2), this.#least);
+    this.bytes = Math.max(Math.floor(this.bytes / 2), this.#minBytes);
   }
 
   /** Called when appends in flight will not be acknowledged. */
@@ -201,7 +203,7 @@ export class Delivery {
   readonly #maxBytesPerTick: number;
 
   constructor(config: CoreConfig) {
-    const { adaptiveFlow } = profileOf(config);
+    const { adaptiveFlow } = resolveProfile(config);
     this.#maxBytesPerTick = adaptiveFlow ? MAX_BYTES_PER_TICK : Infinity;
     this.#bytesPerTick = this.#maxBytesPerTick;
   }

@@ -47,7 +47,7 @@ export function proposeChange(
     return "transferring";
   }
   if (!raft.tracker.progress.has(raft.id)) return "notMember";
-  const refused = objectionTo(raft, proposed);
+  const refused = findDropReason(raft, proposed);
   if (refused !== null) return refused;
   const index = raft.log.lastIndex + 1;
   raft.log.append({ type: "confChange", term: raft.term, index, change });
@@ -79,10 +79,13 @@ export function proposeForwardedChange(
   );
   if (isForeign) return "invalidChange";
   // Report an invalid change now, not after the new voters have caught up.
-  return objectionTo(raft, { ...proposed, force: true }) ?? "changePending";
+  return findDropReason(raft, { ...proposed, force: true }) ?? "changePending";
 }
 
-function objectionTo(raft: Raft, proposed: ProposedChange): DropReason | null {
+function findDropReason(
+  raft: Raft,
+  proposed: ProposedChange,
+): DropReason | null {
   const { profile, tracker } = raft;
   if (profile.validateConfChanges === false) return null;
   if (raft.pendingConfIndex > raft.log.appliedIndex) return "changePending";
@@ -184,9 +187,9 @@ export function isRestorable(raft: Raft, snapshot: SnapshotMeta): boolean {
   //   snapshot (H69).
   // - This member has no entries and a different `clusterId`, which means that
   //   it was started with the wrong configuration.
-  const isMisled = log.lastIndex === 0 &&
+  const hasWrongConf = log.lastIndex === 0 &&
     snapshot.conf.clusterId !== raft.tracker.conf.clusterId;
-  if (isMisled) return true;
+  if (hasWrongConf) return true;
   return allMembers(snapshot.conf).includes(raft.id) ||
     !raft.tracker.progress.has(raft.id);
 }

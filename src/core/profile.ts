@@ -39,7 +39,7 @@ export interface Profile {
    * this entry, a candidate can learn that a change of the voters is committed.
    * Otherwise, it may wait for the votes of members that are no longer voters.
    */
-  readonly tellCommit: boolean;
+  readonly commitInVotes: boolean;
   /**
    * Whether `CoreConfig.guardEmptyLog` also makes the first election of a group
    * need the votes of all initial members.
@@ -71,7 +71,7 @@ export const PRODUCTION: Profile = {
   adaptiveFlow: true,
   fastFailover: true,
   mixedSettings: true,
-  tellCommit: true,
+  commitInVotes: true,
   unanimousBootstrap: true,
   validateConfChanges: true,
   stepDownOnRemoval: "handOver",

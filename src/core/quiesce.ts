@@ -154,10 +154,10 @@ export function wake(raft: Raft, cause: MemberId | null): void {
  */
 export function wakeWithout(raft: Raft, peer: MemberId): void {
   const { leader, quiescence, role } = raft;
-  const isNews = role === "leader"
+  const shouldWake = role === "leader"
     ? !quiescence.absent.includes(peer)
     : peer === leader;
-  if (isNews) wake(raft, null);
+  if (shouldWake) wake(raft, null);
 }
 
 /**

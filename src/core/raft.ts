@@ -9,7 +9,7 @@
  *
  * @module
  */
-import { type CoreConfig, profileOf, resolveConfig } from "./config.ts";
+import { type CoreConfig, resolveConfig, resolveProfile } from "./config.ts";
 import { assertInvariant, assertOrder } from "./invariant.ts";
 import { RemovalState } from "./state/removal.ts";
 import { DiskWatch } from "./disk_watch.ts";
@@ -182,7 +182,7 @@ export class Raft {
     this.id = id;
     this.readOnly = new ReadOnly(id);
     this.config = resolveConfig(options.config ?? {});
-    this.profile = profileOf(this.config);
+    this.profile = resolveProfile(this.config);
     this.#random = options.random;
     this.log = new RaftLog(restored, this.config);
     const known = restored.conf;

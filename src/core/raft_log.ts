@@ -299,13 +299,13 @@ export class RaftLog {
   /** Whether {@linkcode takeCommitted} would return entries. */
   get hasCommitted(): boolean {
     return this.applyingIndex < this.#applicable &&
-      this.#applyingBytes < this.#limitOfApplying &&
+      this.#applyingBytes < this.#maxApplyingBytes &&
       this.pendingSnapshot === undefined &&
       (this.#loaded.length > 0 ||
         this.applyingIndex + 1 >= this.tail.firstIndex);
   }
 
-  get #limitOfApplying(): number {
+  get #maxApplyingBytes(): number {
     return Math.max(this.#limits.maxCommittedBytes, 1);
   }
 
@@ -360,7 +360,7 @@ export class RaftLog {
     return this.#loadId === 0 && this.#loaded.length === 0 &&
       this.applyingIndex < this.#applicable &&
       this.applyingIndex + 1 < this.tail.firstIndex &&
-      this.#applyingBytes < this.#limitOfApplying;
+      this.#applyingBytes < this.#maxApplyingBytes;
   }
 
   /**

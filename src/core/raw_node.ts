@@ -38,7 +38,7 @@ import {
   reportUnsent,
   sendHeld,
 } from "./replication.ts";
-import { type CoreStatus, statusOf } from "./status.ts";
+import { buildStatus, type CoreStatus } from "./status.ts";
 import { step, submit, takeForwardResponses } from "./step.ts";
 import { tick } from "./tick.ts";
 import { requestTransfer, resumeTransfer } from "./transfer.ts";
@@ -552,7 +552,7 @@ export class RawNode {
 
   /** Returns the state of this member. Takes O(members) time. */
   status(): CoreStatus {
-    return statusOf(this.#raft);
+    return buildStatus(this.#raft);
   }
 
   /**

@@ -33,7 +33,7 @@ import type { LogIndex, MemberId } from "./types.ts";
  */
 export function requestRead(raft: Raft, context: number): boolean {
   const { id, leader } = raft;
-  if (raft.role === "leader") return takeRead(raft, { from: id, context });
+  if (raft.role === "leader") return handleRead(raft, { from: id, context });
   // A witness has no data to read (H89).
   if (leader === null || isWitness(raft.tracker.conf, id)) return false;
   raft.send({ type: "readIndex", from: id, to: leader, term: 0, context });
@@ -49,7 +49,7 @@ export function requestRead(raft: Raft, context: number): boolean {
  *
  * @returns False if too many reads are waiting.
  */
-export function takeRead(raft: Raft, request: ReadRequest): boolean {
+export function handleRead(raft: Raft, request: ReadRequest): boolean {
   assertInvariant(raft.role === "leader", "only a leader may confirm reads");
   const { readOnly, log } = raft;
   raft.quiescence.idleTicks = 0;

@@ -55,7 +55,7 @@ export function rejectRemoved(raft: Raft, message: Message): boolean {
   }
   if (!isBarred(raft, message.from) || message.from === raft.id) return false;
   const { from } = message;
-  if (isProven(raft, from)) tellRemoved(raft, from);
+  if (isProven(raft, from)) sendRemovalNotice(raft, from);
   else if (raft.role === "follower") askForProof(raft);
   return true;
 }
@@ -114,7 +114,7 @@ export function notifyRemoved(raft: Raft): void {
   if (lacksProof) appendProof(raft);
   if (removedToNotify.length === 0) return;
   if (!removedToNotify.every((id) => isProven(raft, id))) return;
-  for (const id of removedToNotify) tellRemoved(raft, id);
+  for (const id of removedToNotify) sendRemovalNotice(raft, id);
   removal.removedToNotify = [];
 }
 
@@ -185,7 +185,7 @@ function hasProof({ confIndex, log }: Raft): boolean {
  * Otherwise, this member could forget the removal in a crash and need the vote
  * of a member that has stopped (H79).
  */
-function tellRemoved(raft: Raft, to: MemberId): void {
+function sendRemovalNotice(raft: Raft, to: MemberId): void {
   raft.sendAfterPersist({
     type: "removed",
     from: raft.id,
@@ -220,10 +220,10 @@ export function handleRemoved(raft: Raft, message: Removed): void {
     return;
   }
   if (raft.removal.notice !== null) return;
-  const isNews = version > conf.version ||
+  const isCurrent = version > conf.version ||
     (reason === "replacedDisk" && version === conf.version);
   const isListed = conf.removed.includes(raft.id);
-  if (!isListed && (!isNews || !isCredible(raft, message))) return;
+  if (!isListed && (!isCurrent || !isCredible(raft, message))) return;
   raft.removal.notice = { reason, version };
   if (raft.role !== "follower") raft.becomeFollower(raft.term, null);
 }
@@ -238,9 +238,9 @@ export function handleRemoved(raft: Raft, message: Removed): void {
  */
 function isCredible(
   { config, leader, liveLeader, role, term }: Raft,
-  { from, reason, term: ofTerm }: Removed,
+  { from, reason, term: noticeTerm }: Removed,
 ): boolean {
-  if (ofTerm !== 0) return ofTerm === term && from === leader;
+  if (noticeTerm !== 0) return noticeTerm === term && from === leader;
   // Without check-quorum, a replaced leader can send heartbeats for ever.
   return reason !== "removed" || role !== "follower" || !config.checkQuorum ||
     liveLeader === null || liveLeader === from;

@@ -103,7 +103,7 @@ export interface CoreStatus {
 }
 
 /** Returns the current status of a member. */
-export function statusOf(raft: Raft): CoreStatus {
+export function buildStatus(raft: Raft): CoreStatus {
   const { log } = raft;
   return {
     id: raft.id,
@@ -126,11 +126,11 @@ export function statusOf(raft: Raft): CoreStatus {
     stalled: raft.disk.isStalled,
     hostStalled: raft.isHostStalled,
     conf: raft.tracker.conf,
-    progress: raft.role === "leader" ? progressOf(raft) : [],
+    progress: raft.role === "leader" ? listProgress(raft) : [],
   };
 }
 
-function progressOf(raft: Raft): ProgressStatus[] {
+function listProgress(raft: Raft): ProgressStatus[] {
   const all: ProgressStatus[] = [];
   for (const id of raft.tracker.members) {
     const progress = raft.tracker.progress.get(id);

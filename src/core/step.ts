@@ -33,10 +33,10 @@ import type { Raft } from "./raft.ts";
 import {
   confirmReads,
   grantLease,
+  handleRead,
   isBoundByLease,
   recordLeaseGrant,
   recordResponseTime,
-  takeRead,
 } from "./reads.ts";
 import type { ForwardResponse, ProposeOutcome } from "./ready.ts";
 import {
@@ -48,7 +48,7 @@ import {
   noteRefilled,
 } from "./replication.ts";
 import { isWitness } from "./tracker.ts";
-import { takeOver, takeTransferRequest } from "./transfer.ts";
+import { handleTransferRequest, takeOver } from "./transfer.ts";
 import type { EntryId, MemberId } from "./types.ts";
 
 /** Messages that belong to a term. */
@@ -278,14 +278,14 @@ function stepLeader(raft: Raft, message: Message): StepResult {
   const progress = raft.tracker.progress.get(message.from);
   switch (message.type) {
     case "propose":
-      return takeForwarded(raft, message);
+      return handleForwarded(raft, message);
     case "readIndex":
       // A witness has no data to read (H89).
       if (isWitness(raft.tracker.conf, message.from)) return "accepted";
-      takeRead(raft, { from: message.from, context: message.context });
+      handleRead(raft, { from: message.from, context: message.context });
       return "accepted";
     case "transferLeadership":
-      takeTransferRequest(raft, message);
+      handleTransferRequest(raft, message);
       return "accepted";
     case "appendEntriesResponse":
       if (progress === undefined) return "unknownPeer";
@@ -328,7 +328,7 @@ function stepCandidate(raft: Raft, message: Message): StepResult {
 
 /** Handles a message of the current term on a follower (thesis §3.5). */
 function stepFollower(raft: Raft, message: Message): StepResult {
-  if (isOfSecondLeader(raft, message)) return "accepted";
+  if (isFromSecondLeader(raft, message)) return "accepted";
   switch (message.type) {
     case "appendEntries":
       hearLeader(raft, message.from);
@@ -377,7 +377,7 @@ function stepFollower(raft: Raft, message: Message): StepResult {
  * election timeout of silence the sender is accepted, in case this member
  * followed the wrong one.
  */
-export function isOfSecondLeader(
+export function isFromSecondLeader(
   { liveLeader }: Pick<Raft, "liveLeader">,
   { from, type }: Message,
 ): boolean {
@@ -483,7 +483,7 @@ export function submit(raft: Raft, proposal: Proposal): ProposeOutcome {
 }
 
 /** Appends or refuses a proposal that another member forwarded to this leader. */
-function takeForwarded(raft: Raft, message: Propose): StepResult {
+function handleForwarded(raft: Raft, message: Propose): StepResult {
   const { change, commands, leaderTerm = raft.term, requestId } = message;
   // On seeing an entry of this term, the sender may already have retried.
   if (leaderTerm !== raft.term) {

@@ -262,7 +262,7 @@ export type VoteResult = "won" | "pending" | "lost";
 type AckedIndex = (id: MemberId) => LogIndex | undefined;
 
 /** Returns a voter's response; `undefined` if it has not responded. */
-type VoteOf = (id: MemberId) => boolean | undefined;
+type VoteLookup = (id: MemberId) => boolean | undefined;
 
 /** Reused for sorting, so that counting a quorum allocates nothing. */
 const scratch: LogIndex[] = [];
@@ -307,7 +307,7 @@ export function jointIndex(
 /** Returns the result of a vote of `voters`; `won` if there are no voters. */
 export function majorityVote(
   voters: readonly MemberId[],
-  voteOf: VoteOf,
+  voteOf: VoteLookup,
 ): VoteResult {
   if (voters.length === 0) return "won";
   let granted = 0;
@@ -329,7 +329,7 @@ export function majorityVote(
 export function jointVote(
   voters: readonly MemberId[],
   votersOutgoing: readonly MemberId[],
-  voteOf: VoteOf,
+  voteOf: VoteLookup,
 ): VoteResult {
   const incoming = majorityVote(voters, voteOf);
   const outgoing = majorityVote(votersOutgoing, voteOf);

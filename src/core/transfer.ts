@@ -47,7 +47,7 @@ export function requestTransfer(raft: Raft, target: MemberId): boolean {
  * so a target that has been silent for an election timeout is refused, unless
  * it made the request itself (H113).
  */
-export function takeTransferRequest(
+export function handleTransferRequest(
   raft: Raft,
   { from, target }: TransferLeadership,
 ): void {
@@ -117,7 +117,7 @@ export function resumeTransfer(raft: Raft): void {
  */
 export function beginHandOver(raft: Raft): void {
   raft.removal.ticks = 0;
-  appoint(raft);
+  appointSuccessor(raft);
 }
 
 /**
@@ -132,7 +132,7 @@ export function tickHandOver(raft: Raft): void {
     raft.becomeFollower(raft.term, null);
     return;
   }
-  if (raft.removal.ticks % heartbeatTicks === 0) appoint(raft);
+  if (raft.removal.ticks % heartbeatTicks === 0) appointSuccessor(raft);
 }
 
 /**
@@ -140,14 +140,14 @@ export function tickHandOver(raft: Raft): void {
  * chosen, asks it again: the previous request expires if the successor has not
  * applied the membership change within an election timeout (H77).
  */
-function appoint(raft: Raft): void {
+function appointSuccessor(raft: Raft): void {
   const { transferTarget, tracker, log } = raft;
   if (transferTarget === null) {
     // Continue to lead until a quorum of the remaining voters has all committed
     // entries, because this leader must send the missing entries (H80).
     if (tracker.quorumMatch() < log.commitIndex) return;
-    const heir = findSuccessor(raft);
-    if (heir !== null) transfer(raft, heir);
+    const successor = findSuccessor(raft);
+    if (successor !== null) transfer(raft, successor);
     return;
   }
   const progress = tracker.progress.get(transferTarget);
@@ -183,10 +183,10 @@ function findSuccessor(raft: Raft): MemberId | null {
 export function tickStall(raft: Raft): void {
   if (!raft.isStalled || raft.transferTarget !== null) return;
   if (!hasSuccessor(raft)) return;
-  const heir = raft.hasHandedOver ? null : findSuccessor(raft);
+  const successor = raft.hasHandedOver ? null : findSuccessor(raft);
   raft.hasHandedOver = true;
-  if (heir === null) raft.becomeFollower(raft.term, null);
-  else transfer(raft, heir);
+  if (successor === null) raft.becomeFollower(raft.term, null);
+  else transfer(raft, successor);
 }
 
 /**

@@ -158,7 +158,7 @@ function isAtRisk(
     String(conf.voters) === String(result.voters) &&
     !moved.some((id) => result.voters.includes(id))
   ) return false;
-  const isThere = (id: MemberId) => isLive(id) && !moved.includes(id);
-  return majorityVote(result.voters, isThere) !== "won" ||
-    majorityVote(result.votersOutgoing, isThere) !== "won";
+  const isReachable = (id: MemberId) => isLive(id) && !moved.includes(id);
+  return majorityVote(result.voters, isReachable) !== "won" ||
+    majorityVote(result.votersOutgoing, isReachable) !== "won";
 }

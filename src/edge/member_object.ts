@@ -13,7 +13,7 @@ import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { startCustomMember } from "../service/start_member.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
-import { Log, sinkOf } from "../util/log.ts";
+import { Log, toLogSink } from "../util/log.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import { Alarm } from "./alarm.ts";
@@ -65,7 +65,7 @@ export class MemberObject<Group> {
   constructor(state: ObjectState, settings: Settings) {
     this.#state = state;
     this.#settings = settings;
-    this.#log = new Log(sinkOf(settings.member.log), "the object");
+    this.#log = new Log(toLogSink(settings.member.log), "the object");
     this.#alarm = state.storage.getAlarm().then((storedAt) => {
       const alarm = new Alarm(state.storage, this.#clock, storedAt);
       this.#clock.planWakeUp = (wakeUp) => alarm.plan(wakeUp);

@@ -14,7 +14,7 @@ import {
   type MemberAddress,
   type MemberId,
 } from "../core/types.ts";
-import { clusterIdOf } from "../codec/hash.ts";
+import { deriveClusterId } from "../codec/hash.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { isSame } from "../util/is_same.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
@@ -381,7 +381,7 @@ function initialConf(
     witnesses: witnessesIn(sorted).map(({ id }) => id),
     addresses: withoutRoles(sorted),
     clusterId: members.length === 1
-      ? clusterIdOf(name.serial)
+      ? deriveClusterId(name.serial)
       : sharedClusterId(name, members),
   };
 }
@@ -394,7 +394,7 @@ function sharedClusterId(
   { deployment, group }: Omit<GroupName, "serial">,
   members: readonly InitialMember[],
 ): number {
-  return clusterIdOf([deployment, group, sortedById(members)]);
+  return deriveClusterId([deployment, group, sortedById(members)]);
 }
 
 function lists(members: readonly MemberAddress[], address: string): boolean {

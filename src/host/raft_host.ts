@@ -20,7 +20,7 @@ import {
 } from "../contracts/storage.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
-import { attachLog, Log, logOf, type LogSink, sinkOf } from "../util/log.ts";
+import { attachLog, Log, logOf, type LogSink, toLogSink } from "../util/log.ts";
 import { uniqueInteger } from "../util/random.ts";
 import {
   checkMachineIndex,
@@ -293,7 +293,10 @@ export class LocalHost implements RaftHost {
       await storage.close().catch(() => {});
       throw error;
     }
-    const log = new Log(use.logSink ?? sinkOf(options.log), `host ${address}`);
+    const log = new Log(
+      use.logSink ?? toLogSink(options.log),
+      `host ${address}`,
+    );
     if (address !== (options.address ?? address)) {
       const line =
         `${log.subject} ignores the option \`address\`, which is "${options.address}", because its data belongs to this address. If the host has moved, start it with \`recovery.moved\`. If the data is a copy from another host, delete it`;

@@ -23,14 +23,14 @@ import {
 import { RaftError } from "../contracts/errors.ts";
 import type { GroupWrite, Storage, StoredGroup } from "../contracts/storage.ts";
 import {
+  type Divergence,
+  divergenceEntry,
   type HostRecord,
   parseHostRecord,
   type StorageSet,
   storageSetEntry,
   TOMBSTONE_GROUP,
   tombstoneEntry,
-  type Verdict,
-  verdictEntry,
 } from "../codec/host_records.ts";
 import { refuseDiverged, type VerdictRecord } from "./member/verdict.ts";
 import type { GroupSettings } from "./options.ts";
@@ -43,7 +43,7 @@ const PAGE_BYTES = 1 << 20;
  */
 const MAX_VOID_COUNT = 1_000;
 
-const NO_VERDICT: Verdict = { index: 0, message: null };
+const NO_VERDICT: Divergence = { index: 0, message: null };
 
 /**
  * The tombstones of one host, stored in the log of {@linkcode TOMBSTONE_GROUP}.
@@ -55,7 +55,7 @@ const NO_VERDICT: Verdict = { index: 0, message: null };
 export class Tombstones {
   readonly #write: (write: GroupWrite) => Promise<void>;
   readonly #ids = new Map<GroupId, readonly MemberId[]>();
-  readonly #verdicts = new Map<GroupId, Verdict>();
+  readonly #verdicts = new Map<GroupId, Divergence>();
   #storages: StorageSet | undefined;
   /** Number of valid tombstones. */
   #count = 0;
@@ -149,7 +149,7 @@ export class Tombstones {
     isNew: boolean,
   ): Promise<VerdictRecord> {
     const { group } = settings;
-    const save = (verdict: Verdict) => this.#append({ group, verdict });
+    const save = (verdict: Divergence) => this.#append({ group, verdict });
     if (isNew && this.#verdicts.has(group)) await save(NO_VERDICT);
     const stored = this.#verdicts.get(group) ?? NO_VERDICT;
     refuseDiverged(settings, stored);
@@ -210,7 +210,7 @@ function entryOf(index: number, record: HostRecord): Entry {
   if ("own" in record) return storageSetEntry(index, record);
   return "id" in record
     ? tombstoneEntry(index, record)
-    : verdictEntry(index, record.group, record.verdict);
+    : divergenceEntry(index, record.group, record.verdict);
 }
 
 function unreadable(index: number): RaftError {

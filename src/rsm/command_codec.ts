@@ -30,7 +30,7 @@ import type { MemberId } from "../core/types.ts";
 import { RaftError } from "../contracts/errors.ts";
 import { describeFound } from "../util/option_checks.ts";
 import {
-  requestHeaderOf,
+  readRequestHeader,
   withoutRequestHeader,
   withRequestHeader,
 } from "../codec/request_header.ts";
@@ -281,7 +281,7 @@ export function decodeEntry(data: Uint8Array): DecodedEntry {
 
 /** Gives `entry` the header of the request that it stands for, if there is one. */
 export function inPlaceOf(request: Uint8Array, entry: Uint8Array): Uint8Array {
-  const header = requestHeaderOf(request);
+  const header = readRequestHeader(request);
   return header === undefined ? entry : withRequestHeader(entry, header);
 }
 
@@ -332,7 +332,7 @@ const LEADER_ONLY: ReadonlySet<ControlEntry["type"]> = new Set(
  */
 export function isForwardable(data: Uint8Array, from: MemberId): boolean {
   // Another member would take the entry for one of its own requests.
-  if ((requestHeaderOf(data)?.member ?? from) !== from) return false;
+  if ((readRequestHeader(data)?.member ?? from) !== from) return false;
   try {
     const { control, executed } = decodeEntry(data);
     if (control === undefined) return executed === undefined;

@@ -16,7 +16,7 @@ import {
 } from "./command_codec.ts";
 import type { ControlEntry, SessionControlEntry } from "./control_entries.ts";
 import type { SessionRef } from "./session_ref.ts";
-import { digestOf } from "../codec/value_hash.ts";
+import { digestValue } from "../codec/value_hash.ts";
 import { describeFound } from "../util/option_checks.ts";
 import {
   parseLimits,
@@ -669,7 +669,7 @@ export class MachineRunner<C, R, Q, A> {
     index: LogIndex,
     { command, executed }: DecodedEntry,
   ): Step {
-    const digest = executed?.digest ?? digestOf(command);
+    const digest = executed?.digest ?? digestValue(command);
     const admission = this.#sessions.admit(session, index, digest);
     return stepOf(admission, session, index);
   }

@@ -8,7 +8,7 @@
  *
  * @module
  */
-import { digestOf } from "../codec/value_hash.ts";
+import { digestValue } from "../codec/value_hash.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { MachineFork } from "../contracts/state_machine.ts";
 import type { EntryId, Term } from "../core/types.ts";
@@ -85,7 +85,7 @@ export class Speculation<C> {
     const entry = this.#isInSync && chunk.bytes < maxEntryBytes
       ? this.#executeOne(
         command as C, // The proposer's schema has checked it.
-        { session, digest: digestOf(command) },
+        { session, digest: digestValue(command) },
         { index: index + entries.length, term },
         maxEntryBytes,
         refusal,

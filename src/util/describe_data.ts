@@ -10,12 +10,12 @@ const MAX_LENGTH = 200;
 const CONTEXT_LENGTH = 40;
 
 export function describeData(value: unknown): string {
-  return excerpt(textOf(value), 0);
+  return excerpt(stringify(value), 0);
 }
 
 /** Returns two different values as JSON, cut so that a difference is visible. */
 export function describeBoth(left: unknown, right: unknown): [string, string] {
-  const [one, other] = [textOf(left), textOf(right)];
+  const [one, other] = [stringify(left), stringify(right)];
   if (Math.max(one.length, other.length) <= MAX_LENGTH) return [one, other];
   let same = 0;
   while (same < one.length && one[same] === other[same]) same++;
@@ -30,7 +30,7 @@ function excerpt(text: string, from: number): string {
   }`;
 }
 
-function textOf(value: unknown): string {
+function stringify(value: unknown): string {
   if (value === undefined) return "undefined";
   if (value instanceof Promise) return "a promise";
   try {

@@ -141,7 +141,7 @@ export function hasStandardError(): boolean {
  * blocks the whole process while a pipe is full, so this uses Deno's own
  * stream.
  */
-export function writerOf(name: "stdout" | "stderr"): WriteBytes {
+export function createStreamWriter(name: "stdout" | "stderr"): WriteBytes {
   const own: DenoStream | undefined = Reflect.get(globalThis, "Deno")?.[name];
   if (own !== undefined) {
     return async (bytes) => {

@@ -4,10 +4,10 @@
  * @module
  */
 import {
+  createStreamWriter,
   hasStandardError,
   LineWriter,
   MAX_WAITING_LENGTH,
-  writerOf,
 } from "./line_writer.ts";
 import { noop } from "./tasks.ts";
 import { Throttle } from "./throttle.ts";
@@ -120,14 +120,14 @@ export class Log {
     });
     this.#throttles.set(key, throttle);
     // Indenting prevents the text of an error from forging a log line.
-    const text = [message, ...stackOf(cause)]
+    const text = [message, ...stackLines(cause)]
       .map((line) => escapeControls(line.slice(0, MAX_LINE_LENGTH)))
       .join("\n  ");
     throttle.line(text, { ...this.#fields, ...fields });
   }
 }
 
-function stackOf(cause: unknown): string[] {
+function stackLines(cause: unknown): string[] {
   const lines: string[] = [];
   let error = cause;
   try {
@@ -143,7 +143,7 @@ function stackOf(cause: unknown): string[] {
 }
 
 /** Returns the sink for the option `log` of a host. */
-export function sinkOf(
+export function toLogSink(
   logger: Logger | false | undefined,
 ): LogSink | undefined {
   if (logger === undefined) return toStandardError;
@@ -177,14 +177,14 @@ function toStandardError(
     return console[level](`balsa: ${message}`);
   }
   standardError ??= new LineWriter(
-    writerOf("stderr"),
+    createStreamWriter("stderr"),
     MAX_WAITING_LENGTH,
-    (notice) => lineOf("warn", notice),
+    (notice) => formatLine("warn", notice),
   );
-  standardError.line(lineOf(level, message));
+  standardError.line(formatLine(level, message));
 }
 
-function lineOf(level: Level, message: string): string {
+function formatLine(level: Level, message: string): string {
   return `${new Date().toISOString()} balsa ${level}: ${message}`;
 }
 

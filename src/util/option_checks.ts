@@ -5,7 +5,7 @@
  */
 
 /** Largest edit distance that still counts as a typo. */
-const MAX_WRONG_LETTERS = 2;
+const MAX_EDIT_DISTANCE = 2;
 
 /**
  * Returns the known name that is most similar to `name`, or `undefined` if all
@@ -16,9 +16,9 @@ export function closestTo(
   known: readonly string[],
 ): string | undefined {
   let closest: string | undefined;
-  let fewest = MAX_WRONG_LETTERS + 1;
+  let fewest = MAX_EDIT_DISTANCE + 1;
   for (const one of known) {
-    const wrong = wrongLetters(name.toLowerCase(), one.toLowerCase());
+    const wrong = editDistance(name.toLowerCase(), one.toLowerCase());
     // Most letters must be right. Otherwise, short words would count as
     // misspellings of each other, such as "node" and "role".
     const letters = Math.max(name.length, one.length);
@@ -30,7 +30,7 @@ export function closestTo(
 }
 
 /** Returns the Damerau-Levenshtein distance. */
-function wrongLetters(from: string, to: string): number {
+function editDistance(from: string, to: string): number {
   // `row[i]` is the distance between the read part of `from` and the first `i`
   // letters of `to`.
   let row = Array.from({ length: to.length + 1 }, (_, at) => at);

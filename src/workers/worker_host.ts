@@ -12,7 +12,7 @@ import { copyEnvelope, versionField } from "../contracts/envelopes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { EVENT_OPTIONS } from "../host/calls/pending_call.ts";
 import { systemClock } from "../util/clock.ts";
-import { attachLog, Log, sinkOf } from "../util/log.ts";
+import { attachLog, Log, toLogSink } from "../util/log.ts";
 import { Outbox } from "../host/engine/outbox.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
 import { startReloadable } from "../host/hot_reload.ts";
@@ -304,7 +304,7 @@ export class WorkerHost<M extends Machines = Machines>
     // A logger cannot be copied, so the workers send their lines to this
     // thread.
     const shared = { ...others, log: log === false ? log : undefined };
-    const sink = sinkOf(log);
+    const sink = toLogSink(log);
     attachLog(this, new Log(sink, `host ${this.address}`));
     for (let number = 0; number < workers; number++) {
       const emit = (event: HostEvent) => this.#events.emit(event);

@@ -35,10 +35,10 @@ import {
   type StoredGroup,
 } from "../../src/contracts/storage.ts";
 import {
+  divergenceEntry,
   parseHostRecord,
   storageSetEntry,
   TOMBSTONE_GROUP,
-  verdictEntry,
 } from "../../src/codec/host_records.ts";
 import {
   copyGroup,
@@ -298,7 +298,7 @@ async function copyHostRecords(
     }
     if (!groups.some((it) => it.group === record.group)) continue;
     const id = asGroup ?? record.group;
-    entries.push(verdictEntry(entries.length + 1, id, record.verdict));
+    entries.push(divergenceEntry(entries.length + 1, id, record.verdict));
   }
   if (entries.length === 0) return;
   await createGroup(storage, { group, id: 1, conf: EMPTY_CONF });

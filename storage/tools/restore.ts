@@ -10,7 +10,7 @@ import type {
   BackupReader,
 } from "../../src/codec/backup_format.ts";
 import { type BackupContents, readBackup } from "../../src/codec/backup_set.ts";
-import { clusterIdOf } from "../../src/codec/hash.ts";
+import { deriveClusterId } from "../../src/codec/hash.ts";
 import type {
   ConfState,
   GroupId,
@@ -270,7 +270,7 @@ function confFor(
     addresses,
     // Members that were restored from different backups have different cluster
     // ids, so they ignore each other.
-    clusterId: clusterIdOf([deployment, group, addresses, digest]),
+    clusterId: deriveClusterId([deployment, group, addresses, digest]),
     // The entry that skips revisions follows the snapshot.
     restoredThrough: manifest.index + 1,
   };

@@ -22,7 +22,7 @@ import {
 } from "../../src/codec/cbor.ts";
 import { copyBytes, toHex } from "../../src/util/bytes.ts";
 import { CONF, ENTRIES } from "../../src/testing/suites/transport_samples.ts";
-import { digestOf } from "../../src/codec/value_hash.ts";
+import { digestValue } from "../../src/codec/value_hash.ts";
 import { assertSameData, plainData } from "../support/plain_data.ts";
 
 const LIMITS = { maxDepth: 2, maxItems: 5 };
@@ -130,7 +130,7 @@ describe("encodeCbor()", () => {
         for (const copy of [decodeCbor(bytes), decodeOwnCbor(bytes)]) {
           assertSameData(copy, value);
           assertEquals(toHex(encodeCbor(copy)), toHex(bytes));
-          assertEquals(digestOf(copy), digestOf(value));
+          assertEquals(digestValue(copy), digestValue(value));
         }
       }),
       { seed: 1, numRuns: 2_000 },

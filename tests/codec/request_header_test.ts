@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assertEquals, assertStrictEquals } from "@std/assert";
 import { encodeCbor } from "../../src/codec/cbor.ts";
 import {
-  requestHeaderOf,
+  readRequestHeader,
   withoutRequestHeader,
   withRequestHeader,
 } from "../../src/codec/request_header.ts";
@@ -19,13 +19,13 @@ describe("the request header", () => {
       ...[0, 0x1f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff],
       ...COMMAND,
     ]);
-    assertEquals(requestHeaderOf(entry), header);
+    assertEquals(readRequestHeader(entry), header);
     assertEquals(withoutRequestHeader(entry), COMMAND);
   });
 
   it("is not found in other entries", () => {
     for (const data of [COMMAND, new Uint8Array(0), new Uint8Array([0x50])]) {
-      assertEquals(requestHeaderOf(data), undefined);
+      assertEquals(readRequestHeader(data), undefined);
       assertStrictEquals(withoutRequestHeader(data), data);
     }
   });

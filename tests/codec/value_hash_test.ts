@@ -2,20 +2,20 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { decodeCbor, encodeCbor } from "../../src/codec/cbor.ts";
 import { copyBytes } from "../../src/util/bytes.ts";
-import { digestOf } from "../../src/codec/value_hash.ts";
+import { digestValue } from "../../src/codec/value_hash.ts";
 
-describe("digestOf()", () => {
+describe("digestValue()", () => {
   it("returns the same digest on every runtime and in every version", () => {
     const command = {
       text: "d",
       list: [1, -0.5, "x", null, true],
       bytes: new Uint8Array([1, 2, 3]),
     };
-    assertEquals(digestOf({ text: "d" }), 5_155_688_551_482_450);
-    assertEquals(digestOf(command), 8_462_089_282_817_549);
-    assertEquals(digestOf(new Date(0)), 2_069_009_602_514_085);
-    assertEquals(digestOf(NaN), 6_538_235_012_631_312);
-    assertEquals(digestOf(-5n), 5_550_443_828_056_334);
+    assertEquals(digestValue({ text: "d" }), 5_155_688_551_482_450);
+    assertEquals(digestValue(command), 8_462_089_282_817_549);
+    assertEquals(digestValue(new Date(0)), 2_069_009_602_514_085);
+    assertEquals(digestValue(NaN), 6_538_235_012_631_312);
+    assertEquals(digestValue(-5n), 5_550_443_828_056_334);
   });
 
   it("returns different digests for different values, types, positions and names", () => {
@@ -54,17 +54,20 @@ describe("digestOf()", () => {
       10n ** 30n + 1n,
       ...Array.from({ length: 10_000 }, (_, at) => ({ add: at + 2 })),
     ];
-    assertEquals(new Set(commands.map(digestOf)).size, commands.length);
+    assertEquals(new Set(commands.map(digestValue)).size, commands.length);
   });
 
   it("ignores the order of fields, and fields without a value", () => {
-    const digest = digestOf({ a: 1, b: [{ c: 2, d: 3 }] });
-    assertEquals(digestOf({ b: [{ d: 3, c: 2 }], a: 1, e: undefined }), digest);
+    const digest = digestValue({ a: 1, b: [{ c: 2, d: 3 }] });
+    assertEquals(
+      digestValue({ b: [{ d: 3, c: 2 }], a: 1, e: undefined }),
+      digest,
+    );
   });
 
   it("accepts values that are not plain data", () => {
     for (const value of [/x/, Symbol(), () => 1]) {
-      assertEquals(digestOf([value]), digestOf([value]));
+      assertEquals(digestValue([value]), digestValue([value]));
     }
   });
 
@@ -74,6 +77,6 @@ describe("digestOf()", () => {
       c: new Date(5),
     };
     const decoded = decodeCbor(copyBytes(encodeCbor(command)));
-    assertEquals(digestOf(decoded), digestOf(command));
+    assertEquals(digestValue(decoded), digestValue(command));
   });
 });

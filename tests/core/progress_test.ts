@@ -43,7 +43,7 @@ class Bare {
 }
 
 /** What happens to the first snapshot that is sent to the follower. */
-type Fate = "arrives" | "lostAndReported" | "lostThoughReportedSent";
+type SnapshotOutcome = "arrives" | "lostAndReported" | "lostThoughReportedSent";
 
 interface Case {
   /** Terms of the entries in the leader's log. All entries are committed. */
@@ -51,14 +51,14 @@ interface Case {
   readonly follower: readonly number[];
   /** The leader's log is compacted up to this index. */
   readonly compacted: number;
-  readonly fate: Fate;
+  readonly outcome: SnapshotOutcome;
 }
 
 /** A leader and a follower. A third voter has the same log as the leader. */
 class Pair {
   readonly #bares: readonly Bare[];
   readonly #leader: Bare;
-  readonly #fate: Fate;
+  readonly #fate: SnapshotOutcome;
   #isFirst = true;
   #now = 1_000;
 
@@ -67,7 +67,7 @@ class Pair {
     const peer = new Bare(2, log(...one.leader), 7);
     const follower = new Bare(3, log(...one.follower), 7);
     this.#bares = [this.#leader, peer, follower];
-    this.#fate = one.fate;
+    this.#fate = one.outcome;
     this.#leader.node.campaign();
     // At first, only members 1 and 2 exchange messages. They commit all entries
     // without member 3.
@@ -130,12 +130,12 @@ function* cases(): Generator<Case> {
   for (const follower of followers) {
     for (let compacted = 0; compacted <= leader.length + 1; compacted++) {
       for (
-        const fate of [
+        const outcome of [
           "arrives",
           "lostAndReported",
           "lostThoughReportedSent",
         ] as const
-      ) yield { leader, follower, compacted, fate };
+      ) yield { leader, follower, compacted, outcome };
     }
   }
 }

@@ -7,10 +7,10 @@ import { assertEquals } from "@std/assert";
 import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import {
+  divergenceEntry,
   parseHostRecord,
   storageSetEntry,
   tombstoneEntry,
-  verdictEntry,
 } from "../../src/codec/host_records.ts";
 import { toHex } from "../../src/util/bytes.ts";
 import { withPeer } from "./peer.ts";
@@ -70,7 +70,7 @@ it("encodes the records of a host as the golden bytes, and decodes them", () => 
   const set = { own: "a", all: ["a", "b"] };
   const records = [
     [tombstoneEntry(1, member), "820702", member],
-    [verdictEntry(1, 7, verdict), "830709616d", { group: 7, verdict }],
+    [divergenceEntry(1, 7, verdict), "830709616d", { group: 7, verdict }],
     [storageSetEntry(1, set), "8261618261616162", set],
   ] as const;
   for (const [entry, golden, record] of records) {

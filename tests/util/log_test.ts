@@ -1,10 +1,10 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { Log, type Logger, sinkOf } from "../../src/util/log.ts";
+import { Log, type Logger, toLogSink } from "../../src/util/log.ts";
 import { RecordingLogger } from "../support/logger.ts";
 import { sleep } from "../support/waiting.ts";
 
-const logTo = (logger: Logger) => new Log(sinkOf(logger), "host");
+const logTo = (logger: Logger) => new Log(toLogSink(logger), "host");
 
 describe("Log", () => {
   it("prevents a peer's text from forging a log line", async () => {

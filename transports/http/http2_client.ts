@@ -24,8 +24,8 @@ import { connected } from "../node/sockets.ts";
 import { dialTls, type TlsSource } from "../node/tls.ts";
 import {
   CONTENT_TYPE,
-  errorOf,
   INADEQUATE_SECURITY,
+  statusToError,
   WINDOW_BYTES,
 } from "./streams.ts";
 
@@ -92,7 +92,7 @@ function openStream(
   });
   // Avoid an unhandled rejection until the reader sees this error.
   ready.catch(() => {});
-  const { channel, handler } = channelOf(call, {
+  const { channel, handler } = createCallChannel(call, {
     remote: target[":authority"],
     destroy: () => socket.destroy(),
     ready,
@@ -101,7 +101,7 @@ function openStream(
     ...handler,
     headers(headers) {
       if (headers.get("content-type") === CONTENT_TYPE) return responded();
-      refused(errorOf(Number(headers.get(":status"))));
+      refused(statusToError(Number(headers.get(":status"))));
     },
     close() {
       // The call has ended, perhaps without a response. Let the handshake read
@@ -117,7 +117,7 @@ function openStream(
  * Returns a channel for the body of a request and its response. The handler
  * must receive the data of the call.
  */
-function channelOf(
+function createCallChannel(
   call: Http2Call,
   traits: DuplexTraits,
 ): { readonly channel: DuplexChannel; readonly handler: CallHandler } {

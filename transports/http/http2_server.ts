@@ -21,7 +21,7 @@ import {
 } from "../link/channel.ts";
 import { type HandshakeLimits, Handshakes, listenOn } from "../node/sockets.ts";
 import { listenTls, type TlsSource } from "../node/tls.ts";
-import { requestOf } from "./requests.ts";
+import { toRequest } from "./requests.ts";
 import type { Sender, StreamControl } from "./sender.ts";
 import { encodeGoaway, WINDOW_BYTES } from "./streams.ts";
 
@@ -198,7 +198,7 @@ class ServerConnections {
     headers: Headers,
     connection: Connection,
   ): CallHandler {
-    const { request, handler } = requestOf(headers);
+    const { request, handler } = toRequest(headers);
     let markClosed = () => {};
     const closed = new Promise<void>((resolve) => {
       markClosed = resolve;

@@ -10,11 +10,11 @@ import type { Headers } from "./http2/hpack.ts";
  * Returns a standard request, or `undefined` if the headers are not valid. Only
  * requests with the method `POST` get their body.
  */
-export function requestOf(
+export function toRequest(
   headers: Headers,
 ): { readonly request: Request | undefined; readonly handler: CallHandler } {
   const method = headers.get(":method") ?? "GET";
-  const { body, handler } = bodyOf();
+  const { body, handler } = createBody();
   const fields = [...headers].filter(([name]) => !name.startsWith(":"));
   const init = { method, headers: Object.fromEntries(fields) };
   const withBody = { ...init, body, duplex: "half" };
@@ -30,7 +30,7 @@ export function requestOf(
 }
 
 /** Converts the body of a call to a stream. */
-function bodyOf(): {
+function createBody(): {
   readonly body: ReadableStream<Uint8Array>;
   readonly handler: CallHandler;
 } {

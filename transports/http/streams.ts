@@ -40,7 +40,7 @@ const isUnavailable = (status: number): boolean =>
   [408, 500, 502, 503, 504].includes(status) || status >= 520;
 
 /** Returns the error for a response without frames. */
-export function errorOf(status: number): DialError | RejectedError {
+export function statusToError(status: number): DialError | RejectedError {
   const message = `Cannot connect: HTTP status ${status}`;
   return isUnavailable(status)
     ? new DialError(message, { refused: false })

@@ -43,7 +43,7 @@ const CHUNK_OVERHEAD_BYTES = 64;
 const PONG = encodeControlFrame(FRAME_KIND.pong, 0);
 
 /** Destroys a channel if a frame is expected, but no data arrives in time. */
-class Watch {
+class Watchdog {
   readonly #ticker: Ticker;
   #silentTicks = 0;
   /** True while a frame is expected. */
@@ -95,14 +95,14 @@ export async function sendSnapshot(
 ): Promise<void> {
   const opened = await open(dialler, address, signal);
   const { channel } = opened;
-  const watch = new Watch(channel, dialler.config);
+  const watchdog = new Watchdog(channel, dialler.config);
   const abort = () => channel.destroy();
   signal.addEventListener("abort", abort);
   try {
     if (signal.aborted) throw signal.reason;
     // Read and write at the same time. The receiver can report a failure before
     // it has received the whole snapshot.
-    const { verdict, wanted } = readResponses(opened, watch);
+    const { outcome, wanted } = readResponses(opened, watchdog);
     const maxBytes = Math.min(
       MAX_CHUNK_BYTES,
       dialler.config.maxFrameBytes - CHUNK_OVERHEAD_BYTES,
@@ -113,9 +113,9 @@ export async function sendSnapshot(
       wanted,
     });
     const problem = await Promise.race([
-      verdict,
-      written.then(() => verdict, (error) => {
-        if (error instanceof BrokenChannelError) return verdict;
+      outcome,
+      written.then(() => outcome, (error) => {
+        if (error instanceof BrokenChannelError) return outcome;
         throw error;
       }),
     ]);
@@ -124,7 +124,7 @@ export async function sendSnapshot(
     throw signal.aborted ? signal.reason : error;
   } finally {
     signal.removeEventListener("abort", abort);
-    watch.stop();
+    watchdog.stop();
     opened.reader.dispose();
     channel.destroy();
   }
@@ -161,7 +161,7 @@ function failed(address: string, what: string, cause?: unknown): RaftError {
 /** The responses of the receiver. Neither promise rejects. */
 interface Responses {
   /** Resolves with the reason for the failure, or "" on success. */
-  readonly verdict: Promise<string>;
+  readonly outcome: Promise<string>;
   /**
    * Resolves with the offset to start from. Never settles if the receiver
    * refuses the snapshot.
@@ -169,23 +169,23 @@ interface Responses {
   readonly wanted: Promise<number>;
 }
 
-function readResponses(opened: OpenedChannel, watch: Watch): Responses {
+function readResponses(opened: OpenedChannel, watchdog: Watchdog): Responses {
   let want: (offset: number) => void = () => {};
   const wanted = new Promise<number>((resolve) => {
     want = resolve;
   });
-  const verdict = readVerdict(opened, watch, (offset) => want(offset));
-  return { verdict, wanted };
+  const outcome = readOutcome(opened, watchdog, (offset) => want(offset));
+  return { outcome, wanted };
 }
 
-async function readVerdict(
+async function readOutcome(
   { reader }: OpenedChannel,
-  watch: Watch,
+  watchdog: Watchdog,
   onWanted: (offset: number) => void,
 ): Promise<string> {
   try {
     for (;;) {
-      const frame = await watch.next(reader);
+      const frame = await watchdog.next(reader);
       if (frame === null) return "the peer closed the connection";
       if (frame.kind === FRAME_KIND.pong) continue;
       if (frame.kind === FRAME_KIND.snapshotWanted) {
@@ -283,7 +283,7 @@ export async function receiveSnapshot(
   { channel, reader }: { channel: ByteChannel; reader: FrameReader },
   sender: Pick<Hello, "address" | "storageId">,
 ): Promise<void> {
-  const watch = new Watch(channel, config);
+  const watchdog = new Watchdog(channel, config);
   const writer = new FrameWriter(channel);
   const pulse = new Ticker({
     clock: config.clock,
@@ -295,7 +295,7 @@ export async function receiveSnapshot(
   const ask = (offset: number) =>
     writer.write(encodeControlFrame(FRAME_KIND.snapshotWanted, offset));
   try {
-    const problem = await take({ handler, reader, watch, ask }, sender);
+    const problem = await take({ handler, reader, watchdog, ask }, sender);
     pulse.stop();
     await writer.write(
       encodeControlFrame(FRAME_KIND.snapshotAck, [
@@ -306,7 +306,7 @@ export async function receiveSnapshot(
     await channel.end();
   } finally {
     pulse.stop();
-    watch.stop();
+    watchdog.stop();
     await writer.drained();
   }
 }
@@ -350,7 +350,7 @@ class FrameWriter {
 /** Dependencies of {@linkcode readChunks}. */
 interface Intake {
   readonly reader: FrameReader;
-  readonly watch: Watch;
+  readonly watchdog: Watchdog;
   /** Asks the sender to start at `offset`. */
   readonly ask: (offset: number) => Promise<void>;
 }
@@ -363,7 +363,7 @@ async function take(
   { handler, ...intake }: Intake & { readonly handler: TransportHandler },
   { address, storageId }: Pick<Hello, "address" | "storageId">,
 ): Promise<string> {
-  const frame = await intake.watch.next(intake.reader);
+  const frame = await intake.watchdog.next(intake.reader);
   if (frame === null) return "the connection ended before the snapshot started";
   if (frame.kind !== FRAME_KIND.snapshotStart) throw misplaced(frame.kind);
   const start = decodeControl(frame.body, parseSnapshotStart);
@@ -404,14 +404,14 @@ async function* readChunks(
 }
 
 async function* readCheckedChunks(
-  { reader, watch, ask }: Intake,
+  { reader, watchdog, ask }: Intake,
   fromOffset: number,
 ): AsyncGenerator<Uint8Array> {
   await ask(fromOffset);
   let offset = fromOffset;
   let checksum = 0;
   for (;;) {
-    const frame = await watch.next(reader);
+    const frame = await watchdog.next(reader);
     if (frame === null) {
       throw new Error("Cannot receive a snapshot: the connection ended");
     }

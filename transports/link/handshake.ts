@@ -83,7 +83,7 @@ export function openChannel(
   options: OpenOptions & { readonly purpose: "messages" | "snapshot" },
 ): Promise<OpenedChannel> {
   const read = (frame: Frame) => readAccept(frame, dialler.config.protocol);
-  return shakeHands(dialler, address, { ...options, read });
+  return dialAndHandshake(dialler, address, { ...options, read });
 }
 
 /**
@@ -96,7 +96,7 @@ export async function askAddress(
   signal: AbortSignal,
 ): Promise<string> {
   const options = { purpose: "address", signal, read: readOwnAddress } as const;
-  const { accept, channel, reader } = await shakeHands(
+  const { accept, channel, reader } = await dialAndHandshake(
     dialler,
     target,
     options,
@@ -107,7 +107,7 @@ export async function askAddress(
 }
 
 /** `read` checks the response to the hello, given the underlying channel. */
-function shakeHands<Response>(
+function dialAndHandshake<Response>(
   dialler: Dialler,
   address: string,
   { onResponse, purpose, read, signal }: OpenOptions & {
@@ -212,7 +212,7 @@ async function nextResponse(reader: FrameReader): Promise<Frame> {
   throw new RejectedError(`Cannot connect: ${code}: ${message}`);
 }
 
-function bodyOf({ kind, body }: Frame, expected: number): Uint8Array {
+function expectBody({ kind, body }: Frame, expected: number): Uint8Array {
   if (kind === expected) return body;
   throw new RejectedError(
     `Cannot connect: the peer responded with a frame of kind ${kind}`,
@@ -220,7 +220,7 @@ function bodyOf({ kind, body }: Frame, expected: number): Uint8Array {
 }
 
 function readOwnAddress(frame: Frame, channel: ByteChannel): string {
-  const body = bodyOf(frame, FRAME_KIND.address);
+  const body = expectBody(frame, FRAME_KIND.address);
   const address = decodeControl(body, parseOwnAddress);
   checkPeerAddress(address);
   const distrust = channel.checkPeer?.(address) ?? null;
@@ -229,7 +229,10 @@ function readOwnAddress(frame: Frame, channel: ByteChannel): string {
 }
 
 function readAccept(frame: Frame, versions: ProtocolRange): Accept {
-  const accept = decodeControl(bodyOf(frame, FRAME_KIND.accept), parseAccept);
+  const accept = decodeControl(
+    expectBody(frame, FRAME_KIND.accept),
+    parseAccept,
+  );
   const { version } = accept;
   if (version >= versions.min && version <= versions.max) return accept;
   throw new RejectedError(
@@ -255,46 +258,46 @@ export async function acceptSecret(
 }
 
 /** The reason for refusing a hello. */
-export interface Objection {
+export interface Refusal {
   readonly code: RefusalCode;
   readonly message: string;
 }
 
 /**
- * The acceptor's response to a hello. `objection` is `null` if the hello is
+ * The acceptor's response to a hello. `refusal` is `null` if the hello is
  * accepted.
  */
-export interface Verdict {
+export interface HandshakeResult {
   readonly frame: Uint8Array;
-  readonly objection: Objection | null;
+  readonly refusal: Refusal | null;
 }
 
 /** Checks a hello and returns the response. */
-export function judge(
+export function checkHello(
   hello: Hello,
   identity: TransportIdentity,
   versions: ProtocolRange,
-): Verdict {
-  const objection = objectTo(hello, identity, versions);
-  if (objection !== null) return refuse(objection);
+): HandshakeResult {
+  const refusal = findRefusal(hello, identity, versions);
+  if (refusal !== null) return refuse(refusal);
   if (hello.purpose === "address") {
     const frame = encodeControlFrame(FRAME_KIND.address, [identity.address]);
-    return { frame, objection: null };
+    return { frame, refusal: null };
   }
   const version = Math.min(hello.versions.max, versions.max);
   const { clientAddress = null, storageId = null } = identity;
   const accept = { version, clientAddress, storageId };
   const frame = encodeControlFrame(FRAME_KIND.accept, acceptToArray(accept));
-  return { frame, objection: null };
+  return { frame, refusal: null };
 }
 
 /** Returns a response that refuses the hello. */
-export function refuse(objection: Objection): Verdict {
+export function refuse(refusal: Refusal): HandshakeResult {
   const frame = encodeControlFrame(FRAME_KIND.refusal, [
-    objection.code,
-    toUtf8Text(objection.message, 500),
+    refusal.code,
+    toUtf8Text(refusal.message, 500),
   ]);
-  return { frame, objection };
+  return { frame, refusal };
 }
 
 /**
@@ -316,11 +319,11 @@ export function readHello({ kind, body }: Frame): Hello {
   );
 }
 
-function objectTo(
+function findRefusal(
   hello: Hello,
   identity: TransportIdentity,
   versions: ProtocolRange,
-): Objection | null {
+): Refusal | null {
   if (
     hello.versions.max < versions.min || hello.versions.min > versions.max
   ) {

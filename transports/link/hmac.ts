@@ -31,9 +31,9 @@ export function mac(
   key: string | Uint8Array,
   ...parts: readonly (string | Uint8Array)[]
 ): Uint8Array {
-  const state = native?.createHmac("sha256", bytesOf(key)) ??
-    hmac.create(sha256, bytesOf(key));
-  for (const part of parts) state.update(bytesOf(part));
+  const state = native?.createHmac("sha256", toBytes(key)) ??
+    hmac.create(sha256, toBytes(key));
+  for (const part of parts) state.update(toBytes(part));
   return state.digest();
 }
 
@@ -46,6 +46,6 @@ export function isSameMac(left: Uint8Array, right: Uint8Array): boolean {
   return difference === 0;
 }
 
-function bytesOf(value: string | Uint8Array): Uint8Array {
+function toBytes(value: string | Uint8Array): Uint8Array {
   return typeof value === "string" ? encoder.encode(value) : value;
 }

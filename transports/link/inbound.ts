@@ -22,13 +22,13 @@ import { receiveSnapshot } from "./bulk.ts";
 import { ByteBudget, type Frame, FrameReader } from "./frame_reader.ts";
 import {
   acceptSecret,
-  judge,
+  checkHello,
+  type HandshakeResult,
   readHello,
   refuse,
-  type Verdict,
 } from "./handshake.ts";
 import { WrongSecretError } from "./secret.ts";
-import { LEAST_BYTES_PER_MS } from "./timing.ts";
+import { MIN_BYTES_PER_MS } from "./timing.ts";
 import type { Tasks } from "../../src/util/tasks.ts";
 import { Ticker } from "../../src/util/timers.ts";
 import type {
@@ -57,7 +57,7 @@ const HOST_SHARE = 1 / 4;
  * Connections that a host may always have. A flapping network leaves dead ones
  * open for a while.
  */
-const LEAST_PER_HOST = 16;
+const MIN_PER_HOST = 16;
 
 /** The parts of the transport that inbound connections use. */
 export interface InboundContext {
@@ -268,16 +268,16 @@ export class Inbound {
       });
     }, ms);
     try {
-      const { hello, verdict } = await this.#hear(connection);
-      if (verdict === undefined) return undefined;
-      const { objection, frame } = verdict;
+      const { hello, result } = await this.#evaluateHello(connection);
+      if (result === undefined) return undefined;
+      const { refusal, frame } = result;
       const { channel, reader } = connection;
-      if (objection !== null) {
-        const { code, message } = objection;
+      if (refusal !== null) {
+        const { code, message } = refusal;
         this.refused(channel.remote, code, message, hello?.address);
       }
-      await respondToHello(channel, frame, objection?.code ?? null);
-      if (objection !== null || hello === undefined) return undefined;
+      await respondToHello(channel, frame, refusal?.code ?? null);
+      if (refusal !== null || hello === undefined) return undefined;
       this.#halfOpen.delete(connection);
       reader.maxBytes = config.maxFrameBytes;
       // Address queries arrive every second, and must not keep aborting a slow
@@ -290,9 +290,9 @@ export class Inbound {
   }
 
   /** Reads and checks a hello. There is no result if the peer sent nothing. */
-  async #hear(
+  async #evaluateHello(
     connection: Connection,
-  ): Promise<{ hello?: Hello; verdict: Verdict | undefined }> {
+  ): Promise<{ hello?: Hello; result: HandshakeResult | undefined }> {
     const { identity, config } = this.#context;
     // `#nextHello` may replace the channel by a channel that cannot check
     // certificates.
@@ -301,7 +301,7 @@ export class Inbound {
       const frame = await this.#nextHello(connection);
       if (frame === null) {
         if (connection.cause !== undefined) throw new DroppedError();
-        if (!connection.reader.isMidFrame) return { verdict: undefined };
+        if (!connection.reader.isMidFrame) return { result: undefined };
         throw new RaftError(
           "malformedFrame",
           "Cannot accept a connection: it ended during the hello",
@@ -309,22 +309,24 @@ export class Inbound {
       }
       const hello = readHello(frame);
       const distrust = channel.checkPeer?.(hello.address) ?? null;
-      const verdict = distrust === null
-        ? judge(hello, identity, config.protocol)
+      const result = distrust === null
+        ? checkHello(hello, identity, config.protocol)
         : refuse({ code: "wrongCertificate", message: distrust });
-      const isAccepted = verdict.objection === null;
-      const crowd = isAccepted ? this.#admit(connection, hello.address) : null;
-      if (isAccepted && crowd === null) channel.authenticated?.();
-      return { hello, verdict: crowd ?? verdict };
+      const isAccepted = result.refusal === null;
+      const overLimit = isAccepted
+        ? this.#admit(connection, hello.address)
+        : null;
+      if (isAccepted && overLimit === null) channel.authenticated?.();
+      return { hello, result: overLimit ?? result };
     } catch (error) {
-      if (error instanceof WrongSecretError) return { verdict: refuse(error) };
+      if (error instanceof WrongSecretError) return { result: refuse(error) };
       if (isRaftError(error, "malformedFrame")) {
         const { message } = error;
-        return { verdict: refuse({ code: "malformedFrame", message }) };
+        return { result: refuse({ code: "malformedFrame", message }) };
       }
       if (isRaftError(error, "frameTooLarge")) {
         const { message } = error;
-        return { verdict: refuse({ code: "frameTooLarge", message }) };
+        return { result: refuse({ code: "frameTooLarge", message }) };
       }
       throw error;
     }
@@ -335,13 +337,13 @@ export class Inbound {
    * the connection if its host has too many connections. All ports of a server
    * count as one host, because a certificate does not contain a port.
    */
-  #admit(connection: Connection, address: string): Verdict | null {
+  #admit(connection: Connection, address: string): HandshakeResult | null {
     const { budget, config } = this.#context;
     const host = hostOf(address);
     const others = [...this.#open].filter((other) =>
       other.address !== undefined && hostOf(other.address) === host
     );
-    const most = Math.max(LEAST_PER_HOST, config.maxInbound * HOST_SHARE);
+    const most = Math.max(MIN_PER_HOST, config.maxInbound * HOST_SHARE);
     if (others.length >= most) {
       return refuse({
         code: "tooManyConnections",
@@ -385,12 +387,12 @@ export class Inbound {
         connection.silentSweeps = 0;
         this.#confirm(connection);
       } else {
-        this.#take(connection, hello, frame);
+        this.#handleFrame(connection, hello, frame);
       }
     }
   }
 
-  #take(connection: Connection, hello: Hello, frame: Frame): void {
+  #handleFrame(connection: Connection, hello: Hello, frame: Frame): void {
     switch (frame.kind) {
       case FRAME_KIND.messages: {
         const envelopes = decodeEnvelopes(frame.body, frame);
@@ -445,7 +447,7 @@ export class Inbound {
     if (secrets !== undefined) this.#closeOutdated(secrets);
     this.#context.closeOutdated(secrets);
     const { keepaliveMs, maxMissedPings } = this.#context.config;
-    const leastBytes = LEAST_BYTES_PER_MS * keepaliveMs * maxMissedPings;
+    const leastBytes = MIN_BYTES_PER_MS * keepaliveMs * maxMissedPings;
     for (const connection of this.#listening) {
       const { channel, reader, silentSweeps } = connection;
       const isSilent = silentSweeps >= MAX_SILENT_SWEEPS;

@@ -16,7 +16,7 @@ import {
 } from "../../src/codec/wire.ts";
 import { type ByteChannel, DialError, RejectedError } from "./channel.ts";
 import { type Dialler, openChannel, type OpenedChannel } from "./handshake.ts";
-import { Backoff, LEAST_BYTES_PER_MS } from "./timing.ts";
+import { Backoff, MIN_BYTES_PER_MS } from "./timing.ts";
 import { sleep, Ticker } from "../../src/util/timers.ts";
 import type { Tasks } from "../../src/util/tasks.ts";
 import type { Envelope, PeerState } from "../../src/contracts/transport.ts";
@@ -159,7 +159,7 @@ export class OutboundLink {
    * because a corrupt length can leave the peer waiting for a frame that never
    * ends.
    */
-  #patientUntilMs: number | undefined;
+  #receiveDeadlineMs: number | undefined;
   /**
    * The shortest round trip of a probe on this connection; initially the
    * duration of the handshake.
@@ -436,7 +436,7 @@ export class OutboundLink {
       // The host now gives up on the messages that it has sent so far. If they
       // arrived much later, they could overwrite newer data.
       if (this.#isUntried) this.#dropWaiting();
-      this.#tell(
+      this.#reportState(
         isRejected
           ? { type: "rejected", reason }
           : { type: "unreachable", reason, refused },
@@ -463,10 +463,10 @@ export class OutboundLink {
     this.#isProbing = false;
     this.#isConfirming = this.#isQuiet = false;
     this.#writtenBytes = this.#confirmedBytes = 0;
-    this.#pingedBytes = this.#patientUntilMs = undefined;
+    this.#pingedBytes = this.#receiveDeadlineMs = undefined;
     const { version: _version, ...peer } = accept;
     const connected = { type: "connected", ...peer } as const;
-    this.#tell(connected);
+    this.#reportState(connected);
     this.#sendWaiting();
     const ticker = new Ticker({
       clock: config.clock,
@@ -478,8 +478,10 @@ export class OutboundLink {
         const frame = await reader.next();
         if (frame === null || frame.kind !== FRAME_KIND.pong) break;
         const isResponse = frame.body[0] !== RECEIVING;
-        if (!isResponse && this.#now() > (this.#patientUntilMs ?? 0)) continue;
-        if (this.#missedPings > LATE_PINGS) this.#tell(connected);
+        if (!isResponse && this.#now() > (this.#receiveDeadlineMs ?? 0)) {
+          continue;
+        }
+        if (this.#missedPings > LATE_PINGS) this.#reportState(connected);
         this.#missedPings = 0;
         if (isResponse) this.#responded();
         if (frame.body[0] === IDLE) this.#isConfirming = false;
@@ -498,7 +500,7 @@ export class OutboundLink {
 
   #responded(): void {
     this.#confirmedBytes = this.#pingedBytes ?? this.#confirmedBytes;
-    this.#pingedBytes = this.#patientUntilMs = undefined;
+    this.#pingedBytes = this.#receiveDeadlineMs = undefined;
     if (!this.#isProbing) return;
     this.#isProbing = false;
     if (!this.#isMeasuring) return;
@@ -512,7 +514,7 @@ export class OutboundLink {
     const reason = this.#missedPings >= Math.min(maxMissedPings, DEAD_PINGS)
       ? "no response to pings"
       : "the connection was lost";
-    this.#tell({ type: "unreachable", reason, refused: false });
+    this.#reportState({ type: "unreachable", reason, refused: false });
   }
 
   #sendWaiting(): void {
@@ -543,7 +545,12 @@ export class OutboundLink {
     }
     if (this.#missedPings === LATE_PINGS) {
       const reason = "late responses to pings";
-      this.#tell({ type: "unreachable", reason, refused: false, isOpen: true });
+      this.#reportState({
+        type: "unreachable",
+        reason,
+        refused: false,
+        isOpen: true,
+      });
     }
     this.#missedPings++;
     // An idle link keeps no large buffers.
@@ -558,8 +565,8 @@ export class OutboundLink {
     this.#pingedAtMs = this.#now();
     const bytes = this.#writtenBytes + this.#out.length;
     this.#pingedBytes ??= bytes;
-    this.#patientUntilMs ??= this.#now() +
-      (bytes - this.#confirmedBytes) / LEAST_BYTES_PER_MS;
+    this.#receiveDeadlineMs ??= this.#now() +
+      (bytes - this.#confirmedBytes) / MIN_BYTES_PER_MS;
     const asks = this.#isIdle() && !this.#isQuiet && !this.#isConfirming;
     if (asks) this.#isConfirming = this.#isQuiet = true;
     this.#out.raw(asks ? IDLE_PING : PING);
@@ -605,7 +612,7 @@ export class OutboundLink {
     return this.#context.config.clock.now();
   }
 
-  #tell(state: PeerState): void {
+  #reportState(state: PeerState): void {
     this.#isUntried = false;
     if (this.#role === "main") this.#context.peerState(this.#address, state);
   }

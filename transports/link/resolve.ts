@@ -77,7 +77,7 @@ export async function resolveHosts(
     try {
       found.add(await askAddress(dialler, target, signal));
     } catch (error) {
-      failures.push(`${target}: ${reasonOf(error)}`);
+      failures.push(`${target}: ${describeFailure(error)}`);
     }
   }));
   signal.throwIfAborted();
@@ -94,10 +94,10 @@ export async function resolveHosts(
 function describeLookup(error: unknown): string {
   return Reflect.get(Object(error), "code") === "ENOTFOUND"
     ? "the name does not exist or has no IP address (NXDOMAIN)"
-    : `the DNS lookup failed: ${reasonOf(error)}`;
+    : `the DNS lookup failed: ${describeFailure(error)}`;
 }
 
-function reasonOf(error: unknown): string {
+function describeFailure(error: unknown): string {
   return error instanceof DialError && error.refused
     ? "connection refused"
     : messageOf(error).replace(/^Cannot connect: /, "");

@@ -38,7 +38,7 @@ import {
   listenOn,
 } from "./sockets.ts";
 import type { HostPort } from "../link/channel.ts";
-import type { Objection } from "../link/handshake.ts";
+import type { Refusal } from "../link/handshake.ts";
 
 /** The option for mutual TLS. */
 export interface TlsOptions {
@@ -205,7 +205,7 @@ export interface TlsListenOptions extends HandshakeLimits {
   /** The ALPN name of the protocol that the caller supports. */
   readonly alpn?: string;
   /** Encodes the response to a peer that is refused. */
-  readonly refusal: (objection: Objection) => Uint8Array;
+  readonly refusal: (refusal: Refusal) => Uint8Array;
 }
 
 /** The callbacks of a TLS listener. */
@@ -343,17 +343,17 @@ class TlsListener {
    * Sends a refusal and closes the connection. The limits for handshakes apply
    * until the peer has also closed the connection.
    */
-  #refuse(socket: Socket, objection: Objection): void {
-    this.#report(socket, objection);
+  #refuse(socket: Socket, refusal: Refusal): void {
+    this.#report(socket, refusal);
     socket.on("error", () => {});
-    socket.end(this.#options.refusal(objection));
+    socket.end(this.#options.refusal(refusal));
     // If this host closed a socket with unread data, the peer could lose the
     // refusal.
     socket.resume();
   }
 
   /** Reports a refused connection. Only the first call for it has an effect. */
-  #report(socket: WithParent<Socket>, { code, message }: Objection): void {
+  #report(socket: WithParent<Socket>, { code, message }: Refusal): void {
     const below = socket._parent ?? socket;
     const remote = this.#remotes.get(below);
     if (remote === undefined) return;

@@ -82,7 +82,7 @@ const localSockets: SocketFactory = {
 };
 
 /** Chooses the sockets. Checks the credentials, if there are any. */
-function socketsOf(
+function chooseSockets(
   options: TcpTransportOptions,
   config: LinkConfig,
 ): SocketFactory {
@@ -107,6 +107,6 @@ export class TcpTransport extends LinkTransport {
   constructor(options: TcpTransportOptions = {}) {
     const parsed = parseOptions(CONFIGURING, OPTIONS, options);
     const config = resolveLinkOptions(parsed);
-    super(socketsOf(parsed, config), config, findIps);
+    super(chooseSockets(parsed, config), config, findIps);
   }
 }

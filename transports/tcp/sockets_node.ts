@@ -18,7 +18,7 @@ import type { ListenEvents, Listening } from "../link/channel.ts";
 export const nodeSockets: SocketFactory = { dial, listen };
 
 function dial(address: string, signal: AbortSignal): Promise<ByteChannel> {
-  const options = { event: "connect", signal, open: channelOf } as const;
+  const options = { event: "connect", signal, open: toChannel } as const;
   return connected(connect(connectOptions(parseAddress(address))), options);
 }
 
@@ -26,7 +26,7 @@ async function listen(
   address: string,
   events: ListenEvents,
 ): Promise<Listening> {
-  const server = createServer((socket) => events.accept(channelOf(socket)));
+  const server = createServer((socket) => events.accept(toChannel(socket)));
   await listenOn(server, parseAddress(address));
   return {
     close: () => new Promise((resolve) => server.close(() => resolve())),
@@ -34,7 +34,7 @@ async function listen(
 }
 
 /** Returns a channel that takes over a connected socket. */
-export function channelOf(socket: Socket): ByteChannel {
+export function toChannel(socket: Socket): ByteChannel {
   const { remoteAddress = "unknown", remotePort = 0 } = socket;
   // Nagle's algorithm would delay small frames.
   socket.setNoDelay(true);

@@ -7,7 +7,7 @@ import { parseAddress, type SocketFactory } from "../link/channel.ts";
 import { refuse } from "../link/handshake.ts";
 import type { HandshakeLimits } from "../node/sockets.ts";
 import { dialTls, listenTls, type TlsSource } from "../node/tls.ts";
-import { channelOf } from "./sockets_node.ts";
+import { toChannel } from "./sockets_node.ts";
 
 /** Returns sockets that use the credentials from `tls`. */
 export function tlsSockets(
@@ -19,18 +19,18 @@ export function tlsSockets(
       dialTls({ ...parseAddress(address), isUnnamed }, {
         tls,
         signal,
-        open: channelOf,
+        open: toChannel,
       }),
     listen: (address, { accept, refused }) =>
       listenTls(parseAddress(address), {
         ...limits,
         tls,
-        refusal: (objection) => refuse(objection).frame,
+        refusal: (refusal) => refuse(refusal).frame,
       }, {
         accept: (socket) => {
           const checkPeer = (address: string) =>
             tls.distrustOf(socket, address);
-          accept(Object.assign(channelOf(socket), { checkPeer }));
+          accept(Object.assign(toChannel(socket), { checkPeer }));
         },
         refused,
       }),

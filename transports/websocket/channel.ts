@@ -103,7 +103,7 @@ export class WebSocketChannel implements ByteChannel {
     socket.addEventListener("message", (event) => {
       this.#receive(Reflect.get(event, "data"));
     });
-    socket.addEventListener("error", (event) => this.#end(failureOf(event)));
+    socket.addEventListener("error", (event) => this.#end(toDialError(event)));
     socket.addEventListener("close", () => this.#end());
     if (socket.readyState > OPEN) this.#end();
   }
@@ -198,7 +198,7 @@ export class WebSocketChannel implements ByteChannel {
 
   #receive(content: unknown): void {
     if (this.#ended !== undefined) return;
-    const message = bytesOf(content);
+    const message = toBytes(content);
     if (message === undefined || message.length < HEADER_BYTES) {
       return this.#refuse("malformedFrame", "it is text or has no header");
     }
@@ -260,7 +260,7 @@ function usesNagle(socket: WebSocketLike): boolean {
   return "Deno" in globalThis && socket instanceof WebSocket;
 }
 
-function bytesOf(content: unknown): Uint8Array | undefined {
+function toBytes(content: unknown): Uint8Array | undefined {
   if (content instanceof ArrayBuffer) return new Uint8Array(content);
   if (!ArrayBuffer.isView(content)) return undefined;
   return new Uint8Array(content.buffer, content.byteOffset, content.byteLength);
@@ -271,7 +271,7 @@ function bytesOf(content: unknown): Uint8Array | undefined {
  * package `ws` show it, but Deno and Workers do not. A status such as 502 does
  * not count, because a proxy also sends it if the peer is alive.
  */
-function failureOf(event: object): Error {
+function toDialError(event: object): Error {
   const { error, message } = event as { error?: unknown; message?: unknown };
   const reason = withoutToken(String(message || "the WebSocket failed"));
   if (/ 403\b/.test(reason)) {

@@ -14,7 +14,7 @@ import { isSameMac, mac } from "../link/hmac.ts";
 
 const PARAMETER = /[?&]balsa-token=([0-9a-f]{64})/;
 
-function tokenOf(secret: string): string {
+function deriveToken(secret: string): string {
   return toHex(mac(secret, "balsa/1 upgrade"));
 }
 
@@ -22,7 +22,7 @@ function tokenOf(secret: string): string {
 export function withToken(address: string, secret: string | undefined): string {
   if (secret === undefined) return address;
   return `${address}${address.includes("?") ? "&" : "?"}balsa-token=${
-    tokenOf(secret)
+    deriveToken(secret)
   }`;
 }
 
@@ -35,5 +35,7 @@ export function withoutToken(text: string): string {
 export function hasToken(url: string, secrets: readonly string[]): boolean {
   const encoder = new TextEncoder();
   const found = encoder.encode(PARAMETER.exec(url)?.[1]);
-  return secrets.some((it) => isSameMac(found, encoder.encode(tokenOf(it))));
+  return secrets.some((it) =>
+    isSameMac(found, encoder.encode(deriveToken(it)))
+  );
 }

@@ -17,14 +17,14 @@ export class Quiescence {
    * Members that did not respond before this leader quiesced. They may lack
    * entries. Empty while awake, and on followers.
    */
-  absent: readonly MemberId[] = NOBODY;
+  absent: readonly MemberId[] = NO_MEMBERS;
 
   /** Wakes this member if it is quiesced. Restarts the count of idle ticks. */
   end(): void {
     this.isQuiesced = false;
     this.idleTicks = 0;
-    this.absent = NOBODY;
+    this.absent = NO_MEMBERS;
   }
 }
 
-const NOBODY: readonly MemberId[] = [];
+const NO_MEMBERS: readonly MemberId[] = [];

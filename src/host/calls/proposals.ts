@@ -10,7 +10,7 @@
  * @module
  */
 import {
-  requestHeaderOf,
+  readRequestHeader,
   withRequestHeader,
 } from "../../codec/request_header.ts";
 import type { DropReason } from "../../core/message.ts";
@@ -483,7 +483,7 @@ export class Proposals<R> {
   #matchRequest(entry: Entry): void {
     if (entry.type === "omitted") this.#forwarded.skipped(entry);
     if (entry.type !== "command") return;
-    const header = requestHeaderOf(entry.data);
+    const header = readRequestHeader(entry.data);
     if (header?.member !== this.#context.core.id) return;
     this.#locateRequest(header.requestId, entry);
   }

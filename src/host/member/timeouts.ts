@@ -4,7 +4,7 @@
  * @module
  */
 import type { LogIndex, Term } from "../../core/types.ts";
-import { digestOf } from "../../codec/value_hash.ts";
+import { digestValue } from "../../codec/value_hash.ts";
 import type { DueCommands } from "../../contracts/state_machine.ts";
 import type { Proposals } from "../calls/proposals.ts";
 import type { MemberContext } from "../context/context.ts";
@@ -191,7 +191,7 @@ export class Timeouts {
     const before = proposed.size;
     for (const command of commands) {
       if (proposed.size >= MAX_COMMANDS) break;
-      const digest = digestOf(command);
+      const digest = digestValue(command);
       if (proposed.has(digest)) continue;
       proposed.add(digest);
       const settled = () => {

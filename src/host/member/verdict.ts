@@ -5,7 +5,7 @@
  *
  * @module
  */
-import type { Verdict } from "../../codec/host_records.ts";
+import type { Divergence } from "../../codec/host_records.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
 import type { GroupSettings } from "../options.ts";
@@ -14,9 +14,9 @@ import { describeCamps, type Report, type Tally } from "./opinions.ts";
 /** The durable verdict on one member. */
 export interface VerdictRecord {
   /** The verdict when the member starts. */
-  readonly stored: Verdict;
+  readonly stored: Divergence;
   /** Replaces the verdict. Resolves when this is durable. */
-  readonly save: (verdict: Verdict) => Promise<void>;
+  readonly save: (verdict: Divergence) => Promise<void>;
 }
 
 /**
@@ -25,7 +25,7 @@ export interface VerdictRecord {
  */
 export function refuseDiverged(
   { group, recheck }: Pick<GroupSettings, "group" | "recheck">,
-  { index, message }: Verdict,
+  { index, message }: Divergence,
 ): void {
   if (message === null || recheck === index) return;
   throw new RaftError(

@@ -9,7 +9,7 @@ import type { IgnoredReason } from "../../contracts/status.ts";
 import type { SnapshotTransfer } from "../../contracts/transport.ts";
 import { isValidSnapshot } from "../../core/validate_message.ts";
 import type { InstallSnapshot } from "../../core/message.ts";
-import { isOfSecondLeader } from "../../core/step.ts";
+import { isFromSecondLeader } from "../../core/step.ts";
 import type { SnapshotMeta } from "../../core/types.ts";
 import { unlessAborted } from "../../util/aborts.ts";
 import type { MemberContext } from "../context/context.ts";
@@ -249,7 +249,7 @@ export class SnapshotReceiver {
     if (!isValidSnapshot(incoming.message)) {
       return refused(incoming, "its term or its configuration is invalid");
     }
-    if (term === core.term && isOfSecondLeader(core, incoming.message)) {
+    if (term === core.term && isFromSecondLeader(core, incoming.message)) {
       return refused(incoming, `member ${core.leader} leads term ${term}`);
     }
     if (snapshot.index <= core.commitIndex) {

@@ -4,7 +4,7 @@
  * @module
  */
 import { ENTRY_CODE } from "../../codec/cbor.ts";
-import { digestOf } from "../../codec/value_hash.ts";
+import { digestValue } from "../../codec/value_hash.ts";
 import type {
   ConfChange,
   Entry,
@@ -25,7 +25,7 @@ import { fail } from "../base/violation.ts";
 function hashRequest(data: Uint8Array): number {
   const { command, control, executed, session } = decodeEntry(data);
   if (control !== undefined || session !== undefined) return -1;
-  return executed?.digest ?? digestOf(command);
+  return executed?.digest ?? digestValue(command);
 }
 
 /** Digest of an entry's content, without its index and term. */

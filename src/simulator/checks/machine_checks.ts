@@ -6,7 +6,7 @@
  */
 import { encodeCborBriefly } from "../../codec/cbor.ts";
 import { describePlace, NotPlainError } from "../../codec/cbor_writer.ts";
-import { digestOf } from "../../codec/value_hash.ts";
+import { digestValue } from "../../codec/value_hash.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import type { Entry, LogIndex, MemberId } from "../../core/types.ts";
 import { CommandCodec, decodeEntry } from "../../rsm/command_codec.ts";
@@ -345,7 +345,7 @@ export class WriteCounts {
   }
 
   #ensureCount(command: unknown): WriteCount {
-    const digest = digestOf(command);
+    const digest = digestValue(command);
     const count = this.#counts.get(digest) ??
       { possible: 0, applied: 0, isUnknown: false };
     this.#counts.set(digest, count);

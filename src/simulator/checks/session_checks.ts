@@ -6,7 +6,7 @@
  * @module
  */
 import { encodeCborBriefly } from "../../codec/cbor.ts";
-import { digestOf } from "../../codec/value_hash.ts";
+import { digestValue } from "../../codec/value_hash.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type { Entry, LogIndex, MemberId } from "../../core/types.ts";
 import { decodeEntry } from "../../rsm/command_codec.ts";
@@ -190,7 +190,7 @@ export class SessionChecks {
     const admission = this.#model.next(
       ref,
       index,
-      executed?.digest ?? digestOf(command),
+      executed?.digest ?? digestValue(command),
     );
     if (this.#model.retiredCount > before) this.#marks.hit("sessionRetired");
     if (admission.type === "retry") this.#marks.hit("sessionCopyCommitted");

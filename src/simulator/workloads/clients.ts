@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { digestOf } from "../../codec/value_hash.ts";
+import { digestValue } from "../../codec/value_hash.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../../core/types.ts";
 import type { Session } from "../../host/calls/session.ts";
@@ -373,7 +373,7 @@ export class SimClients {
     const { forgetRate, sendCount } = this.#group.options.sessions;
     const { marks } = this.#group;
     const sequence = client.isNumbered ? this.#number(client) : undefined;
-    const key = `${sequence} ${digestOf(command)}`;
+    const key = `${sequence} ${digestValue(command)}`;
     const isRetry = sequence !== undefined && client.numbered.has(key);
     client.numbered.add(key);
     const ask = this.#prepare(client, command, sequence);
@@ -559,7 +559,7 @@ export class SimClients {
     const applied = machines.resultAt(index);
     if (core?.role !== "leader") this.#group.marks.hit("writeThroughFollower");
     if (
-      oracle.committed.commandDigestAt(index) === digestOf(command) &&
+      oracle.committed.commandDigestAt(index) === digestValue(command) &&
       applied !== undefined && isSame(applied.value, result)
     ) return;
     fail(

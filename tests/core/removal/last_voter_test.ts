@@ -51,12 +51,12 @@ const LOG: readonly Entry[] = [
 /** Creates a restarted member with the given log length and commit index. */
 function restarted(
   id: number,
-  options: { length: number; commit: number; tellCommit: boolean },
+  options: { length: number; commit: number; commitInVotes: boolean },
 ): RawNode {
-  const { length, commit, tellCommit } = options;
+  const { length, commit, commitInVotes } = options;
   const node = new RawNode({
     id,
-    config: resolveConfig({ [PROFILE]: { tellCommit } }),
+    config: resolveConfig({ [PROFILE]: { commitInVotes } }),
     restored: {
       hardState: { term: 1, vote: 1, commit },
       snapshot: { index: 0, term: 0, conf: INITIAL_MEMBERS },
@@ -93,9 +93,9 @@ function work(node: RawNode): Message[] {
  * Returns true if the remaining voter becomes leader while one former voter
  * runs.
  */
-function isLed(tellCommit: boolean): boolean {
-  const voter = restarted(2, { length: 3, commit: 2, tellCommit });
-  const former = restarted(1, { length: 4, commit: 3, tellCommit });
+function isLed(commitInVotes: boolean): boolean {
+  const voter = restarted(2, { length: 3, commit: 2, commitInVotes });
+  const former = restarted(1, { length: 4, commit: 3, commitInVotes });
   work(voter);
   work(former);
   for (let tick = 0; tick < 100; tick++) {

@@ -21,7 +21,7 @@ import {
 } from "../../../src/codec/wire.ts";
 import { leave, openStream, PATH } from "../../transports/http/http_peer.ts";
 import { SecretDialler } from "../../transports/link/secret_peer.ts";
-import { helloOf } from "../../transports/tcp/tcp_peer.ts";
+import { encodeHello } from "../../transports/tcp/tcp_peer.ts";
 import { damage } from "../../codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
 import type { Draw } from "../../support/random.ts";
@@ -166,7 +166,7 @@ export async function startElection(target: Target): Promise<void> {
   const { address, deployment, member: from } = target;
   const timeoutNow = { type: "timeoutNow", from: 2, to: 1, term: 1 } as const;
   connection.write(
-    dialler.record(helloOf({ target: address, from, deployment })),
+    dialler.record(encodeHello({ target: address, from, deployment })),
   );
   connection.write(
     dialler.record(encodeFrame([{ group: 1, message: timeoutNow }])),
@@ -247,7 +247,7 @@ function firstFrame(
       return intact(new SecretDialler("w".repeat(32)).proof);
     case 1:
       // The attacker pretends to be another member.
-      return intact(helloOf({ target: address, from: member, deployment }));
+      return intact(encodeHello({ target: address, from: member, deployment }));
     case 2:
       return intact(strangeFrame(draw));
     case 3:
@@ -266,7 +266,7 @@ function helloOfUnknownPeer(
   // No process listens on these ports.
   const scheme = transport === "websocket" ? "ws://" : "";
   const from = `${scheme}127.0.0.1:${1 + draw(1_000)}`;
-  return helloOf({ target: address, from, deployment });
+  return encodeHello({ target: address, from, deployment });
 }
 
 /**

@@ -7,7 +7,10 @@ import { HttpTransport } from "../../../transports/http/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { leave, openStream } from "../../transports/http/http_peer.ts";
 import { freeAddress } from "../../support/ports.ts";
-import { completeHandshake, helloOf } from "../../transports/tcp/tcp_peer.ts";
+import {
+  completeHandshake,
+  encodeHello,
+} from "../../transports/tcp/tcp_peer.ts";
 import { usedBytes } from "../../codec/wire_fuzz.ts";
 
 const CONNECTIONS = 1_000;
@@ -40,7 +43,7 @@ it("the HTTP transport accepts at most 64 KiB of unread data from a peer before 
   await target.start();
   const { session, status, stream } = openStream(address);
   const peer = { target: address, from: "attacker:1", deployment: "d" };
-  const hello = helloOf(peer);
+  const hello = encodeHello(peer);
   await new Promise((resolve) => session.once("remoteSettings", resolve));
   assertEquals(session.remoteSettings.initialWindowSize, 65_535);
   stream.write(hello);

@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { HostEventLog } from "../../../src/host/engine/event_log.ts";
 import type { Waiting } from "../../../src/contracts/status.ts";
-import { Log, sinkOf } from "../../../src/util/log.ts";
+import { Log, toLogSink } from "../../../src/util/log.ts";
 import { RecordingLogger } from "../../support/logger.ts";
 import { ManualClock } from "../support/manual_clock.ts";
 import { addressOf, microtasks, withLoggedWorld } from "../support/world.ts";
@@ -56,7 +56,11 @@ describe("The log of a host", () => {
   it("warns about waiting groups after a while, and repeats this until they start", async () => {
     const [clock, logger] = [new ManualClock(), new RecordingLogger()];
     const waiting = new Map<number, Waiting>();
-    const log = new HostEventLog(new Log(sinkOf(logger), "a"), clock, waiting);
+    const log = new HostEventLog(
+      new Log(toLogSink(logger), "a"),
+      clock,
+      waiting,
+    );
     const wait = (group: number, reason: string) => {
       waiting.set(group, { group, reason });
       log.write({ type: "waiting", group, reason });

@@ -24,7 +24,7 @@ import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
 import { repeatCall, START } from "./http2/raw_client.ts";
 import { leave, openStream, PATH } from "./http_peer.ts";
 import { freeAddress, PATIENT } from "../../support/ports.ts";
-import { helloOf } from "../tcp/tcp_peer.ts";
+import { encodeHello } from "../tcp/tcp_peer.ts";
 import { drawFrom } from "../../support/random.ts";
 import { RawListener, RawSocket } from "../../support/raw_sockets.ts";
 
@@ -193,7 +193,7 @@ describe("the HTTP port", () => {
     for (let sent = 0; sent < 2_000;) {
       const peer = { target: target.address, from: FROM, deployment: "d" };
       const { session, stream, status, closed } = openStream(target.address);
-      stream.write(helloOf(peer));
+      stream.write(encodeHello(peer));
       const responded = await status;
       if (responded === 0 || responded === 408) {
         // On a busy host, a handshake can exceed the time limit.

@@ -6,7 +6,7 @@ import {
 } from "node:http2";
 import type { ConnectionOptions } from "node:tls";
 import type { RawPeer } from "../../../src/testing/suites/transport_host.ts";
-import { helloOf } from "../tcp/tcp_peer.ts";
+import { encodeHello } from "../tcp/tcp_peer.ts";
 
 /** Path of the transport's frame stream. */
 export const PATH = "/balsa/v1/frames";
@@ -47,7 +47,7 @@ export async function actRaw(
   tls?: ConnectionOptions,
 ): Promise<void> {
   const { session, stream, status, closed } = openStream(peer.target, tls);
-  stream.write(helloOf(peer));
+  stream.write(encodeHello(peer));
   const responded = await status;
   if (responded !== 200) {
     await leave(session);

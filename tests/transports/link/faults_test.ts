@@ -13,7 +13,7 @@ import {
   sampleSnapshot,
 } from "../../../src/testing/suites/transport_samples.ts";
 import { FRAME_KIND } from "../../../src/codec/wire.ts";
-import { helloOf } from "../tcp/tcp_peer.ts";
+import { encodeHello } from "../tcp/tcp_peer.ts";
 import { Network, SLOW_BYTES_PER_MS } from "./network.ts";
 
 async function pair(): Promise<{ network: Network; from: Host; to: Host }> {
@@ -43,8 +43,8 @@ describe("a peer", () => {
     const { network, from, to } = await pair();
     const send = () => from.transport.send(to.address, BEAT);
     await network.run(1_000, send);
-    network.weather = "lost";
-    for (const end of network.dials) end.weather = "lost";
+    network.condition = "lost";
+    for (const end of network.dials) end.condition = "lost";
     await network.run(2_000, send);
     assertEquals(from.states(to.address).map(describeState), [
       "connected",
@@ -61,14 +61,14 @@ describe("a peer", () => {
     assert(last?.type === "unreachable" && last.refused);
   });
 
-  for (const weather of ["clear", "lost"] as const) {
-    const how = weather === "clear" ? "ends" : "vanishes";
+  for (const condition of ["clear", "lost"] as const) {
+    const how = condition === "clear" ? "ends" : "vanishes";
     it(`that ${how} after its last message is forgotten (H126)`, async () => {
       const { network, from, to } = await pair();
       const send = () => from.transport.send(to.address, BEAT);
       await network.run(1_000, send);
-      network.weather = weather;
-      for (const end of network.dials) end.weather = weather;
+      network.condition = condition;
+      for (const end of network.dials) end.condition = condition;
       network.kill(to.address);
       await network.run(500, send);
       await network.run(30_000);
@@ -85,7 +85,7 @@ describe("a peer", () => {
     const { network, from, to } = await pair();
     const send = () => from.transport.send(to.address, BEAT);
     await network.run(1_000, send);
-    for (const end of network.dials) end.weather = "lost";
+    for (const end of network.dials) end.condition = "lost";
     const states = () => from.states(to.address).map(describeState);
     await network.run(1_500, send);
     assertEquals(states(), ["connected", "late responses to pings"]);
@@ -100,12 +100,12 @@ describe("a peer", () => {
   it("that does not respond is dialled repeatedly, but with only one attempt at a time", async () => {
     const { network, from, to } = await pair();
     const send = () => from.transport.send(to.address, BEAT);
-    network.weather = "lost";
+    network.condition = "lost";
     await network.run(20_000, send);
     // Each attempt takes 2 000 ms, and each pause 25 to 250 ms.
     const { length } = network.dials;
     assert(length >= 9 && length <= 10, `${length} attempts`);
-    network.weather = "clear";
+    network.condition = "clear";
     await network.run(2_250, send);
     assertEquals(from.states(to.address).at(-1)?.type, "connected");
   });
@@ -137,7 +137,7 @@ describe("a peer", () => {
     let sent = 0;
     await network.run(4_000, () => {
       for (const end of network.dials) {
-        if (end !== healthy) end.weather = "stuck";
+        if (end !== healthy) end.condition = "stuck";
       }
       for (let i = 0; i < 10; i++) {
         if (from.transport.send(to.address, frame)) taken++;
@@ -165,7 +165,7 @@ describe("a peer", () => {
 
   it("gets all messages, although the first connection takes a long time to open (H104)", async () => {
     const { network, from, to } = await pair();
-    network.weather = "distant";
+    network.condition = "distant";
     let requestId = 0;
     await network.run(200, () => {
       const message = { ...SAMPLES.proposeResponse, requestId: ++requestId };
@@ -181,7 +181,7 @@ describe("a peer", () => {
   it("gets no ordered message on the second connection", async () => {
     const { network, from, to } = await pair();
     await network.run(200, () => from.transport.send(to.address, BEAT));
-    for (const end of network.dials) end.weather = "lost";
+    for (const end of network.dials) end.condition = "lost";
     await network.run(400, () => from.transport.send(to.address, BEAT));
     const ordered = { group: 2, isOrdered: true, message: SAMPLES.heartbeat };
     const unordered = { group: 3, message: SAMPLES.heartbeat };
@@ -203,7 +203,7 @@ describe("a peer", () => {
 
   it("with high latency gets all messages on one connection", async () => {
     const { network, from, to } = await pair();
-    network.weather = "distant";
+    network.condition = "distant";
     // The second message leaves just before the response to an earlier ping
     // arrives.
     for (const ms of [640, 570, 130, 500]) {
@@ -216,7 +216,7 @@ describe("a peer", () => {
 
   it("with high latency can connect during a flood of unknown connections", async () => {
     const { network, from, to } = await pair();
-    network.weather = "distant";
+    network.condition = "distant";
     // More than 64 of them arrive before the hello.
     await network.run(5_000, () => {
       from.transport.send(to.address, BEAT);
@@ -281,7 +281,7 @@ describe("a peer", () => {
     const to = await network.host("b:1");
     const peer = network.open(to.address);
     const identity = { deployment: "tests", from: "a:1", target: to.address };
-    await peer.write(helloOf(identity));
+    await peer.write(encodeHello(identity));
     await peer.write(new Uint8Array([0, 8, 0, 0, FRAME_KIND.messages]));
     for (let seconds = 0; seconds < 10; seconds++) {
       await network.run(1_000);
@@ -295,7 +295,7 @@ describe("a peer", () => {
 
   it("on a slow network gets a frame that takes 10 s", async () => {
     const { network, from, to } = await pair();
-    network.weather = "slow";
+    network.condition = "slow";
     from.transport.send(to.address, entryOf(10_000 * SLOW_BYTES_PER_MS));
     await network.run(11_000);
     assertEquals(to.received.length, 1);
@@ -308,7 +308,7 @@ describe("a peer", () => {
     const setup = { keepaliveMs: 25 };
     const from = await network.host("a:1", setup);
     const to = await network.host("b:1", setup);
-    network.weather = "slow";
+    network.condition = "slow";
     const bytes = new Uint8Array(300_000).fill(7);
     async function* chunks(): AsyncGenerator<Uint8Array> {
       yield bytes;

@@ -43,7 +43,7 @@ describe("With idleMs, a link", () => {
   it("delivers frames once and in order if they race with the close", async () => {
     // A round trip takes 200 ms, so several pings are in flight.
     const { network, from, to } = await pair({ idleMs: 10, keepaliveMs: 70 });
-    network.weather = "distant";
+    network.condition = "distant";
     const groups = Array.from({ length: 60 }, (_, at) => at + 1);
     for (const group of groups) {
       const frame = [{ group, message: SAMPLES.timeoutNow, isOrdered: true }];
@@ -61,7 +61,7 @@ describe("With idleMs, a link", () => {
   it("reports the peer if it cannot confirm the last frame", async () => {
     const { network, from, send } = await pair({ idleMs: 100 });
     await network.run(50, send);
-    for (const end of network.dials) end.weather = "lost";
+    for (const end of network.dials) end.condition = "lost";
     send();
     await network.run(20_000);
     assertEquals(statesOf(from).at(-1), "unreachable");
@@ -78,10 +78,10 @@ describe("With idleMs, a link", () => {
 
   it("keeps its first frames when it replaces a hanging attempt", async () => {
     const { network, from, to, send } = await pair({ idleMs: 100 });
-    network.weather = "lost";
+    network.condition = "lost";
     send();
     await network.run(500);
-    network.weather = "clear";
+    network.condition = "clear";
     to.transport.send(from.address, HELLO);
     await network.run(100);
     assertEquals(to.received.length, 1);
@@ -89,10 +89,10 @@ describe("With idleMs, a link", () => {
 
   it("reuses one second connection across stalls, and closes it too", async () => {
     const { network, send } = await pair({ idleMs: 500 });
-    for (const weather of ["clear", "distant", "clear", "distant"] as const) {
+    for (const condition of ["clear", "distant", "clear", "distant"] as const) {
       const [main] = network.dials;
-      if (main?.other) main.weather = main.other.weather = weather;
-      await network.run(weather === "clear" ? 11_000 : 1_000, send);
+      if (main?.other) main.condition = main.other.condition = condition;
+      await network.run(condition === "clear" ? 11_000 : 1_000, send);
     }
     await network.run(1_500);
     assertEquals([network.dials.length, network.clock.timerCount], [2, 0]);
@@ -106,10 +106,10 @@ describe("With idleMs, a link", () => {
     await network.run(200, send);
     const [main] = network.dials;
     assert(main?.other);
-    main.weather = main.other.weather = "distant";
+    main.condition = main.other.condition = "distant";
     send();
     await network.run(120);
-    network.weather = "slow";
+    network.condition = "slow";
     const frame = [sampleAppend(1, new Uint8Array(15_000))];
     for (let i = 0; i < 5; i++) from.transport.send(to.address, frame);
     await network.run(3_000);

@@ -29,7 +29,7 @@ import { Backoff } from "../../../transports/link/timing.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { ManualClock } from "../../host/support/manual_clock.ts";
 import { microtasks } from "../../host/support/world.ts";
-import { helloOf } from "../tcp/tcp_peer.ts";
+import { encodeHello } from "../tcp/tcp_peer.ts";
 import { NOT_UTF8 } from "../../support/plain_data.ts";
 
 /** Returns a channel that delivers `chunks` and then ends. */
@@ -211,7 +211,11 @@ describe("LinkTransport", () => {
       new Promise((_, reject) => {
         signal.addEventListener("abort", () => reject(signal.reason));
       });
-    const hello = helloOf({ deployment: "tests", from: "b:1", target: "a:1" });
+    const hello = encodeHello({
+      deployment: "tests",
+      from: "b:1",
+      target: "a:1",
+    });
     const contact = async () => {
       listener?.accept(channelWith([hello]));
       await microtasks();

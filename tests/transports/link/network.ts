@@ -16,7 +16,7 @@ import { microtasks } from "../../host/support/world.ts";
 import { seededRandom } from "../../support/random.ts";
 
 /** What happens to written bytes. Loss is silent, and `distant` adds 100 ms. */
-type Weather = "clear" | "distant" | "slow" | "lost" | "stuck";
+type Condition = "clear" | "distant" | "slow" | "lost" | "stuck";
 
 /** Bytes that arrive in each millisecond if the network is slow. */
 export const SLOW_BYTES_PER_MS = 100;
@@ -24,16 +24,16 @@ export const SLOW_BYTES_PER_MS = 100;
 /** One end of a simulated connection. */
 class End implements ByteChannel {
   readonly remote = "test";
-  weather: Weather;
+  condition: Condition;
   other: End | undefined;
   readonly #clock: ManualClock;
   readonly #arrived: Uint8Array[] = [];
   #wake: () => void = () => {};
   #isClosed = false;
 
-  constructor(clock: ManualClock, weather: Weather) {
+  constructor(clock: ManualClock, condition: Condition) {
     this.#clock = clock;
-    this.weather = weather;
+    this.condition = condition;
   }
 
   async read(): Promise<Uint8Array | null> {
@@ -47,13 +47,13 @@ class End implements ByteChannel {
 
   async write(bytes: Uint8Array): Promise<void> {
     if (this.#isClosed) throw new Error("Cannot write: closed");
-    if (this.weather === "stuck") await new Promise(() => {});
-    if (this.weather === "clear") this.other?.arrive(bytes.slice());
-    if (this.weather === "distant") {
+    if (this.condition === "stuck") await new Promise(() => {});
+    if (this.condition === "clear") this.other?.arrive(bytes.slice());
+    if (this.condition === "distant") {
       const copy = bytes.slice();
       this.#clock.setTimer(() => this.other?.arrive(copy), 100);
     }
-    if (this.weather !== "slow") return;
+    if (this.condition !== "slow") return;
     for (let at = 0; at < bytes.length; at += 100 * SLOW_BYTES_PER_MS) {
       const part = bytes.slice(at, at + 100 * SLOW_BYTES_PER_MS);
       const ms = part.length / SLOW_BYTES_PER_MS;
@@ -73,7 +73,7 @@ class End implements ByteChannel {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.#wake();
-    if (this.weather !== "lost") this.other?.destroy();
+    if (this.condition !== "lost") this.other?.destroy();
   }
 
   arrive(bytes: Uint8Array): void {
@@ -88,7 +88,7 @@ export class Network {
   /** The dialler's ends of all connections and attempts, the oldest first. */
   readonly dials: End[] = [];
   /** The condition of new connections. */
-  weather: Weather = "clear";
+  condition: Condition = "clear";
   readonly #listeners = new Map<string, ListenEvents>();
   readonly #random = seededRandom(1);
 
@@ -155,10 +155,10 @@ export class Network {
   }
 
   #dial(address: string, signal: AbortSignal): Promise<ByteChannel> {
-    const near = new End(this.clock, this.weather);
+    const near = new End(this.clock, this.condition);
     this.dials.push(near);
     const listener = this.#listeners.get(address);
-    if (this.weather === "lost") {
+    if (this.condition === "lost") {
       return new Promise((_, reject) => {
         signal.addEventListener("abort", () => reject(signal.reason));
       });
@@ -167,7 +167,7 @@ export class Network {
       const error = new DialError("Cannot connect", { refused: true });
       return Promise.reject(error);
     }
-    const isDistant = this.weather === "distant";
+    const isDistant = this.condition === "distant";
     const far = new End(this.clock, isDistant ? "distant" : "clear");
     near.other = far;
     far.other = near;

@@ -12,7 +12,7 @@ import { damage, usedBytes } from "../../codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { connectWithSecret, SECRET, SecretDialler } from "./secret_peer.ts";
-import { helloOf } from "../tcp/tcp_peer.ts";
+import { encodeHello } from "../tcp/tcp_peer.ts";
 import type { Draw } from "../../support/random.ts";
 import { drawFrom } from "../../support/random.ts";
 import { scaled } from "../../support/effort.ts";
@@ -45,7 +45,7 @@ async function attack(target: string, draw: Draw): Promise<void> {
     return await socket.closed();
   }
   const { socket, dialler } = await connectWithSecret(target);
-  const hello = helloOf({ target, from: FROM, deployment: DEPLOYMENT });
+  const hello = encodeHello({ target, from: FROM, deployment: DEPLOYMENT });
   const first = dialler.record(hello);
   if (stage === 1) {
     socket.write(damage(draw, first));

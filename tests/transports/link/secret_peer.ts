@@ -7,7 +7,7 @@ import { createHmac, randomBytes } from "node:crypto";
 import type { RawPeer } from "../../../src/testing/suites/transport_host.ts";
 import { FRAME_KIND } from "../../../src/codec/wire.ts";
 import { leave, openStream } from "../http/http_peer.ts";
-import { helloOf } from "../tcp/tcp_peer.ts";
+import { encodeHello } from "../tcp/tcp_peer.ts";
 import { RawSocket } from "../../support/raw_sockets.ts";
 
 /** The secret of all hosts in the tests, unless a test says otherwise. */
@@ -87,7 +87,7 @@ export async function connectWithSecret(
  */
 export async function actRawWithSecret(peer: RawPeer): Promise<void> {
   const { socket, dialler } = await connectWithSecret(peer.target);
-  socket.write(dialler.record(helloOf(peer)));
+  socket.write(dialler.record(encodeHello(peer)));
   const kindAt = RESPONSE_BYTES + RECORD_OVERHEAD_BYTES + 4;
   const answer = await socket.read(kindAt + 1);
   if (answer[kindAt] !== FRAME_KIND.accept) {
@@ -108,7 +108,7 @@ export async function actRawWithSecretOverHttp(peer: RawPeer): Promise<void> {
     received = Buffer.concat([received, chunk]);
     if (isProven || received.length < RESPONSE_BYTES) return;
     dialler.finish(received.subarray(0, RESPONSE_BYTES));
-    stream.write(dialler.record(helloOf(peer)));
+    stream.write(dialler.record(encodeHello(peer)));
     stream.write(dialler.record(peer.bytes));
   });
   stream.write(dialler.proof);

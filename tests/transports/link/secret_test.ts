@@ -29,7 +29,7 @@ import { leave, openStream } from "../http/http_peer.ts";
 import { freeAddress, PATIENT } from "../../support/ports.ts";
 import { type Edit, Relay } from "../relay.ts";
 import { connectWithSecret, SECRET, SecretDialler } from "./secret_peer.ts";
-import { helloOf } from "../tcp/tcp_peer.ts";
+import { encodeHello } from "../tcp/tcp_peer.ts";
 import { RawListener, RawSocket } from "../../support/raw_sockets.ts";
 import { shakeHands } from "../handshake.ts";
 
@@ -223,7 +223,7 @@ describe("A host with a shared secret", () => {
     await target.start();
     const { session, stream, status } = openStream(address);
     const peer = { from: "a:1", deployment: DEPLOYMENT, target: address };
-    stream.write(helloOf(peer));
+    stream.write(encodeHello(peer));
     assertEquals(await status, 403);
     await leave(session);
     assertEquals(codesOf(target), ["wrongSecret"]);
@@ -244,7 +244,7 @@ describe("A host with a shared secret", () => {
       return (await responded)[0];
     };
     dialler.finish(await send(dialler.proof));
-    const hello = dialler.record(helloOf(peer));
+    const hello = dialler.record(encodeHello(peer));
     await send(hello);
     await leave(session);
     const again = openStream(address);
@@ -260,7 +260,7 @@ describe("A host with a shared secret", () => {
     const target = await host();
     const socket = await RawSocket.open(target.address);
     const peer = { from: "a:1", deployment: "guess", target: "b:1" };
-    socket.write(helloOf(peer));
+    socket.write(encodeHello(peer));
     await socket.closed();
     const answer = new TextDecoder().decode(await socket.read(Infinity));
     assert(answer.includes("wrongSecret"), answer);

@@ -7,14 +7,14 @@ import {
   type ProtocolRange,
 } from "../../../src/codec/schema.ts";
 import { decodeControl, FRAME_HEADER_BYTES } from "../../../src/codec/wire.ts";
-import { judge, refuse } from "../../../transports/link/handshake.ts";
+import { checkHello, refuse } from "../../../transports/link/handshake.ts";
 
 /** Returns the version that the acceptor chooses, or the code of its refusal. */
 function negotiate(
   dialler: ProtocolRange,
   acceptor: ProtocolRange,
 ): number | string {
-  const { frame, objection } = judge(
+  const { frame, refusal } = checkHello(
     {
       versions: dialler,
       deployment: "d",
@@ -27,7 +27,7 @@ function negotiate(
     { deployment: "d", address: "acceptor:1" },
     acceptor,
   );
-  if (objection !== null) return objection.code;
+  if (refusal !== null) return refusal.code;
   return decodeControl(frame.subarray(FRAME_HEADER_BYTES), parseAccept).version;
 }
 

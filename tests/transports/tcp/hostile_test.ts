@@ -21,7 +21,7 @@ import type { TcpTransportOptions } from "../../../transports/tcp/mod.ts";
 import { damagedFrame } from "../../codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
 import { freeAddress, PATIENT } from "../../support/ports.ts";
-import { completeHandshake, helloOf } from "./tcp_peer.ts";
+import { completeHandshake, encodeHello } from "./tcp_peer.ts";
 import { usedBytes } from "../../codec/wire_fuzz.ts";
 import { drawFrom } from "../../support/random.ts";
 import { RawListener, RawSocket } from "../../support/raw_sockets.ts";
@@ -190,7 +190,7 @@ describe("the TCP port", () => {
   it("accepts a hello and a frame that arrive byte by byte", async () => {
     const socket = await RawSocket.open(scene.target.address);
     const from = "slow:1";
-    for (const byte of helloOf({ ...scene.peer, from })) {
+    for (const byte of encodeHello({ ...scene.peer, from })) {
       socket.write(new Uint8Array([byte]));
     }
     await socket.read(5);
@@ -224,7 +224,7 @@ describe("the limits of the TCP port", () => {
   it("end a handshake that takes too long", () =>
     withScene({ handshakeTimeoutMs: 100 }, async (scene) => {
       const socket = await RawSocket.open(scene.target.address);
-      socket.write(helloOf(scene.peer).subarray(0, 9));
+      socket.write(encodeHello(scene.peer).subarray(0, 9));
       await socket.closed();
       // On a busy host, the correct peer can exceed the time limit too.
       assertEquals(new Set(scene.codes()), new Set(["handshakeTimeout"]));

@@ -10,7 +10,7 @@ import {
 import { RawSocket } from "../../support/raw_sockets.ts";
 
 /** Returns the hello of a correct peer. */
-export function helloOf(peer: Omit<RawPeer, "bytes">): Uint8Array {
+export function encodeHello(peer: Omit<RawPeer, "bytes">): Uint8Array {
   const hello = helloToArray({
     versions: PROTOCOL_VERSIONS,
     deployment: peer.deployment,
@@ -29,7 +29,7 @@ export async function completeHandshake(
   tls?: ConnectionOptions,
 ): Promise<RawSocket> {
   const socket = await RawSocket.open(peer.target, tls);
-  socket.write(helloOf(peer));
+  socket.write(encodeHello(peer));
   const response = await socket.read(5);
   if (response[4] === FRAME_KIND.accept) return socket;
   await socket.destroy();

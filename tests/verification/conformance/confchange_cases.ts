@@ -18,7 +18,7 @@ import { stepsFromKit } from "./translate.ts";
 import type { TxtCase } from "./txt.ts";
 
 /** Returns the kit's error message for a refused change. */
-function refusalOf(misfit: ConfMisfit, { command }: TxtCase): string {
+function describeRefusal(misfit: ConfMisfit, { command }: TxtCase): string {
   switch (misfit) {
     case "joint":
       return command === "simple"
@@ -58,7 +58,7 @@ export class ConfChangeFile {
       return `${WITH_INPUT}\n`;
     }
     const conf = change(this.#tracker.conf, txt);
-    if (typeof conf === "string") return `${refusalOf(conf, txt)}\n`;
+    if (typeof conf === "string") return `${describeRefusal(conf, txt)}\n`;
     this.#tracker.switchTo(conf, lastIndex);
     return checkConf(conf, this.#tracker) + describeConf(conf) +
       describeProgress(this.#tracker);

@@ -30,7 +30,7 @@ const LEASE_TICKS_LESS = 2;
  * Returns the settings of the core. Features that the etcd library does not
  * have are off.
  */
-export function coreConfigOf(config: KitConfig): ConfigOverrides {
+export function toCoreConfig(config: KitConfig): ConfigOverrides {
   const { electionTicks, heartbeatTicks, readOnly } = config;
   const leaseMs = Math.max(electionTicks - LEASE_TICKS_LESS, 1);
   return {
@@ -59,7 +59,7 @@ export function coreConfigOf(config: KitConfig): ConfigOverrides {
       adaptiveFlow: false,
       fastFailover: false,
       mixedSettings: false,
-      tellCommit: false,
+      commitInVotes: false,
       unanimousBootstrap: false,
       stepDownOnRemoval: config.stepDownOnRemoval ?? false,
       validateConfChanges: config.disableConfChangeValidation
@@ -202,7 +202,7 @@ export class Member {
     const { last, conf } = this.machine;
     const node = new RawNode({
       id: this.id,
-      config: coreConfigOf(this.config),
+      config: toCoreConfig(this.config),
       random: () => this.#draw(),
       restored: {
         hardState,

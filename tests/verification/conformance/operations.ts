@@ -7,7 +7,7 @@ import type { MemberId } from "../../../src/core/mod.ts";
 import type { KitChange, KitError, KitId, Operation } from "./kit_types.ts";
 import type { StorageWork } from "./storage_work.ts";
 import { proposeEmptyInstead, stepAll, type World } from "./world.ts";
-import { commandOf } from "./translate.ts";
+import { toCommand } from "./translate.ts";
 
 /** Maximum number of rounds in `stabilize`. */
 const MAX_ROUNDS = 10_000;
@@ -120,7 +120,7 @@ function propose(
   world: World,
   { node, data }: OperationOf<"propose">,
 ): KitError | undefined {
-  const outcome = world.member(node).node.propose([commandOf(data)]);
+  const outcome = world.member(node).node.propose([toCommand(data)]);
   return outcome.type === "dropped" ? "proposal-dropped" : undefined;
 }
 

@@ -165,13 +165,13 @@ export class StorageWork {
       const led = this.#led.get(id) ?? new Set();
       this.#led.set(id, led.add(member.node.term));
     }
-    const responses = this.#responsesOf(member, ready);
+    const responses = this.#buildResponses(member, ready);
     const { hardState, snapshot, entries } = ready;
     if (
       hardState !== undefined || snapshot !== undefined ||
       entries.length > 0 || responses.length > 0
     ) {
-      responses.push(...this.#reportOf(member, ready));
+      responses.push(...this.#buildReport(member, ready));
       push(this.#appends, id, { ready, responses, isWritten: false });
     }
     if (messagesAfterPersist.some(asksForVote)) this.#writeAhead(member);
@@ -185,17 +185,17 @@ export class StorageWork {
    * node's vote for itself and the acknowledgement of its own entries. The core
    * handles these two internally, but the kit expects them as messages.
    */
-  #responsesOf(member: Member, ready: Ready): Envelope[] {
+  #buildResponses(member: Member, ready: Ready): Envelope[] {
     const { id, node } = member;
     const own = (message: KitMessage): Envelope =>
       this.#ownEnvelope(member, message, () => node.persisted(ready.number));
     const responses: Envelope[] = [];
-    for (const { type, term } of campaignsOf(member, ready)) {
+    for (const { type, term } of findOwnVotes(member, ready)) {
       responses.push(own({ type, from: id, to: id, term, reject: false }));
     }
     for (const message of ready.messagesAfterPersist) {
       if (asksForVote(message)) continue;
-      const envelope = this.#world.envelopeOf(message);
+      const envelope = this.#world.toEnvelope(message);
       if (envelope !== undefined) responses.push(envelope);
     }
     for (const { term, index } of ready.entries) {
@@ -208,7 +208,7 @@ export class StorageWork {
   }
 
   /** Returns the `storage-append-response` for new entries or a snapshot. */
-  #reportOf(member: Member, { number, snapshot }: Ready): Envelope[] {
+  #buildReport(member: Member, { number, snapshot }: Ready): Envelope[] {
     const { id, node } = member;
     const { stableIndex, lastIndex, lastTerm, term } = node.status();
     if (snapshot === undefined && stableIndex >= lastIndex) return [];
@@ -317,7 +317,7 @@ function madeIn({ type, term }: Message): Term {
  * Returns the node's votes for itself that become durable with this Ready, in
  * order.
  */
-function campaignsOf(
+function findOwnVotes(
   { node, id }: Member,
   { hardState, softState, messages, messagesAfterPersist }: Ready,
 ): Pick<KitMessage, "type" | "term">[] {

@@ -45,7 +45,7 @@ export function dataOf(entry: Entry): string {
 }
 
 /** Returns a command with this data. */
-export function commandOf(data: string | undefined): Uint8Array {
+export function toCommand(data: string | undefined): Uint8Array {
   return encoder.encode(data ?? "");
 }
 
@@ -207,7 +207,7 @@ export class Translator {
       to,
       term: 0,
       requestId: 0,
-      commands: confChange === undefined ? [commandOf(data)] : [],
+      commands: confChange === undefined ? [toCommand(data)] : [],
       change: confChange === undefined
         ? null
         : { change: this.changeFromKit(confChange) },

@@ -95,7 +95,7 @@ export class World {
    */
   send(messages: readonly Message[]): void {
     for (const message of messages) {
-      const envelope = this.envelopeOf(message);
+      const envelope = this.toEnvelope(message);
       if (envelope !== undefined) this.post(envelope);
     }
   }
@@ -104,7 +104,7 @@ export class World {
    * Converts a message of a core. Returns `undefined` if the kit has no such
    * message.
    */
-  envelopeOf(message: Message): Envelope | undefined {
+  toEnvelope(message: Message): Envelope | undefined {
     const shown = this.translator.messageToKit(message);
     if (shown === undefined) return undefined;
     const carried = withoutExtras(message);

@@ -87,7 +87,7 @@ export function parseArguments(words: readonly string[]): ExploreArguments {
   const { values } = parseArgs({ args: [...words], options: OPTIONS });
   const { bug, save, replay, help } = values;
   return {
-    bounds: boundsOf(values),
+    bounds: parseBounds(values),
     maxStates: count("max-states", values["max-states"]),
     seconds: count("seconds", values.seconds),
     bug,
@@ -97,7 +97,7 @@ export function parseArguments(words: readonly string[]): ExploreArguments {
   };
 }
 
-function boundsOf(values: Values): Bounds | undefined {
+function parseBounds(values: Values): Bounds | undefined {
   const names = [...COUNTS, "change", "pre-vote"] as const;
   if (names.every((name) => values[name] === undefined)) return undefined;
   const counts = Object.fromEntries(COUNTS.map((name) => {

@@ -107,7 +107,7 @@ export interface Scenario {
 }
 
 /** Creates the scenario for the given bounds. */
-export function scenarioOf(bounds: Bounds): Scenario {
+export function createScenario(bounds: Bounds): Scenario {
   const voters = Array.from({ length: bounds.members }, (_, i) => i + 1);
   const last = bounds.members;
   const joins = bounds.change === "add" || bounds.change === "replace";

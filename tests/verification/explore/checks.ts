@@ -33,7 +33,7 @@ export interface Facts {
 }
 
 /** Returns the data of a member for the checks. */
-export function factsOf(member: Member): Omit<Facts, "id"> {
+export function collectFacts(member: Member): Omit<Facts, "id"> {
   const { id, node, raft, entries, decided, led, decision } = member;
   return {
     member: id,

@@ -42,7 +42,7 @@ function matchOf({ match }: Hearing, id: MemberId): LogIndex {
  * Returns the part of a member's state that determines which messages have no
  * effect.
  */
-export function hearingOf(
+export function toHearing(
   { raft, hardState, entries }: Member,
 ): Omit<Hearing, "id"> {
   const { tracker, role, term } = raft;
@@ -92,7 +92,7 @@ export function hasNoEffect(hearing: Hearing, message: Message): boolean {
  * Returns a simpler message that has the same effect, now and later. Returns
  * the message itself if there is no simpler one.
  */
-export function representativeOf(hearing: Hearing, message: Message): Message {
+export function simplifyMessage(hearing: Hearing, message: Message): Message {
   const { durableTerm, durableCommit, term } = hearing;
   const isPresent = message.term === durableTerm && term === durableTerm;
   const effective = (index: LogIndex) => index <= durableCommit ? 0 : index;
@@ -118,9 +118,9 @@ export function representativeOf(hearing: Hearing, message: Message): Message {
     case "appendEntriesResponse": {
       const match = matchOf(hearing, message.from);
       // The leader ignores a hint that is not above the last matching entry.
-      const isVain = isPresent && hearing.role === "leader" &&
+      const isIgnored = isPresent && hearing.role === "leader" &&
         message.reject && message.hintIndex <= match;
-      return isVain ? { ...message, hintIndex: 0, hintTerm: 0 } : message;
+      return isIgnored ? { ...message, hintIndex: 0, hintTerm: 0 } : message;
     }
     default:
       return message;

@@ -3,15 +3,15 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import type { Message } from "../../../src/core/mod.ts";
 import { readActions, writeActions } from "./actions.ts";
 import { parseArguments } from "./arguments.ts";
-import { type Bounds, DEFAULT_BOUNDS, scenarioOf } from "./bounds.ts";
+import { type Bounds, createScenario, DEFAULT_BOUNDS } from "./bounds.ts";
 import { memberKey } from "./canonical.ts";
 import {
   hasNoEffect,
   type Hearing,
-  hearingOf,
   maySettle,
-  representativeOf,
   settled,
+  simplifyMessage,
+  toHearing,
 } from "./deafness.ts";
 import { BROKEN, FIRST_DELIVERY, type LocalStates } from "./local_states.ts";
 import { PLANTED_BUGS } from "./planted.ts";
@@ -40,7 +40,7 @@ describe("a complete search within small bounds", () => {
     ]
   ) {
     it(`finds no violation: ${JSON.stringify(bounds)}`, () => {
-      const result = explore(scenarioOf(bounds), NO_LIMITS);
+      const result = explore(createScenario(bounds), NO_LIMITS);
       assertEquals(result.violation?.message, undefined);
       assert(result.complete);
       assert(result.states > 100, `only ${result.states} states`);
@@ -53,7 +53,7 @@ describe("the search detects a deliberate bug, and replay() reproduces the viola
     it(`${name}: ${bug.description}`, () => {
       const restore = bug.patch?.();
       try {
-        const scenario = scenarioOf({ ...DEFAULT_BOUNDS, ...bug.bounds });
+        const scenario = createScenario({ ...DEFAULT_BOUNDS, ...bug.bounds });
         const { violation } = explore(scenario, NO_LIMITS, bug.hooks);
         assert(violation !== undefined, "the search found no violation");
         const actions = readActions(writeActions(violation.actions));
@@ -62,7 +62,7 @@ describe("the search detects a deliberate bug, and replay() reproduces the viola
         restore?.();
       }
       // Without the bug, the search finds no violation.
-      const scenario = scenarioOf({ ...DEFAULT_BOUNDS, ...bug.bounds });
+      const scenario = createScenario({ ...DEFAULT_BOUNDS, ...bug.bounds });
       const { violation } = explore(scenario, NO_LIMITS);
       assertEquals(violation?.message, undefined);
     });
@@ -74,7 +74,7 @@ function allLocalStates(
   bounds: Partial<Bounds>,
 ): readonly [LocalStates, LocalStates] {
   let locals: readonly LocalStates[] = [];
-  explore(scenarioOf({ ...DEFAULT_BOUNDS, ...bounds }), {
+  explore(createScenario({ ...DEFAULT_BOUNDS, ...bounds }), {
     maxStates: Infinity,
     onEnd: (all) => {
       locals = all;
@@ -135,7 +135,7 @@ describe("assumptions of the search", () => {
         const input = locals.inputOf(FIRST_DELIVERY + i);
         if (input.type !== "deliver") continue;
         const { message } = input;
-        const alike = representativeOf(hearing, message);
+        const alike = simplifyMessage(hearing, message);
         if (messageKey(alike) !== messageKey(message)) {
           cases++;
           assertEquals(after(number, alike), after(number, message));
@@ -186,7 +186,7 @@ describe("assumptions of the search", () => {
             memberKey(locals.rebuild(wanted)),
           );
           assertEquals(
-            JSON.stringify(hearingOf(member)),
+            JSON.stringify(toHearing(member)),
             JSON.stringify({ ...locals.at(wanted).hearing, id: undefined }),
           );
         }
@@ -217,7 +217,7 @@ describe("parts of the search", () => {
   });
 
   it("replay() rejects a message that was not sent", () => {
-    const scenario = scenarioOf(DEFAULT_BOUNDS);
+    const scenario = createScenario(DEFAULT_BOUNDS);
     const message = {
       type: "requestVoteResponse",
       from: 2,

@@ -9,9 +9,9 @@ import type { MemberId } from "../../../src/core/mod.ts";
 import { type Input, PLAIN_INPUTS } from "./actions.ts";
 import type { Scenario } from "./bounds.ts";
 import { memberKey } from "./canonical.ts";
-import { checkMember, type Facts, factsOf } from "./checks.ts";
+import { checkMember, collectFacts, type Facts } from "./checks.ts";
 import { INPUT_COST, STALL_COST } from "./budget.ts";
-import { type Hearing, hearingOf } from "./deafness.ts";
+import { type Hearing, toHearing } from "./deafness.ts";
 import { EMPTY_SET, Mailbox } from "./mailbox.ts";
 import { type Hooks, Member } from "./member.ts";
 
@@ -221,7 +221,7 @@ export class LocalStates {
     let post = 0;
     try {
       this.#perform(member, step);
-      checkMember(factsOf(member));
+      checkMember(collectFacts(member));
       next = this.#numberOf(member, number, step);
       post = this.#postNumberOf(member);
     } catch (error) {
@@ -274,8 +274,8 @@ export class LocalStates {
       rank: rankOf(member),
       isStalled: member.writes.length > 0,
       id: this.id,
-      hearing: intern(this.#shared.hearings, hearingOf(member)),
-      facts: intern(this.#shared.facts, factsOf(member)),
+      hearing: intern(this.#shared.hearings, toHearing(member)),
+      facts: intern(this.#shared.facts, collectFacts(member)),
       successors: new Int32Array(0),
       posts: new Int32Array(0),
       costs: new Int32Array(0),

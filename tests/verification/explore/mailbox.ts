@@ -9,8 +9,8 @@ import {
   hasNoEffect,
   type Hearing,
   maySettle,
-  representativeOf,
   settled,
+  simplifyMessage,
 } from "./deafness.ts";
 import { messageKey } from "./stable.ts";
 
@@ -165,7 +165,7 @@ export class Mailbox {
     for (const number of this.setAt(id).numbers) {
       const message = this.at(number);
       if (hasNoEffect(hearing, message)) continue;
-      const other = representativeOf(hearing, message);
+      const other = simplifyMessage(hearing, message);
       numbers.push(other === message ? number : this.numberOf(other));
     }
     return this.setOf(numbers).id;

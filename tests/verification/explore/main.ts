@@ -7,7 +7,12 @@ import { readFileSync, writeFileSync } from "node:fs";
 import process from "node:process";
 import { describeAction, readActions, writeActions } from "./actions.ts";
 import { type ExploreArguments, parseArguments, USAGE } from "./arguments.ts";
-import { type Bounds, DEFAULT_BOUNDS, scenarioOf, SUITE } from "./bounds.ts";
+import {
+  type Bounds,
+  createScenario,
+  DEFAULT_BOUNDS,
+  SUITE,
+} from "./bounds.ts";
 import type { Hooks } from "./member.ts";
 import { PLANTED_BUGS } from "./planted.ts";
 import { replay } from "./replay.ts";
@@ -61,7 +66,7 @@ function search(
   console.log(describeBounds(bounds));
   const beganMs = performance.now();
   const elapsedMs = () => performance.now() - beganMs;
-  const result = explore(scenarioOf(bounds), {
+  const result = explore(createScenario(bounds), {
     maxStates,
     isOver: () => elapsedMs() > seconds * 1_000,
   }, hooks);
@@ -99,7 +104,7 @@ function describeBounds(bounds: Bounds): string {
 function replayFile(path: string, bounds: Bounds, hooks: Hooks): number {
   const actions = readActions(readFileSync(path, "utf8"));
   try {
-    replay(scenarioOf(bounds), actions, hooks, (action, facts) => {
+    replay(createScenario(bounds), actions, hooks, (action, facts) => {
       console.log(describeAction(action));
       for (const { member, term, leads, log, commit } of facts) {
         console.log(

@@ -7,7 +7,7 @@
 import type { MemberId } from "../../../src/core/mod.ts";
 import type { Action } from "./actions.ts";
 import type { Scenario } from "./bounds.ts";
-import { checkAll, checkMember, type Facts, factsOf } from "./checks.ts";
+import { checkAll, checkMember, collectFacts, type Facts } from "./checks.ts";
 import { type Hooks, Member } from "./member.ts";
 import { messageKey } from "./stable.ts";
 
@@ -43,7 +43,7 @@ export function replay(
     member.perform(input, disk);
     for (const message of member.takeSent()) sent.add(messageKey(message));
     const facts = [...members.values()].map((one) => ({
-      ...factsOf(one),
+      ...collectFacts(one),
       id: 0,
     }));
     onState(action, facts);

@@ -67,7 +67,7 @@ export interface FoundViolation {
 }
 
 /** Number of states between two checks of the limits. */
-const LOOK_EVERY = 256;
+const CHECK_EVERY = 256;
 /**
  * The search continues from the state with the lowest rank. `RANK_OF_USE` is
  * added to the rank for each proposal, membership change, heartbeat round, crash
@@ -140,7 +140,7 @@ class Search {
       if (index === undefined) return this.#result({ complete: true });
       if (this.#states.isCovered(index)) continue;
       const isOver = this.#states.size >= limits.maxStates ||
-        looks++ % LOOK_EVERY === 0 && limits.isOver?.() === true;
+        looks++ % CHECK_EVERY === 0 && limits.isOver?.() === true;
       if (isOver) return this.#result({ complete: false });
       const violation = this.#expand(index);
       if (violation !== undefined) {

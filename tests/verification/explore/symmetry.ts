@@ -17,7 +17,7 @@ export type Renaming = ReadonlyMap<MemberId, MemberId>;
  * Returns all renamings that do not change the scenario, starting with the
  * identity. They permute the voters that are not part of the membership change.
  */
-export function renamingsOf(scenario: Scenario): readonly Renaming[] {
+export function listRenamings(scenario: Scenario): readonly Renaming[] {
   const named = new Set(scenario.change?.steps.map(({ id }) => id));
   const free = scenario.conf.voters.filter((id) => !named.has(id));
   return permutations(free).map((images) =>
@@ -127,7 +127,7 @@ export class Symmetry {
     this.#locals = locals;
     this.#mailboxes = mailboxes;
     this.#renamed = new Uint32Array(2 * locals.length + 1);
-    this.#images = renamingsOf(scenario).slice(1).map((renaming) => ({
+    this.#images = listRenamings(scenario).slice(1).map((renaming) => ({
       renaming,
       places: scenario.ids.map((id) =>
         scenario.ids.indexOf(rename(id, renaming))

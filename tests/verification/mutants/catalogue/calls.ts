@@ -199,7 +199,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     patches: [{
       file: "src/rsm/command_codec.ts",
       find:
-        `if ((requestHeaderOf(data)?.member ?? from) !== from) return false;`,
+        `if ((readRequestHeader(data)?.member ?? from) !== from) return false;`,
       replace: ``,
     }],
   },

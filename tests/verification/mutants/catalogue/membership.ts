@@ -125,7 +125,7 @@ const CHANGES: readonly Mutant[] = [
     what: "several voters can change without a joint configuration",
     patches: [{
       file: CONF_CHANGE,
-      find: `? steps.length > 1 || takesVoteBesideWitness(conf, steps)`,
+      find: `? steps.length > 1 || dropsDataVoterWithWitnesses(conf, steps)`,
       replace: `? false`,
     }, {
       file: CONF_CHANGE,
@@ -246,9 +246,9 @@ const MEMBERS: readonly Mutant[] = [
     what: "removed members are never notified of their removal",
     patches: [{
       file: REMOVAL,
-      find: `function tellRemoved(raft: Raft, to: MemberId): void {
+      find: `function sendRemovalNotice(raft: Raft, to: MemberId): void {
 `,
-      replace: `function tellRemoved(raft: Raft, to: MemberId): void {
+      replace: `function sendRemovalNotice(raft: Raft, to: MemberId): void {
   if (to > 0) return;
 `,
     }],
