@@ -33,8 +33,8 @@ export interface Divergence {
 }
 
 /**
- * Creates the entry of {@linkcode TOMBSTONE_GROUP} that records a verdict: the
- * CBOR array `[group, index, message]`.
+ * Creates the entry of {@linkcode TOMBSTONE_GROUP} that records a divergence:
+ * the CBOR array `[group, index, message]`.
  */
 export function divergenceEntry(
   index: LogIndex,

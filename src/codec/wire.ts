@@ -118,18 +118,16 @@ export function writeFrames(
   for (const envelope of envelopes) {
     const envelopeStart = writer.length;
     const envelopeItems = writer.items;
-    const fits = writeEnvelope(writer, envelope);
+    const isAllowed = writeEnvelope(writer, envelope);
     count++;
-    if (
-      fits && writer.length - start - 4 <= maxBytes &&
+    const fitsThisFrame = writer.length - start - 4 <= maxBytes &&
       writer.items - firstItem < MAX_FRAME_ITEMS &&
-      count <= MAX_FRAME_ENVELOPES
-    ) continue;
-    if (
-      !fits || count === 1 ||
-      writer.length - envelopeStart + FRAME_START_BYTES - 4 > maxBytes ||
-      writer.items - envelopeItems >= MAX_FRAME_ITEMS
-    ) {
+      count <= MAX_FRAME_ENVELOPES;
+    if (isAllowed && fitsThisFrame) continue;
+    const fitsNewFrame = count > 1 &&
+      writer.length - envelopeStart + FRAME_START_BYTES - 4 <= maxBytes &&
+      writer.items - envelopeItems < MAX_FRAME_ITEMS;
+    if (!isAllowed || !fitsNewFrame) {
       writer.truncate(undo);
       return false;
     }

@@ -33,7 +33,7 @@ export function checkMembership(raft: Raft): void {
     `a removed member is ${role}`,
   );
   assertInvariant(
-    role !== "leader" || !raft.fresh,
+    role !== "leader" || !raft.mayHaveLostLog,
     "a leader is marked as if it may have lost its log",
   );
   if (members.includes(id)) checkPayloads(raft);

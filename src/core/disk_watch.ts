@@ -24,7 +24,7 @@ export class DiskWatch {
    * Ticks since the disk last completed a flush, counted only while a flush is
    * pending.
    */
-  ticks = 0;
+  #ticks = 0;
   readonly #stallTicks: number;
 
   constructor(holdsTerm: boolean, stallTicks: number) {
@@ -34,7 +34,7 @@ export class DiskWatch {
 
   /** Whether a flush is pending and none has completed for `stallTicks`. */
   get isStalled(): boolean {
-    return this.#stallTicks > 0 && this.ticks >= this.#stallTicks;
+    return this.#stallTicks > 0 && this.#ticks >= this.#stallTicks;
   }
 
   /** Called when a Ready that must be flushed is handed out. */
@@ -47,10 +47,10 @@ export class DiskWatch {
   flushed(number: number): void {
     this.#durable = number;
     if (this.#first > 0 && number >= this.#first) this.holdsTerm = true;
-    this.ticks = 0;
+    this.#ticks = 0;
   }
 
   tick(): void {
-    if (this.#awaited > this.#durable) this.ticks++;
+    if (this.#awaited > this.#durable) this.#ticks++;
   }
 }

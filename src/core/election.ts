@@ -143,14 +143,14 @@ export function handleVoteRequest(
   // A first leader that has lost its disk looks like a new initial member. If it
   // got the same votes again, it would lead twice in one term (H80).
   const mayRepeat = raft.vote === message.from && !needsAllVotes(raft);
-  const free = mayRepeat ||
-    (raft.vote === null && raft.leader === null) ||
-    (pre && message.term > raft.term);
-  const grant = free && !(raft.fresh && message.lastLogIndex > 0) &&
-    raft.log.isUpToDate({
-      term: message.lastLogTerm,
-      index: message.lastLogIndex,
-    });
+  const isUndecided = raft.vote === null && raft.leader === null;
+  // A pre-vote for a later term promises nothing in this one.
+  const isForLaterTerm = pre && message.term > raft.term;
+  const canVote = mayRepeat || isUndecided || isForLaterTerm;
+  // A member that may have lost its log cannot judge a non-empty one (H80).
+  const canCompareLogs = !raft.mayHaveLostLog || message.lastLogIndex === 0;
+  const lastId = { term: message.lastLogTerm, index: message.lastLogIndex };
+  const grant = canVote && canCompareLogs && raft.log.isUpToDate(lastId);
   if (grant && !pre) {
     assertInvariant(
       message.term === raft.term,
@@ -158,7 +158,7 @@ export function handleVoteRequest(
     );
     raft.electionElapsed = 0;
     raft.vote = message.from;
-    raft.fresh = false;
+    raft.mayHaveLostLog = false;
   }
   raft.sendAfterPersist({
     type: pre ? "requestPreVoteResponse" : "requestVoteResponse",

@@ -147,7 +147,7 @@ export class Raft {
    * Cleared when the member votes, becomes leader, or has an entry of its
    * leader's term and all entries that this leader has committed.
    */
-  fresh: boolean;
+  mayHaveLostLog: boolean;
   /**
    * Index of the last snapshot that this member has received since its start; 0
    * for none.
@@ -207,10 +207,10 @@ export class Raft {
     this.vote = restored.hardState.vote;
     const isEmpty = this.config.guardEmptyLog && isVoter(conf, id) &&
       this.term === 0 && this.log.lastIndex === 0;
-    this.fresh = isEmpty || (known?.index ?? 0) > this.log.lastIndex;
+    this.mayHaveLostLog = isEmpty || (known?.index ?? 0) > this.log.lastIndex;
+    this.disk = new DiskWatch(this.term > 0, this.config.stallTicks);
     // Lease grants are not stored, so a restarted member assumes that it has
     // granted one (H95), unless it has no stored term.
-    this.disk = new DiskWatch(this.term > 0, this.config.stallTicks);
     const mayHaveGranted = this.config.leaseMs > 0 && this.disk.holdsTerm;
     this.lease = new LeaderLease(
       mayHaveGranted ? this.config.electionTicks : 0,
@@ -266,7 +266,7 @@ export class Raft {
     const { conf } = this.tracker;
     return isVoter(conf, this.id) && !isWitness(conf, this.id) &&
       this.removal.notice === null &&
-      !(this.fresh && this.log.lastIndex > 0) &&
+      !(this.mayHaveLostLog && this.log.lastIndex > 0) &&
       !this.log.isRestoring;
   }
 
@@ -346,7 +346,7 @@ export class Raft {
     this.#reset(this.term);
     this.role = "leader";
     this.leader = this.id;
-    this.fresh = false;
+    this.mayHaveLostLog = false;
     const own = this.tracker.progress.get(this.id);
     if (own !== undefined) {
       own.becomeReplicate();

@@ -425,15 +425,11 @@ export class RawNode {
     if (log.needsApplyLoad) {
       raft.loads.push(log.takeApplyLoad(raft.newLoadId()));
     }
-    // A member stops when it is notified of its removal, and never votes again.
-    // So the other members must not lose the commit of the removal in a crash
-    // (H78).
-    const mustSync = entries.length > 0 || snapshot !== undefined ||
-      bootstrapConf !== undefined ||
-      mustFlushChange(raft, this.#flushes.at(-1)?.commitIndex ?? 0) ||
-      raft.messagesAfterPersist.some(({ type }) => type === "removed") ||
-      (hardState !== undefined &&
-        (hardState.term !== before.term || hardState.vote !== before.vote));
+    const changesLog = entries.length > 0 || snapshot !== undefined ||
+      bootstrapConf !== undefined;
+    const changesTermOrVote = raft.term !== before.term ||
+      raft.vote !== before.vote;
+    const mustSync = changesLog || changesTermOrVote || this.#mustSyncCommit();
     if (mustSync) {
       raft.disk.handedOut(number);
       this.#flushes.push({ number, commitIndex: log.commitIndex });
@@ -570,6 +566,17 @@ export class RawNode {
    */
   check(): void {
     checkRaft(this.#raft);
+  }
+
+  /**
+   * The commit index normally needs no flush. It does if it commits a
+   * membership change, or before a removal notice: the notified member never
+   * votes again, so this one must not forget the removal in a crash (H78).
+   */
+  #mustSyncCommit(): boolean {
+    const raft = this.#raft;
+    return mustFlushChange(raft, this.#flushes.at(-1)?.commitIndex ?? 0) ||
+      raft.messagesAfterPersist.some(({ type }) => type === "removed");
   }
 
   /** Moves self-addressed messages to `#own` and returns the rest. */

@@ -601,7 +601,7 @@ function learnBootstrapConf(raft: Raft, conf: ConfState): void {
 }
 
 /**
- * Clears `fresh` once this member has everything that it may have lost (H80).
+ * Clears `mayHaveLostLog` once this member has recovered every entry (H80).
  *
  * A leader's log has every entry committed before its term (§3.6.3), so this
  * member needs an entry of that term and everything up to the leader's commit
@@ -618,7 +618,7 @@ export function noteRefilled(
   leaderCommit: LogIndex,
 ): void {
   const holdsTerm = raft.log.runs.termAt(matched) === raft.term;
-  if (holdsTerm && matched >= leaderCommit) raft.fresh = false;
+  if (holdsTerm && matched >= leaderCommit) raft.mayHaveLostLog = false;
 }
 
 /** Acknowledges all entries up to `index`, once they are durable. */

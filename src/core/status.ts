@@ -122,7 +122,7 @@ export function buildStatus(raft: Raft): CoreStatus {
     pendingReads: raft.readOnly.count,
     leaseUntil: leaseUntil(raft),
     quiesced: raft.quiescence.isQuiesced,
-    fresh: raft.fresh,
+    fresh: raft.mayHaveLostLog,
     stalled: raft.disk.isStalled,
     hostStalled: raft.isHostStalled,
     conf: raft.tracker.conf,

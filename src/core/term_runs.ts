@@ -117,11 +117,6 @@ export class TermRuns {
     return { index: Math.max(this.prev.index - 1, 0), term: 0 };
   }
 
-  /** A copy of the runs. */
-  toArray(): TermRun[] {
-    return [...this.#runs];
-  }
-
   /** Verifies the order and the bounds of the runs. */
   check(): void {
     let { term, index } = this.prev;

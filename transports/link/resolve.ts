@@ -5,6 +5,7 @@
  *
  * @module
  */
+import { isObject } from "../../src/util/is_object.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import { unlessAborted } from "../../src/util/aborts.ts";
 import {
@@ -92,7 +93,7 @@ export async function resolveHosts(
 }
 
 function describeLookup(error: unknown): string {
-  return Reflect.get(Object(error), "code") === "ENOTFOUND"
+  return isObject(error) && error.code === "ENOTFOUND"
     ? "the name does not exist or has no IP address (NXDOMAIN)"
     : `the DNS lookup failed: ${describeFailure(error)}`;
 }

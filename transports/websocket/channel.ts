@@ -12,6 +12,7 @@
  *
  * @module
  */
+import { isObject } from "../../src/util/is_object.ts";
 import { readLength } from "../../src/codec/wire.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { type ByteChannel, DialError, RejectedError } from "../link/channel.ts";
@@ -279,6 +280,6 @@ function toDialError(event: object): Error {
       `Cannot connect: the peer has another secret, or a proxy denies access: ${reason}`,
     );
   }
-  const refused = Reflect.get(Object(error), "code") === "ECONNREFUSED";
+  const refused = isObject(error) && error.code === "ECONNREFUSED";
   return new DialError(`Cannot connect: ${reason}`, { refused });
 }

@@ -14,8 +14,8 @@ import { stable } from "./stable.ts";
 /**
  * Fields of the core that are not part of a member's key. `id`, `config` and
  * `profile` never change. `log` and `tracker` are encoded separately. The tick
- * counters have no effect, because a search has fewer ticks than an election timeout.
- * The last five fields belong to features that are off in a search.
+ * counters have no effect, because a search has fewer ticks than an election
+ * timeout.
  */
 const LEFT_OUT: ReadonlySet<string> = new Set([
   "id",

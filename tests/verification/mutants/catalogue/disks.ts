@@ -44,9 +44,8 @@ const EMPTIED: readonly Mutant[] = [
     tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: ELECTION,
-      find:
-        `const grant = free && !(raft.fresh && message.lastLogIndex > 0) &&`,
-      replace: `const grant = free &&`,
+      find: `const grant = canVote && canCompareLogs &&`,
+      replace: `const grant = canVote &&`,
     }],
   },
   {
@@ -57,7 +56,7 @@ const EMPTIED: readonly Mutant[] = [
     tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: RAFT,
-      find: `!(this.fresh && this.log.lastIndex > 0) &&`,
+      find: `!(this.mayHaveLostLog && this.log.lastIndex > 0) &&`,
       replace: ``,
     }],
   },
@@ -69,8 +68,9 @@ const EMPTIED: readonly Mutant[] = [
     tests: ["tests/core/membership/disk_test.ts"],
     patches: [{
       file: REPLICATION,
-      find: `if (holdsTerm && matched >= leaderCommit) raft.fresh = false;`,
-      replace: `if (holdsTerm || matched > 0) raft.fresh = false;`,
+      find:
+        `if (holdsTerm && matched >= leaderCommit) raft.mayHaveLostLog = false;`,
+      replace: `if (holdsTerm || matched > 0) raft.mayHaveLostLog = false;`,
     }],
   },
 ];

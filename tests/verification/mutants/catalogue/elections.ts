@@ -79,9 +79,8 @@ const VOTES: readonly Mutant[] = [
     what: "a write of only the term and the vote is not flushed",
     patches: [{
       file: RAW_NODE,
-      find: `(hardState !== undefined &&
-        (hardState.term !== before.term || hardState.vote !== before.vote));`,
-      replace: `number < 0;`,
+      find: `changesLog || changesTermOrVote ||`,
+      replace: `changesLog ||`,
     }],
   },
   {
@@ -114,10 +113,8 @@ const VOTES: readonly Mutant[] = [
     what: "a member votes for several candidates in the same term",
     patches: [{
       file: ELECTION,
-      find: `mayRepeat ||
-    (raft.vote`,
-      replace: `message.type === "requestVote" ||
-    (raft.vote`,
+      find: `mayRepeat || isUndecided`,
+      replace: `message.type === "requestVote" || isUndecided`,
     }],
   },
   {
@@ -126,9 +123,8 @@ const VOTES: readonly Mutant[] = [
     what: "a member refuses a repeated vote request of the candidate it chose",
     patches: [{
       file: ELECTION,
-      find: `mayRepeat ||
-    (raft.vote`,
-      replace: `(raft.vote`,
+      find: `mayRepeat || isUndecided`,
+      replace: `isUndecided`,
     }],
   },
   {
