@@ -41,7 +41,7 @@ describe("GET /openapi.json", () => {
           `${method} ${path.replace(/:(\w+)(\{.*\})?/g, "{$1}")}`
         ),
     );
-    // Only the page of the dashboard uses these two.
+    // Only the page of the dashboard uses this route.
     routes.delete("GET /dashboard/stream");
     assertEquals(documented().sort(), [...routes].sort());
   });
