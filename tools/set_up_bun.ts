@@ -30,6 +30,11 @@ export function setUpBun(): void {
   // Deno does not install packages from JSR into node_modules.
   const assert = "node_modules/@std/assert/index.js";
   bundle(config, `--output=${assert}`, "tools/std_assert_probe.ts");
+  // Nor does it create aliases.
+  const { specifiers } = JSON.parse(readFileSync("deno.lock", "utf8"));
+  const hono4 = `.deno/hono@${specifiers["npm:hono@4"]}/node_modules/hono`;
+  rmSync("node_modules/hono4", { recursive: true, force: true });
+  symlinkSync(hono4, "node_modules/hono4");
   linkPackage(".");
 }
 
