@@ -270,9 +270,9 @@ export interface ForkingMachine<Command> {
    */
   readonly versions?: MachineVersions | undefined;
   /** Not allowed, because the schema never checks effects. */
-  readonly checksCommands?: undefined;
+  readonly checksCommands?: never;
   /** Not allowed: use `versions`. */
-  readonly commandVersion?: undefined;
+  readonly commandVersion?: never;
 }
 
 /**

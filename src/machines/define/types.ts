@@ -229,9 +229,9 @@ export interface DefinedMachine<
   ForkingMachine<CallOf<Commands>>,
   MachineHooks<CallOf<Commands>, Event> {
   /** See {@linkcode ForkingMachine}. */
-  readonly checksCommands?: undefined;
+  readonly checksCommands?: never;
   /** See {@linkcode ForkingMachine}. */
-  readonly commandVersion?: undefined;
+  readonly commandVersion?: never;
   /** For tests: calls `read` like a query, and propagates its errors. */
   inspect<T>(read: (state: ReadonlyState<State>) => T): T;
 }
