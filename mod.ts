@@ -61,7 +61,7 @@
  *    its member was removed. Start all initial members with the same list.
  * 3. **Each member always uses its own data directory.** The group refuses a
  *    member that has lost its directory. Remove this member, and add a new one.
- * 4. **Look at `outcome` when a proposal fails.** `notAppended` means that the
+ * 4. **Check `outcome` when a proposal fails.** `notAppended` means that the
  *    command will never be applied, so you can propose it again. `unknown` means
  *    that it may still be applied. A {@linkcode Session} makes retries safe, and
  *    `member.commands` uses one by default.

@@ -1,6 +1,6 @@
 /**
- * Measures and copies envelopes. Queues limit the total size of their
- * envelopes. Transports that do not encode messages copy them instead.
+ * Envelope helpers: sizes for queue limits, and copies for transports that do
+ * not serialize messages.
  *
  * @module
  */
@@ -12,7 +12,7 @@ import type { Envelope } from "./transport.ts";
 /** Bytes added to the payload size of each envelope. */
 const OVERHEAD_BYTES = 32;
 
-/** Returns false for a part of a request between two hosts. */
+/** Returns false for host-to-host requests and responses. */
 export function isForMember(envelope: Envelope): envelope is Envelope<Message> {
   return envelope.message.type !== "host";
 }
@@ -36,8 +36,8 @@ export function envelopesBytes(envelopes: readonly Envelope[]): number {
 }
 
 /**
- * Returns true for an envelope of the smallest size that need not keep its
- * order, such as a heartbeat or a vote.
+ * Returns true for an unordered envelope without payload, such as a heartbeat
+ * or a vote.
  */
 export function isUrgent(envelope: Envelope): boolean {
   return envelope.isOrdered !== true &&

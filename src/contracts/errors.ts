@@ -228,7 +228,7 @@ export type RaftErrorCode =
   | "unreachable";
 
 /**
- * The state of a failed proposal:
+ * Whether a failed proposal can still take effect:
  *
  * - `notAppended`: this attempt will never be applied. You can safely propose the
  *   command again, unless an earlier attempt may have been applied.
@@ -261,7 +261,7 @@ export class RaftError extends Error {
 
   /** The reason for the error. */
   readonly code: RaftErrorCode;
-  /** The state of the proposal, if the error concerns one. */
+  /** For a failed proposal, whether it can still take effect. */
   readonly outcome: ProposalOutcome | undefined;
   /** The current leader, if known and relevant. */
   readonly leader: MemberId | null | undefined;
@@ -270,10 +270,9 @@ export class RaftError extends Error {
   /** Position in `file` in bytes. */
   readonly offset: number | undefined;
   /**
-   * Index of the command for which the machine threw an error in `apply`. If
-   * the call contained several commands, this is the index of the first one.
-   * `cause` is the error that the machine threw. For `compacted` from `watch`,
-   * the index of the newest event that the member lacks.
+   * If `apply` threw, the index of the first command in that call, with the
+   * thrown error in `cause`. If `watch` fails with `compacted`, the index of
+   * the newest event that the member lacks.
    */
   readonly index: LogIndex | undefined;
 
@@ -307,10 +306,9 @@ export class RaftError extends Error {
   }
 
   /**
-   * The status with which an HTTP server should respond if a request fails with
-   * this error. It is 503 if the client should retry the request, preferably on
-   * another member, and below 500 if the request conflicts with the state or is
-   * wrong.
+   * The HTTP status to respond with: 503 if the client should retry, preferably
+   * on another member, and 4xx if the request is invalid or conflicts with the
+   * state.
    */
   get httpStatus(): 400 | 409 | 410 | 413 | 422 | 500 | 502 | 503 | 507 {
     return HTTP_STATUS[this.code];
@@ -318,8 +316,9 @@ export class RaftError extends Error {
 }
 
 /**
- * A failure of one member, such as that of its disk, gets 503, because the
- * others can serve the request. A machine would fail on every member.
+ * A local failure, such as a broken disk, maps to 503 because other members can
+ * serve the request. `machineFailed` does not, since it would recur on every
+ * member.
  */
 const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   notLeader: 503,

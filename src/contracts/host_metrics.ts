@@ -11,7 +11,7 @@ import type { GroupEvent, GroupStatus } from "./status.ts";
 export interface MeasuredGroup {
   /** Number of the group. */
   readonly group: GroupId;
-  /** Number of calls that wait for their results. */
+  /** Number of pending calls. */
   readonly pendingCount: number;
   /** Returns the current status of this host's member. */
   status(): GroupStatus;
@@ -38,7 +38,7 @@ export interface MeasuredWrite {
 }
 
 /**
- * Receives what a host measures. The host calls the methods while it works, so
+ * Receives a host's measurements. The methods run on the host's hot path, so
  * they must be fast and must not throw.
  */
 export interface HostMetrics {
@@ -51,17 +51,17 @@ export interface HostMetrics {
   /** A proposal or a read has failed. */
   failed(call: "write" | "read", error: unknown): void;
   /**
-   * A connection of another host was refused, or its message was ignored. With
-   * `ownConnection`, another host has refused a connection of this host, or has
-   * no trusted certificate.
+   * This host refused a connection or ignored a message. `ownConnection` means
+   * that an outgoing connection failed: the peer refused it or had no trusted
+   * certificate.
    */
   refused(
     what: "connection" | "message" | "ownConnection",
     reason: string,
   ): void;
-  /** The storage has made a write durable. This took `ms` milliseconds. */
+  /** A write became durable after `ms` milliseconds. */
   wrote(ms: number): void;
-  /** The timer of the host has fired, and was late by this time. */
+  /** The host's timer fired `lateMs` milliseconds late. */
   ticked(lateMs: number): void;
 }
 

@@ -42,9 +42,9 @@ export interface CallNames {
 }
 
 /**
- * A handler has thrown, so its call has changed nothing. Throw it in a handler
- * to refuse a call. Whatever a handler throws, the caller gets an instance of
- * this class with the same message and code, on any member.
+ * The error of a call whose handler threw, leaving the state unchanged. Throw
+ * it in a handler to refuse a call. Whatever a handler throws reaches the
+ * caller, on any member, as a `HandlerError` with the same message and code.
  *
  * @example
  * ```ts

@@ -49,9 +49,9 @@ export interface MachineFork<Command> {
    * and passed to `apply` in its place. The effect must be plain data. It changes
    * the fork, but never the machine.
    *
-   * Unlike `apply`, this method may read the clock and draw random numbers. But
-   * its effect may never commit, and the next leader then executes the request
-   * again, so it must not do any I/O.
+   * Unlike `apply`, this method may read the clock and draw random numbers. It
+   * must not do I/O, because its effect may never commit, in which case the
+   * next leader executes the request again.
    *
    * To decline a request, leave the fork unchanged and throw a `RaftError` with
    * the code `invalidCommand`, `unknownCommand`, `outdated`, `tooLarge` or
@@ -89,8 +89,9 @@ export interface MachineVersions {
   /** The version of the oldest data that is not migrated yet. */
   readonly oldest: number;
   /**
-   * Why this release cannot use the state, such as a missing migration. The member
-   * is then not ready, which stops a rolling upgrade, and hands over if it leads.
+   * Why this release cannot use the state, such as a missing migration. The
+   * member is then not ready, which stops a rolling upgrade, and gives up
+   * leadership.
    */
   readonly problem?: string | undefined;
 }
@@ -123,7 +124,7 @@ export interface SnapshotSource {
  *    never happen.
  * 3. `snapshot` captures the current state synchronously, before it returns.
  *    The chunks are read later, while further commands are applied. Equal
- *    states give snapshots with equal bytes. So sort data that has no order,
+ *    states give snapshots with equal bytes, so sort data that has no order,
  *    such as a set, before you write it.
  * 4. `restore` replaces the whole state. Nothing of the old state remains.
  * 5. Commands and results are plain data: `null`, `undefined`, booleans,
@@ -135,16 +136,15 @@ export interface SnapshotSource {
  *    the command, the group refuses the retried command. Later commands must
  *    not change a returned result, so return a copy of data in the state.
  *
- * **Order of calls.** After `open`, a new machine gets the newest snapshot
- * through `restore`, if there is one. Then it gets every later command through
- * `apply`. A member that is far behind may get another `restore` in between. The
- * last call is `close`.
+ * **Order of calls.** After `open`, a new machine restores the newest snapshot,
+ * if any, and then receives every later command through `apply`. A member that
+ * falls far behind may get another `restore`. The last call is `close`.
  *
  * **Concurrent calls.** While the promise of an `apply`, `skipRevisions` or
- * `restore` is pending, the host calls only `eventsOf` and the schema. The promise
- * of a `query` may still be pending when the next `apply` begins. So a query must
- * read its data before its first `await`. The chunks of several snapshots may be
- * read at the same time and during all other calls.
+ * `restore` is pending, the host calls only `eventsOf` and the schema. The
+ * promise of a `query` may still be pending when the next `apply` begins, so a
+ * query must read its data before its first `await`. The chunks of several
+ * snapshots may be read at the same time and during all other calls.
  *
  * **Ownership of bytes.** The machine owns the commands that `apply` gets,
  * including their byte fields. It may keep and change these bytes, but must not
@@ -177,17 +177,18 @@ export interface SnapshotSource {
  */
 export interface StateMachine<Command, Result, Query, Answer> {
   /**
-   * Validates a command before it enters the log. `apply` gets the value that the
-   * schema returned then. This value must be plain data (rule 5). If a new release
-   * adds a field with a default to the schema, `apply` still gets the old log
-   * entries without the field.
+   * Validates a command before it enters the log. `apply` gets the schema's
+   * output from that moment, which must be plain data (rule 5). If a new
+   * release adds a field with a default, old log entries still reach `apply`
+   * without it.
    *
    * Unless the machine has `fork` or `checksCommands`, the schema also guards
    * `apply` against the commands of other releases. A leader refuses such a
    * forwarded command with `unknownCommand`, and a member that finds one in its
-   * log stops with `unsupportedFormat`. So the schema has to accept its own output,
-   * or the proposal fails with `invalidCommand`. It also has to keep accepting the
-   * commands in the log, at any later time and in later releases.
+   * log stops with `unsupportedFormat`. The schema must therefore accept its
+   * own output, or the proposal fails with `invalidCommand`. It also has to
+   * keep accepting the commands in the log, at any later time and in later
+   * releases.
    */
   readonly command: Schema<Command>;
   /**
@@ -227,8 +228,8 @@ export interface DiskMachine {
   /**
    * Opens the machine's own files or connections. The host calls it once per
    * start, when it has opened its storage and locked the data directory, and
-   * before it calls any other method or uses the value of `appliedIndex`. So a
-   * process that was started twice by mistake fails before it touches the files.
+   * before it calls any other method or uses the value of `appliedIndex`. A
+   * duplicate process therefore fails before it touches the files.
    */
   open(): void | Promise<void>;
   /**
@@ -252,10 +253,11 @@ export interface ForkingMachine<Command> {
    * agree on data, but not on the code that computes it. Either all members of a
    * group have this method, or none.
    *
-   * The leader calls `fork` when it has applied its whole log, and uses one fork
-   * at a time. While the fork is in use, `apply` gets exactly the fork's effects,
-   * in order. So a fork needs no copy of the state: it can keep the writes that
-   * are not applied yet, and read everything else from the machine.
+   * The leader calls `fork` when it has applied its whole log, and uses one
+   * fork at a time. While the fork is in use, `apply` gets exactly the fork's
+   * effects, in order. A fork therefore needs no copy of the state: it can keep
+   * the writes that are not applied yet, and read everything else from the
+   * machine.
    */
   fork(): MachineFork<Command>;
   /**
@@ -291,13 +293,12 @@ export interface MachineHooks<Command, Event = Command> {
    * them. Return a command in every call until the command is applied. The
    * leader does not propose a command again while its result is pending. A
    * command may be applied late, twice or never, and other commands may be
-   * applied before it. So the machine must check in `apply` whether the command
-   * is still correct.
+   * applied before it, so `apply` must check that it is still valid.
    *
    * Do not store times in the replicated state, because each member has its own
-   * clock. Keep them in separate fields, which a snapshot does not contain.
-   * When `term` has changed, start every timeout again, because another member
-   * may have been the leader.
+   * clock. Keep them in local fields, outside the snapshot. Restart every
+   * timeout when `term` changes, because another member may have been the
+   * leader.
    *
    * @param now Milliseconds on this member's monotonic clock.
    * @param term The current term.
@@ -325,10 +326,10 @@ export interface MachineHooks<Command, Event = Command> {
    */
   readonly commandVersion?: number | undefined;
   /**
-   * Returns an integer of 32 bits that depends on the whole replicated state and
-   * on nothing else. The members compare these integers after writes. A member
-   * that differs from the majority stops; see the option `tuning.stateCheckMs`
-   * of the group. The member can do nothing else while this method runs.
+   * Returns a 32-bit checksum that depends on the whole replicated state and
+   * nothing else. Members compare checksums after writes, and one that differs
+   * from the majority stops (see `tuning.stateCheckMs`). The call blocks the
+   * member.
    *
    * Return `undefined` if the state cannot be compared, for example because it is
    * too large. The member reports this as `stateProblem` in its status.
@@ -429,8 +430,8 @@ export interface StandardIssue {
 }
 
 /**
- * Returns the function that checks a value with `schema`. The function returns
- * the checked value, or throws an error that names what is wrong.
+ * Returns a function that validates a value with `schema` and throws if it is
+ * invalid.
  */
 export function parserOf<T>(schema: Schema<T>): (input: unknown) => T {
   if ("parse" in schema) return (input) => schema.parse(input);

@@ -21,7 +21,7 @@ import type { PeerState } from "./transport.ts";
 export interface MemberStatus {
   /** Id of the member. */
   readonly id: MemberId;
-  /** Address of the member in the configuration in force. */
+  /** Address of the member in the current configuration. */
   readonly address: string;
   /** Address for clients (`host:port`), or `null` if it is unknown. */
   readonly clientAddress: string | null;
@@ -80,11 +80,10 @@ export interface GroupStatus {
    */
   readonly snapshotProblem: string | null;
   /**
-   * What is wrong with the comparison of the members' states, or `null` if
-   * nothing is: a voter has reported another state than this member has, the
-   * machine returns no checksum, or the member waits for its
-   * `recovery.recheck`. A difference appears with the first report, before any
-   * majority has decided.
+   * A problem found by comparing the members' states, or `null`: a voter
+   * reported a different checksum, the machine returns none, or
+   * `recovery.recheck` is pending. A mismatch shows as soon as it is reported,
+   * before a majority has decided.
    */
   readonly stateProblem: string | null;
   /** Last index in the log, or `firstIndex - 1` if the log is empty. */
@@ -103,13 +102,12 @@ export interface GroupStatus {
    */
   readonly logBytes: number;
   /**
-   * The configuration in force. The option `expect` of a membership change
+   * The current configuration. The option `expect` of a membership change
    * refers to its `version`.
    */
   readonly conf: ConfState;
   /**
-   * On a leader that transfers its leadership, the member that will take over.
-   * Otherwise `null`.
+   * The target of a leadership transfer in progress on this leader, or `null`.
    */
   readonly transferTarget: MemberId | null;
   /** True if the group is idle and has paused its heartbeats. */
@@ -117,9 +115,9 @@ export interface GroupStatus {
   /** All members of the configuration, in ascending order of their ids. */
   readonly members: readonly MemberStatus[];
   /**
-   * Maximum age of the state in milliseconds. The member has applied every
-   * write that was acknowledged longer ago than this. The value is never too
-   * low, even if this process or the leader was suspended or disconnected.
+   * Maximum age of the state in milliseconds. Every write acknowledged before
+   * then has been applied. The value is never too low, even if this process or
+   * the leader was suspended or disconnected.
    *
    * In normal operation it is two or three heartbeat intervals, and less than
    * two on a leader. It is 0 for the only voter of a group. It grows while the
@@ -152,14 +150,11 @@ export interface GroupStatus {
   readonly stopped: StopReason | null;
 }
 
-/** Why a group serves or does not serve, as one member sees it. */
+/** One member's view of whether its group is serving, and why not. */
 export interface Explanation {
   /** Whether the member expects that reads and writes succeed now. */
   readonly serving: boolean;
-  /**
-   * The problems in plain words. Also contains problems that do not stop the
-   * group. Empty if there are none.
-   */
+  /** Human-readable problems, including those that do not stop the group. */
   readonly reasons: readonly string[];
 }
 
@@ -178,17 +173,15 @@ export interface StopReason {
    */
   readonly cause?: unknown;
   /**
-   * Index of the command, if the machine threw in `apply`. If the machine got
-   * several commands in one call, any of them may have failed. In this case,
-   * `index` is the index of the first command, and `message` contains the
-   * indexes of the first and the last command.
+   * If `apply` threw, the index of the first command in that call. Any command
+   * of the batch may be at fault; `message` gives the range.
    */
   readonly index?: LogIndex | undefined;
 }
 
 /**
  * An event of a member. A subscriber first gets the current role, leader and
- * membership. Then it gets every change in order.
+ * membership, and then every change in order.
  */
 export type GroupEvent =
   | {
@@ -232,11 +225,9 @@ export type GroupEvent =
   }
   | {
     /**
-     * The member has processed a part of a snapshot's data. For each snapshot,
-     * the member emits at most one event of this type per second, and a last
-     * event when all data was processed. The event `snapshot` follows when the
-     * snapshot is durable. A transfer that fails has no last event. The next
-     * transfer continues it.
+     * Progress of a snapshot, emitted at most once per second and again on
+     * completion. The `snapshot` event follows once it is durable. A failed
+     * transfer has no final event, and the next transfer resumes it.
      */
     readonly type: "snapshotProgress";
     /**
@@ -314,7 +305,7 @@ export interface Waiting {
 /** An event of a host. */
 export type HostEvent =
   | Waiting & {
-    /** The reason has changed for which a group cannot start yet. */
+    /** A group has a new reason to wait. */
     readonly type: "waiting";
   }
   | {
@@ -386,7 +377,7 @@ export type HostEvent =
 export type IgnoredReason =
   /** No member of the group runs on this host. */
   | "unknownGroup"
-  /** The message is for another member than the one on this host. */
+  /** The message is addressed to a member other than the one on this host. */
   | "wrongReceiver"
   /** Only members may send this message, and the sender is not a member. */
   | "unknownSender"
@@ -404,8 +395,8 @@ export type IgnoredReason =
   /** The configuration has another storage id for the sender. */
   | "replacedDisk"
   /**
-   * Another process was started with the id and the address of this member. The
-   * message is for that process.
+   * The message is meant for a second process that was started with this
+   * member's id and address.
    */
   | "secondProcess"
   /** The proposal was already received. */

@@ -1,6 +1,6 @@
 /**
- * The interface of storages. A host has one storage, which all its groups
- * share. {@linkcode Storage} contains the rules.
+ * The storage interface. All groups of a host share one storage, whose contract
+ * is described on {@linkcode Storage}.
  *
  * @module
  */
@@ -166,7 +166,7 @@ export interface SnapshotWriterOptions {
   /**
    * Identifies the exact bytes that will be written, see
    * {@linkcode SnapshotReader.token}. If a suspended snapshot has the same
-   * token and the same metadata, the writer continues it, even after a restart.
+   * token and the same metadata, the writer resumes it, even after a restart.
    * Suspended snapshots with another token are deleted.
    */
   readonly token?: string | undefined;
@@ -196,9 +196,9 @@ export interface SnapshotWriter {
   /** Deletes an unfinished snapshot. Otherwise does nothing. */
   abort(): Promise<void>;
   /**
-   * Ends this writer, but keeps the stored data. A later writer with the same
-   * token and metadata continues after this data. Without a token, the data is
-   * deleted. Does nothing after `commit`, `abort` or `suspend`.
+   * Closes the writer but keeps its data, so that a later writer with the same
+   * token and metadata can resume. Without a token, the data is deleted. Does
+   * nothing after `commit`, `abort` or `suspend`.
    */
   suspend(): Promise<void>;
 }
@@ -232,11 +232,11 @@ export interface StorageDamage {
   readonly file: string;
   /** Position of the damage in bytes. */
   readonly offset: number;
-  /** Describes the damage for people. */
+  /** A human-readable description. */
   readonly reason: string;
 }
 
-/** Receives what a storage notices outside of any call. */
+/** Receives problems that a storage detects in the background. */
 export interface StorageObserver {
   /**
    * The storage has failed, for example because another process has taken its
@@ -244,9 +244,9 @@ export interface StorageObserver {
    */
   failed(error: RaftError): void;
   /**
-   * Log entries of a group are damaged. The storage still accepts all calls. If
-   * the group is running, the host takes a snapshot of it. The storage can then
-   * drop the entries. Until then, the storage may repeat the call.
+   * A group has damaged log entries, but the storage remains usable. If the
+   * group is running, the host takes a snapshot so that the entries can be
+   * dropped. The storage may repeat the call until then.
    */
   damaged(damage: StorageDamage): void;
 }
@@ -327,7 +327,7 @@ export interface Storage {
    */
   open(identity: StorageIdentity): Promise<OpenedStorage>;
   /**
-   * Sets the receiver of reports that belong to no call. Called at most once,
+   * Registers the observer of background problems. Called at most once,
    * directly after `open`. Without this method, members notice a failure of the
    * storage only at their next write.
    */
@@ -369,7 +369,7 @@ export interface Storage {
    * delete.
    */
   destroyGroup(group: GroupId): Promise<void>;
-  /** Waits for all writes and releases the lock. Further calls do nothing. */
+  /** Waits for all writes and releases the lock. Idempotent. */
   close(): Promise<void>;
 }
 

@@ -8,15 +8,15 @@ import type { Message, MessageHeader } from "../core/message.ts";
 import type { GroupId, MemberId, SnapshotMeta, Term } from "../core/types.ts";
 
 /**
- * A part of a request between two hosts, see `RaftHost.request`. No members are
- * involved, so `from`, `to` and `term` are 0.
+ * A request or response between two hosts, see `RaftHost.request`. No members
+ * are involved, so `from`, `to` and `term` are 0.
  */
 export interface HostMessage extends MessageHeader {
   /** Distinguishes the message from those of Raft. */
   readonly type: "host";
   /** An `error` responds to a request that could not be handled. */
   readonly kind: "request" | "response" | "error";
-  /** The same number in a request and in its response. */
+  /** Matches a response to its request. */
   readonly requestId: number;
   /** The content as JSON in UTF-8. */
   readonly data: Uint8Array;
@@ -58,13 +58,13 @@ export type PeerState =
     readonly storageId: string | null;
   }
   | {
-    /** The connection failed. The transport tries again. */
+    /** The connection failed. The transport keeps retrying. */
     readonly type: "unreachable";
     /** Description of the reason: `refused`, `timed out`, … */
     readonly reason: string;
     /**
-     * True if no process listens at the address. The peer's process is then not
-     * running.
+     * True if nothing listens at the address, which means that the peer is
+     * down.
      */
     readonly refused: boolean;
     /**
@@ -142,11 +142,11 @@ export interface SnapshotTransfer {
    * missing part.
    */
   readonly token?: string | undefined;
-  /** Size of the whole data in bytes, if it is known. */
+  /** Total size in bytes, if known. */
   readonly bytes?: number | undefined;
   /**
    * Yields the data from an offset on, by default from the start. Can be called
-   * only once. The reader determines the speed.
+   * only once. The reader applies backpressure.
    */
   chunks(fromOffset?: number): AsyncIterable<Uint8Array>;
 }
@@ -221,7 +221,7 @@ export interface CredentialStatus {
  *
  * **Errors.** If `start` rejects, the host does not start. If `send` returns
  * `false`, the host sends the entries of the frame again later. If
- * `sendSnapshot` rejects, the leader tries again later and continues at the
+ * `sendSnapshot` rejects, the leader retries later and resumes after the
  * receiver's last byte.
  */
 export interface Transport {
@@ -236,10 +236,10 @@ export interface Transport {
    */
   readonly maxCommandBytes?: number | undefined;
   /**
-   * Milliseconds without `send` after which the transport closes the connection
-   * to a peer. This loses no message and is not reported. The next `send`
-   * connects again and reports the result. Until then, the transport does not
-   * notice if the peer fails. Missing if connections stay open.
+   * Idle timeout of a connection, in milliseconds since the last `send`.
+   * Closing an idle connection loses no message and is not reported. A peer
+   * failure then goes unnoticed until the next `send` reconnects. Omit it if
+   * connections stay open.
    */
   readonly idleMs?: number | undefined;
   /**
@@ -283,8 +283,7 @@ export interface Transport {
    * Queues one frame for the host at `address`, and connects to it if
    * necessary. The envelopes must not be changed afterwards.
    *
-   * The list can be empty. The host sends an empty list to find out whether it
-   * can reach the peer.
+   * The host sends an empty list to probe whether the peer is reachable.
    *
    * @returns `true` if the frame was queued, `false` if it was dropped. The
    * envelopes with `isOrdered` in a dropped frame never arrive. Its other
@@ -300,6 +299,6 @@ export interface Transport {
     transfer: SnapshotTransfer,
     signal: AbortSignal,
   ): Promise<void>;
-  /** Stops everything. Further calls do nothing. */
+  /** Closes all connections and stops listening. Idempotent. */
   close(): Promise<void>;
 }

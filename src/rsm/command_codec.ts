@@ -52,10 +52,10 @@ import {
   sessionToTuple,
 } from "./session_ref.ts";
 
-/** What an entry says about the request that a leader has executed. */
+/** Identifies the request that a leader executed to produce an effect. */
 export interface ExecutedRequest {
   readonly session: SessionRef | undefined;
-  /** Digest of the request. A retry has the same one, but another effect. */
+  /** Digest of the request, which a retry shares even if its effect differs. */
   readonly digest: number;
 }
 
@@ -78,7 +78,6 @@ export type DecodedEntry =
     readonly control: ControlEntry;
   };
 
-/** Sizes of the slabs for log entries. */
 const LOG_SLABS: SlabSizes = {
   maxBytes: 64 * 1024,
   maxShared: 4 * 1024,
@@ -90,7 +89,6 @@ export type CommandRules<C> = Pick<
   "checksCommands" | "command" | "copiesBytes" | "fork"
 >;
 
-/** Encodes commands into entries and decodes them again. */
 export class CommandCodec<C> {
   readonly #parse: (input: unknown) => C;
   /** Buffers for encoded entries, which stay in the log. */
@@ -101,7 +99,6 @@ export class CommandCodec<C> {
   /** True if the schema must also accept the commands in the log. */
   readonly #checksLog: boolean;
 
-  /** Creates a codec for the commands of a machine. */
   constructor(machine: CommandRules<C>) {
     this.#parse = parserOf(machine.command);
     this.#isSharing = machine.copiesBytes === true;
@@ -173,8 +170,8 @@ export class CommandCodec<C> {
   }
 
   /**
-   * Returns why the schema refuses a decoded command, or `undefined` if the machine
-   * may apply it.
+   * Returns why the schema refuses a decoded command, or `undefined` if it is
+   * safe to apply.
    */
   refusalOf(command: unknown): string | undefined {
     if (!this.#checksLog) return undefined;
@@ -250,13 +247,16 @@ export class CommandCodec<C> {
   }
 }
 
-/** Returns the CBOR of an entry. The parts of a `Buffer` would be `Buffer`s too. */
+/**
+ * Returns the CBOR of an entry as a plain `Uint8Array`, because slices of a
+ * `Buffer` would be `Buffer`s too.
+ */
 function contentOf(data: Uint8Array): Uint8Array {
   const { buffer, byteOffset, length } = withoutRequestHeader(data);
   return new Uint8Array(buffer, byteOffset, length);
 }
 
-/** Returns how many bytes of the entry for a request are not its effect. */
+/** Returns the size of a request's entry without its effect. */
 export function bytesBesideEffect(request: ExecutedRequest): number {
   return encodeExecutedBriefly(request, []).length;
 }
@@ -279,13 +279,14 @@ export function decodeEntry(data: Uint8Array): DecodedEntry {
   return partsOf(decodeCbor(withoutRequestHeader(data)));
 }
 
-/** Gives `entry` the header of the request that it stands for, if there is one. */
+/**
+ * Copies the request header, if any, to the entry that replaces the request.
+ */
 export function inPlaceOf(request: Uint8Array, entry: Uint8Array): Uint8Array {
   const header = readRequestHeader(request);
   return header === undefined ? entry : withRequestHeader(entry, header);
 }
 
-/** Splits the decoded array of an entry into its parts. */
 function partsOf(array: unknown): DecodedEntry {
   if (!Array.isArray(array) || array.length === 0) {
     throw new Error(
@@ -331,7 +332,7 @@ const LEADER_ONLY: ReadonlySet<ControlEntry["type"]> = new Set(
  * of a correct sender may accept more than the schema of the leader.
  */
 export function isForwardable(data: Uint8Array, from: MemberId): boolean {
-  // Another member would take the entry for one of its own requests.
+  // The member in the header would mistake the entry for its own request.
   if ((readRequestHeader(data)?.member ?? from) !== from) return false;
   try {
     const { control, executed } = decodeEntry(data);
@@ -345,11 +346,7 @@ export function isForwardable(data: Uint8Array, from: MemberId): boolean {
   }
 }
 
-/**
- * Checks a client id.
- *
- * @throws {RaftError} `invalidCommand` with outcome `notAppended`.
- */
+/** @throws {RaftError} `invalidCommand` with outcome `notAppended`. */
 export function assertClientId(client: string): void {
   if (isClientId(client)) return;
   throw invalidCommand(

@@ -63,8 +63,8 @@ export interface SkipEntry {
 }
 
 /**
- * Ends the group. No member applies a later command, answers a query or captures
- * its state any more. The members keep replicating, so all of them learn of it.
+ * Ends the group: members stop applying commands, answering queries and taking
+ * snapshots. Replication continues so that the fence reaches every member.
  */
 export interface FenceEntry {
   readonly type: "fence";
@@ -86,8 +86,8 @@ export interface ChecksumEntry {
   /** An unsigned 32-bit integer. */
   readonly checksum: number;
   /**
-   * The other members from whose snapshots this state descends, unless a
-   * comparison has confirmed it since.
+   * The members whose snapshots this state derives from. Cleared once a
+   * checksum comparison confirms the state.
    */
   readonly copiedFrom: readonly MemberId[];
 }
@@ -107,7 +107,7 @@ const DECLINED_CODES = [
 const MAX_MESSAGE_LENGTH = 1_000;
 
 /**
- * The entries that stand for a request that the leader has not executed, see
+ * Placeholders for requests that the leader has not executed, see
  * `speculation.ts`. They do not use up the sequence of a session.
  */
 export type UnexecutedEntry =
@@ -122,7 +122,6 @@ export type UnexecutedEntry =
     readonly message: string;
   };
 
-/** Returns the entry that declines a request because of `error`. */
 export function declinedEntry({ code, message }: RaftError): UnexecutedEntry {
   return {
     type: "declined",
@@ -222,7 +221,6 @@ const CONTENTS: Readonly<Record<number, z.ZodMiniType<ControlEntry>>> = {
   ),
 };
 
-/** Encodes a control entry as the data of a log entry. */
 export function encodeControlEntry(entry: ControlEntry): Uint8Array {
   return copyBytes(encodeCborBriefly([CODES[entry.type], contentOf(entry)]));
 }

@@ -4,15 +4,14 @@
  * @module
  */
 
-/** The map drops its iterator after this many calls of `push`. */
 const PUSHES_PER_ITERATOR = 1_024;
 
 /** A map that is also a queue. */
 export class FifoMap<K, V> extends Map<K, V> {
   /**
-   * A new iterator first skips the places of deleted entries, which takes long
-   * in a large map, so one iterator serves many calls of `shift`. It is dropped
-   * from time to time, because it keeps outdated internal tables in memory.
+   * Reused across calls of `shift`, because a new iterator must first skip the
+   * slots of deleted entries, which is slow in a large map. It is dropped
+   * periodically, since it keeps outdated internal tables alive.
    */
   #oldest: MapIterator<[K, V]> | undefined;
   #pushCount = 0;
@@ -30,7 +29,7 @@ export class FifoMap<K, V> extends Map<K, V> {
    * @throws {RangeError} If the map is empty.
    */
   shift(): [K, V] {
-    // An iterator that has ended would miss the entries that are added later.
+    // An exhausted iterator would miss entries added later.
     const next = this.size > 0
       ? (this.#oldest ??= this.entries()).next()
       : undefined;

@@ -13,8 +13,8 @@ import {
 /**
  * Limits on the data that a group stores about its session clients. The limits
  * determine which commands are applied, so they are part of the replicated
- * state. The log carries them to every member, so members may be started with
- * different options.
+ * state. They reach every member through the log, which makes it safe to start
+ * members with different options.
  *
  * If the group has dropped the data about a command, it refuses the command
  * with `sessionExpired` and never applies it again.
@@ -23,8 +23,8 @@ export interface SessionLimitOptions {
   /**
    * Maximum number of clients whose results are stored, at least 1. Beyond this
    * limit, the group retires the least recently active client and drops its
-   * results. If this client retries an earlier command, the group refuses the
-   * command. New commands of the client are still applied.
+   * results. Retries of that client's earlier commands are then refused, but
+   * its new commands are still applied.
    *
    * @default {10_000}
    */
@@ -36,8 +36,8 @@ export interface SessionLimitOptions {
    * forgets the client that retired first. It then refuses every command that
    * could be a retry by this client, see `docs/guides/sessions.md`.
    *
-   * The limit applies twice: to the clients that choose their sequences and
-   * pass no `afterIndex`, and to all others.
+   * The limit applies separately to clients that choose their own sequence
+   * numbers without passing `afterIndex`, and to all other clients.
    *
    * @default {ten times maxClients}
    */
@@ -62,9 +62,9 @@ export interface SessionLimitOptions {
   /**
    * Total size of the stored results of all clients in bytes, at least 1.
    * Beyond this limit, the group removes the oldest results, whichever client
-   * they belong to. It does not store a result that is larger than the limit.
-   * If a command is retried and its result is not stored, the group refuses
-   * the command. New commands of the client are still applied.
+   * they belong to. A result larger than the limit is never stored. A retry
+   * whose result is gone is refused, but the client's new commands are still
+   * applied.
    *
    * @default {64 MiB}
    */
@@ -77,8 +77,8 @@ export type SessionLimits = {
 };
 
 /**
- * Every group uses the defaults until its log contains other limits. So they
- * must never change, or members that run different versions would disagree.
+ * The defaults must never change: a group uses them until its log sets other
+ * limits, so members on different versions would disagree.
  */
 export const SESSION_LIMITS: z.ZodMiniType<SessionLimits, SessionLimitOptions> =
   z.pipe(

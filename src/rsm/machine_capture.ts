@@ -1,6 +1,6 @@
 /**
- * Captures the state of a machine for a snapshot, and turns the machine's
- * mistakes into errors.
+ * Captures a machine's state for a snapshot, and reports any misbehavior as
+ * `machineFailed`.
  *
  * @module
  */
@@ -51,7 +51,7 @@ export function captureMachine(
   };
 }
 
-/** Checks a chunk. A machine in plain JavaScript may return anything. */
+/** A machine written in plain JavaScript may yield anything. */
 function requireBytes(chunk: unknown): Uint8Array {
   if (chunk instanceof Uint8Array) return chunk;
   throw new TypeError(`A chunk is ${typeof chunk}, expected a Uint8Array`);

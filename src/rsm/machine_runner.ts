@@ -77,8 +77,8 @@ export class MachineRunner<C, R, Q, A> {
   checks: StateObserver | undefined;
   feed: FeedObserver | undefined;
   /**
-   * The members that have computed parts of this state since a comparison last
-   * confirmed it. Snapshots contain the list, so it follows every copy.
+   * The members that computed parts of this state since a checksum comparison
+   * last confirmed it. The list travels with snapshots.
    */
   computedBy: readonly MemberId[] = [];
   /** The session table at `#appliedIndex`. */
@@ -88,7 +88,6 @@ export class MachineRunner<C, R, Q, A> {
   /** The highest `commandVersion` that the group has committed. */
   #commandVersion = 1;
   #versions: MachineVersions | null = null;
-  /** See {@linkcode appliedIndex}. */
   #appliedIndex: LogIndex = 0;
   /**
    * Index of the last entry that has changed the machine. The `appliedIndex` of
@@ -109,7 +108,6 @@ export class MachineRunner<C, R, Q, A> {
   #failure: RaftError | undefined;
   /** Resolves to true if the machine's `open` has succeeded. */
   #opened: Promise<boolean> | undefined;
-  /** Set by the first call of {@linkcode close}. */
   #closing: Promise<void> | undefined;
 
   /**
@@ -159,7 +157,6 @@ export class MachineRunner<C, R, Q, A> {
     return this.#versions;
   }
 
-  /** The limits on the data about session clients. */
   get sessionLimits(): SessionLimits {
     return this.#sessions.limits;
   }
@@ -182,7 +179,7 @@ export class MachineRunner<C, R, Q, A> {
 
   /**
    * True if this member's log lacks commands, as the log of a witness does
-   * (thesis §11.7.2). Then the machine has no usable state. This can be true
+   * (thesis §11.7.2). The machine then has no usable state. This can be true
    * before the member has applied the change that made it a witness.
    */
   get lacksCommands(): boolean {
@@ -190,8 +187,8 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /**
-   * True while a machine with its own disk is ahead of the replayed log. Until
-   * the replay has caught up, no state can be captured.
+   * True while a machine with its own disk is ahead of the replayed log. No
+   * snapshot can be taken until the replay catches up.
    */
   get isReplaying(): boolean {
     return (this.#machine.appliedIndex ?? 0) > this.#appliedIndex;
@@ -217,13 +214,12 @@ export class MachineRunner<C, R, Q, A> {
     return this.#machine.fork !== undefined;
   }
 
-  /** True if the machine has the method `close`. */
   get mustClose(): boolean {
     return this.#machine.close !== undefined;
   }
 
   /**
-   * Calls `open` of the machine.
+   * Opens the machine.
    *
    * @throws {RaftError} `machineFailed` or `unsupportedFormat` if the machine
    * throws. `stopped` if {@linkcode close} was called in the meantime.
@@ -241,8 +237,8 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /**
-   * Calls `close` of the machine once, if it was opened. From now on, the runner
-   * calls no other method of the machine.
+   * Closes the machine once, if it was opened. The runner makes no further
+   * calls to it.
    *
    * @throws {RaftError} `machineFailed` if the machine throws.
    */
@@ -278,11 +274,9 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /**
-   * Returns a control entry that stores the result of a command in the log, so
-   * that the result survives a restart. Returns `undefined` if no control entry
-   * is needed. Only a machine with its own disk needs control entries: a replay
-   * of the log does not apply its commands again, so it does not reproduce
-   * their results.
+   * Returns a control entry that persists a command's result in the log, or
+   * `undefined` if none is needed. Only a machine with its own disk needs one,
+   * because replay skips its commands and so cannot reproduce their results.
    */
   resultEntry(session: SessionRef): SessionControlEntry | undefined {
     if (this.#machine.appliedIndex === undefined) return undefined;
@@ -296,10 +290,9 @@ export class MachineRunner<C, R, Q, A> {
    * for each. A retried command of a session gets its first result again, even
    * if both copies are in the same batch.
    *
-   * The machine usually gets all commands in one call of `apply`. But some
-   * control entries must reach the machine between two commands, for example a
-   * `skipRevisions`. Returns a promise only if there is such a control entry,
-   * or if the machine returns a promise.
+   * The machine gets all commands in one `apply` call, unless a control entry
+   * such as `skip` splits the batch. Returns a promise only if the batch is
+   * split or the machine returns one.
    *
    * @throws {RaftError} `machineFailed` with the indexes of the entries, if the
    * machine threw or an entry cannot be decoded. `invariantBroken` if the
@@ -372,8 +365,8 @@ export class MachineRunner<C, R, Q, A> {
     try {
       const answer = this.#machine.query(query, { index: this.stateIndex });
       if (!isThenable<A>(answer)) return answer;
-      // Some database queries begin only when `then` is called. So call it
-      // before the machine applies further commands.
+      // Lazy database queries start only when `then` is called, which must
+      // happen before the machine applies further commands.
       return new Promise<A>((resolve, reject) => {
         answer.then(resolve, (cause) => reject(queryFailed(cause)));
       });
@@ -397,9 +390,8 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /**
-   * Returns the commands that the machine needs because time has passed.
-   * `undefined` if the machine has no timeouts or cannot be asked now, for
-   * example while it applies commands.
+   * Returns the commands whose timeouts have expired, or `undefined` if the
+   * machine has no timeouts or is unavailable, for example during `apply`.
    *
    * @throws {RaftError} `machineFailed` if the machine throws.
    */
@@ -512,8 +504,8 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /**
-   * Counts all entries up to `index` as applied without applying them, because
-   * a witness has no state (thesis §11.7.2).
+   * Advances `appliedIndex` without applying entries, because a witness has no
+   * state (thesis §11.7.2).
    *
    * @throws {RaftError} `invariantBroken` if `index` is below `appliedIndex` or
    * if calls overlap.
@@ -594,11 +586,7 @@ export class MachineRunner<C, R, Q, A> {
     );
   }
 
-  /**
-   * Handles a control entry.
-   *
-   * @param batch `undefined` if the machine's own disk contains the entry.
-   */
+  /** @param batch `undefined` if the machine's own disk contains the entry. */
   #take(
     control: ControlEntry,
     entry: Entry,
@@ -639,7 +627,9 @@ export class MachineRunner<C, R, Q, A> {
     }
   }
 
-  /** Changes the session table, and returns the matching change of results. */
+  /**
+   * Updates the session table, and returns the matching update of the results.
+   */
   #changeSessions(
     control: SessionControlEntry,
   ): (results: StoredResults) => void {
@@ -786,19 +776,26 @@ export class MachineRunner<C, R, Q, A> {
     return this.#failure;
   }
 
-  /** Checks that the machine gets neither a request as an effect, nor the reverse. */
+  /**
+   * Ensures that a forking machine gets only effects, and any other only
+   * commands.
+   */
   #assertForm({ executed }: DecodedEntry, step: Step): void {
     if (this.canFork !== (executed !== undefined)) {
       const found = this.canFork ? "commands" : "effects";
       throw otherKindOfMachine("Cannot read the log", found);
     }
-    // Later effects build on this one, so it cannot be left out or made up.
+    // Later effects build on this entry, so its effect can be neither skipped
+    // nor invented.
     if (executed?.hasEffect === (step.type !== "apply")) {
       throw new Error("The leader's session table differed from this member's");
     }
   }
 
-  /** Keeps a command of another release from being applied as a known one. */
+  /**
+   * Prevents a command from another release from being mistaken for a known
+   * one.
+   */
   #assertAccepted(command: unknown): void {
     const refusal = this.#codec.refusalOf(command);
     if (refusal === undefined) return;

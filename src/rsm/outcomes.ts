@@ -1,7 +1,6 @@
 /**
- * Determines the outcome of each entry of a batch. First, each entry gets a
- * step, which says what to do with the entry. The outcomes then follow from the
- * steps and the machine's results.
+ * Turns a batch of entries into outcomes in two phases: each entry is planned
+ * as a `Step`, and the steps are then matched with the machine's results.
  *
  * @module
  */
@@ -35,13 +34,11 @@ export type ApplyOutcome<R> =
   | { readonly type: "none" };
 
 /**
- * Maximum size in bytes of one stored result. The group does not store a larger
- * result, or a result that is not plain data. If a client then retries the
- * command, the group refuses the retry.
+ * Maximum size of one stored result, in bytes. A result that is larger, or is
+ * not plain data, is not stored, so a retry of its command is refused.
  *
- * The limit allows a value of 1 MiB and some more data. Such a result still
- * fits into one frame of a snapshot. `maxResultBytes` of the session limits is
- * the maximum size of all results together.
+ * The limit leaves room for a 1 MiB value with metadata, and still fits into
+ * one snapshot frame. The session limit `maxResultBytes` caps the total.
  */
 export const MAX_RESULT_BYTES: number = 1536 * 1024;
 
@@ -50,13 +47,13 @@ const NO_OUTCOME = { type: "none" } as const;
 const RESULT_NOT_KEPT =
   "the command was already applied, but its result is not stored";
 
-/** Compares the machines of the members. */
+/** Detects divergence by comparing the members' checksums. */
 export interface StateObserver {
-  /** True if nothing may depend on the state, because it may be wrong. */
+  /** True while the state may have diverged and must not be used. */
   readonly isSuspect: boolean;
-  /** Takes the machine's checksum at a `check` entry. */
+  /** Receives the machine's checksum at a `check` entry. */
   applyCheck(entry: EntryId, checksum: number | undefined): void;
-  /** Takes the checksum that a voter has reported. */
+  /** Receives the checksum that a voter has reported. */
   applyReport(report: ChecksumEntry): void;
 }
 
@@ -67,17 +64,17 @@ export interface EventEntry extends EntryId {
 
 /** Keeps the entries of the change feed. */
 export interface FeedObserver {
-  /** Called when the state includes further entries with events. */
+  /** Called after entries with events have been applied. */
   applied(entries: readonly EventEntry[]): void;
   /** Called when a snapshot has skipped events, the last of them at `index`. */
   skipped(index: LogIndex): void;
 }
 
 /**
- * What to do with one entry of a batch. The session table decides about all
- * entries before the machine returns the first result. So the steps also carry
- * the changes to the stored results, which then happen in log order and do not
- * depend on the size of the batch (H103).
+ * The plan for one entry of a batch. The session table admits the whole batch
+ * before the machine returns any result. Changes to the stored results are
+ * therefore carried by the steps, so that they happen in log order regardless
+ * of batch size (H103).
  */
 export type Step =
   /** The machine applies the command. */
@@ -91,7 +88,7 @@ export type Step =
   | UnexecutedEntry
   | { readonly type: "refused"; readonly error: RaftError };
 
-/** A new command of a session, with the commands that made room for it. */
+/** A new session command, and the commands evicted to make room for it. */
 interface Admitted {
   readonly index: LogIndex;
   readonly dropped: readonly LogIndex[];
@@ -101,7 +98,6 @@ type Target<C, R> = Pick<StateMachine<C, R, unknown, unknown>, "apply">;
 
 /** The commands of a batch that the machine must apply, in order. */
 export class MachineBatch<C, R> {
-  /** Commands to apply, in order. */
   readonly commands: CommittedCommand<C>[] = [];
   /**
    * The entries that have events. A machine with its own disk may have applied
@@ -197,7 +193,7 @@ export function outcomesOf<R>(
   return outcomes;
 }
 
-/** Returns what to do with the command at `index` after the table's decision. */
+/** Plans the command at `index` according to the session table's decision. */
 export function stepOf(
   admission: Admission,
   { afterIndex, client, sequence }: SessionRef,
@@ -273,7 +269,7 @@ function outcomeWithoutMachine<R>(
 }
 
 /**
- * Encodes a result to store it. The next call of an encoder overwrites the bytes.
+ * Encodes a result into a scratch buffer, valid until the next encoder call.
  * Returns `null` if the result is too large or not plain data.
  */
 function encodeResult(result: unknown): Uint8Array | null {
@@ -295,14 +291,13 @@ function wrongCount(results: number, commands: number): Error {
   );
 }
 
-/** Returns the error for a failed query. */
 export function queryFailed(cause: unknown): RaftError {
   return isRaftError(cause) ? cause : machineFailed("answer a query", cause);
 }
 
 /**
- * Returns the error after which the machine cannot be used any more. If a later
- * release has written the command or the snapshot, the machine has no fault.
+ * Wraps an error that leaves the machine unusable. `unsupportedFormat` keeps
+ * its code, because data from a later release is not the machine's fault.
  */
 export function fatalError(
   action: string,
@@ -315,7 +310,6 @@ export function fatalError(
     : error;
 }
 
-/** Returns the error for a machine that threw `cause`. */
 export function machineFailed(
   action: string,
   cause: unknown,

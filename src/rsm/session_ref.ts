@@ -13,8 +13,8 @@ export interface SessionRef {
   readonly client: string;
   /**
    * A random number that identifies the `Session` object that chose the
-   * sequence, or 0 if the caller chose it. Each nonce has sequences of its own,
-   * so a `Session` object need not know which ones others have used.
+   * sequence, or 0 if the caller chose it. Each nonce has its own sequence
+   * space, so `Session` objects need not coordinate.
    */
   readonly nonce: number;
   /** A safe integer ≥ 0. Every new command of the client has a new sequence. */
@@ -35,7 +35,6 @@ export type SessionTuple = readonly [
   afterIndex: LogIndex | null,
 ];
 
-/** Maximum length of a client id. */
 export const MAX_CLIENT_LENGTH: number = 128;
 
 const CLIENT_ID = /^[\x20-\x7e]{1,128}$/;
@@ -45,7 +44,6 @@ export function isClientId(client: unknown): client is string {
   return typeof client === "string" && CLIENT_ID.test(client);
 }
 
-/** Returns true if `sequence` is a valid sequence: a safe integer ≥ 0. */
 export function isSequence(sequence: unknown): sequence is number {
   return typeof sequence === "number" && Number.isSafeInteger(sequence) &&
     sequence >= 0;
@@ -57,8 +55,8 @@ export function sessionToTuple(ref: SessionRef): SessionTuple {
 }
 
 /**
- * Reads a reference from the first four items of a decoded array. It does
- * without zod, because every member calls it for every command of a session.
+ * Reads a reference from the first four items of a decoded array. Avoids zod,
+ * because every member runs this for every session command.
  *
  * @throws {Error} If the items are malformed.
  */

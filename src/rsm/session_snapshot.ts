@@ -72,11 +72,10 @@ const bodyFrame = z.union([
   z.tuple([z.literal(KIND.end), count, count]),
 ]);
 
-/** The content of the section. */
 export interface SessionSection {
   /** Index at which the snapshot was taken. */
   readonly index: LogIndex;
-  /** No later entry of the snapshot has changed the machine. */
+  /** The last entry in the snapshot that may have changed the machine. */
   readonly changedIndex: LogIndex;
   /** The last entry with events. A feed after this index has no gap. */
   readonly eventIndex: LogIndex;

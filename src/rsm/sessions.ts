@@ -4,7 +4,7 @@
  * a clock, a role or a batch size (H103, H106). It contains no results, see
  * `stored_results.ts`.
  *
- * The table is bounded, so it knows less and less about an idle client:
+ * The table is bounded, so an idle client is evicted in stages:
  *
  * - *Active*: the table lists its newest commands.
  * - *Retired*: the table has only its highest sequence.
@@ -13,8 +13,8 @@
  * A command is applied only if the table can prove that it is new. For a
  * forgotten client, the proof depends on the kind of the command:
  *
- * - An *anchored* command says after which index all its copies are. It is new
- *   if no forgotten command is after that index.
+ * - An *anchored* command names an index that precedes all its copies. It is
+ *   new if no forgotten command is after that index.
  * - A *plain* command has only a name and a sequence. It is new if no forgotten
  *   command has that sequence or a higher one.
  *
@@ -33,7 +33,7 @@ import type { SessionRef } from "./session_ref.ts";
 /** A command that the group has applied. */
 export interface AppliedCommand {
   readonly sequence: number;
-  /** Tells a retry from another command with the same sequence. */
+  /** Distinguishes a retry from a different command with the same sequence. */
   readonly digest: number;
   /** Index of the copy that was applied. */
   readonly index: LogIndex;
@@ -53,7 +53,7 @@ export interface ClientRecord {
   readonly isCleared: boolean;
 }
 
-/** The low-water marks that stand for all forgotten clients. */
+/** The low-water marks shared by all forgotten clients. */
 export interface ForgottenMarks {
   /** Highest index of a forgotten anchored command, or 0. */
   readonly index: LogIndex;
@@ -63,7 +63,7 @@ export interface ForgottenMarks {
 
 /** The decision about a committed command. */
 export type Admission =
-  /** `dropped` are the indexes of the commands that made room for this one. */
+  /** `dropped` holds the indexes of the commands evicted to make room. */
   | { readonly type: "apply"; readonly dropped: readonly LogIndex[] }
   | { readonly type: "retry"; readonly firstIndex: LogIndex }
   /** Another command was applied with this sequence. */
@@ -107,7 +107,7 @@ export class Sessions {
    * of a `Map` is slow.
    */
   #newestKey: string | undefined;
-  /** The last anchored client. Building and hashing its key is slow as well. */
+  /** Caches the last anchored client's key, which is slow to build and hash. */
   #lastAnchored = { client: "", nonce: -1, key: "" };
 
   /** Creates an empty table, or one with the content of a snapshot. */
@@ -126,7 +126,6 @@ export class Sessions {
     }
   }
 
-  /** The current limits. */
   get limits(): SessionLimits {
     return this.#limits;
   }
@@ -158,8 +157,8 @@ export class Sessions {
   }
 
   /**
-   * Decides about the command at `index`, and records it if it is new. An
-   * active client becomes the most recently used one.
+   * Classifies the command at `index`, and records it if it is new. An active
+   * client becomes the most recently used one.
    */
   admit(ref: SessionRef, index: LogIndex, digest: number): Admission {
     const { sequence } = ref;
@@ -235,8 +234,8 @@ export class Sessions {
   }
 
   /**
-   * Returns a hash of the whole table. If two members have different ones at
-   * the same index, their states have diverged. Takes O(commands).
+   * Returns a hash of the whole table. Different hashes at the same index mean
+   * that two members have diverged. Takes O(commands).
    */
   checksum(): number {
     let hash = 0;
@@ -259,16 +258,16 @@ export class Sessions {
     return hash;
   }
 
-  /** Returns why a command that the table does not list may not be new. */
+  /** Returns a refusal unless an unlisted command is provably new. */
   #refusal(
     { afterIndex, client, sequence }: SessionRef,
     index: LogIndex,
     { lowWaterMark }: ClientRecord,
   ): Admission | undefined {
     if (this.#retiredPlain.get(client)?.isCleared) return { type: "cleared" };
-    // Having a record proves nothing, because the client may have been
-    // forgotten before it got this record. An index that the log has not passed
-    // comes from another log, for example from before a restore.
+    // A record proves nothing, because the client may have been forgotten
+    // before the record was created. An `afterIndex` at or beyond this entry
+    // comes from another log, such as the one before a restore.
     if (
       afterIndex !== null &&
       (afterIndex < this.#forgotten.index || afterIndex >= index)
@@ -306,7 +305,7 @@ export class Sessions {
     return isAnchored(key) ? this.#retiredAnchored : this.#retiredPlain;
   }
 
-  /** Returns an active record of the client that this table may change. */
+  /** Returns a writable active record, copying it if a fork shares it. */
   #activate(known: ClientRecord): ActiveRecord {
     const { key } = known;
     const active = this.#active.get(key);

@@ -2,9 +2,10 @@
  * Executes requests on a leader before it appends them, for a machine with the
  * method `fork`.
  *
- * Every request becomes exactly one entry, so the requests of a chunk keep their
- * positions, and even a refusal reaches its caller only through the log. That
- * matters because a leader that is cut off decides on writes that never commit.
+ * Every request becomes exactly one entry, so the requests of a chunk keep
+ * their positions, and even a refusal reaches its caller only through the log.
+ * This matters because a partitioned leader bases its decisions on writes that
+ * will never commit.
  *
  * @module
  */
@@ -25,7 +26,7 @@ import {
 } from "./control_entries.ts";
 import type { Sessions } from "./sessions.ts";
 
-/** The entries that the leader will append in one piece. */
+/** Entries that the leader will append together. */
 export interface Chunk {
   /** The entry of the first request. */
   readonly first: EntryId;
@@ -114,7 +115,7 @@ export class Speculation<C> {
         isNew ? [this.#fork.execute(command, { index, term, maxBytes })] : [],
       );
     } catch (error) {
-      // Only with a `RaftError` does the fork promise that it is unchanged.
+      // Only a `RaftError` guarantees that the fork is unchanged.
       if (isRaftError(error)) return decline(error);
       return this.#abandon("machineFailed", messageOf(error));
     }
@@ -136,7 +137,7 @@ export class Speculation<C> {
     return decline(new RaftError(code, `Cannot execute the command: ${why}`));
   }
 
-  /** Does to the fork what a control entry will do to the members. */
+  /** Mirrors the effect of a control entry in the fork. */
   #follow(control: ControlEntry): void {
     if (control.type === "limits") this.#sessions.setLimits(control.limits);
     if (control.type === "clear") this.#sessions.clear(control.client);

@@ -1,9 +1,9 @@
 /**
- * The results of the commands in the session table, with which a member
- * responds to retries. No decision of the table depends on them: without its
- * result, a retry fails with `sessionExpired`, and is still not applied. That
- * matters for a machine with its own disk, whose member loses results in a
- * restart, because a replay of the log does not compute them again.
+ * Caches the results of session commands to answer retries. The session table
+ * never depends on this cache: a retry whose result is missing fails with
+ * `sessionExpired` and is not reapplied. This matters for a machine with its
+ * own disk, which loses results on restart because replay does not recompute
+ * them.
  *
  * @module
  */
@@ -12,8 +12,8 @@ import type { LogIndex } from "../core/types.ts";
 import { FifoMap } from "./fifo_map.ts";
 
 /**
- * Holds a result. The iterator of a map can keep deleted entries in memory for
- * a while, so the box of a removed result is emptied.
+ * A map iterator can keep deleted entries alive, so results are boxed and the
+ * box is emptied on removal.
  */
 interface Box {
   bytes: Uint8Array;
@@ -72,7 +72,6 @@ export class StoredResults {
     }
   }
 
-  /** Changes the limit on the total size. */
   setLimit(maxBytes: number): void {
     this.#maxBytes = maxBytes;
     this.#shrink();

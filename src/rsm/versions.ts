@@ -63,8 +63,7 @@ export function readVersions(
 }
 
 /**
- * Returns the error with which a member refuses a call if the state is newer than
- * its release. Otherwise returns `undefined`.
+ * Returns an `outdated` error if the state is newer than the member's release.
  */
 export function outdatedError(
   action: string,

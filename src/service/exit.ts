@@ -21,8 +21,8 @@ import { sleep } from "../util/timers.ts";
 export type ExitCode = 0 | 1 | 2 | 3;
 
 /**
- * After these errors, the same program fails again with the same data. A machine
- * may have failed because of its own files, so `machineFailed` is not among them.
+ * Errors that would recur after a restart. `machineFailed` is not among them,
+ * because the cause may lie in the machine's own files.
  */
 const FINAL_CODES: ReadonlySet<unknown> = new Set<RaftErrorCode>([
   "corrupt",
@@ -34,12 +34,12 @@ const FINAL_CODES: ReadonlySet<unknown> = new Set<RaftErrorCode>([
   "unsupportedFormat",
 ]);
 
-/** How long the process waits for the reader of its last log lines. */
+/** How long to wait for the log to be flushed before exiting. */
 const LAST_LINES_MS = 1_000;
 
 /**
- * Returns the exit code for the error of a start, or for the reason with which
- * `closed` of a member resolves.
+ * Returns the exit code for a startup error, or for the reason that
+ * `member.closed` resolves with.
  *
  * @example
  * ```ts
@@ -62,8 +62,8 @@ export function exitCodeOf(error: unknown): ExitCode {
 }
 
 /**
- * Writes the error of a start to standard error, and ends the process with
- * {@linkcode exitCodeOf} this error.
+ * Writes a startup error to standard error, and exits with the code from
+ * {@linkcode exitCodeOf}.
  *
  * @example
  * ```ts ignore

@@ -94,8 +94,8 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
   readonly tcp?: Omit<TcpTransportOptions, "secret"> | undefined;
   /**
    * Serves the dashboard, health checks, metrics and admin API over HTTP. The
-   * server runs from before the member has its id until the member stops. If
-   * your program has its own server, mount `adminApp` there instead.
+   * server starts before the member has an id, and stops with it. If your
+   * program has its own server, mount `adminApp` there instead.
    */
   readonly admin?: AdminServerOptions | undefined;
   /** Storage to use instead of the write-ahead log in `directory`. */
@@ -106,10 +106,9 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
   readonly recovery?:
     | MemberOptions<C, R, Q, A, E>["recovery"] & {
       /**
-       * Restores this member's data from a backup, like `balsa restore`. This
-       * happens only if `directory` is missing or empty. Otherwise, the member
-       * continues from its data and ignores the backup. So you can use the same
-       * options for every start.
+       * Restores this member's data from a backup, like `balsa restore`. The
+       * backup is ignored unless `directory` is missing or empty, so you can
+       * use the same options for every start.
        *
        * The backup becomes a new cluster with the name `deployment`, which must
        * differ from the old name. Start all of its `members` with the same
@@ -220,9 +219,9 @@ export async function startMember<C, R, Q = void, A = unknown, E = C>(
 }
 
 /**
- * Ends a start on SIGTERM or SIGINT. The first process of a container ignores
- * signals without a listener, and `shutDownOnSignal` comes only after the start,
- * which can wait for other servers indefinitely.
+ * Aborts startup on SIGTERM or SIGINT. PID 1 ignores signals that have no
+ * listener, and `shutDownOnSignal` is installed only after startup, which can
+ * wait for other servers indefinitely.
  */
 async function startAsInit<Started extends { stop(): Promise<void> }>(
   start: (signal: AbortSignal) => Promise<Started>,
@@ -246,7 +245,7 @@ async function storageOf(settings: Settings): Promise<Storage> {
   const { directory, group, recovery, storage } = settings;
   if (storage !== undefined) {
     if (directory === undefined) return storage;
-    // The caller expects data on disk, but the storage may be one in memory.
+    // The caller expects data on disk, but `storage` may be in-memory.
     throw new RangeError(
       `${ACTION}: \`directory\` cannot be combined with \`storage\`. Leave out \`storage\` to keep the data in the directory`,
     );

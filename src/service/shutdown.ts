@@ -37,22 +37,22 @@ export interface ShutdownOptions {
    */
   readonly close?: (() => unknown) | undefined;
   /**
-   * Milliseconds for which the service is no longer ready, but still accepts
-   * requests. Load balancers must notice in this time that it will stop.
+   * Milliseconds to keep serving while failing readiness checks, so that load
+   * balancers can move traffic elsewhere.
    *
    * @default {1_000}
    */
   readonly drainMs?: number | undefined;
   /**
-   * Milliseconds that running requests may take after the call of `close`. Then
-   * the member stops anyway, which also ends all streams that read from `watch`.
+   * Milliseconds that in-flight requests get to finish after `close`. The
+   * member then stops regardless, which also ends all `watch` streams.
    *
    * @default {5_000}
    */
   readonly graceMs?: number | undefined;
   /**
-   * Also begins the shutdown. If you abort it with an error, or with the reason
-   * why a member has stopped, the exit code reports a failure.
+   * Triggers the shutdown when aborted. If the abort reason is an error or a
+   * member's `StopReason`, the exit code reports a failure.
    */
   readonly signal?: AbortSignal | undefined;
   /**
@@ -78,15 +78,15 @@ type Target = AnyGroup | StoppableHost;
 
 /** How long a leader tries to transfer the leadership. */
 const HAND_OVER_MS = 2_000;
-/** How long a member still responds to other members after it was the leader. */
+/** How long a former leader keeps answering forwarded writes. */
 const LATE_WRITES_MS = 500;
 /** How long the transfer and the stop may take together. */
 const STOP_MS = 10_000;
-/** How long the requests that the stop has ended may take to respond. */
+/** How long requests interrupted by the stop get to send their responses. */
 const LAST_RESPONSES_MS = 1_000;
 /** How long a removed host waits for groups that have no leader. */
 const REMOVAL_MS = 60_000;
-/** Time between two searches for idle connections of `node:http`. */
+/** Interval for closing idle `node:http` connections. */
 const IDLE_MS = 100;
 /** Longer timers fire immediately. */
 const MAX_MS = 2 ** 31 - 1;
@@ -120,10 +120,11 @@ type Settings = z.output<typeof OPTIONS>;
  * once. A host shuts down by itself only if a failure leaves none of its members
  * running, for example because its disk is full.
  *
- * A catalog, its member and its host all stand for the whole host, which also shuts
- * down when the catalog's member fails. If that member was removed, the host first
- * waits until no group needs it, or until its groups have no leader after a minute.
- * You can pass the host before its catalog has started.
+ * If you pass a catalog, its member or its host, the whole host shuts down. A
+ * failure of the catalog's member also triggers the shutdown. If that member
+ * was removed, the host first waits until no group needs it, or until its
+ * groups have no leader after a minute. You can pass the host before its
+ * catalog has started.
  *
  * If your program calls `stop()` itself, or `bun --hot` reloads it, this function
  * only calls `close` and resolves, and the process continues.
@@ -212,8 +213,8 @@ class Shutdown {
     const target = this.#target;
     for await (const event of target.events({ signal: this.#done.signal })) {
       if (event.type !== "stopped" || event.reason.code === "stopped") continue;
-      // The other groups of a host still have clients. And a host from which a
-      // group was moved away may get further groups.
+      // A host keeps running for its other groups, and after a group has moved
+      // away, since it may be assigned new ones.
       const continues = "groups" in target &&
         (event.reason.code === "removed" || membersOf(target).length > 0);
       if (!continues) this.#failed(event.reason);
@@ -227,7 +228,7 @@ class Shutdown {
     const reason = await catalog.member.closed;
     if (reason.code === "stopped") return;
     if (reason.code === "removed") {
-      // Also if a signal ends the wait.
+      // Set first, because a signal may cut the wait short.
       this.#code = 3;
       await this.#untilRemoved(catalog);
     }
@@ -241,7 +242,7 @@ class Shutdown {
         return await catalog.untilRemoved({ signal, timeoutMs: REMOVAL_MS });
       } catch (error) {
         if (!isRaftError(error, "timeout")) return;
-        // A group that has no leader for so long may have been deleted.
+        // A group that stays leaderless this long may have been deleted.
         const isLed = membersOf(this.#target)
           .some((member) => member.status().leader !== null);
         const what = isLed ? "keeps running" : "stops, but a group may need it";
@@ -317,7 +318,7 @@ async function handOver(member: AnyGroup): Promise<boolean> {
     log.write("info", "transfer", line);
     return true;
   } catch (error) {
-    // Stop anyway. The other members then hold an election, which takes longer.
+    // Stop anyway: the others fall back to a slower election.
     const line = `${log.subject} could not transfer the leadership`;
     log.write("warn", "transfer", `${line}: ${messageOf(error)}`);
     return false;

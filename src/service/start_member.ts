@@ -120,7 +120,7 @@ export function startWithParts<C, R, Q, A, E>(
   serve?: (host: GroupHost) => Promise<() => Promise<void>>,
 ): Promise<RaftGroup<C, R, Q, A, E>> {
   const hostSettings = { ...options, address: addressIn(options) };
-  // This comes first, so that contradicting options create no files.
+  // Validate first, so that conflicting options create no files.
   const onlyGroup = groupSettings(options, hostSettings);
   if (machine === undefined) {
     checkWitness("Cannot start a member", onlyGroup, hostSettings.address);
@@ -133,7 +133,7 @@ export function startWithParts<C, R, Q, A, E>(
       close = await serve?.(host);
       return await host.startWithSettings(onlyGroup, machine);
     } catch (error) {
-      // Ignore a failure of `stop`. The caller must get the original error.
+      // A failure of `stop` must not mask the original error.
       await host.stop().catch(() => {});
       throw error;
     }
