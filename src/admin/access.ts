@@ -8,13 +8,13 @@ import { Problem } from "./problem.ts";
 /** The tokens that a server accepts. */
 export interface AccessTokens {
   /**
-   * Returns the tokens for all requests except those of administrators.
-   * Default: these requests need no token.
+   * Returns the tokens accepted for non-admin requests. Default: these requests
+   * need no token.
    */
   readonly client?: (() => readonly string[]) | undefined;
   /**
-   * Returns the tokens for all requests. Default: `client` is also valid for
-   * the requests of administrators.
+   * Returns the tokens accepted for every request. Default: `client` tokens
+   * also grant admin access.
    */
   readonly admin?: (() => readonly string[]) | undefined;
 }
@@ -24,7 +24,6 @@ type Role = "client" | "admin";
 
 const BEARER = /^bearer +([\x21-\x7e]+) *$/i;
 
-/** Returns true if requests of a role need a token. */
 export function needsToken(
   { admin, client }: AccessTokens,
   need: Role,
@@ -33,7 +32,7 @@ export function needsToken(
 }
 
 /**
- * Checks the header `Authorization` of a request.
+ * Checks a request's `Authorization` header.
  *
  * @param need Who may send the request.
  * @throws {Problem} 401 if the request has no valid token, and 403 if it has
@@ -70,8 +69,8 @@ export function checkAccess(
 }
 
 /**
- * Returns true if `sent` is one of the tokens. The duration depends only on the
- * length of `sent`, so it does not show how similar the texts are.
+ * Compares `sent` with the tokens in constant time: the duration depends on its
+ * length, but not on how much of it matches.
  */
 function includes(
   tokens: (() => readonly string[]) | undefined,
@@ -87,7 +86,7 @@ function includes(
   }).length > 0;
 }
 
-/** Returns true for a text that is long enough, and fits into a header. */
+/** A token must be long enough, and safe to send in a header. */
 export function isToken(value: unknown): value is string {
   return typeof value === "string" && /^[\x21-\x7e]{8,1000}$/.test(value);
 }

@@ -1,8 +1,8 @@
 /**
- * Puts the admin app together, and adds the routes that concern the whole host.
+ * Assembles the admin app and defines its host-level routes.
  *
- * The app may be mounted in another copy of Hono, whose contexts the handlers then
- * receive. The helpers of `hono/route` fail on those.
+ * The app may be mounted in a different copy of Hono. Its handlers then receive
+ * foreign contexts, on which the helpers of `hono/route` fail.
  *
  * @module
  */
@@ -35,7 +35,7 @@ import { processMetrics } from "./process_metrics.ts";
 import { restartPlanner } from "./restart_plan.ts";
 import { type GroupsBody, groupsSchema, restartPlanSchema } from "./schemas.ts";
 
-/** How an app is used. */
+/** Internal options, set by whatever embeds the app. */
 export interface AppUse {
   /** Creates and deletes groups in place of the catalog. */
   readonly changes?: GroupChanges | undefined;
@@ -47,7 +47,7 @@ export interface AppUse {
 
 const PROMETHEUS = "text/plain; version=0.0.4";
 
-/** Creates the app for options that were checked. */
+/** Creates the app from validated options. */
 export function createApp(
   host: GroupHost,
   settings: AdminSettings,
@@ -139,7 +139,7 @@ function addMetrics(app: OpenAPIHono, { guard, view }: Parts): void {
     request: NO_PARAMETERS,
     responses: streams(PROMETHEUS),
   }, (c) => {
-    // A name that is a number could be the label of another group.
+    // A numeric name could collide with another group's label.
     names = new Map(
       view.list().map((
         { group, name, raftGroup },
@@ -159,12 +159,12 @@ function addDashboard(app: OpenAPIHono, parts: Parts, use: AppUse): void {
     view.adopt(member);
     void reporter.follow(member);
   };
-  // The host no longer returns a member that has stopped.
+  // Keep a reference, because the host forgets a member once it stops.
   adopt(use.member);
   view.host.addMetrics({
     add: ({ group }) => group === view.first && adopt(view.host.member(group)),
   });
-  // With its own server, the app is not at the address for clients.
+  // A standalone admin server does not listen at `clientAddress`.
   const hasLinks = use.findRemote === undefined;
   const dashboard = new Dashboard(view, reporter, { ...settings, hasLinks });
   app.openapi({
@@ -189,7 +189,7 @@ function countCalls(host: GroupHost): Traffic {
   host.addMetrics({
     succeeded: (kind, ms) => traffic.succeeded(kind, ms),
     failed(kind, error) {
-      // Wrong and aborted calls say nothing about the health of the cluster.
+      // Invalid and aborted calls say nothing about the health of the cluster.
       if (isRaftError(error) && error.retryable) traffic.failed(kind);
     },
   });

@@ -8,7 +8,6 @@ import type { BackupOptions } from "../host/options.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
 import { NOT_CACHED, unavailable } from "./problem.ts";
 
-/** Settings of {@linkcode Backups}. */
 export interface BackupLimits {
   /** Maximum number of concurrent backups. @default {4} */
   readonly maxBackups?: number | undefined;
@@ -20,7 +19,6 @@ export interface BackupLimits {
   readonly backupStallMs?: number | undefined;
 }
 
-/** Headers of every backup response. */
 export const BACKUP_HEADERS: Readonly<Record<string, string>> = {
   "content-type": "application/octet-stream",
   "cache-control": NOT_CACHED,
@@ -37,7 +35,6 @@ export class Backups {
   /** Callbacks that abort the running backups. */
   readonly #running = new Set<(reason: string) => void>();
 
-  /** Creates a backup server. The limits apply to all backups together. */
   constructor(limits: BackupLimits = {}) {
     this.#most = limits.maxBackups ?? DEFAULT_MOST;
     this.#stallMs = limits.backupStallMs ?? DEFAULT_STALL_MS;
@@ -49,7 +46,7 @@ export class Backups {
   }
 
   /**
-   * Streams a backup at the pace of the client.
+   * Streams a backup with backpressure from the client.
    *
    * @throws {Problem} 503, if too many backups are running.
    * @throws {RaftError} If the group cannot start the backup.

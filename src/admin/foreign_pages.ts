@@ -1,10 +1,9 @@
 /**
- * Prevents cross-site request forgery (CSRF) by refusing requests of web pages
- * that belong to another origin.
+ * Prevents cross-site request forgery (CSRF) by refusing cross-origin requests.
  *
- * An attacker can make the host name of a foreign page resolve to the address
- * of this server (DNS rebinding). The browser then believes that the page comes
- * from this server. But the `Host` header still contains the attacker's name.
+ * With DNS rebinding, an attacker points their own host name at this server, so
+ * the browser treats their page as same-origin. The `Host` header still reveals
+ * the attacker's name.
  *
  * @module
  */
@@ -13,14 +12,13 @@ import { Problem } from "./problem.ts";
 /** Returns a header of a request. The name is in lower case. */
 export type HeaderReader = (name: string) => string | undefined;
 
-/** Hosts that are IP addresses or names of this host. */
+/** Matches IP addresses and `localhost` names. */
 const ADDRESS = /^(\[[\da-f:.]+\]|\d+(\.\d+){3}|(.+\.)?localhost)$/;
 
 /**
- * Refuses a request if its headers show that a foreign page has sent it.
- * Browsers describe the origin of the page in `Origin` or `Sec-Fetch-Site`.
- * Other programs send neither header. If a page uses HTTP, browsers also omit
- * both headers from some reads, see {@linkcode refuseUnknownHost}.
+ * Refuses cross-origin requests, which browsers reveal in `Origin` or
+ * `Sec-Fetch-Site`. Other clients send neither header. Over plain HTTP,
+ * browsers also omit both from some reads, see {@linkcode refuseUnknownHost}.
  *
  * @param names The host names of this server. `null` allows all names, which is
  *   safe if the request needs a token: a foreign page does not have it.
@@ -46,10 +44,10 @@ export function refuseForeignPage(
 }
 
 /**
- * Refuses a read if its `Host` header contains an unknown name. If the name of an
- * attacker's page points at this server, the browser omits `Origin` and
- * `Sec-Fetch-Site` from reads. They then look like reads of other programs, so
- * this check applies to all programs. Browsers send `Origin` with every write.
+ * Refuses a read whose `Host` header has an unknown name. After DNS rebinding,
+ * a browser's reads carry neither `Origin` nor `Sec-Fetch-Site` and look like
+ * any other client's, so this check applies to all clients. Browser writes
+ * always carry `Origin`.
  *
  * @param names The host names of this server.
  * @throws {Problem} 403.

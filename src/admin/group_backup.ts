@@ -11,16 +11,18 @@ import type { HostView, ListedGroup } from "./host_view.ts";
 
 /** Number of groups that are woken and captured at the same time. */
 const MAX_PARALLEL = 16;
-/** How often to capture the first group while the list keeps changing. */
+/**
+ * Maximum attempts to capture the first group while the list keeps changing.
+ */
 const ATTEMPTS = 5;
-/** Time until the next check whether a new group has started. */
+/** Polling interval while a new group starts. */
 const POLL_MS = 50;
 
 /** The options apply to each group. */
 type Options = BackupOptions & { readonly timeoutMs: number };
 
 /**
- * Captures the first group, and exactly the groups that were listed meanwhile.
+ * Captures the first group, and exactly the groups listed at that moment.
  *
  * @throws {RaftError} If a group cannot be captured.
  */

@@ -21,8 +21,7 @@ import { Problem } from "./problem.ts";
 export type Access = "open" | "read" | "watch" | "inspect" | "operate";
 
 /**
- * Returns why a request may come from another host, or `undefined` if it is
- * certain to come from this one.
+ * Returns why a request may be remote, or `undefined` if it is certainly local.
  */
 export type RemoteCheck = (request: HonoRequest) => string | undefined;
 
@@ -30,7 +29,7 @@ export type RemoteCheck = (request: HonoRequest) => string | undefined;
 export class Guard {
   readonly #tokens: AccessTokens;
   readonly #names: ReadonlySet<string>;
-  /** `undefined` if operating needs only the token, or nothing. */
+  /** Set only if `operate` access depends on the request being local. */
   readonly #findRemote: RemoteCheck | undefined;
 
   constructor(settings: AdminSettings, findRemote: RemoteCheck) {

@@ -11,7 +11,7 @@ import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
 import { sleep } from "../util/timers.ts";
 import { noSuchGroup, type Problem, unavailable } from "./problem.ts";
 
-/** A number as operators write it. */
+/** A decimal integer without leading zeros. */
 export const NUMBER: RegExp = /^(0|[1-9]\d{0,14})$/;
 
 /** A group that should run on this host. */
@@ -34,7 +34,7 @@ export class HostView {
   readonly #isAlone: boolean;
   readonly #namesAreNumbers: boolean;
   readonly #closing = new AbortController();
-  /** It is kept after a stop, so that operators can still ask for the reason. */
+  /** Kept after the member stops, so that operators can still ask why. */
   #firstMember: AnyGroup | undefined;
   #hasJoined = false;
 
@@ -100,14 +100,14 @@ export class HostView {
   }
 
   /**
-   * Returns a group of the catalog that does not count on this host yet, because
-   * the host is new or has lost its disk. Once the host has joined all groups, later
-   * ones do not count: each new group would make all hosts unready for a moment.
+   * Returns a catalog group that this host has yet to join, because the host is
+   * new or has lost its disk. Stops checking once all are joined, or each new
+   * group would briefly make every host unready.
    */
   unjoined(): number | undefined {
     const first = this.catalog?.member;
-    // With a single voter, no host may stop anyway. And after a recovery from one
-    // host, the groups that it had lost cannot be joined.
+    // Skip a single-voter cluster: no host may stop anyway, and after recovery
+    // from one host, the groups that it had lost cannot be joined.
     if (this.#hasJoined || !first || first.status().conf.voters.length < 2) {
       return undefined;
     }
@@ -129,8 +129,8 @@ export class HostView {
   }
 
   /**
-   * Returns the group that an operator means by a number or a name. The number
-   * wins, so that no name can hide another group.
+   * Resolves a group number or name. Numbers take precedence, so that a name
+   * cannot shadow another group.
    *
    * @throws {Problem} 404 or 503, if the text is neither.
    */
@@ -168,7 +168,7 @@ export class HostView {
       : noSuchGroup(group);
   }
 
-  /** Waits, but not beyond the stop of the host. */
+  /** Sleeps, waking early if the host stops. */
   pause(ms: number): Promise<void> {
     const { signal } = this.#closing;
     // After the stop, a loop that polls must not spin.
@@ -189,7 +189,6 @@ function settledRole(member: AnyGroup): string | undefined {
     : members.find((it) => it.id === id)?.role;
 }
 
-/** Returns true if a member is a witness, which keeps no data. */
 export function isWitness(member: AnyGroup): boolean {
   return member.status().conf.witnesses.includes(member.id);
 }

@@ -42,7 +42,7 @@ import {
   statusSchema,
 } from "./schemas.ts";
 
-/** What the handlers of the routes use. */
+/** The dependencies of the route handlers. */
 export interface Parts {
   readonly view: HostView;
   readonly guard: Guard;
@@ -50,7 +50,9 @@ export interface Parts {
   readonly settings: AdminSettings;
 }
 
-/** The name is unusual, so that it differs from those in a mount path. */
+/**
+ * Deliberately unusual, to avoid clashing with a parameter in the mount path.
+ */
 export const GROUP_PARAMETER = "groupNumber";
 
 /** Creates the routes. Without the parameter, they serve the first group. */
@@ -68,7 +70,10 @@ function groupOf(context: Context, view: HostView): number {
   return text === undefined ? view.first : view.resolve(text);
 }
 
-/** Takes no name, because an open route must not reveal which names exist. */
+/**
+ * Accepts only numbers, because an open route must not reveal which names
+ * exist.
+ */
 function numberOf(context: Context, { first }: HostView): number {
   const text = context.req.param(GROUP_PARAMETER) ?? `${first}`;
   if (NUMBER.test(text)) return Number(text);
@@ -182,7 +187,7 @@ function addBackupRoute(app: OpenAPIHono, parts: Parts): void {
       );
     }
     if (c.req.method === "HEAD") {
-      // A server may add the content length to the object that it is given.
+      // Copy the headers, because a server may add `Content-Length` to them.
       return new Response(null, { headers: { ...BACKUP_HEADERS } });
     }
     const backup = (options?: BackupOptions) =>
@@ -239,7 +244,7 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
     throw refuse("stopping", "the member is stopping");
   }
   const member = view.get(group);
-  // If the leader has failed behind a closed connection, the next check shows it.
+  // Reconnect idle links, so that the next check notices a failed leader.
   const context = LocalGroup.memberOf(member)?.context;
   context?.idleLinks.probe();
   const { appliedIndex, commitIndex, conf, leader, ready, stopped } = member

@@ -1,6 +1,5 @@
 /**
- * What all routes of the admin app have in common: access, validation and the
- * form of errors.
+ * Access control, validation and error responses for all admin routes.
  *
  * @module
  */
@@ -13,7 +12,7 @@ import type { Access, Guard } from "./guard.ts";
 import { describeFailure, NOT_CACHED, Problem } from "./problem.ts";
 import { type ErrorBody, errorSchema } from "./schemas.ts";
 
-/** The largest valid membership change has about half of this size. */
+/** About twice the size of the largest valid membership change. */
 const MAX_BODY_BYTES = 128 << 10;
 
 /** A JSON body in the definition of a route. */
@@ -52,9 +51,8 @@ export const NO_PARAMETERS: {
 } = { query: z.strictObject({}) };
 
 /**
- * Returns the parts of a route that say where it is and who may use it. Each route
- * has its own middleware, because a middleware for all paths would also run for
- * the routes of the app in which this one is mounted.
+ * Returns a route's method, path and access control. The middleware is per
+ * route, because a wildcard one would also run for the parent app's routes.
  */
 export function route<const Method extends string, const Path extends string>(
   method: Method,
@@ -89,7 +87,7 @@ export function route<const Method extends string, const Path extends string>(
 
 /**
  * Limits the size of a body, and lets the validator accept it with any content
- * type, because `curl -d` sends that of a form. An empty body counts as `{}`.
+ * type, because `curl -d` labels it as a form. An empty body counts as `{}`.
  */
 async function readAsJson({ req: request }: Context): Promise<void> {
   const chunks: Uint8Array[] = [];

@@ -42,7 +42,7 @@ export { Traffic } from "./dashboard/traffic.ts";
 export type { AdminOptions, GroupProblem, Tokens } from "./options.ts";
 
 /**
- * An app of Hono, without types for its routes.
+ * A Hono app with untyped routes.
  *
  * @internal
  */

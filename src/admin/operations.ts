@@ -1,5 +1,5 @@
 /**
- * What operators do with a group. Each operation works through any member.
+ * Administrative operations on a group, available through any member.
  *
  * @module
  */
@@ -29,11 +29,11 @@ import {
  */
 const SLOW_MS = 60_000;
 /**
- * A member waits this much longer than the member that it asks. The error of
- * that member contains the reason, but a timeout here would not.
+ * Added to the timeout of a remote call, so that the remote error, which has
+ * the reason, arrives before the local timeout.
  */
 const MARGIN_MS = 1_000;
-/** Time until the next check of the leader. */
+/** Polling interval while waiting for a leader. */
 const POLL_MS = 50;
 
 /** The operations on the groups of one host. */
@@ -102,7 +102,7 @@ export class Operations {
   /**
    * Transfers the leadership, and returns the new leader.
    *
-   * @param to Default: the leader chooses the member that is prepared best.
+   * @param to Default: the leader chooses the best candidate.
    */
   async transfer(group: number, to?: number): Promise<number | null> {
     const own = this.#view.get(group);
@@ -151,7 +151,7 @@ export class Operations {
     member: AnyGroup,
     { admit, expect, ...change }: ChangeBody,
   ): Promise<ChangedBody> {
-    // With this shorter time limit, an operator soon learns of a missing quorum.
+    // Fail fast if there is no quorum.
     await requireQuorum(member, "change the members", this.#timeoutMs);
     const deadline = performance.now() + SLOW_MS;
     const options = { timeoutMs: SLOW_MS };
@@ -164,7 +164,7 @@ export class Operations {
     const { conf: { addresses, version, voters } } = await member
       .changeMembership(change, { ...options, expect });
     if (member.group === this.#view.first && change.remove?.length) {
-      // Until then, a group may need the votes of the removed members.
+      // Wait for the other groups, which may still need the removed voters.
       const timeoutMs = Math.max(1, deadline - performance.now());
       await this.#view.catalog?.untilRemoved({ timeoutMs });
     }
@@ -172,7 +172,6 @@ export class Operations {
   }
 }
 
-/** Returns what all responses say about a member. */
 export function describeMember(member: MemberStatus): MemberBody {
   const { address, id, lastContactMs: ms, matchIndex: match, role } = member;
   return { id, address, role, match, lastContactMs: ms && Math.round(ms) };

@@ -16,15 +16,15 @@ import { isToken } from "./access.ts";
 import type { Traffic } from "./dashboard/traffic.ts";
 
 /**
- * A token of 8 to 1,000 visible ASCII characters, or a function that returns all
- * valid tokens. The function is called for each request, so a program can
- * replace a token while it runs.
+ * A token of 8 to 1,000 visible ASCII characters, or a function that returns
+ * all valid tokens. The function is called for each request, so tokens can be
+ * rotated at runtime.
  */
 export type Tokens = string | (() => readonly string[]);
 
 /** A problem that only the program can detect. */
 export interface GroupProblem {
-  /** A part of a sentence, for example `the queue is full`. */
+  /** A sentence fragment, for example `the queue is full`. */
   readonly summary: string;
   /** Whole sentences that say what an operator can do. */
   readonly advice: string;
@@ -33,10 +33,10 @@ export interface GroupProblem {
 /** Options of {@linkcode adminApp}. */
 export interface AdminOptions {
   /**
-   * The token of operators, who send it as `Authorization: Bearer TOKEN`. Only
-   * the health checks, the empty page of the dashboard and the OpenAPI document
-   * work without it. The value `undefined` is refused, because it usually comes
-   * from a missing environment variable.
+   * The operator token, sent as `Authorization: Bearer TOKEN`. Only the health
+   * checks, the empty page of the dashboard and the OpenAPI document work
+   * without it. The value `undefined` is refused, because it usually comes from
+   * a missing environment variable.
    *
    * @default {none, so the app changes nothing and hands out no data}
    */
@@ -82,8 +82,9 @@ export interface AdminOptions {
    */
   readonly group?: number | undefined;
   /**
-   * For a catalog whose names are all numbers from 2. Routes, lists and metrics
-   * then use these numbers instead of those that the catalog has issued.
+   * Set this if all names in the catalog are numbers, 2 or higher. Routes,
+   * lists and metrics then use these numbers instead of those that the catalog
+   * has issued.
    *
    * @default {false}
    */
@@ -112,7 +113,7 @@ export interface AdminSettings extends AdminOptions {
 }
 
 const TOKEN = "a token of 8 to 1000 visible ASCII characters, or a function";
-// With `found`, the error message does not contain the token.
+// `found` keeps the token out of the error message.
 const tokens = z.custom<Tokens>(
   (value) => isToken(value) || typeof value === "function",
   { error: TOKEN, params: { found: "is not valid" } },
@@ -135,7 +136,7 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<AdminOptions>,
 );
 
-/** The beginning of the errors for wrong options. */
+/** The prefix of option errors. */
 export const ACTION = "Cannot create the admin app";
 
 /** @throws {TypeError | RangeError} If an option is wrong. */

@@ -1,6 +1,6 @@
 /**
- * Runs operations of the admin app on other members, over the Raft transport. So
- * a member needs neither the HTTP address of another member nor its token.
+ * Runs admin operations on other members over the Raft transport, which
+ * requires neither their HTTP addresses nor their tokens.
  *
  * @module
  */
@@ -19,7 +19,7 @@ export interface Target {
 }
 
 /**
- * Runs an operation on a member, which may be that of this host.
+ * Runs an operation on a local or remote member.
  *
  * @throws {Problem} 503 `unreachable` if the member does not respond.
  */
@@ -28,11 +28,11 @@ export type Operation<Input, Output> = (
   input: Input,
 ) => Promise<Output>;
 
-/** What an operation does. A request can arrive twice, which must do no harm. */
+/** An operation must tolerate duplicate requests. */
 interface Definition<Input, Output> {
   readonly input: z.ZodType<Input>;
   readonly output: z.ZodType<Output>;
-  /** True if it changes something. Then only members of the group may ask. */
+  /** True for a mutation, which only members of the group may request. */
   readonly changes?: boolean;
   run(member: AnyGroup, input: Input): Output | Promise<Output>;
 }
@@ -48,7 +48,10 @@ const failureSchema = z.object({
   body: errorSchema,
 });
 
-/** Lets other members run an operation on this host, and the other way round. */
+/**
+ * Serves an operation to peers, and returns a function that calls it on any
+ * member.
+ */
 export function shareOperation<Input, Output>(
   view: HostView,
   operation: string,
@@ -96,7 +99,6 @@ export function shareOperation<Input, Output>(
   };
 }
 
-/** Creates the error for an id that the group does not have. */
 export function unknownMember(action: string): Problem {
   const message = `Cannot ${action}: the group has no such member`;
   return new Problem(400, "unknownMember", message);

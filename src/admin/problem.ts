@@ -7,18 +7,17 @@ import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { ErrorBody } from "./schemas.ts";
 
-/** An error with the HTTP response that it causes. */
+/** An error that maps to an HTTP response. */
 export class Problem extends Error {
   /** The HTTP status. */
   readonly status: number;
-  /** The `code` in the response body, for programs. */
+  /** The machine-readable `code` in the response body. */
   readonly code: string;
   /** Additional headers. */
   readonly headers: Readonly<Record<string, string>>;
   /** Additional fields of `error` in the response body. */
   readonly details: Readonly<Record<string, unknown>>;
 
-  /** Creates an error. `message` is for people. */
   constructor(
     status: number,
     code: string,
@@ -69,7 +68,6 @@ export function unavailable(
   return new Problem(503, code, message, { details, headers });
 }
 
-/** Creates the error for a group that does not exist. */
 export function noSuchGroup(group: number | string): Problem {
   return new Problem(404, "noSuchGroup", `Group ${group} does not exist`);
 }
@@ -91,8 +89,8 @@ export function otherMethod(
 }
 
 /**
- * Makes a linearizable read before a change. If it fails, the client knows that
- * nothing has changed.
+ * Confirms the quorum with a linearizable read before a change, so that a
+ * failure can be reported as `notAppended`.
  *
  * @param action What the error calls the change, such as `create group 7`.
  * @throws {RaftError} If no quorum responds in time.
@@ -136,7 +134,7 @@ export function describeFailure(error: unknown, method: string): Failure {
   }
   const known = isRaftError(error) ? error : undefined;
   const status = known?.httpStatus ?? 500;
-  // The error of a read has no outcome, but a write may have needed the read.
+  // A write can fail with the error of an internal read, which has no outcome.
   const outcome = known?.outcome ?? (isWrite ? "unknown" : undefined);
   const headers = status === 503 && text.code !== "unsupported"
     ? { "retry-after": RETRY_AFTER_SECONDS }

@@ -25,7 +25,7 @@ const METRICS: readonly (readonly [
   [
     "open_fds",
     "Open files and sockets. Only on Linux.",
-    // Reading the directory needs one more file.
+    // Exclude the descriptor used to read the directory.
     () => readdirSync("/proc/self/fd").length - 1,
   ],
   [
@@ -38,7 +38,7 @@ const METRICS: readonly (readonly [
   ],
 ];
 
-/** Returns the metrics in the text format of Prometheus. */
+/** Returns the metrics in the Prometheus text format. */
 export function processMetrics(): string {
   const text = new MetricsText();
   for (const [name, help, read] of METRICS) {

@@ -1,5 +1,5 @@
 /**
- * Decides which members may stop without an interruption of the cluster.
+ * Decides which members can be stopped without downtime.
  *
  * @module
  */
@@ -12,7 +12,6 @@ import { shareOperation } from "./peers.ts";
 import { unavailable } from "./problem.ts";
 import type { MembersBody, PlannedMember, RestartPlanBody } from "./schemas.ts";
 
-/** The state of a member. */
 export type MemberState = Omit<PlannedMember, "permanent" | "reason">;
 
 /** The state of a group, as reported by a ready member. */
@@ -27,7 +26,7 @@ export interface GroupState {
 
 /** With fewer voters, the cluster needs all of them for every write. */
 const LEAST_VOTERS = 3;
-/** End of each reason that remains until the operator adds a voter. */
+/** The suffix that marks a reason as permanent. */
 const ADVICE = "add a voter first";
 
 const readinessSchema = z.object({
@@ -132,8 +131,8 @@ async function runsMember(
 }
 
 /**
- * Returns the groups of this host that decide the plan: the first two, and one
- * with other voters than the first group. A host can have thousands of groups.
+ * Samples the groups that determine the plan, since a host can have thousands:
+ * the first two, and one whose voters differ from the first group's.
  */
 function sampleGroups(view: HostView, first: AnyGroup): GroupState[] {
   const hosts = first.status().members;

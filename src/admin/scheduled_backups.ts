@@ -1,9 +1,8 @@
 /**
  * Takes a backup in each period, and deletes old ones.
  *
- * The periods are aligned to the wall clock, and the names in the destination show
- * which of them have a backup. So the schedule needs no state of its own that a
- * restart or a new leader could lose.
+ * Periods are aligned to the wall clock, and the file names show which ones
+ * have a backup, so the schedule has no state to lose in a restart or failover.
  *
  * @module
  */
@@ -88,11 +87,11 @@ interface BackupSource {
 }
 
 const DEFAULT_KEEP = 48;
-/** Longest time between two checks whether a backup is due. */
+/** Maximum interval between checks for a due backup. */
 const CHECK_MS = 5_000;
-/** Pause after a failure. Each further pause is twice as long, up to a period. */
+/** Initial backoff after a failure. It doubles up to half a period. */
 const RETRY_MS = 30_000;
-/** A backup may take a whole period, and at least this long. */
+/** A backup times out after one period, but no sooner than this. */
 const LEAST_LIMIT_MS = 3_600_000;
 /** Time limit for the capture of each group of a host. */
 const CAPTURE_MS = 30_000;
@@ -130,8 +129,9 @@ type Settings = z.output<typeof OPTIONS>;
  * destination has none for the current period, so neither restarts nor elections
  * skip a period. A failure is logged as a warning, and the backup is retried.
  *
- * For a host, each backup contains all its groups, and the leader of the group with
- * the lowest number takes it. A catalog and its member stand for their host.
+ * For a host, each backup contains all its groups, and the leader of the group
+ * with the lowest number takes it. Passing a catalog or its member is the same
+ * as passing its host.
  *
  * Old backups are deleted only after a new one was stored. Files with other names,
  * and the backups of other clusters, are never deleted.
@@ -277,8 +277,8 @@ class Schedule {
       await upload(backup, store, name, signal);
       this.#donePeriod = period;
       report(source, "info", `stored the backup ${name}`);
-      // A backup with a later time or index does not precede the new one. A clock
-      // was wrong, or the cluster has lost its data and was bootstrapped again.
+      // Never delete a backup with a later time or index: either a clock was
+      // wrong, or the cluster lost its data and was bootstrapped again.
       const older = stored.filter((it) => it.atMs < nowMs && it.index <= index);
       for (const old of older.slice(keep - 1)) {
         await unlessAborted(store.delete(old.name), signal).catch((error) => {
@@ -340,7 +340,7 @@ async function upload(
   const stream = new ReadableStream<Uint8Array>({
     async pull(controller) {
       const { done, value } = await chunks.next();
-      // A store that still reads must not take a part for the whole backup.
+      // The store must not mistake a truncated backup for a complete one.
       if (isOver || signal.aborted) throw new Error("The backup was aborted");
       // A machine may reuse the memory of its chunks.
       if (done !== true) return controller.enqueue(new Uint8Array(value));

@@ -48,7 +48,6 @@ export interface MembersBody {
   })[];
 }
 
-/** The id and the address of a member. */
 interface Location {
   readonly id: number;
   readonly address: string;
@@ -109,7 +108,7 @@ export interface GroupsBody {
   }[];
 }
 
-/** A member with the decision whether it may stop. */
+/** A member, and whether it is safe to stop. */
 export interface PlannedMember {
   readonly id: number;
   readonly role: MemberRole;
@@ -131,7 +130,7 @@ export interface PlannedMember {
  * member that has not joined yet, the route responds with status 503.
  */
 export interface RestartPlanBody {
-  /** In the order in which to restart them: the leader is the last one. */
+  /** In restart order, with the leader last. */
   readonly members: readonly PlannedMember[];
 }
 

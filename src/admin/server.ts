@@ -26,7 +26,9 @@ const LOOPBACK = /^(127(\.\d+){3}|::1|\[::1\]|localhost)$/i;
 const PROXY_HEADER = /^(via|forwarded|x-forwarded-.*|x-envoy-.*|.*-ip)$/;
 /** An open dashboard or a backup must not delay the stop for longer. */
 const GRACE_MS = 1_000;
-/** Clients must not use up the files that the log and the members need. */
+/**
+ * Clients must not exhaust the file descriptors that the log and peers need.
+ */
 const MAX_CONNECTIONS = 256;
 
 /**
@@ -62,7 +64,7 @@ export function prepareServer(
       overrideGlobalObjects: false,
     });
     server.on("request", (request, response) => {
-      // By default, nginx adds no header, but it uses this old version.
+      // By default, nginx adds no proxy header, but HTTP/1.0 gives it away.
       if (request.httpVersion === "1.0") request.rawHeaders.push("via", "1.0");
       void respond(request, response);
     });
@@ -85,7 +87,7 @@ export function prepareServer(
   };
 }
 
-/** A proxy on this computer connects through loopback for remote clients. */
+/** Detects a local proxy, which makes remote clients appear on loopback. */
 function findProxy(headers: Record<string, string>): string | undefined {
   const name = headers.host?.replace(/:\d+$/, "") ?? "";
   const isDirect = LOOPBACK.test(name) &&

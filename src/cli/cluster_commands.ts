@@ -30,9 +30,9 @@ import {
 } from "./output.ts";
 import { jsonPost, ResponseError } from "./servers.ts";
 
-/** Time until the next check whether a member is ready. */
+/** Polling interval of `ready --wait`. */
 const POLL_MS = 250;
-/** How long a member may take to say whether it is ready. */
+/** Timeout of one readiness request. */
 const RESPONSE_MS = 2_000;
 
 /** `members` */
@@ -116,7 +116,7 @@ export async function moveMembers(call: Call): Promise<ExitCode> {
 }
 
 /**
- * Returns the function of a command that takes members.
+ * Returns the handler for a command whose arguments are members.
  *
  * @param field The field of the request that lists these members.
  */
@@ -130,7 +130,7 @@ export function changeMembers(
 }
 
 /**
- * Returns the ids of members that the user has named by their id or address.
+ * Resolves member ids or addresses to ids.
  *
  * @throws {ExitError} Code 1, unless exactly one member has each address.
  */

@@ -1,6 +1,6 @@
 /**
- * The description of a program and its commands, and what a command gets when it
- * runs.
+ * Types that describe a program and its commands, and the context that a
+ * command runs in.
  *
  * @module
  */
@@ -25,7 +25,6 @@ import {
   Servers,
 } from "./servers.ts";
 
-/** A flag of a command. */
 export interface FlagSpec {
   /** Name after `--`. A flag takes a value either in all commands or in none. */
   readonly name: string;
@@ -37,7 +36,6 @@ export interface FlagSpec {
   readonly repeats?: boolean | undefined;
 }
 
-/** A command of a program. */
 export interface Command {
   /**
    * The placeholders of the arguments, see `forms.ts`. Brackets around a
@@ -71,7 +69,7 @@ export interface Program {
   readonly version: string;
   /** The first line of the help. */
   readonly about: string;
-  /** All commands, below the titles of the help. */
+  /** All commands, grouped by help heading. */
   readonly sections: Readonly<Record<string, Commands>>;
   /** The command that runs if the user names none. @default {"help"} */
   readonly defaultCommand?: string | undefined;
@@ -88,7 +86,6 @@ export interface ArgumentSpec {
   readonly repeats: boolean;
 }
 
-/** Returns the arguments that a command takes. */
 export function argumentsOf({ takes }: Command): ArgumentSpec[] {
   return takes.split(" ").filter((word) => /\w/.test(word)).map((word) => {
     const optional = /^\[(.*)\]$/.exec(word)?.[1];
@@ -108,13 +105,12 @@ export function variableOf(flag: string): string {
   return `BALSA_${flag.toUpperCase().replaceAll("-", "_")}`;
 }
 
-/** Turns the JSON of a response into text for people. */
+/** Formats a JSON response as human-readable text. */
 export type Describe = (json: string) => string;
 
 /**
- * Returns a function that describes responses of this form. If the JSON has
- * another form, for example because it comes from a later release, the function
- * only escapes control characters.
+ * Returns a formatter for responses that match `schema`. Other JSON, such as
+ * from a later release, is printed as is, with control characters escaped.
  */
 export function inWords<T>(
   schema: z.ZodType<T>,
@@ -130,13 +126,12 @@ function isJson(text: string): boolean {
   return parseOrNull(text) !== null;
 }
 
-/** A command as the user has entered it. Its arguments have the right form. */
+/** A command line whose arguments have been validated. */
 export interface ParsedCommand {
   readonly program: Program;
-  /** The name of the command. */
   readonly name: string;
   readonly command: Command;
-  /** The arguments that are not flags. */
+  /** Positional arguments. */
   readonly args: readonly string[];
   /** The flags in their order. An on/off flag has the value `"true"`. */
   readonly given: readonly (readonly [name: string, value: string])[];
@@ -151,14 +146,12 @@ interface Setting {
 /** One run of a command. */
 export class Call {
   readonly program: Program;
-  /** The name of the command. */
   readonly name: string;
-  /** The arguments that are not flags. */
+  /** Positional arguments. */
   readonly args: readonly string[];
   /** Values by flag name. An on/off flag has the value `"true"`. */
   readonly flags: ReadonlyMap<string, string>;
   readonly io: CommandIo;
-  /** The form of the output. */
   readonly form: "json" | "words";
   readonly #parsed: ParsedCommand;
   #servers: Servers | undefined;
@@ -290,8 +283,8 @@ export class Call {
   }
 
   /**
-   * Parses the files that are set. The returned function reads them again when
-   * they change, because a command that waits can run for a long time.
+   * Parses the configured files. The returned function reloads them on change,
+   * because a waiting command can run for a long time.
    */
   #read<T>(
     parse: (...texts: string[]) => T,

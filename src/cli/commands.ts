@@ -2,8 +2,8 @@
  * The table of the commands of `balsa`. The help, the checks of the arguments,
  * the completion in shells and `docs/reference/cli.md` come from this table.
  *
- * The code for data directories is loaded only by the commands that need it.
- * Otherwise it would take longer to start the other commands than to run them.
+ * The storage tools are imported lazily, because loading them takes longer than
+ * most commands take to run.
  *
  * @module
  */
@@ -113,7 +113,7 @@ function tool(name: ToolName): Command["run"] {
 }
 
 /**
- * Returns the commands that every program has, below the titles of the help.
+ * Returns the commands that every program has, grouped by help heading.
  *
  * @param connection The flags of all commands that send requests.
  */
@@ -482,7 +482,6 @@ created only after all checksums in the backup have been verified.`,
   },
 };
 
-/** The program `balsa`. */
 export const BALSA: Program = {
   name: "balsa",
   version: manifest.version,

@@ -1,6 +1,6 @@
 /**
- * Completion in shells, with `@bomb.sh/tab`. The script of a shell calls
- * `PROGRAM complete -- WORD…` each time the user presses the tab key.
+ * Shell completion with `@bomb.sh/tab`. The shell script calls
+ * `PROGRAM complete -- WORD…` on each press of the tab key.
  *
  * @module
  */
@@ -8,10 +8,9 @@ import { type Complete, RootCommand, ShellCompDirective } from "@bomb.sh/tab";
 import { argumentsOf, type Commands } from "./command.ts";
 import { choicesOf } from "./forms.ts";
 
-/** Returns the script that makes a shell complete the commands of a program. */
 export function completionScript(name: string, shell: string): string {
   return printedBy(() => new RootCommand().setup(name, name, shell)).join("\n")
-    // Otherwise bash completes no paths, and refuses a second script like this.
+    // Let bash fall back to paths, and load more than one such script.
     .replace(/^complete -F/m, "complete -o default -F")
     .replace(/^readonly /gm, "");
 }

@@ -51,7 +51,7 @@ export function linesOf(text: string): readonly string[] {
 
 /**
  * Checks that a certificate belongs to a key. On Deno, `createSecureContext`
- * accepts any texts, and then every handshake fails.
+ * accepts any strings, and then every handshake fails.
  */
 export function parsePair(
   certificates: string = "",

@@ -21,18 +21,15 @@ export const EXIT = {
   address: 4,
 } as const;
 
-/** One of the codes in {@linkcode EXIT}. */
 export type ExitCode = typeof EXIT[keyof typeof EXIT];
 
 /** Ends the program with a message and an exit code. */
 export class ExitError extends Error {
-  /** The exit code of the program. */
   readonly exitCode: ExitCode;
 
   /** What the program prints with `--json` instead of the message. */
   readonly json: string;
 
-  /** Creates an error that ends the program with `exitCode`. */
   constructor(
     exitCode: ExitCode,
     message: string,
@@ -51,7 +48,6 @@ export class ExitError extends Error {
   }
 }
 
-/** Creates an {@linkcode ExitError} for wrong usage. */
 export function usage(message: string): ExitError {
   return new ExitError(EXIT.usage, message);
 }

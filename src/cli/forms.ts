@@ -1,13 +1,13 @@
 /**
- * The forms of arguments and of the values of flags. A placeholder in the help,
- * such as `TIME` or `tcp|http`, stands for the same form in every command.
+ * Validates arguments and flag values. A placeholder in the help, such as
+ * `TIME` or `tcp|http`, means the same format in every command.
  *
  * @module
  */
 import { isWebSocketUrl } from "../util/websocket_url.ts";
 import { usage } from "./exit.ts";
 
-/** Says whether a text has a form, and describes the form for an error. */
+/** A predicate, and what the error message says was expected. */
 type Form = readonly [has: (text: string) => boolean, expected: string];
 
 const ID: Form = [isId, "a whole number of at least 1"];
@@ -15,7 +15,7 @@ const COUNT: Form = [(text) => /^\d{1,15}$/.test(text), "a whole number"];
 /** An empty path would mean the working directory. */
 const TEXT: Form = [() => true, "some text"];
 
-/** Values with other placeholders can be any text, also an empty one. */
+/** Any other placeholder accepts any string, even an empty one. */
 const FORMS: Readonly<Partial<Record<string, Form>>> = {
   DIR: TEXT,
   FILE: TEXT,

@@ -98,7 +98,6 @@ export async function runVerify(call: Call): Promise<ExitCode> {
   return isDamaged ? EXIT.failed : EXIT.ok;
 }
 
-/** Formats a verification as text. */
 export function* describeVerification(found: Verification): Generator<string> {
   const { directory, heldBy, verdict } = found;
   for (const { file, offset, type, what } of found.problems) {

@@ -1,5 +1,5 @@
 /**
- * Output of the commands for people: tables, sizes, times and progress.
+ * Human-readable output: tables, sizes, durations and progress.
  *
  * @module
  */
@@ -62,7 +62,6 @@ export function parseOrNull(text: string): unknown {
   }
 }
 
-/** Formats a number of bytes. */
 export function formatBytes(bytes: number): string {
   const units = ["bytes", "KiB", "MiB", "GiB", "TiB"];
   const unit = bytes < 1024
@@ -71,7 +70,6 @@ export function formatBytes(bytes: number): string {
   return `${(bytes / 1024 ** unit).toFixed(unit === 0 ? 0 : 1)} ${units[unit]}`;
 }
 
-/** Formats a duration. */
 export function formatMs(ms: number): string {
   if (ms < 1_000) return `${Math.round(ms)} ms`;
   return ms < 120_000
@@ -79,7 +77,6 @@ export function formatMs(ms: number): string {
     : `${Math.round(ms / 60_000)} min`;
 }
 
-/** Returns a bar that shows how much of the work is done. */
 export function progressBar(done: number, total: number): string {
   const share = total > 0 ? Math.min(1, done / total) : 1;
   const filled = "#".repeat(Math.round(share * BAR_WIDTH));
@@ -87,8 +84,8 @@ export function progressBar(done: number, total: number): string {
 }
 
 /**
- * Waits for `work`. Meanwhile, shows on a terminal what `describe` returns, and
- * the time since the start. Writes nothing if standard error is not a terminal.
+ * Shows the result of `describe` and the elapsed time until `work` settles.
+ * Writes nothing unless standard error is a terminal.
  */
 export async function showProgress<T>(
   { bar }: Pick<CommandIo, "bar">,
@@ -108,8 +105,7 @@ export async function showProgress<T>(
       await sleep(REDRAW_MS, { signal });
     }
   };
-  // Without a description, for example because a member does not respond, the
-  // work continues without progress.
+  // Progress is best effort: `describe` fails if a member does not respond.
   draw().catch(() => {});
   try {
     return await work;

@@ -1,5 +1,5 @@
 /**
- * The output of a process. A reader that stops reading never blocks the process.
+ * Process output that never blocks on a stalled reader.
  *
  * @module
  */
@@ -29,7 +29,7 @@ export interface CommandIo {
    * error is not a terminal.
    */
   readonly bar?: ((text: string) => void) | undefined;
-  /** True if people read standard output on a terminal. */
+  /** True if standard output is a terminal. */
   readonly isTerminal?: boolean | undefined;
   /**
    * Why `out` could not write a line, for example because the disk is full.
@@ -84,7 +84,6 @@ function drawBar(text: string): void {
   try {
     writeSync(2, `\r\x1b[K${text.slice(0, MAX_BAR_LENGTH)}`);
   } catch {
-    // The terminal accepts no output at the moment. The next text will replace
-    // this text anyway.
+    // The terminal is busy. The next redraw replaces this text anyway.
   }
 }

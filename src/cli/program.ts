@@ -53,7 +53,7 @@ package. For zsh, put the script after the call to compinit in your .zshrc.`,
   },
 };
 
-/** Returns the sections of a program, and that of the built-in commands. */
+/** Returns a program's sections, plus the one for built-in commands. */
 export function sectionsOf(program: Program): Program["sections"] {
   return { ...program.sections, Help: BUILT_IN };
 }
@@ -98,7 +98,7 @@ export async function runCommand(
   args: readonly string[],
   io: CommandIo,
 ): Promise<number> {
-  // The scripts of `completion` ask for the words that may follow.
+  // Called by the shell completion scripts.
   if (args[0] === "complete" && args[1] === "--") {
     const { completions } = await import("./completion.ts");
     io.out(completions(commandsOf(program), args.slice(2)));
@@ -249,7 +249,7 @@ export function termOf({ name, value }: FlagSpec): string {
 }
 
 function optionOf({ help, name, value }: FlagSpec): Option {
-  // Commander gives a meaning to some characters of our placeholders.
+  // Commander treats some characters in our placeholders as syntax.
   return new Option(`--${name}${value === undefined ? "" : " <value>"}`, help);
 }
 
@@ -291,7 +291,7 @@ function checkCommand(
     if (spec === undefined) throw refuse(`unknown option '--${flag}'`);
     const isRepeated = given.findIndex(([name]) => name === flag) < at;
     if (isRepeated && !spec.repeats) throw refuse(`--${flag} appears twice`);
-    // In a script, the value may have been an empty variable.
+    // An empty shell variable makes the next flag look like the value.
     if (value.startsWith("--") && !words.includes(`--${flag}=${value}`)) {
       throw refuse(`--${flag} needs a value`);
     }
@@ -306,7 +306,7 @@ function checkCommand(
   }
 }
 
-/** Adds to an error about wrong usage which help to read. */
+/** Appends a pointer to the relevant help to a usage error. */
 function withHint(error: unknown, program: Program, name: string): unknown {
   const isUsage = error instanceof ExitError && error.exitCode === EXIT.usage;
   if (!isUsage) return error;
@@ -314,7 +314,7 @@ function withHint(error: unknown, program: Program, name: string): unknown {
 }
 
 /**
- * Waits until the output is read, because it is the purpose of the command.
+ * Flushes the output before the command exits.
  *
  * @returns The exit code.
  * @throws {ExitError} Code 1, if the output of a successful command is lost.

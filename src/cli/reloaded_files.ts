@@ -14,11 +14,10 @@ export interface ReloadedFilesOptions<T> {
   /** Paths of the files that belong together. */
   readonly paths: readonly string[];
   /**
-   * Returns the value of the files' contents, which have the order of `paths`.
-   * Throws if a file is not valid.
+   * Parses the files' contents, given in the order of `paths`. Throws if one is
+   * invalid.
    */
   readonly parse: (...texts: readonly string[]) => T;
-  /** Writes a line to the log. */
   readonly log: (line: string, level: "info" | "warn") => void;
   /** The verb of the log line about new content. @default {"uses"} */
   readonly verb?: string | undefined;
@@ -27,8 +26,8 @@ export interface ReloadedFilesOptions<T> {
 }
 
 /**
- * The value of one or more files. It changes when the files do, so certificates
- * and tokens can be exchanged without a stop.
+ * A value parsed from files and reloaded when they change, so that certificates
+ * and tokens can be rotated without a restart.
  */
 export class ReloadedFiles<T> {
   readonly #options: ReloadedFilesOptions<T>;
@@ -54,7 +53,7 @@ export class ReloadedFiles<T> {
   }
 
   /**
-   * The value of the newest valid files. Looks for changes at most once a
+   * The value of the newest valid files. Checks for changes at most once a
    * second. Returns the same object as long as the files stay the same.
    */
   get value(): T {

@@ -1,6 +1,6 @@
 /**
- * The command `restart-plan`. It tells which members may stop without an
- * interruption of the cluster.
+ * The `restart-plan` command, which shows the members that can be stopped
+ * without downtime.
  *
  * @module
  */
@@ -14,7 +14,6 @@ import { EXIT, type ExitCode } from "./exit.ts";
 import { tableOf } from "./output.ts";
 import { ResponseError } from "./servers.ts";
 
-/** Time until the next check. */
 const POLL_MS = 250;
 
 /** The plan, and what it means for the member that the user has named. */
@@ -68,7 +67,7 @@ async function readVerdict(call: Call): Promise<Verdict> {
     ({ members } = await servers.read("/restart-plan", restartPlanSchema));
     [id] = await idsOf(call, call.args);
   } catch (error) {
-    // During a restart, the asked member may be down or without a leader.
+    // During a restart, the endpoint may be down or leaderless.
     if (error instanceof ResponseError && error.status < 500) throw error;
     return { members: [], reason: messageOf(error), permanent: false };
   }

@@ -18,7 +18,6 @@ export type ClientTls = Pick<FetchWithCaOptions, "ca" | "cert" | "key">;
 /** A request to a member. Without a signal, it has a timeout of 90 s. */
 export type CallInit = Omit<FetchWithCaOptions, keyof ClientTls>;
 
-/** Options of {@linkcode Servers}. */
 export interface ServersOptions {
   /** Number or name of the group of all requests. @default {the first one} */
   readonly group?: string | undefined;
@@ -33,8 +32,8 @@ export interface ServersOptions {
    */
   readonly token?: (() => string | undefined) | undefined;
   /**
-   * Returns the current authorities and certificate of the client. Called for
-   * every request. @default {the authorities of the system, and no certificate}
+   * Returns the current CA and client certificates. Called for every request.
+   * @default {the system's CAs, and no client certificate}
    */
   readonly tls?: (() => ClientTls) | undefined;
   /** Added to the advice for the errors of the admin app. @default {none} */
@@ -49,7 +48,7 @@ const SCHEME = /^https?:\/\//;
 /** Timeout of a request. It is longer than the default timeouts of a server. */
 const RESPONSE_MS = 90_000;
 
-/** How long a member has to say whether it is ready. */
+/** Timeout of a readiness probe. */
 const PROBE_MS = 1_000;
 
 /** Longest part of a response to print if it does not come from a member. */
@@ -62,13 +61,13 @@ const ADVICE: Advice = {
     "check the mount path in --endpoint (the built-in admin server has none)",
 };
 
-/** What Deno, Bun and Node say if they do not trust the server's authority. */
+/** How Deno, Bun and Node report an untrusted CA. */
 const UNKNOWN_AUTHORITY =
   /UnknownIssuer|unable to (get|verify) .*certificate|self.signed/i;
 
 /**
- * What Deno, Bun and Node say if a server closes the connection or does not
- * respond with HTTP. A server with HTTPS does this if the request has no TLS.
+ * How Deno, Bun and Node report a closed connection or a non-HTTP response,
+ * which is what a plain request to an HTTPS server gets.
  */
 const NO_HTTP =
   /closed|reset|hang up|invalid HTTP|expected HTTP|Malformed_HTTP/i;
@@ -85,7 +84,7 @@ export function jsonPost(body: unknown): CallInit {
   return { method: "POST", headers, body: JSON.stringify(body) };
 }
 
-/** The error of a command to which a server has responded. Its exit code is 1. */
+/** An error response from a server. The exit code is 1. */
 export class ResponseError extends ExitError {
   /** The HTTP status of the response. */
   readonly status: number;
@@ -99,7 +98,7 @@ export class ResponseError extends ExitError {
 
 /** The members that a command can use. */
 export class Servers {
-  /** URLs without a slash at their end, in the order of preference. */
+  /** Base URLs without trailing slashes, in order of preference. */
   #bases: readonly string[];
   readonly #tls: ServersOptions["tls"];
   readonly #token: ServersOptions["token"];
@@ -118,7 +117,7 @@ export class Servers {
     this.#advice = { ...ADVICE, ...advice };
   }
 
-  /** Authorities and certificate for the next request. */
+  /** CA and client certificates for the next request. */
   get tls(): ClientTls {
     return this.#tls?.() ?? {};
   }
@@ -187,9 +186,8 @@ export class Servers {
    * ready, uses the first one that responds. Later calls try the same member
    * first.
    *
-   * With several members, this function asks each of them before the actual
-   * request. A write must not go to a second member after the first one failed,
-   * because both could apply it.
+   * Members are probed up front, because a failed write must not be resent to a
+   * second member: both could apply it.
    *
    * @throws {ExitError} Code 1, if no member responds.
    */
@@ -226,8 +224,8 @@ export class Servers {
   }
 
   /**
-   * Returns the error in a response, with what the user can do. If the response
-   * does not come from a member, but for example from a proxy, the error says so.
+   * Turns a response into an error with advice. The message points out a
+   * response that came from something other than a member, such as a proxy.
    */
   errorOf(status: number, body: string): ResponseError {
     const { data } = errorSchema.safeParse(parseOrNull(body));
@@ -274,10 +272,7 @@ async function sendRequest(
     : await tools.fetchWithCa(url, { ...options, signal });
 }
 
-/**
- * Returns the URL of an endpoint without a slash at its end, so that paths can
- * follow.
- */
+/** Normalizes an endpoint to a URL without a trailing slash. */
 function baseOf(endpoint: string): string {
   const isShort = isAddress(endpoint.replace(/\/.*/, ""));
   const text = isShort ? `http://${endpoint}` : endpoint;

@@ -74,13 +74,13 @@ describe("The admin app", () => {
     ["that is open to nobody", { anonymous: "none" }, TOKEN, OPEN],
   ];
   for (const [what, options, sent, expected] of cases) {
-    it(`${what} accepts ${expected.length} kinds of requests that send "${sent}"`, async () => {
+    it(`${what} accepts ${expected.length} kinds of requests with "${sent}"`, async () => {
       const headers = { authorization: `Bearer ${sent}` };
       assertEquals(await acceptedBy(options, headers), expected);
     });
   }
 
-  it("has no route that these tests leave out", () => {
+  it("has no routes beyond those tested here", () => {
     const { routes } = appWith({});
     for (const { method, path } of routes) {
       if (method === "ALL" || path === "") continue;
@@ -117,7 +117,7 @@ describe("The admin app", () => {
     }
   });
 
-  it("refuses a page whose name was pointed at it, if it needs no token", async () => {
+  it("blocks DNS rebinding when it needs no token", async () => {
     const page = { host: "evil.example", origin: "http://evil.example" };
     const options = { anonymous: "all" } as const;
     assertEquals(await acceptedBy(options, page), reading.slice(0, -1));

@@ -65,7 +65,7 @@ describe("adminApp()", () => {
     assertEquals(paths["/readyz"].get.security, []);
   });
 
-  it("has the metrics of Raft and of the process, for a member that already runs", async () => {
+  it("reports Raft and process metrics for a member that is already running", async () => {
     const { member } = (await cluster.start(1)).at(1);
     const app = adminApp(member, { token: TOKEN });
     await member.propose("a");
@@ -92,7 +92,7 @@ describe("adminApp()", () => {
     assertRefused(await call(own, "GET /groups/7/status"), 404, "noSuchGroup");
   });
 
-  it("is not ready from the start of a shutdown, and explains a stop", async () => {
+  it("fails readiness once shutdown begins, and explains why it stopped", async () => {
     const { app, member } = (await cluster.start(1)).at(1);
     member.drain();
     assertRefused(await call(app, "GET /readyz"), 503, "stopping");

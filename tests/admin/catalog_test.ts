@@ -39,7 +39,7 @@ it("operators create, list and delete the groups of a catalog", () =>
     assertStringIncludes(backup.text, "Cannot back up group 7: ");
   }));
 
-it("operators reach a group by its name, and no name hides another group", () =>
+it("operators can address a group by name, and names never shadow numbers", () =>
   withHosts(1, async (hosts) => {
     const { catalog } = await hosts.start(1);
     const app = adminApp(catalog, OPTIONS);
@@ -72,7 +72,7 @@ it("operators reach a group by its name, and no name hides another group", () =>
     }
   }));
 
-it("a removal succeeds only when the groups of the catalog have followed", () =>
+it("a removal succeeds only once it has reached every group of the catalog", () =>
   withHosts(2, async (hosts) => {
     const [{ catalog, host }, second] = await hosts.startAll();
     const group = await catalog.create("a");

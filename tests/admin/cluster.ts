@@ -63,7 +63,6 @@ export function assertRefused(
   assertEquals([status, json?.error?.code], expected, text);
 }
 
-/** Opens the stream of the dashboard. */
 export async function openStream(app: Hono): Promise<EventReader> {
   const headers = { authorization: `Bearer ${TOKEN}` };
   return new EventReader(await app.request("/dashboard/stream", { headers }));

@@ -1,4 +1,4 @@
-/** Tests the routes that may need another member than the one that is asked. */
+/** Tests the routes that may be forwarded to another member. */
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { afterEach, describe, it, mock } from "node:test";
 import { RaftError } from "@balsa/raft";
@@ -35,7 +35,7 @@ describe("POST /snapshot", () => {
     assertRefused(unknown, 400, "unknownMember");
   });
 
-  it("passes on that the snapshot of another member continues", async () => {
+  it("reports that another member's snapshot continues in the background", async () => {
     const { app } = (await cluster.start(2)).at(1);
     const late = () => Promise.reject(new RaftError("timeout", "Too late"));
     mock.method(cluster.at(2).member, "snapshot", late);
@@ -45,7 +45,7 @@ describe("POST /snapshot", () => {
     assertEquals(answer.headers.get("retry-after"), "1");
   });
 
-  it("says why the host at the address of a member cannot take it", async () => {
+  it("explains why the host at a member's address cannot take the snapshot", async () => {
     const { app, member } = (await cluster.start(1)).at(1);
     const host = await cluster.startHost(2);
     const { address } = host;
@@ -90,7 +90,7 @@ describe("The routes that need the leader", () => {
     await until(() => member.status().term > term);
   });
 
-  it("ignore a late copy of a request to step down", async () => {
+  it("ignore a delayed duplicate of a step-down request", async () => {
     await cluster.start(3);
     const { host, member } = follower();
     const { leader: id, term } = member.status();

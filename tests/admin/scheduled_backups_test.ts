@@ -15,7 +15,7 @@ import { present } from "../support/present.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 import { until } from "../support/waiting.ts";
 
-/** The clock of a world starts at the beginning of such a period. */
+/** The virtual clock starts on a period boundary. */
 const everyMs = 20_000;
 const ALONE = { members: [{ id: 1, address: addressOf(1) }] };
 
@@ -56,7 +56,7 @@ describe("scheduleBackups()", () => {
       assertEquals(to.writeCount, 4);
     }));
 
-  it("keeps the newest backups, and everything that is not an older backup of this cluster", () =>
+  it("keeps the newest backups, and deletes only older ones of this cluster", () =>
     withLoggedWorld(1, async (world) => {
       const { leader } = await world.ledGroup();
       const to = new Bucket();
@@ -140,7 +140,7 @@ describe("scheduleBackups()", () => {
       assertEquals(groups.map(({ group }) => group), [3, 5]);
     }));
 
-  it("writes the groups of a catalog into one file, also if it gets only the catalog's member", () =>
+  it("writes the groups of a catalog into one file, even if given only the catalog's member", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
       const { group } = await catalog.create("orders");

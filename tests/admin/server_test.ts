@@ -40,7 +40,7 @@ function send(address: string, ...lines: readonly string[]): Promise<string> {
 const POST = "POST /snapshot HTTP/1.1";
 const LOCAL = "host: localhost";
 
-/** Starts the usual server of the runtime, and returns a function to close it. */
+/** Starts the runtime's native server, and returns a function to close it. */
 async function serveNatively({ fetch }: Hono, port: number) {
   const options = { fetch, hostname: "127.0.0.1", port };
   if ("Bun" in globalThis) {
@@ -60,7 +60,7 @@ describe("A mounted admin app", () => {
   const cluster = new Cluster({ realIo: true });
   afterEach(() => cluster.stop());
 
-  it("works on the server of the runtime, and lets it close after a drain", async () => {
+  it("works on the runtime's native server, and lets it close after a drain", async () => {
     await cluster.start(1);
     const { app, member } = cluster.at(1);
     const address = await freeAddress();

@@ -153,7 +153,7 @@ describe("The commands of balsa", () => {
     assertMentions(err, 404, "--endpoint and its path");
   });
 
-  it("send the token of a file, or else that of the environment", async () => {
+  it("take the token from a file, falling back to the environment", async () => {
     const file = join(temporaryDirectory(), "token");
     writeFileSync(file, "token-of-file\n");
     try {

@@ -382,7 +382,7 @@ describe("balsa repair", () => {
       }
     }));
 
-  it("continues with --yes if it was killed between its two renames", () =>
+  it("resumes with --yes after being killed between its two renames", () =>
     withSite(async (site) => {
       const directory = await logOn(site);
       flip(middleOf(directory), 2_000);

@@ -1,4 +1,4 @@
-/** Tests what follows from a table of commands: checks, help and completion. */
+/** Tests the validation, help and completion derived from a command table. */
 import {
   assert,
   assertEquals,
@@ -58,7 +58,7 @@ describe("Wrong arguments", () => {
 });
 
 describe("The arguments of a command", () => {
-  it("may have flags at any position, also with a value that looks like a command", () => {
+  it("may include flags at any position, even with a value that looks like a command", () => {
     const words = ["lease", "list", "7"];
     for (let at = 0; at <= words.length; at++) {
       assertEquals(
@@ -81,7 +81,7 @@ describe("The arguments of a command", () => {
     assertEquals(parse("-- --data d"), ["cluster", [], { data: "d" }]);
   });
 
-  it("can turn off a setting of a server that another source turns on", () => {
+  it("can turn off a server setting that is enabled elsewhere", () => {
     assertEquals(
       parse("serve --lease-reads=false --join"),
       ["serve", [], { "lease-reads": "false", join: "true" }],

@@ -13,8 +13,8 @@ export interface Ran {
 }
 
 /**
- * Runs a command with an output that collects its text. `io` replaces parts of
- * the output, for example to imitate a terminal.
+ * Runs a command and captures its output. `io` overrides parts of the I/O, for
+ * example to imitate a terminal.
  */
 export async function capture(
   run: (io: CommandIo) => Promise<number>,

@@ -258,7 +258,7 @@ describe("MachineRunner.query()", () => {
     }
   });
 
-  it("starts a query at once if the answer is an object with the method then", async () => {
+  it("starts a thenable query immediately", async () => {
     const journal = new Journal();
     let isStarted = false;
     const answer = {
@@ -273,7 +273,7 @@ describe("MachineRunner.query()", () => {
     assertEquals(await answered, ["a"]);
   });
 
-  it("throws the same RaftError that the machine has thrown", () => {
+  it("rethrows the machine's RaftError unchanged", () => {
     const own = new RaftError("tooLarge", "Cannot list: too much");
     const runner = start(new Journal({ queryError: own }));
     assertEquals(assertThrows(() => runner.query("lines")), own);

@@ -49,7 +49,7 @@ describe("MachineRunner sessions", () => {
     );
   });
 
-  it("refuse another command with a used sequence number, and never apply it", () => {
+  it("refuse a different command that reuses a sequence number", () => {
     const runner = start();
     const outcomes = applyNow(
       runner,
@@ -81,7 +81,7 @@ describe("MachineRunner sessions", () => {
     assertEquals(runner.query("lines"), ["1:a", "3:a", "4:a"]);
   });
 
-  it("refuse the retries of forgotten clients, also after a snapshot is restored", async () => {
+  it("refuse the retries of forgotten clients, even after a snapshot is restored", async () => {
     const runner = start(new Journal(), {
       maxClients: 1,
       maxRetiredClients: 0,
@@ -130,7 +130,7 @@ describe("MachineRunner sessions", () => {
     assertEquals(copy.sessionChecksum(), runner.sessionChecksum());
   });
 
-  it("end when the log clears them, and stay so after a snapshot is restored", async () => {
+  it("stay cleared after a snapshot is restored", async () => {
     const runner = start();
     applyNow(runner, ["a", "c/0"], ["b", "d/0"]);
     const control = encodeControlEntry({ type: "clear", client: "c" });

@@ -376,7 +376,7 @@ describe("MachineRunner with a machine that has its own disk (H57)", () => {
     );
   });
 
-  it("returns the first result again after a restart if the log contains a control entry with this result", async () => {
+  it("recovers a result from its control entry after a restart", async () => {
     const disk = new Journal({ durable: true });
     const first = start(disk);
     const log = entriesFor(first, [["a", "c/1"], ["b", "c/2"], ["b", "c/2"]]);

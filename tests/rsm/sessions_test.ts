@@ -35,7 +35,7 @@ function keysOf(table: Sessions): [active: string[], retired: string[]] {
 }
 
 describe("Sessions.admit()", () => {
-  it("applies a command once, and names its first copy for a retry (H102)", () => {
+  it("applies a command once, and points a retry to the first copy (H102)", () => {
     const table = new Sessions(small);
     table.admit(refOf("a/7"), 3, 1);
     table.admit(refOf("a/8"), 4, 1);
@@ -104,7 +104,7 @@ describe("Sessions.admit()", () => {
     ]);
   });
 
-  it("refuses another command with a used sequence number", () => {
+  it("refuses a different command that reuses a sequence number", () => {
     const table = new Sessions(small);
     const types = [5, 6, 5].map((digest) =>
       table.admit(refOf("a/1"), 1, digest).type
@@ -134,7 +134,7 @@ describe("Sessions that forget their clients", () => {
     assertEquals(admit(table, "c", 5), ["apply"]);
     assertEquals(admit(table, "new", 9, 10), ["expired", "apply"]);
     assertEquals(admit(table, "b", 9, 2), ["expired", "expired"]);
-    // A client that returns must not bring its old commands back.
+    // A returning client must not be able to replay its old commands.
     assertEquals(admit(table, "b", 11, 9), ["apply", "expired"]);
   });
 
@@ -145,7 +145,7 @@ describe("Sessions that forget their clients", () => {
     assertEquals(offer(table, "a/0/0", 7), "unanchored");
     assertEquals(offer(table, "a/1/4", 8), "unanchored");
     assertEquals(offer(table, "a/1/5", 9), "apply");
-    // A client that returns must not bring its old commands back.
+    // A returning client must not be able to replay its old commands.
     assertEquals(offer(table, "a/0/0", 10), "unanchored");
   });
 
@@ -159,13 +159,13 @@ describe("Sessions that forget their clients", () => {
     assertEquals(offer(table, "b/0/1", 6), "unanchored");
   });
 
-  it("refuse an index that the log has not passed", () => {
+  it("refuse an afterIndex that the log has not passed", () => {
     const table = new Sessions(small);
     assertEquals(offer(table, "a/0/5", 5), "unanchored");
     assertEquals(offer(table, "a/0/5", 6), "apply");
   });
 
-  it("accept any number of new anchored clients, and forget no plain client for them", () => {
+  it("accept any number of anchored clients without evicting a plain one", () => {
     const table = new Sessions(small);
     admit(table, "till", 17);
     for (let index = 10; index < 5_000; index++) {

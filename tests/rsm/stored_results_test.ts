@@ -91,7 +91,7 @@ describe("The size limit of session results", () => {
     await runner.apply([commandEntry(runner.appliedIndex + 1, control)]);
     applyNow(runner, sized(100, "c/1"), sized(200, "c/2"));
     assertEquals(expiredOf(runner, first), []);
-    // The client has two later results. So this result is dropped at once.
+    // Dropped at once, because the client already has two later results.
     applyNow(runner, sized(100, "c/0"));
     assertEquals(expiredOf(runner, first), []);
   });
@@ -141,7 +141,7 @@ describe("The size limit of session results", () => {
   });
 });
 
-/** A simple model of the session table, for one entry after the other. */
+/** A reference model of the session table that takes one entry at a time. */
 class Model {
   maxBytes = 600;
   /** The stored results, oldest first. */

@@ -120,7 +120,7 @@ describe("startCustomMember() with a missing or wrong option", () => {
 });
 
 describe("a failed start", () => {
-  it("caused by a port in use does not restrict the options of the next start", () =>
+  it("caused by a port in use leaves the next start free to use other options", () =>
     inFolder(async (directory) => {
       const listener = await RawListener.open();
       try {

@@ -33,7 +33,7 @@ async function startHost() {
 }
 
 describe("shutDownOnSignal()", () => {
-  it("closes the server while the groups of a host are not ready but still serve", async () => {
+  it("closes the server while the host's groups are draining", async () => {
     const { host, two } = await startHost();
     const seen: unknown[] = [];
     const close = async () => {
@@ -47,7 +47,7 @@ describe("shutDownOnSignal()", () => {
     assertEquals(two.status().stopped?.code, "stopped");
   });
 
-  it("keeps a host running until a failure leaves none of its members", async () => {
+  it("keeps a host running until its last member fails", async () => {
     const { host, log, one, two } = await startHost();
     const ended = shutDownOnSignal(host, QUICK);
     await one.propose("throw").catch(() => {});
@@ -89,7 +89,7 @@ describe("shutDownOnSignal()", () => {
     }
   });
 
-  it("ends a host when the member of a catalog fails that has started later", async () => {
+  it("ends a host when a catalog that was started later fails", async () => {
     const [address, machine] = ["a:1", new KvMachine()];
     const host = await RaftHost.start({
       ...{ address, deployment: "tests", log: false, tuning: { tickMs: 10 } },
@@ -149,7 +149,7 @@ describe("shutDownOnSignal()", () => {
     assertEquals([await ended, isClosed], [0, true]);
   });
 
-  it("refuses a promise instead of a member at once", () => {
+  it("throws immediately if given a promise instead of a member", () => {
     const call = () => shutDownOnSignal(Object(Promise.resolve()));
     assertThrows(call, TypeError, "drain, events, stop");
   });

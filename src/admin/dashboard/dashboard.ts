@@ -18,9 +18,9 @@ import {
   sumTraffic,
 } from "./view.ts";
 
-/** Time between two updates of all pages. */
+/** Interval between updates. */
 const UPDATE_MS = 1_000;
-/** How long a member may take to report to another one. */
+/** Timeout for fetching another member's report. */
 const REPORT_MS = 800;
 /** Maximum number of open pages. Each of them uses a connection. */
 const MAX_PAGES = 100;
@@ -28,18 +28,17 @@ const MAX_PAGES = 100;
 const MAX_MISSED = 30;
 /** Maximum number of groups on the page. */
 const MAX_GROUPS = 50;
-/** Smaller differences between the clocks of two members are ignored. */
+/** Clock skew below this threshold is ignored. */
 const CLOCK_MS = 1_000;
 
 const STREAM_HEADERS: Readonly<Record<string, string>> = {
   "content-type": "text/event-stream",
   // A proxy that compressed the stream would hold back the events.
   "cache-control": `${NOT_CACHED}, no-transform`,
-  // nginx does that by default.
+  // nginx buffers responses by default.
   "x-accel-buffering": "no",
 };
 
-/** Settings of {@linkcode Dashboard}. */
 interface DashboardOptions extends Pick<AdminSettings, "problemOf" | "title"> {
   /** True if the other members serve the page at their `clientAddress`. */
   readonly hasLinks: boolean;
@@ -48,7 +47,7 @@ interface DashboardOptions extends Pick<AdminSettings, "problemOf" | "title"> {
 /** The last report of a member. */
 interface ReceivedReport {
   readonly report: Report;
-  /** Time of the arrival by the monotonic clock, in milliseconds. */
+  /** Arrival time on the monotonic clock, in milliseconds. */
   readonly arrivedAt: number;
   /** How far the clock of the member is behind, in milliseconds. */
   readonly behindMs: number;
@@ -56,16 +55,16 @@ interface ReceivedReport {
 
 /** An open page. */
 interface Page {
-  /** Returns false if the token of the page is not valid any more. */
+  /** Returns false once the page's token has been revoked. */
   readonly isAllowed: () => boolean;
   readonly controller: ReadableStreamDefaultController<Uint8Array>;
-  /** Number of updates that were left out because the page did not read. */
+  /** Number of updates skipped because the page was not reading. */
   missed: number;
 }
 
 /**
- * The dashboard of one member. While pages are open, it asks all members for
- * their reports once per second, and sends the same text to all pages.
+ * One member's dashboard. While any page is open, it polls all members once per
+ * second and broadcasts the result.
  */
 export class Dashboard {
   readonly #view: HostView;
@@ -118,9 +117,9 @@ export class Dashboard {
   }
 
   /**
-   * Updates all pages until the last one is closed. From the start of a
-   * shutdown, a stream ends after one update, because an HTTP server waits for
-   * its open responses before it closes.
+   * Updates all pages until the last one is closed. During shutdown, a stream
+   * ends after one update, because an HTTP server waits for its open responses
+   * before it closes.
    */
   async #run(): Promise<void> {
     this.#isRunning = true;
@@ -139,7 +138,7 @@ export class Dashboard {
         await this.#view.pause(startedAt + UPDATE_MS - performance.now());
       }
     } catch (error) {
-      // A defect of the dashboard must not stop the member.
+      // A dashboard bug must not stop the member.
       failure = error;
     }
     for (const page of this.#pages) this.#end(page, failure);
@@ -201,15 +200,14 @@ export class Dashboard {
     this.#events = eventText("events", mergeEvents(reports));
   }
 
-  /** Stores new reports. Returns the last ones of all members. */
+  /** Stores new reports, and returns each member's latest. */
   #keep(responses: readonly (Report | undefined)[]): Reports {
     const arrivedAt = performance.now();
     for (const report of responses) {
       if (report === undefined) continue;
       const last = this.#reports.get(report.id)?.behindMs ?? 0;
       const now = Date.now() - report.at;
-      // Ignore small changes of the difference. Otherwise, the times of events
-      // would change with each report.
+      // Ignore jitter in the skew, or event times would shift with each report.
       const behindMs = Math.abs(now - last) > CLOCK_MS ? now : last;
       this.#reports.set(report.id, { report, arrivedAt, behindMs });
     }

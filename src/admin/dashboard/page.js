@@ -4,7 +4,7 @@
 /** The server sends an update each second. */
 const SILENT_MS = 5_000;
 const RETRY_MS = 500;
-/** Time between two updates of a page that nobody sees. */
+/** Update interval while the page is hidden. */
 const HIDDEN_MS = 10_000;
 const DAY_MS = 86_400_000;
 
@@ -63,7 +63,7 @@ const ACTIONS = [
   ],
 ];
 
-/** The path at which the app is mounted, without a slash at its end. */
+/** The app's mount path, without a trailing slash. */
 const BASE = location.pathname.replace(/\/$/, "");
 
 const $ = (selector, parent = document) => parent.querySelector(selector);
@@ -76,7 +76,7 @@ let token = "";
 /** The last state of the cluster. */
 let cluster;
 
-/** Sets a text. Unchanged texts stay, because screen readers repeat changes. */
+/** Skips unchanged text, because screen readers announce every update. */
 function write(element, text) {
   if (element.textContent !== `${text}`) element.textContent = text;
 }
@@ -91,7 +91,7 @@ function copyOf(template) {
   return $(template).content.firstElementChild.cloneNode(true);
 }
 
-/** Shows one list item for each row, and in it a span for each text. */
+/** Renders each row as a list item, with one span per cell. */
 function writeRows(list, rows) {
   while (list.children.length > rows.length) list.lastChild.remove();
   for (const [i, row] of rows.entries()) {
@@ -148,7 +148,7 @@ function linksTo(members) {
     );
 }
 
-/** Shows the verdict, and below it links or a button. */
+/** Shows the health summary, followed by links or a button. */
 function showVerdict(health, title, { advice, links = [], reasons = [] }) {
   const verdict = $("#verdict");
   if (document.title !== title) {
@@ -203,7 +203,7 @@ function showMember(card, member) {
   write($(".role", card), isSilent ? "" : role);
   const silence = silentMs === null ? "" : ` for ${duration(silentMs)}`;
   write($(".state span", card), state + silence);
-  // Show all rows always, so that nothing moves when a value is unknown.
+  // Always show every row, so that unknown values do not shift the layout.
   const show = (value, text) => value === null ? "–" : text(value);
   const versions = new Set(cluster.members.flatMap((one) => one.version ?? []));
   writeRows($(".facts", card), [
@@ -328,13 +328,13 @@ function show(state) {
   writeRows($("#groups"), rows);
 }
 
-/** Says since when the page shows an old state. */
+/** Shows when the page stopped being live. */
 function endLive() {
   if (cluster === undefined) return;
   write($("#live"), `Not live since ${timeOf(cluster.at)}`);
 }
 
-/** Says that this page is not live any more, and links to other members. */
+/** Reports the lost connection, and links to other members. */
 function showLost(reason) {
   if (cluster === undefined || cluster.id === null) {
     endLive();
@@ -480,7 +480,7 @@ function login() {
   return new Promise((resolve) => entered = resolve);
 }
 
-/** Shows the updates of the server. */
+/** Renders the server's event stream. */
 async function follow(signal, heard) {
   const options = { headers: headers(), signal };
   const response = await fetch(`${BASE}/dashboard/stream`, options);
@@ -498,8 +498,8 @@ async function follow(signal, heard) {
       const [, type, data] = /^event: (\w+)\ndata: (.*)$/s.exec(event);
       (type === "state" ? show : showEvents)(JSON.parse(data));
     }
-    // Browsers allow only a few connections to a server. So a hidden page uses
-    // one only for a moment, to update its title and icon.
+    // Browsers limit connections per server, so a hidden page connects only
+    // briefly to update its title and icon.
     if (document.hidden && events.length > 0) return await reader.cancel();
   }
 }
@@ -516,12 +516,11 @@ async function keepFollowing() {
         hasFailed = false;
       });
     } catch (error) {
-      // Each browser has its own words for this, such as "Failed to fetch".
+      // The message varies by browser, such as "Failed to fetch".
       const message = error instanceof TypeError
         ? "The connection has failed"
         : error.message;
-      // A connection can also end because the computer was asleep. So try again
-      // before you give an alarm.
+      // Retry once before raising an alarm: the computer may have been asleep.
       if (hasFailed || ending.signal.aborted) showLost(message);
       hasFailed = true;
     }

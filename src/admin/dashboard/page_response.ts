@@ -35,7 +35,7 @@ const PAGE_HEADERS: Readonly<Record<string, string>> = {
   ].join("; "),
 };
 
-/** Returns the page for a request with this header `Accept-Encoding`. */
+/** Returns the page, gzipped if the `Accept-Encoding` value allows it. */
 export function pageResponse(accepted = ""): Response {
   const headers = { ...PAGE_HEADERS };
   if (!/\bgzip\b/i.test(accepted)) return new Response(PAGE, { headers });

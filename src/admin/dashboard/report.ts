@@ -18,8 +18,8 @@ import { type Slot, SLOTS, type Traffic } from "./traffic.ts";
 /** Number of events that a member remembers, and that a dashboard shows. */
 export const MAX_EVENTS = 100;
 /**
- * A transfer without progress for this time has failed. Usually, there is an
- * event each second.
+ * A transfer counts as failed after this long without progress, which is
+ * normally reported every second.
  */
 const STALLED_MS = 10_000;
 
@@ -29,9 +29,9 @@ type Transfer = Pick<
   "kind" | "id" | "bytes" | "total"
 >;
 
-/** An event in words. */
+/** A human-readable event. */
 export interface EventLine {
-  /** Time by the clock of the member, in milliseconds since 1970. */
+  /** The member's wall-clock time, in epoch milliseconds. */
   readonly at: number;
   /** The member that reports the event. */
   readonly id: number;
@@ -52,7 +52,7 @@ export interface Report extends
   >,
   Explanation {
   readonly members: readonly Omit<MemberStatus, "version">[];
-  /** Time by the clock of the member, in milliseconds since 1970. */
+  /** The member's wall-clock time, in epoch milliseconds. */
   readonly at: number;
   /** Why the member has stopped, or `null` while it runs. */
   readonly stopped: string | null;
@@ -117,7 +117,7 @@ export const reportSchema: z.ZodType<Report> = z.object({
   events: z.array(z.object({ at: number, id: number, text })).max(MAX_EVENTS),
 });
 
-/** Collects what the reports of a member contain. */
+/** Collects a member's events and builds its reports. */
 export class Reporter {
   readonly #view: HostView;
   readonly #traffic: Traffic;
@@ -142,7 +142,8 @@ export class Reporter {
     const [problem = null] = this.#view.list().flatMap(({ member }) =>
       member?.status().snapshotProblem ?? []
     );
-    // The members of a quiesced group send nothing, so silence is no failure.
+    // The members of a quiesced group send nothing, so silence is not a
+    // failure.
     const isQuiesced = (other: number) =>
       status.quiesced && (role === "leader" || other === leader) &&
       LocalGroup.memberOf(group)?.context.isAlive(other);
@@ -215,7 +216,7 @@ export class Reporter {
         const { id, reason, state } = event;
         if (state === "connected") {
           this.#connected.add(id);
-          // The next outage may have the same text, but it is a new one.
+          // Report the next outage even if it has the same text.
           this.#last.delete(event.type);
         } else if (this.#connected.delete(id)) {
           return `Problem: ${me} cannot reach member ${id}: ${reason}`;
@@ -228,7 +229,8 @@ export class Reporter {
         this.#last.delete("snapshotProblem");
         return `${me} has ${event.kind} a snapshot at entry ${event.index}`;
       case "snapshotProblem":
-        // The reason can contain the name of the file, which is always new.
+        // Deduplicate by type, because the reason may name a new file each
+        // time.
         if (this.#last.has(event.type)) return undefined;
         return `Problem: ${me} has no new snapshot: ${event.reason}`;
       case "snapshotProgress": {
@@ -247,8 +249,8 @@ export class Reporter {
 }
 
 /**
- * Removes the folders from the names of files in a message. Readers may see the
- * dashboard, but not where the server stores its data.
+ * Strips directories from the paths in a message, because read access must not
+ * reveal where the server stores its data.
  */
 function withoutFolders(message: string): string {
   return message.replace(/[^\s"']*\/(?=[^\s"'/])/g, "");

@@ -16,7 +16,7 @@ export const SLOTS = 60;
 export interface Slot {
   /** Requests that did not fail. */
   count: number;
-  /** Duration of these requests together, in milliseconds. */
+  /** Total duration of these requests, in milliseconds. */
   totalMs: number;
   /** Requests that failed because of the cluster. */
   failed: number;
@@ -27,7 +27,7 @@ export interface Slot {
  * `adminApp`.
  */
 export class Traffic {
-  /** For each kind, the slots with requests, by their numbers. */
+  /** The non-empty slots of each kind, by slot number. */
   readonly #slots = {
     read: new Map<number, Slot>(),
     write: new Map<number, Slot>(),

@@ -8,7 +8,7 @@ import type { GroupProblem } from "../options.ts";
 import { type EventLine, MAX_EVENTS, type Report } from "./report.ts";
 import { type Slot, SLOT_MS, SLOTS } from "./traffic.ts";
 
-/** The responses to the first questions of an operator. */
+/** The health summary at the top of the dashboard. */
 export interface Verdict {
   readonly health: "good" | "warning" | "bad";
   /** Says whether writes work and, if not, why. */
@@ -61,9 +61,8 @@ const SILENT_MS = 2_000;
 /** A member that lacks more writes than this is catching up. */
 const MOST_BEHIND = 10_000;
 /**
- * Only failures in this number of latest time slots count. One slot is not
- * enough: while a single client waits for a timeout, several slots have no
- * writes.
+ * Number of recent slots to check for failed writes. One is not enough, because
+ * several stay empty while a single client waits for a timeout.
  */
 const FAILING_SLOTS = 5;
 
@@ -90,8 +89,8 @@ const PROBLEMS: readonly (readonly [MemberState, string, string])[] = [
 ];
 
 /**
- * Describes the cluster according to one report, the `judge`. This is the
- * report of the leader, or `own` if there is no leader.
+ * Describes the cluster from one `observer`: the leader, or `own` if there is
+ * none.
  */
 export function describeCluster(
   reports: Reports,
@@ -132,10 +131,8 @@ function lacksDisks({ commitIndex, lastIndex, members }: Report): boolean {
 }
 
 /**
- * Returns the address of a member for clients, or `null` if no report contains
- * it. A member knows the address of another member only while they are
- * connected. Two followers may not be connected, and then only the leader's
- * report contains both addresses.
+ * Searches all reports for a member's client address. Members know it only for
+ * connected peers, and two followers may not be connected.
  */
 function clientAddressOf(
   id: number,
@@ -166,7 +163,7 @@ function describeMember(
     ? Math.max(0, judge.commitIndex - position)
     : null;
   const stopped = last?.stopped ?? null;
-  // No member is ready in a group without a leader, so this is not its fault.
+  // Do not blame a member for being unready in a leaderless group.
   const isLeaderless = (number: number) =>
     judge.leader === null ||
     groups.some(({ group, leader }) => group === number && leader === null);
@@ -216,7 +213,7 @@ function stateOf(
     readonly isUnfit: boolean;
   },
 ): MemberState {
-  // Say this also after the member has stopped. A restart would not help.
+  // Takes precedence over "Down", because a restart would not help.
   if (lostLog) return "Lost data";
   const leads = judge.role === "leader";
   const isHeard = id === judge.id ||
@@ -225,7 +222,8 @@ function stateOf(
     if (role === "staging" && lastContactMs === null) return "Not started";
     // Without a leader, this member itself may be cut off.
     if (judge.leader === null) return "Unreachable";
-    // A follower hears only from the leader, so it cannot judge the others.
+    // A follower hears only from the leader, so it knows nothing about the
+    // others.
     return leads || judge.leader === id ? "Down" : "Unknown";
   }
   // Without a leader, only voters exchange messages.
@@ -330,7 +328,7 @@ export function describeAbsence(reason: string): Verdict {
   return { health: "warning", title, advice: [reason], pages: [], reasons: [] };
 }
 
-/** Describes a new member, which knows no cluster before it has its data. */
+/** Describes a joining member that has not received the configuration yet. */
 function describeNewcomer({ id, reasons }: Report): Verdict {
   return {
     health: "warning",
@@ -344,7 +342,7 @@ function describeNewcomer({ id, reasons }: Report): Verdict {
   };
 }
 
-/** Describes a cluster in which the judge cannot reach a quorum. */
+/** Describes a cluster in which the observer cannot reach a quorum. */
 function judgeWithoutQuorum(
   voters: readonly MemberView[],
   { leader, id: self, reasons }: Report,
@@ -448,7 +446,7 @@ function judgeSnapshots(
   }
 }
 
-/** Adds the problems of single groups. */
+/** Adds the problems of individual groups. */
 function judgeGroups(
   groups: readonly GroupView[],
   { advice, found }: Findings,
@@ -541,6 +539,6 @@ export function mergeEvents(reports: Reports): EventLine[] {
 
 /** Joins texts as in a sentence: "a, b and c". */
 function listOf(texts: readonly string[]): string {
-  // The first object takes 20 ms, so do not create it when the server starts.
+  // Created on demand, because the first instance would add 20 ms to startup.
   return new Intl.ListFormat("en-GB").format(texts);
 }

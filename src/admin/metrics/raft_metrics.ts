@@ -32,10 +32,9 @@ import {
 /** Options of {@linkcode RaftMetrics}. */
 export interface RaftMetricsOptions {
   /**
-   * A tracer of OpenTelemetry. Each proposal then gets a span with the name
-   * `raft propose`. The events of the span are the stages of the proposal:
-   * `appended` (the leader has it in its log), `stored` (on the disk of this
-   * member) and `committed` (on the disks of a quorum).
+   * An OpenTelemetry tracer. Each proposal gets a `raft propose` span, with an
+   * event per stage: `appended` (the leader has it in its log), `stored` (on
+   * the disk of this member) and `committed` (on the disks of a quorum).
    *
    * @default {none}
    */
@@ -61,11 +60,10 @@ const OPTIONS = z.strictObject(
  * thousands of groups, and each needs about 30 series.
  */
 const MAX_GROUPS = 100;
-/** One of this many writes is measured, so that measuring costs very little. */
+/** One in this many writes is sampled, to keep the overhead low. */
 const WRITE_SAMPLE = 16;
 /**
- * If no write was measured for this many milliseconds, the next write is always
- * measured. Otherwise the metrics of a host with few writes would be empty.
+ * Always sample after a gap this long, so that a quiet host has metrics too.
  */
 const WRITE_GAP_MS = 100;
 
@@ -250,8 +248,8 @@ interface TrackedGroup {
   role: Role;
   hasLeader: boolean;
   /**
-   * The bytes of each running transfer of a snapshot that were counted. Missing
-   * before the first transfer, because most groups never have one.
+   * Bytes counted so far for each running snapshot transfer. Allocated lazily,
+   * because most groups never have one.
    */
   transfers?: Map<string, { index: number; bytes: number }>;
 }
@@ -295,12 +293,12 @@ export class RaftMetrics implements HostMetrics {
     );
     this.#tracer = tracer;
     this.#nameOf = nameOf ?? ((group) => group);
-    // Prometheus notices the first event only if the counter was 0 before.
+    // Start at 0, or Prometheus would miss the first increase.
     for (const [name, labels] of FIRST_COUNTS) this.#count(name, labels, 0);
   }
 
   /**
-   * Returns all metrics in the text format of Prometheus. Its content type is
+   * Returns all metrics in the Prometheus text format. Its content type is
    * `text/plain; version=0.0.4`. You can append the text of another registry.
    */
   text(): string {
@@ -323,8 +321,8 @@ export class RaftMetrics implements HostMetrics {
   }
 
   /**
-   * Returns the groups that have names. The lowest numbers come first. A name
-   * that is a number counts instead of the number of the group.
+   * Returns the labeled groups, sorted by label if it is numeric and by group
+   * number otherwise.
    */
   #named(): { group: MeasuredGroup; name: string | number }[] {
     const named = [];
@@ -447,7 +445,7 @@ export class RaftMetrics implements HostMetrics {
     else transfers.set(key, { index, bytes });
   }
 
-  /** Writes the metrics that have no time series for each group. */
+  /** Writes the host-wide metrics. */
   #writeHost(text: MetricsText): void {
     text.begin(
       "balsa_raft_write_stage_seconds",

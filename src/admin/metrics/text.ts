@@ -1,5 +1,5 @@
 /**
- * The text format of Prometheus.
+ * The Prometheus text format.
  *
  * @module
  */
@@ -7,7 +7,6 @@
 /** The labels of one time series, by their names. */
 export type Labels = Readonly<Record<string, string | number>>;
 
-/** Builds a text that Prometheus reads. */
 export class MetricsText {
   #text = "";
   #name = "";
@@ -47,13 +46,12 @@ const BOUNDS: readonly number[] = [
   ...[0.05, 0.1, 0.25, 0.5, 1, 5, Infinity],
 ];
 
-/** The distribution of measured times. */
+/** A histogram of durations. */
 export class Histogram {
-  /** Number of times in each bucket. */
+  /** Number of observations per bucket. */
   readonly #counts: number[] = BOUNDS.map(() => 0);
   #sum = 0;
 
-  /** Adds a time in milliseconds. */
   observe(ms: number): void {
     const seconds = ms / 1_000;
     const bucket = BOUNDS.findIndex((bound) => seconds <= bound);

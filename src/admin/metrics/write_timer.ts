@@ -6,7 +6,7 @@
 import type { MeasuredWrite } from "../../contracts/host_metrics.ts";
 import type { Histogram } from "./text.ts";
 
-/** The part of a span of OpenTelemetry that is used. */
+/** The subset of an OpenTelemetry span that Balsa uses. */
 export interface WriteSpan {
   /** Records that a stage was reached now. */
   addEvent(name: string): unknown;
@@ -19,8 +19,8 @@ export interface WriteSpan {
 }
 
 /**
- * The part of a tracer of OpenTelemetry that is used. `trace.getTracer("name")`
- * of the package `@opentelemetry/api` returns a tracer.
+ * The subset of an OpenTelemetry tracer that Balsa uses. Get one from
+ * `trace.getTracer("name")` of `@opentelemetry/api`.
  *
  * @internal
  */

@@ -113,7 +113,7 @@ describe("the dashboard", () => {
     explain.restore();
   });
 
-  it("ends a stream whose token is not valid any more", async () => {
+  it("ends a stream whose token has been revoked", async () => {
     let tokens = [TOKEN];
     const app = adminApp(cluster.at(1).member, { token: () => tokens });
     const reader = await openStream(app);

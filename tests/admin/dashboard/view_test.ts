@@ -63,7 +63,7 @@ const silent = { lastContactMs: 9_000 };
 const WORKS = /^Writes work/;
 const FAILS = /^Writes (?:do not work|fail)/;
 
-describe("the verdict of the dashboard", () => {
+describe("the dashboard's health summary", () => {
   /** A situation, the reports, and the facts in the title and in the advice. */
   type Case = [string, Report[], title: Fact[], advice: Fact[]];
   const cases: readonly Case[] = [

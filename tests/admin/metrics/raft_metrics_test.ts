@@ -150,7 +150,7 @@ describe("RaftMetrics", () => {
     await host.stop();
   });
 
-  it("measures one of 16 writes if there are many", async () => {
+  it("samples one in 16 writes under load", async () => {
     const metrics = new RaftMetrics();
     metrics.add(fakeGroup(1, [{ type: "role", role: "leader", term: 1 }]));
     await sleep(0);
@@ -175,7 +175,7 @@ describe("RaftMetrics", () => {
     await Promise.all(places.map(({ host }) => host.stop()));
   });
 
-  it("shows no lag of a member that has not responded to the new leader", () => {
+  it("omits the lag of a member that has not responded to the new leader", () => {
     const member = (
       id: number,
       state: "probe" | "replicate" | "snapshot",
@@ -196,7 +196,7 @@ describe("RaftMetrics", () => {
     ]);
   });
 
-  it("shows no time since the last message in a quiesced group", () => {
+  it("omits the last contact in a quiesced group", () => {
     const metrics = new RaftMetrics();
     for (const quiesced of [false, true]) {
       const status = { leader: 2, members: [follower(2)], quiesced };
@@ -277,7 +277,7 @@ describe("RaftMetrics", () => {
     await place.host.stop();
   });
 
-  it("counts each attempt to connect that another host refuses", async () => {
+  it("counts each connection attempt that a peer refuses", async () => {
     const transport: Transport = {
       start(_identity, handler) {
         for (const reason of ["wrongDeployment: a", "wrongDeployment: b"]) {
@@ -333,7 +333,7 @@ describe("RaftMetrics", () => {
     assertEquals(shown.at(-1), 'balsa_raft_term{group="100"} 1');
   });
 
-  it("begins counters at 0, so that Prometheus notices the first event", () => {
+  it("starts counters at 0, so that Prometheus notices the first event", () => {
     const metrics = new RaftMetrics();
     for (
       const series of [

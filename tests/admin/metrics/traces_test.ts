@@ -12,7 +12,7 @@ import { RaftMetrics } from "@balsa/raft/metrics";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { Journal } from "../../host/support/machines.ts";
 
-describe("RaftMetrics with a tracer of OpenTelemetry", () => {
+describe("RaftMetrics with an OpenTelemetry tracer", () => {
   it("gives each proposal a span with its stages, below the caller's span", async () => {
     context.setGlobalContextManager(new AsyncLocalStorageContextManager());
     const exporter = new InMemorySpanExporter();
