@@ -46,8 +46,8 @@ async function startBrowser(): Promise<Browser> {
 
 /** Returns the path of the executable. */
 async function installBrowser(): Promise<string> {
-  // Test files run in parallel, and the package takes a half-written executable
-  // for a finished one. This source file serves as the lock.
+  // Test files run in parallel, and the package mistakes a half-written
+  // executable for a finished one. This source file serves as the lock.
   using lock = await Deno.open(new URL(import.meta.url));
   await lock.lock(true);
   await Deno.mkdir(FOLDER, { recursive: true });
@@ -94,7 +94,7 @@ export function useBrowser(): TestBrowser {
   };
 }
 
-/** Waits until the page shows this verdict. */
+/** Waits until the page shows this health summary. */
 export async function verdict(
   page: Page,
   name: string | RegExp,
@@ -127,9 +127,8 @@ export async function confirm(page: Page): Promise<void> {
 }
 
 /**
- * Waits until the action of the dialog has succeeded. An action can fail if the
- * leader changes, or if the page does not know the last change of the members
- * yet. Then the dialog stays open, and this function retries the action.
+ * Waits until the dialog's action succeeds, and retries it if it fails because
+ * of a leader change or a stale configuration on the page.
  */
 export async function finish(page: Page): Promise<void> {
   const deadline = performance.now() + PATIENCE_MS;

@@ -84,7 +84,7 @@ describe("examples/mini_kv.ts", () => {
     }
   });
 
-  it("keeps every write when each member in turn, and so the leader, gets SIGKILL", async () => {
+  it("keeps every write while each member in turn gets SIGKILL", async () => {
     for (const [n, other] of [[1, 2], [2, 3], [3, 1]] as const) {
       assertEquals((await ask(n, "PUT", `before-${n}`, "a"))[0], 204);
       await running.get(n)?.signal("SIGKILL");

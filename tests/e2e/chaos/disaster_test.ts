@@ -11,9 +11,7 @@ const TRIO = [1, 2, 3] as const;
 /** Number of acknowledged writes before the disaster. */
 const WRITES = 60;
 
-/**
- * Returns the commands of a log as one text, in which callers search for keys.
- */
+/** Returns the commands of a log as one searchable string. */
 async function commandsIn(directory: string): Promise<string> {
   const texts: string[] = [];
   for await (const { command } of dump(directory, { group: 1 })) {
@@ -32,7 +30,7 @@ async function startTrio(site: Drill) {
   const { status } = await site.request(1, "/kv/first", {
     method: "PUT",
     body: "value of first",
-    // With this key, the members retry the write if the leader changes.
+    // The idempotency key lets members retry across a leader change.
     headers: { "idempotency-key": "writer/1" },
   });
   assertEquals(status, 200);
@@ -71,7 +69,7 @@ describe("Disaster recovery", () => {
       // Give the new member the address of member 3, so that old members
       // connect to it.
       const at = { 4: 3 };
-      // A pause of the machine must not cause an election.
+      // A stall of the test machine must not trigger an election.
       const started = { deployment, flags: ["--election-timeout", "3s"] };
       await site.serve({ ...started, id: 4, data: "3", members: [4], at });
       for (const id of [5, 6]) {

@@ -97,7 +97,6 @@ export class Drill {
     return `127.0.0.1:${this.#ports[2 * id + 1]}`;
   }
 
-  /** Copies a directory. */
   copy(from: string, to: string): void {
     cpSync(this.path(from), this.path(to), {
       recursive: true,
@@ -106,7 +105,6 @@ export class Drill {
     });
   }
 
-  /** Removes a directory. */
   destroy(name: string): void {
     rmSync(this.path(name), { recursive: true });
   }

@@ -23,7 +23,6 @@ import { CLIENT_FLAGS, RegisterClients } from "./register_clients.ts";
 import { seededRandom } from "../../support/random.ts";
 import { sleep } from "../../support/waiting.ts";
 
-/** Options of a run. */
 export interface FaultRunOptions extends MemberOptions {
   /**
    * If the seed is even, the members take snapshots and remove log segments all
@@ -33,10 +32,7 @@ export interface FaultRunOptions extends MemberOptions {
   readonly clients: number;
   /** The run injects each fault whose name contains one of these texts. */
   readonly faults: readonly string[];
-  /**
-   * True if the machine also runs other programs. Then writes may take longer,
-   * and the leader may change at any time.
-   */
+  /** Set on a loaded machine, to tolerate slow writes and leader changes. */
   readonly isBusy: boolean;
   /** Called after each step. */
   readonly report: (line: string) => void;
@@ -44,23 +40,19 @@ export interface FaultRunOptions extends MemberOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** The results of a run. */
 export interface FaultRunReport {
   /** Violations of the guarantees. There must never be any. */
   readonly violations: readonly string[];
-  /**
-   * Describes each case in which the cluster served too late or changed its
-   * leader without need.
-   */
+  /** Each overlong outage and unnecessary leader change. */
   readonly missed: readonly string[];
   /** Number of operations that returned a result or may have an effect. */
   readonly operations: number;
   readonly unknown: number;
-  /** Number of members that have removed the beginning of their log. */
+  /** Number of members that have compacted their log. */
   readonly cutLogs: number;
 }
 
-/** Time after which the run stops waiting for an acknowledged write. */
+/** Timeout for an acknowledged write. */
 const PATIENCE_MS = 10_000;
 /** Time after a fault in which there must be no election. */
 const CALM_MS = 4 * ELECTION_MS;

@@ -41,14 +41,14 @@ export interface Fault<S = Stage> {
    * election timeouts.
    */
   readonly maxOutageMs?: number;
-  /** True if the leader can reach a quorum all the time, so it must stay. */
+  /** True if the leader never loses its quorum, and so must not change. */
   readonly keepsLeader: boolean;
 }
 
 /** The election timeout of the members: 10 ticks of 50 ms. */
 export const ELECTION_MS = 500;
 const HOLD_MS = 2_000;
-/** Time in which the links lose a share of the packets. */
+/** Duration of partial packet loss. */
 const LOSS_MS = 20_000;
 /** Number of link failures during the fault. The links fail in turn. */
 const FLAPS = 12;
@@ -90,7 +90,6 @@ function losing(
   };
 }
 
-/** Faults of the network. */
 export const NETWORK_FAULTS: readonly Fault<NetworkStage>[] = [
   losing(
     "the leader is cut off",
@@ -101,9 +100,8 @@ export const NETWORK_FAULTS: readonly Fault<NetworkStage>[] = [
     "packets to the leader are lost",
     ({ leader, followers }) =>
       followers.map((from) => ({ from, to: leader, share: 1 })),
-    // The followers still receive heartbeats for a moment, because the leader
-    // sends until TCP misses the confirmations. Their election timeouts begin
-    // only after the last heartbeat.
+    // Heartbeats keep arriving until the leader's TCP stack misses its ACKs,
+    // and the election timeouts start only after the last one.
     { maxOutageMs: 3 * ELECTION_MS },
   ),
   losing(
@@ -182,7 +180,7 @@ function killing(
   };
 }
 
-/** Faults of processes. They need no privileges. */
+/** Process faults, which need no privileges. */
 export const PROCESS_FAULTS: readonly Fault[] = [
   killing("the leader is killed", ({ leader }) => [leader]),
   killing("a follower is killed", ({ followers: [follower] }) => [follower], {
@@ -222,7 +220,7 @@ export const DISK_FAULT: Fault = {
   keepsLeader: false,
   async begin({ cluster, leader }) {
     const file = join(cluster.memberDirectory(leader), "ballast");
-    // The member stops when it has used up the segment that it created before.
+    // The member stops once its preallocated segment is full.
     await cluster.end(leader, () => fill(file));
     const end = async () => {
       rmSync(file);

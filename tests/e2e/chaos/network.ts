@@ -19,7 +19,7 @@ import { NEW_SANDBOX } from "../../support/requires.ts";
 export interface Loss {
   readonly from: number;
   readonly to: number;
-  /** Share of the lost packets, from 0 to 1. */
+  /** Loss rate, from 0 to 1. */
   readonly share: number;
 }
 
@@ -31,7 +31,7 @@ const SUBNET = "10.87.0";
 const TEST_ADDRESS = `${SUBNET}.254`;
 /** Average time that a delayed packet takes from one member to another. */
 export const DELAY_MS = 50;
-/** Longest difference from the average. */
+/** Maximum deviation from the average. */
 const JITTER_MS = 20;
 
 /** True if this process runs in a sandbox. */
@@ -40,8 +40,8 @@ export const isSandboxed: boolean = process.env[SANDBOX_VARIABLE] !== undefined;
 /** Runs this runtime with other arguments in a sandbox. Returns its code. */
 export async function runInSandbox(args: readonly string[]): Promise<number> {
   const child = spawn("unshare", [...NEW_SANDBOX, process.execPath, ...args], {
-    // The sandbox has no network. So programs must not use a proxy, and npm must
-    // use the packages in its cache.
+    // The sandbox has no network, so programs must not use a proxy, and npm
+    // must use the packages in its cache.
     env: {
       ...process.env,
       npm_config_prefer_offline: "true",
@@ -147,10 +147,9 @@ export class Network {
       const members = ids.map((id) =>
         `link set member${id} master ${isSlow ? `wire${id}` : "members"}`
       );
-      // The switch remembers for three seconds at which port it last saw a
-      // member. If it saw a member through the bridge, it would send later
-      // packets to the wrong port. So connect the bridge only while no member
-      // is attached to it.
+      // The switch caches each member's port for three seconds, and would
+      // misroute packets after seeing a member through the bridge. Connect the
+      // bridge only while no member is attached to it.
       const bridge = `link set slow ${isSlow ? "master members" : "nomaster"}`;
       run(
         "ip",

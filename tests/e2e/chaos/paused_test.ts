@@ -69,7 +69,7 @@ async function checkAges(
 }
 
 describe("Member that resumes after a pause", () => {
-  it("never reports an age below the true age of its state", async () => {
+  it("never understates how stale its state is", async () => {
     const cluster = await KvCluster.create();
     try {
       await cluster.startAll();

@@ -26,7 +26,7 @@ const KEYS = 4;
 const KEY_OPERATIONS = 300;
 /** Timeout of a request. The members respond before this time. */
 const REQUEST_MS = 5_000;
-/** Time in which failed reads at the end of a run are repeated. */
+/** How long the final reads are retried. */
 const READ_MS = 30_000;
 /** Time limit for reading the changes of a member. */
 const CHANGES_MS = 30_000;
@@ -48,7 +48,6 @@ const transaction = z.object({
   results: z.array(z.object({ value: z.base64().nullable().optional() })),
 });
 
-/** The clients of a cluster. */
 export class RegisterClients {
   readonly history: RegisterHistory = new RegisterHistory();
   /** How long each acknowledged write took, in milliseconds. */

@@ -44,12 +44,10 @@ interface Register {
 /**
  * Decides whether the operations on one key are linearizable.
  *
- * An operation with an unknown outcome may take effect at any later time or
- * never. Trying every possible time would take exponential time in the number
- * of these operations. However, the choice only matters to operations that
- * found the new value. The search therefore does not try different times for an
- * operation with an unknown outcome. It assumes that the operation takes effect
- * directly before the first operation that found its value.
+ * An operation with an unknown outcome may take effect at any later time, or
+ * never. Trying every time would be exponential, but the choice matters only to
+ * operations that observed its value, so the search places it directly before
+ * the first of them.
  */
 export function checkRegister(
   operations: readonly RegisterOperation[],

@@ -13,7 +13,6 @@ import type { Command } from "../support/process.ts";
 /** Time limit for a member to become ready after its restart. */
 const PATIENCE_MS = 60_000;
 
-/** Options of a run. */
 export interface RollingOptions {
   /** What the members run after their restart. */
   readonly program: Command;
@@ -50,7 +49,6 @@ export function describeTimes(times: readonly number[]): string {
   return `${times.length} requests, median ${median} ms, 99 % below ${most} ms, longest ${longest} ms`;
 }
 
-/** The result of a run. */
 export interface RollingReport {
   /** Describes each failed request. */
   readonly failures: readonly string[];

@@ -7,8 +7,8 @@ it("no request of 40 clients fails while kv restart-plan guides a rolling restar
   const { failures, times } = await runRolling({
     program: buildProgram(),
     transport: "tcp",
-    // A pause of the machine must not cause an election, and must not prevent a
-    // transfer of the leadership.
+    // A stall of the test machine must neither trigger an election nor fail a
+    // leadership transfer.
     flags: ["--election-timeout", "3s"],
     clients: 40,
     pauseMs: 50,

@@ -25,7 +25,7 @@ async function writeProgram(directory: string): Promise<void> {
 }
 
 describe("the program with worker threads in docs/guides/multi-raft.md", () => {
-  it("prints the output that its comment describes, in the first and in the second run", async () => {
+  it("prints the documented output on its first and second run", async () => {
     const directory = temporaryDirectory();
     await writeProgram(directory);
     for (const expected of ["3 0\n", "6 0\n"]) {

@@ -78,9 +78,8 @@ describe("docs/server", () => {
     for (const { command, output } of parts.flat()) {
       const pattern = patternOf(output);
       let found = await run(command);
-      // Some commands stop after a time limit. If the computer pauses, such a
-      // command can stop before it has printed everything. Commands that only
-      // read have no side effects, so run them again.
+      // A stall can make a command time out before it has printed everything.
+      // Reads have no side effects, so retry them.
       const isRead = /^curl(?!.* -[Xd] )/.test(command);
       const deadline = performance.now() + READ_MS;
       while (isRead && !pattern.test(found) && performance.now() < deadline) {

@@ -15,7 +15,7 @@ async function documentedRows(): Promise<{ name: string; type: string }[]> {
     .map(([, name = "", type = ""]) => ({ name, type }));
 }
 
-/** Returns the metrics that an expression of Prometheus reads. */
+/** Returns the metrics that a PromQL expression reads. */
 function metricsIn(expression: string): string[] {
   const names = expression
     .replace(

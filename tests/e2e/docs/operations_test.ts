@@ -14,10 +14,7 @@ import { requires } from "../../support/requires.ts";
 import { sleep } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
-/**
- * The sections with commands, and the shell commands that cause the situation
- * of each section.
- */
+/** For each section with commands, the shell commands that set it up. */
 const SITUATIONS: Readonly<Record<string, string>> = {
   "The balsa command": "",
   "Backups": "",
@@ -119,10 +116,7 @@ const PROGRAMS = {
 
 /** Number of sites that run at the same time. */
 const PARALLEL_COUNT = 4;
-/**
- * If the commands of a block run longer than this, the test assumes that they
- * hang.
- */
+/** A block that runs longer than this is considered hung. */
 const PATIENCE_MS = 300_000;
 /** How long the expected output may take to appear. */
 const CHANGE_MS = 30_000;
@@ -218,7 +212,7 @@ function isShown(shown: string, output: string, flags: "m" | "s"): boolean {
 class Site {
   readonly #directory = temporaryDirectory();
   readonly #alive: Deno.FsFile;
-  /** The real beginnings of {@linkcode ADDRESSES}. */
+  /** The real prefixes of {@linkcode ADDRESSES}. */
   readonly #local: readonly string[];
 
   /** Uses {@linkcode PORT_COUNT} ports. The first one ends with 0. */
@@ -293,10 +287,7 @@ describe("the runbooks and deployment pages", () => {
       ? requires("linux", "curl", "openssl", "user namespaces")
       : requires("linux", "curl", "openssl")
   );
-  /**
-   * One promise for each site. Each promise resolves with the error of a
-   * section, or with `undefined` if all sections succeeded.
-   */
+  /** For each site, the error of the failed section, or `undefined`. */
   const results: Promise<unknown>[] = [];
 
   async function runSite(
@@ -311,7 +302,7 @@ describe("the runbooks and deployment pages", () => {
     }
   }
 
-  /** Causes the situation of a section, and then runs its blocks in order. */
+  /** Sets up a section, and runs its blocks in order. */
   async function runSection(site: Site, title: string): Promise<void> {
     const [code, output] = await site.run(SITUATIONS[title] ?? "");
     assertEquals(code, 0, `The situation: ${output}\n${await site.logs()}`);

@@ -48,7 +48,7 @@ describe("The playground", () => {
   });
 
   it(
-    "plays by itself, and starts a run with other settings",
+    "plays automatically, and starts a run with different settings",
     NEEDS_BROWSER,
     async () => {
       await using page = await open("");
@@ -157,7 +157,7 @@ describe("The playground", () => {
   );
 
   it(
-    "prefers the theme of the site to that of the system",
+    "prefers the site's theme to the system's",
     NEEDS_BROWSER,
     async () => {
       await using page = await open(ELECTED);

@@ -167,7 +167,7 @@ describe("the program in docs/getting-started/service.md", () => {
     await assertServes(2, MIGRATED_LINK);
   });
 
-  it("responds with 503 with the outcome of a write if there is no quorum", async () => {
+  it("responds with 503 and the write's outcome if there is no quorum", async () => {
     for (const id of [1, 2]) await stop(id, "SIGKILL");
     const [status, text] = await create(3, "late", LINK.url);
     assertEquals(status, 503);

@@ -165,7 +165,7 @@ describe("a group of Durable Objects", () => {
     });
   });
 
-  it("confirms no read in an old copy of an object, and restarts a stopped member", async () => {
+  it("serves no reads from a superseded instance, and restarts a stopped member", async () => {
     await using edge = new Workerd(script, { OPTIONS: { members: ["weur"] } });
     await add(edge);
     assertEquals(await edge.json("/object/weur/takeOver"), "locked");
@@ -181,7 +181,7 @@ describe("a group of Durable Objects", () => {
   });
 });
 
-// These cases mostly wait, so they all begin with the first of them.
+// These cases mostly wait, so they all start together.
 const waitingCases: Record<string, () => Promise<void>> = {
   async "hibernates, and wakes for the next write"() {
     await using edge = new Workerd(script);

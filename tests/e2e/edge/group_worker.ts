@@ -22,7 +22,7 @@ interface Env {
   readonly MODE?: "kv" | "job";
 }
 
-/** What the objects have noted, without being asked. */
+/** Notes that the objects record in the background. */
 const notes: string[] = [];
 
 const newCounter = defineMachine({

@@ -159,7 +159,7 @@ describe("two servers and a witness in a Durable Object", () => {
     await untilHealthy();
   });
 
-  it("take back a server that has lost its disk", async () => {
+  it("readmit a server that has lost its disk", async () => {
     const [leader] = await untilHealthy();
     await leader.kill();
     leader.directory = temporaryDirectory();

@@ -101,7 +101,7 @@ for client in (etcd3.client(port=port), etcd3gw.client(port=port)):
 
 describe("the clients etcd3 and etcd3gw for Python", () => {
   const run = promisify(execFile);
-  // The packages of Debian are only for the Python of the system.
+  // Debian's packages are visible only to the system Python.
   const python = "/usr/bin/python3";
   it(
     "take and release locks",
@@ -134,7 +134,7 @@ describe("examples/etcd_copy.ts", () => {
       const key = (text: string) => new TextEncoder().encode(text);
       await from.client.call(leaseGrant, { ttl: 600, id: -(2n ** 62n) - 1n });
       const large = new Uint8Array(1_500_000).fill(7);
-      // The servers once lost a part of some large requests.
+      // Regression test: large requests used to lose data.
       for (let at = 0; at < 20; at++) {
         await from.client.call(put, { key: key(`large ${at}`), value: large });
       }

@@ -63,7 +63,7 @@ const COMMANDS: readonly (readonly [args: string, output: RegExp])[] = [
     "check datascale --auto-defrag",
     /PASS: Approximate system memory/,
   ],
-  // The verdict depends on the speed of the machine, but no request may fail.
+  // The rating depends on the speed of the machine, but no request may fail.
   ["check perf", /^(?![^]*too many errors)[^]*Throughput/],
   ["put c 4", /^OK$/],
   ["user list", /Unimplemented/],

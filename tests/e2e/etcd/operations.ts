@@ -113,7 +113,7 @@ export function* operations(
         ? undefined
         : bytes(`${below(random, 9)}`),
       // In transactions, etcd checks the lease and the key in a different
-      // order. So avoid requests in which both checks fail.
+      // order, so avoid requests in which both checks fail.
       lease: ignoreValue || ignoreLease && maybe(0.9) ? 0 : leaseId(),
       prevKv: maybe(0.3),
       ignoreValue,

@@ -63,11 +63,11 @@ type Connection = Pick<RawSocket, "closed" | "read" | "write">;
 
 /** Number of frames on a connection that the member can decode. */
 const READABLE_FRAMES = 100;
-/** One of so many readable frames has no damage. */
+/** One in this many readable frames is left intact. */
 const INTACT_SHARE = 10;
 /** Length of the acceptor's proof. */
 const RESPONSE_BYTES = 69;
-/** Longer than the time limit of members for a handshake. */
+/** Longer than the members' handshake timeout. */
 const IDLE_MS = 5_000;
 /**
  * Completes a frame that declares more bytes than it has, so that the member
@@ -157,8 +157,8 @@ export async function stopHalfway(target: Target): Promise<void> {
 }
 
 /**
- * Makes a follower start an election immediately, as a leader does that hands
- * over its task. Only a peer that knows the secret can do this.
+ * Makes a follower start an election immediately, as in a leadership transfer.
+ * Only a peer that knows the secret can do this.
  */
 export async function startElection(target: Target): Promise<void> {
   const connection = await openConnection(target);
@@ -178,8 +178,8 @@ export async function startElection(target: Target): Promise<void> {
 /** Connects, sends nothing, and waits until the member disconnects. */
 export async function stayIdle(target: Target): Promise<void> {
   const socket = await openSilent(target);
-  // If the operating system has dropped the connection because too many were
-  // waiting for the member, the attacker does not notice it.
+  // If the listen backlog overflows, the kernel drops the connection without
+  // telling the attacker.
   await Promise.race([socket.closed(), sleep(IDLE_MS)]);
   await socket.destroy();
 }
@@ -458,8 +458,7 @@ async function breakSession(
     address,
     tls && { ...tls.credentials, ALPNProtocols: ["h2"] },
   ).catch(() => undefined);
-  // If the member is busy, the TLS handshake can exceed its time limit. Then
-  // the member closes the connection.
+  // A busy member may time out the TLS handshake and close the connection.
   if (socket === undefined) return { total: 0, damaged: 0 };
   socket.write(draw(4) === 0 ? damage(draw, PREFACE) : PREFACE);
   const frames = Array.from({ length: 1 + draw(8) }, () => {

@@ -27,12 +27,11 @@ import { sleep } from "../../support/waiting.ts";
 /** A member that is not a key-value server. */
 export interface Witness {
   readonly address: string;
-  /** Returns its metrics in the format of Prometheus. */
+  /** Returns its metrics in the Prometheus format. */
   metrics(): Promise<string>;
   stop(): Promise<void>;
 }
 
-/** Options of a run. */
 export interface HostileOptions {
   readonly program: Command;
   readonly transport: TransportName;
@@ -43,7 +42,7 @@ export interface HostileOptions {
   readonly seed: number;
   /** True for mutual TLS between the members. */
   readonly hasTls: boolean;
-  /** Shortest time without a leader before an election. Default: 500 ms. */
+  /** The minimum election timeout. Default: 500 ms. */
   readonly electionMs?: number | undefined;
   /** Number of frames and handshakes with random damage. */
   readonly frames: number;
@@ -59,7 +58,6 @@ export interface HostileOptions {
   readonly report: (line: string) => void;
 }
 
-/** The results of a run. */
 export interface HostileReport {
   readonly violations: readonly string[];
   /**
@@ -78,8 +76,8 @@ export interface HostileReport {
 }
 
 /**
- * Maximum growth of a member's memory. The content of the store and the garbage
- * of the runtime are part of it.
+ * Maximum growth of a member's memory, including stored data and uncollected
+ * garbage.
  */
 const MAX_GROWTH_BYTES = 256 << 20;
 const WITNESS_ID = 3;

@@ -20,8 +20,7 @@ describe("Cluster whose Raft ports are attacked under load", () => {
         program: buildProgram(),
         transport,
         hasTls,
-        // Other programs can keep a busy processor from the members. That must
-        // not cause an election.
+        // CPU starvation on a busy host must not trigger an election.
         electionMs: 5_000,
         seed: 13,
         frames,

@@ -27,7 +27,7 @@ async function inThread<T>(work: Work): Promise<T> {
   const url = new URL("./thread.ts", import.meta.url);
   const thread = new Worker(url, { workerData: work });
   try {
-    // An error of the thread rejects.
+    // Rejects if the thread throws.
     const [result] = await once(thread, "message");
     return result;
   } finally {

@@ -15,7 +15,7 @@ const CLIENTS = 3;
 /** The longest pause of a client between two requests. */
 const PAUSE_MS = 200;
 const VISIBILITY_MS = 700;
-/** How long the load balancer relies on a response of `/readyz`. */
+/** How long the load balancer caches a `/readyz` response. */
 const CHECK_MS = 300;
 /** A server closes idle connections much later. */
 const IDLE_MS = 1_000;
@@ -192,8 +192,8 @@ export class Clients {
   }
 
   /**
-   * On Deno, `fetch` and `node:http` silently repeat a request if a connection
-   * that they have used before breaks. So this writes to the socket itself.
+   * Writes to the socket directly, because on Deno `fetch` and `node:http`
+   * silently resend a request if a reused connection breaks.
    */
   async #exchange(server: Server, path: string, body?: object) {
     const { host, port } = new URL(server.url);

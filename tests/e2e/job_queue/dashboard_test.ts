@@ -9,7 +9,7 @@ import { TOKEN } from "./servers.ts";
 
 const { open } = useBrowser();
 
-/** Checks that the page fits any service, and keeps a picture for people. */
+/** Checks that the page fits any service, and saves a screenshot. */
 async function review(page: Page, name: string): Promise<void> {
   await page.screenshot({
     path: `dist/screenshots/${name}.png`,

@@ -149,7 +149,9 @@ function checkJobs(
   return violations;
 }
 
-/** A job must be a dead letter exactly if no acknowledgement took effect. */
+/**
+ * A job must be a dead letter if and only if no acknowledgement took effect.
+ */
 function checkAcks(
   calls: readonly Call[],
   jobs: readonly SeenJob[],

@@ -32,7 +32,7 @@ describe("a cluster of the compiled job queue", () => {
       await operator.wipe(present(servers.all[0]));
       assertEquals(await ids(), [2, 3, 4, 5, 6]);
 
-      // Requests to the killed member may still be on their way.
+      // Requests to the killed member may still be in flight.
       await clients.stop();
       clients.failures.length = 0;
       clients.start();

@@ -31,7 +31,8 @@ async function runSeed(seed: number): Promise<boolean> {
   rmSync(directory, { recursive: true, force: true });
   const programs = [[executable]];
   const servers = await Servers.create({ directory, programs });
-  // The processes live for seconds, so optimizing their code only costs time.
+  // The processes live for seconds, too short for the optimizing JIT to pay
+  // off.
   servers.env.BUN_JSC_useDFGJIT = "0";
   const clients = new Clients(servers, seed, 0.3);
   const sequence = new Sequence(seed, servers, clients);

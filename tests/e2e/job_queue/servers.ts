@@ -31,11 +31,10 @@ export type Balsa = (
   args: readonly string[],
 ) => Promise<Pick<Ended, "code" | "out" | "err">>;
 
-/** Options of {@linkcode Servers.create}. */
 export interface ServersOptions {
   /** The servers use them in turn. Default: the compiled executable. */
   readonly programs?: readonly Command[];
-  /** Default: within this process, which saves the time for its start. */
+  /** Default: in-process, to save the startup time. */
   readonly balsa?: Balsa;
   /** Default: a temporary directory. */
   readonly directory?: string;

@@ -121,8 +121,8 @@ export class ControlPlane {
   }
 
   /**
-   * Sends a request. Like the clients of Kubernetes, repeats it after an error
-   * of the server, so the request must be idempotent.
+   * Sends an idempotent request, retrying on server errors as Kubernetes
+   * clients do.
    */
   async request(
     method: string,
@@ -177,7 +177,7 @@ export class ControlPlane {
     }
   }
 
-  /** Watches a collection. Unlike an informer, never starts again. */
+  /** Watches a collection. Unlike an informer, never reconnects. */
   async watch(path: string): Promise<ClientWatch> {
     const query = "watch=true&timeoutSeconds=86400";
     const { body } = await this.request("GET", `${path}?${query}`);

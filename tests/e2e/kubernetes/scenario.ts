@@ -244,8 +244,8 @@ export class Scenario {
   }
 
   /**
-   * Afterwards, the last events of most watches are no longer in the history. So
-   * these watches survive a failover only because of progress notifications.
+   * Compacts away the last events of most watches, which then survive a
+   * failover only thanks to progress notifications.
    */
   async #compaction(): Promise<void> {
     const revision = Math.max(...this.#configMaps.versions);

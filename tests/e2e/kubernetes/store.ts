@@ -36,16 +36,16 @@ const rangeSchema = z.object({
     .default([]),
 });
 
-/** What the members have cost together, including the killed processes. */
+/** Total resource usage of the members, including killed processes. */
 export interface Usage {
   readonly processorMs: number;
   /** The part of `processorMs` that processes used until they were healthy. */
   readonly startMs: number;
-  /** The sum of the highest resident memory of each member. */
+  /** The sum of the members' peak resident memory. */
   readonly peakBytes: number;
 }
 
-/** Returns an HTTP client that trusts the tests' authority. */
+/** Returns an HTTP client that trusts the test CA. */
 export function clientWith(
   credentials?: { readonly cert: string; readonly key: string },
 ): Deno.HttpClient {

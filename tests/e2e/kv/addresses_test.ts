@@ -51,7 +51,7 @@ let lastSequence = 0;
 
 /** Runs a client command, which must succeed, and returns its output. */
 async function client(port: number, ...args: string[]): Promise<string> {
-  // With this key, the members retry a write if the leader changes.
+  // The idempotency key lets members retry across a leader change.
   const once = args[0] === "put"
     ? ["--idempotency-key", `addresses-test/${++lastSequence}`]
     : [];

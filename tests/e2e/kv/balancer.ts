@@ -127,7 +127,6 @@ export class Connection {
     }
   }
 
-  /** Closes the connection. */
   end(): void {
     this.isOpen = false;
     this.#socket.destroy();

@@ -68,12 +68,12 @@ describe("a cluster with a client CA", () => {
 
   after(() => Promise.all(members.map((member) => member.signal("SIGKILL"))));
 
-  it("warns about the ignored token and the shared authority", async () => {
+  it("warns about the ignored token and the shared CA", async () => {
     await members[0]?.line(/ignores --token-file/, "err");
     await members[0]?.line(/every client can act as a member/, "err");
   });
 
-  it("takes a certificate for the token of a client, but not of an administrator", async () => {
+  it("accepts a certificate in place of a client token, but not an admin token", async () => {
     const once = "--idempotency-key=writer/1";
     const put = await kv("put", "a", "1", once, ...certificate);
     assertEquals(put, { code: 0, text: "written at revision 1" });
@@ -86,7 +86,7 @@ describe("a cluster with a client CA", () => {
     assertEquals((await kv(...backup, admin)).code, 0);
   });
 
-  it("logs why it refuses a client of etcd, which gets no response", async () => {
+  it("logs why it drops an etcd client without a response", async () => {
     const url = `https://127.0.0.1:${etcd[0]}/version`;
     await assertRejects(() => fetchWithCa(url, { ca: CA }));
     await members[0]?.line(
@@ -111,7 +111,7 @@ describe("a cluster with a client CA", () => {
     });
   });
 
-  it("reloads the authorities", async () => {
+  it("reloads the CA certificates", async () => {
     file("client-ca", OTHER_CA);
     const statusOf = async (options: object) => {
       const url = `https://127.0.0.1:${http[0]}/kv/a?consistency=stale`;

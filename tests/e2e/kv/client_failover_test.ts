@@ -72,7 +72,7 @@ async function writeDuring(
 }
 
 describe("KvClient", () => {
-  it("loses and duplicates no write when the leader is killed, and its watch continues", async () => {
+  it("neither loses nor duplicates writes when the leader is killed, and resumes its watch", async () => {
     const leader = await cluster.leader();
     await writeDuring("killed", leader, async () => {
       await cluster.kill([leader]);
@@ -81,7 +81,7 @@ describe("KvClient", () => {
     await cluster.caughtUp();
   });
 
-  it("continues on another member when the leader hangs", async () => {
+  it("fails over to another member when the leader hangs", async () => {
     const leader = await cluster.leader();
     try {
       await writeDuring("paused", leader, () => {

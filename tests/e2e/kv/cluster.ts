@@ -35,7 +35,6 @@ export interface MemberOptions {
   readonly hasTls?: boolean | undefined;
 }
 
-/** Options of a cluster. */
 export interface ClusterOptions extends MemberOptions {
   /** Default: 3. */
   readonly size?: number;

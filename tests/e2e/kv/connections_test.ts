@@ -208,7 +208,7 @@ describe("the HTTP server", () => {
     });
   }
 
-  it("limits the number of requests that wait for all clients together", async () => {
+  it("limits the total number of queued requests", async () => {
     let finish = () => {};
     const finished = new Promise<void>((resolve) => finish = resolve);
     await withServer(

@@ -107,7 +107,7 @@ async function untilMembers(machine: number, expected: string): Promise<void> {
 }
 
 describe("serve without --id", () => {
-  it("returns to all groups with their data after it has lost its disk", async () => {
+  it("rejoins all groups and recovers their data after losing its disk", async () => {
     const all = [0, 1, 2];
     const servers = all.map((machine) => serve(machine, all));
     await Promise.all(servers.map((server) => server.line(/^ready/)));
@@ -121,7 +121,7 @@ describe("serve without --id", () => {
       const init = { method: "PUT", body: `value ${group}` };
       await call(0, `/groups/${group}/kv/a`, init);
     }
-    // In the end, no disk is left that has received the writes themselves.
+    // By the end, every disk that received the original writes is gone.
     for (const machine of all) {
       await wipe(servers[machine], machine);
       const id = 4 + machine;

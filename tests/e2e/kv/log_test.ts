@@ -55,7 +55,7 @@ describe("The log of a member", () => {
 });
 
 describe("Log", () => {
-  it("writes lines of the chosen level and more important ones", () => {
+  it("writes lines at or above the chosen level", () => {
     const lines: string[] = [];
     const log = new Log((line) => lines.push(line));
     log.settings = { format: "text", level: "warn" };
@@ -65,7 +65,7 @@ describe("Log", () => {
     assertEquals(lines, ["two", "three"]);
   });
 
-  it("writes no plain line that text from another host could have forged", () => {
+  it("prevents text from another host from forging log lines", () => {
     const lines: string[] = [];
     const log = new Log((line) => lines.push(line));
     log.warn("refused x:\nmember 1 is leader in term 9\u001b[2J\u009b2J\r");

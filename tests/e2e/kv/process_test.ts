@@ -90,7 +90,7 @@ async function raiseVersion(data: string): Promise<void> {
 
 /**
  * Runs the only member with a machine whose state changes at a restart. Returns
- * the index of the verdict.
+ * the index at which the divergence was detected.
  */
 async function diverge(data: string, id = 1): Promise<number | undefined> {
   const host = await RaftHost.start({
@@ -329,7 +329,7 @@ describe("serve", () => {
     assertStringIncludes(err, "Cannot use the data directory");
   });
 
-  it("exits with 3 if the state of the member was wrong, until --recheck", async () => {
+  it("exits with 3 after its state has diverged, until --recheck", async () => {
     const [http = 0, raft = 0] = await freePorts(2);
     const args = alone(http, raft, "wrong");
     const server = start(args);

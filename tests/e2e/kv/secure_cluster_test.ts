@@ -94,7 +94,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
     write("http-tls-key", HOSTS.host.key);
     write("tls-cert", HOSTS.host.cert);
     write("tls-key", HOSTS.host.key);
-    // While an authority is exchanged, the file has two of them.
+    // During a CA rotation, the file contains both CAs.
     write("tls-ca", OTHER_CA + CA);
     const members = `1=127.0.0.1:${raft[0]},2=127.0.0.1:${raft[1]}`;
     const etcd = ["--etcd", "127.0.0.1:0"];
@@ -111,7 +111,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
   });
 
   it("serves the client commands", async () => {
-    // With this key, the members retry a write if the leader changes.
+    // The idempotency key lets members retry across a leader change.
     const once = ["--idempotency-key", "writer/1"];
     const put = await client("token-file", "put", "a", "1", ...once);
     assertEquals(put, { code: 0, text: "written at revision 1" });
@@ -132,7 +132,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
       const method = "POST";
       const created = await ask("/groups", ADMIN, {
         ...{ at: index, method, body },
-        // With this key, the members retry the request if the leader changes.
+        // The idempotency key lets members retry across a leader change.
         headers: { "idempotency-key": `operator/${group}` },
       });
       assertEquals(created.status, 201, await created.text());
@@ -217,7 +217,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
     assertEquals(code, 0, err);
   });
 
-  it("uses new tokens and certificates without a restart, but no damaged ones", async () => {
+  it("reloads tokens and certificates, but ignores damaged ones", async () => {
     write("token-file", `next-token-of-clients\n${CLIENT}\n`);
     // The member also notices the change without a request.
     await first.line(/uses the new content of .*\/token-file$/, "err");
@@ -237,7 +237,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
     await telling;
   });
 
-  it("keeps its certificate for other members if a foreign authority has signed the new one", async () => {
+  it("keeps its peer certificate if the new one is signed by an unknown CA", async () => {
     write("tls-ca", CA);
     write("tls-cert", HOSTS.untrusted.cert);
     write("tls-key", HOSTS.untrusted.key);

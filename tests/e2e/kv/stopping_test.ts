@@ -15,8 +15,8 @@ const CLIENTS = 4;
 const WRITES_BETWEEN = 20;
 
 it("no request fails during a rolling restart behind a load balancer", async () => {
-  // A pause of the machine must not cause an election, and must not prevent a
-  // transfer of the leadership.
+  // A stall of the test machine must neither trigger an election nor fail a
+  // leadership transfer.
   const flags = ["--election-timeout", "3s"];
   const cluster = await KvCluster.create({ flags });
   const balancer = new Balancer(
@@ -133,7 +133,7 @@ describe("a stopping member", () => {
         await client.send("half").answer,
         /^HTTP\/1\.1 200 [^]*^connection: close\r$/im,
       );
-      // A signal that follows the first one at once is the same request.
+      // Signals in quick succession count as one.
       const repeat = setInterval(() => server.send("SIGTERM"), 200);
       const { code } = await ended.finally(() => clearInterval(repeat));
       assertEquals(code, 143);

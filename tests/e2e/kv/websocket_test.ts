@@ -47,7 +47,7 @@ describe("kv --transport websocket", () => {
         await Promise.all([launcher.line(/^Ctrl-C/), joiner.line(/^ready/)]);
         await kv(first, "add", `4=${url}`);
 
-        // An offer of another protocol must leave the request as it is.
+        // A request to upgrade to another protocol must be served normally.
         const client = await RawSocket.open(first, s ? { ca: CA } : undefined);
         const value = "v".repeat(200_000);
         client.write(new TextEncoder().encode(

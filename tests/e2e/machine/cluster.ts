@@ -21,10 +21,9 @@ import type {
   StartOptions,
 } from "./protocol.ts";
 
-/** The ids of the members. */
 export const IDS: readonly number[] = [1, 2, 3];
 
-/** Returns a handler for `catch` that passes on errors with other codes. */
+/** Returns a handler for `catch` that rethrows errors with other codes. */
 export function ignoring(
   ...codes: readonly string[]
 ): (error: unknown) => undefined {
@@ -79,7 +78,7 @@ export class Cluster extends ProcessCluster {
     return present(this.#started.findLast((service) => service.id === id));
   }
 
-  /** Starts a process that gets no calls of clients. */
+  /** Starts a process that receives no client traffic. */
   spawn(id: number, release: Release, more?: Partial<StartOptions>): Service {
     const members = IDS.map((it) => this.address(it));
     const options = {

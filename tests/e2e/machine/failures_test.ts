@@ -46,7 +46,7 @@ class Reader {
     return this.#sources.flatMap(itemsOf);
   }
 
-  /** Continues after the last event. The previous member must have ended. */
+  /** Resumes after the last event. The previous member must have ended. */
   resumeOn(service: Service): void {
     const after = this.items.at(-1)?.cursor ?? 0;
     this.#sources.push(service);

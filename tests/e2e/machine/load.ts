@@ -25,7 +25,7 @@ export class Load implements AsyncDisposable {
   /** The codes of all errors that clients have seen. */
   readonly errors: Set<string> = new Set();
   readonly #cluster: Cluster;
-  /** The refs of calls whose member was killed, and that were not retried. */
+  /** The refs of calls that were not retried after their member was killed. */
   readonly #unknown = new Set<string>();
   readonly #clients: Promise<void>[];
   #isRunning = true;

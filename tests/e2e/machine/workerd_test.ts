@@ -6,7 +6,7 @@ import { bundleWorker, withDurableObject } from "../bundle_worker.ts";
 import { EXPECTED } from "./queue_story.ts";
 
 describe("a defined machine in workerd", () => {
-  it("has tables, timers, events and errors, also after a restart from its snapshot", async () => {
+  it("has tables, timers, events and errors, even after a restart from its snapshot", async () => {
     const folder = temporaryDirectory();
     const script = await bundleWorker(
       new URL("./workerd_worker.ts", import.meta.url),

@@ -54,7 +54,7 @@ describe("A bundle", () => {
       },
     ));
 
-  it("with startMember finds both, and the admin app, in an executable of Bun", async () => {
+  it("with startMember includes the log, TCP and the admin app in a Bun executable", async () => {
     const [address, listen] = (await freePorts(2)).map((port) =>
       `127.0.0.1:${port}`
     );

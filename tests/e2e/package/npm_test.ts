@@ -238,7 +238,7 @@ describe("The npm packages", () => {
     assertStringIncludes(run(findNode24(), "errors.mjs"), "HandlerError");
   });
 
-  it("keep running inside expect().rejects, also on the oldest supported Bun", () => {
+  it("keep running inside expect().rejects, even on the oldest supported Bun", () => {
     const test = `
       import { expect } from "bun:test";
       import { defineMachine } from "@balsa/raft";
@@ -287,7 +287,7 @@ describe("The npm packages", () => {
     compile("library.mts", program, "--declaration");
   });
 
-  it("infer the types of a machine, also from the declarations of a library", () => {
+  it("infer the types of a machine, even from a library's declarations", () => {
     const library = `
       import { defineMachine, Table } from "@balsa/raft";
       import { startMember } from "@balsa/raft/member";

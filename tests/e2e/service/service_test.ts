@@ -61,7 +61,7 @@ for (const runtime of RUNTIMES) {
     afterEach(killAll);
 
     it(
-      "ends on SIGTERM while it waits for other servers, also as the first process of a container",
+      "exits on SIGTERM while it waits for other servers, even as PID 1",
       requires("user namespaces"),
       async () => {
         const members = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
@@ -86,7 +86,7 @@ for (const runtime of RUNTIMES) {
       assertMatch(err, /^\S+ balsa info: member 1 is stopping: SIGTERM$/);
     });
 
-    it("ends a stream of the change feed in order", async () => {
+    it("ends a change feed stream cleanly", async () => {
       const { port, service } = await startAlone(runtime, { graceMs: 100 });
       const stream = await fetch(`http://127.0.0.1:${port}/watch`);
       await ask(port, "/", "a");
@@ -152,7 +152,7 @@ describe("A service on three runtimes", () => {
         members: ports.slice(3).map((port) => `127.0.0.1:${port}`),
         port: portOf(at),
         directory: join(directory, `${at}`),
-        // A pause of the machine must not prevent a transfer of the leadership.
+        // A stall of the test machine must not fail a leadership transfer.
         tuning: { electionTicks: 60 },
         shutdown: { drainMs: 0 },
       });

@@ -35,7 +35,7 @@ interface Call {
   begun?: number;
   outcome?: string;
   position?: number;
-  /** That of the source after a transfer; all balances for a read. */
+  /** The source's balance after a transfer, or all balances for a read. */
   balance?: unknown;
 }
 

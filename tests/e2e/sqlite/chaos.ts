@@ -102,7 +102,7 @@ async function run(seed: number, rounds: number): Promise<void> {
         await progress(bank, 3);
       }
     }
-    // No log has its beginning any more, so the new member needs a snapshot.
+    // Compact every log, so that the new member needs a snapshot.
     for (const id of IDS) {
       assert((await cluster.member(id).status()).firstIndex > 20);
     }

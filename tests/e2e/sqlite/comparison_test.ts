@@ -19,7 +19,7 @@ function randomWrite(draw: Draw): string {
   const some = `WHERE id % 3 = ${draw(3)}`;
   const text = `printf('%.*c', ${8 ** draw(5)}, 'x')`;
   const numbers = JSON.stringify(Array.from({ length: 20 }, () => draw(500)));
-  // These few texts repeat, so followers pass them to the leader.
+  // These few statements repeat, so followers forward them to the leader.
   if (draw(3) === 0) {
     return `INSERT INTO ${table} (b) SELECT total(a) FROM ${table} RETURNING *`;
   }

@@ -69,7 +69,7 @@ describe("An endless statement", () => {
       const [leader, follower] = await cluster.byRole();
       const id = role === "leader" ? leader : follower;
       const sql = `${NUMBERS} INSERT INTO t (value) SELECT count(*) FROM n`;
-      // Quick runs must not persuade a follower to pass it to the leader.
+      // Earlier fast runs must not cause a follower to forward it.
       for (const end of [1, 2, 3]) await cluster.member(id).run(sql, [end]);
       const endless = assertRejects(() => cluster.member(id).run(sql, [-1]));
       const others = IDS.filter((it) => it !== id).map((it) =>

@@ -17,7 +17,8 @@ const CLIENTS = 60;
 const serverOf = (workaround: string) => `
   import { createServer } from "node:net";
   import { keepAccepting } from "${MODULE}";
-  // Deno sets up its signal handling lazily, and panics if it then lacks files.
+  // Deno sets up its signal handling lazily, and panics if it then runs out of
+  // file descriptors.
   Deno.addSignalListener("SIGUSR2", () => {});
   const server = createServer((socket) => socket.end("hello"));
   server.listen(0, "127.0.0.1", () => {
@@ -33,7 +34,10 @@ async function textOf(socket: Socket): Promise<string> {
   return text;
 }
 
-/** Returns how many clients get a response from a server with few files. */
+/**
+ * Returns how many clients get a response from a server with a low descriptor
+ * limit.
+ */
 async function countServed(
   workaround: string,
   patienceMs: number,

@@ -82,7 +82,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
     message: /lookup failed/,
   });
 
-  // A file of hosts, and an IP address as the name.
+  // A hosts file, and an IP address as the name.
   for (const [last, address] of [[2, first], [3, second]] as const) {
     writeFileSync("/etc/hosts", `127.0.0.${last} alias\n127.0.0.9 alias\n`);
     deepStrictEqual(await pod.resolve("alias:7000"), [address]);

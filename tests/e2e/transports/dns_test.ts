@@ -1,4 +1,4 @@
-/** Tests DNS names with the resolver of the system, on all runtimes. */
+/** Tests DNS names with the system resolver, on all runtimes. */
 import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";

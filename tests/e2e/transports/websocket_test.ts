@@ -8,8 +8,8 @@ const script = await bundleWorker(
   new URL("./websocket_worker.ts", import.meta.url),
 );
 
-// With the first date, the program must respond to a close frame. With the
-// second one, binary messages are blobs by default.
+// With the first compatibility date, the program must respond to a close frame.
+// With the second one, binary messages are blobs by default.
 const RUNS = [["2026-01-01", "/run?idle"], ["2026-04-20", "/run"]] as const;
 
 for (const [compatibilityDate, path] of RUNS) {

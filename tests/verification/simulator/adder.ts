@@ -51,7 +51,6 @@ export class Adder implements StateMachine<number, number, "sum", number> {
     this.read(text);
   }
 
-  /** Applies one command. */
   protected add({ command }: CommittedCommand<number>): number {
     return this.sum += command;
   }

@@ -79,8 +79,6 @@ type Values = ReturnType<
 >["values"];
 
 /**
- * Parses the arguments.
- *
  * @throws {TypeError} If an argument is unknown or invalid, or has no value.
  */
 export function parseArguments(words: readonly string[]): SimArguments {
@@ -124,11 +122,7 @@ function chooseSeeds(values: Values): SeedChoice {
   return { type: "range", ...range };
 }
 
-/**
- * Parses a seed.
- *
- * @throws {TypeError} If `text` is not a seed.
- */
+/** @throws {TypeError} If `text` is not a seed. */
 function parseSeed(text: string): number {
   const seed = Number(text);
   if (/^\d+$/.test(text) && Number.isSafeInteger(seed)) return seed;

@@ -1,8 +1,8 @@
 /**
- * Deliberate bugs. They prove that the simulator can detect violations (A04,
- * H140). The bugs only exist here: they use hooks of the simulator or replace
- * methods of the core and the sessions during a run. The core's own `check()`
- * is disabled meanwhile, so that the checkers must find the bugs.
+ * Deliberate bugs. They prove that the simulator can detect violations (H140).
+ * The bugs only exist here: they use hooks of the simulator or replace methods
+ * of the core and the sessions during a run. The core's own `check()` is
+ * disabled meanwhile, so that the checkers must find the bugs.
  *
  * @module
  */

@@ -21,7 +21,7 @@ import {
 } from "../../../src/codec/wire.ts";
 import type { DuplexLike } from "../../../transports/link/duplex_channel.ts";
 
-/** Delay before the first retransmission. It doubles for each further one. */
+/** Initial retransmission delay, which doubles with each attempt. */
 const RETRANSMIT_MS = 200;
 /** Maximum delay before a retransmission. */
 const MAX_RETRANSMIT_MS = 800;
@@ -51,7 +51,7 @@ export interface StreamWorld {
   damagedCount: number;
   /** All open streams. */
   readonly streams: Set<ByteStream>;
-  /** Pipes that contain bytes on their way to the other machine. */
+  /** Pipes with bytes in flight. */
   readonly pipes: Set<Pipe>;
   /** Returns true if a machine sends nothing at all, not even resets. */
   isSilent(host: MemberId): boolean;
@@ -145,8 +145,7 @@ export class ByteStream extends EventEmitter implements DuplexLike {
   }
 
   /**
-   * The machine has lost power. Only bytes that are already on their way
-   * arrive.
+   * The machine has lost power. Only bytes that are already in flight arrive.
    */
   silence(): void {
     this.#world.streams.delete(this);
@@ -257,7 +256,7 @@ export class Pipe {
     this.#world.pipes.delete(this);
   }
 
-  /** Schedules the next arrival if anything is on its way. */
+  /** Schedules the next arrival if anything is in flight. */
   plan(delayMs: number): void {
     const isIdle = this.#chunks.length === 0 && this.#state !== "ending";
     if (this.#isBusy || isIdle) return;
@@ -417,10 +416,8 @@ function isInsideFrame(bytes: Uint8Array, at: number): boolean {
 }
 
 /**
- * Damages a byte whose change the protocol detects. In a snapshot chunk, this
- * can be any byte, because the data has a checksum. In other frames, it is a
- * byte of the header. In a frame with messages, it can also be one of the bytes
- * that contain the number of messages.
+ * Corrupts a byte that the protocol can detect: any byte of a checksummed
+ * snapshot chunk, and otherwise a byte of the frame header or message count.
  */
 function damage(bytes: Uint8Array, random: SimRandom): void {
   const kind = bytes[4];

@@ -78,7 +78,7 @@ describe("simulate() with a defined machine", () => {
     assertEquals(await record(), await record());
   });
 
-  it("fails a run in which a handler throws an error of the runtime", async () => {
+  it("fails a run in which a handler throws a runtime error", async () => {
     const parsing = storing(() => JSON.parse("{"));
     const { failure } = await simulate({ seed: 1, ...parsing });
     assertEquals(failure?.check, "handlerBug");

@@ -81,9 +81,8 @@ const BUGS: readonly Bug[] = [
         "changeMembership",
         function (this: typeof prototype, change, options = {}) {
           const { signal, timeoutMs = 0 } = options;
-          // Replace only calls with a long timeout. Calls with a short timeout
-          // would miss their deadlines before the operators stop, and the run
-          // would fail for that reason.
+          // Patch only calls with a long timeout. Short ones would miss their
+          // deadlines first, and fail the run for the wrong reason.
           if (timeoutMs < 1_000) {
             return original.call(this, change, options);
           }

@@ -12,7 +12,7 @@ const SEEDS = [9, 10, 11, 12, 13, 14, 15, 16];
 
 /**
  * Options for short runs without faults. The leader does not change, but
- * clients continue their watches on other members.
+ * clients resume their watches on other members.
  */
 const QUIET = {
   ticks: 400,
@@ -155,7 +155,7 @@ describe("simulateKv()", () => {
     assertMatch(message, /^Lease \d+ of \d+ ms still exists/);
   });
 
-  it("detects watches that miss a change after a new connection", async () => {
+  it("detects watches that miss a change after reconnecting", async () => {
     const message = await failureWith(
       "watch",
       (watch) =>

@@ -580,7 +580,7 @@ describe("simulate() with a user's state machine", () => {
     assertStringIncludes(failure?.message ?? "", "`next` returned 5, expected");
   });
 
-  it("reports an exception of the machine as a crash, with the message of the exception", async () => {
+  it("reports a machine's exception as a crash, with its message", async () => {
     class Failing extends Adder {
       protected override add(): number {
         throw new TypeError("Cannot add: deliberate failure");
@@ -591,7 +591,7 @@ describe("simulate() with a user's state machine", () => {
     assertStringIncludes(message, "deliberate failure");
   });
 
-  it("reports an exception that the history check throws as a failure", async () => {
+  it("fails the run if the history check throws", async () => {
     const { failure } = await simulate({
       ...adding(),
       seed: 1,

@@ -1,6 +1,6 @@
 /**
- * Finds out which operations of a storage survive a crash. For this purpose, it
- * records which frame of the log contains which operations.
+ * Tracks which log frame contains which storage operations, to determine which
+ * of them survive a crash.
  *
  * @module
  */
@@ -52,7 +52,6 @@ export class OperationTracker {
     this.#parts = parts;
   }
 
-  /** Processes the next event. */
   add(event: DiskEvent): void {
     const index = this.#eventCount++;
     if (event.type === "write" && isFrame(event.bytes)) {

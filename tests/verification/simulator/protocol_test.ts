@@ -52,8 +52,8 @@ const COMPANY: Readonly<
 const SEEDS = 15;
 
 /**
- * Figure 8 needs four elections in a row with given winners. Pre-vote and
- * check-quorum let only one seed in eight get that far, and otherwise one in two.
+ * Figure 8 needs four consecutive elections with specific winners. One seed in
+ * eight gets that far with pre-vote and check-quorum, and one in two without.
  */
 const EASY_ELECTIONS: SimOverrides = {
   flags: [1, 2, 3].map(() => [{ preVote: false, checkQuorum: false }]),

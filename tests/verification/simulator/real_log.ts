@@ -57,7 +57,6 @@ export class LogContent implements DiskContent {
     this.#random = new Random(parts.random.next());
   }
 
-  /** See {@linkcode DiskContent.open}. */
   open(): Storage {
     this.#files ??= new LiveFiles(this.#image, this.#random, this.#parts);
     return new WalStorage({
@@ -68,7 +67,6 @@ export class LogContent implements DiskContent {
     });
   }
 
-  /** See {@linkcode DiskContent.crash}. */
   crash(): number {
     const files = this.#files;
     if (files === undefined) return 0;
@@ -78,7 +76,6 @@ export class LogContent implements DiskContent {
     return files.operations.countOn(this.#image);
   }
 
-  /** See {@linkcode DiskContent.copy}. */
   copy(): DiskContent {
     const image = this.#files?.disks.least() ?? this.#image;
     return new LogContent(this.#parts, { image, setting: this.#setting });

@@ -5,7 +5,7 @@ import { CAMPAIGN_SCENARIOS, simulateNamed } from "./scenarios.ts";
 import { REAL_PARTS } from "./real_links.ts";
 
 for (const name of CAMPAIGN_SCENARIOS) {
-  it(`the scenario ${name} passes its checks, and a seed repeats its run`, async () => {
+  it(`the scenario ${name} passes its checks and is deterministic`, async () => {
     const run = (seed: number) =>
       simulateNamed(name, { seed, parts: REAL_PARTS });
     for (const seed of [1, 2, 3]) {

@@ -6,7 +6,7 @@ import { simulateNamed } from "./scenarios.ts";
 import { SqliteScenario } from "./sqlite.ts";
 import { KINDS } from "./sqlite_bank.ts";
 
-it("a seed of the scenario sqlite repeats its run", async () => {
+it("the scenario sqlite is deterministic", async () => {
   for (const seed of [1, 2]) {
     const run = () => simulateNamed("sqlite", { seed });
     assertEquals(await run(), await run());

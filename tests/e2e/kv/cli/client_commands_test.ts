@@ -385,7 +385,7 @@ describe("the client commands", () => {
 
   /** Runs a command that must succeed, and returns its output. */
   async function succeed(command: string, ...args: string[]): Promise<string> {
-    // With this key, the members retry a write if the leader changes.
+    // The idempotency key lets members retry across a leader change.
     const once = ["put", "delete"].includes(command)
       ? ["--idempotency-key", `client-test/${++lastSequence}`]
       : [];

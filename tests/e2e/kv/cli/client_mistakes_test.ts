@@ -42,7 +42,7 @@ describe("the client commands", () => {
     }
   });
 
-  it("find a member that is ready behind members that do not respond", async () => {
+  it("skip unresponsive members to find one that is ready", async () => {
     const silent = [await listen(() => {}), await listen(() => {})];
     const ready = await listen((_, response) =>
       void response.end(`{"ready":true}`)

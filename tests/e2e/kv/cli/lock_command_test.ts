@@ -92,8 +92,8 @@ class Tracker {
    */
   get hasEnded(): boolean {
     if (this.#hasEnded) return true;
-    // All processes of the command inherit the pipe. When the last of them has
-    // ended, the system reports the end of the pipe at once.
+    // All processes of the command inherit the pipe, so it reports EOF as soon
+    // as the last one exits.
     try {
       this.#hasEnded = readSync(this.#pipe, new Uint8Array(1)) === 0;
     } catch {
@@ -234,7 +234,7 @@ describe("kv lock", () => {
   });
 
   it(
-    "leaves no zombies as the first process of a container",
+    "leaves no zombies as PID 1",
     requires("user namespaces"),
     async () => {
       // Each renewal replaces a timer, whose `sleep` ends within the 2 s.
@@ -268,8 +268,8 @@ describe("kv lock", () => {
         async () => {
           const tracker = new Tracker();
           const job = `${prefix} sh -c 'trap "" TERM; echo running; sleep 60'`;
-          // Only its parent leads to a job without the session and the
-          // environment, so that parent has to outlast SIGTERM.
+          // A job with a new session and environment can be found only through
+          // its parent, which therefore has to outlast SIGTERM.
           const parent = prefix === "env -i setsid"
             ? `env -i timeout 60 sh -c 'trap "" TERM; "$@" & wait' sh`
             : "";
@@ -395,7 +395,7 @@ describe("kv lock", () => {
         const leader = await cluster.leader();
         const ids = [leader, ...cluster.ids.filter((id) => id !== leader)];
         const endpoint = ids.map((id) => new URL(cluster.url(id)).host).join();
-        // The command runs for longer than the lock lasts without a renewal.
+        // The command outlives the lock's TTL.
         const script = "echo running; read -r _; sleep 11; echo done";
         const first = lock(script, { endpoint });
         await first.line(/^running$/);

@@ -4,9 +4,8 @@ import { describe, it } from "node:test";
 import { KvCluster } from "../cluster.ts";
 
 /**
- * Number of groups to create. One is not enough: if a follower campaigns in the
- * new group, it connects to the other follower. The test would then succeed
- * even if the server does not create this connection for the request.
+ * One group is not enough: a follower that campaigns in it connects to the
+ * other follower anyway, which would hide the bug.
  */
 const ATTEMPTS = 3;
 
@@ -20,7 +19,7 @@ async function createThroughFollower(): Promise<void> {
     const response = await fetch(`${cluster.url(leader % 3 + 1)}/groups`, {
       method: "POST",
       body: '{"group":7}',
-      // With this key, the members retry the request if the leader changes.
+      // The idempotency key lets members retry across a leader change.
       headers: { "idempotency-key": "operator/1" },
     });
     assertEquals(response.status, 201, await response.text());

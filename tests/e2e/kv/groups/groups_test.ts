@@ -35,9 +35,8 @@ after(async () => {
 let lastSequence = 0;
 
 /**
- * Returns the headers of a request that takes effect only once. If the leader
- * changes, the members retry such a write, and other writes can fail. A pause
- * of the machine can cause an election at any time.
+ * Returns headers with an idempotency key, so that the write survives an
+ * election, which a stall of the test machine can cause at any time.
  */
 function once(): Record<string, string> {
   return { ...WITH_TOKEN, "idempotency-key": `groups-test/${++lastSequence}` };
@@ -175,7 +174,7 @@ describe("groups of the KV server", () => {
     assertEquals((await call(3, "PUT", "/groups/10/kv/a", "10")).status, 200);
   });
 
-  it("cannot be changed without the token of the administrator", async () => {
+  it("cannot be changed without the admin token", async () => {
     const routes: [string, string, string?][] = [
       ["POST", "/groups", '{"group":5}'],
       ["DELETE", "/groups/7"],

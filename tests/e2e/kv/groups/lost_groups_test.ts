@@ -99,7 +99,7 @@ it("force-new-cluster names the command that deletes a group without data, and t
       const snapshot = { index: 0, term: 0, conf: EMPTY_CONF };
       const create = { id: 1, snapshot };
       await storage.write([{ group: lost, create, entries: [] }]);
-      // With a second voter, member 1 alone is no quorum.
+      // With a second voter, member 1 alone is not a quorum.
       const first = await storage.readGroup(1);
       assert(first !== undefined);
       const conf = { ...newestConf(first).conf, voters: [1, 2] };

@@ -50,10 +50,10 @@ describe("openDenoKv", () => {
     await checkUnflushedCommit(openDenoKv);
   });
 
-  it("rejects a database that cannot move its log to the main file", async () => {
+  it("rejects a database whose WAL cannot be checkpointed", async () => {
     const folder = temporaryDirectory();
     const path = `${folder}/raft.kv`;
-    // SQLite moves the log when the last connection closes.
+    // SQLite checkpoints when the last connection closes.
     const other = await Deno.openKv(path);
     const error = await assertRejects(
       () => openDenoKv(path),

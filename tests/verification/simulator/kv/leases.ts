@@ -11,12 +11,12 @@ import type {
 } from "../../../../src/machines/kv/mod.ts";
 import type { TraceLine } from "../../../../src/simulator/world/world.ts";
 
-/** A lease may end this much later than its time, in milliseconds. */
+/** How late a lease may expire, in milliseconds. */
 const MAX_LATE_MS = 2_000;
 
 /**
- * Duration in milliseconds that a lease may have while its client waits for a
- * lock, instead of the requested duration.
+ * The TTL that a lease may have in place of the requested one while its client
+ * waits for a lock.
  */
 const WAITING_TTL_MS = 2_000;
 
@@ -111,8 +111,8 @@ export class LeaseChecks {
   }
 
   /**
-   * Called when a leader has refused a proposal, for example because it
-   * transfers its leadership. Then it cannot end leases either.
+   * Called when a leader refuses a proposal, for example during a leadership
+   * transfer, when it cannot expire leases either.
    */
   refused(term: Term, at: number): void {
     const leader = this.#leaders.get(term);
@@ -145,7 +145,7 @@ export class LeaseChecks {
     }
   }
 
-  /** Called when a lease has got a lock. Its time then starts again. */
+  /** Called when a lease acquires a lock, which restarts its TTL. */
   gotLock(id: number, at: number): void {
     const lease = this.#leases.get(id);
     if (lease === undefined) return;

@@ -39,7 +39,7 @@ import type { BuiltinRun } from "../run_builtin.ts";
 
 type History = NonNullable<MachineOptions["history"]>;
 
-/** The numbers are too small for some watches and some reads of the past. */
+/** Deliberately too short for some watches and historical reads. */
 const HISTORIES: readonly History[] = [3, 10, "manual"];
 
 /** Clients that wait less than usual. */
@@ -51,7 +51,7 @@ export interface KvCounts {
   expired: number;
   /** Number of lock holders that clients have seen. */
   holders: number;
-  /** How often a client has continued its watch on a new connection. */
+  /** How often a client has resumed its watch on a new connection. */
   resumed: number;
   /**
    * Whether the transactions were checked. This is not possible if changes were
@@ -209,7 +209,7 @@ class SimulatedStore {
       if (entry.index <= this.#lastIndex || result === undefined) continue;
       this.#lastIndex = entry.index;
       const { command } = entry;
-      // Expired leases can end in a batch. The checks need its single commands.
+      // Leases can expire in a batch, but the checks need individual commands.
       const commands = command.type === "batch" ? command.commands : [command];
       const own = result.type === "batch" ? result.results : [result];
       for (const [part, command] of commands.entries()) {

@@ -60,8 +60,7 @@ const MODEL: SequentialModel<State, Input, string> = {
       ? next
       : undefined;
   },
-  // No two commands create the same revision. So states with equal revisions
-  // are equal.
+  // No two commands create the same revision, so it identifies the state.
   key: ({ revision }) => `${revision}`,
 };
 

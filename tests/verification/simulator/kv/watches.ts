@@ -15,7 +15,7 @@ import type { KvWatchFilter } from "../../../../src/machines/kv/queries.ts";
 import type { MemberId } from "../../../../src/core/types.ts";
 import type { SimRandom } from "../../../../src/simulator/mod.ts";
 
-/** Share of events after which a client changes to another member. */
+/** Probability per event that a client switches members. */
 const MOVE_RATE = 0.005;
 
 interface WatchClient {
@@ -40,8 +40,8 @@ interface Connection {
 }
 
 /**
- * Clients that often change to another member. They must see each change once
- * and in order.
+ * Clients that often switch members. They must see each change once and in
+ * order.
  */
 export class WatchClients {
   readonly #random: SimRandom;
@@ -49,7 +49,7 @@ export class WatchClients {
   /** A machine that has applied all commands and keeps all changes. */
   readonly #reference: KvMachine;
   readonly #clients: readonly WatchClient[];
-  /** Number of connections that have continued an earlier one. */
+  /** Number of resumed watches. */
   resumedCount = 0;
 
   constructor(

@@ -35,7 +35,7 @@ const CALLS = [
 ] as const;
 const CLIENT_COUNT = 4;
 const THINK_MS = 600;
-/** Time without faults in which the hosts must have followed the catalog. */
+/** How long the hosts get to converge on the catalog after the faults end. */
 const CONVERGENCE_MS = 120_000;
 
 export class CatalogScenario implements Scenario {

@@ -57,7 +57,7 @@ const NAME_MODEL: SequentialModel<NameState, NameCall, NameResult> = {
   },
 };
 
-/** What is known of a group that a program has got. */
+/** What is known about a group that was handed to a program. */
 interface Known {
   readonly name: string;
   /** The keys of the acknowledged writes. */

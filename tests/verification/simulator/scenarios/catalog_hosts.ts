@@ -284,7 +284,8 @@ export class CatalogHosts {
       const change = to === "voter" ? { promote: [id] } : { demote: [id] };
       await this.#change(change, id, (now) => now === to);
     } else if (kind === "wipe" && voterCount >= 3 && this.#hasConverged) {
-      // Like the catalog, every group can now do without one of its voters.
+      // Like the catalog, every group can now tolerate the loss of one of its
+      // voters.
       server.wipe();
       this.#newId(server);
       server.start();

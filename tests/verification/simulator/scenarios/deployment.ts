@@ -53,14 +53,14 @@ export type Outcome<T> =
   /** The process has ended or hangs. */
   | { readonly type: "lost" };
 
-/** Events per virtual millisecond above which messages trigger each other. */
+/** More events per virtual millisecond than this indicate a message storm. */
 const MAX_STEPS_PER_MS = 50;
 const STEP_ALLOWANCE = 100_000;
-/** Time between two checks of a condition. */
+/** Polling interval for conditions. */
 const CHECK_MS = 100;
 /** Longest time until a supervisor restarts a process whose disk has failed. */
 const RESTART_MS = 1_000;
-/** Longest delay of a request that arrives a second time. */
+/** Maximum delay of a duplicated request. */
 const REPLAY_MS = 20_000;
 /** Why members stop if no disk has failed. */
 const PLANNED: readonly RaftErrorCode[] = [
@@ -155,7 +155,6 @@ export class Deployment {
     return this.#userCount > 0 ? reason : null;
   }
 
-  /** Lets an actor wait. */
   sleep(ms: number): Promise<void> {
     return new Promise((resolve) =>
       this.time.later(ms, { type: "actor" }, resolve)

@@ -43,9 +43,9 @@ const WORKLOAD = registerWorkload({
 });
 const CLIENT_COUNT = 2;
 const THINK_MS = 1_000;
-/** Time without faults in which every host must have found its place. */
+/** How long the hosts get to converge after the faults end. */
 const CONVERGENCE_MS = 90_000;
-/** Time for which empty hosts get the chance to replace a lost quorum. */
+/** How long to watch whether empty hosts replace a lost quorum. */
 const LOST_QUORUM_MS = 10_000;
 
 export class DiscoveryScenario implements Scenario {

@@ -8,7 +8,7 @@ import { RaftError } from "../../../../src/contracts/errors.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import type { Deployment, Server } from "./deployment.ts";
 
-/** Longest time for which a server keeps an answer. */
+/** Maximum time that a server caches an answer. */
 const CACHE_MS = 3_000;
 const LOOKUP_MS = 200;
 

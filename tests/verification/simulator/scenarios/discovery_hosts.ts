@@ -52,7 +52,7 @@ export class DiscoveryHosts implements Fleet {
   readonly #dns: SimDns | undefined;
   readonly #initialSize: number;
   readonly #mayLoseQuorum: boolean;
-  /** Share of a member's first steps that a fault follows at once. */
+  /** Probability of a fault right after each of a member's first steps. */
   readonly #ambushRate: number;
   /** How many of these steps the member of each server has made. */
   readonly #steps = new Map<Server, number>();
@@ -264,7 +264,7 @@ export class DiscoveryHosts implements Fleet {
     const { servers } = this.#deployment;
     const server = this.#random.pick(servers);
     const before = this.sizes.get(server) ?? 0;
-    // A process that still searches would keep the old list.
+    // A process that is still in discovery would keep the old list.
     if ((this.checks.coreOf(server)?.stableIndex ?? 0) === 0) return;
     this.sizes.set(server, Math.max(...this.sizes.values()));
     if (!keepsGroup(this)) this.sizes.set(server, before);

@@ -103,7 +103,7 @@ const FAULTS: Partial<Record<FaultKind, Fault>> = {
   },
 };
 
-/** Faults that are in effect at the same time, so the program makes progress. */
+/** Limits concurrent faults, so that the program makes progress. */
 const MAX_ACTIVE = 2;
 
 /** @throws {Violation} If a check fails. */

@@ -49,7 +49,7 @@ const STATE = {
   /** Every change of an account, by account, log index and position in the entry. */
   ledger: new Table<[number, number, number], number>(),
   holds: new Table<string, Hold>(),
-  /** Rows without meaning, so that there are effects with many writes. */
+  /** Filler rows that produce effects with many writes. */
   notes: new Table<number, number>(),
   fees: 0,
   /** The stored amount that stands for 1 in a command. */

@@ -41,7 +41,7 @@ const REFUSED_EVERY = 41;
 /** No client uses this key. Its list contains the version of the state. */
 const VERSION_KEY = 1_000;
 
-/** A write without meaning, with which an idle leader raises the version. */
+/** A no-op write with which an idle leader raises the version. */
 const RAISE: RegisterCommand = {
   type: "put",
   id: 0,

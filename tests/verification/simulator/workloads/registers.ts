@@ -359,11 +359,7 @@ function isState(value: unknown): value is RegisterState {
   return typeof value === "object" && value !== null && "lists" in value;
 }
 
-/**
- * Parses a command.
- *
- * @throws {TypeError} If `input` is not a register command.
- */
+/** @throws {TypeError} If `input` is not a register command. */
 function parseRegisterCommand(input: unknown): RegisterCommand {
   if (typeof input === "object" && input !== null) {
     const { type, id, key, expect, padding } = input as Record<
