@@ -24,19 +24,19 @@ export const BACKUP_HEADERS: Readonly<Record<string, string>> = {
   "cache-control": NOT_CACHED,
 };
 
-const DEFAULT_MOST = 4;
+const DEFAULT_MAX_COUNT = 4;
 const DEFAULT_STALL_MS = 30_000;
 
 /** Serves the backups of one member. */
 export class Backups {
-  readonly #most: number;
+  readonly #maxCount: number;
   readonly #stallMs: number;
   #count = 0;
   /** Callbacks that abort the running backups. */
   readonly #running = new Set<(reason: string) => void>();
 
   constructor(limits: BackupLimits = {}) {
-    this.#most = limits.maxBackups ?? DEFAULT_MOST;
+    this.#maxCount = limits.maxBackups ?? DEFAULT_MAX_COUNT;
     this.#stallMs = limits.backupStallMs ?? DEFAULT_STALL_MS;
   }
 
@@ -55,10 +55,10 @@ export class Backups {
     group: { backup(options?: BackupOptions): Promise<GroupBackup> },
     options: BackupOptions,
   ): Promise<Response> {
-    if (this.#count >= this.#most) {
+    if (this.#count >= this.#maxCount) {
       throw unavailable(
         "overloaded",
-        `Cannot back up: ${this.#most} backups are already running, which is the limit`,
+        `Cannot back up: ${this.#maxCount} backups are already running, which is the limit`,
       );
     }
     this.#count++;

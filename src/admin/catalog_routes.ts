@@ -32,7 +32,7 @@ export function addCatalogRoutes(
   changes?: GroupChanges,
 ): void {
   const { namesAreNumbers, timeoutMs } = settings;
-  const catalog = () => changes ?? catalogOf(view);
+  const catalog = () => changes ?? requireCatalog(view);
   const groupName = namesAreNumbers
     ? groupNumber
     : z.union([NAME, groupNumber]);
@@ -84,7 +84,7 @@ export function addCatalogRoutes(
 }
 
 /** @throws {Problem} 409 or 503, if the host has no catalog. */
-function catalogOf(view: HostView): Catalog<AnyGroup> {
+function requireCatalog(view: HostView): Catalog<AnyGroup> {
   if (view.catalog !== undefined) return view.catalog;
   if (view.find() === undefined) throw view.absence();
   const message = "Cannot change the groups: this program has no catalog";

@@ -31,7 +31,7 @@ export function refuseForeignPage(
   const origin = header("origin");
   const site = header("sec-fetch-site");
   if (origin === undefined && site === undefined) return;
-  const host = hostOf(header);
+  const host = readHost(header);
   const isOwn = site === undefined
     ? origin?.toLowerCase().replace(/^https?:\/\//, "") === host
     : site === "same-origin" || site === "none";
@@ -56,7 +56,7 @@ export function refuseUnknownHost(
   header: HeaderReader,
   names: ReadonlySet<string>,
 ): void {
-  const host = hostOf(header);
+  const host = readHost(header);
   // Every browser sends the header, so allow requests without it.
   if (host === "" || isKnown(host, names)) return;
   throw new Problem(
@@ -66,7 +66,7 @@ export function refuseUnknownHost(
   );
 }
 
-function hostOf(header: HeaderReader): string {
+function readHost(header: HeaderReader): string {
   return header("host")?.toLowerCase() ?? "";
 }
 

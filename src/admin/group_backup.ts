@@ -72,13 +72,13 @@ async function captureList(
   view: HostView,
   options: Options,
 ): Promise<{ backup: GroupBackup; listed: readonly ListedGroup[] }> {
-  const keyOf = (all: readonly ListedGroup[]) =>
+  const toKey = (all: readonly ListedGroup[]) =>
     `${all.map((it) => it.raftGroup)}`;
   for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
     const before = view.list().slice(1);
     const backup = await view.get().backup(options);
     const listed = view.list().slice(1);
-    if (keyOf(listed) === keyOf(before)) return { backup, listed };
+    if (toKey(listed) === toKey(before)) return { backup, listed };
     backup.release();
   }
   const message = "Cannot back up the groups: their list keeps changing";

@@ -37,9 +37,9 @@ export class Guard {
     const hasToken = (token ?? readToken) !== undefined;
     const { anonymous = hasToken ? "none" : "read" } = settings;
     this.#tokens = {
-      admin: token === undefined ? undefined : listOf(token),
+      admin: token === undefined ? undefined : toProvider(token),
       client: anonymous === "none"
-        ? listOf(readToken ?? (() => []))
+        ? toProvider(readToken ?? (() => []))
         : undefined,
     };
     this.#names = new Set(hostNames.map((name) => name.toLowerCase()));
@@ -81,6 +81,6 @@ export class Guard {
   }
 }
 
-function listOf(tokens: Tokens): () => readonly string[] {
+function toProvider(tokens: Tokens): () => readonly string[] {
   return typeof tokens === "string" ? () => [tokens] : tokens;
 }

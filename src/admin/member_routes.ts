@@ -65,7 +65,7 @@ export function memberRoutes(parts: Parts): OpenAPIHono {
   return app;
 }
 
-function groupOf(context: Context, view: HostView): number {
+function resolveGroup(context: Context, view: HostView): number {
   const text = context.req.param(GROUP_PARAMETER);
   return text === undefined ? view.first : view.resolve(text);
 }
@@ -74,7 +74,7 @@ function groupOf(context: Context, view: HostView): number {
  * Accepts only numbers, because an open route must not reveal which names
  * exist.
  */
-function numberOf(context: Context, { first }: HostView): number {
+function parseGroupNumber(context: Context, { first }: HostView): number {
   const text = context.req.param(GROUP_PARAMETER) ?? `${first}`;
   if (NUMBER.test(text)) return Number(text);
   throw noSuchGroup(text);
@@ -91,27 +91,39 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
     },
     responses: returns(z.object({ ready: z.boolean() })),
   }, (c) => {
-    checkReady(view, numberOf(c, view), c.req.valid("query").groups === "all");
+    checkReady(
+      view,
+      parseGroupNumber(c, view),
+      c.req.valid("query").groups === "all",
+    );
     return c.json({ ready: true }, 200);
   });
-  app.openapi({
-    ...route("get", "/status", guard, "read"),
-    summary: "Returns the status of this member",
-    request: NO_PARAMETERS,
-    responses: returns(statusSchema),
-  }, (c) => c.json(describeStatus(view.get(groupOf(c, view)).status()), 200));
+  app.openapi(
+    {
+      ...route("get", "/status", guard, "read"),
+      summary: "Returns the status of this member",
+      request: NO_PARAMETERS,
+      responses: returns(statusSchema),
+    },
+    (c) =>
+      c.json(describeStatus(view.get(resolveGroup(c, view)).status()), 200),
+  );
   app.openapi({
     ...route("get", "/explain", guard, "inspect"),
     summary: "Explains why reads and writes are failing",
     request: NO_PARAMETERS,
     responses: returns(explanationSchema),
-  }, (c) => c.json(explain(parts, groupOf(c, view)), 200));
-  app.openapi({
-    ...route("get", "/members", guard, "inspect"),
-    summary: "Lists the members, as the leader sees them",
-    request: NO_PARAMETERS,
-    responses: returns(membersSchema),
-  }, async (c) => c.json(await operations.listMembers(groupOf(c, view)), 200));
+  }, (c) => c.json(explain(parts, resolveGroup(c, view)), 200));
+  app.openapi(
+    {
+      ...route("get", "/members", guard, "inspect"),
+      summary: "Lists the members, as the leader sees them",
+      request: NO_PARAMETERS,
+      responses: returns(membersSchema),
+    },
+    async (c) =>
+      c.json(await operations.listMembers(resolveGroup(c, view)), 200),
+  );
 }
 
 function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
@@ -124,7 +136,7 @@ function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
   }, async (c) => {
     const change = c.req.valid("json");
     return c.json(
-      await operations.changeMembers(groupOf(c, view), change),
+      await operations.changeMembers(resolveGroup(c, view), change),
       200,
     );
   });
@@ -144,7 +156,7 @@ function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
   }, async (c) => {
     const startedAt = performance.now();
     const { to } = c.req.valid("json");
-    const leader = await operations.transfer(groupOf(c, view), to);
+    const leader = await operations.transfer(resolveGroup(c, view), to);
     const tookMs = Math.round(performance.now() - startedAt);
     return c.json({ leader, tookMs }, 200);
   });
@@ -159,7 +171,7 @@ function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {
   }, async (c) => {
     const { member } = c.req.valid("query");
     const id = member === undefined ? undefined : Number(member);
-    return c.json(await operations.snapshot(groupOf(c, view), id), 200);
+    return c.json(await operations.snapshot(resolveGroup(c, view), id), 200);
   });
 }
 
@@ -178,7 +190,7 @@ function addBackupRoute(app: OpenAPIHono, parts: Parts): void {
       }),
     },
   }, async (c) => {
-    const group = groupOf(c, view);
+    const group = resolveGroup(c, view);
     if (group !== view.first && view.catalog !== undefined) {
       throw new Problem(
         409,
@@ -210,7 +222,7 @@ function addClientRoute(app: OpenAPIHono, parts: Parts): void {
     responses: returns(z.object({ client: z.string(), cleared: z.boolean() })),
   }, async (c) => {
     const { client } = c.req.valid("param");
-    await view.get(groupOf(c, view)).clearClient(client, { timeoutMs });
+    await view.get(resolveGroup(c, view)).clearClient(client, { timeoutMs });
     return c.json({ client, cleared: true }, 200);
   });
 }

@@ -35,6 +35,7 @@ import type { Hono } from "hono";
 import { isCatalog } from "../catalog/registry.ts";
 import type { Catalog } from "../catalog/types.ts";
 import type { AnyGroup, GroupHost } from "../host/raft_group.ts";
+import { isObject } from "../util/is_object.ts";
 import { createApp } from "./app.ts";
 import { ACTION, type AdminOptions, parseAdminOptions } from "./options.ts";
 
@@ -79,7 +80,7 @@ export function adminApp(
 ): HonoApp {
   const settings = parseAdminOptions(options);
   const target = isCatalog(owner) ? owner.member : owner;
-  if (!("host" in Object(target)) && !("addMetrics" in Object(target))) {
+  if (!isMemberOrHost(target)) {
     throw new TypeError(
       `${ACTION}: expected a member, a catalog or a RaftHost. A WorkerHost is not supported`,
     );
@@ -91,4 +92,8 @@ export function adminApp(
     );
   }
   return createApp(target.host, settings, { member: target });
+}
+
+function isMemberOrHost(value: unknown): boolean {
+  return isObject(value) && ("host" in value || "addMetrics" in value);
 }

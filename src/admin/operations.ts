@@ -10,7 +10,7 @@ import type { AnyGroup } from "../host/raft_group.ts";
 import { type HostView, isWitness } from "./host_view.ts";
 import type { AdminSettings } from "./options.ts";
 import { type Operation, shareOperation, unknownMember } from "./peers.ts";
-import { codeOf, Problem, requireQuorum, unavailable } from "./problem.ts";
+import { errorCode, Problem, requireQuorum, unavailable } from "./problem.ts";
 import {
   type ChangeBody,
   type ChangedBody,
@@ -94,7 +94,7 @@ export class Operations {
     }
     const own = this.#view.get(group);
     // A witness cannot confirm that it knows the newest configuration.
-    const id = isWitness(own) ? await this.#leaderOf(own) : own.id;
+    const id = isWitness(own) ? await this.#waitForLeader(own) : own.id;
     const timeoutMs = this.#timeoutMs + SLOW_MS + MARGIN_MS;
     return await this.#change({ group, id, timeoutMs }, change);
   }
@@ -115,13 +115,13 @@ export class Operations {
     }
     const deadline = performance.now() + timeoutMs;
     for (;; await this.#view.pause(POLL_MS)) {
-      const id = await this.#leaderOf(own, deadline);
+      const id = await this.#waitForLeader(own, deadline);
       const target = { group, id, timeoutMs: timeoutMs + MARGIN_MS };
       try {
         return await this.#stepDown(target, own.status().term);
       } catch (error) {
         const isLate = performance.now() >= deadline;
-        if (isLate || codeOf(error) !== "notLeader") throw error;
+        if (isLate || errorCode(error) !== "notLeader") throw error;
       }
     }
   }
@@ -133,7 +133,7 @@ export class Operations {
   }
 
   /** Waits until a member knows a leader. */
-  async #leaderOf(
+  async #waitForLeader(
     member: AnyGroup,
     deadline = performance.now() + this.#timeoutMs,
   ): Promise<number> {
@@ -195,10 +195,12 @@ async function checkSuccessor(
   to: number,
   timeoutMs: number,
 ): Promise<void> {
-  const roleOf = () => own.status().members.find(({ id }) => id === to)?.role;
+  const findRole = () => own.status().members.find(({ id }) => id === to)?.role;
   // This member may not know the newest configuration yet.
-  if (roleOf() !== "voter" && !isWitness(own)) await own.barrier({ timeoutMs });
-  const role = roleOf();
+  if (findRole() !== "voter" && !isWitness(own)) {
+    await own.barrier({ timeoutMs });
+  }
+  const role = findRole();
   if (role === "voter") return;
   const action = `transfer the leadership to member ${to}`;
   if (role === undefined) throw unknownMember(action);

@@ -108,7 +108,7 @@ export async function requireQuorum(
 }
 
 /** Returns the `code` in the response for a failed request. */
-export function codeOf(error: unknown): string {
+export function errorCode(error: unknown): string {
   return error instanceof Problem || isRaftError(error)
     ? error.code
     : "internal";
@@ -122,7 +122,7 @@ export function codeOf(error: unknown): string {
  */
 export function describeFailure(error: unknown, method: string): Failure {
   const isWrite = !SAFE_METHODS.has(method);
-  const text = { code: codeOf(error), message: messageOf(error) };
+  const text = { code: errorCode(error), message: messageOf(error) };
   if (error instanceof Problem) {
     const { details, headers, status } = error;
     const outcome = isWrite && status !== 412 ? "notAppended" : undefined;

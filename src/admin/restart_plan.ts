@@ -25,7 +25,7 @@ export interface GroupState {
 }
 
 /** With fewer voters, the cluster needs all of them for every write. */
-const LEAST_VOTERS = 3;
+const MIN_VOTERS = 3;
 /** The suffix that marks a reason as permanent. */
 const ADVICE = "add a voter first";
 
@@ -163,28 +163,30 @@ export function planRestart(
   members: readonly MemberState[],
   groups: readonly GroupState[] = [],
 ): readonly PlannedMember[] {
-  const voters = votersOf(members);
+  const voters = filterVoters(members);
   const dataVoters = voters.filter(({ role }) => role !== "witness");
   const hasLeader = members.some(({ leader }) => leader);
   const hasOthers = new Set(groups.map(({ group }) => group)).size > 1;
   const change = describeChange(dataVoters, groups);
-  const planned = members.map((member) => {
+  const findObstacle = (member: MemberState): string | null => {
+    if (!voters.includes(member)) return change;
+    if (voters.length < MIN_VOTERS) {
+      return `a cluster of ${voters.length} voters needs all of them; ${ADVICE}`;
+    }
+    const othersNeedAll = hasOthers && dataVoters.length < MIN_VOTERS;
+    if (othersNeedAll && dataVoters.includes(member)) {
+      return `the other groups have no witness and need all ${dataVoters.length} voters; ${ADVICE}`;
+    }
+    if (!hasLeader) return "the cluster has no leader";
     const absent = voters.filter(({ id, ready }) => id !== member.id && !ready);
     const missing = absent.map(({ id }) => id);
-    const reason = !voters.includes(member)
-      ? change
-      : voters.length < LEAST_VOTERS
-      ? `a cluster of ${voters.length} voters needs all of them; ${ADVICE}`
-      : hasOthers && dataVoters.length < LEAST_VOTERS &&
-          dataVoters.includes(member)
-      ? `the other groups have no witness and need all ${dataVoters.length} voters; ${ADVICE}`
-      : !hasLeader
-      ? "the cluster has no leader"
-      : missing.length > 1
-      ? `members ${missing.join(" and ")} are not ready`
-      : missing.length > 0
+    if (missing.length === 0) return change;
+    return missing.length === 1
       ? `member ${missing[0]} is not ready`
-      : change;
+      : `members ${missing.join(" and ")} are not ready`;
+  };
+  const planned = members.map((member) => {
+    const reason = findObstacle(member);
     return { ...member, reason, permanent: reason?.endsWith(ADVICE) === true };
   });
   return planned.sort((a, b) =>
@@ -208,6 +210,8 @@ function describeChange(
   return null;
 }
 
-function votersOf<T extends MemberState>(members: readonly T[]): readonly T[] {
+function filterVoters<T extends MemberState>(
+  members: readonly T[],
+): readonly T[] {
   return members.filter(({ role }) => role === "voter" || role === "witness");
 }

@@ -92,7 +92,7 @@ const CHECK_MS = 5_000;
 /** Initial backoff after a failure. It doubles up to half a period. */
 const RETRY_MS = 30_000;
 /** A backup times out after one period, but no sooner than this. */
-const LEAST_LIMIT_MS = 3_600_000;
+const MIN_TIMEOUT_MS = 3_600_000;
 /** Time limit for the capture of each group of a host. */
 const CAPTURE_MS = 30_000;
 /** The time in UTC, the cluster id, and the index of the last entry. */
@@ -157,16 +157,22 @@ export function scheduleBackups(
   }
   const target = isCatalog(owner) ? owner.member : owner;
   parseOptions(ACTION, TARGET, { member: target });
-  return run(target, new Schedule(finderOf(target), settings), settings.signal);
+  return run(
+    target,
+    new Schedule(createSourceFinder(target), settings),
+    settings.signal,
+  );
 }
 
 /** Returns a function that finds the groups to back up, once they run. */
-function finderOf(
+function createSourceFinder(
   target: AnyGroup | GroupHost,
 ): () => BackupSource | undefined {
   if (!("groups" in target)) {
     // Without its groups, the backup of a catalog would contain only their names.
-    if (findCatalog(target) !== undefined) return finderOf(target.host);
+    if (findCatalog(target) !== undefined) {
+      return createSourceFinder(target.host);
+    }
     return () => ({ member: target, backup: () => target.backup() });
   }
   let view: HostView | undefined;
@@ -238,7 +244,7 @@ class Schedule {
 
   #isDue({ member }: BackupSource): boolean {
     const { draining, role, stopped } = member.status();
-    const period = this.#periodOf(this.#settings.clock.wallNow());
+    const period = this.#periodAt(this.#settings.clock.wallNow());
     return role === "leader" && stopped === null && !draining &&
       period !== this.#donePeriod;
   }
@@ -249,7 +255,7 @@ class Schedule {
    */
   async #attempt(source: BackupSource, stopped: AbortSignal): Promise<void> {
     const { clock, everyMs, keep = DEFAULT_KEEP, to } = this.#settings;
-    const limitMs = Math.max(everyMs, LEAST_LIMIT_MS);
+    const limitMs = Math.max(everyMs, MIN_TIMEOUT_MS);
     const late = new AbortController();
     const timer = clock.setTimer(
       () => late.abort(new Error(`It took more than ${limitMs / 1_000} s`)),
@@ -257,7 +263,7 @@ class Schedule {
     );
     const { release, signal } = joinSignals(stopped, late.signal);
     try {
-      const store = await storeOf(to);
+      const store = await openStore(to);
       const cluster = source.member.status().conf.clusterId.toString(16)
         .padStart(8, "0");
       const stored = backupsIn(
@@ -265,8 +271,8 @@ class Schedule {
         cluster,
       );
       const nowMs = clock.wallNow();
-      const period = this.#periodOf(nowMs);
-      if (stored.some(({ atMs }) => this.#periodOf(atMs) === period)) {
+      const period = this.#periodAt(nowMs);
+      if (stored.some(({ atMs }) => this.#periodAt(atMs) === period)) {
         this.#donePeriod = period;
         return;
       }
@@ -296,7 +302,7 @@ class Schedule {
     }
   }
 
-  #periodOf(timeMs: number): number {
+  #periodAt(timeMs: number): number {
     // Names contain only whole seconds.
     return Math.floor(
       Math.floor(timeMs / 1_000) * 1_000 / this.#settings.everyMs,
@@ -304,7 +310,7 @@ class Schedule {
   }
 }
 
-async function storeOf(to: Settings["to"]): Promise<BackupStore> {
+async function openStore(to: Settings["to"]): Promise<BackupStore> {
   if (typeof to === "function") {
     const nothing = () => Promise.resolve([]);
     return { write: to, list: nothing, delete: nothing };

@@ -32,7 +32,7 @@ export async function runBackup(call: Call): Promise<ExitCode> {
   await check.arrayBuffer();
   const consistency = call.flags.get("consistency");
   const query = consistency === undefined ? "" : `?consistency=${consistency}`;
-  const url = await servers.urlOf(`/backup${query}`);
+  const url = await servers.resolveUrl(`/backup${query}`);
   const { headers, tls } = servers;
   const checked = await untilInterrupted((signal) =>
     withBar(
@@ -59,7 +59,7 @@ export async function runVerifyBackup(call: Call): Promise<ExitCode> {
   const { args: [file = ""], io } = call;
   const checked = await withBar(
     io,
-    { what: "verify", total: sizeOf(file) },
+    { what: "verify", total: fileSize(file) },
     (progress) => verifyBackup(file, progress),
   );
   call.print(checked, describeBackup(checked));
@@ -90,7 +90,7 @@ export async function runExportSqlite(call: Call): Promise<ExitCode> {
   const { bytes, manifest } = await untilInterrupted((signal) =>
     withBar(
       io,
-      { what: "export", total: sizeOf(backup) },
+      { what: "export", total: fileSize(backup) },
       (progress) => exportSqlite({ backup, file, group, progress, signal }),
     )
   );
@@ -119,7 +119,7 @@ export async function runRestore(call: Call): Promise<ExitCode> {
   };
   const outcome = await withBar(
     io,
-    { what: "restore", total: sizeOf(file) },
+    { what: "restore", total: fileSize(file) },
     (progress) => restore({ ...options, progress }),
   );
   call.print(outcome, [
@@ -197,6 +197,6 @@ async function untilInterrupted<T>(
   }
 }
 
-function sizeOf(file: string): number | undefined {
+function fileSize(file: string): number | undefined {
   return fs.statSync(file, { throwIfNoEntry: false })?.size;
 }

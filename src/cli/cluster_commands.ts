@@ -17,16 +17,16 @@ import {
   snapshotSchema,
   statusSchema,
 } from "../admin/schemas.ts";
-import { type Call, type Describe, inWords } from "./command.ts";
+import { type Call, type Describe, formatter } from "./command.ts";
 import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
 import { isId } from "./forms.ts";
 import {
   formatBytes,
   formatMs,
+  formatTable,
   parseOrNull,
   progressBar,
   showProgress,
-  tableOf,
 } from "./output.ts";
 import { jsonPost, ResponseError } from "./servers.ts";
 
@@ -40,11 +40,11 @@ export async function listMembers(call: Call): Promise<ExitCode> {
   return await call.send("/members", memberTable);
 }
 
-const memberTable = inWords(
+const memberTable = formatter(
   membersSchema,
   ({ members, version }) =>
     `${
-      tableOf([
+      formatTable([
         [
           "MEMBER",
           "ROLE",
@@ -100,7 +100,7 @@ export async function addMembers(call: Call): Promise<ExitCode> {
 }
 
 function admitted(address: string): Describe {
-  return inWords(
+  return formatter(
     changedSchema,
     ({ id }) =>
       `admitted ${address} as member ${id}; the host there joins by itself`,
@@ -110,7 +110,7 @@ function admitted(address: string): Describe {
 /** `move MEMBER=HOST:PORT…` */
 export async function moveMembers(call: Call): Promise<ExitCode> {
   const pairs = call.args.map((text) => text.split("="));
-  const ids = await idsOf(call, pairs.map(([member = ""]) => member));
+  const ids = await resolveIds(call, pairs.map(([member = ""]) => member));
   const update = pairs.map(([, address], at) => ({ id: ids[at], address }));
   return await sendChange(call, { update }, ids);
 }
@@ -124,7 +124,7 @@ export function changeMembers(
   field: "demote" | "promote" | "remove",
 ): (call: Call) => Promise<ExitCode> {
   return async (call) => {
-    const ids = await idsOf(call, call.args);
+    const ids = await resolveIds(call, call.args);
     return await sendChange(call, { [field]: ids }, ids);
   };
 }
@@ -134,7 +134,7 @@ export function changeMembers(
  *
  * @throws {ExitError} Code 1, unless exactly one member has each address.
  */
-export async function idsOf(
+export async function resolveIds(
   { servers }: Call,
   names: readonly string[],
 ): Promise<number[]> {
@@ -182,10 +182,10 @@ async function sendChange(
   return code;
 }
 
-const changedMembers = inWords(
+const changedMembers = formatter(
   changedSchema,
   ({ addresses, version, voters }) =>
-    tableOf([
+    formatTable([
       ["members", addresses.map(({ id }) => id).join(", ")],
       ["voters", voters.join(", ")],
       ["version", `${version}`],
@@ -212,11 +212,11 @@ async function describeCatchUp(
 
 /** `transfer` */
 export async function transferLeadership(call: Call): Promise<ExitCode> {
-  const [to] = await idsOf(call, call.args);
+  const [to] = await resolveIds(call, call.args);
   return await call.send("/leader", transferred, jsonPost({ to }));
 }
 
-const transferred = inWords(
+const transferred = formatter(
   leaderSchema,
   ({ leader, tookMs }) =>
     `member ${leader} leads now; the transfer took ${formatMs(tookMs)}`,
@@ -227,10 +227,10 @@ export async function listGroups(call: Call): Promise<ExitCode> {
   return await call.send("/groups", groupTable);
 }
 
-const groupTable = inWords(
+const groupTable = formatter(
   groupsSchema,
   ({ groups }) =>
-    tableOf([
+    formatTable([
       ["GROUP", "LEADER", "MEMBERS"],
       ...groups.map(({ group, leader, members, name }) => [
         name === undefined ? `${group}` : `${group} (${name})`,
@@ -262,10 +262,10 @@ export async function showStatus(call: Call): Promise<ExitCode> {
   return await call.send("/status", status);
 }
 
-const status = inWords(
+const status = formatter(
   statusSchema,
   ({ versions, ...status }) =>
-    tableOf([
+    formatTable([
       ["member", `${status.id}`],
       ["role", status.role],
       ["term", `${status.term}`],
@@ -287,7 +287,7 @@ export async function explain(call: Call): Promise<ExitCode> {
   return await call.send("/explain", explanation);
 }
 
-const explanation = inWords(
+const explanation = formatter(
   explanationSchema,
   ({ reasons, serving }) =>
     [
@@ -313,7 +313,7 @@ export async function untilReady(call: Call): Promise<ExitCode> {
         const isDone = response.ok && saysReady(await response.clone().text());
         if (isDone || isLast) return response;
         reason =
-          servers.errorOf(response.status, await response.text()).message;
+          servers.toError(response.status, await response.text()).message;
       } catch (error) {
         if (isLast) throw error;
         reason = messageOf(error);
@@ -381,7 +381,7 @@ export async function takeSnapshot(call: Call): Promise<ExitCode> {
   return await call.show(response, snapshot);
 }
 
-const snapshot = inWords(
+const snapshot = formatter(
   snapshotSchema,
   ({ bytes, index }) =>
     `stored a snapshot of ${formatBytes(bytes)}, up to entry ${index}`,

@@ -86,7 +86,7 @@ export interface ArgumentSpec {
   readonly repeats: boolean;
 }
 
-export function argumentsOf({ takes }: Command): ArgumentSpec[] {
+export function argumentSpecs({ takes }: Command): ArgumentSpec[] {
   return takes.split(" ").filter((word) => /\w/.test(word)).map((word) => {
     const optional = /^\[(.*)\]$/.exec(word)?.[1];
     return {
@@ -101,7 +101,7 @@ export function argumentsOf({ takes }: Command): ArgumentSpec[] {
  * Returns the name of a flag's environment variable, for example
  * `BALSA_TOKEN_FILE` for `token-file`.
  */
-export function variableOf(flag: string): string {
+export function variableName(flag: string): string {
   return `BALSA_${flag.toUpperCase().replaceAll("-", "_")}`;
 }
 
@@ -112,7 +112,7 @@ export type Describe = (json: string) => string;
  * Returns a formatter for responses that match `schema`. Other JSON, such as
  * from a later release, is printed as is, with control characters escaped.
  */
-export function inWords<T>(
+export function formatter<T>(
   schema: z.ZodType<T>,
   describe: (body: T) => string,
 ): Describe {
@@ -243,7 +243,7 @@ export class Call {
 
   /** Prints the error in a response, and returns the exit code 1. */
   async fail(response: Response): Promise<ExitCode> {
-    const error = this.servers.errorOf(response.status, await response.text());
+    const error = this.servers.toError(response.status, await response.text());
     this.io.err(this.form === "json" ? error.json : error.message);
     return error.exitCode;
   }
@@ -263,7 +263,7 @@ export class Call {
       const value = this.flags.get(flag);
       if (value !== undefined) return { name: `--${flag}`, value };
     }
-    for (const name of flags.map(variableOf)) {
+    for (const name of flags.map(variableName)) {
       const value = process.env[name] ?? "";
       if (value !== "") return { name, value };
     }

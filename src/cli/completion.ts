@@ -5,8 +5,8 @@
  * @module
  */
 import { type Complete, RootCommand, ShellCompDirective } from "@bomb.sh/tab";
-import { argumentsOf, type Commands } from "./command.ts";
-import { choicesOf } from "./forms.ts";
+import { argumentSpecs, type Commands } from "./command.ts";
+import { parseChoices } from "./forms.ts";
 
 export function completionScript(name: string, shell: string): string {
   return printedBy(() => new RootCommand().setup(name, name, shell)).join("\n")
@@ -32,7 +32,7 @@ export function completions(
     for (const { help, name, value } of command.flags) {
       completed.option(name, help, value === undefined ? value : offer(value));
     }
-    for (const { placeholder, repeats } of argumentsOf(command)) {
+    for (const { placeholder, repeats } of argumentSpecs(command)) {
       completed.argument(placeholder, offer(placeholder), repeats);
     }
   }
@@ -44,7 +44,7 @@ export function completions(
 
 function offer(placeholder: string): (complete: Complete) => void {
   return (complete) => {
-    for (const choice of choicesOf(placeholder)) complete(choice, "");
+    for (const choice of parseChoices(placeholder)) complete(choice, "");
   };
 }
 

@@ -15,7 +15,7 @@ const BEGIN = "-----BEGIN CERTIFICATE-----";
  * @throws {Error} If a token has a wrong form, or there are more than two.
  */
 export function parseTokens(text = ""): readonly string[] {
-  const tokens = linesOf(text);
+  const tokens = parseLines(text);
   if (tokens.every((token) => /^[\x21-\x7e]{8,1000}$/.test(token))) {
     return tokens;
   }
@@ -39,7 +39,7 @@ export function normalizeCertificates(text = ""): string {
 }
 
 /** Returns the one or two lines of a file. */
-export function linesOf(text: string): readonly string[] {
+export function parseLines(text: string): readonly string[] {
   const lines = text.trim().split(/\s*\n\s*/);
   if (text.trim() !== "" && lines.length <= 2) return lines;
   throw new Error(

@@ -60,7 +60,7 @@ export function checkForm(
   placeholder: string,
   value: string,
 ): void {
-  const choices = choicesOf(placeholder);
+  const choices = parseChoices(placeholder);
   const form: Form | undefined = choices.length > 0
     ? [(text) => choices.includes(text), choices.join(", ")]
     : FORMS[placeholder];
@@ -72,7 +72,7 @@ export function checkForm(
 }
 
 /** Returns the words in a placeholder such as `tcp|http`. */
-export function choicesOf(placeholder: string): string[] {
+export function parseChoices(placeholder: string): string[] {
   return /^[a-z]+(\|[a-z]+)+$/.test(placeholder) ? placeholder.split("|") : [];
 }
 

@@ -43,7 +43,7 @@ export function lostOutput(error: unknown): ExitError {
 }
 
 /** Formats rows as aligned columns. The first row contains the titles. */
-export function tableOf(rows: readonly (readonly string[])[]): string {
+export function formatTable(rows: readonly (readonly string[])[]): string {
   const widths = (rows[0] ?? []).map((_, column) =>
     rows.reduce((most, row) => Math.max(most, row[column]?.length ?? 0), 0)
   );

@@ -8,7 +8,7 @@ import { Command as Parser, CommanderError, Option } from "commander";
 import { messageOf } from "../contracts/errors.ts";
 import { escapeControls } from "../util/log.ts";
 import {
-  argumentsOf,
+  argumentSpecs,
   Call,
   type Command,
   type Commands,
@@ -54,13 +54,13 @@ package. For zsh, put the script after the call to compinit in your .zshrc.`,
 };
 
 /** Returns a program's sections, plus the one for built-in commands. */
-export function sectionsOf(program: Program): Program["sections"] {
+export function allSections(program: Program): Program["sections"] {
   return { ...program.sections, Help: BUILT_IN };
 }
 
 /** Returns all commands of a program by their names. */
-export function commandsOf(program: Program): Commands {
-  return Object.assign({}, ...Object.values(sectionsOf(program)));
+export function allCommands(program: Program): Commands {
+  return Object.assign({}, ...Object.values(allSections(program)));
 }
 
 /**
@@ -101,7 +101,7 @@ export async function runCommand(
   // Called by the shell completion scripts.
   if (args[0] === "complete" && args[1] === "--") {
     const { completions } = await import("./completion.ts");
-    io.out(completions(commandsOf(program), args.slice(2)));
+    io.out(completions(allCommands(program), args.slice(2)));
     return await finish(EXIT.ok, io);
   }
   const parsed = parseCommand(program, args, io.out);
@@ -131,7 +131,7 @@ export function parseCommand(
   // `deno task` passes the separator `--` on to the program.
   const args = words[0] === "--" ? words.slice(1) : [...words];
   let parsed: ParsedCommand | undefined;
-  const parser = () => parserOf(program, print, (found) => parsed = found);
+  const parser = () => createParser(program, print, (found) => parsed = found);
   try {
     const { operands, unknown } = parser().parseOptions(args);
     const isUnnamed = operands.length + unknown.length === 0;
@@ -150,15 +150,15 @@ export function parseCommand(
  * it throws a `CommanderError`. If the arguments are wrong, it throws an
  * `ExitError`.
  */
-function parserOf(
+function createParser(
   program: Program,
   print: (text: string) => void,
   found: (parsed: ParsedCommand) => void,
 ): Parser {
-  const commands = commandsOf(program);
+  const commands = allCommands(program);
   const names = new Map<Parser, string>();
   const placeholders = new Map<Option, string>();
-  const commandOf = (parser: Parser) => commands[names.get(parser) ?? ""];
+  const findCommand = (parser: Parser) => commands[names.get(parser) ?? ""];
   const below = (parser: Parser): Parser[] =>
     parser.commands.flatMap((each) => [each, ...below(each)]);
   const root = new Parser(program.name)
@@ -172,16 +172,16 @@ function parserOf(
       writeErr: () => {},
     })
     .configureHelp({
-      visibleCommands: (parser) => below(parser).filter(commandOf),
+      visibleCommands: (parser) => below(parser).filter(findCommand),
       subcommandTerm: (parser) =>
-        `${names.get(parser)} ${commandOf(parser)?.takes}`.trimEnd(),
+        `${names.get(parser)} ${findCommand(parser)?.takes}`.trimEnd(),
       optionTerm: (option) => placeholders.get(option) ?? option.flags,
       minWidthToWrap: 30,
     })
     .exitOverride(refusal(program, ""));
 
   const given = collectFlags(root, commands);
-  for (const [title, section] of Object.entries(sectionsOf(program))) {
+  for (const [title, section] of Object.entries(allSections(program))) {
     for (const [name, command] of Object.entries(section)) {
       let parser = root;
       for (const word of name.split(" ")) {
@@ -192,18 +192,20 @@ function parserOf(
             .exitOverride(refusal(program, path));
         names.set(parser, path);
       }
-      for (const { isOptional, placeholder, repeats } of argumentsOf(command)) {
+      for (
+        const { isOptional, placeholder, repeats } of argumentSpecs(command)
+      ) {
         const term = `${placeholder}${repeats ? "..." : ""}`;
         parser.argument(isOptional ? `[${term}]` : `<${term}>`);
       }
       for (const flag of command.flags) {
-        const option = optionOf(flag);
-        placeholders.set(option, termOf(flag));
+        const option = toOption(flag);
+        placeholders.set(option, formatFlag(flag));
         parser.addOption(option);
       }
       parser.description(command.help)
         .usage(`[FLAGS] ${command.takes}`.trimEnd())
-        .addHelpText("after", afterword(`${program.name} ${name}`, command))
+        .addHelpText("after", helpFooter(`${program.name} ${name}`, command))
         .action(() =>
           found({ program, name, command, args: parser.args, given })
         );
@@ -227,7 +229,7 @@ function collectFlags(
   for (const flag of new Map(flags.map((it) => [it.name, it])).values()) {
     const switches = flag.value === undefined ? ["true", "false"] : [];
     const spellings = [
-      [optionOf(flag), "true"] as const,
+      [toOption(flag), "true"] as const,
       ...switches.map((it) =>
         [new Option(`--${flag.name}=${it}`), it] as const
       ),
@@ -244,16 +246,16 @@ function collectFlags(
 }
 
 /** Returns a flag as the help shows it, for example `--wait TIME`. */
-export function termOf({ name, value }: FlagSpec): string {
+export function formatFlag({ name, value }: FlagSpec): string {
   return value === undefined ? `--${name}` : `--${name} ${value}`;
 }
 
-function optionOf({ help, name, value }: FlagSpec): Option {
+function toOption({ help, name, value }: FlagSpec): Option {
   // Commander treats some characters in our placeholders as syntax.
   return new Option(`--${name}${value === undefined ? "" : " <value>"}`, help);
 }
 
-function afterword(prefix: string, { examples, notes }: Command): string {
+function helpFooter(prefix: string, { examples, notes }: Command): string {
   const lines = examples.map((example) => `  ${prefix} ${example}`.trimEnd());
   return ["", "Examples:", ...lines, ...(notes ? ["", notes] : [])].join("\n");
 }
@@ -275,7 +277,7 @@ function refusal(
 
 /** Returns the commands with this name or first word. */
 function namesBelow(program: Program, name: string): string[] {
-  return Object.keys(commandsOf(program)).filter((each) =>
+  return Object.keys(allCommands(program)).filter((each) =>
     each === name || each.startsWith(`${name} `)
   );
 }
@@ -299,7 +301,7 @@ function checkCommand(
     if (spec.value !== undefined) checkForm(`--${flag}`, spec.value, value);
     else if (value !== "true") throw refuse(`--${flag} takes no value`);
   }
-  const specs = argumentsOf(command);
+  const specs = argumentSpecs(command);
   for (const [at, value] of args.entries()) {
     const placeholder = (specs[at] ?? specs.at(-1))?.placeholder ?? "";
     checkForm(placeholder, placeholder, value);

@@ -8,16 +8,16 @@ import { messageOf } from "../contracts/errors.ts";
 import { escapeControls } from "../util/log.ts";
 import { sleep } from "../util/timers.ts";
 import { type PlannedMember, restartPlanSchema } from "../admin/schemas.ts";
-import { idsOf } from "./cluster_commands.ts";
+import { resolveIds } from "./cluster_commands.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
-import { tableOf } from "./output.ts";
+import { formatTable } from "./output.ts";
 import { ResponseError } from "./servers.ts";
 
 const POLL_MS = 250;
 
 /** The plan, and what it means for the member that the user has named. */
-interface Verdict {
+interface RestartDecision {
   /** Empty if the cluster has no plan at the moment. */
   readonly members: readonly PlannedMember[];
   /** Why the member must not stop now, or `null` if it may. */
@@ -40,7 +40,7 @@ export async function planRestart(call: Call): Promise<ExitCode> {
   const deadline = performance.now() + (call.time("wait") ?? Infinity);
   let reported = "";
   for (;;) {
-    const { members, permanent, reason } = await readVerdict(call);
+    const { members, permanent, reason } = await fetchDecision(call);
     const isFinal = name === undefined || permanent;
     if (reason === null || isFinal || performance.now() >= deadline) {
       if (members.length === 0) call.print({ members, reason }, []);
@@ -59,13 +59,13 @@ export async function planRestart(call: Call): Promise<ExitCode> {
   }
 }
 
-async function readVerdict(call: Call): Promise<Verdict> {
+async function fetchDecision(call: Call): Promise<RestartDecision> {
   const { servers } = call;
   let members: readonly PlannedMember[];
   let id: number | undefined;
   try {
     ({ members } = await servers.read("/restart-plan", restartPlanSchema));
-    [id] = await idsOf(call, call.args);
+    [id] = await resolveIds(call, call.args);
   } catch (error) {
     // During a restart, the endpoint may be down or leaderless.
     if (error instanceof ResponseError && error.status < 500) throw error;
@@ -84,7 +84,7 @@ async function readVerdict(call: Call): Promise<Verdict> {
 }
 
 function describePlan(members: readonly PlannedMember[]): string {
-  const table = tableOf([
+  const table = formatTable([
     ["MEMBER", "ROLE", "READY", "MAY STOP"],
     ...members.map(({ id, leader, problem, ready, reason, role }) => [
       `${id}`,

@@ -111,7 +111,7 @@ export class Servers {
     this.#prefix = group === undefined
       ? ""
       : `/groups/${encodeURIComponent(group)}`;
-    this.#bases = endpoints.split(",").map(baseOf);
+    this.#bases = endpoints.split(",").map(parseEndpoint);
     this.#tls = tls;
     this.#token = token;
     this.#advice = { ...ADVICE, ...advice };
@@ -159,7 +159,7 @@ export class Servers {
     init: CallInit = {},
     timeoutMs: number = RESPONSE_MS,
   ): Promise<Response> {
-    const url = await this.urlOf(path);
+    const url = await this.resolveUrl(path);
     try {
       const headers = { ...init.headers, ...NO_REUSE };
       return await this.fetch(url, { ...init, headers }, timeoutMs);
@@ -178,7 +178,7 @@ export class Servers {
     const text = await response.text();
     const { data, success } = schema.safeParse(parseOrNull(text));
     if (response.ok && success) return data;
-    throw this.errorOf(response.status, text);
+    throw this.toError(response.status, text);
   }
 
   /**
@@ -191,7 +191,7 @@ export class Servers {
    *
    * @throws {ExitError} Code 1, if no member responds.
    */
-  async urlOf(path: string): Promise<string> {
+  async resolveUrl(path: string): Promise<string> {
     const target = this.#prefix + path;
     const bases = this.#bases;
     const [only = ""] = bases;
@@ -227,7 +227,7 @@ export class Servers {
    * Turns a response into an error with advice. The message points out a
    * response that came from something other than a member, such as a proxy.
    */
-  errorOf(status: number, body: string): ResponseError {
+  toError(status: number, body: string): ResponseError {
     const { data } = errorSchema.safeParse(parseOrNull(body));
     if (data === undefined) {
       const start = escapeControls(body.slice(0, MAX_FOREIGN_LENGTH).trim());
@@ -273,7 +273,7 @@ async function sendRequest(
 }
 
 /** Normalizes an endpoint to a URL without a trailing slash. */
-function baseOf(endpoint: string): string {
+function parseEndpoint(endpoint: string): string {
   const isShort = isAddress(endpoint.replace(/\/.*/, ""));
   const text = isShort ? `http://${endpoint}` : endpoint;
   if (SCHEME.test(text) && URL.canParse(text)) {
@@ -291,7 +291,7 @@ export function unreachable(
   error: unknown,
 ): ExitError {
   const hosts = bases.map((base) => base.replace(SCHEME, "")).join(", ");
-  const reason = reasonOf(error);
+  const reason = describeFetchError(error);
   const isPlain = bases.some((base) => base.startsWith("http://"));
   const message = `Cannot reach ${hosts}: ${reason}; ${
     adviceFor(reason, isPlain)
@@ -315,7 +315,7 @@ function adviceFor(reason: string, isPlain: boolean): string {
  * Returns the cause of a failed fetch. The error itself often says only that
  * the fetch failed, or begins with the URL and the layers of the connection.
  */
-function reasonOf(error: unknown): string {
+function describeFetchError(error: unknown): string {
   const cause = error instanceof Error ? error.cause : undefined;
   const reason = cause instanceof Error && cause.message !== ""
     ? cause.message

@@ -53,18 +53,18 @@ export async function runTool(name: ToolName, call: Call): Promise<ExitCode> {
     const message = isOurs
       ? error.message
       : `Cannot run "${call.name}": ${describeIoError(error)}`;
-    throw new ExitError(exitCodeOf(error), message, error, jsonOf(error));
+    throw new ExitError(toExitCode(error), message, error, toJson(error));
   }
 }
 
-function exitCodeOf(error: unknown): ExitCode {
+function toExitCode(error: unknown): ExitCode {
   if (error instanceof RangeError) return EXIT.usage;
   const isRefused = error instanceof ToolError ||
     isRaftError(error, "locked") || isRaftError(error, "identityMismatch");
   return isRefused ? EXIT.data : EXIT.failed;
 }
 
-function jsonOf(error: unknown): string | undefined {
+function toJson(error: unknown): string | undefined {
   if (!isRaftError(error)) return undefined;
   const { code, file, message, offset } = error;
   return JSON.stringify({ error: { code, message, file, offset } });

@@ -433,7 +433,7 @@ export interface StandardIssue {
  * Returns a function that validates a value with `schema` and throws if it is
  * invalid.
  */
-export function parserOf<T>(schema: Schema<T>): (input: unknown) => T {
+export function toParser<T>(schema: Schema<T>): (input: unknown) => T {
   if ("parse" in schema) return (input) => schema.parse(input);
   return (input) => {
     const result = schema["~standard"].validate(input);

@@ -23,7 +23,7 @@ import { describePlace, NotPlainError } from "../codec/cbor_writer.ts";
 import {
   describeRefusal,
   type ExtendedMachine,
-  parserOf,
+  toParser,
 } from "../contracts/state_machine.ts";
 import { decodeCbor, decodeOwnCbor, encodeCborBriefly } from "../codec/cbor.ts";
 import type { MemberId } from "../core/types.ts";
@@ -38,10 +38,10 @@ import { deepCopy, lendCopy } from "../codec/lent_copy.ts";
 import { Slab, type SlabSizes } from "../codec/slab.ts";
 import {
   type ControlEntry,
-  controlEntryFrom,
   declinedEntry,
   encodeControlEntry,
-  writtenLater,
+  newerFormatError,
+  parseControlEntry,
 } from "./control_entries.ts";
 import {
   isClientId,
@@ -100,7 +100,7 @@ export class CommandCodec<C> {
   readonly #checksLog: boolean;
 
   constructor(machine: CommandRules<C>) {
-    this.#parse = parserOf(machine.command);
+    this.#parse = toParser(machine.command);
     this.#isSharing = machine.copiesBytes === true;
     this.#checksLog = machine.fork === undefined &&
       machine.checksCommands !== true;
@@ -138,7 +138,7 @@ export class CommandCodec<C> {
       );
     }
     // In the log, this command would stop every member.
-    const refusal = this.#refusalIn(data);
+    const refusal = this.#findEncodedRefusal(data);
     if (refusal !== undefined) {
       throw invalidCommand(
         `the schema refuses its own output (${refusal}), expected a schema that accepts it, because members check the log with the same schema. Transform the input before you propose it, or set \`checksCommands\` of the machine`,
@@ -173,7 +173,7 @@ export class CommandCodec<C> {
    * Returns why the schema refuses a decoded command, or `undefined` if it is
    * safe to apply.
    */
-  refusalOf(command: unknown): string | undefined {
+  findRefusal(command: unknown): string | undefined {
     if (!this.#checksLog) return undefined;
     try {
       // The schema may change its input.
@@ -185,10 +185,10 @@ export class CommandCodec<C> {
     }
   }
 
-  #refusalIn(data: Uint8Array): string | undefined {
+  #findEncodedRefusal(data: Uint8Array): string | undefined {
     if (!this.#checksLog) return undefined;
-    const { command, control } = partsOf(decodeCbor(contentOf(data)));
-    return control === undefined ? this.refusalOf(command) : undefined;
+    const { command, control } = parseEntry(decodeCbor(cborPayload(data)));
+    return control === undefined ? this.findRefusal(command) : undefined;
   }
 
   /**
@@ -197,7 +197,7 @@ export class CommandCodec<C> {
    */
   screen(entries: readonly Uint8Array[]): readonly Uint8Array[] {
     return entries.map((data) => {
-      const refusal = this.#refusalIn(data);
+      const refusal = this.#findEncodedRefusal(data);
       if (refusal === undefined) return data;
       const entry = encodeControlEntry(
         declinedEntry(
@@ -207,7 +207,7 @@ export class CommandCodec<C> {
           ),
         ),
       );
-      return inPlaceOf(data, entry);
+      return inheritHeader(data, entry);
     });
   }
 
@@ -237,13 +237,13 @@ export class CommandCodec<C> {
    */
   decode(data: Uint8Array): DecodedEntry {
     return this.#isSharing
-      ? partsOf(decodeCbor(contentOf(data)))
+      ? parseEntry(decodeCbor(cborPayload(data)))
       : this.decodeOwn(data);
   }
 
   /** Like {@linkcode decode}, but never shares memory with `data`. */
   decodeOwn(data: Uint8Array): DecodedEntry {
-    return partsOf(decodeOwnCbor(withoutRequestHeader(data)));
+    return parseEntry(decodeOwnCbor(withoutRequestHeader(data)));
   }
 }
 
@@ -251,13 +251,13 @@ export class CommandCodec<C> {
  * Returns the CBOR of an entry as a plain `Uint8Array`, because slices of a
  * `Buffer` would be `Buffer`s too.
  */
-function contentOf(data: Uint8Array): Uint8Array {
+function cborPayload(data: Uint8Array): Uint8Array {
   const { buffer, byteOffset, length } = withoutRequestHeader(data);
   return new Uint8Array(buffer, byteOffset, length);
 }
 
 /** Returns the size of a request's entry without its effect. */
-export function bytesBesideEffect(request: ExecutedRequest): number {
+export function entryOverhead(request: ExecutedRequest): number {
   return encodeExecutedBriefly(request, []).length;
 }
 
@@ -276,18 +276,21 @@ function encodeExecutedBriefly(
  * @throws The errors of {@linkcode CommandCodec.decode}.
  */
 export function decodeEntry(data: Uint8Array): DecodedEntry {
-  return partsOf(decodeCbor(withoutRequestHeader(data)));
+  return parseEntry(decodeCbor(withoutRequestHeader(data)));
 }
 
 /**
  * Copies the request header, if any, to the entry that replaces the request.
  */
-export function inPlaceOf(request: Uint8Array, entry: Uint8Array): Uint8Array {
+export function inheritHeader(
+  request: Uint8Array,
+  entry: Uint8Array,
+): Uint8Array {
   const header = readRequestHeader(request);
   return header === undefined ? entry : withRequestHeader(entry, header);
 }
 
-function partsOf(array: unknown): DecodedEntry {
+function parseEntry(array: unknown): DecodedEntry {
   if (!Array.isArray(array) || array.length === 0) {
     throw new Error(
       "Cannot decode a command: it is not a CBOR array with items",
@@ -296,15 +299,15 @@ function partsOf(array: unknown): DecodedEntry {
   if (array.length === 1) {
     return { session: undefined, command: array[0] };
   }
-  if (array.length === 2) return { control: controlEntryFrom(array) };
-  if (array.length === 3) return executedFrom(array);
+  if (array.length === 2) return { control: parseControlEntry(array) };
+  if (array.length === 3) return parseExecuted(array);
   if (array.length === 5) {
     return { session: sessionFromTuple(array), command: array[4] };
   }
-  throw writtenLater(`its array has ${array.length} items`);
+  throw newerFormatError(`its array has ${array.length} items`);
 }
 
-function executedFrom(
+function parseExecuted(
   [session, digest, effects]: readonly unknown[],
 ): DecodedEntry {
   if (

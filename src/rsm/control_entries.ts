@@ -157,7 +157,7 @@ const CODES = {
 const count = z.int().check(z.minimum(0));
 const client = z.string().check(z.refine(isClientId));
 
-/** The schema of the content of each type, the inverse of `contentOf`. */
+/** The schema of the content of each type, the inverse of `toContent`. */
 const CONTENTS: Readonly<Record<number, z.ZodMiniType<ControlEntry>>> = {
   [CODES.limits]: z.pipe(
     z.array(count),
@@ -222,7 +222,7 @@ const CONTENTS: Readonly<Record<number, z.ZodMiniType<ControlEntry>>> = {
 };
 
 export function encodeControlEntry(entry: ControlEntry): Uint8Array {
-  return copyBytes(encodeCborBriefly([CODES[entry.type], contentOf(entry)]));
+  return copyBytes(encodeCborBriefly([CODES[entry.type], toContent(entry)]));
 }
 
 /**
@@ -231,7 +231,7 @@ export function encodeControlEntry(entry: ControlEntry): Uint8Array {
  * @throws {RaftError} `unsupportedFormat` if a later version wrote it.
  * @throws {Error} If it is malformed.
  */
-export function controlEntryFrom(
+export function parseControlEntry(
   [code, content]: readonly unknown[],
 ): ControlEntry {
   try {
@@ -240,18 +240,18 @@ export function controlEntryFrom(
   } catch (cause) {
     throw new Error("Cannot decode a log entry: it is malformed", { cause });
   }
-  throw writtenLater(`it is a control entry of type ${code}`);
+  throw newerFormatError(`it is a control entry of type ${code}`);
 }
 
 /** Returns the error for a form of entry that this version does not know. */
-export function writtenLater(what: string): RaftError {
+export function newerFormatError(what: string): RaftError {
   return new RaftError(
     "unsupportedFormat",
     `Cannot decode a log entry: a later version of Balsa wrote it (${what})`,
   );
 }
 
-function contentOf(entry: ControlEntry): unknown {
+function toContent(entry: ControlEntry): unknown {
   switch (entry.type) {
     case "limits":
       return limitsToArray(entry.limits);

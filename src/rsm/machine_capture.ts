@@ -8,6 +8,7 @@ import type { LogIndex } from "../core/types.ts";
 import { describeFound } from "../util/option_checks.ts";
 import { frameChunks } from "../codec/snapshot_frames.ts";
 import type { SnapshotSource } from "../contracts/state_machine.ts";
+import { isObject } from "../util/is_object.ts";
 import { machineFailed } from "./outcomes.ts";
 
 /**
@@ -58,5 +59,5 @@ function requireBytes(chunk: unknown): Uint8Array {
 }
 
 function isSnapshotSource(source: unknown): source is SnapshotSource {
-  return typeof Reflect.get(Object(source), "chunks") === "function";
+  return isObject(source) && typeof source.chunks === "function";
 }

@@ -26,15 +26,15 @@ import {
 import { captureMachine } from "./machine_capture.ts";
 import {
   type ApplyOutcome,
+  collectOutcomes,
   fatalError,
   type FeedObserver,
   MachineBatch,
   machineFailed,
-  outcomesOf,
   queryFailed,
   type StateObserver,
   type Step,
-  stepOf,
+  toStep,
 } from "./outcomes.ts";
 import { readSessions, sessionFrames } from "./session_snapshot.ts";
 import { Speculation } from "./speculation.ts";
@@ -54,6 +54,7 @@ import type {
   MachineVersions,
   SnapshotSource,
 } from "../contracts/state_machine.ts";
+import { isObject } from "../util/is_object.ts";
 import { noop } from "../util/tasks.ts";
 
 export { type ApplyOutcome, MAX_RESULT_BYTES } from "./outcomes.ts";
@@ -383,7 +384,7 @@ export class MachineRunner<C, R, Q, A> {
   eventsIn(data: Uint8Array, index: LogIndex): readonly unknown[] {
     if (index > this.#fenceIndex) return [];
     try {
-      return this.#eventsOf(decodeEntry(data).command as C);
+      return this.#readEvents(decodeEntry(data).command as C);
     } catch (cause) {
       throw fatalError(`get the events of entry ${index}`, cause, index);
     }
@@ -401,11 +402,12 @@ export class MachineRunner<C, R, Q, A> {
     stalledMs: number,
   ): DueCommands<C> | undefined {
     const machine = this.#machine;
+    if (machine.dueCommands === undefined) return undefined;
+    const hasEnded = this.#failure !== undefined || this.isFenced;
+    const isUnusable = this.#lacksCommands || this.checks?.isSuspect === true ||
+      isOutdated(this.#versions);
     if (
-      machine.dueCommands === undefined || this.#pending !== undefined ||
-      this.#failure !== undefined || this.#lacksCommands || this.isReplaying ||
-      this.isFenced ||
-      this.checks?.isSuspect === true || isOutdated(this.#versions)
+      hasEnded || isUnusable || this.#pending !== undefined || this.isReplaying
     ) return undefined;
     try {
       const due: unknown = machine.dueCommands(
@@ -546,7 +548,7 @@ export class MachineRunner<C, R, Q, A> {
         return { type: "refused", error: fenced("propose", "unknown") };
       }
       if (control !== undefined) {
-        return this.#take(control, entry, held ? undefined : batch);
+        return this.#planControl(control, entry, held ? undefined : batch);
       }
       const step = session === undefined
         ? APPLY_STEP
@@ -572,10 +574,10 @@ export class MachineRunner<C, R, Q, A> {
 
   #hasEvents(command: C): boolean {
     return this.#machine.eventsOf === undefined ||
-      this.#eventsOf(command).length > 0;
+      this.#readEvents(command).length > 0;
   }
 
-  #eventsOf(command: C): readonly unknown[] {
+  #readEvents(command: C): readonly unknown[] {
     if (this.#machine.eventsOf === undefined) return [command];
     const events: unknown = this.#machine.eventsOf(command);
     if (Array.isArray(events)) return events;
@@ -587,7 +589,7 @@ export class MachineRunner<C, R, Q, A> {
   }
 
   /** @param batch `undefined` if the machine's own disk contains the entry. */
-  #take(
+  #planControl(
     control: ControlEntry,
     entry: Entry,
     batch: MachineBatch<C, R> | undefined,
@@ -661,7 +663,7 @@ export class MachineRunner<C, R, Q, A> {
   ): Step {
     const digest = executed?.digest ?? digestValue(command);
     const admission = this.#sessions.admit(session, index, digest);
-    return stepOf(admission, session, index);
+    return toStep(admission, session, index);
   }
 
   /** Stores the results and returns the outcomes. */
@@ -672,7 +674,7 @@ export class MachineRunner<C, R, Q, A> {
     results: readonly R[],
   ): ApplyOutcome<R>[] {
     this.#readVersions();
-    const outcomes = outcomesOf(steps, results, this.#results);
+    const outcomes = collectOutcomes(steps, results, this.#results);
     this.#appliedIndex = entries.at(-1)?.index ?? this.#appliedIndex;
     this.#eventIndex = withEvents.at(-1)?.index ?? this.#eventIndex;
     this.feed?.applied(withEvents);
@@ -797,7 +799,7 @@ export class MachineRunner<C, R, Q, A> {
    * one.
    */
   #assertAccepted(command: unknown): void {
-    const refusal = this.#codec.refusalOf(command);
+    const refusal = this.#codec.findRefusal(command);
     if (refusal === undefined) return;
     throw new RaftError(
       "unsupportedFormat",
@@ -887,8 +889,7 @@ function isThenable<A>(value: unknown): value is PromiseLike<A> {
 }
 
 function isDueCommands<C>(value: unknown): value is DueCommands<C> {
-  return Object(value) === value &&
-    Array.isArray(Reflect.get(Object(value), "commands"));
+  return isObject(value) && Array.isArray(value.commands);
 }
 
 function fenced(action: string, outcome?: "unknown"): RaftError {

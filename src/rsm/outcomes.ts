@@ -159,7 +159,7 @@ export class MachineBatch<C, R> {
  * @throws {Error} If the number of results differs from the number of commands.
  * @throws {TypeError} If the results are not an array.
  */
-export function outcomesOf<R>(
+export function collectOutcomes<R>(
   steps: readonly Step[],
   results: readonly R[],
   stored: StoredResults,
@@ -194,7 +194,7 @@ export function outcomesOf<R>(
 }
 
 /** Plans the command at `index` according to the session table's decision. */
-export function stepOf(
+export function toStep(
   admission: Admission,
   { afterIndex, client, sequence }: SessionRef,
   index: LogIndex,

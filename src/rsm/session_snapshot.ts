@@ -193,7 +193,7 @@ export async function readSessions(
         const sessions = new Sessions(
           limits,
           forgotten,
-          recordsOf(clients, commands),
+          assembleRecords(clients, commands),
         );
         if (frame[1] !== sessions.checksum() || frame[2] !== results.length) {
           throw corrupt(
@@ -216,7 +216,7 @@ export async function readSessions(
 }
 
 /** Gives each client its commands, and checks their order. */
-function* recordsOf(
+function* assembleRecords(
   clients: readonly z.infer<typeof clientRow>[],
   allCommands: readonly AppliedCommand[],
 ): Iterable<ClientRecord> {

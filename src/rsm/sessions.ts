@@ -120,7 +120,7 @@ export class Sessions {
     this.#forgotten = forgotten;
     for (const record of records) {
       const { key, commands } = record;
-      if (commands.length === 0) this.#retiredLike(key).push(key, record);
+      if (commands.length === 0) this.#retiredQueue(key).push(key, record);
       else this.#active.push(key, this.#ownCopy(record));
       this.#commandCount += commands.length;
     }
@@ -162,13 +162,13 @@ export class Sessions {
    */
   admit(ref: SessionRef, index: LogIndex, digest: number): Admission {
     const { sequence } = ref;
-    const key = this.#keyOf(ref);
+    const key = this.#clientKey(ref);
     const active = this.#active.get(key);
     if (active !== undefined && key !== this.#newestKey) {
       this.#active.push(key, active);
       this.#newestKey = key;
     }
-    const first = commandOf(active, sequence);
+    const first = findCommand(active, sequence);
     if (first !== undefined) {
       return first.digest === digest
         ? { type: "retry", firstIndex: first.index }
@@ -179,7 +179,7 @@ export class Sessions {
     if (refusal !== undefined) return refusal;
 
     const record = this.#activate(known);
-    const at = positionOf(record.commands, sequence);
+    const at = findPosition(record.commands, sequence);
     const command = { sequence, digest, index };
     if (at === record.commands.length) record.commands.push(command);
     else record.commands.splice(at, 0, command);
@@ -193,15 +193,16 @@ export class Sessions {
 
   /** Returns true if {@linkcode admit} would say `apply`. Changes nothing. */
   isNew(ref: SessionRef, index: LogIndex): boolean {
-    const key = this.#keyOf(ref);
+    const key = this.#clientKey(ref);
     const known = this.#active.get(key) ?? this.#inactiveRecord(key);
-    return commandOf(known, ref.sequence) === undefined &&
+    return findCommand(known, ref.sequence) === undefined &&
       this.#refusal(ref, index, known) === undefined;
   }
 
   /** Returns the index at which a command was applied, if the table lists it. */
   firstIndexOf(ref: SessionRef): LogIndex | undefined {
-    return commandOf(this.#active.get(this.#keyOf(ref)), ref.sequence)?.index;
+    return findCommand(this.#active.get(this.#clientKey(ref)), ref.sequence)
+      ?.index;
   }
 
   /** Changes the limits. Returns the indexes of the commands that it drops. */
@@ -276,7 +277,7 @@ export class Sessions {
     return undefined;
   }
 
-  #keyOf({ afterIndex, client, nonce }: SessionRef): string {
+  #clientKey({ afterIndex, client, nonce }: SessionRef): string {
     if (afterIndex === null) return client;
     const last = this.#lastAnchored;
     if (last.nonce === nonce && last.client === client) return last.key;
@@ -286,7 +287,7 @@ export class Sessions {
   }
 
   #inactiveRecord(key: string): ClientRecord {
-    return this.#retiredLike(key).get(key) ?? this.#newRecord(key);
+    return this.#retiredQueue(key).get(key) ?? this.#newRecord(key);
   }
 
   /** Returns the record of a client that is either new or forgotten. */
@@ -301,7 +302,7 @@ export class Sessions {
     };
   }
 
-  #retiredLike(key: string): FifoMap<string, ClientRecord> {
+  #retiredQueue(key: string): FifoMap<string, ClientRecord> {
     return isAnchored(key) ? this.#retiredAnchored : this.#retiredPlain;
   }
 
@@ -311,7 +312,7 @@ export class Sessions {
     const active = this.#active.get(key);
     if (active?.owner === this.#owner) return active;
     const record = this.#ownCopy(known);
-    this.#retiredLike(key).delete(key);
+    this.#retiredQueue(key).delete(key);
     // `set` leaves an active client in its place.
     this.#active.set(key, record);
     if (active === undefined) this.#newestKey = key;
@@ -367,7 +368,7 @@ export class Sessions {
     for (const { index } of commands) dropped.push(index);
     this.#commandCount -= commands.length;
     const lowWaterMark = commands.at(-1)?.sequence ?? record.lowWaterMark;
-    this.#retiredLike(key).push(key, {
+    this.#retiredQueue(key).push(key, {
       key,
       lowWaterMark,
       lastIndex,
@@ -381,11 +382,11 @@ function isAnchored(key: string): boolean {
   return key.includes(SEPARATOR);
 }
 
-function commandOf(
+function findCommand(
   record: ClientRecord | undefined,
   sequence: number,
 ): AppliedCommand | undefined {
-  const command = record?.commands[positionOf(record.commands, sequence)];
+  const command = record?.commands[findPosition(record.commands, sequence)];
   return command?.sequence === sequence ? command : undefined;
 }
 
@@ -393,7 +394,7 @@ function commandOf(
  * Returns the position of `sequence` in an ascending list, or where to insert
  * it. Takes O(1) at the end of the list.
  */
-function positionOf(
+function findPosition(
   commands: readonly AppliedCommand[],
   sequence: number,
 ): number {

@@ -14,10 +14,10 @@ import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { MachineFork } from "../contracts/state_machine.ts";
 import type { EntryId, Term } from "../core/types.ts";
 import {
-  bytesBesideEffect,
   type CommandCodec,
+  entryOverhead,
   type ExecutedRequest,
-  inPlaceOf,
+  inheritHeader,
 } from "./command_codec.ts";
 import {
   type ControlEntry,
@@ -93,7 +93,7 @@ export class Speculation<C> {
       )
       : encodeControlEntry({ type: "deferred" });
     chunk.bytes += entry.length;
-    entries.push(inPlaceOf(data, entry));
+    entries.push(inheritHeader(data, entry));
   }
 
   #executeOne(
@@ -107,7 +107,7 @@ export class Speculation<C> {
     const { digest, session } = request;
     const isNew = session === undefined ||
       this.#sessions.isNew(session, index);
-    const maxBytes = Math.max(0, maxEntryBytes - bytesBesideEffect(request));
+    const maxBytes = Math.max(0, maxEntryBytes - entryOverhead(request));
     let data: Uint8Array;
     try {
       data = this.#codec.encodeExecuted(

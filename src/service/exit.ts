@@ -4,6 +4,7 @@
  * @module
  */
 import { messageOf, type RaftErrorCode } from "../contracts/errors.ts";
+import { isObject } from "../util/is_object.ts";
 import { logOf, logWritten } from "../util/log.ts";
 import { ownProcess } from "../util/signals.ts";
 import { sleep } from "../util/timers.ts";
@@ -52,7 +53,7 @@ const LAST_LINES_MS = 1_000;
  * ```
  */
 export function exitCodeOf(error: unknown): ExitCode {
-  const { code, name } = Object(error);
+  const { code, name } = isObject(error) ? error : {};
   if (code === "stopped") return 0;
   if (FINAL_CODES.has(code)) return 3;
   // A `ToolError` refuses the option `restore` or `forceNewCluster`.
@@ -71,7 +72,7 @@ export function exitCodeOf(error: unknown): ExitCode {
  * ```
  */
 export function exitWithError(error: unknown): Promise<never> {
-  const { cause, code } = Object(error);
+  const { cause, code } = isObject(error) ? error : {};
   const prefix = typeof code === "string" ? `${code}: ` : "";
   logOf().write("error", "start", prefix + messageOf(error), {
     cause: code === "machineFailed" ? cause : undefined,

@@ -207,8 +207,8 @@ export async function startMember<C, R, Q = void, A = unknown, E = C>(
       settings.group,
     );
   const [storage, transport] = await Promise.all([
-    storageOf(settings),
-    transportOf(settings),
+    createStorage(settings),
+    createTransport(settings),
   ]);
   const start = (signal: AbortSignal | undefined) =>
     startWithParts({ ...settings, signal, storage, transport }, machine, serve);
@@ -241,7 +241,7 @@ async function startAsInit<Started extends { stop(): Promise<void> }>(
 }
 
 /** Returns the given storage, or else a write-ahead log. */
-async function storageOf(settings: Settings): Promise<Storage> {
+async function createStorage(settings: Settings): Promise<Storage> {
   const { directory, group, recovery, storage } = settings;
   if (storage !== undefined) {
     if (directory === undefined) return storage;
@@ -279,7 +279,7 @@ async function storageOf(settings: Settings): Promise<Storage> {
 }
 
 /** Returns the given transport, or else one over TCP. */
-async function transportOf(settings: Settings): Promise<Transport> {
+async function createTransport(settings: Settings): Promise<Transport> {
   const { secret, tcp, transport } = settings;
   if (transport !== undefined) {
     if (tcp === undefined && !("secret" in settings)) return transport;

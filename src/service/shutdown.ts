@@ -20,6 +20,7 @@ import type { StopReason } from "../contracts/status.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { RaftHost } from "../host/raft_host.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
+import { isObject } from "../util/is_object.ts";
 import { type Log, logOf } from "../util/log.ts";
 import { onStopRequest } from "../util/signals.ts";
 import { sleep } from "../util/timers.ts";
@@ -201,7 +202,7 @@ class Shutdown {
   }
 
   #aborted(reason: unknown): void {
-    const { code, message, name } = Object(reason);
+    const { code, message, name } = isObject(reason) ? reason : {};
     const isFailure = typeof message === "string" && name !== "AbortError" &&
       code !== "stopped";
     if (isFailure) this.#failed({ code, message });
@@ -216,7 +217,7 @@ class Shutdown {
       // A host keeps running for its other groups, and after a group has moved
       // away, since it may be assigned new ones.
       const continues = "groups" in target &&
-        (event.reason.code === "removed" || membersOf(target).length > 0);
+        (event.reason.code === "removed" || listMembers(target).length > 0);
       if (!continues) this.#failed(event.reason);
     }
     this.#begin(null);
@@ -243,12 +244,14 @@ class Shutdown {
       } catch (error) {
         if (!isRaftError(error, "timeout")) return;
         // A group that stays leaderless this long may have been deleted.
-        const isLed = membersOf(this.#target)
+        const hasLeader = listMembers(this.#target)
           .some((member) => member.status().leader !== null);
-        const what = isLed ? "keeps running" : "stops, but a group may need it";
+        const what = hasLeader
+          ? "keeps running"
+          : "stops, but a group may need it";
         const line = `${this.#log.subject} ${what}: ${error.message}`;
         this.#log.write("warn", "shutdown", line);
-        if (!isLed) return;
+        if (!hasLeader) return;
       }
     }
   }
@@ -272,7 +275,7 @@ class Shutdown {
 
   async #stop(): Promise<void> {
     try {
-      const led = await Promise.all(membersOf(this.#target).map(handOver));
+      const led = await Promise.all(listMembers(this.#target).map(handOver));
       // Other members may have sent writes to a former leader before they learned
       // of the new one. If it stopped now, their outcome would be unknown.
       if (led.includes(true)) await sleep(LATE_WRITES_MS);
@@ -294,7 +297,7 @@ class Shutdown {
   }
 }
 
-function membersOf(target: Target): AnyGroup[] {
+function listMembers(target: Target): AnyGroup[] {
   return "groups" in target
     ? target.groups().flatMap((group) => target.member(group) ?? [])
     : [target];
@@ -339,7 +342,7 @@ interface NodeServer {
 }
 
 function isNodeServer(value: unknown): value is NodeServer {
-  return "listening" in Object(value) && "prependListener" in Object(value);
+  return isObject(value) && "listening" in value && "prependListener" in value;
 }
 
 /**

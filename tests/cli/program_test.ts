@@ -10,7 +10,7 @@ import { readFileSync } from "node:fs";
 import { describe, it } from "node:test";
 import { KV } from "../../examples/kv/cli/commands.ts";
 import { BALSA } from "../../src/cli/commands.ts";
-import { commandsOf, parseCommand } from "../../src/cli/program.ts";
+import { allCommands, parseCommand } from "../../src/cli/program.ts";
 import { assertMentions, type Fact } from "../support/messages.ts";
 import { balsa, runAs } from "./run.ts";
 
@@ -91,7 +91,7 @@ describe("The arguments of a command", () => {
 
 for (const [program, folder] of [[BALSA, "."], [KV, "examples/kv"]] as const) {
   describe(`The program ${program.name}`, () => {
-    const commands = Object.entries(commandsOf(program));
+    const commands = Object.entries(allCommands(program));
     const print = async (...args: string[]) => {
       const { code, err, out } = await runAs(program, args);
       assertEquals([code, err], [0, ""]);

@@ -4,8 +4,8 @@ import * as z from "zod";
 import {
   type DiskMachine,
   type ForkingMachine,
-  parserOf,
   type Schema,
+  toParser,
 } from "../../src/contracts/state_machine.ts";
 import type { RaftHost } from "../../mod.ts";
 import { Journal } from "../host/support/machines.ts";
@@ -18,14 +18,14 @@ function standard<T>(schema: z.ZodType<T>): Schema<T> {
   return { "~standard": schema["~standard"] };
 }
 
-describe("parserOf()", () => {
+describe("toParser()", () => {
   it("uses the parse method of a schema if there is one", () => {
-    assertEquals(parserOf(z.coerce.number())("7"), 7);
-    assertEquals(parserOf({ parse: String })(7), "7");
+    assertEquals(toParser(z.coerce.number())("7"), 7);
+    assertEquals(toParser({ parse: String })(7), "7");
   });
 
   it("uses the Standard Schema interface if a schema has no parse method", () => {
-    assertEquals(parserOf(standard(z.coerce.number()))("7"), 7);
+    assertEquals(toParser(standard(z.coerce.number()))("7"), 7);
   });
 
   it("names each wrong field with its message", () => {
@@ -33,7 +33,7 @@ describe("parserOf()", () => {
       to: z.object({ name: z.string("expected a name") }),
       amount: z.int("expected an amount"),
     });
-    const parse = parserOf(standard(schema));
+    const parse = toParser(standard(schema));
     assertThrows(
       () => parse({ to: { name: 1 }, amount: "x" }),
       TypeError,
@@ -43,7 +43,7 @@ describe("parserOf()", () => {
 
   it("refuses a schema that returns a promise", () => {
     const schema = z.string().refine(() => Promise.resolve(true));
-    const parse = parserOf(standard(schema));
+    const parse = toParser(standard(schema));
     assertThrows(() => parse("a"), TypeError, "returned a promise");
   });
 });

@@ -15,7 +15,7 @@ import {
   TLS_FILES,
   TOKEN_FILE,
 } from "../../src/cli/commands.ts";
-import { sectionsOf, termOf } from "../../src/cli/program.ts";
+import { allSections, formatFlag } from "../../src/cli/program.ts";
 import { code, table } from "./markdown.ts";
 
 /** The page explains these flags once, not for each command. */
@@ -26,7 +26,7 @@ export function commonFlags(): string {
 }
 
 export function commands(): string {
-  return Object.entries(sectionsOf(BALSA)).flatMap(([title, section]) => [
+  return Object.entries(allSections(BALSA)).flatMap(([title, section]) => [
     `## ${title}`,
     ...Object.entries(section).flatMap(describe),
   ]).join("\n\n");
@@ -71,7 +71,7 @@ function listOf(
     // A help text ends with the flag's default in parentheses, if it has one.
     const help = sentence(flag.help.replace(/ \(([^()]+)\)$/, ". Default: $1"));
     const range = flag.range === undefined ? "" : ` Must be ${flag.range}.`;
-    return `- ${code(termOf(flag))}: ${help}${range}`;
+    return `- ${code(formatFlag(flag))}: ${help}${range}`;
   }).join("\n");
 }
 

@@ -79,5 +79,5 @@ function explain(
   if (code === "badResponse") code = "foreignResponse";
   const details = cause instanceof Error ? undefined : Object(cause);
   const error = { ...details, code, message, outcome };
-  return servers.errorOf(0, JSON.stringify({ error }));
+  return servers.toError(0, JSON.stringify({ error }));
 }

@@ -11,8 +11,8 @@ import { KV_LIMITS, type KvOperationResult } from "@balsa/raft/machines/kv";
 import * as z from "zod";
 import {
   type Call,
+  formatTable,
   messageOf,
-  tableOf,
   usage,
   writeOutput,
 } from "../internal/cli.ts";
@@ -142,7 +142,7 @@ export async function listKeys(kv: KvClient, call: Call): Promise<void> {
       { key, revision, value },
     ) => [`${revision}`, escapeKey(key), escapeValue(value)]);
     const text = io.isTerminal === true
-      ? tableOf([["REVISION", "KEY", "VALUE"], ...rows])
+      ? formatTable([["REVISION", "KEY", "VALUE"], ...rows])
       : rows.map((row) => row.join("\t")).join("\n");
     if (!await writeOutput(Buffer.from(`${text}\n`), io)) return;
   }

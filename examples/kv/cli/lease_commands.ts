@@ -7,8 +7,8 @@ import { type KvLeaseId, lockKey } from "@balsa/raft/machines/kv";
 import {
   type Call,
   formatMs,
+  formatTable,
   parseTime,
-  tableOf,
   usage,
 } from "../internal/cli.ts";
 import type { KvClient } from "../client/mod.ts";
@@ -87,7 +87,7 @@ export async function listLocks(kv: KvClient, call: Call): Promise<void> {
   call.print({ locks }, [
     rows.length === 0
       ? "no locks"
-      : tableOf([["LOCK", "TOKEN", "OWNER"], ...rows]),
+      : formatTable([["LOCK", "TOKEN", "OWNER"], ...rows]),
   ]);
 }
 
@@ -102,7 +102,7 @@ async function showLock(kv: KvClient, call: Call, name: string): Promise<void> {
   const { remainingMs } = lease;
   const row = [name, `${token}`, formatMs(remainingMs), owner].map(escapeKey);
   call.print({ name, owner, token, remainingMs }, [
-    tableOf([["LOCK", "TOKEN", "ENDS IN", "OWNER"], row]),
+    formatTable([["LOCK", "TOKEN", "ENDS IN", "OWNER"], row]),
   ]);
 }
 

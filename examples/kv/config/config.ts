@@ -12,7 +12,7 @@ import {
   type ExitError,
   isWebSocketUrl,
   usage,
-  variableOf,
+  variableName,
 } from "../internal/cli.ts";
 import { formatHostPort, isWildcard } from "../util/address.ts";
 import { REACHABLE } from "./forms.ts";
@@ -248,7 +248,7 @@ export function lacksAddress(
   return usage(
     data === "empty"
       ? `Cannot start: --${name} (or ${
-        variableOf(name)
+        variableName(name)
       }) is missing, and this member has no data yet`
       : "Cannot start: the data does not contain the current address of this member; use --raft HOST:PORT",
   );

@@ -10,7 +10,7 @@ import {
   type FlagSpec,
   messageOf,
   usage,
-  variableOf,
+  variableName,
 } from "../internal/cli.ts";
 import { type Form, FORMS } from "./forms.ts";
 
@@ -53,7 +53,7 @@ export function readSettings<T extends Settings>(
   schema: T,
   { env, flags }: ConfigSources,
 ): z.output<T> {
-  const path = flags.get("config") || env[variableOf("config")] || "";
+  const path = flags.get("config") || env[variableName("config")] || "";
   const file = path === "" ? new Map() : readConfigFile(path);
   for (const name of file.keys()) {
     if (name !== "config" && Object.hasOwn(schema.shape, name)) continue;
@@ -63,7 +63,7 @@ export function readSettings<T extends Settings>(
   }
   const find = (name: string): [value: unknown, from: string] => {
     if (flags.has(name)) return [flags.get(name), ""];
-    const variable = variableOf(name);
+    const variable = variableName(name);
     // Empty variables count as unset, because shells and containers often
     // create them.
     if (env[variable]) return [env[variable], ` from ${variable}`];
@@ -92,7 +92,7 @@ export function unknownVariables(
   names: readonly string[],
   env: ConfigSources["env"],
 ): string[] {
-  const known = new Set(names.map(variableOf));
+  const known = new Set(names.map(variableName));
   return Object.keys(env).filter((name) =>
     name.startsWith("BALSA_") && env[name] && !known.has(name) &&
     !SERVICE_LINK.test(name)

@@ -5,7 +5,7 @@
  */
 import type { MiddlewareHandler } from "hono";
 import { Counter, Gauge, Histogram, Registry } from "prom-client";
-import { codeOf } from "../internal/server.ts";
+import { errorCode } from "../internal/server.ts";
 import type { KvEnv } from "./context.ts";
 import { isOpen } from "./middleware.ts";
 
@@ -98,7 +98,7 @@ export class Metrics {
     const { counts, labels } = this.#responses.get(c.req.method) ??
       this.#others;
     counts.set(c.res.status, (counts.get(c.res.status) ?? 0) + 1);
-    if (c.error !== undefined) this.#errors.inc({ code: codeOf(c.error) });
+    if (c.error !== undefined) this.#errors.inc({ code: errorCode(c.error) });
     // The time that a client waits for a lock says nothing about the server.
     if (c.get("isWaiting")) return;
     this.#durations.observe(labels, (performance.now() - startedAt) / 1_000);

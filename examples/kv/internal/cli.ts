@@ -11,7 +11,7 @@ export {
   type Call,
   type FlagSpec,
   type Program,
-  variableOf,
+  variableName,
 } from "../../../src/cli/command.ts";
 export {
   adminSections,
@@ -29,7 +29,7 @@ export {
   usage,
 } from "../../../src/cli/exit.ts";
 export { parseTime } from "../../../src/cli/forms.ts";
-export { formatMs, tableOf, writeOutput } from "../../../src/cli/output.ts";
+export { formatMs, formatTable, writeOutput } from "../../../src/cli/output.ts";
 export { type CommandIo, openProcessIo } from "../../../src/cli/process_io.ts";
 export { runProgram } from "../../../src/cli/program.ts";
 export { unreachable } from "../../../src/cli/servers.ts";

@@ -26,8 +26,8 @@ export {
   streams,
 } from "../../../src/admin/middleware.ts";
 export {
-  codeOf,
   describeFailure,
+  errorCode,
   noSuchGroup,
   NOT_CACHED,
   otherMethod,
@@ -36,8 +36,8 @@ export {
   unavailable,
 } from "../../../src/admin/problem.ts";
 export {
-  linesOf,
   normalizeCertificates,
+  parseLines,
   parsePair,
   parseTokens,
 } from "../../../src/cli/credential_files.ts";

@@ -7,9 +7,9 @@ import type { Transport } from "@balsa/raft";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import {
   type AccessTokens,
-  linesOf,
   messageOf,
   normalizeCertificates,
+  parseLines,
   parsePair,
   parseTokens,
   ReloadedFiles,
@@ -149,7 +149,7 @@ function overlap(one = "", other = ""): boolean {
 }
 
 function parseSecrets(text = ""): readonly string[] {
-  const secrets = linesOf(text);
+  const secrets = parseLines(text);
   for (const secret of secrets) {
     const { length } = new TextEncoder().encode(secret);
     if (length >= LEAST_SECRET_BYTES) continue;

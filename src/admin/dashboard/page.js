@@ -87,7 +87,7 @@ function create(name, text, properties) {
   return Object.assign(element, properties);
 }
 
-function copyOf(template) {
+function cloneTemplate(template) {
   return $(template).content.firstElementChild.cloneNode(true);
 }
 
@@ -112,7 +112,7 @@ const { format } = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const count = (value) => value < 100 ? short.format(value) : format(value);
 
-function timeOf(at) {
+function formatTime(at) {
   const date = new Date(at);
   const time = date.toLocaleTimeString("en-GB");
   if (Date.now() - at < DAY_MS / 2) return time;
@@ -133,7 +133,7 @@ function size(bytes) {
 }
 
 /** Returns the URL of another member's dashboard, or "" if it has none. */
-function pageOf({ clientAddress, id, state }) {
+function pageUrl({ clientAddress, id, state }) {
   if (!cluster.hasLinks || clientAddress === null) return "";
   if (id === cluster.id || state === "Down") return "";
   const isUrl = /^https?:\/\//.test(clientAddress);
@@ -142,14 +142,14 @@ function pageOf({ clientAddress, id, state }) {
 
 /** Returns links to the dashboards of these members. */
 function linksTo(members) {
-  return members.filter((member) => pageOf(member) !== "")
+  return members.filter((member) => pageUrl(member) !== "")
     .map((member) =>
-      create("a", `Open member ${member.id}`, { href: pageOf(member) })
+      create("a", `Open member ${member.id}`, { href: pageUrl(member) })
     );
 }
 
 /** Shows the health summary, followed by links or a button. */
-function showVerdict(health, title, { advice, links = [], reasons = [] }) {
+function showHealth(health, title, { advice, links = [], reasons = [] }) {
   const verdict = $("#verdict");
   if (document.title !== title) {
     document.title = title;
@@ -183,7 +183,7 @@ function showMembers() {
   for (const member of cluster.members) {
     const { id } = member;
     if (!cards.has(id)) {
-      cards.set(id, copyOf("#member"));
+      cards.set(id, cloneTemplate("#member"));
       $("#members").append(cards.get(id));
     }
     showMember(cards.get(id), member);
@@ -194,7 +194,7 @@ function showMember(card, member) {
   const { behind, id, position, silentMs, snapshotBytes, state } = member;
   const link = $("h3 a", card);
   write(link, `Member ${id}`);
-  const url = pageOf(member);
+  const url = pageUrl(member);
   if (url === "") link.removeAttribute("href");
   else link.href = url;
   mark(card, HEALTH[state] ?? "warning");
@@ -239,14 +239,14 @@ function showActions(card, member) {
   const { id } = member;
   write($("summary", card), `Change member ${id}`);
   const buttons = $(".buttons", card);
-  for (const [i, [label, text, isFor, pathOf, bodyOf]] of ACTIONS.entries()) {
+  for (const [i, [label, text, isFor, toPath, toBody]] of ACTIONS.entries()) {
     const title = `${label}: member ${id}`;
     const button = buttons.children[i] ??
       buttons.appendChild(create("button", label, {
         type: "button",
         ariaLabel: title,
         onclick: () =>
-          ask(title, text, (signal) => post(pathOf(id), bodyOf(id), signal)),
+          ask(title, text, (signal) => post(toPath(id), toBody(id), signal)),
       }));
     button.hidden = !isFor(member);
   }
@@ -262,7 +262,7 @@ const charts = [
   ["Read requests", "reads", "rate", (value) => `${count(value)} /s`],
   ["Time per read", "reads", "ms", duration],
 ].map(([title, ...chart]) => {
-  const figure = copyOf("#chart");
+  const figure = cloneTemplate("#chart");
   write($("figcaption", figure), title);
   $("#charts").append(figure);
   return [figure, ...chart];
@@ -298,7 +298,7 @@ function showCharts() {
 
 function showEvents(events) {
   const list = $("#events");
-  const rows = events.map(({ at, text }) => [timeOf(at), text]);
+  const rows = events.map(({ at, text }) => [formatTime(at), text]);
   // Insert new rows at the top, so that the others keep their places.
   const top = list.firstChild?.textContent;
   const added = rows.findIndex((row) => row.join("") === top);
@@ -312,11 +312,11 @@ function show(state) {
   $("#cluster").hidden = self === null;
   const viewer = self === null ? "" : `, seen by member ${self}`;
   write($("#name"), state.title + viewer);
-  write($("#live"), `Live: ${timeOf(state.at)}`);
+  write($("#live"), `Live: ${formatTime(state.at)}`);
   const links = linksTo(
     members.filter(({ id }) => verdict.pages.includes(id)),
   );
-  showVerdict(verdict.health, verdict.title, { ...verdict, links });
+  showHealth(verdict.health, verdict.title, { ...verdict, links });
   showMembers();
   showCharts();
   const rows = groups.map(({ group, leader }) => [
@@ -331,7 +331,7 @@ function show(state) {
 /** Shows when the page stopped being live. */
 function endLive() {
   if (cluster === undefined) return;
-  write($("#live"), `Not live since ${timeOf(cluster.at)}`);
+  write($("#live"), `Not live since ${formatTime(cluster.at)}`);
 }
 
 /** Reports the lost connection, and links to other members. */
@@ -339,7 +339,7 @@ function showLost(reason) {
   if (cluster === undefined || cluster.id === null) {
     endLive();
     const title = "This page cannot show the cluster yet.";
-    return showVerdict("bad", title, { advice: [reason] });
+    return showHealth("bad", title, { advice: [reason] });
   }
   endLive();
   const { members, id: self } = cluster;
@@ -349,7 +349,7 @@ function showLost(reason) {
   // A new member knows no members before it has joined.
   if (members.length === 0) {
     const advice = [`If member ${self} does not run, ${restart}`];
-    return showVerdict("warning", lost, { advice });
+    return showHealth("warning", lost, { advice });
   }
   const own = members.find(({ id }) => id === self);
   const stopped = own?.stopped ?? null;
@@ -372,7 +372,7 @@ function showLost(reason) {
       : `If member ${self} does not run,`;
     advice.push(`${condition} ${restart}`);
   }
-  showVerdict(
+  showHealth(
     isEnough ? "warning" : "bad",
     own === undefined
       ? `Member ${self} has left the cluster. It served this page.`
@@ -475,7 +475,7 @@ function login() {
   const advice = ["Enter a token to see its state."];
   const button = create("button", "Enter the token", { onclick: askForToken });
   endLive();
-  showVerdict("warning", title, { advice, links: [button] });
+  showHealth("warning", title, { advice, links: [button] });
   askForToken();
   return new Promise((resolve) => entered = resolve);
 }

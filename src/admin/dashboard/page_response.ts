@@ -23,8 +23,8 @@ const PAGE_HEADERS: Readonly<Record<string, string>> = {
   // server, and never parses text as HTML.
   "content-security-policy": [
     "default-src 'none'",
-    `script-src ${digestOf(script)}`,
-    `style-src ${digestOf(style)}`,
+    `script-src ${cspHash(script)}`,
+    `style-src ${cspHash(style)}`,
     "connect-src 'self'",
     "img-src data:",
     "base-uri 'none'",
@@ -43,6 +43,6 @@ export function pageResponse(accepted = ""): Response {
   return new Response(COMPRESSED_PAGE, { headers });
 }
 
-function digestOf(text: string): string {
+function cspHash(text: string): string {
   return `'sha256-${createHash("sha256").update(text).digest("base64")}'`;
 }

@@ -9,7 +9,7 @@ import { type EventLine, MAX_EVENTS, type Report } from "./report.ts";
 import { type Slot, SLOT_MS, SLOTS } from "./traffic.ts";
 
 /** The health summary at the top of the dashboard. */
-export interface Verdict {
+export interface HealthSummary {
   readonly health: "good" | "warning" | "bad";
   /** Says whether writes work and, if not, why. */
   readonly title: string;
@@ -59,7 +59,7 @@ interface Findings {
 /** A member that sends nothing for this time is down. */
 const SILENT_MS = 2_000;
 /** A member that lacks more writes than this is catching up. */
-const MOST_BEHIND = 10_000;
+const MAX_LAG = 10_000;
 /**
  * Number of recent slots to check for failed writes. One is not enough, because
  * several stay empty while a single client waits for a timeout.
@@ -96,19 +96,20 @@ export function describeCluster(
   reports: Reports,
   own: Report,
   groups: readonly GroupView[] = [],
-): { readonly verdict: Verdict; readonly members: readonly unknown[] } {
-  const [judge = own] = [...reports.values()]
+): { readonly verdict: HealthSummary; readonly members: readonly unknown[] } {
+  const [observer = own] = [...reports.values()]
     .filter(({ ageMs, role, stopped }) =>
       role === "leader" && ageMs === 0 && stopped === null
     )
     .sort((a, b) => b.term - a.term);
-  const members = judge.members.map((member) =>
-    describeMember(member, judge, { groups, reports })
+  const members = observer.members.map((member) =>
+    describeMember(member, observer, { groups, reports })
   );
   // Without a leader in the first group, `own` is cut off from all groups.
   const known = own.leader === null ? [] : groups;
-  const areWritesFailing = failsToWrite(reports, judge) || lacksDisks(judge);
-  const verdict = judgeCluster(members, judge, known, areWritesFailing);
+  const areWritesFailing = failsToWrite(reports, observer) ||
+    isQuorumLagging(observer);
+  const verdict = summarizeHealth(members, observer, known, areWritesFailing);
   return { verdict, members };
 }
 
@@ -124,7 +125,7 @@ function failsToWrite(reports: Reports, { leader }: Report): boolean {
 }
 
 /** Returns true if writes wait because too few voters store them. */
-function lacksDisks({ commitIndex, lastIndex, members }: Report): boolean {
+function isQuorumLagging({ commitIndex, lastIndex, members }: Report): boolean {
   const voters = members.filter(({ role }) => isVoter(role));
   const storing = voters.filter(({ lagging }) => !lagging);
   return commitIndex < lastIndex && storing.length * 2 <= voters.length;
@@ -134,7 +135,7 @@ function lacksDisks({ commitIndex, lastIndex, members }: Report): boolean {
  * Searches all reports for a member's client address. Members know it only for
  * connected peers, and two followers may not be connected.
  */
-function clientAddressOf(
+function findClientAddress(
   id: number,
   reports: readonly Report[],
 ): string | null {
@@ -147,32 +148,32 @@ function clientAddressOf(
 
 function describeMember(
   member: Report["members"][number],
-  judge: Report,
+  observer: Report,
   { groups, reports }: {
     readonly groups: readonly GroupView[];
     readonly reports: Reports;
   },
 ) {
   const { address, id, lastContactMs, role: kind } = member;
-  const clientAddress = clientAddressOf(id, [judge, ...reports.values()]);
+  const clientAddress = findClientAddress(id, [observer, ...reports.values()]);
   const last = reports.get(id);
   const report = last?.ageMs === 0 && last.stopped === null ? last : undefined;
   // A new leader does not know yet what a silent member has stored.
   const position = member.matchIndex || (report?.lastIndex ?? null);
-  const behind = judge.role === "leader" && position !== null
-    ? Math.max(0, judge.commitIndex - position)
+  const behind = observer.role === "leader" && position !== null
+    ? Math.max(0, observer.commitIndex - position)
     : null;
   const stopped = last?.stopped ?? null;
   // Do not blame a member for being unready in a leaderless group.
   const isLeaderless = (number: number) =>
-    judge.leader === null ||
+    observer.leader === null ||
     groups.some(({ group, leader }) => group === number && leader === null);
   const unready = report?.unready && !isLeaderless(report.unready.group)
     ? report.unready
     : null;
   const responds = report !== undefined;
   const state = stopped === null
-    ? stateOf(member, judge, {
+    ? classifyMember(member, observer, {
       behind,
       responds,
       isUnready: unready !== null,
@@ -190,7 +191,7 @@ function describeMember(
     position,
     behind,
     unready,
-    isLeader: id === judge.leader && !isSilent,
+    isLeader: id === observer.leader && !isSilent,
     silentMs: isSilent ? lastContactMs : null,
     /** The leader that this member follows, if it responds. */
     leader: report?.leader ?? null,
@@ -202,10 +203,10 @@ function describeMember(
   };
 }
 
-function stateOf(
+function classifyMember(
   { id, lagging, lastContactMs, lostLog, role, state }:
     Report["members"][number],
-  judge: Report,
+  observer: Report,
   { responds, behind, isUnready, isUnfit }: {
     readonly responds: boolean;
     readonly behind: number | null;
@@ -215,25 +216,27 @@ function stateOf(
 ): MemberState {
   // Takes precedence over "Down", because a restart would not help.
   if (lostLog) return "Lost data";
-  const leads = judge.role === "leader";
-  const isHeard = id === judge.id ||
+  const leads = observer.role === "leader";
+  const isHeard = id === observer.id ||
     lastContactMs !== null && lastContactMs < SILENT_MS;
   if (!isHeard && !responds) {
     if (role === "staging" && lastContactMs === null) return "Not started";
     // Without a leader, this member itself may be cut off.
-    if (judge.leader === null) return "Unreachable";
+    if (observer.leader === null) return "Unreachable";
     // A follower hears only from the leader, so it knows nothing about the
     // others.
-    return leads || judge.leader === id ? "Down" : "Unknown";
+    return leads || observer.leader === id ? "Down" : "Unknown";
   }
   // Without a leader, only voters exchange messages.
   const isCutOff = leads ||
-    judge.leader === null && lastContactMs !== null && isVoter(role) &&
-      judge.members.some((own) => own.id === judge.id && isVoter(own.role));
+    observer.leader === null && lastContactMs !== null && isVoter(role) &&
+      observer.members.some((own) =>
+        own.id === observer.id && isVoter(own.role)
+      );
   if (isCutOff && !isHeard) return "Cut off";
   if (isUnfit) return "Wrong release";
   return role === "staging" || state === "snapshot" ||
-      (behind ?? 0) > MOST_BEHIND
+      (behind ?? 0) > MAX_LAG
     ? "Catching up"
     : lagging || isUnready
     ? "Not ready"
@@ -255,64 +258,66 @@ function findOutages(members: readonly MemberView[]): Findings {
   for (const [state, what, todo] of PROBLEMS) {
     const ids = idsIn(members, state);
     if (ids.length === 0) continue;
-    found.push(`${nameOf(ids)} ${ids.length === 1 ? "is" : "are"} ${what}`);
-    advice.push(todo.replaceAll("$", nameOf(ids)));
+    found.push(
+      `${formatMembers(ids)} ${ids.length === 1 ? "is" : "are"} ${what}`,
+    );
+    advice.push(todo.replaceAll("$", formatMembers(ids)));
   }
   return { found, advice };
 }
 
-function judgeCluster(
+function summarizeHealth(
   members: readonly MemberView[],
-  judge: Report,
+  observer: Report,
   groups: readonly GroupView[],
   areWritesFailing: boolean,
-): Verdict {
-  if (members.length === 0) return describeNewcomer(judge);
+): HealthSummary {
+  if (members.length === 0) return describeNewcomer(observer);
   const { advice, found } = findOutages(members);
-  judgeReleases(members, { found, advice });
+  checkReleases(members, { found, advice });
   const voters = members.filter(({ kind }) => isVoter(kind));
   const needed = Math.floor(voters.length / 2) + 1;
   const lost = PROBLEMS.flatMap(([state]) => idsIn(voters, state));
   /** Number of voters that may fail before writes stop. */
   const spare = voters.length - lost.length - needed;
   // A follower may be unable to serve although the cluster works.
-  const isServing = judge.role === "leader"
-    ? judge.serving
+  const isServing = observer.role === "leader"
+    ? observer.serving
     : members.some(({ isLeader }) => isLeader);
   if (!isServing) {
     return spare < 0
-      ? judgeWithoutQuorum(voters, judge, needed, { found, advice })
-      : judgeElection(members, judge, advice);
+      ? describeLostQuorum(voters, observer, needed, { found, advice })
+      : describeElection(members, observer, advice);
   }
   if (lost.length > 0 && spare === 0) {
     advice.push("Until then, writes stop if one more member fails.");
   }
-  judgeReadiness(members, { found, advice });
-  judgeSnapshots(members, { found, advice });
-  judgeGroups(groups, { found, advice });
+  checkReadiness(members, { found, advice });
+  checkSnapshots(members, { found, advice });
+  checkGroups(groups, { found, advice });
   const unknown = idsIn(members, "Unknown");
-  const pages = unknown.length === 0 || judge.leader === null
+  const pages = unknown.length === 0 || observer.leader === null
     ? []
-    : [judge.leader];
+    : [observer.leader];
   for (const id of pages) {
     advice.push(
       `Open the page of member ${id}, the leader. It shows the state of ${
-        nameOf(unknown)
+        formatMembers(unknown)
       }.`,
     );
   }
   if (areWritesFailing) {
     advice.push("Check the disks of the members and the network between them.");
-    const title = `${listOf(["Writes fail", ...found])}.`;
-    return { health: "bad", title, advice, pages, reasons: judge.reasons };
+    const title = `${formatList(["Writes fail", ...found])}.`;
+    return { health: "bad", title, advice, pages, reasons: observer.reasons };
   }
   const { length } = members;
   return {
     health: found.length + unknown.length === 0 ? "good" : "warning",
     title: found.length > 0
-      ? `Writes work, but ${listOf(found)}.`
+      ? `Writes work, but ${formatList(found)}.`
       : unknown.length > 0
-      ? `Writes work. The state of ${nameOf(unknown)} is unknown.`
+      ? `Writes work. The state of ${formatMembers(unknown)} is unknown.`
       : length === 1
       ? "Writes work. The only member is running."
       : `Writes work. All ${length} members are running.`,
@@ -323,13 +328,13 @@ function judgeCluster(
 }
 
 /** Describes a host without a member, for example while it waits for its id. */
-export function describeAbsence(reason: string): Verdict {
+export function describeAbsence(reason: string): HealthSummary {
   const title = "This server is not a member of the cluster yet.";
   return { health: "warning", title, advice: [reason], pages: [], reasons: [] };
 }
 
 /** Describes a joining member that has not received the configuration yet. */
-function describeNewcomer({ id, reasons }: Report): Verdict {
+function describeNewcomer({ id, reasons }: Report): HealthSummary {
   return {
     health: "warning",
     title: `Member ${id} has not joined the cluster yet.`,
@@ -343,18 +348,18 @@ function describeNewcomer({ id, reasons }: Report): Verdict {
 }
 
 /** Describes a cluster in which the observer cannot reach a quorum. */
-function judgeWithoutQuorum(
+function describeLostQuorum(
   voters: readonly MemberView[],
   { leader, id: self, reasons }: Report,
   needed: number,
   { advice, found }: Findings,
-): Verdict {
+): HealthSummary {
   const health = "bad";
   const apart = voters.filter((member) =>
     member.state === "Unreachable" || member.leader !== null
   ).map(({ id }) => id);
   if (leader === null && apart.length >= needed) {
-    const names = nameOf(apart);
+    const names = formatMembers(apart);
     const [are, them] = apart.length === 1 ? ["is", "it"] : ["are", "them"];
     const title =
       `Writes do not work here: member ${self} cannot reach ${names}.`;
@@ -364,17 +369,17 @@ function judgeWithoutQuorum(
       `If no other page opens, ${names} ${are} probably down. Then restart ${them} with the same command as before.`;
     return { health, title, advice: [open, restart], pages: apart, reasons };
   }
-  const title = `Writes do not work: ${listOf(found)}.`;
+  const title = `Writes do not work: ${formatList(found)}.`;
   const rule = `Writes need ${needed} of ${voters.length} members.`;
   return { health, title, advice: [...advice, rule], pages: [], reasons };
 }
 
 /** Describes a cluster with a quorum, but without a leader that serves. */
-function judgeElection(
+function describeElection(
   members: readonly MemberView[],
   { reasons }: Report,
   advice: readonly string[],
-): Verdict {
+): HealthSummary {
   if (
     members.some(({ isLeader, state }) => isLeader && state === "Wrong release")
   ) {
@@ -391,13 +396,13 @@ function judgeElection(
 }
 
 /** Adds the members that vote, but will not serve until their code changes. */
-function judgeReleases(
+function checkReleases(
   members: readonly MemberView[],
   { advice, found }: Findings,
 ): void {
   const ids = idsIn(members, "Wrong release");
   if (ids.length === 0) return;
-  const names = nameOf(ids);
+  const names = formatMembers(ids);
   found.push(`${names} cannot use the stored data`);
   advice.push(
     `Deploy a compatible release on ${names}. Run "balsa explain" there for details.`,
@@ -405,7 +410,7 @@ function judgeReleases(
 }
 
 /** Adds the members that run, but cannot replace another member yet. */
-function judgeReadiness(
+function checkReadiness(
   members: readonly MemberView[],
   { advice, found }: Findings,
 ): void {
@@ -413,13 +418,15 @@ function judgeReadiness(
     const ids = idsIn(members, state);
     if (ids.length === 0) continue;
     const [are, have] = ids.length === 1 ? ["is", "has"] : ["are", "have"];
-    found.push(`${nameOf(ids)} ${are} ${state.toLowerCase()}`);
+    found.push(`${formatMembers(ids)} ${are} ${state.toLowerCase()}`);
     advice.push(
-      `Do not stop any other member until ${nameOf(ids)} ${have} caught up.`,
+      `Do not stop any other member until ${
+        formatMembers(ids)
+      } ${have} caught up.`,
     );
     if (state === "Not ready") {
       advice.push(
-        `If this lasts, check the disk and the load of ${nameOf(ids)}.`,
+        `If this lasts, check the disk and the load of ${formatMembers(ids)}.`,
       );
     }
     for (const { id, unready } of members) {
@@ -433,7 +440,7 @@ function judgeReadiness(
 }
 
 /** Adds the members whose last snapshot has failed. */
-function judgeSnapshots(
+function checkSnapshots(
   members: readonly MemberView[],
   { advice, found }: Findings,
 ): void {
@@ -447,7 +454,7 @@ function judgeSnapshots(
 }
 
 /** Adds the problems of individual groups. */
-function judgeGroups(
+function checkGroups(
   groups: readonly GroupView[],
   { advice, found }: Findings,
 ): void {
@@ -475,8 +482,8 @@ function idsIn(members: readonly MemberView[], state: MemberState): number[] {
     .map(({ id }) => id);
 }
 
-function nameOf(ids: readonly number[]): string {
-  return `member${ids.length === 1 ? "" : "s"} ${listOf(ids.map(String))}`;
+function formatMembers(ids: readonly number[]): string {
+  return `member${ids.length === 1 ? "" : "s"} ${formatList(ids.map(String))}`;
 }
 
 /** The requests of one kind that all members have answered. */
@@ -538,7 +545,7 @@ export function mergeEvents(reports: Reports): EventLine[] {
 }
 
 /** Joins texts as in a sentence: "a, b and c". */
-function listOf(texts: readonly string[]): string {
+function formatList(texts: readonly string[]): string {
   // Created on demand, because the first instance would add 20 ms to startup.
   return new Intl.ListFormat("en-GB").format(texts);
 }

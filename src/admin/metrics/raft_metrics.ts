@@ -118,7 +118,7 @@ const GAUGES: readonly Gauge[] = [
   [
     "role",
     "1 for the member's current role, otherwise 0.",
-    ({ role }) => oneOf({ role }, ROLES),
+    ({ role }) => stateSet({ role }, ROLES),
   ],
   ["term", "Current term.", ({ term }) => term],
   [
@@ -134,7 +134,7 @@ const GAUGES: readonly Gauge[] = [
   [
     "stale_seconds",
     "Upper bound on how stale the member's state is.",
-    ({ staleMs }) => secondsOf(staleMs),
+    ({ staleMs }) => toSeconds(staleMs),
   ],
   [
     "pending_calls",
@@ -173,7 +173,7 @@ const GAUGES: readonly Gauge[] = [
     "member_lag_entries",
     "Number of entries that the given member is missing. Reported by the leader.",
     (status) =>
-      ofOthers(
+      perPeer(
         status,
         // A new leader does not know what a member has until it responds.
         ({ matchIndex, state }) =>
@@ -188,12 +188,12 @@ const GAUGES: readonly Gauge[] = [
     // Two followers exchange messages only during elections, and the members of
     // a quiesced group exchange none.
     (status) =>
-      ofOthers(
+      perPeer(
         status,
         ({ id, lastContactMs }) =>
           !status.quiesced &&
             (status.leader === status.id || status.leader === id)
-            ? secondsOf(lastContactMs)
+            ? toSeconds(lastContactMs)
             : null,
       ),
   ],
@@ -201,7 +201,7 @@ const GAUGES: readonly Gauge[] = [
     "member_lost_log",
     "1 if the given member has lost its log and must be replaced. Reported by the leader.",
     (status) =>
-      ofOthers(
+      perPeer(
         status,
         ({ lostLog, state }) => state === null ? null : lostLog ? 1 : 0,
       ),
@@ -213,12 +213,12 @@ const GAUGES: readonly Gauge[] = [
       status.members.flatMap(({ id: member, state }) =>
         state === null || member === status.id
           ? []
-          : oneOf({ member, state }, STATES)
+          : stateSet({ member, state }, STATES)
       ),
   ],
 ];
 
-function secondsOf(ms: number | null): number | null {
+function toSeconds(ms: number | null): number | null {
   return ms === null ? null : ms / 1_000;
 }
 
@@ -226,7 +226,7 @@ function secondsOf(ms: number | null): number | null {
  * Returns a series for each possible value of the last label: 1 for the current
  * value, and 0 for the others.
  */
-function oneOf(current: Labels, values: readonly string[]): Series {
+function stateSet(current: Labels, values: readonly string[]): Series {
   const [name = "", own] = Object.entries(current).at(-1) ?? [];
   return values.map((value) =>
     [{ ...current, [name]: value }, value === own ? 1 : 0] as const
@@ -234,7 +234,7 @@ function oneOf(current: Labels, values: readonly string[]): Series {
 }
 
 /** Returns a series for each other member. */
-function ofOthers(
+function perPeer(
   { members, id: self }: GroupStatus,
   read: (member: MemberStatus) => number | null,
 ): Series {
@@ -399,14 +399,14 @@ export class RaftMetrics implements HostMetrics {
   /** Handles the events of a group until its member stops. */
   async #follow(tracked: TrackedGroup): Promise<void> {
     const { group } = tracked;
-    for await (const event of group.events()) this.#noticed(tracked, event);
+    for await (const event of group.events()) this.#handleEvent(tracked, event);
     // The group may have been started again.
     if (this.#groups.get(group.group) === tracked) {
       this.#groups.delete(group.group);
     }
   }
 
-  #noticed(tracked: TrackedGroup, event: GroupEvent): void {
+  #handleEvent(tracked: TrackedGroup, event: GroupEvent): void {
     switch (event.type) {
       case "role":
         tracked.role = event.role;

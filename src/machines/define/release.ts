@@ -5,7 +5,7 @@
  */
 import * as z from "zod/mini";
 import { callback, parseOptions, wholeNumber } from "../../codec/options.ts";
-import { parserOf, type Schema } from "../../contracts/state_machine.ts";
+import { type Schema, toParser } from "../../contracts/state_machine.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { copyBytes } from "../../util/bytes.ts";
 import { isObject } from "../../util/is_object.ts";
@@ -142,7 +142,7 @@ export function parseDefinition(given: unknown): Release {
     tables,
     commands: parseHandlers(definition.commands),
     queries: parseHandlers(definition.queries),
-    parseEvent: event === undefined ? refuseEvent : parserOf(event),
+    parseEvent: event === undefined ? refuseEvent : toParser(event),
     ...parseMigrations(definition, tables),
     onWarning,
   };
@@ -165,7 +165,7 @@ function parseHandlers(
 ): Map<string, Handler<object>> {
   return new Map(
     checkedEntries(handlers).map(([name, { input, run }]) => [name, {
-      parse: input === undefined ? refuseInput : parserOf(input),
+      parse: input === undefined ? refuseInput : toParser(input),
       run,
     }]),
   );

@@ -11,10 +11,10 @@ import {
   type DueCommands,
   type MachineFork,
   type MachineVersions,
-  parserOf,
   type Schema,
   type SnapshotSource,
   type StateMachine,
+  toParser,
 } from "../../contracts/state_machine.ts";
 import type { Entry, LogIndex, MemberId, Term } from "../../core/types.ts";
 import { SLICE_MS } from "../../host/context/executor.ts";
@@ -144,7 +144,7 @@ export class WatchedMachine
     const eventsOf = machine.eventsOf?.bind(machine);
     if (eventsOf !== undefined) this.eventsOf = eventsOf;
     if (machine.dueCommands !== undefined) {
-      const parse = parserOf(machine.command);
+      const parse = toParser(machine.command);
       this.dueCommands = (now, term, stalledMs, version) => {
         const due = machine.dueCommands?.(now, term, stalledMs, version);
         if (due?.commands === undefined) return due;

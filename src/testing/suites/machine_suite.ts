@@ -7,7 +7,7 @@ import { describePlace, NotPlainError } from "../../codec/cbor_writer.ts";
 import { decodeCbor, encodeCbor } from "../../codec/cbor.ts";
 import { CommandCodec } from "../../rsm/command_codec.ts";
 import { copyBytes, joinBytes } from "../../util/bytes.ts";
-import { parserOf } from "../../contracts/state_machine.ts";
+import { toParser } from "../../contracts/state_machine.ts";
 import type {
   CommittedCommand,
   ExtendedMachine,
@@ -152,7 +152,7 @@ class MachineSuite<C, R, Q, A> {
 
   commandsSurviveTheLog(): Promise<void> {
     const machine = this.#options.create();
-    const parse = parserOf(machine.command);
+    const parse = toParser(machine.command);
     const codec = new CommandCodec(machine);
     for (const command of this.#options.commands) {
       const checked = parse(command);
@@ -385,7 +385,7 @@ class MachineSuite<C, R, Q, A> {
   /** Returns the parsed commands, or their effects if the machine has `fork`. */
   async #logged(): Promise<C[]> {
     const machine = await this.#open();
-    const commands = this.#options.commands.map(parserOf(machine.command));
+    const commands = this.#options.commands.map(toParser(machine.command));
     const before = machine.fork && await readSnapshot(machine);
     const fork = machine.fork?.();
     if (fork === undefined) return commands;

@@ -113,8 +113,8 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/rsm/machine_runner_test.ts"],
     patches: [{
       file: RUNNER,
-      find: `this.#take(control, entry, held ? undefined : batch);`,
-      replace: `this.#take(control, entry, batch);`,
+      find: `this.#planControl(control, entry, held ? undefined : batch);`,
+      replace: `this.#planControl(control, entry, batch);`,
     }],
   },
   {

@@ -58,7 +58,7 @@ const TABLE_MUTANTS: readonly Mutant[] = [
       "a retired client counts as new, so its old commands are applied again",
     patches: [{
       file: TABLE,
-      find: `return this.#retiredLike(key).get(key) ??`,
+      find: `return this.#retiredQueue(key).get(key) ??`,
       replace: `return`,
     }],
   },
