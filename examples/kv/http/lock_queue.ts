@@ -108,40 +108,16 @@ async function waitForLock(
   request: LockRequest,
   lease: number,
 ): Promise<number | undefined> {
-  const { closing, deadline, key, leaving, name, store: { machine } } = request;
-  /** How often this request has renewed the lease. */
-  let renewals = 0;
-  for (;;) {
+  const { deadline, leaving, name, store: { machine } } = request;
+  for (let renewals = 0;; renewals++) {
     const token = machine.tokenOf(lease);
     const owner = ownerOf(machine, name) ?? "";
-    if (leaving.aborted) {
-      // A client with an `Idempotency-Key` can retry its request on another
-      // member and keep its place in the queue. So only the lease of a client
-      // without a key is revoked here.
-      const command = { type: "revoke", lease } as const;
-      if (key === undefined) await settle(request, command);
-      const problem = closing.aborted ? stopping(name) : locked(name, owner);
-      throw key === undefined ? problem : withOutcome(problem, "unknown");
-    }
+    if (leaving.aborted) return await abandonWait(request, lease, owner);
     const leftMs = Math.max(0, deadline - performance.now());
     if (token === undefined && leftMs === 0) {
-      // This has no effect if the client has got the lock meanwhile. It also has
-      // no effect if another request with the same `Idempotency-Key` has renewed
-      // the lease. The client then keeps its place for about two seconds.
-      const command = {
-        type: "revoke",
-        lease,
-        waiting: true,
-        ...key === undefined ? {} : { renewals },
-      } as const;
-      const result = await settle(request, command);
-      if (result.type === "revoke") throw locked(name, owner);
-      if (key !== undefined && !await holds(request, lease)) {
-        throw withOutcome(locked(name, owner), "unknown");
-      }
+      await timeOut(request, { lease, renewals }, locked(name, owner));
     }
     if (!await renew(request, lease)) return undefined;
-    renewals += 1;
     // The lease was just renewed. So a client that holds the lock now has it
     // for the full duration of the lease.
     if (token !== undefined && !leaving.aborted) return token;
@@ -152,6 +128,39 @@ async function waitForLock(
       }
     });
   }
+}
+
+/** Fails a request whose client has hung up or whose member is stopping. */
+async function abandonWait(
+  request: LockRequest,
+  lease: number,
+  owner: string,
+): Promise<never> {
+  const { closing, key, name } = request;
+  const problem = () => closing.aborted ? stopping(name) : locked(name, owner);
+  // A client with an `Idempotency-Key` keeps its place in the queue, because it
+  // can retry on another member.
+  if (key !== undefined) throw withOutcome(problem(), "unknown");
+  await settle(request, { type: "revoke", lease });
+  throw problem();
+}
+
+/** Leaves the queue and throws, unless the lock was granted just in time. */
+async function timeOut(
+  request: LockRequest,
+  { lease, renewals }: { readonly lease: number; readonly renewals: number },
+  problem: Problem,
+): Promise<void> {
+  const revoke = { type: "revoke", lease, waiting: true } as const;
+  if (request.key === undefined) {
+    if ((await settle(request, revoke)).type === "revoke") throw problem;
+    return;
+  }
+  // `renewals` makes this a no-op if another request with the same key has
+  // renewed the lease. The client then stays queued for about two seconds.
+  const result = await settle(request, { ...revoke, renewals });
+  if (result.type === "revoke") throw problem;
+  if (!await holds(request, lease)) throw withOutcome(problem, "unknown");
 }
 
 /**
