@@ -7,7 +7,7 @@ import type { Hono } from "hono";
 import * as z from "zod/mini";
 import { parseOptions, wholeNumber } from "../internal/server.ts";
 import { authMethods, type AuthOptions } from "./auth.ts";
-import { EtcdError, etcdError } from "./errors.ts";
+import { EtcdError, etcdError, Status } from "./errors.ts";
 import { healthMethods, healthRoutes } from "./health.ts";
 import { kvMethods } from "./kv.ts";
 import { leaseMethods } from "./leases.ts";
@@ -149,17 +149,17 @@ export class Api {
     this.#timer = setInterval(() => this.#checkStreams(), CHECK_MS);
   }
 
-  /** @throws {EtcdError} Code 12, if there is no such method. */
+  /** @throws {EtcdError} `Unimplemented` if there is no such method. */
   methodOf(path: string): Method {
     const method = this.#methods.get(path);
     if (method !== undefined) return method;
-    throw new EtcdError(12, `${path} is not supported`);
+    throw new EtcdError(Status.Unimplemented, `${path} is not supported`);
   }
 
   /**
    * Checks the token of a call, which is the password.
    *
-   * @throws {EtcdError} Code 3 if the token is missing, 16 if the token is wrong,
+   * @throws {EtcdError} `InvalidArgument` if the token is missing, 16 if the token is wrong,
    * and 7 if the method needs the administrator's token.
    */
   authorize(
@@ -191,7 +191,7 @@ export class Api {
       this.#store.role() !== "witness";
   }
 
-  /** @throws {EtcdError} Code 14, if this member is cut off from the leader. */
+  /** @throws {EtcdError} `Unavailable` if this member is cut off from the leader. */
   requireLeader(): void {
     if (this.#isCutOff()) throw etcdError("noLeader");
   }

@@ -6,25 +6,24 @@
 import { isRaftError } from "@balsa/raft";
 import { messageOf } from "../internal/server.ts";
 
-/** The codes of gRPC that this server uses, with their names. */
-export const CODE_NAMES = {
-  0: "OK",
-  1: "Canceled",
-  3: "InvalidArgument",
-  5: "NotFound",
-  7: "PermissionDenied",
-  8: "ResourceExhausted",
-  9: "FailedPrecondition",
-  11: "OutOfRange",
-  12: "Unimplemented",
-  14: "Unavailable",
-  16: "Unauthenticated",
+/** The gRPC status codes in use. Their names are also metric labels. */
+export const Status = {
+  OK: 0,
+  Canceled: 1,
+  InvalidArgument: 3,
+  NotFound: 5,
+  PermissionDenied: 7,
+  ResourceExhausted: 8,
+  FailedPrecondition: 9,
+  OutOfRange: 11,
+  Unimplemented: 12,
+  Unavailable: 14,
+  Unauthenticated: 16,
 } as const;
 
-/** A code of gRPC. */
-export type StatusCode = keyof typeof CODE_NAMES;
+export type StatusCode = typeof Status[keyof typeof Status];
 
-/** A refused request, with a code of gRPC and a text for the client. */
+/** An error that is sent to the client as a gRPC status. */
 export class EtcdError extends Error {
   readonly code: StatusCode;
 
@@ -38,33 +37,42 @@ export class EtcdError extends Error {
 
 /** Errors whose texts clients compare. */
 const ERRORS = {
-  emptyKey: [3, "key is not provided"],
-  keyNotFound: [3, "key not found"],
-  valueProvided: [3, "value is provided"],
-  leaseProvided: [3, "lease is provided"],
-  tooManyOperations: [3, "too many operations in txn request"],
-  duplicateKey: [3, "duplicate key given in txn request"],
-  tooLarge: [3, "request is too large"],
-  noUserName: [3, "user name is empty"],
-  wrongPassword: [3, "authentication failed, invalid user ID or password"],
-  badPeerUrls: [3, "given member URLs are invalid"],
-  memberNotFound: [5, "member not found"],
-  leaseNotFound: [5, "requested lease not found"],
-  permissionDenied: [7, "permission denied"],
-  tooManyRequests: [8, "too many requests"],
-  noSpace: [8, "mvcc: database space exceeded"],
+  emptyKey: [Status.InvalidArgument, "key is not provided"],
+  keyNotFound: [Status.InvalidArgument, "key not found"],
+  valueProvided: [Status.InvalidArgument, "value is provided"],
+  leaseProvided: [Status.InvalidArgument, "lease is provided"],
+  tooManyOperations: [
+    Status.InvalidArgument,
+    "too many operations in txn request",
+  ],
+  duplicateKey: [Status.InvalidArgument, "duplicate key given in txn request"],
+  tooLarge: [Status.InvalidArgument, "request is too large"],
+  noUserName: [Status.InvalidArgument, "user name is empty"],
+  wrongPassword: [
+    Status.InvalidArgument,
+    "authentication failed, invalid user ID or password",
+  ],
+  badPeerUrls: [Status.InvalidArgument, "given member URLs are invalid"],
+  memberNotFound: [Status.NotFound, "member not found"],
+  leaseNotFound: [Status.NotFound, "requested lease not found"],
+  permissionDenied: [Status.PermissionDenied, "permission denied"],
+  tooManyRequests: [Status.ResourceExhausted, "too many requests"],
+  noSpace: [Status.ResourceExhausted, "mvcc: database space exceeded"],
   // etcd has no such limit.
-  leaseFull: [8, "too many keys for one lease"],
-  leaseExists: [9, "lease already exists"],
-  noAuthentication: [9, "authentication is not enabled"],
-  compacted: [11, "mvcc: required revision has been compacted"],
-  future: [11, "mvcc: required revision is a future revision"],
-  ttlTooLarge: [11, "too large lease TTL"],
-  noLeader: [14, "no leader"],
-  leaderChanged: [14, "leader changed"],
-  timeout: [14, "request timed out"],
-  stopped: [14, "server stopped"],
-  invalidToken: [16, "invalid auth token"],
+  leaseFull: [Status.ResourceExhausted, "too many keys for one lease"],
+  leaseExists: [Status.FailedPrecondition, "lease already exists"],
+  noAuthentication: [
+    Status.FailedPrecondition,
+    "authentication is not enabled",
+  ],
+  compacted: [Status.OutOfRange, "mvcc: required revision has been compacted"],
+  future: [Status.OutOfRange, "mvcc: required revision is a future revision"],
+  ttlTooLarge: [Status.OutOfRange, "too large lease TTL"],
+  noLeader: [Status.Unavailable, "no leader"],
+  leaderChanged: [Status.Unavailable, "leader changed"],
+  timeout: [Status.Unavailable, "request timed out"],
+  stopped: [Status.Unavailable, "server stopped"],
+  invalidToken: [Status.Unauthenticated, "invalid auth token"],
 } as const;
 
 /** Returns one of the known errors. */
@@ -74,7 +82,10 @@ export function etcdError(name: keyof typeof ERRORS): EtcdError {
 }
 
 /** Stands for the outcome of a call whose client has left. */
-export const CANCELED: EtcdError = new EtcdError(1, "request canceled");
+export const CANCELED: EtcdError = new EtcdError(
+  Status.Canceled,
+  "request canceled",
+);
 
 /**
  * Converts any error. The result never has the code 2 or 13, because some
@@ -82,7 +93,9 @@ export const CANCELED: EtcdError = new EtcdError(1, "request canceled");
  */
 export function toEtcdError(error: unknown): EtcdError {
   if (error instanceof EtcdError) return error;
-  if (!isRaftError(error)) return new EtcdError(9, messageOf(error));
+  if (!isRaftError(error)) {
+    return new EtcdError(Status.FailedPrecondition, messageOf(error));
+  }
   switch (error.code) {
     case "tooLarge":
       return etcdError("tooLarge");
@@ -96,9 +109,9 @@ export function toEtcdError(error: unknown): EtcdError {
     case "timeout":
       return etcdError("timeout");
     case "invalidCommand":
-      return new EtcdError(3, error.message);
+      return new EtcdError(Status.InvalidArgument, error.message);
     case "quorumAtRisk":
-      return new EtcdError(14, "unhealthy cluster");
+      return new EtcdError(Status.Unavailable, "unhealthy cluster");
     case "changePending":
     case "conflict":
     case "invalidChange":
@@ -106,7 +119,7 @@ export function toEtcdError(error: unknown): EtcdError {
     case "removedMember":
     case "unreachable":
       // An operator's change of the members or the leader has failed.
-      return new EtcdError(9, error.message);
+      return new EtcdError(Status.FailedPrecondition, error.message);
     default:
       return etcdError("stopped");
   }

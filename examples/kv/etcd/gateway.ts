@@ -17,6 +17,7 @@ import {
   CANCELED,
   EtcdError,
   etcdError,
+  Status,
   type StatusCode,
   toEtcdError,
 } from "./errors.ts";
@@ -66,19 +67,18 @@ const ROUTES: Readonly<Record<string, string>> = {
   "/election/resign": "v3electionpb.Election/Resign",
 };
 
-/** The status for each code of gRPC. */
-const STATUS: Readonly<Record<StatusCode, ContentfulStatusCode>> = {
-  0: 200,
-  1: 408,
-  3: 400,
-  5: 404,
-  7: 403,
-  8: 429,
-  9: 400,
-  11: 400,
-  12: 501,
-  14: 503,
-  16: 401,
+const HTTP_STATUS: Readonly<Record<StatusCode, ContentfulStatusCode>> = {
+  [Status.OK]: 200,
+  [Status.Canceled]: 408,
+  [Status.InvalidArgument]: 400,
+  [Status.NotFound]: 404,
+  [Status.PermissionDenied]: 403,
+  [Status.ResourceExhausted]: 429,
+  [Status.FailedPrecondition]: 400,
+  [Status.OutOfRange]: 400,
+  [Status.Unimplemented]: 501,
+  [Status.Unavailable]: 503,
+  [Status.Unauthenticated]: 401,
 };
 
 /**
@@ -122,7 +122,9 @@ export function createGateway(api: Api, budgets: ClientBudgets): FetchHandler {
     });
     methods.all(path, (c) => {
       const message = `Cannot ${c.req.method} ${c.req.path}: expected POST`;
-      return c.json(errorBody({ code: 12, message }), 405, { allow: "POST" });
+      return c.json(errorBody({ code: Status.Unimplemented, message }), 405, {
+        allow: "POST",
+      });
     });
   }
   const app = new Hono<Env>();
@@ -144,11 +146,11 @@ export function createGateway(api: Api, budgets: ClientBudgets): FetchHandler {
   }
   app.notFound((c) => {
     const message = `Cannot find ${c.req.path}: there is no such route`;
-    return c.json(errorBody({ code: 5, message }), 404);
+    return c.json(errorBody({ code: Status.NotFound, message }), 404);
   });
   app.onError((error, c) => {
     const known = toEtcdError(error);
-    return c.json(errorBody(known), STATUS[known.code]);
+    return c.json(errorBody(known), HTTP_STATUS[known.code]);
   });
   return app.fetch;
 }
@@ -206,7 +208,10 @@ async function respondOnce(
   );
   if (c.env.reserve?.(text.length) === false) {
     // A write has been applied, so the code must not claim that it was refused.
-    throw new EtcdError(14, "clients leave too many responses unread");
+    throw new EtcdError(
+      Status.Unavailable,
+      "clients leave too many responses unread",
+    );
   }
   count();
   return c.body(text, 200, JSON_TYPE);

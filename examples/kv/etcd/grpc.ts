@@ -21,7 +21,7 @@ import {
   MAX_OPEN_REQUEST_BYTES,
   REQUEST_BYTES,
 } from "./clients.ts";
-import { CANCELED, EtcdError, toEtcdError } from "./errors.ts";
+import { CANCELED, EtcdError, Status, toEtcdError } from "./errors.ts";
 import { checkRequestBytes } from "./limits.ts";
 import type { CountCall } from "./metrics.ts";
 import { malformed, PREFIX_BYTES, PROTOBUF } from "./protobuf.ts";
@@ -62,7 +62,7 @@ const FIRST_HEADERS = {
   "content-type": "application/grpc",
 } as const;
 const HEADERS = encodeHeaders(FIRST_HEADERS);
-const SUCCESS = encodeHeaders({ "grpc-status": "0" });
+const SUCCESS = encodeHeaders({ "grpc-status": `${Status.OK}` });
 
 /** The connection of a call. */
 interface Client {
@@ -122,11 +122,17 @@ export function serveGrpc(socket: Duplex, client: Client): Http2Connection {
 function checkHeaders(headers: Headers): void {
   const method = headers.get(":method");
   if (method !== "POST") {
-    throw new EtcdError(12, `the method is ${method}, expected POST`);
+    throw new EtcdError(
+      Status.Unimplemented,
+      `the method is ${method}, expected POST`,
+    );
   }
   const encoding = headers.get("grpc-encoding") ?? "identity";
   if (encoding !== "identity" && encoding !== "gzip") {
-    throw new EtcdError(12, `compression with ${encoding} is not supported`);
+    throw new EtcdError(
+      Status.Unimplemented,
+      `compression with ${encoding} is not supported`,
+    );
   }
 }
 
@@ -189,7 +195,9 @@ class UnaryCall implements CallHandler, Caller {
     // A stranger's call counts until its response is sent.
     if (!isOpen) this.#budget.remove(this.#call);
     if (this.#request === undefined) {
-      return this.#refuse(new EtcdError(3, "the request is incomplete"));
+      return this.#refuse(
+        new EtcdError(Status.InvalidArgument, "the request is incomplete"),
+      );
     }
     if (!isOpen) this.#finish = this.#client.beginCall();
     void this.#respond(this.#request);
@@ -220,7 +228,12 @@ class UnaryCall implements CallHandler, Caller {
 
   #hold(bytes: number): void {
     this.#budget.add(this.#call, bytes, () => {
-      this.#refuse(new EtcdError(8, "the request did not arrive completely"));
+      this.#refuse(
+        new EtcdError(
+          Status.ResourceExhausted,
+          "the request did not arrive completely",
+        ),
+      );
       // The error may have to wait behind a response that the client does not read.
       this.#call.cancel(ERROR.calm);
     });

@@ -22,7 +22,7 @@ const ITEM_BYTES = 1_024;
  *
  * @param revision 0 selects the newest revision of this member.
  * @param pause Called before each item, with a measure of the work in bytes.
- * @throws {EtcdError} Code 11, if the history does not contain the revision.
+ * @throws {EtcdError} `OutOfRange` if the history does not contain the revision.
  */
 export async function hashAt(
   store: EtcdStore,

@@ -40,7 +40,7 @@ export const JSON_FORMAT: Format<unknown> = {
 /**
  * Reads a message from parsed JSON. Ignores unknown fields.
  *
- * @throws {EtcdError} Code 3, if a field has the wrong type.
+ * @throws {EtcdError} `InvalidArgument` if a field has the wrong type.
  */
 function fromJson<N extends MessageName>(
   name: N,

@@ -4,18 +4,18 @@
  * @module
  */
 import { keyFromBytes, KV_LIMITS, type KvRange } from "@balsa/raft/machines/kv";
-import { EtcdError, etcdError } from "./errors.ts";
+import { EtcdError, etcdError, Status } from "./errors.ts";
 
 /**
  * Returns the key that a request writes.
  *
- * @throws {EtcdError} Code 3, if the key is empty or too long.
+ * @throws {EtcdError} `InvalidArgument` if the key is empty or too long.
  */
 export function keyOf(bytes: Uint8Array): string {
   if (bytes.length === 0) throw etcdError("emptyKey");
   if (bytes.length <= KV_LIMITS.maxKeyBytes) return keyFromBytes(bytes);
   throw new EtcdError(
-    3,
+    Status.InvalidArgument,
     `key is too long: expected at most ${KV_LIMITS.maxKeyBytes} bytes`,
   );
 }

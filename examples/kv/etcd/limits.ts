@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { EtcdError, etcdError } from "./errors.ts";
+import { EtcdError, etcdError, Status } from "./errors.ts";
 
 const MIB = 1024 * 1024;
 
@@ -39,5 +39,5 @@ export function sizeError(length: number, limit: number): EtcdError {
   const most = limit + GRPC_MARGIN_BYTES;
   if (length <= most) return etcdError("tooLarge");
   const message = `received message larger than max (${length} vs. ${most})`;
-  return new EtcdError(8, message, "grpc");
+  return new EtcdError(Status.ResourceExhausted, message, "grpc");
 }

@@ -16,7 +16,7 @@ import {
   type KvOperation,
 } from "@balsa/raft/machines/kv";
 import { noop } from "../internal/server.ts";
-import { EtcdError, etcdError } from "./errors.ts";
+import { EtcdError, etcdError, Status } from "./errors.ts";
 import { keyOf } from "./keys.ts";
 import { newLease } from "./leases.ts";
 import type { Message, Reply } from "./messages.ts";
@@ -81,7 +81,13 @@ export function lockServices(
             leader,
             (key) => ({ type: "update", key, value }),
           );
-          if (!isLeader) throw new EtcdError(9, "not leader", "election");
+          if (!isLeader) {
+            throw new EtcdError(
+              Status.FailedPrecondition,
+              "not leader",
+              "election",
+            );
+          }
           return { header: store.header() };
         },
       ),
@@ -89,7 +95,11 @@ export function lockServices(
         await store.catchUp();
         const [first] = candidates(store, keyOf(name));
         if (first === undefined) {
-          throw new EtcdError(9, "no leader", "election");
+          throw new EtcdError(
+            Status.FailedPrecondition,
+            "no leader",
+            "election",
+          );
         }
         return { header: store.header(), kv: keyValue(first) };
       }),
@@ -135,7 +145,7 @@ interface Place {
   readonly previous: KvItem | undefined;
 }
 
-/** @throws {EtcdError} Code 5, if the client's key was removed. */
+/** @throws {EtcdError} `NotFound` if the client's key was removed. */
 function placeOf(store: EtcdStore, name: string, key: string): Place {
   const all = candidates(store, name);
   const at = all.findIndex((item) => item.key === key);
@@ -207,7 +217,10 @@ async function asLeader(
   change: (key: string) => KvOperation,
 ): Promise<boolean> {
   if (leader === undefined) {
-    throw new EtcdError(3, '"leader" field must be provided');
+    throw new EtcdError(
+      Status.InvalidArgument,
+      '"leader" field must be provided',
+    );
   }
   const key = keyOf(leader.key);
   const result = await store.propose({
@@ -234,7 +247,7 @@ class Observer implements Receiver<Message<"LeaderRequest">> {
   async receive({ name }: Message<"LeaderRequest">): Promise<void> {
     if (this.#hasRequest) {
       throw new EtcdError(
-        3,
+        Status.InvalidArgument,
         "election: a stream can observe only one election",
       );
     }

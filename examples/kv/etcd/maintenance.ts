@@ -5,7 +5,7 @@
  */
 import { isRaftError } from "@balsa/raft";
 import { sleep } from "../internal/server.ts";
-import { EtcdError, etcdError } from "./errors.ts";
+import { EtcdError, etcdError, Status } from "./errors.ts";
 import { hashAt } from "./hash.ts";
 import { compactedAt } from "./kv.ts";
 import type { Reply } from "./messages.ts";
@@ -61,7 +61,10 @@ export function maintenanceMethods(
     }),
     Alarm: unary("AlarmRequest", "AlarmResponse", ({ action, alarm }) => {
       if (action === "ACTIVATE") {
-        throw new EtcdError(12, "only the store itself can raise an alarm");
+        throw new EtcdError(
+          Status.Unimplemented,
+          "only the store itself can raise an alarm",
+        );
       }
       // The store ends the alarm itself as soon as it has room.
       const isRaised = store.machine.isFull && alarm !== "CORRUPT";
@@ -117,8 +120,13 @@ async function moveLeader(
   target: number,
 ): Promise<void> {
   const { leader, members } = group.status();
-  if (leader !== group.id) throw new EtcdError(9, "not leader");
-  const refusal = new EtcdError(9, "bad leader transferee");
+  if (leader !== group.id) {
+    throw new EtcdError(Status.FailedPrecondition, "not leader");
+  }
+  const refusal = new EtcdError(
+    Status.FailedPrecondition,
+    "bad leader transferee",
+  );
   if (!members.some(({ id }) => id === target)) throw refusal;
   await group.transferLeadership(target, { timeoutMs }).catch((error) => {
     throw isRaftError(error, "notMember") ? refusal : error;
@@ -138,7 +146,12 @@ function snapshotMethod(store: EtcdStore, stallMs: number): StreamMethod {
   const endStalled = () => {
     for (const { end, sentAt } of running) {
       if (performance.now() - sentAt < stallMs) continue;
-      end(new EtcdError(8, "the client does not read its snapshot"));
+      end(
+        new EtcdError(
+          Status.ResourceExhausted,
+          "the client does not read its snapshot",
+        ),
+      );
     }
   };
   return stream("SnapshotRequest", "SnapshotResponse", (client) => {

@@ -9,7 +9,7 @@ import {
   type MembershipChange,
 } from "@balsa/raft";
 import { isWebSocketUrl, sleep } from "../internal/server.ts";
-import { EtcdError, etcdError } from "./errors.ts";
+import { EtcdError, etcdError, Status } from "./errors.ts";
 import type { Message, Reply } from "./messages.ts";
 import { forAdmins, type Method, unary } from "./service.ts";
 import type { EtcdStore } from "./store.ts";
@@ -111,7 +111,10 @@ export function memberMethods(
     })),
     MemberPromote: changeOf(({ id, role }) => {
       if (role === "learner") return { promote: [id] };
-      throw new EtcdError(9, "can only promote a learner member");
+      throw new EtcdError(
+        Status.FailedPrecondition,
+        "can only promote a learner member",
+      );
     }),
   };
 }
@@ -127,7 +130,7 @@ function newAddress(
     : /^https?:\/\/([^/,]+)$/.exec(url)?.[1];
   if (address === undefined) throw etcdError("badPeerUrls");
   if (others.some((other) => other.address === address)) {
-    throw new EtcdError(9, "Peer URLs already exists");
+    throw new EtcdError(Status.FailedPrecondition, "Peer URLs already exists");
   }
   return address;
 }

@@ -4,13 +4,16 @@
  * @module
  */
 import { Counter, Gauge, Histogram, Registry } from "prom-client";
-import { CODE_NAMES, toEtcdError } from "./errors.ts";
+import { Status, toEtcdError } from "./errors.ts";
 import type { Method } from "./service.ts";
 
 /** Upper bounds of the duration buckets, in seconds. */
 const BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5];
 /** These calls wait for other clients, so their duration says nothing. */
 const WAITING = new Set(["Lock", "Campaign"]);
+const STATUS_NAMES = Object.fromEntries(
+  Object.entries(Status).map(([name, code]) => [code, name]),
+);
 
 /**
  * Counts a call that has ended, with an error if there is one. Only the first
@@ -62,8 +65,8 @@ export class CallMetrics {
     return (error) => {
       if (isCounted) return;
       isCounted = true;
-      const code = error === undefined ? 0 : toEtcdError(error).code;
-      this.#calls.inc({ method, code: CODE_NAMES[code] });
+      const code = error === undefined ? Status.OK : toEtcdError(error).code;
+      this.#calls.inc({ method, code: STATUS_NAMES[code] ?? code });
       if (type !== "unary" || WAITING.has(method)) return;
       this.#durations.observe({ method }, (performance.now() - start) / 1_000);
     };

@@ -14,7 +14,7 @@ import {
   missing,
   type Reply,
 } from "./messages.ts";
-import { EtcdError, etcdError } from "./errors.ts";
+import { EtcdError, etcdError, Status } from "./errors.ts";
 import type { Format } from "./service.ts";
 
 const encoder = new TextEncoder();
@@ -49,7 +49,7 @@ export const PROTOBUF: Format<Uint8Array> = {
 /**
  * Decodes a message. Skips unknown fields.
  *
- * @throws {EtcdError} Code 3, if the bytes are not a valid message.
+ * @throws {EtcdError} `InvalidArgument` if the bytes are not a valid message.
  */
 export function decode<N extends MessageName>(
   name: N,
@@ -190,7 +190,7 @@ export function valueAt({ jsonName, values = [] }: Field, at: number): string {
 
 /** Returns the error for a request that does not have the right form. */
 export function malformed(what: string): EtcdError {
-  return new EtcdError(3, `malformed request: ${what}`);
+  return new EtcdError(Status.InvalidArgument, `malformed request: ${what}`);
 }
 
 /** Every message begins in this buffer, because a new one is expensive. */

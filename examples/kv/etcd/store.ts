@@ -56,7 +56,7 @@ export class EtcdStore {
     return { clusterId: this.machine.id, memberId, revision, raftTerm: term };
   }
 
-  /** @throws {EtcdError} Code 8, if the store is full. */
+  /** @throws {EtcdError} `ResourceExhausted` if the store is full. */
   async propose(command: KvSingleCommand): Promise<KvResult> {
     if (this.machine.id === 0) await this.#begin();
     const result = await this.#batcher.propose(command);

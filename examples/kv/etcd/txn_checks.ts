@@ -23,7 +23,7 @@ interface Writes {
   readonly deletes: readonly SortRange[];
 }
 
-/** @throws {EtcdError} Code 3, if a transaction has too many operations. */
+/** @throws {EtcdError} `InvalidArgument` if a transaction has too many operations. */
 export function checkSize(request: Message<"TxnRequest">): void {
   if (countOf(request, KV_LIMITS.maxTxnSteps) > MAX_OPERATIONS) {
     throw etcdError("tooManyOperations");
@@ -53,7 +53,7 @@ function countOf(
  * two conflicts: a removal without an end, and one in an inner transaction after
  * another inner transaction has written the key. Such operations run in order.
  *
- * @throws {EtcdError} Code 3, if one operation writes a key that another one
+ * @throws {EtcdError} `InvalidArgument` if one operation writes a key that another one
  * writes or removes.
  */
 export function checkWrites(requests: readonly Message<"RequestOp">[]): Writes {

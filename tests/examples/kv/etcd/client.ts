@@ -16,6 +16,20 @@ import { decode, encodeFrame } from "../../../../examples/kv/etcd/protobuf.ts";
 /** Length of the header before each response. */
 const HEADER_BYTES = 5;
 
+/** Copied from the gRPC specification, so that tests check the server's table. */
+export const Status = {
+  OK: 0,
+  InvalidArgument: 3,
+  NotFound: 5,
+  PermissionDenied: 7,
+  ResourceExhausted: 8,
+  FailedPrecondition: 9,
+  OutOfRange: 11,
+  Unimplemented: 12,
+  Unavailable: 14,
+  Unauthenticated: 16,
+} as const;
+
 /** A response with an error. */
 export class CallError extends Error {
   readonly code: number;
@@ -235,11 +249,14 @@ export class TestClient {
 
 function statusOf(stream: ClientHttp2Stream): Promise<CallError | undefined> {
   return new Promise((resolve) => {
-    let found: CallError | undefined = new CallError(14, "no status");
+    let found: CallError | undefined = new CallError(
+      Status.Unavailable,
+      "no status",
+    );
     const read = (headers: Readonly<Record<string, unknown>>) => {
       const { "grpc-message": message = "", "grpc-status": status } = headers;
       if (status === undefined) return;
-      found = status === "0"
+      found = status === `${Status.OK}`
         ? undefined
         : new CallError(Number(status), decodeURIComponent(`${message}`));
     };

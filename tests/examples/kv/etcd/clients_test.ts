@@ -17,7 +17,7 @@ import {
   repeatCall,
   START,
 } from "../../../transports/http/http2/raw_client.ts";
-import { put, TestClient, watch } from "./client.ts";
+import { put, Status, TestClient, watch } from "./client.ts";
 import { type EtcdMember, onOneMember } from "./cluster.ts";
 import { until } from "../../../support/waiting.ts";
 
@@ -72,7 +72,7 @@ describe("the budgets of clients", () => {
       const second = sendPart(port, " ".repeat(LENGTH));
       await until(() => few.bytes > 2 * LENGTH);
       const third = send(clients[1]);
-      assertEquals((await first.ended)?.code, 8);
+      assertEquals((await first.ended)?.code, Status.ResourceExhausted);
       const fourth = send(clients[2]);
       await second;
       for (const call of [third, fourth]) {
@@ -89,7 +89,10 @@ describe("the budgets of clients", () => {
     "ends a request that does not arrive in time",
     onServer({ unfinished: brief }, async (port) => {
       const client = new TestClient(port);
-      assertEquals((await client.stream(put).ended)?.code, 8);
+      assertEquals(
+        (await client.stream(put).ended)?.code,
+        Status.ResourceExhausted,
+      );
       await sendPart(port, "{");
       assertEquals(brief.bytes, 0);
       client.close();

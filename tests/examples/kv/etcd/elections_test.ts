@@ -1,7 +1,7 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
 import type { MessageName } from "../../../../examples/kv/etcd/messages.ts";
-import { CallError, type Rpc } from "./client.ts";
+import { CallError, type Rpc, Status } from "./client.ts";
 import { onOneMember } from "./cluster.ts";
 
 const name = new TextEncoder().encode("a");
@@ -26,7 +26,10 @@ async function assertFails(
   message: string,
 ): Promise<void> {
   const error = await assertRejects(() => call, CallError);
-  assertEquals([error.code, error.message], [9, message]);
+  assertEquals([error.code, error.message], [
+    Status.FailedPrecondition,
+    message,
+  ]);
 }
 
 describe("elections of EtcdServer", () => {
@@ -54,7 +57,7 @@ describe("elections of EtcdServer", () => {
       const stream = client.stream(observe);
       stream.send({ name });
       stream.send({ name });
-      assertEquals((await stream.ended)?.code, 3);
+      assertEquals((await stream.ended)?.code, Status.InvalidArgument);
     }),
   );
 });

@@ -54,7 +54,7 @@ describe("the JSON gateway", () => {
       assertEquals(Object.keys(response), ["header", "responses"]);
       for (const body of ["{", "[]", { key: "?" }]) {
         const [status, { code }] = await post(member, "/v3/kv/range", body);
-        assertEquals([status, code], [400, 3]);
+        assertEquals([status, code], [400, Status.InvalidArgument]);
       }
       const unknown = Array(50_000).fill({});
       const [status, { message }] = await post(member, "/v3/kv/range", {
@@ -80,7 +80,10 @@ describe("the JSON gateway", () => {
         const [status, { code }] = await post(member, "/v3/kv/put", request);
         outcomes.push([status, code]);
       }
-      assertEquals(outcomes, [[200, undefined], [400, 3], [429, 8]]);
+      assertEquals(outcomes, [[200, undefined], [400, Status.InvalidArgument], [
+        429,
+        Status.ResourceExhausted,
+      ]]);
     }, { maxRequestBytes: 1_000_000 }),
   );
 
@@ -150,7 +153,10 @@ describe("the JSON gateway", () => {
         const [line, expected] of [
           [`{"ID":"7"}`, `"ID":"7","TTL":"60"`],
           [`{"ID":"8"}`, `"ID":"8"`],
-          ["x".repeat(20_000), `too large","code":3}}\n\r\n0\r\n\r\n`],
+          [
+            "x".repeat(20_000),
+            `too large","code":${Status.InvalidArgument}}}\n\r\n0\r\n\r\n`,
+          ],
         ] as const
       ) {
         client.send(`${line.length.toString(16)}\r\n${line}\r\n`);

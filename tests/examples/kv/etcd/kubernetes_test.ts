@@ -13,6 +13,7 @@ import {
   leaseGrant,
   range,
   type Rpc,
+  Status,
   type TestClient,
   txn,
   watch,
@@ -175,7 +176,7 @@ describe("The calls of the Kubernetes API server", () => {
         CallError,
         "required revision has been compacted",
       );
-      assertEquals(error.code, 11);
+      assertEquals(error.code, Status.OutOfRange);
       const late = client.stream(watch, HEADERS);
       late.send({ createRequest: { ...PODS, startRevision: first } });
       await late.until((responses) =>

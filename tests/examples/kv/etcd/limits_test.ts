@@ -3,7 +3,7 @@ import { describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
 import { EtcdServer } from "../../../../examples/kv/etcd/server.ts";
 import { encodeFrame } from "../../../../examples/kv/etcd/protobuf.ts";
-import { outcomeOf, put, type TestClient, watch } from "./client.ts";
+import { outcomeOf, put, Status, type TestClient, watch } from "./client.ts";
 import { onOneMember } from "./cluster.ts";
 
 const KIB = 1024;
@@ -21,9 +21,9 @@ describe("the limit for the requests of etcd clients", () => {
       const sizes = [100 * KIB - 17, 100 * KIB - 16, 612 * KIB, 612 * KIB + 1];
       assertEquals(await Promise.all(sizes.map((it) => send(client, it))), [
         "ok",
-        "3 etcdserver: request is too large",
-        "3 etcdserver: request is too large",
-        "8 grpc: received message larger than max (626689 vs. 626688)",
+        `${Status.InvalidArgument} etcdserver: request is too large`,
+        `${Status.InvalidArgument} etcdserver: request is too large`,
+        `${Status.ResourceExhausted} grpc: received message larger than max (626689 vs. 626688)`,
       ]);
     }, { maxRequestBytes: 100 * KIB }),
   );
@@ -48,7 +48,11 @@ describe("the limit for the requests of etcd clients", () => {
         call.endRequests();
         return (await call.ended)?.code;
       });
-      assertEquals(await Promise.all(codes), [undefined, 3, 3]);
+      assertEquals(await Promise.all(codes), [
+        undefined,
+        Status.InvalidArgument,
+        Status.InvalidArgument,
+      ]);
       const stream = client.stream(watch, headers);
       const createRequest = { key, startRevision: 1 };
       stream.sendCompressed(

@@ -9,6 +9,7 @@ import {
   outcomeOf,
   put,
   rpc,
+  Status,
   txn,
 } from "./client.ts";
 import { onOneMember, withMembers } from "./cluster.ts";
@@ -52,8 +53,8 @@ describe("the hash of the keys", () => {
           outcomeOf(client.call(hashKv, { revision }))
         );
         assertEquals(await Promise.all(outcomes), [
-          "11 etcdserver: mvcc: required revision has been compacted",
-          "11 etcdserver: mvcc: required revision is a future revision",
+          `${Status.OutOfRange} etcdserver: mvcc: required revision has been compacted`,
+          `${Status.OutOfRange} etcdserver: mvcc: required revision is a future revision`,
         ]);
         for (const revision of [3, 4, 5, 6, 7]) {
           const { compactRevision, hash } = await client.call(hashKv, {
@@ -105,8 +106,8 @@ describe("the maintenance calls of etcd clients", () => {
         await outcomeOf(leader.client.call(moveLeader, { targetId: 0 })),
         await outcomeOf(leader.client.call(moveLeader, { targetId })),
       ], [
-        "9 etcdserver: not leader",
-        "9 etcdserver: bad leader transferee",
+        `${Status.FailedPrecondition} etcdserver: not leader`,
+        `${Status.FailedPrecondition} etcdserver: bad leader transferee`,
         "ok",
       ]);
       assertEquals(leader.group.status().leader, targetId);
@@ -116,7 +117,7 @@ describe("the maintenance calls of etcd clients", () => {
     "cannot raise an alarm",
     onOneMember(async ({ client }) => {
       const call = client.call(alarm, { action: "ACTIVATE", alarm: "CORRUPT" });
-      assert((await outcomeOf(call)).startsWith("12 "));
+      assert((await outcomeOf(call)).startsWith(`${Status.Unimplemented} `));
     }),
   );
 
@@ -135,7 +136,10 @@ describe("the maintenance calls of etcd clients", () => {
         const call = client.call(rpc(name, "Empty", "Empty"), {}, {
           token: "a",
         });
-        assertEquals(await outcomeOf(call), "7 etcdserver: permission denied");
+        assertEquals(
+          await outcomeOf(call),
+          `${Status.PermissionDenied} etcdserver: permission denied`,
+        );
       }
       assertEquals((await client.call(authStatus, {})).enabled, true);
     }, { authenticateAdmin: (password) => password === "admin" }),

@@ -1,7 +1,7 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
 import { until } from "../../../support/waiting.ts";
-import { CallError, put, status, watch } from "./client.ts";
+import { CallError, put, Status, status, watch } from "./client.ts";
 import { cutOff, withMembers } from "./cluster.ts";
 
 const HAS_LEADER = { hasleader: "true" };
@@ -42,7 +42,10 @@ describe("calls that require a leader", () => {
           headers: { "grpc-metadata-hasleader": "true" },
         },
       );
-      assertEquals([response.status, (await response.json()).code], [503, 14]);
+      assertEquals([response.status, (await response.json()).code], [
+        503,
+        Status.Unavailable,
+      ]);
       lenient?.send({ createRequest: { key, startRevision: 2 } });
       await lenient?.until((responses) => responses.length === 2);
       network.heal();

@@ -18,6 +18,7 @@ import {
   put,
   range,
   snapshot,
+  Status,
   status,
   TestClient,
   txn,
@@ -88,8 +89,12 @@ describe("EtcdServer", () => {
       await write();
       await client.call(put, { key: bytes("b"), value });
       const space = "mvcc: database space exceeded";
-      await assertFails(write(), 8, space);
-      await assertFails(client.call(leaseGrant, { ttl: 5 }), 8, space);
+      await assertFails(write(), Status.ResourceExhausted, space);
+      await assertFails(
+        client.call(leaseGrant, { ttl: 5 }),
+        Status.ResourceExhausted,
+        space,
+      );
       const { dbSize, dbSizeQuota, errors } = await client.call(status, {});
       assertEquals(dbSizeQuota, 2_000);
       assert(dbSize !== undefined && dbSize >= 2_000);
@@ -136,28 +141,32 @@ describe("EtcdServer", () => {
       const key = bytes("a");
       const one = { requestPut: { key } };
       const call = client.call.bind(client);
-      await assertFails(call(put, {}), 3, "key is not provided");
+      await assertFails(
+        call(put, {}),
+        Status.InvalidArgument,
+        "key is not provided",
+      );
       const noLease = "requested lease not found";
-      await assertFails(call(put, { key, lease: 7 }), 5, noLease);
-      await assertFails(call(leaseRevoke, { id: 0 }), 5, noLease);
+      await assertFails(call(put, { key, lease: 7 }), Status.NotFound, noLease);
+      await assertFails(call(leaseRevoke, { id: 0 }), Status.NotFound, noLease);
       await assertFails(
         call(txn, { success: [one, one] }),
-        3,
+        Status.InvalidArgument,
         "duplicate key given in txn request",
       );
       await assertFails(
         call(txn, { success: Array.from({ length: 129 }, () => one) }),
-        3,
+        Status.InvalidArgument,
         "too many operations in txn request",
       );
       await assertFails(
         call(range, { key, revision: 99 }),
-        11,
+        Status.OutOfRange,
         "mvcc: required revision is a future revision",
       );
       await assertFails(
         call({ ...put, path: "/etcdserverpb.Auth/UserAdd" }, { key }),
-        12,
+        Status.Unimplemented,
         "/etcdserverpb.Auth/UserAdd is not supported",
       );
     }),
@@ -194,10 +203,14 @@ describe("EtcdServer", () => {
       const compacted = "mvcc: required revision has been compacted";
       await assertFails(
         client.call(range, { key, revision: 2 }),
-        11,
+        Status.OutOfRange,
         compacted,
       );
-      await assertFails(client.call(compact, { revision: 3 }), 11, compacted);
+      await assertFails(
+        client.call(compact, { revision: 3 }),
+        Status.OutOfRange,
+        compacted,
+      );
       const stream = client.stream(watch);
       stream.send({ createRequest: { key, startRevision: 3 } });
       stream.send({ createRequest: { key, startRevision: 2 } });
@@ -222,7 +235,7 @@ describe("EtcdServer", () => {
       await stream.until((responses) => eventsOf(responses).length >= 5);
       await first.server.close();
       const status = await stream.ended;
-      assertEquals(status?.code, 14);
+      assertEquals(status?.code, Status.Unavailable);
       const seen = eventsOf(stream.responses);
       const startRevision = 2 + seen.length;
       const next = second.client.stream(watch);
@@ -380,7 +393,7 @@ describe("EtcdServer", () => {
       stream.send({ createRequest: ALL });
       await stream.until((responses) => responses.length === 1);
       await group.stop();
-      assertEquals((await stream.ended)?.code, 14);
+      assertEquals((await stream.ended)?.code, Status.Unavailable);
       // The port first takes the connections that already wait for it.
       await until(() =>
         fetch(`http://127.0.0.1:${server.port}/health`)
@@ -393,10 +406,14 @@ describe("EtcdServer", () => {
     "refuses clients without the password if a password is set",
     onOneMember(async ({ client, server }) => {
       const key = bytes("a");
-      await assertFails(client.call(range, { key }), 3, "user name is empty");
+      await assertFails(
+        client.call(range, { key }),
+        Status.InvalidArgument,
+        "user name is empty",
+      );
       await assertFails(
         client.call(range, { key }, { token: "wrong" }),
-        16,
+        Status.Unauthenticated,
         "invalid auth token",
       );
       await client.call(range, { key }, { token: "secret" });
@@ -419,7 +436,7 @@ describe("EtcdServer", () => {
       stream.send({ createRequest: { key } });
       await stream.until((responses) => responses.length === 1);
       passwords.delete("secret");
-      assertEquals((await stream.ended)?.code, 16);
+      assertEquals((await stream.ended)?.code, Status.Unauthenticated);
     }, { authenticate: (password) => passwords.has(password) }),
   );
 
@@ -434,7 +451,7 @@ describe("EtcdServer", () => {
   it(
     "sends a snapshot only to the administrator",
     onOneMember(async ({ client }) => {
-      assertEquals(await save(client, "client"), 7);
+      assertEquals(await save(client, "client"), Status.PermissionDenied);
       const { token } = await client.call(authenticate, login);
       assertEquals(await save(client, token), undefined);
     }, { authenticate: (it) => it !== "wrong", authenticateAdmin }),
@@ -444,10 +461,14 @@ describe("EtcdServer", () => {
     "requires a password only for snapshots if only the administrator has a password",
     onOneMember(async ({ client }) => {
       await client.call(range, ALL);
-      await assertFails(client.call(snapshot, {}), 3, "user name is empty");
+      await assertFails(
+        client.call(snapshot, {}),
+        Status.InvalidArgument,
+        "user name is empty",
+      );
       const other = { name: "any", password: "client" };
       const { token: weak } = await client.call(authenticate, other);
-      assertEquals(await save(client, weak), 7);
+      assertEquals(await save(client, weak), Status.PermissionDenied);
       const { token } = await client.call(authenticate, login);
       assertEquals(await save(client, token), undefined);
     }, { authenticateAdmin }),

@@ -83,7 +83,11 @@ describe("A snapshot for etcdctl", () => {
       await sleep(5);
       assertEquals(outcomes, []);
       await Promise.all([...stalled, request(() => Promise.resolve())]);
-      assertEquals(outcomes, [8, 8, undefined]);
+      assertEquals(outcomes, [
+        Status.ResourceExhausted,
+        Status.ResourceExhausted,
+        undefined,
+      ]);
     }),
   );
 

@@ -4,7 +4,7 @@ import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
 import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
 import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
 import { Watches } from "../../../../examples/kv/etcd/watch.ts";
-import { range, watch } from "./client.ts";
+import { range, Status, watch } from "./client.ts";
 import { onOneMember, withMembers } from "./cluster.ts";
 
 const ALL = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
@@ -49,7 +49,7 @@ describe("watches of EtcdServer", () => {
       await group.propose(put("busy"));
       await stream.until((responses) => responses.length === 4);
       void server.close();
-      assertEquals((await stream.ended)?.code, 14);
+      assertEquals((await stream.ended)?.code, Status.Unavailable);
       const [event, ...rest] = stream.responses.slice(3);
       assertEquals(
         rest.map((
