@@ -5,7 +5,7 @@
  */
 import { KV } from "../../examples/kv/cli/commands.ts";
 import { CLUSTER, SERVE, SHARED } from "../../examples/kv/config/settings.ts";
-import { flagsOf, type Settings } from "../../examples/kv/config/sources.ts";
+import { type Settings, toFlags } from "../../examples/kv/config/sources.ts";
 import type { Command, FlagSpec } from "../../src/cli/command.ts";
 import {
   ANY_GROUP,
@@ -48,8 +48,8 @@ export function serverCommands(): string {
 /** Lists the settings of `kv serve`, of `kv cluster`, and of both. */
 export function settings(): string[] {
   const own = (schema: Settings) =>
-    flagsOf(schema).filter(({ name }) => !(name in SHARED.shape));
-  return [own(SERVE), own(CLUSTER), flagsOf(SHARED)].map(listOf);
+    toFlags(schema).filter(({ name }) => !(name in SHARED.shape));
+  return [own(SERVE), own(CLUSTER), toFlags(SHARED)].map(listOf);
 }
 
 function describe([name, command]: [string, Command]): string[] {

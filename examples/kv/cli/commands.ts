@@ -24,7 +24,7 @@ import {
   readServeConfig,
 } from "../config/config.ts";
 import { CLUSTER, SERVE } from "../config/settings.ts";
-import { flagsOf, type Settings, unknownVariables } from "../config/sources.ts";
+import { type Settings, toFlags, unknownVariables } from "../config/sources.ts";
 import manifest from "../deno.json" with { type: "json" };
 import { runCluster } from "../server/launcher.ts";
 import { processIo } from "../util/process_io.ts";
@@ -39,7 +39,7 @@ import {
   unlock,
 } from "./lease_commands.ts";
 import { runLocked } from "./lock_command.ts";
-import { reportingClientOf, watchKeys } from "./watch_command.ts";
+import { createReportingClient, watchKeys } from "./watch_command.ts";
 
 const DEFAULT_ENDPOINT = "127.0.0.1:8001";
 
@@ -125,7 +125,7 @@ const SECTIONS: Program["sections"] = {
     cluster: {
       takes: "",
       help: "run three members on this host (the default)",
-      flags: flagsOf(CLUSTER),
+      flags: toFlags(CLUSTER),
       examples: ["", "--data /tmp/kv --http-port 7001"],
       notes: SOURCES,
       isServer: true,
@@ -138,7 +138,7 @@ const SECTIONS: Program["sections"] = {
     serve: {
       takes: "",
       help: "run one member",
-      flags: flagsOf(SERVE),
+      flags: toFlags(SERVE),
       examples: [
         "--raft 10.0.0.1:9001 --members 10.0.0.1:9001,10.0.0.2:9001,10.0.0.3:9001 --http 10.0.0.1:8001 --secret-file secret",
         "--raft kv-1.kv:9001 --members kv:9001 --expect 3 --http kv-1.kv:8001 --secret-file secret",
@@ -250,7 +250,7 @@ ${ESCAPES}`,
       examples: ["config/", "--lock report", "--from 17"],
       notes:
         `Each line has the revision, put or delete, the key and the value.\n${ESCAPES}`,
-      run: withClient(watchKeys, reportingClientOf),
+      run: withClient(watchKeys, createReportingClient),
     },
   },
   "Leases and locks": {

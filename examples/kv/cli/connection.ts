@@ -23,7 +23,7 @@ export type ClientCommand = (
 ) => Promise<number | void>;
 
 /** Returns a client with the addresses, the group and the credentials in the flags. */
-export function clientOf(
+export function createClient(
   { flags, servers }: Call,
   send: KvClientOptions["fetch"] = servers.fetch,
 ): KvClient {
@@ -43,7 +43,7 @@ export function clientOf(
 /** Runs a command, and prints the errors of its client with advice. */
 export function withClient(
   command: ClientCommand,
-  connect: (call: Call) => KvClient = clientOf,
+  connect: (call: Call) => KvClient = createClient,
 ): (call: Call) => Promise<number> {
   return async (call) => {
     try {
@@ -58,7 +58,7 @@ export function withClient(
 }
 
 /** Returns the option for `--consistency`. */
-export function consistencyOf(
+export function parseConsistency(
   { flags }: Call,
 ): Pick<KvReadOptions, "consistency"> {
   const flag = flags.get("consistency");
@@ -77,7 +77,8 @@ function explain(
   if (code === "unreachable") return unreachable(servers.endpoints, cause);
   // The operator's commands have another name for this error.
   if (code === "badResponse") code = "foreignResponse";
-  const details = cause instanceof Error ? undefined : Object(cause);
+  const hasDetails = typeof cause === "object" && !(cause instanceof Error);
+  const details = hasDetails ? cause : undefined;
   const error = { ...details, code, message, outcome };
   return servers.toError(0, JSON.stringify({ error }));
 }

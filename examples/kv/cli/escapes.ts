@@ -33,7 +33,7 @@ export function escapeKey(key: string): string {
  *
  * @throws {ExitError} Code 2, if an escape is malformed or the bytes are unclear.
  */
-export function bytesOf({ flags }: Call, text: string): Uint8Array {
+export function parseBytes({ flags }: Call, text: string): Uint8Array {
   const refuse = (why: string) => usage(`Cannot use "${text}": ${why}`);
   // The runtimes put this character in place of each byte that is not UTF-8, so
   // the command would read or delete another key.
@@ -56,10 +56,10 @@ export function bytesOf({ flags }: Call, text: string): Uint8Array {
   }));
 }
 
-/** Like {@linkcode bytesOf}, for a key or a prefix that may be missing. */
-export function keyOf(
+/** Like {@linkcode parseBytes}, for a key or a prefix that may be missing. */
+export function parseKey(
   call: Call,
   text: string | undefined,
 ): string | undefined {
-  return text && keyFromBytes(bytesOf(call, text));
+  return text && keyFromBytes(parseBytes(call, text));
 }

@@ -100,8 +100,8 @@ export class GuardedProcess {
       env: { ...environment, ...env, [marker]: "1" },
     });
     this.#family = [`${this.#command.pid}`, marker];
-    this.ended = exitCodeOf(this.#command).finally(() => this.#end());
-    const args = [...this.#family, secondsOf(graceMs)];
+    this.ended = waitForExit(this.#command).finally(() => this.#end());
+    const args = [...this.#family, formatSeconds(graceMs)];
     this.#guard = spawn("sh", ["-c", GUARD, "sh", ...args], {
       detached: true,
       stdio: ["pipe", "ignore", "ignore"],
@@ -147,7 +147,7 @@ export class GuardedProcess {
   #setDeadline(deadline: number): void {
     this.#deadline = deadline;
     const ms = Math.max(0, deadline - performance.now());
-    this.#guard.stdin?.write(`${secondsOf(ms)}\n`);
+    this.#guard.stdin?.write(`${formatSeconds(ms)}\n`);
   }
 
   /** Ends the processes that the command has left behind, and the guard. */
@@ -168,7 +168,7 @@ function kill({ pid }: ChildProcess, signal: NodeJS.Signals): void {
   }
 }
 
-function exitCodeOf(child: ChildProcess): Promise<number> {
+function waitForExit(child: ChildProcess): Promise<number> {
   return new Promise((resolve, reject) => {
     child.on("error", reject);
     child.on("exit", (code, signal) => {
@@ -178,6 +178,6 @@ function exitCodeOf(child: ChildProcess): Promise<number> {
 }
 
 /** Formats milliseconds as an argument of `sleep`. */
-function secondsOf(ms: number): string {
+function formatSeconds(ms: number): string {
   return (ms / 1_000).toFixed(3);
 }

@@ -20,9 +20,9 @@ import type { KvClient, KvExpectation, KvItem } from "../client/mod.ts";
 import { binary, itemBody } from "../http/schemas.ts";
 import { txnBody, txnSchema } from "../http/txn_format.ts";
 import { parseJson } from "../util/json.ts";
-import { consistencyOf, refusal } from "./connection.ts";
-import { bytesOf, escapeKey, escapeValue, keyOf } from "./escapes.ts";
-import { leaseOf } from "./lease_commands.ts";
+import { parseConsistency, refusal } from "./connection.ts";
+import { escapeKey, escapeValue, parseBytes, parseKey } from "./escapes.ts";
+import { parseLeaseId } from "./lease_commands.ts";
 
 /** A list is printed in parts of at most this many keys, or about this size. */
 const PART_KEYS = 1_000;
@@ -31,9 +31,9 @@ const PART_BYTES = 1 << 20;
 /** `kv get`: writes the bytes of a value. */
 export async function getKey(kv: KvClient, call: Call): Promise<void> {
   const { args, form, io } = call;
-  const key = keyOf(call, args[0]) ?? "";
+  const key = parseKey(call, args[0]) ?? "";
   const revision = call.number("revision");
-  const item = await kv.get(key, { ...consistencyOf(call), revision });
+  const item = await kv.get(key, { ...parseConsistency(call), revision });
   if (item === null) {
     const what = JSON.stringify(key);
     throw refusal("noSuchKey", `Cannot read ${what}: the key does not exist`);
@@ -47,14 +47,16 @@ export async function getKey(kv: KvClient, call: Call): Promise<void> {
 /** `kv put` */
 export async function putKey(kv: KvClient, call: Call): Promise<void> {
   const { args: [name, text = ""], flags } = call;
-  const key = keyOf(call, name) ?? "";
-  const lease = flags.has("lease") ? leaseOf(flags.get("lease")) : undefined;
+  const key = parseKey(call, name) ?? "";
+  const lease = flags.has("lease")
+    ? parseLeaseId(flags.get("lease"))
+    : undefined;
   const value = text === "-"
     ? await buffer(process.stdin)
-    : bytesOf(call, text);
+    : parseBytes(call, text);
   const revision = await kv.put(key, value, {
     lease,
-    expect: expectationOf(call),
+    expect: parseExpectation(call),
     idempotencyKey: flags.get("idempotency-key"),
   });
   call.print({ revision }, [`written at revision ${revision}`]);
@@ -63,9 +65,9 @@ export async function putKey(kv: KvClient, call: Call): Promise<void> {
 /** `kv delete` */
 export async function deleteKey(kv: KvClient, call: Call): Promise<void> {
   const { args, flags } = call;
-  const key = keyOf(call, args[0]);
-  const prefix = keyOf(call, flags.get("prefix"));
-  const expect = expectationOf(call);
+  const key = parseKey(call, args[0]);
+  const prefix = parseKey(call, flags.get("prefix"));
+  const expect = parseExpectation(call);
   const idempotencyKey = flags.get("idempotency-key");
   if (key !== undefined && prefix === undefined) {
     const command = { type: "delete", key, expect } as const;
@@ -111,7 +113,7 @@ async function deletePrefix(kv: KvClient, prefix: string): Promise<number> {
   }
 }
 
-function expectationOf(call: Call): KvExpectation | undefined {
+function parseExpectation(call: Call): KvExpectation | undefined {
   const revision = call.number("if-revision");
   if (revision === undefined) return undefined;
   return revision === 0 ? { type: "absent" } : { type: "revision", revision };
@@ -122,9 +124,9 @@ export async function listKeys(kv: KvClient, call: Call): Promise<void> {
   const { args, flags, form, io } = call;
   const limit = call.number("limit");
   const items = kv.list({
-    ...consistencyOf(call),
-    prefix: keyOf(call, args[0]),
-    after: keyOf(call, flags.get("after")),
+    ...parseConsistency(call),
+    prefix: parseKey(call, args[0]),
+    after: parseKey(call, flags.get("after")),
     revision: call.number("revision"),
     // A further key shows whether the list continues.
     limit: limit && form === "json" ? limit + 1 : limit,
@@ -137,7 +139,7 @@ export async function listKeys(kv: KvClient, call: Call): Promise<void> {
     const nextBase64 = binary(next ?? "");
     return io.out(JSON.stringify({ items: shown, next, nextBase64 }));
   }
-  for await (const part of partsOf(items)) {
+  for await (const part of splitIntoParts(items)) {
     const rows = part.map((
       { key, revision, value },
     ) => [`${revision}`, escapeKey(key), escapeValue(value)]);
@@ -148,7 +150,7 @@ export async function listKeys(kv: KvClient, call: Call): Promise<void> {
   }
 }
 
-async function* partsOf(
+async function* splitIntoParts(
   items: AsyncIterable<KvItem>,
 ): AsyncGenerator<KvItem[]> {
   const part: KvItem[] = [];

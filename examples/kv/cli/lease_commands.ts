@@ -13,7 +13,7 @@ import {
 } from "../internal/cli.ts";
 import type { KvClient } from "../client/mod.ts";
 import { binaries, holderBody, idBody, leaseId } from "../http/schemas.ts";
-import { consistencyOf, refusal } from "./connection.ts";
+import { parseConsistency, refusal } from "./connection.ts";
 import { escapeKey } from "./escapes.ts";
 
 /** The duration of a lease or a lock without `--ttl`. */
@@ -31,14 +31,14 @@ export async function grantLease(kv: KvClient, call: Call): Promise<void> {
 
 /** `kv lease keepalive` */
 export async function renewLease(kv: KvClient, call: Call): Promise<void> {
-  const lease = leaseOf(call.args[0]);
+  const lease = parseLeaseId(call.args[0]);
   const { ttlMs } = await kv.run({ type: "renew", lease });
   call.print({ lease: idBody(lease), ttlMs }, [describeLease(lease, ttlMs)]);
 }
 
 /** `kv lease revoke` */
 export async function revokeLease(kv: KvClient, call: Call): Promise<void> {
-  const lease = leaseOf(call.args[0]);
+  const lease = parseLeaseId(call.args[0]);
   const { deleted, revision } = await kv.run({ type: "revoke", lease });
   const keys = deleted.map(escapeKey).join(", ");
   call.print({ revision, deleted, deletedBase64: binaries(deleted) }, [
@@ -52,11 +52,11 @@ export async function revokeLease(kv: KvClient, call: Call): Promise<void> {
 export async function listLeases(kv: KvClient, call: Call): Promise<void> {
   const [id] = call.args;
   if (id === undefined) {
-    const leases = await kv.leases(consistencyOf(call));
+    const leases = await kv.leases(parseConsistency(call));
     const lines = leases.length === 0 ? ["no leases"] : leases.map(String);
     return call.print({ leases: leases.map(idBody) }, lines);
   }
-  const status = await kv.leaseStatus(leaseOf(id), consistencyOf(call));
+  const status = await kv.leaseStatus(parseLeaseId(id), parseConsistency(call));
   if (status === null) {
     const message = `Cannot use lease ${id}: it does not exist or has ended`;
     throw refusal("noSuchLease", message);
@@ -78,7 +78,7 @@ export async function listLeases(kv: KvClient, call: Call): Promise<void> {
 export async function listLocks(kv: KvClient, call: Call): Promise<void> {
   const [name] = call.args;
   if (name !== undefined) return await showLock(kv, call, name);
-  const query = { prefix: lockKey(""), ...consistencyOf(call) };
+  const query = { prefix: lockKey(""), ...parseConsistency(call) };
   const locks = [];
   for await (const item of kv.list(query)) locks.push(holderBody(item));
   const rows = locks.map(({ name, owner, token }) =>
@@ -92,8 +92,9 @@ export async function listLocks(kv: KvClient, call: Call): Promise<void> {
 }
 
 async function showLock(kv: KvClient, call: Call, name: string): Promise<void> {
-  const item = await kv.get(lockKey(name), consistencyOf(call));
-  const lease = item && await kv.leaseStatus(item.lease, consistencyOf(call));
+  const item = await kv.get(lockKey(name), parseConsistency(call));
+  const lease = item &&
+    await kv.leaseStatus(item.lease, parseConsistency(call));
   if (item === null || lease === null) {
     const what = `the lock ${JSON.stringify(name)}`;
     throw refusal("noSuchLock", `Cannot read ${what}: no client holds it`);
@@ -123,7 +124,7 @@ export async function unlock(kv: KvClient, call: Call): Promise<void> {
  *
  * @throws {ExitError} Code 2, if no lease can have this id.
  */
-export function leaseOf(text = ""): KvLeaseId {
+export function parseLeaseId(text = ""): KvLeaseId {
   const { data, error } = leaseId().safeParse(text);
   if (error === undefined) return data;
   throw usage(

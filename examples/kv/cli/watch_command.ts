@@ -7,10 +7,10 @@ import { Buffer } from "node:buffer";
 import { lockKey } from "@balsa/raft/machines/kv";
 import { type Call, unreachable, usage, writeOutput } from "../internal/cli.ts";
 import type { KvClient, KvWatchEvent } from "../client/mod.ts";
-import { lockOf } from "../http/schemas.ts";
+import { parseLockKey } from "../http/schemas.ts";
 import { changeBody } from "../http/watch_events.ts";
-import { clientOf } from "./connection.ts";
-import { escapeKey, escapeValue, keyOf } from "./escapes.ts";
+import { createClient } from "./connection.ts";
+import { escapeKey, escapeValue, parseKey } from "./escapes.ts";
 
 /**
  * Prints one line for each change of a key, or as JSON, one line for each
@@ -18,8 +18,8 @@ import { escapeKey, escapeValue, keyOf } from "./escapes.ts";
  */
 export async function watchKeys(kv: KvClient, call: Call): Promise<void> {
   const { args, flags, form, io } = call;
-  const prefix = keyOf(call, args[0]);
-  const [key, lock] = [keyOf(call, flags.get("key")), flags.get("lock")];
+  const prefix = parseKey(call, args[0]);
+  const [key, lock] = [parseKey(call, flags.get("key")), flags.get("lock")];
   if ([prefix, key, lock].filter((it) => it !== undefined).length > 1) {
     throw usage("Cannot watch: expected only one of PREFIX, --key and --lock");
   }
@@ -31,10 +31,10 @@ export async function watchKeys(kv: KvClient, call: Call): Promise<void> {
 }
 
 /** Returns a client that says once when it loses contact with the members. */
-export function reportingClientOf(call: Call): KvClient {
+export function createReportingClient(call: Call): KvClient {
   const { io, servers } = call;
   let wasReached = false;
-  return clientOf(call, async (url, request) => {
+  return createClient(call, async (url, request) => {
     try {
       const response = await servers.fetch(url, request);
       wasReached = true;
@@ -63,7 +63,7 @@ function describe(
     return `${JSON.stringify({ revision, changes: encoded })}\n`;
   }
   return changes.map((change) => {
-    const key = lockOf(change.key) ?? change.key;
+    const key = parseLockKey(change.key) ?? change.key;
     const fields = [`${revision}`, change.type, escapeKey(key)];
     if (change.type === "put") fields.push(escapeValue(change.value));
     return `${fields.join("\t")}\n`;

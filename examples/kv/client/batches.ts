@@ -48,7 +48,7 @@ const MAX_WAITING_BYTES = 64 << 20;
  * response needs at least two round trips: one to the leader, and one to a
  * majority. A request to a follower on a new connection can need six.
  */
-const PATIENCE = 4;
+const LATENCY_FACTOR = 4;
 /**
  * The slowest upload, 1 Mbit/s, for which the time limit of a request is long
  * enough. Up to three requests upload at the same time.
@@ -480,7 +480,7 @@ export class Batches {
           hasResponded = true;
           // The upload of a large request says little about other requests.
           if (body.length <= SMALL_BYTES) {
-            this.#pace.neededMs = PATIENCE * (performance.now() - sentAt);
+            this.#pace.neededMs = LATENCY_FACTOR * (performance.now() - sentAt);
           }
           const bytes = await readBody(response, () => {
             // The timer may fire immediately after this line, so do not count

@@ -249,7 +249,7 @@ export class KvClient {
     propose: async (command, { signal } = {}) => {
       const result = await this.#lockWrites.call(command, signal);
       return {
-        result: outcomeOf(result, "lease", "lock", "revoke", "noSuchLease"),
+        result: expectOutcome(result, "lease", "lock", "revoke", "noSuchLease"),
       };
     },
     lossError: (message) =>
@@ -375,7 +375,7 @@ export class KvClient {
   ): Promise<number> {
     checkOptions("Cannot put", options, PUT_OPTIONS);
     const { idempotencyKey, signal, ...rest } = options;
-    const put = { type: "put", key, value: bytesOf(value), ...rest } as const;
+    const put = { type: "put", key, value: toBytes(value), ...rest } as const;
     return (await this.run(put, { idempotencyKey, signal })).revision;
   }
 
@@ -410,7 +410,7 @@ export class KvClient {
   ): Promise<KvSingleResult> {
     checkOptions("Cannot run a command", options, WRITE_OPTIONS);
     const result = await this.#write(command, options);
-    return outcomeOf(result, "put", "delete", "lease", "revoke");
+    return expectOutcome(result, "put", "delete", "lease", "revoke");
   }
 
   /** Reads and writes several keys in one step. */
@@ -425,12 +425,12 @@ export class KvClient {
       type: "txn",
       if: conditions?.map(({ value, ...rest }) => ({
         ...rest,
-        value: value === undefined ? undefined : bytesOf(value),
+        value: value === undefined ? undefined : toBytes(value),
       })),
-      then: then?.map(operationOf),
-      else: otherwise?.map(operationOf),
+      then: then?.map(toOperation),
+      else: otherwise?.map(toOperation),
     }, options);
-    const { results, revision, succeeded } = outcomeOf(result, "txn");
+    const { results, revision, succeeded } = expectOutcome(result, "txn");
     return { results, revision, succeeded };
   }
 
@@ -482,11 +482,11 @@ export class KvClient {
     const query = { type: "list", prefix: key, limit: 1 } as const;
     const page = await this.#read(query, { signal });
     const [item] = page.items;
-    yield item?.key === key ? holderOf(item.value, item.revision) : null;
+    yield item?.key === key ? toHolder(item.value, item.revision) : null;
     const events = this.#watches.watch({ key, from: page.revision, signal });
     for await (const { changes, revision } of events) {
       const last = changes.at(-1);
-      yield last?.type === "put" ? holderOf(last.value, revision) : null;
+      yield last?.type === "put" ? toHolder(last.value, revision) : null;
     }
   }
 
@@ -575,7 +575,7 @@ export class KvClient {
       tokenOf: async (lease: number) => {
         const query = { type: "get", key } as const;
         const answer = await this.#lockReads.call(query, options.signal);
-        const { item } = outcomeOf(answer, "get");
+        const { item } = expectOutcome(answer, "get");
         if (item?.lease === lease) return item.revision;
         if (item === null || performance.now() < deadline) return undefined;
         // Leave the queue first, because the program may exit after the error.
@@ -618,32 +618,36 @@ export class KvClient {
       });
       this.#reads.set(consistency, reads);
     }
-    return outcomeOf<T>(await reads.call(query, signal), query.type);
+    return expectOutcome<T>(await reads.call(query, signal), query.type);
   }
 
   #write(
     command: KvSingleCommand,
     { idempotencyKey, signal }: KvWriteOptions,
   ): Promise<KvOutcome> {
-    return this.#writes.call(command, signal, onceOf(idempotencyKey));
+    return this.#writes.call(
+      command,
+      signal,
+      parseIdempotencyKey(idempotencyKey),
+    );
   }
 }
 
 type Outcome<T> = Extract<KvOutcome, { readonly type: T }>;
 
 /** @throws {KvError} If the outcome has another type, because it is a refusal. */
-function outcomeOf<T extends KvOutcome["type"]>(
+function expectOutcome<T extends KvOutcome["type"]>(
   outcome: KvOutcome,
   ...types: readonly T[]
 ): Outcome<T> {
   const isExpected = (it: KvOutcome): it is Outcome<T> =>
     types.some((type) => type === it.type);
   if (isExpected(outcome)) return outcome;
-  throw refusalOf(outcome);
+  throw toError(outcome);
 }
 
 /** @throws {RangeError} If the key is malformed. */
-function onceOf(key: string | undefined): BatchRequest["once"] {
+function parseIdempotencyKey(key: string | undefined): BatchRequest["once"] {
   if (key === undefined) return null;
   const [, client, digits] = /^([!-.0-~]{1,128})\/(\d+)$/.exec(key) ?? [];
   const sequence = Number(digits);
@@ -663,20 +667,20 @@ function locked(name: string, holder: Uint8Array): KvError {
   });
 }
 
-function bytesOf(value: KvValue): Uint8Array {
+function toBytes(value: KvValue): Uint8Array {
   return typeof value === "string" ? encoder.encode(value) : value;
 }
 
-function holderOf(owner: Uint8Array, token: number): KvHolder {
+function toHolder(owner: Uint8Array, token: number): KvHolder {
   return { owner: new TextDecoder().decode(owner), token };
 }
 
-function operationOf(step: KvStep): KvKeyOperation {
-  return step.type === "put" ? { ...step, value: bytesOf(step.value) } : step;
+function toOperation(step: KvStep): KvKeyOperation {
+  return step.type === "put" ? { ...step, value: toBytes(step.value) } : step;
 }
 
 /** Returns the error for a command that had no effect. */
-function refusalOf(result: KvOutcome): Error {
+function toError(result: KvOutcome): Error {
   switch (result.type) {
     case "conflict":
       return refused(

@@ -305,13 +305,13 @@ export function malformedError(
   cause: unknown,
   outcome?: "notAppended",
 ): KvError {
-  const code = codeOf(operation);
+  const code = classifyMalformed(operation);
   const message = messageOf(cause);
   return new KvError({ code, message, outcome, retryable: false }, cause);
 }
 
 /** Returns the code of the HTTP interface for a malformed operation. */
-function codeOf(input: unknown): string {
+function classifyMalformed(input: unknown): string {
   const { data } = malformed.safeParse(input);
   if (data === undefined) return "badRequest";
   const { else: other, if: conditions, key, then, type } = data;

@@ -181,7 +181,7 @@ export class Members {
   /** @throws {TypeError} If an endpoint is not the URL of a member. */
   constructor({ endpoints, failFast, fetch, group, token }: ClientSettings) {
     const prefix = group === 1 ? "" : `/groups/${group}`;
-    this.#urls = endpoints.map((endpoint) => baseOf(endpoint) + prefix);
+    this.#urls = endpoints.map((endpoint) => toBaseUrl(endpoint) + prefix);
     this.#token = token;
     if (failFast === true) this.#untried = new Set(this.#urls);
     this.#fetch = fetch ?? sendRequest;
@@ -253,7 +253,7 @@ export class Members {
       this.#untried = undefined;
       if (response.ok) return await read(response);
       const { status } = response;
-      const error = errorOf(status, await response.text(), outcome);
+      const error = parseError(status, await response.text(), outcome);
       const isMissing = status === 404 && error.code === "badResponse";
       throw isMissing && canSwitch ? temporary(error) : error;
     } catch (error) {
@@ -322,7 +322,7 @@ function sendRequest(url: string, request: KvRequest): Promise<Response> {
 }
 
 /** Returns the URL without a slash at the end, so that paths can follow. */
-function baseOf(endpoint: string): string {
+function toBaseUrl(endpoint: string): string {
   if (URL.canParse(endpoint)) {
     const { hash, origin, pathname, protocol, search } = new URL(endpoint);
     const isHttp = protocol === "http:" || protocol === "https:";
@@ -341,7 +341,7 @@ function baseOf(endpoint: string): string {
  *
  * @param unknown The outcome if the response does not contain it.
  */
-function errorOf(
+function parseError(
   status: number,
   text: string,
   unknown: ProposalOutcome | undefined,

@@ -123,7 +123,7 @@ export class Connection {
         cause,
       );
     });
-    return eventsOf(response, signal);
+    return readEvents(response, signal);
   }
 
   /** Returns false if the member cannot serve clients. */
@@ -205,7 +205,7 @@ export function tooLate(timeoutMs: number, error: KvError): KvError {
  * when no data arrives for too long, or when the signal aborts. Reads only as fast
  * as the caller, so that the rest stays on the server.
  */
-async function* eventsOf(
+async function* readEvents(
   { body }: Response,
   signal: AbortSignal,
 ): AsyncGenerator<ServerEvent, void, undefined> {

@@ -123,7 +123,7 @@ export class WatchLane {
     const connection = new Connection(this.#members, signal);
     this.#isStale = false;
     try {
-      const limitMs = this.#limitOf(watches);
+      const limitMs = this.#responseTimeout(watches);
       const events = await connection.open(stream.request, limitMs);
       const isHealthy = await this.#read(events, stream, connection);
       if (signal.aborted) return false;
@@ -177,7 +177,7 @@ export class WatchLane {
   }
 
   /** Keeps enough time for the members that new watches have not tried yet. */
-  #limitOf(watches: readonly Watch[]): number {
+  #responseTimeout(watches: readonly Watch[]): number {
     const now = performance.now();
     return watches.reduce((limitMs, { deadline, failures, hasBegun }) => {
       const untried = this.#members.count - failures;

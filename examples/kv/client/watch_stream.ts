@@ -146,7 +146,7 @@ export class Watch {
     this.last = event.revision;
     if (this.#unreadBytes >= MAX_UNREAD_BYTES) this.#state = "paused";
     this.#unread.push(event);
-    this.#unreadBytes += sizeOf(event);
+    this.#unreadBytes += eventSize(event);
     this.#wake?.();
   }
 
@@ -170,7 +170,7 @@ export class Watch {
     for (;;) {
       const event = this.#unread.shift();
       if (event !== undefined) {
-        this.#unreadBytes -= sizeOf(event);
+        this.#unreadBytes -= eventSize(event);
         return decode(event);
       }
       if (this.#state === "ended") throw this.#error;
@@ -289,12 +289,12 @@ export class WatchStream {
   #deliver({ changes, revision }: Encoded): void {
     const found = new Map<Watch, Encoded["changes"]>();
     for (const change of changes) {
-      const watches = this.#watchesOf(change.key);
+      const watches = this.#findWatches(change.key);
       if (watches.length === 0) this.isWasteful = true;
       const waiting = watches.filter(({ last = 0 }) => revision > last);
       for (const watch of waiting) addTo(found, watch, change);
       if (waiting.some(({ isSynced }) => isSynced)) continue;
-      this.backlogBytes += sizeOfChange(change);
+      this.backlogBytes += changeSize(change);
     }
     for (const [watch, own] of found) {
       watch.push({ revision, changes: own });
@@ -306,7 +306,7 @@ export class WatchStream {
     }
   }
 
-  #watchesOf(key: string): Watch[] {
+  #findWatches(key: string): Watch[] {
     const lists = [this.#byKey.get(key) ?? []];
     const bytes = toSortKey(key);
     for (const length of key.startsWith(LOCKS) ? [] : this.#prefixLengths) {
@@ -332,11 +332,11 @@ function parse<T>(schema: z.ZodMiniType<T>, json: string): T {
   }
 }
 
-function sizeOf({ changes }: Encoded): number {
-  return changes.reduce((sum, change) => sum + sizeOfChange(change), 0);
+function eventSize({ changes }: Encoded): number {
+  return changes.reduce((sum, change) => sum + changeSize(change), 0);
 }
 
-function sizeOfChange(change: Encoded["changes"][number]): number {
+function changeSize(change: Encoded["changes"][number]): number {
   return CHANGE_BYTES + change.key.length +
     (change.type === "put" ? change.value.length : 0);
 }
@@ -346,13 +346,13 @@ function decode({ changes, revision }: Encoded): KvWatchEvent {
     revision,
     changes: changes.map((change) =>
       change.type === "put"
-        ? { ...change, value: bytesOf(change.value) }
+        ? { ...change, value: decodeBase64(change.value) }
         : { ...change }
     ),
   };
 }
 
-function bytesOf(base64: string): Uint8Array<ArrayBuffer> {
+function decodeBase64(base64: string): Uint8Array<ArrayBuffer> {
   const text = atob(base64);
   // `Uint8Array.from` is many times slower, and would block the other watches.
   const bytes = new Uint8Array(text.length);

@@ -34,8 +34,8 @@ type With<S, K extends keyof z.output<S>> = Readonly<
 
 /** The settings of one member by their names. Times are in milliseconds. */
 export type ServeConfig =
-  & Omit<With<typeof SERVE, "data" | "http" | "timeout">, keyof Places>
-  & Places;
+  & Omit<With<typeof SERVE, "data" | "http" | "timeout">, keyof Topology>
+  & Topology;
 
 /** The settings of the launcher by their names. Times are in milliseconds. */
 export type ClusterConfig = With<
@@ -50,7 +50,7 @@ export type CredentialFiles = z.output<typeof CREDENTIAL_FILES>;
 export type CredentialFile = keyof CredentialFiles;
 
 /** Who this member and the others are. */
-interface Places {
+interface Topology {
   readonly id: number | undefined;
   /** With `id`, the members and their ids. Otherwise, addresses or a DNS name. */
   readonly members: readonly (string | MemberAddress)[] | DnsMembers;
@@ -71,12 +71,12 @@ export function readServeConfig(sources: ConfigSources): ServeConfig {
     data = join("data", id === undefined ? "member" : `member-${id}`),
     http = { host: "127.0.0.1", port: 8000 + (id ?? 1) },
   } = settings;
-  const places = id === undefined
-    ? placesByAddress(settings)
-    : placesById(settings, id);
-  const isComplete = places.raft !== undefined &&
-    (id !== undefined || hasMembers(places.members));
-  if (!isComplete && !existsSync(data)) throw lacksAddress(places);
+  const topology = id === undefined
+    ? topologyByAddress(settings)
+    : topologyById(settings, id);
+  const isComplete = topology.raft !== undefined &&
+    (id !== undefined || hasMembers(topology.members));
+  if (!isComplete && !existsSync(data)) throw lacksAddress(topology);
   if (settings.advertise === undefined && isWildcard(http)) {
     throw usage(
       `Cannot use --http ${
@@ -89,7 +89,7 @@ export function readServeConfig(sources: ConfigSources): ServeConfig {
       "Cannot use --history manual without --etcd: only clients of etcd can compact, so the history would fill the store",
     );
   }
-  return { ...settings, ...places, data, http };
+  return { ...settings, ...topology, data, http };
 }
 
 /**
@@ -172,16 +172,16 @@ function checkWebSocketSecret(
   );
 }
 
-function placesByAddress(
+function topologyByAddress(
   { expect, members = [], raft }: z.output<typeof SERVE>,
-): Places {
+): Topology {
   const list = members.filter((member) => typeof member === "string");
   if (list.length < members.length) {
     throw usage("Cannot use --members: a list with ids needs --id");
   }
-  const twin = list.find((address, at) => list.indexOf(address) < at);
-  if (twin !== undefined) {
-    throw usage(`Cannot use --members: "${twin}" appears twice`);
+  const duplicate = list.find((address, at) => list.indexOf(address) < at);
+  if (duplicate !== undefined) {
+    throw usage(`Cannot use --members: "${duplicate}" appears twice`);
   }
   if (expect === undefined) return { id: undefined, members: list, raft };
   const [dns] = list;
@@ -193,10 +193,10 @@ function placesByAddress(
   );
 }
 
-function placesById(
+function topologyById(
   { expect, members = [], raft }: z.output<typeof SERVE>,
   id: number,
-): Places {
+): Topology {
   if (expect !== undefined) {
     throw usage("Cannot use --expect with --id: the cluster chooses the ids");
   }
@@ -226,7 +226,7 @@ function placesById(
   );
 }
 
-function hasMembers(members: Places["members"]): boolean {
+function hasMembers(members: Topology["members"]): boolean {
   return "dns" in members || members.length > 0;
 }
 
@@ -235,7 +235,7 @@ function hasMembers(members: Places["members"]): boolean {
  * one only if its data contains the address.
  */
 export function lacksAddress(
-  { id, members }: Places,
+  { id, members }: Topology,
   data: "empty" | "withoutAddress" = "empty",
 ): ExitError {
   const isListed = hasMembers(members);

@@ -30,7 +30,7 @@ type Setting = z.ZodOptional | z.ZodDefault | z.ZodPrefault;
 export type Settings = z.ZodObject<Record<string, Setting>>;
 
 /** Returns the flags of the settings. Their help ends with the default. */
-export function flagsOf({ shape }: Settings): (FlagSpec & Form)[] {
+export function toFlags({ shape }: Settings): (FlagSpec & Form)[] {
   return Object.entries(shape).map(([name, { def, description }]) => {
     const form = FORMS.get(def.innerType);
     if (form === undefined || description === undefined) {
@@ -75,7 +75,7 @@ export function readSettings<T extends Settings>(
   if (success) return data;
   const name = String(error.issues[0]?.path[0]);
   const [value, from] = find(name);
-  const flag = flagsOf(schema).find((flag) => flag.name === name);
+  const flag = toFlags(schema).find((flag) => flag.name === name);
   throw usage(
     `Cannot use --${name}${from}: it is ${
       JSON.stringify(value)
@@ -102,8 +102,9 @@ export function unknownVariables(
 function readConfigFile(path: string): ReadonlyMap<string, unknown> {
   try {
     const parsed: unknown = JSON.parse(readFileSync(path, "utf8"));
-    const isObject = Object.getPrototypeOf(parsed ?? 0) === Object.prototype;
-    if (isObject) return new Map(Object.entries(Object(parsed)));
+    const isObject = typeof parsed === "object" && parsed !== null &&
+      !Array.isArray(parsed);
+    if (isObject) return new Map(Object.entries(parsed));
   } catch (error) {
     throw usage(
       `Cannot read the configuration file ${path}: ${messageOf(error)}`,

@@ -150,7 +150,7 @@ export class Api {
   }
 
   /** @throws {EtcdError} `Unimplemented` if there is no such method. */
-  methodOf(path: string): Method {
+  findMethod(path: string): Method {
     const method = this.#methods.get(path);
     if (method !== undefined) return method;
     throw new EtcdError(Status.Unimplemented, `${path} is not supported`);

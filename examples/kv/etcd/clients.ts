@@ -31,7 +31,7 @@ export interface ClientBudgets {
    * that have made no other call. So strangers get little memory, and cannot
    * displace the calls of other clients.
    */
-  readonly strangers: HeldData;
+  readonly anonymous: HeldData;
 }
 
 /** Returns the budgets of a new server. */
@@ -40,6 +40,6 @@ export function createBudgets(): ClientBudgets {
     held: new HeldData(256 * MIB),
     unfinished: new HeldData(64 * MIB, 60_000),
     waiting: new HeldData(256 * MIB, 30_000),
-    strangers: new HeldData(4 * MIB, 10_000),
+    anonymous: new HeldData(4 * MIB, 10_000),
   };
 }

@@ -108,7 +108,7 @@ export function createGateway(api: Api, budgets: ClientBudgets): FetchHandler {
     methods.post(path, async (c) => {
       const count = api.metrics.begin(`/${name}`);
       try {
-        const method = api.methodOf(`/${name}`);
+        const method = api.findMethod(`/${name}`);
         api.authorize(method, c.req.header("authorization"));
         if (needsLeader(c)) api.requireLeader();
         const call = { api, budgets, count };
@@ -180,7 +180,7 @@ async function respondOnce(
   method: UnaryMethod,
   { api, budgets, count }: Call,
 ): Promise<Response> {
-  const budget = method.isOpen ? budgets.strangers : budgets.unfinished;
+  const budget = method.isOpen ? budgets.anonymous : budgets.unfinished;
   // Values are in base64, which needs a third more bytes.
   const maxBytes = method.isOpen
     ? MAX_OPEN_REQUEST_BYTES
@@ -189,7 +189,7 @@ async function respondOnce(
   const stop = () => c.env.disconnect?.();
   budget.add(body, REQUEST_BYTES, stop);
   try {
-    for await (const chunk of chunksOf(c)) {
+    for await (const chunk of readChunks(c)) {
       const length = body.length + chunk.length;
       if (length > maxBytes) throw sizeError(length, api.maxRequestBytes);
       budget.add(body, chunk.length, stop);
@@ -218,7 +218,7 @@ async function respondOnce(
 }
 
 /** Cancelling the body would close the connection before an error is sent. */
-function chunksOf(c: Context<Env>): AsyncIterable<Uint8Array> | [] {
+function readChunks(c: Context<Env>): AsyncIterable<Uint8Array> | [] {
   return c.req.raw.body?.values({ preventCancel: true }) ?? [];
 }
 
@@ -243,10 +243,10 @@ function parseIfComplete(text: string): unknown {
 }
 
 /** Yields the requests of a stream. Each ends with its line or with a chunk. */
-async function* requestsOf(c: Context<Env>): AsyncGenerator<unknown, void> {
+async function* readRequests(c: Context<Env>): AsyncGenerator<unknown, void> {
   const decoder = new TextDecoder();
   let text = "";
-  for await (const chunk of chunksOf(c)) {
+  for await (const chunk of readChunks(c)) {
     const lines = decoder.decode(chunk, { stream: true }).split(/(?<=\n)/);
     for (const line of lines) {
       text += line;
@@ -305,7 +305,7 @@ function openStream(
     if (signal.aborted) end(CANCELED);
     signal.addEventListener("abort", () => end(CANCELED));
     const receive = async () => {
-      for await (const request of requestsOf(c)) {
+      for await (const request of readRequests(c)) {
         if (isOver) return;
         await receiver.receive(request);
       }

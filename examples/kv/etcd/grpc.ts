@@ -75,18 +75,18 @@ interface Client {
 /** Handles the calls of a connection. */
 export function serveGrpc(socket: Duplex, client: Client): Http2Connection {
   const { api, budgets } = client;
-  let isStranger = true;
+  let isAnonymous = true;
   let refused = 0;
   const open = (call: Http2Call, headers: Headers): CallHandler => {
     refused += 1;
     const path = headers.get(":path") ?? "";
     const count = api.metrics.begin(path);
     try {
-      const method = api.methodOf(path);
+      const method = api.findMethod(path);
       api.authorize(method, headers.get("token"));
       checkHeaders(headers);
       refused = method.isOpen === true ? refused - 1 : 0;
-      isStranger &&= method.isOpen === true;
+      isAnonymous &&= method.isOpen === true;
       const needsLeader = headers.has("hasleader");
       if (needsLeader) api.requireLeader();
       return method.type === "unary"
@@ -109,9 +109,13 @@ export function serveGrpc(socket: Duplex, client: Client): Http2Connection {
     held: budgets.held,
     waiting: {
       add: (key, bytes, end) =>
-        (isStranger ? budgets.strangers : budgets.waiting).add(key, bytes, end),
+        (isAnonymous ? budgets.anonymous : budgets.waiting).add(
+          key,
+          bytes,
+          end,
+        ),
       remove(key, bytes) {
-        budgets.strangers.remove(key, bytes);
+        budgets.anonymous.remove(key, bytes);
         budgets.waiting.remove(key, bytes);
       },
     },
@@ -162,7 +166,7 @@ class UnaryCall implements CallHandler, Caller {
     this.#method = method;
     this.#client = client;
     this.#count = count;
-    this.#budget = isOpen ? budgets.strangers : budgets.unfinished;
+    this.#budget = isOpen ? budgets.anonymous : budgets.unfinished;
     this.#maxBytes = isOpen ? MAX_OPEN_REQUEST_BYTES : api.maxRequestBytes;
     this.#frames = new Frames(this.#maxBytes);
     this.#hold(REQUEST_BYTES);
@@ -262,7 +266,7 @@ function openStream(
     count(error);
     forget();
     receiver.close();
-    call.sendHeaders(error === undefined ? SUCCESS : statusOf(error), true);
+    call.sendHeaders(error === undefined ? SUCCESS : encodeStatus(error), true);
   };
   call.sendHeaders(HEADERS, false);
   const receiver: Receiver<Uint8Array> = method.open(PROTOBUF, {
@@ -304,10 +308,10 @@ function openStream(
 
 /** Ends a call that has no response yet. */
 function fail(call: Http2Call, error: unknown): void {
-  call.sendHeaders(statusOf(error, FIRST_HEADERS), true);
+  call.sendHeaders(encodeStatus(error, FIRST_HEADERS), true);
 }
 
-function statusOf(
+function encodeStatus(
   error: unknown,
   headers: Readonly<Record<string, string>> = {},
 ): Uint8Array {

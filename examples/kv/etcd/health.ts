@@ -29,17 +29,17 @@ export function healthMethods(
 /** Returns the routes of the checks over HTTP. */
 export function healthRoutes(store: EtcdStore): Hono {
   const { group, machine, timeoutMs } = store;
-  const reasonOf = (error: unknown) => toEtcdError(error).message;
+  const describeError = (error: unknown) => toEtcdError(error).message;
   const readOwn: Check = () =>
     group.read({ type: "range", key: "", end: "" }, { consistency: "stale" })
-      .then(() => undefined, reasonOf);
+      .then(() => undefined, describeError);
   let reading: Promise<string | undefined> | undefined;
   const readNewest: Check = () => {
     // A load balancer should send no more clients to a member that will stop.
     if (group.status().draining) return etcdError("stopped").message;
     // Checks share a read, so that they cannot crowd out the reads of clients.
     return reading ??= group.barrier({ timeoutMs })
-      .then(() => undefined, reasonOf).finally(() => reading = undefined);
+      .then(() => undefined, describeError).finally(() => reading = undefined);
   };
   const probes: Readonly<Record<string, Readonly<Record<string, Check>>>> = {
     livez: { serializable_read: readOwn },

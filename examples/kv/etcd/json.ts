@@ -7,12 +7,12 @@ import { Buffer } from "node:buffer";
 import {
   type Field,
   fieldsOf,
-  idOf,
   isDefault,
   type Message,
   type MessageName,
   missing,
   type Reply,
+  toId,
 } from "./messages.ts";
 import { malformed, valueAt } from "./protobuf.ts";
 import type { Format } from "./service.ts";
@@ -95,7 +95,7 @@ function readValue(field: Field, value: unknown): unknown {
       ) return new Uint8Array(Buffer.from(value, "base64"));
       break;
     case "id":
-      if (INTEGER.test(`${value}`)) return idOf(BigInt(`${value}`));
+      if (INTEGER.test(`${value}`)) return toId(BigInt(`${value}`));
       break;
     default:
       if (INTEGER.test(`${value}`)) return Number(value);

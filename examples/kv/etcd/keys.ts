@@ -11,7 +11,7 @@ import { EtcdError, etcdError, Status } from "./errors.ts";
  *
  * @throws {EtcdError} `InvalidArgument` if the key is empty or too long.
  */
-export function keyOf(bytes: Uint8Array): string {
+export function parseKey(bytes: Uint8Array): string {
   if (bytes.length === 0) throw etcdError("emptyKey");
   if (bytes.length <= KV_LIMITS.maxKeyBytes) return keyFromBytes(bytes);
   throw new EtcdError(
@@ -26,14 +26,14 @@ export function keyOf(bytes: Uint8Array): string {
  * @param end The field `range_end`: no bytes select only `key`, and one zero
  * byte selects all keys from `key` on.
  */
-export function rangeOf(key: Uint8Array, end: Uint8Array): KvRange {
+export function parseRange(key: Uint8Array, end: Uint8Array): KvRange {
   if (key.length === 0) throw etcdError("emptyKey");
-  if (end.length === 0) return { key: boundOf(key) };
+  if (end.length === 0) return { key: toBound(key) };
   const isOpen = end.length === 1 && end[0] === 0;
-  return { key: boundOf(key), end: isOpen ? null : boundOf(end) };
+  return { key: toBound(key), end: isOpen ? null : toBound(end) };
 }
 
 /** One byte more than the longest key decides every comparison with a key. */
-function boundOf(bytes: Uint8Array): string {
+function toBound(bytes: Uint8Array): string {
   return keyFromBytes(bytes.subarray(0, KV_LIMITS.maxKeyBytes + 1));
 }

@@ -14,7 +14,7 @@ import {
   type KvTxn,
 } from "@balsa/raft/machines/kv";
 import { etcdError } from "./errors.ts";
-import { keyOf, rangeOf } from "./keys.ts";
+import { parseKey, parseRange } from "./keys.ts";
 import type { Message, Reply } from "./messages.ts";
 import { type Format, type Method, Turns, unary } from "./service.ts";
 import { type EtcdStore, keyValue, unexpected } from "./store.ts";
@@ -70,7 +70,7 @@ async function range<D>(
   const request = format.decode("RangeRequest", data);
   const answer = await readRange(store, request, pause);
   const { count, revision } = answer;
-  const { items, more } = itemsOf(request, answer);
+  const { items, more } = selectPage(request, answer);
   const header = store.header(revision);
   const encode = (message: Reply<"RangeResponse">) =>
     format.encode("RangeResponse", message);
@@ -191,7 +191,7 @@ function rangeQuery(request: Message<"RangeRequest">): KvRangeQuery {
   const { countOnly, key, limit, rangeEnd, revision } = request;
   return {
     type: "range",
-    ...rangeOf(key, rangeEnd),
+    ...parseRange(key, rangeEnd),
     ...revision > 0 ? { revision: safe(revision) } : {},
     ...request.keysOnly && request.sortTarget !== "VALUE"
       ? { keysOnly: true }
@@ -219,7 +219,7 @@ function rangeResponse(
   request: Message<"RangeRequest">,
   answer: KvRangeAnswer,
 ): Reply<"RangeResponse"> {
-  const { items, more } = itemsOf(request, answer);
+  const { items, more } = selectPage(request, answer);
   return {
     header: { revision: answer.revision },
     kvs: items.map((item) => keyValue(item, request.keysOnly)),
@@ -229,7 +229,7 @@ function rangeResponse(
 }
 
 /** Returns the items of a response, and whether the limit left some out. */
-function itemsOf(
+function selectPage(
   request: Message<"RangeRequest">,
   { count, items }: KvRangeAnswer,
 ): { readonly items: readonly KvItem[]; readonly more: boolean } {
@@ -284,7 +284,7 @@ function putOperation(
   if (request.key.length === 0) throw etcdError("emptyKey");
   if (ignoreValue && value.length > 0) throw etcdError("valueProvided");
   if (ignoreLease && request.lease !== 0) throw etcdError("leaseProvided");
-  const key = keyOf(request.key);
+  const key = parseKey(request.key);
   const write = ignoreValue || ignoreLease
     ? {
       type: "update",
@@ -312,7 +312,7 @@ function putResponse(result?: KvOperationResult): Reply<"PutResponse"> {
 function deleteOperation(
   { key, rangeEnd }: Message<"DeleteRangeRequest">,
 ): KvOperation {
-  return { type: "deleteRange", ...rangeOf(key, rangeEnd) };
+  return { type: "deleteRange", ...parseRange(key, rangeEnd) };
 }
 
 function deleteResponse(
@@ -333,13 +333,13 @@ function txnOperation(
 ): KvTxn {
   return {
     type: "txn",
-    if: compare.map(comparisonOf),
-    then: success.map(operationOf),
-    else: failure.map(operationOf),
+    if: compare.map(toComparison),
+    then: success.map(toOperation),
+    else: failure.map(toOperation),
   };
 }
 
-function operationOf(request: Request): KvOperation {
+function toOperation(request: Request): KvOperation {
   const { requestDeleteRange, requestPut, requestRange, requestTxn } = request;
   if (requestRange !== undefined) return rangeQuery(requestRange);
   if (requestPut !== undefined) return putOperation(requestPut);
@@ -357,9 +357,9 @@ const RELATIONS = {
   LESS: "less",
 } as const;
 
-function comparisonOf(compare: Message<"Compare">): KvComparison {
+function toComparison(compare: Message<"Compare">): KvComparison {
   const { key, rangeEnd, result, target } = compare;
-  const range = { ...rangeOf(key, rangeEnd), is: RELATIONS[result] };
+  const range = { ...parseRange(key, rangeEnd), is: RELATIONS[result] };
   switch (target) {
     case "VERSION":
       return { ...range, field: "version", than: safe(compare.version) };
@@ -382,12 +382,12 @@ function txnResponse(
   >,
 ): Reply<"TxnResponse"> {
   const responses = (succeeded ? success : failure).map((request, at) =>
-    responseOf(request, results[at])
+    operationResponse(request, results[at])
   );
   return { header: { revision }, succeeded, responses };
 }
 
-function responseOf(
+function operationResponse(
   request: Request,
   result?: KvOperationResult,
 ): Reply<"ResponseOp"> {

@@ -17,7 +17,7 @@ import {
 } from "@balsa/raft/machines/kv";
 import { noop } from "../internal/server.ts";
 import { EtcdError, etcdError, Status } from "./errors.ts";
-import { keyOf } from "./keys.ts";
+import { parseKey } from "./keys.ts";
 import { newLease } from "./leases.ts";
 import type { Message, Reply } from "./messages.ts";
 import {
@@ -52,7 +52,7 @@ export function lockServices(
         },
       ),
       Unlock: unary("UnlockRequest", "UnlockResponse", async ({ key }) => {
-        await store.propose({ type: "delete", key: keyOf(key) });
+        await store.propose({ type: "delete", key: parseKey(key) });
         return { header: store.header() };
       }),
     },
@@ -93,7 +93,7 @@ export function lockServices(
       ),
       Leader: unary("LeaderRequest", "LeaderResponse", async ({ name }) => {
         await store.catchUp();
-        const [first] = candidates(store, keyOf(name));
+        const [first] = candidates(store, parseKey(name));
         if (first === undefined) {
           throw new EtcdError(
             Status.FailedPrecondition,
@@ -146,7 +146,7 @@ interface Place {
 }
 
 /** @throws {EtcdError} `NotFound` if the client's key was removed. */
-function placeOf(store: EtcdStore, name: string, key: string): Place {
+function findPlace(store: EtcdStore, name: string, key: string): Place {
   const all = candidates(store, name);
   const at = all.findIndex((item) => item.key === key);
   const own = all[at];
@@ -160,9 +160,9 @@ async function acquire(
   request: Message<"CampaignRequest">,
   closed: AbortSignal,
 ): Promise<KvItem> {
-  const name = keyOf(request.name);
+  const name = parseKey(request.name);
   const lease = request.lease || await newLease(store, LEASE_MS);
-  const key = keyOf(keyToBytes(`${name}/${lease.toString(16)}`));
+  const key = parseKey(keyToBytes(`${name}/${lease.toString(16)}`));
   const { value } = request;
   const result = await store.propose({
     type: "txn",
@@ -173,7 +173,7 @@ async function acquire(
     else: [{ type: "update", key, value }],
   });
   if (result.type !== "txn") throw unexpected(result);
-  let place = placeOf(store, name, key);
+  let place = findPlace(store, name, key);
   // The client already held the lock. It keeps the lock even if it has cancelled
   // this call.
   if (!result.succeeded && place.previous === undefined) return place.own;
@@ -200,7 +200,7 @@ async function acquire(
         leave().catch(noop);
         throw error;
       });
-      place = placeOf(store, name, key);
+      place = findPlace(store, name, key);
     }
   }
   await leave();
@@ -222,7 +222,7 @@ async function asLeader(
       '"leader" field must be provided',
     );
   }
-  const key = keyOf(leader.key);
+  const key = parseKey(leader.key);
   const result = await store.propose({
     type: "txn",
     if: [{ key, field: "created", is: "equal", than: leader.rev }],
@@ -252,7 +252,7 @@ class Observer implements Receiver<Message<"LeaderRequest">> {
       );
     }
     this.#hasRequest = true;
-    const election = keyOf(name);
+    const election = parseKey(name);
     await this.#store.catchUp();
     void this.#follow(election).catch((error) => this.#client.end(error));
   }

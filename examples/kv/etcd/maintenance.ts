@@ -45,7 +45,7 @@ export function maintenanceMethods(
 ): Readonly<Record<string, Method>> {
   const turns = new Turns(HASHED_BYTES_PER_TURN);
   const hash = async (revision: number, closed: AbortSignal) => {
-    await store.tryToBegin();
+    await store.tryToIdentify();
     const header = store.header();
     const compactRevision = compactedAt(store) || -1;
     const hash = await hashAt(store, revision, async (bytes) => {
@@ -56,8 +56,8 @@ export function maintenanceMethods(
   };
   return {
     Status: unary("StatusRequest", "StatusResponse", async () => {
-      await store.tryToBegin();
-      return statusOf(store);
+      await store.tryToIdentify();
+      return statusResponse(store);
     }),
     Alarm: unary("AlarmRequest", "AlarmResponse", ({ action, alarm }) => {
       if (action === "ACTIVATE") {
@@ -93,7 +93,7 @@ export function maintenanceMethods(
   };
 }
 
-function statusOf(store: EtcdStore): Reply<"StatusResponse"> {
+function statusResponse(store: EtcdStore): Reply<"StatusResponse"> {
   const { bytes, isFull, maxBytes } = store.machine;
   const status = store.group.status();
   const errors = [

@@ -68,7 +68,7 @@ export function memberMethods(
     }
   };
   /** Returns a method that changes the member in its request. */
-  const changeOf = (
+  const changeMethod = (
     plan: (
       member: Member,
       others: readonly Member[],
@@ -88,7 +88,7 @@ export function memberMethods(
       "MemberListRequest",
       "MemberListResponse",
       async ({ linearizable }) => {
-        await (linearizable ? store.catchUp() : store.tryToBegin());
+        await (linearizable ? store.catchUp() : store.tryToIdentify());
         return await list();
       },
     ),
@@ -105,11 +105,11 @@ export function memberMethods(
         return { ...after, member: after.members?.find((it) => it.id === id) };
       }),
     ),
-    MemberRemove: changeOf(({ id }) => ({ remove: [id] })),
-    MemberUpdate: changeOf(({ id }, others, peerUrls) => ({
+    MemberRemove: changeMethod(({ id }) => ({ remove: [id] })),
+    MemberUpdate: changeMethod(({ id }, others, peerUrls) => ({
       update: [{ id, address: newAddress(peerUrls, others) }],
     })),
-    MemberPromote: changeOf(({ id, role }) => {
+    MemberPromote: changeMethod(({ id, role }) => {
       if (role === "learner") return { promote: [id] };
       throw new EtcdError(
         Status.FailedPrecondition,

@@ -288,7 +288,7 @@ type Value<T> = T extends "int64" | "uint64" | "uint32" ? number
 type Sent<T> = T extends MessageName ? Reply<T> : Value<T>;
 
 /** The type of a field without its number and its name in JSON. */
-type TypeOf<F> = F extends `${number} repeated ${infer T} ${string}` ? [T]
+type FieldType<F> = F extends `${number} repeated ${infer T} ${string}` ? [T]
   : F extends `${number} repeated ${infer T}` ? [T]
   : F extends `${number} ${infer T} ${string}` ? T
   : F extends `${number} ${infer T}` ? T
@@ -299,9 +299,9 @@ type TypeOf<F> = F extends `${number} repeated ${infer T} ${string}` ? [T]
  * the first value of their enumeration. Missing messages are `undefined`.
  */
 export type Message<N extends MessageName> = {
-  readonly [K in keyof Messages[N]]: TypeOf<Messages[N][K]> extends [infer T]
+  readonly [K in keyof Messages[N]]: FieldType<Messages[N][K]> extends [infer T]
     ? readonly Value<T>[]
-    : TypeOf<Messages[N][K]> extends infer T
+    : FieldType<Messages[N][K]> extends infer T
       ? T extends MessageName ? Message<T> | undefined : Value<T>
     : never;
 };
@@ -309,8 +309,8 @@ export type Message<N extends MessageName> = {
 /** A message to send. Missing fields are not sent. */
 export type Reply<N extends MessageName> = {
   readonly [K in keyof Messages[N]]?:
-    | (TypeOf<Messages[N][K]> extends [infer T] ? readonly Sent<T>[]
-      : Sent<TypeOf<Messages[N][K]>>)
+    | (FieldType<Messages[N][K]> extends [infer T] ? readonly Sent<T>[]
+      : Sent<FieldType<Messages[N][K]>>)
     | undefined;
 };
 
@@ -377,7 +377,7 @@ export function missing({ fields, isList, type, values }: Field): unknown {
 }
 
 /** Returns the value of a field of the type `id`. */
-export function idOf(integer: bigint): KvLeaseId {
+export function toId(integer: bigint): KvLeaseId {
   const id = BigInt.asIntN(64, integer);
   return Number.isSafeInteger(Number(id)) ? Number(id) : id;
 }

@@ -7,12 +7,12 @@ import { joinBytes } from "../internal/server.ts";
 import {
   type Field,
   fieldsOf,
-  idOf,
   isDefault,
   type Message,
   type MessageName,
   missing,
   type Reply,
+  toId,
 } from "./messages.ts";
 import { EtcdError, etcdError, Status } from "./errors.ts";
 import type { Format } from "./service.ts";
@@ -131,7 +131,7 @@ class Reader {
       const low = this.#low();
       if (type === "bool") return low !== 0 || this.#high !== 0;
       if (values !== undefined) return valueAt(field, low);
-      if (type === "id") return idOf(BigInt(this.#high) << 32n | BigInt(low));
+      if (type === "id") return toId(BigInt(this.#high) << 32n | BigInt(low));
       return (type === "int64" ? this.#high | 0 : this.#high) * HIGH + low;
     }
     const last = this.#end(end);

@@ -38,7 +38,7 @@ const MAX_CHILDREN = Math.floor(
 /** Number of items to process before sockets and timers get a turn. */
 const ITEMS_PER_TURN = 20_000;
 /** Approximate size of the chunks of the file. */
-const PIECE_BYTES = 256 * 1024;
+const CHUNK_BYTES = 256 * 1024;
 
 const encoder = new TextEncoder();
 
@@ -85,7 +85,7 @@ export async function* snapshotChunks(
   const items = await byRevision(machine.entries());
   const buckets = {
     key: itemTable(items),
-    lease: tableOf(
+    lease: toTable(
       leases.type !== "leases" ? [] : leases.leases.toSorted(byId).map(
         ({ lease: id, ttlMs }) => {
           const ttl = Math.ceil(ttlMs / 1_000);
@@ -93,7 +93,7 @@ export async function* snapshotChunks(
         },
       ),
     ),
-    meta: tableOf([
+    meta: toTable([
       [encoder.encode("consistent_index"), integer(1)],
       // The database contains no removals. Without this entry, the restored
       // revision would be too low if the newest change is a removal.
@@ -126,7 +126,7 @@ export async function* snapshotChunks(
     const encoded = encode(page);
     parts.push(encoded);
     waiting += encoded.length;
-    if (waiting < PIECE_BYTES && at < pages.length - 1) continue;
+    if (waiting < CHUNK_BYTES && at < pages.length - 1) continue;
     const bytes = new Uint8Array(waiting);
     let end = 0;
     for (const part of parts) {
@@ -213,7 +213,7 @@ function itemTable(items: readonly KvItem[]): Table {
   };
 }
 
-function tableOf(rows: readonly (readonly [Uint8Array, Uint8Array])[]): Table {
+function toTable(rows: readonly (readonly [Uint8Array, Uint8Array])[]): Table {
   const [none, at] = [new Uint8Array(), (row: number) => rows[row] ?? []];
   return {
     count: rows.length,

@@ -41,7 +41,7 @@ export class EtcdStore {
   readonly machine: KvMachine;
   readonly timeoutMs: number;
   readonly #batcher: KvBatcher;
-  #beginning: Promise<unknown> | undefined;
+  #identifying: Promise<unknown> | undefined;
 
   constructor({ group, machine, timeoutMs = 5_000 }: StoreOptions) {
     this.group = group;
@@ -58,7 +58,7 @@ export class EtcdStore {
 
   /** @throws {EtcdError} `ResourceExhausted` if the store is full. */
   async propose(command: KvSingleCommand): Promise<KvResult> {
-    if (this.machine.id === 0) await this.#begin();
+    if (this.machine.id === 0) await this.#identify();
     const result = await this.#batcher.propose(command);
     if (result.type === "full") throw etcdError("noSpace");
     return result;
@@ -84,13 +84,15 @@ export class EtcdStore {
    * new, because Kubernetes refuses revision 0.
    */
   async prepare(): Promise<void> {
-    await (this.machine.revision === 0 ? this.#begin() : this.tryToBegin());
+    await (this.machine.revision === 0
+      ? this.#identify()
+      : this.tryToIdentify());
   }
 
   /** Gives the cluster its id, unless that fails for lack of a quorum. */
-  async tryToBegin(): Promise<void> {
+  async tryToIdentify(): Promise<void> {
     if (this.machine.id !== 0 || this.group.status().leader === null) return;
-    await this.#begin().catch(() => {});
+    await this.#identify().catch(() => {});
   }
 
   /** Waits until this member has all acknowledged writes. */
@@ -103,11 +105,11 @@ export class EtcdStore {
    * `clusterId` of the library cannot be this id, because a new cluster with the
    * same members has the same one.
    */
-  #begin(): Promise<unknown> {
-    return this.#beginning ??= this.group.propose(
+  #identify(): Promise<unknown> {
+    return this.#identifying ??= this.group.propose(
       { type: "identify", id: randomId() },
       { timeoutMs: this.timeoutMs },
-    ).finally(() => this.#beginning = undefined);
+    ).finally(() => this.#identifying = undefined);
   }
 }
 

@@ -11,7 +11,7 @@ import {
   toSortRange,
 } from "../internal/server.ts";
 import { etcdError } from "./errors.ts";
-import { keyOf, rangeOf } from "./keys.ts";
+import { parseKey, parseRange } from "./keys.ts";
 import type { Message } from "./messages.ts";
 
 /** Maximum number of operations, including those of inner transactions. */
@@ -25,7 +25,7 @@ interface Writes {
 
 /** @throws {EtcdError} `InvalidArgument` if a transaction has too many operations. */
 export function checkSize(request: Message<"TxnRequest">): void {
-  if (countOf(request, KV_LIMITS.maxTxnSteps) > MAX_OPERATIONS) {
+  if (countOperations(request, KV_LIMITS.maxTxnSteps) > MAX_OPERATIONS) {
     throw etcdError("tooManyOperations");
   }
 }
@@ -35,7 +35,7 @@ export function checkSize(request: Message<"TxnRequest">): void {
  * sizes of its inner transactions. Throws if the longest lists of a transaction
  * and of all transactions around it have more than `most` items in total.
  */
-function countOf(
+function countOperations(
   { compare, failure, success }: Message<"TxnRequest">,
   most: number,
 ): number {
@@ -43,7 +43,9 @@ function countOf(
   if (length > most) throw etcdError("tooManyOperations");
   let count = length;
   for (const { requestTxn } of [...success, ...failure]) {
-    if (requestTxn !== undefined) count += countOf(requestTxn, most - length);
+    if (requestTxn !== undefined) {
+      count += countOperations(requestTxn, most - length);
+    }
   }
   return count;
 }
@@ -59,7 +61,7 @@ function countOf(
 export function checkWrites(requests: readonly Message<"RequestOp">[]): Writes {
   const puts = new Set<string>();
   const deletes = requests.flatMap(({ requestDeleteRange: removal }) => {
-    const range = removal && rangeOf(removal.key, removal.rangeEnd);
+    const range = removal && parseRange(removal.key, removal.rangeEnd);
     return range === undefined || range.end === null
       ? []
       : [toSortRange(range)];
@@ -78,7 +80,7 @@ export function checkWrites(requests: readonly Message<"RequestOp">[]): Writes {
     deletes.push(...branches.flatMap(({ deletes }) => deletes));
   }
   for (const { requestPut: put } of requests) {
-    if (put !== undefined) add(toSortKey(keyOf(put.key)));
+    if (put !== undefined) add(toSortKey(parseKey(put.key)));
   }
   return { puts: [...puts], deletes };
 }

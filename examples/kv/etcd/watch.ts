@@ -17,7 +17,7 @@ import {
   toSortRange,
 } from "../internal/server.ts";
 import { etcdError } from "./errors.ts";
-import { rangeOf } from "./keys.ts";
+import { parseRange } from "./keys.ts";
 import { compactedAt } from "./kv.ts";
 import type { Message, Reply } from "./messages.ts";
 import {
@@ -212,10 +212,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     const concerns = (watch: Watch) =>
       keys === null || keys.some((key) => contains(watch.range, key)) ||
       this.#needsProgress(watch, revision);
-    if (
-      this.#queued === 0 && this.last >= after &&
-      ![...this.#watches.values()].some(concerns)
-    ) {
+    const isUpToDate = this.#queued === 0 && this.last >= after;
+    if (isUpToDate && ![...this.#watches.values()].some(concerns)) {
       this.last = this.#flushed = revision;
     } else if (!this.#isWoken) {
       this.#isWoken = true;
@@ -239,15 +237,16 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
         if (this.#remove(watchId)) {
           await this.#send({ watchId, canceled: true });
         }
-      } else if (
-        progressRequest !== undefined && this.#watches.size > 0 &&
-        [...this.#watches.values()].every((watch) =>
-          this.last >= watch.progressFrom
-        )
-      ) {
+      } else if (progressRequest !== undefined && this.#canReportProgress()) {
         await this.#send({ watchId: NO_WATCH });
       }
     });
+  }
+
+  #canReportProgress(): boolean {
+    const watches = [...this.#watches.values()];
+    return watches.length > 0 &&
+      watches.every((watch) => this.last >= watch.progressFrom);
   }
 
   requestsEnded(): void {
@@ -309,7 +308,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
 
   async #create(request: Message<"WatchCreateRequest">): Promise<void> {
     const { filters, key, rangeEnd, startRevision, watchId } = request;
-    const range = rangeOf(key.length === 0 ? ZERO : key, rangeEnd);
+    const range = parseRange(key.length === 0 ? ZERO : key, rangeEnd);
     const reason = startRevision < 0
       ? etcdError("compacted").message
       : this.#watches.has(watchId) && watchId !== 0

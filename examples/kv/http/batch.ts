@@ -109,7 +109,7 @@ async function writeAll(
       commands.push(allowed(parse(() => decodeCommand(operation))));
       refusals.push(null);
     } catch (error) {
-      refusals.push(refusalOf(error));
+      refusals.push(toRefusal(error));
     }
     bytes += operation.length;
     if (bytes < STEP_BYTES) continue;
@@ -119,7 +119,7 @@ async function writeAll(
   if (commands.length === 0) return refusals;
   const result = await write(c, { type: "batch", commands }, {}, once);
   const results = expect(result, "batch").results.map((each) =>
-    each.type === "full" ? refusalOf(storeFull()) : each
+    each.type === "full" ? toRefusal(storeFull()) : each
   ).values();
   return refusals.map((refusal) => refusal ?? results.next().value ?? null);
 }
@@ -143,24 +143,24 @@ async function readAll(
     }
     try {
       const question = parse(() => decodeQuery(operation));
-      const answer = await answerOf(c, question, serving);
+      const answer = await answerQuery(c, question, serving);
       serving = { consistency: "stale" };
       outcomes.push(answer);
-      bytes += sizeOf(answer);
+      bytes += estimateSize(answer);
       const { revision = Infinity } = "revision" in question ? question : {};
       const isPast = revision < c.get("store").machine.revision;
       if (isPast) bytes += PAST_BYTES;
       // A list can take milliseconds.
       if (isPast || answer.type !== "get") await sleep(0);
     } catch (error) {
-      outcomes.push(refusalOf(error));
+      outcomes.push(toRefusal(error));
     }
   }
   return outcomes;
 }
 
 /** @throws {Problem} 400, if clients may not send the query. */
-async function answerOf(
+async function answerQuery(
   c: KvContext,
   query: KvQuery,
   serving: Serving,
@@ -186,7 +186,7 @@ async function answerOf(
 }
 
 /** Returns the approximate size of an answer in bytes. */
-function sizeOf(answer: BatchAnswer): number {
+function estimateSize(answer: BatchAnswer): number {
   if (answer.type === "leaseIds") return LIST_BYTES + 9 * answer.leases.length;
   if (answer.type === "leases") {
     return answer.leases.flatMap(({ keys }) => keys)
@@ -250,7 +250,7 @@ function parse<T>(decode: () => T): T {
  * Describes why an operation was refused. Throws the error again if it is not a
  * {@linkcode Problem}, because it then concerns the whole batch.
  */
-function refusalOf(error: unknown): KvRefusal {
+function toRefusal(error: unknown): KvRefusal {
   if (!(error instanceof Problem)) throw error;
   const { code, message } = error;
   return { type: "refused", code, message };

@@ -28,8 +28,8 @@ interface Reading {
   /** Fails the request. The rest of the body is ignored. */
   readonly abort: (problem: Problem) => void;
   /** Maximum length of the body. */
-  readonly mostBytes: number;
-  /** True if the request declares `mostBytes` as its length. */
+  readonly maxBytes: number;
+  /** True if the request declares `maxBytes` as its length. */
   readonly hasLength: boolean;
   /** The received bytes, followed by free space. All of it uses the budget. */
   buffer: Uint8Array<ArrayBuffer>;
@@ -96,18 +96,18 @@ export class BodyReader {
   ): Promise<Uint8Array<ArrayBuffer>> {
     checkBodyHeaders(request.headers);
     const header = request.headers.get("content-length");
-    const mostBytes = header === null ? limit : Number(header);
-    if (Number.isNaN(mostBytes)) {
+    const maxBytes = header === null ? limit : Number(header);
+    if (Number.isNaN(maxBytes)) {
       throw unreadable(`Content-Length is "${header}", expected one number`);
     }
-    if (mostBytes > limit) throw tooLarge(limit);
+    if (maxBytes > limit) throw tooLarge(limit);
     const body = incoming ?? Readable.from(request.body ?? []);
     if (body.destroyed) throw unreadable("the connection is closed");
     return await new Promise((resolve, abort) => {
       const timeOut = () => this.#giveUp(reading, bodyTimeout(this.#timeoutMs));
       const reading: Reading = {
         abort,
-        mostBytes,
+        maxBytes,
         hasLength: header !== null,
         buffer: NO_BYTES,
         length: 0,
@@ -139,16 +139,16 @@ export class BodyReader {
    */
   #add(reading: Reading, chunk: Uint8Array): void {
     reading.receivedAt = performance.now();
-    const { buffer, hasLength, length, mostBytes } = reading;
+    const { buffer, hasLength, length, maxBytes } = reading;
     const wanted = length + chunk.length;
-    if (wanted > mostBytes) return this.#giveUp(reading, tooLarge(mostBytes));
+    if (wanted > maxBytes) return this.#giveUp(reading, tooLarge(maxBytes));
     if (wanted > buffer.length) {
-      const room = hasLength && mostBytes <= 2 * wanted
-        ? mostBytes
-        : Math.min(mostBytes, Math.max(wanted, 2 * buffer.length));
+      const room = hasLength && maxBytes <= 2 * wanted
+        ? maxBytes
+        : Math.min(maxBytes, Math.max(wanted, 2 * buffer.length));
       // A small body that is complete frees its memory at once, so slow clients
       // must not keep it out.
-      if (hasLength && wanted === mostBytes && wanted <= SMALL_BYTES) {
+      if (hasLength && wanted === maxBytes && wanted <= SMALL_BYTES) {
         this.#heldBytes += room - buffer.length;
       } else if (!this.#hold(reading, room)) return;
       reading.buffer = new Uint8Array(room);
@@ -164,18 +164,18 @@ export class BodyReader {
    */
   #hold(reading: Reading, bytes: number): boolean {
     const addedBytes = bytes - reading.buffer.length;
-    const mostBytes = bytes <= SMALL_BYTES
+    const maxBytes = bytes <= SMALL_BYTES
       ? this.#budgetBytes
       : this.#budgetBytes * (1 - SMALL_SHARE);
     const latest = reading.receivedAt - STALLED_MS;
     for (const other of this.#waiting) {
-      if (this.#heldBytes + addedBytes <= mostBytes) break;
+      if (this.#heldBytes + addedBytes <= maxBytes) break;
       if (other.length > 0 && other.receivedAt < latest) {
-        this.#giveUp(other, overloaded(mostBytes));
+        this.#giveUp(other, overloaded(maxBytes));
       }
     }
-    if (this.#heldBytes + addedBytes > mostBytes) {
-      this.#giveUp(reading, overloaded(mostBytes));
+    if (this.#heldBytes + addedBytes > maxBytes) {
+      this.#giveUp(reading, overloaded(maxBytes));
       return false;
     }
     this.#heldBytes += addedBytes;
@@ -257,11 +257,11 @@ function unsupported(
   );
 }
 
-function tooLarge(mostBytes: number): Problem {
+function tooLarge(maxBytes: number): Problem {
   return new Problem(
     413,
     "tooLarge",
-    `Cannot accept the body: it has more than ${mostBytes} bytes`,
+    `Cannot accept the body: it has more than ${maxBytes} bytes`,
   );
 }
 

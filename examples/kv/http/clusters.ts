@@ -15,7 +15,7 @@ import {
   refuseOtherMethods,
   streams,
 } from "../internal/server.ts";
-import { conditionHeaders, conditionOf, withoutTags } from "./conditions.ts";
+import { conditionHeaders, toExpectation, withoutTags } from "./conditions.ts";
 import { GROUP_NUMBER } from "./group_stores.ts";
 import { groupChanges } from "./groups.ts";
 import { requireAdmin, withStore } from "./middleware.ts";
@@ -107,7 +107,12 @@ clusterKeys.define({
 }, async (c) => {
   const header = c.req.valid("header");
   const { key, value } = c.req.valid("query");
-  const put = { type: "put", key, value, expect: conditionOf(header) } as const;
+  const put = {
+    type: "put",
+    key,
+    value,
+    expect: toExpectation(header),
+  } as const;
   expect(await write(c, put, {}, header["idempotency-key"]), "put");
   return c.text("completed:OK");
 });

@@ -39,7 +39,7 @@ export function matches(tags: Tags, revision: number): boolean {
 }
 
 /** Returns the condition of a write. With two headers, both must hold. */
-export function conditionOf(
+export function toExpectation(
   headers: z.infer<typeof conditionHeaders>,
 ): KvExpectation | undefined {
   const { "if-match": match, "if-none-match": none } = headers;
@@ -63,7 +63,7 @@ export const withoutTags: MiddlewareHandler = createMiddleware((c, next) => {
     "if-none-match": c.req.header("if-none-match"),
   });
   refuseInvalid({ ...result, target: "header" }, c);
-  if (conditionOf(result.data ?? {})?.type !== "oneOf") return next();
+  if (toExpectation(result.data ?? {})?.type !== "oneOf") return next();
   throw new Problem(
     412,
     "preconditionFailed",

@@ -68,7 +68,7 @@ interface Connection {
 }
 
 /** Returns how many of these connections are reserved for health checks. */
-export function reservedOf(maxConnections: number): number {
+export function reservedConnections(maxConnections: number): number {
   return Math.min(Math.floor(maxConnections / 4), MAX_RESERVED);
 }
 
@@ -97,7 +97,9 @@ export class Connections {
   /** Creates an instance without connections. */
   constructor(limits: ConnectionLimits) {
     const { admitsHealthChecks, maxConnections } = this.#limits = limits;
-    this.#maxReserved = admitsHealthChecks ? reservedOf(maxConnections) : 0;
+    this.#maxReserved = admitsHealthChecks
+      ? reservedConnections(maxConnections)
+      : 0;
   }
 
   /** Number of open connections. */
@@ -229,12 +231,12 @@ export class Connections {
     if (bytes < LARGE_BYTES) return true;
     const now = performance.now();
     // A single response may exceed the limit, or it could never be sent.
-    const mostBytes = Math.max(this.#limits.maxUnreadBytes - bytes, 0);
+    const maxBytes = Math.max(this.#limits.maxUnreadBytes - bytes, 0);
     for (const [socket, { since }] of this.#unread) {
-      if (this.#unreadBytes <= mostBytes || now - since < STALLED_MS) break;
+      if (this.#unreadBytes <= maxBytes || now - since < STALLED_MS) break;
       this.#evict(socket);
     }
-    if (this.#unreadBytes > mostBytes) return false;
+    if (this.#unreadBytes > maxBytes) return false;
     const { socket } = response.req;
     // A client that is gone does not get the response.
     if (this.#open.get(socket)?.responses[0] !== response) return true;

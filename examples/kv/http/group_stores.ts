@@ -13,7 +13,7 @@ import {
   unavailable,
 } from "../internal/server.ts";
 import { hasStarted, startRevisions } from "./group_revisions.ts";
-import { clusterOf } from "./receiver.ts";
+import { formatClusterId } from "./receiver.ts";
 import { type KvGroup, KvStore } from "./store.ts";
 
 /** The first group of a server, which lists the others. */
@@ -45,7 +45,7 @@ export class GroupStores {
   /** The id of the cluster. */
   get cluster(): string {
     const { clusterId } = this.catalog.member.status().conf;
-    return clusterOf(clusterId, this.#deployment);
+    return formatClusterId(clusterId, this.#deployment);
   }
 
   /** Adds the first group, and resumes the requests that wait for it. */

@@ -22,11 +22,11 @@ export function detectHttpVersion(
 ): void {
   let start = "";
   const chunks: Uint8Array[] = [];
-  const look = (chunk: Uint8Array) => {
+  const onData = (chunk: Uint8Array) => {
     chunks.push(chunk);
     start += String.fromCharCode(...chunk.subarray(0, START_BYTES));
     if (start.length < START_BYTES) return;
-    socket.off("data", look);
+    socket.off("data", onData);
     socket.pause();
     // Put the bytes back now. If the stream ends first, it no longer accepts
     // them.
@@ -38,5 +38,5 @@ export function detectHttpVersion(
       socket.resume();
     }, 0);
   };
-  socket.on("data", look);
+  socket.on("data", onData);
 }

@@ -7,7 +7,7 @@ import { KV_LIMITS, type KvPut } from "@balsa/raft/machines/kv";
 import * as z from "zod";
 import { Problem, refuseOtherMethods, returns } from "../internal/server.ts";
 import { nextTask } from "../util/pause.ts";
-import { conditionHeaders, conditionOf, matches } from "./conditions.ts";
+import { conditionHeaders, matches, toExpectation } from "./conditions.ts";
 import { withStore } from "./middleware.ts";
 import { read, write } from "./operations.ts";
 import { conflict, expect } from "./problems.ts";
@@ -141,7 +141,7 @@ keys.define({
   const { key } = c.req.valid("param");
   const query = c.req.valid("query");
   const header = c.req.valid("header");
-  const [condition, { lease }] = [conditionOf(header), query];
+  const [condition, { lease }] = [toExpectation(header), query];
   // An undefined field would need space in each entry of the log.
   const put: KvPut = {
     type: "put",
@@ -165,7 +165,11 @@ keys.define({
 }, async (c) => {
   const { key } = c.req.valid("param");
   const header = c.req.valid("header");
-  const command = { type: "delete", key, expect: conditionOf(header) } as const;
+  const command = {
+    type: "delete",
+    key,
+    expect: toExpectation(header),
+  } as const;
   const once = header["idempotency-key"];
   const result = await write(c, command, c.req.valid("query"), once);
   const { deleted, revision } = expect(result, "delete");

@@ -73,7 +73,7 @@ export async function takeLock(
     if (key === undefined) continue;
     // An earlier response may have told the client that it holds the lock.
     if (formerHolders(machine, name).some((one) => one.lease === lease)) {
-      const owner = ownerOf(machine, name);
+      const owner = findOwner(machine, name);
       const problem = owner === undefined
         ? lockLost(name)
         : locked(name, owner);
@@ -111,7 +111,7 @@ async function waitForLock(
   const { deadline, leaving, name, store: { machine } } = request;
   for (let renewals = 0;; renewals++) {
     const token = machine.tokenOf(lease);
-    const owner = ownerOf(machine, name) ?? "";
+    const owner = findOwner(machine, name) ?? "";
     if (leaving.aborted) return await abandonWait(request, lease, owner);
     const leftMs = Math.max(0, deadline - performance.now());
     if (token === undefined && leftMs === 0) {
@@ -141,7 +141,7 @@ async function abandonWait(
   // A client with an `Idempotency-Key` keeps its place in the queue, because it
   // can retry on another member.
   if (key !== undefined) throw withOutcome(problem(), "unknown");
-  await settle(request, { type: "revoke", lease });
+  await proposeWithRetry(request, { type: "revoke", lease });
   throw problem();
 }
 
@@ -153,12 +153,14 @@ async function timeOut(
 ): Promise<void> {
   const revoke = { type: "revoke", lease, waiting: true } as const;
   if (request.key === undefined) {
-    if ((await settle(request, revoke)).type === "revoke") throw problem;
+    if ((await proposeWithRetry(request, revoke)).type === "revoke") {
+      throw problem;
+    }
     return;
   }
   // `renewals` makes this a no-op if another request with the same key has
   // renewed the lease. The client then stays queued for about two seconds.
-  const result = await settle(request, { ...revoke, renewals });
+  const result = await proposeWithRetry(request, { ...revoke, renewals });
   if (result.type === "revoke") throw problem;
   if (!await holds(request, lease)) throw withOutcome(problem, "unknown");
 }
@@ -180,7 +182,7 @@ async function holds(
 
 /** Renews a lease. Returns false if it has ended. */
 async function renew(request: LockRequest, lease: number): Promise<boolean> {
-  const result = await settle(request, { type: "renew", lease });
+  const result = await proposeWithRetry(request, { type: "renew", lease });
   return result.type !== "noSuchLease";
 }
 
@@ -188,7 +190,7 @@ async function renew(request: LockRequest, lease: number): Promise<boolean> {
  * Proposes a command for a client that has asked for a lock. If the group cannot
  * write, tries again as long as the client waits.
  */
-async function settle(
+async function proposeWithRetry(
   { deadline, leaving, store }: LockRequest,
   command: KvCommand,
 ): Promise<KvResult> {
@@ -208,7 +210,7 @@ async function settle(
 }
 
 /** Returns the name of a lock's owner, as far as this member knows. */
-function ownerOf(machine: KvMachine, name: string): string | undefined {
+function findOwner(machine: KvMachine, name: string): string | undefined {
   const answer = machine.query({ type: "lock", name });
   return answer.type === "lock" ? answer.holder?.owner : undefined;
 }

@@ -143,7 +143,7 @@ locks.define({
 }, async (c) => {
   const { name } = c.req.valid("param");
   const { token } = c.req.valid("json");
-  const holder = await holderOf(c, name);
+  const holder = await readHolder(c, name);
   if (holder?.token !== token) throw lockLost(name);
   const { lease, owner } = holder;
   // A retry must renew the lease again, so the `Idempotency-Key` is ignored.
@@ -167,7 +167,7 @@ locks.define({
   const { name } = c.req.valid("param");
   const { token, ...query } = c.req.valid("query");
   const once = c.req.valid("header")["idempotency-key"];
-  const holder = await holderOf(c, name);
+  const holder = await readHolder(c, name);
   // The client may retry a request that has already released the lock.
   const holders = holder?.token === token
     ? [holder]
@@ -201,7 +201,7 @@ function countWaiting(c: KvContext, key?: IdempotencyKey): () => void {
  * Returns the holder of a lock before a write. The machine of this member then
  * contains all acknowledged writes.
  */
-async function holderOf(
+async function readHolder(
   c: KvContext,
   name: string,
 ): Promise<KvLockHolder | null> {

@@ -17,13 +17,13 @@ import type { KvContext, KvEnv } from "./context.ts";
 import { FIRST_GROUP, GROUP_NUMBER } from "./group_stores.ts";
 import {
   findMismatch,
+  formatMemberName,
   MISDIRECTED,
-  nameOf,
+  parseReceiver,
   RECEIVER,
-  receiverOf,
   SENDER,
 } from "./receiver.ts";
-import { targetOf } from "./target.ts";
+import { requestTarget } from "./target.ts";
 
 type Middleware = MiddlewareHandler<KvEnv>;
 
@@ -52,10 +52,10 @@ export const defaultHeaders: Middleware = createMiddleware(async (c, next) => {
 
 /** Refuses a request that names another member as its receiver. */
 export const checkReceiver: Middleware = createMiddleware(async (c, next) => {
-  const receiver = receiverOf(targetOf(c.req.raw, c.env));
+  const receiver = parseReceiver(requestTarget(c.req.raw, c.env));
   if (receiver === undefined) return await next();
   const { group: { id } } = await c.env.groups.first();
-  const name = nameOf({ id, cluster: c.env.groups.cluster });
+  const name = formatMemberName({ id, cluster: c.env.groups.cluster });
   const who = findMismatch(receiver, name);
   c.header(SENDER, name);
   if (who !== undefined) {

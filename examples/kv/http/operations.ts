@@ -22,7 +22,7 @@ import type { KvContext } from "./context.ts";
 import { expect } from "./problems.ts";
 import { addressTo } from "./receiver.ts";
 import type { IdempotencyKey } from "./schemas.ts";
-import { targetOf } from "./target.ts";
+import { requestTarget } from "./target.ts";
 
 /** The query parameters that say where and how a request is served. */
 export interface Serving {
@@ -44,7 +44,7 @@ export async function write(
   const propose = () => c.get("store").propose(command, once, forward !== "no");
   const result = await (forward === "no" ? onLeader(c, propose) : propose());
   // A batch reserves the exact size of its response.
-  if (result.type !== "batch") reserve(c, sizeOf(result), "unknown");
+  if (result.type !== "batch") reserve(c, estimateSize(result), "unknown");
   return result;
 }
 
@@ -74,7 +74,7 @@ export async function read<Query extends KvQuery>(
       c.header("balsa-age-ms", `${ageMs}`);
     }
   }
-  reserve(c, sizeOf(answer));
+  reserve(c, estimateSize(answer));
   return answer;
 }
 
@@ -122,7 +122,7 @@ export function redirectToLeader(c: KvContext): void {
   const address = members.find((member) => member.id === id)?.clientAddress;
   if (role === "leader" || id === null || !address) return;
   const { cluster } = c.env.groups;
-  const target = addressTo(targetOf(c.req.raw, c.env), { id, cluster });
+  const target = addressTo(requestTarget(c.req.raw, c.env), { id, cluster });
   const scheme = SCHEME.test(address) ? "" : "http://";
   throw new Problem(
     307,
@@ -152,7 +152,7 @@ export function reserve(
 }
 
 /** Returns the approximate size of the response with this content, in bytes. */
-function sizeOf(content: KvAnswer | KvResult): number {
+function estimateSize(content: KvAnswer | KvResult): number {
   switch (content.type) {
     case "get":
       return content.item?.value.length ?? 0;

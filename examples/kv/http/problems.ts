@@ -26,7 +26,7 @@ export function expect<Found extends Outcome, Type extends Found["type"]>(
   type: Type,
 ): Extract<Found, { type: Type }> {
   if (hasType(outcome, type)) return outcome;
-  throw problemOf(outcome);
+  throw toProblem(outcome);
 }
 
 function hasType<Found extends Outcome, Type extends Found["type"]>(
@@ -36,7 +36,7 @@ function hasType<Found extends Outcome, Type extends Found["type"]>(
   return outcome.type === type;
 }
 
-function problemOf(outcome: Outcome): Error {
+function toProblem(outcome: Outcome): Error {
   switch (outcome.type) {
     case "conflict":
       return conflict(outcome.revision);

@@ -22,7 +22,7 @@ const PARAMETER = /[?&]receiver=([^&]*)/;
 /** Identifies a member among those of all clusters. */
 export interface MemberName {
   readonly id: number;
-  /** See {@linkcode clusterOf}. */
+  /** See {@linkcode formatClusterId}. */
   readonly cluster: string;
 }
 
@@ -30,7 +30,7 @@ export interface MemberName {
  * Returns the id of a cluster. Several clusters may have the default name of the
  * deployment, so the id includes the `clusterId` of the first group.
  */
-export function clusterOf(clusterId: number, deployment = ""): string {
+export function formatClusterId(clusterId: number, deployment = ""): string {
   // URL parsers would encode an apostrophe on the way.
   return `${clusterId}.${
     encodeURIComponent(deployment).replaceAll("'", "%27")
@@ -38,7 +38,7 @@ export function clusterOf(clusterId: number, deployment = ""): string {
 }
 
 /** Returns the text for a member in the parameter and in the header. */
-export function nameOf({ cluster, id }: MemberName): string {
+export function formatMemberName({ cluster, id }: MemberName): string {
   return `${id}.${cluster}`;
 }
 
@@ -47,17 +47,19 @@ export function addressTo(target: string, member: MemberName): string {
   const start = target.includes("?") ? target.indexOf("?") : target.length;
   const others = target.slice(start + 1).split("&")
     .filter((pair) => pair !== "" && !pair.startsWith(`${RECEIVER}=`));
-  const query = [...others, `${RECEIVER}=${nameOf(member)}`].join("&");
+  const query = [...others, `${RECEIVER}=${formatMemberName(member)}`].join(
+    "&",
+  );
   return `${target.slice(0, start)}?${query}`;
 }
 
 /** Returns the receiver that a path and query name, if any. */
-export function receiverOf(target: string): string | undefined {
+export function parseReceiver(target: string): string | undefined {
   return target.includes("?") ? PARAMETER.exec(target)?.[1] : undefined;
 }
 
 /**
- * Compares two results of {@linkcode nameOf}. Describes the `actual` member if it
+ * Compares two results of {@linkcode formatMemberName}. Describes the `actual` member if it
  * is not the expected one, and returns `undefined` otherwise.
  */
 export function findMismatch(
@@ -90,7 +92,7 @@ export async function askMember(
   const sender = response.headers.get(SENDER);
   const who = sender === null
     ? "another program"
-    : findMismatch(nameOf(member), sender);
+    : findMismatch(formatMemberName(member), sender);
   if (who === undefined) return response;
   await response.body?.cancel();
   const { host } = new URL(url);

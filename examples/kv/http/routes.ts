@@ -15,7 +15,7 @@ import { messageOf, Problem, refuseInvalid } from "../internal/server.ts";
 import { parseJson } from "../util/json.ts";
 import type { KvContext, KvEnv } from "./context.ts";
 import { redirectToLeader } from "./operations.ts";
-import { queryOf, targetOf } from "./target.ts";
+import { parseQuery, requestTarget } from "./target.ts";
 
 interface BodyLimit {
   /** Default: the length of the longest value that clients may write. */
@@ -78,7 +78,7 @@ function validateHead({ request = {} }: Route): MiddlewareHandler<KvEnv> {
     : [];
   return (c, next) => {
     if (params) validate(c, "param", params, c.req.param());
-    validate(c, "query", query, queryOf(targetOf(c.req.raw, c.env)));
+    validate(c, "query", query, parseQuery(requestTarget(c.req.raw, c.env)));
     if (headers instanceof z.ZodObject) {
       const sent: Record<string, string | undefined> = {};
       for (const name of names) sent[name] = c.req.header(name);
@@ -101,7 +101,7 @@ function validateBody(
     c.set("body", body);
     if (schema instanceof z.ZodType) {
       const isOmitted = body.length === 0 && declared.required === false;
-      validate(c, "json", schema, isOmitted ? {} : jsonOf(body, maxParts));
+      validate(c, "json", schema, isOmitted ? {} : parseBody(body, maxParts));
     }
     await next();
   };
@@ -114,11 +114,11 @@ function validate(
   input: unknown,
 ): void {
   const result = schema.safeParse(input);
-  if (result.success) c.req.addValidatedData(target, Object(result.data));
+  if (result.success) c.req.addValidatedData(target, result.data ?? {});
   else refuseInvalid({ success: false, error: result.error, target }, c);
 }
 
-function jsonOf(body: Uint8Array, maxParts?: number): unknown {
+function parseBody(body: Uint8Array, maxParts?: number): unknown {
   try {
     return parseJson(body, maxParts);
   } catch (error) {

@@ -149,7 +149,7 @@ export function idBody(lease: KvLeaseId): number | string {
 }
 
 /** Returns the name of the lock with this key, or `undefined` for other keys. */
-export function lockOf(key: string): string | undefined {
+export function parseLockKey(key: string): string | undefined {
   return key.startsWith(LOCKS) ? key.slice(LOCKS.length) : undefined;
 }
 

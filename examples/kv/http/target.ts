@@ -16,7 +16,7 @@ const NAMED = /^(?:\/groups\/[^/]+)?\/(?:kv|locks)\//;
 const MALFORMED = /[^\x21-\x7e]|%(?![\da-f]{2})/i;
 
 /** Returns the path and the query of a request. */
-export function targetOf(request: Request, env?: RequestEnv): string {
+export function requestTarget(request: Request, env?: RequestEnv): string {
   const sent = env?.target ?? request.url;
   if (sent.startsWith("/")) return sent;
   const slash = sent.indexOf("/", sent.indexOf("://") + 3);
@@ -31,7 +31,7 @@ export function getPath(
   request: Request,
   options?: { readonly env?: RequestEnv | undefined },
 ): string {
-  const [path = ""] = targetOf(request, options?.env).split("?", 1);
+  const [path = ""] = requestTarget(request, options?.env).split("?", 1);
   return path.includes("%") && NAMED.test(path)
     ? path.replaceAll("%", "%25")
     : path;
@@ -54,7 +54,7 @@ export function decode(text: string): string | undefined {
  *
  * @throws {Problem} 400, if a parameter is repeated or badly encoded.
  */
-export function queryOf(target: string): Record<string, string> {
+export function parseQuery(target: string): Record<string, string> {
   const start = target.indexOf("?") + 1;
   if (start === 0) return {};
   const query = new Map<string, string>();

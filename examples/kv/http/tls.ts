@@ -46,7 +46,7 @@ export class TlsHandshakes {
   readonly #tls: () => ServerCertificate;
   readonly #clientCa: (() => string) | undefined;
   readonly #trust = new PeerTrust();
-  /** The running handshakes, by {@linkcode nameOf} their connection. */
+  /** The running handshakes, by {@linkcode connectionKey} their connection. */
   readonly #running = new Map<string, Secured>();
   /** What the trust in each open connection depends on. */
   readonly #trusted = new Map<TLSSocket, { ca: string; end: number }>();
@@ -61,7 +61,7 @@ export class TlsHandshakes {
 
   /** Begins a handshake. The caller limits its time. */
   start(socket: Socket, secured: Secured): void {
-    const name = nameOf(socket);
+    const name = connectionKey(socket);
     this.#running.set(name, secured);
     socket.once("close", () => {
       if (this.#running.get(name) === secured) this.#running.delete(name);
@@ -104,7 +104,7 @@ export class TlsHandshakes {
         { ...trustOptions(ca ?? ""), requestCert: true },
       rejectUnauthorized: false,
     }, (socket) => {
-      const secured = this.#running.get(nameOf(socket));
+      const secured = this.#running.get(connectionKey(socket));
       if (secured === undefined) return void socket.destroy();
       secured(socket, ca === undefined ? null : this.#check(socket, ca));
     });
@@ -123,6 +123,8 @@ export class TlsHandshakes {
 }
 
 /** Returns a name that a TLS socket shares with the socket below it. */
-function nameOf({ localAddress, remoteAddress, remotePort }: Socket): string {
+function connectionKey(
+  { localAddress, remoteAddress, remotePort }: Socket,
+): string {
   return `${localAddress} ${remoteAddress} ${remotePort}`;
 }

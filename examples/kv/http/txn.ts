@@ -21,8 +21,8 @@ import { expect } from "./problems.ts";
 import { Routes } from "./routes.ts";
 import {
   isWritable,
-  lockOf,
   MAX_VALUE_BYTES,
+  parseLockKey,
   writeHeaders,
   writeQuery,
 } from "./schemas.ts";
@@ -98,7 +98,7 @@ export function checkStep(step: KvKeyOperation, code = "badRequest"): void {
   const { key, type } = step;
   if (type === "put") checkValue(step.value);
   if (type === "put" ? isWritable(key) : isKvKey(key)) return;
-  if (type === "get" && lockOf(key) !== undefined) return;
+  if (type === "get" && parseLockKey(key) !== undefined) return;
   const why = type === "put"
     ? "is reserved, too long, or not plain UTF-8"
     : "is reserved";

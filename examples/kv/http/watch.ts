@@ -49,18 +49,18 @@ export interface WatchRequest extends KvWatchFilter {
     | undefined;
 }
 
-const DEFAULT_MOST = 5_000;
+const DEFAULT_MAX_WATCHES = 5_000;
 /**
  * The member keeps the keys of a stream in memory. So for `maxWatches`, a stream
  * counts once for each part of its request with this size.
  */
-const BYTES_PER_PLACE = 16 << 10;
+const BYTES_PER_SLOT = 16 << 10;
 /**
  * Until the history is full, its length is unknown. A quiet stream then gets a
  * new event id after this many revisions.
  */
 const PROGRESS_REVISIONS = 1_000;
-const DEFAULT_MOST_BYTES = 128 << 20;
+const DEFAULT_MAX_BYTES = 128 << 20;
 /**
  * If a client leaves this many bytes unread, it gets no more events until it
  * reads.
@@ -156,8 +156,8 @@ interface Watcher {
 
 /** The watches of a server. */
 export class Watches {
-  readonly #most: number;
-  readonly #mostBytes: number;
+  readonly #maxWatches: number;
+  readonly #maxBytes: number;
   readonly #commentMs: number;
   /** Clients with unread data. */
   readonly #readers = new Set<Watcher>();
@@ -172,7 +172,7 @@ export class Watches {
   /** Clients that must read more before they get further events. */
   readonly #full = new Set<Watcher>();
   /** How much of `maxWatches` the streams use. */
-  #places = 0;
+  #slots = 0;
   /** Number of clients that wait for a lock. */
   lockCount = 0;
   #isClosed = false;
@@ -180,8 +180,8 @@ export class Watches {
 
   /** The limits apply to all watches together. */
   constructor(limits: WatchLimits = {}) {
-    this.#most = limits.maxWatches ?? DEFAULT_MOST;
-    this.#mostBytes = limits.maxWatchBytes ?? DEFAULT_MOST_BYTES;
+    this.#maxWatches = limits.maxWatches ?? DEFAULT_MAX_WATCHES;
+    this.#maxBytes = limits.maxWatchBytes ?? DEFAULT_MAX_BYTES;
     this.#commentMs = limits.watchCommentMs ?? DEFAULT_COMMENT_MS;
   }
 
@@ -285,10 +285,10 @@ export class Watches {
 
   /** @throws {Problem} 503, if there are too many clients. */
   #checkRoom(action: string): void {
-    if (this.#places + this.lockCount < this.#most) return;
+    if (this.#slots + this.lockCount < this.#maxWatches) return;
     throw unavailable(
       "overloaded",
-      `Cannot ${action}: ${this.#most} clients watch or wait for locks already, which is the limit`,
+      `Cannot ${action}: ${this.#maxWatches} clients watch or wait for locks already, which is the limit`,
     );
   }
 
@@ -352,14 +352,14 @@ export class Watches {
   #add(watcher: Watcher): void {
     watcher.feed.watchers.add(watcher);
     watcher.feed.machine.watchers.add(watcher);
-    this.#places += placesOf(watcher);
+    this.#slots += countSlots(watcher);
   }
 
   #remove(watcher: Watcher): void {
     const { commentTimer, ending, machine, watchers } = watcher.feed;
     if (!watchers.delete(watcher)) return;
     machine.watchers.delete(watcher);
-    this.#places -= placesOf(watcher);
+    this.#slots -= countSlots(watcher);
     if (watchers.size > 0) return;
     this.#feeds.delete(machine);
     ending.abort();
@@ -490,7 +490,7 @@ export class Watches {
     this.#unread.set(bytes, clients + 1);
     if (clients === 0) this.#unreadBytes += bytes.length;
     this.#observe(watcher);
-    while (this.#unreadBytes > this.#mostBytes && this.#readers.size > 1) {
+    while (this.#unreadBytes > this.#maxBytes && this.#readers.size > 1) {
       const [first = watcher, ...others] = this.#readers;
       this.#drop(
         others.reduce((a, b) => b.readAt < a.readAt ? b : a, first),
@@ -527,8 +527,8 @@ export class Watches {
   }
 }
 
-function placesOf({ filter: { many } }: Watcher): number {
-  return Math.ceil((many?.bytes ?? 1) / BYTES_PER_PLACE);
+function countSlots({ filter: { many } }: Watcher): number {
+  return Math.ceil((many?.bytes ?? 1) / BYTES_PER_SLOT);
 }
 
 /**

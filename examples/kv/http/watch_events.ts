@@ -10,7 +10,7 @@ import type {
   KvWatchFilter,
 } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
-import { base64, binary, holderBody, lockOf } from "./schemas.ts";
+import { base64, binary, holderBody, parseLockKey } from "./schemas.ts";
 
 /** Approximate number of bytes that are encoded in one step. */
 const STEP_BYTES = 256 << 10;
@@ -113,7 +113,7 @@ export function changeBody(
     | { readonly type: "delete"; readonly key: string },
 ): unknown {
   const { key } = change.type === "put" ? change.item : change;
-  const name = lockOf(key);
+  const name = parseLockKey(key);
   if (name !== undefined) {
     return change.type === "put"
       ? { type: "acquire", ...holderBody(change.item) }

@@ -64,13 +64,13 @@ watches.define({
   const lastId = c.req.valid("header")["last-event-id"];
   const known = lastId ? Number(lastId) : from;
   const { machine } = c.get("store");
-  const wrong = problemOfKeys(keys);
+  const wrong = findKeyProblem(keys);
   if (wrong !== undefined) throw wrong;
   await catchUp(c, [known]);
-  const problem = problemOfStart(known, machine);
+  const problem = findStartProblem(known, machine);
   if (problem !== undefined) throw problem;
   if (c.req.method === "HEAD") return c.body(null, 200, WATCH_HEADERS);
-  const filter = { ...filterOf(keys), isAllowed: tokenCheck(c) };
+  const filter = { ...toFilter(keys), isAllowed: tokenCheck(c) };
   return c.env.watches.open(machine, filter, known ?? machine.revision);
 });
 
@@ -102,9 +102,9 @@ watches.define({
   const accepted: SelectedKeys[] = [];
   const refused: unknown[] = [];
   for (const [at, one] of watches.entries()) {
-    const problem = problemOfKeys(one) ?? problemOfStart(one.from, machine);
+    const problem = findKeyProblem(one) ?? findStartProblem(one.from, machine);
     if (problem === undefined) {
-      accepted.push({ ...filterOf(one), from: one.from ?? newest });
+      accepted.push({ ...toFilter(one), from: one.from ?? newest });
     } else {
       const { code, details, message } = problem;
       refused.push({ watch: at, error: { code, message, ...details } });
@@ -139,13 +139,13 @@ async function catchUp(
   await ask(c, { type: "lock", name: "any" }, { consistency });
 }
 
-function filterOf(
+function toFilter(
   { key, lock, prefix }: z.infer<typeof selected>,
 ): Omit<SelectedKeys, "from"> {
   return { key: lock === undefined ? key : lockKey(lock), prefix };
 }
 
-function problemOfKeys(keys: z.infer<typeof selected>): Problem | undefined {
+function findKeyProblem(keys: z.infer<typeof selected>): Problem | undefined {
   const [issue] = checked.safeParse(keys).error?.issues ?? [];
   if (issue === undefined) return undefined;
   const reason = [...issue.path, issue.message].join(": ");
@@ -155,7 +155,7 @@ function problemOfKeys(keys: z.infer<typeof selected>): Problem | undefined {
   );
 }
 
-function problemOfStart(
+function findStartProblem(
   from: number | null | undefined,
   { oldestRevision, revision }: KvMachine,
 ): Problem | undefined {

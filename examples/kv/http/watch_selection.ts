@@ -6,7 +6,7 @@
 import { createHash } from "node:crypto";
 import type { KvWatchFilter } from "@balsa/raft/machines/kv";
 import { toSortKey } from "../internal/server.ts";
-import { lockOf } from "./schemas.ts";
+import { parseLockKey } from "./schemas.ts";
 
 /** One watch of a stream. Without `key` and `prefix`, it selects all keys. */
 export interface SelectedKeys extends Pick<KvWatchFilter, "key" | "prefix"> {
@@ -49,14 +49,14 @@ export class Selection {
       this.#prefixes.push({ text, from, parent });
     }
     this.#latest = watches.reduce((most, { from }) => Math.max(most, from), 0);
-    this.#earlyName = digestOf(watches);
-    this.#lateName = digestOf(watches.map(({ key, prefix }) => [key, prefix]));
+    this.#earlyName = digest(watches);
+    this.#lateName = digest(watches.map(({ key, prefix }) => [key, prefix]));
   }
 
   /** Returns true if a watch needs a change. O(log n). */
   readonly selects = (key: string, revision: number): boolean => {
     if (revision > (this.#keys.get(key) ?? Infinity)) return true;
-    if (lockOf(key) !== undefined) return false;
+    if (parseLockKey(key) !== undefined) return false;
     const bytes = toSortKey(key);
     // The last prefix that sorts before the key begins with all prefixes of the
     // key.
@@ -90,6 +90,6 @@ function longestPrefix(
   return prefix;
 }
 
-function digestOf(value: unknown): string {
+function digest(value: unknown): string {
   return createHash("sha256").update(JSON.stringify(value)).digest("base64");
 }

@@ -33,11 +33,12 @@ export interface HttpCertificateOptions {
 }
 
 /** Returns the hosts that a member gives to clients and other members. */
-export function httpHostsOf(
+export function advertisedHosts(
   { advertise, "etcd-advertise": etcdAdvertise, http }: ServeConfig,
 ): readonly string[] {
-  const hostOf = (address = "") => parseHostPort(address)?.host;
-  return [hostOf(advertise) ?? http.host, hostOf(etcdAdvertise) ?? []].flat();
+  const parseHost = (address = "") => parseHostPort(address)?.host;
+  return [parseHost(advertise) ?? http.host, parseHost(etcdAdvertise) ?? []]
+    .flat();
 }
 
 /**
@@ -129,15 +130,15 @@ export class HttpCertificate {
 
 /** Explains why a chain does not reach the issuer at which `old` ends. */
 function findGap(cert: string, old: string): string | undefined {
-  const needed = issuersOf(old).at(-1) ?? "";
-  const issuers = issuersOf(cert);
+  const needed = listIssuers(old).at(-1) ?? "";
+  const issuers = listIssuers(cert);
   if (issuers.includes(needed)) return undefined;
   return `its chain ends at the issuer ${issuers.at(-1)} instead of ${needed}` +
     "; add the missing intermediate certificate, or name the new authority with --ca";
 }
 
 /** Returns the quoted names of the issuers in a chain, from the leaf upwards. */
-function issuersOf(pem: string): readonly string[] {
+function listIssuers(pem: string): readonly string[] {
   const chain = parseCertificates(pem);
   const names: string[] = [];
   let link = chain.at(0);

@@ -52,7 +52,7 @@ export interface Credentials {
 }
 
 /** Shortest secret, in bytes. */
-const LEAST_SECRET_BYTES = 32;
+const MIN_SECRET_BYTES = 32;
 
 /**
  * Reads the files. They are read again when they change.
@@ -143,18 +143,18 @@ export function certificateEnd(
 
 /** Returns true if two PEM texts have a certificate in common. */
 function overlap(one = "", other = ""): boolean {
-  const bodiesOf = (pem: string): string[] =>
+  const parseBodies = (pem: string): string[] =>
     pem.replace(/\s/g, "").match(/(?<=BEGINCERTIFICATE-----)[^-]+/g) ?? [];
-  return bodiesOf(one).some((body) => bodiesOf(other).includes(body));
+  return parseBodies(one).some((body) => parseBodies(other).includes(body));
 }
 
 function parseSecrets(text = ""): readonly string[] {
   const secrets = parseLines(text);
   for (const secret of secrets) {
     const { length } = new TextEncoder().encode(secret);
-    if (length >= LEAST_SECRET_BYTES) continue;
+    if (length >= MIN_SECRET_BYTES) continue;
     throw new Error(
-      `A secret has ${length} bytes, expected at least ${LEAST_SECRET_BYTES}`,
+      `A secret has ${length} bytes, expected at least ${MIN_SECRET_BYTES}`,
     );
   }
   return secrets;

@@ -14,7 +14,7 @@ import { hasAccess } from "../http/middleware.ts";
 import { formatHostPort, SCHEME } from "../util/address.ts";
 import type { Credentials } from "./credentials.ts";
 import type { KvGroup } from "../http/store.ts";
-import { askMember, clusterOf } from "../http/receiver.ts";
+import { askMember, formatClusterId } from "../http/receiver.ts";
 
 /** The route with which members ask each other for {@linkcode etcdUrl}. */
 export const ETCD_PATH = "/etcd";
@@ -81,7 +81,7 @@ export async function startEtcd(
       metrics: () => app.renderMetrics(),
     });
     app.etcdMetrics = () => server.renderMetrics();
-    const { hostname, protocol } = new URL(urlOf(clientAddress));
+    const { hostname, protocol } = new URL(toHttpUrl(clientAddress));
     // Clients of etcd need the port, even if it is the default of the protocol.
     const address = config["etcd-advertise"] ?? `${hostname}:${server.port}`;
     app.etcdUrl = urls.own = `${protocol}//${address}`;
@@ -98,7 +98,7 @@ export async function startEtcd(
 }
 
 /** Returns the URL of a member for HTTP. */
-function urlOf(clientAddress: string): string {
+function toHttpUrl(clientAddress: string): string {
   return `${SCHEME.test(clientAddress) ? "" : "http://"}${clientAddress}`;
 }
 
@@ -151,8 +151,8 @@ class MemberUrls {
     const { ca, http, tokens } = this.#credentials;
     const { cert, key } = http?.() ?? {};
     const [token] = tokens.client?.() ?? [];
-    const cluster = clusterOf(conf.clusterId, this.#deployment);
-    const url = `${urlOf(address)}${ETCD_PATH}`;
+    const cluster = formatClusterId(conf.clusterId, this.#deployment);
+    const url = `${toHttpUrl(address)}${ETCD_PATH}`;
     const response = await askMember(
       { id: member, cluster },
       url,

@@ -21,7 +21,7 @@ import { selfCommand } from "./self.ts";
 const STOP_MS = 15_000;
 
 /** How a member's process ended. */
-interface Ending {
+interface MemberExit {
   readonly id: number;
   readonly code: number | null;
   readonly signal: string | null;
@@ -38,7 +38,7 @@ interface Member {
   readonly command: string;
   readonly child: ChildProcess;
   readonly ready: Promise<void>;
-  readonly ended: Promise<Ending>;
+  readonly ended: Promise<MemberExit>;
 }
 
 /**
@@ -72,14 +72,14 @@ export async function runCluster(
     ...members.map((member) => member.ended),
   ]);
   if (typeof started !== "string") {
-    io.log.error(`Cannot start the cluster: ${describeEnding(started)}`);
+    io.log.error(`Cannot start the cluster: ${describeExit(started)}`);
     await stopMembers(members, config, io);
     return startFailure(started);
   }
   const stopping = new AbortController();
   if (started === "ready") {
     announce(members, io);
-    for (const member of members) reportEnding(member, stopping.signal, io);
+    for (const member of members) reportExit(member, stopping.signal, io);
   }
   const allEnded = Promise.all(members.map((member) => member.ended));
   const reason = await Promise.race([asked, allEnded]);
@@ -106,7 +106,7 @@ function startMember(
     // Ctrl-C must reach only the launcher, which then stops the members.
     detached: true,
   });
-  const ended = new Promise<Ending>((resolve) => {
+  const ended = new Promise<MemberExit>((resolve) => {
     child.on("error", (error) => {
       io.log.error(`Cannot start member ${id}: ${error.message}`);
       resolve({ id, code: EXIT.failed, signal: null });
@@ -209,25 +209,25 @@ function announce(members: readonly Member[], io: ProcessIo): void {
   io.out("Ctrl-C stops the cluster. The data stays on disk.");
 }
 
-function reportEnding(
+function reportExit(
   member: Member,
   stopping: AbortSignal,
   io: ProcessIo,
 ): void {
-  member.ended.then((ending) => {
+  member.ended.then((exit) => {
     if (stopping.aborted) return;
-    io.log.error(`${describeEnding(ending)}; the other members keep running`);
+    io.log.error(`${describeExit(exit)}; the other members keep running`);
     io.log.info(`to restart it: ${member.command}`);
   });
 }
 
-function describeEnding({ id, code, signal }: Ending): string {
+function describeExit({ id, code, signal }: MemberExit): string {
   return `member ${id} ended with ${
     signal === null ? `code ${code}` : `signal ${signal}`
   }`;
 }
 
-function startFailure({ code }: Ending): ExitCode {
+function startFailure({ code }: MemberExit): ExitCode {
   for (const known of Object.values(EXIT)) {
     if (known !== EXIT.ok && known === code) return known;
   }
@@ -236,7 +236,7 @@ function startFailure({ code }: Ending): ExitCode {
 
 /**
  * Stops the running members. Returns true if all of them exited with code 0.
- * Members that ended earlier do not count, because `reportEnding` has already
+ * Members that ended earlier do not count, because `reportExit` has already
  * reported them.
  */
 async function stopMembers(
@@ -251,9 +251,9 @@ async function stopMembers(
     io.log.error(`killing the members: they did not stop within ${limitMs} ms`);
     for (const { child } of members) signal(child, "SIGKILL");
   }, limitMs);
-  const endings = await Promise.all(members.map((member) => member.ended));
+  const exits = await Promise.all(members.map((member) => member.ended));
   clearTimeout(timer);
-  return endings.every(({ code }) => code === EXIT.ok);
+  return exits.every(({ code }) => code === EXIT.ok);
 }
 
 /**

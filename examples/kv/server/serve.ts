@@ -36,7 +36,7 @@ import type { KvGroup } from "../http/store.ts";
 import { KvApp } from "./app.ts";
 import { lacksAddress, type ServeConfig } from "../config/config.ts";
 import { formatHostPort, parseHostPort } from "../util/address.ts";
-import { reservedOf } from "../http/connections.ts";
+import { reservedConnections } from "../http/connections.ts";
 import {
   certificateEnd,
   type Credentials,
@@ -45,7 +45,7 @@ import {
 import { MAX_ENTRY_BYTES } from "../etcd/limits.ts";
 import { startEtcd } from "./etcd.ts";
 import { FIRST_GROUP } from "../http/group_stores.ts";
-import { httpHostsOf } from "./certificate.ts";
+import { advertisedHosts } from "./certificate.ts";
 import { MemberStorage } from "./member_storage.ts";
 import { listen, type UpgradeHandler } from "../http/listen.ts";
 import type { Log } from "../util/log.ts";
@@ -63,7 +63,7 @@ import {
 import { webSocketTransport } from "./websocket.ts";
 
 /** Ticks without a request after which a group pauses its heartbeats. */
-const SLEEP_TICKS = 20;
+const QUIESCE_TICKS = 20;
 /** Time between two checks whether the files with credentials have changed. */
 const CHECK_FILES_MS = 1_000;
 /**
@@ -125,7 +125,7 @@ export async function serve(
   const credentials = readCredentials(
     config,
     (line, level) => log[level](`the member ${line}`),
-    httpHostsOf(config),
+    advertisedHosts(config),
   );
   await credentials.readChanged();
   const { serveWebSocket, transport } = makeTransport(
@@ -143,7 +143,7 @@ export async function serve(
     ),
     tokens: credentials.tokens,
     maxWatches: Math.floor(
-      (shares.clients - reservedOf(shares.clients)) * WATCH_SHARE,
+      (shares.clients - reservedConnections(shares.clients)) * WATCH_SHARE,
     ),
   });
   // Start HTTP first, because the other members need its port for redirects. If
@@ -338,7 +338,7 @@ async function startHost(
 }
 
 /** Returns the options of this host's member of a group. */
-function optionsOf(config: ServeConfig, number: number): NamedGroupOptions {
+function memberOptions(config: ServeConfig, number: number): NamedGroupOptions {
   return {
     limits: {
       timeoutMs: config.timeout,
@@ -349,7 +349,7 @@ function optionsOf(config: ServeConfig, number: number): NamedGroupOptions {
     },
     // Clients may create thousands of groups, so let the idle ones sleep.
     tuning: {
-      quiesceTicks: number === FIRST_GROUP ? 0 : SLEEP_TICKS,
+      quiesceTicks: number === FIRST_GROUP ? 0 : QUIESCE_TICKS,
       leaseReads: config["lease-reads"],
     },
     snapshots: {
@@ -404,12 +404,12 @@ async function startMember(
       members: id !== undefined && join && !moved ? undefined : members,
       join: join && (id === undefined || !moved),
       signal: waiting.signal,
-      ...optionsOf(config, FIRST_GROUP),
+      ...memberOptions(config, FIRST_GROUP),
       machine,
       // Clients of etcd reach only the first group, so nobody could compact these.
       newMachine: () =>
         newMachine(config.history === "manual" ? undefined : config.history),
-      groupOptions: (name) => optionsOf(config, Number(name)),
+      groupOptions: (name) => memberOptions(config, Number(name)),
       onStart(group) {
         const { member, name } = group;
         app.attachGroup(group);

@@ -21,22 +21,22 @@ import { Log } from "./log.ts";
  */
 const OWN_FILES = 48;
 /** Minimum number of sockets for connections between members. */
-const LEAST_PEER_FILES = 24;
+const MIN_PEER_FILES = 24;
 /** Maximum number of sockets for connections between members. */
-const MOST_PEER_FILES = 1_536;
+const MAX_PEER_FILES = 1_536;
 /**
  * Maximum number of connections that wait to be accepted. Deno accepts all
  * waiting connections at once, before the server can close any. So each waiting
  * connection needs a file descriptor.
  */
-const MOST_WAITING = 511;
+const MAX_BACKLOG = 511;
 /**
  * The process must be allowed to open at least this many files. With a lower
  * limit, too few clients could connect.
  */
-const LEAST_FILES = 96;
+const MIN_FILES = 96;
 /** Maximum number of client connections. More would use too much memory. */
-const MOST_CLIENTS = 10_000;
+const MAX_CLIENTS = 10_000;
 
 /** The output of the process, with the log of a server. */
 export interface ProcessIo extends CommandIo {
@@ -103,16 +103,16 @@ export interface FileShares {
  */
 export function shareFiles(withEtcd: boolean): FileShares {
   const limit = openFileLimit();
-  if (limit < LEAST_FILES) {
+  if (limit < MIN_FILES) {
     throw new ExitError(
       EXIT.failed,
-      `Cannot start: the process may open only ${limit} files, expected at least ${LEAST_FILES} (see ulimit -n)`,
+      `Cannot start: the process may open only ${limit} files, expected at least ${MIN_FILES} (see ulimit -n)`,
     );
   }
   const eighth = Math.floor(limit / 8);
-  const peers = Math.min(Math.max(eighth, LEAST_PEER_FILES), MOST_PEER_FILES);
-  const waiting = Math.min(eighth, MOST_WAITING);
-  const all = Math.min(limit - OWN_FILES - peers - waiting, MOST_CLIENTS);
+  const peers = Math.min(Math.max(eighth, MIN_PEER_FILES), MAX_PEER_FILES);
+  const waiting = Math.min(eighth, MAX_BACKLOG);
+  const all = Math.min(limit - OWN_FILES - peers - waiting, MAX_CLIENTS);
   const etcd = withEtcd ? Math.floor(all / 4) : 0;
   return { clients: all - etcd, etcd, waiting, peers };
 }

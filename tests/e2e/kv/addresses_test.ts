@@ -4,7 +4,7 @@ import { writeFileSync } from "node:fs";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, it } from "node:test";
-import { locationOf } from "../../examples/kv/support/trio.ts";
+import { redirectTarget } from "../../examples/kv/support/trio.ts";
 import { freePorts, occupy } from "../../support/ports.ts";
 import { sleep } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
@@ -135,7 +135,7 @@ describe("a cluster behind port forwarding", () => {
             redirect: "manual",
           });
           await response.arrayBuffer();
-          places.push(locationOf(response));
+          places.push(redirectTarget(response));
         }
       }
       // One of the two members leads. The other one redirects to it.

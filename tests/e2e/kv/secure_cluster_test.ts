@@ -13,7 +13,7 @@ import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { connect } from "node:tls";
 import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
-import { locationOf } from "../../examples/kv/support/trio.ts";
+import { redirectTarget } from "../../examples/kv/support/trio.ts";
 import { freePorts } from "../../support/ports.ts";
 import { until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
@@ -155,7 +155,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
         const path = "/kv/a?forward=no";
         const options = { at, method: "PUT", body: "2" };
         const response = await ask(path, CLIENT, options);
-        places.add(locationOf(response));
+        places.add(redirectTarget(response));
         await response.text();
       }
       places.delete(null);

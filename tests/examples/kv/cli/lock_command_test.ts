@@ -44,7 +44,7 @@ function connect(
     version: 1,
     lease: 7,
   };
-  const outcomeOf = (operation: Uint8Array): KvOutcome => {
+  const execute = (operation: Uint8Array): KvOutcome => {
     const { type } = decodeCommand(operation);
     return intercept(type) ??
       (type === "lock"
@@ -59,7 +59,7 @@ function connect(
     fetch(_url, { body = value }) {
       const { once, operations } = decodeRequest(body);
       const outcomes = operations.map((operation): KvOutcome =>
-        once === null ? { type: "get", item } : outcomeOf(operation)
+        once === null ? { type: "get", item } : execute(operation)
       );
       const bytes = new Uint8Array(encodeResponse({ index: 1, outcomes }));
       const headers = { "content-type": BATCH_TYPE };

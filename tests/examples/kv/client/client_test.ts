@@ -60,11 +60,11 @@ function hang({ signal }: KvRequest): Promise<never> {
   });
 }
 
-async function failureOf(call: Promise<unknown>): Promise<KvError> {
+async function expectFailure(call: Promise<unknown>): Promise<KvError> {
   return await assertRejects(() => call, KvError);
 }
 
-function textOf(item: KvItem | null): string | undefined {
+function toText(item: KvItem | null): string | undefined {
   return item === null ? undefined : new TextDecoder().decode(item.value);
 }
 
@@ -108,7 +108,7 @@ describe("KvClient", () => {
       kv.list({ prefix }).next(),
       kv.watch({ key }).next(),
       kv.watch({ prefix }).next(),
-    ].map(failureOf));
+    ].map(expectFailure));
     const codes = errors.map(({ code }) => code);
     assertEquals(codes, ["badKey", "badKey", "badKey", "badRequest"]);
   });
@@ -121,7 +121,7 @@ describe("KvClient", () => {
       revision + 1,
     );
     const item = await kv.get("basic/é");
-    assertEquals([textOf(item), item?.revision], ["größe", revision]);
+    assertEquals([toText(item), item?.revision], ["größe", revision]);
     const bytes = await kv.get("basic/b", { consistency: "lease" });
     assertEquals(bytes?.value, new Uint8Array([0, 255]));
     assertEquals(await kv.delete("basic/b"), true);
@@ -142,7 +142,7 @@ describe("KvClient", () => {
     assertEquals((await kv.txn(txn)).succeeded, true);
     const { results: [result], succeeded } = await kv.txn(txn);
     assertEquals(succeeded, false);
-    assertEquals(result?.type === "get" && textOf(result.item), "2");
+    assertEquals(result?.type === "get" && toText(result.item), "2");
   });
 
   it("lists all pages from one revision", async () => {
@@ -199,7 +199,7 @@ describe("KvClient", () => {
       ["noSuchGroup", () => connect(deliver, { group: 9 }).put("a", "1")],
     ];
     for (const [code, call] of calls) {
-      const error = await failureOf(call());
+      const error = await expectFailure(call());
       const { outcome, retryable } = error;
       assertEquals({ code: error.code, outcome, retryable }, {
         code,
@@ -207,13 +207,15 @@ describe("KvClient", () => {
         retryable: false,
       });
     }
-    assertEquals((await failureOf(kv.get(""))).code, "badKey");
-    const { code, outcome } = await failureOf(kv.get("a", { revision: 1e9 }));
+    assertEquals((await expectFailure(kv.get(""))).code, "badKey");
+    const { code, outcome } = await expectFailure(
+      kv.get("a", { revision: 1e9 }),
+    );
     assertEquals({ code, outcome }, {
       code: "futureRevision",
       outcome: undefined,
     });
-    assertEquals(textOf(await kv.get("taken")), "1");
+    assertEquals(toText(await kv.get("taken")), "1");
   });
 
   it("refuses wrong options", () => {
@@ -284,7 +286,7 @@ describe("KvClient", () => {
   it("reports whether a write without a response may take effect", async () => {
     const options = { timeoutMs: 100 };
     const refuse = () => Promise.reject(new Error("connection refused"));
-    const never = await failureOf(connect(refuse, options).put("t", "1"));
+    const never = await expectFailure(connect(refuse, options).put("t", "1"));
     assertEquals([never.code, never.outcome], ["timeout", "notAppended"]);
     assert(never.message.includes("connection refused"), never.message);
     const lossy = connect((url, request) => {
@@ -293,9 +295,9 @@ describe("KvClient", () => {
       if (once === null) return deliver(url, request);
       return hang(request);
     }, { timeoutMs: 1_000 });
-    const perhaps = await failureOf(lossy.put("t", "1"));
+    const perhaps = await expectFailure(lossy.put("t", "1"));
     assertEquals([perhaps.code, perhaps.outcome], ["timeout", "unknown"]);
-    const read = await failureOf(connect(refuse, options).get("t"));
+    const read = await expectFailure(connect(refuse, options).get("t"));
     assertEquals([read.code, read.outcome], ["timeout", undefined]);
   });
 
@@ -311,7 +313,7 @@ describe("KvClient", () => {
     await assertRejects(() => ended);
     await sent;
     assertEquals(await kv.get("opening/ended"), null);
-    assertEquals(textOf(await kv.get("opening/sent")), "1");
+    assertEquals(toText(await kv.get("opening/sent")), "1");
   });
 
   it("stops waiting for a member that hangs, even if other members refuse connections", async () => {
@@ -371,7 +373,7 @@ describe("KvClient", () => {
       await Promise.all(keys.map((key) => kv.put(key, "1")));
     }
     await first;
-    assertEquals(textOf(await kv.get("ahead/slow")), "1");
+    assertEquals(toText(await kv.get("ahead/slow")), "1");
   });
 
   it("ends a call when its signal aborts", async () => {
@@ -403,9 +405,9 @@ describe("KvClient", () => {
       kv.put("a", large, { signal }),
       kv.get(large, { signal }),
     ]).flat();
-    const write = await failureOf(kv.put("b", large));
+    const write = await expectFailure(kv.put("b", large));
     assertEquals([write.code, write.outcome], ["overloaded", "notAppended"]);
-    const read = await failureOf(kv.get(large));
+    const read = await expectFailure(kv.get(large));
     assertEquals([read.code, read.outcome], ["overloaded", undefined]);
     await kv.withLock({ name: "busy", owner: "a" }, () => {});
     const lease = await kv.lease(10_000);
@@ -424,10 +426,10 @@ describe("KvClient", () => {
     await kv.put("session", "1");
     assert(client !== null);
     await trio.members[0]?.group.clearClient(client);
-    const error = await failureOf(kv.put("session", "2"));
+    const error = await expectFailure(kv.put("session", "2"));
     assertEquals([error.code, error.outcome], ["sessionExpired", "unknown"]);
     await kv.put("session", "3");
-    assertEquals(textOf(await kv.get("session")), "3");
+    assertEquals(toText(await kv.get("session")), "3");
   });
 
   it("opens a new session if the last write was long ago", async () => {
@@ -447,7 +449,7 @@ describe("KvClient", () => {
     } finally {
       Date.now = now;
     }
-    assertEquals(textOf(await kv.get("idle")), "2");
+    assertEquals(toText(await kv.get("idle")), "2");
   });
 
   it("retries a write on a new cluster at the same addresses, but only if no other cluster has received it", async () => {
@@ -477,7 +479,7 @@ describe("KvClient", () => {
       await deliver(url, request);
       throw new Error("the response was lost");
     };
-    const error = await failureOf(other.put("sent", "1"));
+    const error = await expectFailure(other.put("sent", "1"));
     assertEquals([error.code, error.outcome], ["sessionExpired", "unknown"]);
     assertEquals(await other.get("sent"), null);
     await fresh.stop();
@@ -486,7 +488,7 @@ describe("KvClient", () => {
   it("calls the function `token` for every request", async () => {
     let token = "wrong";
     const kv = connect(deliver, { token: () => token });
-    assertEquals((await failureOf(kv.get("missing"))).code, "unauthorized");
+    assertEquals((await expectFailure(kv.get("missing"))).code, "unauthorized");
     token = TOKEN;
     assertEquals(await kv.get("missing"), null);
   });
@@ -557,7 +559,10 @@ describe("KvClient.watch()", () => {
 
   it("ends with an error if the member refuses", async () => {
     const kv = connect(deliver, { token: "wrong" });
-    assertEquals((await failureOf(collect(kv.watch()))).code, "unauthorized");
+    assertEquals(
+      (await expectFailure(collect(kv.watch()))).code,
+      "unauthorized",
+    );
   });
 });
 
@@ -586,7 +591,7 @@ describe("KvClient.withLock()", () => {
   });
 
   it("rejects with `leaseLost` if the lock is lost", async () => {
-    const error = await failureOf(
+    const error = await expectFailure(
       connect().withLock(
         { name: "lost", owner: "a", ttlMs: 1_000 },
         async (signal) => {

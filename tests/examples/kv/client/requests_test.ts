@@ -46,7 +46,7 @@ function connect(answer: Answer): KvClient {
   });
 }
 
-function itemOf(key: string): KvItem {
+function createItem(key: string): KvItem {
   const value = new Uint8Array();
   return { key, value, revision: 1, created: 1, version: 1, lease: 0 };
 }
@@ -55,7 +55,7 @@ function itemOf(key: string): KvItem {
  * Returns the response to a read, a `put`, a transaction, or a request of a
  * lease. `renewed` is the outcome of a renewal.
  */
-function answerOf(
+function createResponse(
   { body = new Uint8Array() }: KvRequest,
   renewed: KvOutcome = { type: "lease", lease: 1, ttlMs: 60_000 },
 ): Response {
@@ -137,7 +137,7 @@ function afterSilent(
       if (host !== names.at(-1)) {
         await unlessAborted(new Promise(() => {}), request.signal);
       }
-      return answerOf(request);
+      return createResponse(request);
     },
   });
 }
@@ -157,7 +157,7 @@ describe("KvClient", () => {
       const isLast = query.type === "list" && query.after !== undefined;
       if (isLast) onSecond();
       const [key, next] = isLast ? ["b", null] : ["a", "a"];
-      return { type: "list", items: [itemOf(key)], next, revision: 7 };
+      return { type: "list", items: [createItem(key)], next, revision: 7 };
     });
     const keys: string[] = [];
     for await (const { key } of kv.list()) {
@@ -173,7 +173,7 @@ describe("KvClient", () => {
   });
 
   it("ends a list when its signal aborts, even in the middle of a page", async () => {
-    const items = ["a", "b"].map(itemOf);
+    const items = ["a", "b"].map(createItem);
     const kv = connect(() => ({
       type: "list",
       items,
@@ -274,14 +274,14 @@ describe("KvClient", () => {
       const clients = new Set<string>();
       const answer = (request: KvRequest) => {
         const { once } = decodeRequest(request.body ?? new Uint8Array());
-        if (once === null) return answerOf(request);
+        if (once === null) return createResponse(request);
         if (clients.has(once.client)) {
           const error = { code: "sessionExpired", message: "not stored" };
           return Response.json({ error }, { status: 409 });
         }
         clients.add(once.client);
         if (clients.size === 1) throw new Error("the response was lost");
-        return answerOf(request);
+        return createResponse(request);
       };
       const kv = new KvClient({
         endpoints: ["http://member"],
@@ -306,7 +306,7 @@ describe("KvClient", () => {
           if (isStalled && host === "one") {
             await unlessAborted(new Promise(() => {}), request.signal);
           }
-          return answerOf(request);
+          return createResponse(request);
         },
       });
       const lease = await kv.lease(60_000);
@@ -344,7 +344,7 @@ describe("KvClient", () => {
         Promise.resolve(
           url.includes("one")
             ? new Response("not found", { status: 404 })
-            : answerOf(request),
+            : createResponse(request),
         ),
     });
     assertEquals(await kv.get("a"), null);
@@ -372,7 +372,7 @@ describe("KvClient", () => {
       timeoutMs: 1_000,
       fetch: async (_, request) => {
         if (++count === 1) throw new Error("connection refused");
-        if (count === 2) return answerOf(request);
+        if (count === 2) return createResponse(request);
         return await unlessAborted(new Promise(() => {}), request.signal);
       },
     });
@@ -388,7 +388,7 @@ describe("KvClient", () => {
         fetch: (_, request) => {
           advance(1_000);
           const renewed = { type: "noSuchLease", lease: 1 } as const;
-          return Promise.resolve(answerOf(request, renewed));
+          return Promise.resolve(createResponse(request, renewed));
         },
       });
       const error = await assertRejects(() => kv.lease(1_000), KvError);
@@ -412,7 +412,7 @@ describe("KvClient", () => {
             }
             if (types.at(-1) === last) ending.abort(new Error("not needed"));
             advance(1_000);
-            return Promise.resolve(answerOf(request));
+            return Promise.resolve(createResponse(request));
           },
         });
         const granting = kv.lease(1_000, { signal });
@@ -431,7 +431,7 @@ describe("KvClient", () => {
           count++;
           advance(300);
           request.signal.throwIfAborted();
-          return Promise.resolve(answerOf(request));
+          return Promise.resolve(createResponse(request));
         },
       });
       const lease = await kv.lease(60_000);
@@ -453,7 +453,7 @@ describe("KvClient", () => {
             advance(connected.has(host) ? 300 : 900);
             connected.add(host);
             request.signal.throwIfAborted();
-            return Promise.resolve(answerOf(request));
+            return Promise.resolve(createResponse(request));
           },
         });
         if (!isFirst) {
@@ -481,7 +481,7 @@ describe("KvClient", () => {
             hosts.push(new URL(url).host);
             if ((request.body?.length ?? 0) > bytes) advance(ms);
             request.signal.throwIfAborted();
-            return Promise.resolve(answerOf(request));
+            return Promise.resolve(createResponse(request));
           },
         });
         await kv.put("a", new Uint8Array(bytes));
@@ -512,7 +512,7 @@ describe("KvClient", () => {
             advance(3_000);
           }
           request.signal.throwIfAborted();
-          return Promise.resolve(answerOf(request));
+          return Promise.resolve(createResponse(request));
         },
       });
       await kv.put("a", "1");
@@ -529,7 +529,9 @@ describe("KvClient", () => {
         fetch: async (url, request) => {
           const { host } = new URL(url);
           hosts.push(host);
-          const bytes = new Uint8Array(await answerOf(request).arrayBuffer());
+          const bytes = new Uint8Array(
+            await createResponse(request).arrayBuffer(),
+          );
           let at = 0;
           const body = new ReadableStream<Uint8Array<ArrayBuffer>>({
             pull(controller) {
@@ -559,7 +561,7 @@ describe("the session of a client", () => {
         endpoints: ["http://member"],
         fetch: (_url: string, request: KvRequest) => {
           name = decodeRequest(request.body ?? new Uint8Array()).once?.client;
-          return Promise.resolve(answerOf(request));
+          return Promise.resolve(createResponse(request));
         },
       }).put("/a", "1");
       return name;

@@ -22,7 +22,7 @@ const { setTimeout: setRealTimeout } = globalThis;
  *
  * @param answer Responds to all requests of the client.
  */
-async function hostsOf(
+async function recordHosts(
   answer: (url: string, request: KvRequest) => Promise<Response>,
 ): Promise<readonly string[]> {
   const hosts: string[] = [];
@@ -68,7 +68,7 @@ const CHANGE =
   'event: change\nid: 7\ndata: {"revision":7,"changes":[{"type":"delete","key":"a"}]}\n\n';
 
 /** Returns the response to a watch. Without events, it also lacks `ready`. */
-function streamOf(events: string): Response {
+function streamResponse(events: string): Response {
   return new Response(events && READY + events, {
     headers: { "content-type": "text/event-stream" },
   });
@@ -136,8 +136,8 @@ describe("KvClient.watch()", () => {
   });
 
   it("stays on its member if the program reads too slowly", async () => {
-    const hosts = await hostsOf(() =>
-      Promise.resolve(streamOf("event: lagging\ndata: {}\n\n"))
+    const hosts = await recordHosts(() =>
+      Promise.resolve(streamResponse("event: lagging\ndata: {}\n\n"))
     );
     assertEquals(hosts, ["one", "one"]);
   });
@@ -164,7 +164,7 @@ describe("KvClient.watch()", () => {
     const kv = new KvClient({
       endpoints: ["http://one"],
       fetch: () =>
-        Promise.resolve(streamOf(CHANGE + CHANGE.replaceAll("7", "8"))),
+        Promise.resolve(streamResponse(CHANGE + CHANGE.replaceAll("7", "8"))),
     });
     const ending = new AbortController();
     const changes = kv.watch({ signal: ending.signal });
@@ -177,7 +177,7 @@ describe("KvClient.watch()", () => {
     const answers = [
       () => Promise.reject(new Error("connection refused")),
       // After this comment, the client checks whether the member is ready.
-      () => Promise.resolve(streamOf(":\n\n")),
+      () => Promise.resolve(streamResponse(":\n\n")),
     ];
     for (const answer of answers) {
       const kv = new KvClient({
@@ -198,10 +198,10 @@ describe("KvClient.watch()", () => {
 
   it("switches to another member if its member does not respond to the readiness check", () =>
     withFastTimers(async () => {
-      const hosts = await hostsOf((url, request) =>
+      const hosts = await recordHosts((url, request) =>
         url.endsWith("/readyz")
           ? hang(request)
-          : Promise.resolve(streamOf(":\n\n"))
+          : Promise.resolve(streamResponse(":\n\n"))
       );
       assertEquals(hosts, ["one", "two"]);
     }));
@@ -210,11 +210,11 @@ describe("KvClient.watch()", () => {
     withFastTimers(async () => {
       for (const [refusals, next] of [[2, "one"], [3, "two"]] as const) {
         let checks = 0;
-        const hosts = await hostsOf((url) =>
+        const hosts = await recordHosts((url) =>
           Promise.resolve(
             url.endsWith("/readyz")
               ? new Response(null, { status: ++checks > refusals ? 200 : 503 })
-              : streamOf(":\n\nevent: lagging\ndata: {}\n\n"),
+              : streamResponse(":\n\nevent: lagging\ndata: {}\n\n"),
           )
         );
         assertEquals(hosts, ["one", next]);
@@ -229,7 +229,7 @@ describe("KvClient.watch()", () => {
         timeoutMs: 1,
         fetch: (url, request) =>
           url.includes("five")
-            ? Promise.resolve(streamOf(CHANGE))
+            ? Promise.resolve(streamResponse(CHANGE))
             : hang(request),
       });
       const { value } = await kv.watch().next();
@@ -251,7 +251,7 @@ describe("KvClient.watch()", () => {
     const kv = new KvClient({
       endpoints: ["http://one", "http://two"],
       timeoutMs: 1,
-      fetch: () => Promise.resolve(streamOf("")),
+      fetch: () => Promise.resolve(streamResponse("")),
     });
     const ending = AbortSignal.timeout(5_000);
     const error = await assertRejects(
@@ -262,8 +262,8 @@ describe("KvClient.watch()", () => {
   });
 
   it("uses another member if a proxy responds with a web page", async () => {
-    const hosts = await hostsOf((url) =>
-      Promise.resolve(url.includes("one") ? webPage() : streamOf(""))
+    const hosts = await recordHosts((url) =>
+      Promise.resolve(url.includes("one") ? webPage() : streamResponse(""))
     );
     assertEquals(hosts, ["one", "two"]);
   });

@@ -115,7 +115,7 @@ export function rpc<Q extends MessageName, A extends MessageName>(
 }
 
 /** Returns "ok", or the code and the text of the error. */
-export function outcomeOf(call: Promise<unknown>): Promise<string> {
+export function describeOutcome(call: Promise<unknown>): Promise<string> {
   return call.then(() => "ok", ({ code, message }) => `${code} ${message}`);
 }
 
@@ -185,7 +185,7 @@ export class TestClient {
     });
     const responses: Message<A>[] = [];
     const waiting = new Set<() => void>();
-    const ended = statusOf(stream);
+    const ended = readStatus(stream);
     let isOver = false;
     void ended.then(() => {
       isOver = true;
@@ -247,7 +247,7 @@ export class TestClient {
   }
 }
 
-function statusOf(stream: ClientHttp2Stream): Promise<CallError | undefined> {
+function readStatus(stream: ClientHttp2Stream): Promise<CallError | undefined> {
   return new Promise((resolve) => {
     let found: CallError | undefined = new CallError(
       Status.Unavailable,

@@ -129,7 +129,7 @@ describe("the budgets of clients", () => {
   it(
     "closes a connection that does not complete its headers in time",
     onServer(
-      { strangers: new HeldData(undefined, 1) },
+      { anonymous: new HeldData(undefined, 1) },
       async (port) => {
         const socket = connect(port, "127.0.0.1");
         socket.resume();

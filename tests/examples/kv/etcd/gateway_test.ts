@@ -4,6 +4,7 @@ import { connect as connectTls } from "node:tls";
 import { HOSTS } from "../../../support/certificates.ts";
 import { until } from "../../../support/waiting.ts";
 import { RawClient } from "../support/raw_client.ts";
+import { Status } from "./client.ts";
 import { type EtcdMember, onOneMember } from "./cluster.ts";
 
 describe("the JSON gateway", () => {
@@ -80,10 +81,11 @@ describe("the JSON gateway", () => {
         const [status, { code }] = await post(member, "/v3/kv/put", request);
         outcomes.push([status, code]);
       }
-      assertEquals(outcomes, [[200, undefined], [400, Status.InvalidArgument], [
-        429,
-        Status.ResourceExhausted,
-      ]]);
+      assertEquals(outcomes, [
+        [200, undefined],
+        [400, Status.InvalidArgument],
+        [429, Status.ResourceExhausted],
+      ]);
     }, { maxRequestBytes: 1_000_000 }),
   );
 

@@ -3,7 +3,13 @@ import { describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
 import { EtcdServer } from "../../../../examples/kv/etcd/server.ts";
 import { encodeFrame } from "../../../../examples/kv/etcd/protobuf.ts";
-import { outcomeOf, put, Status, type TestClient, watch } from "./client.ts";
+import {
+  describeOutcome,
+  put,
+  Status,
+  type TestClient,
+  watch,
+} from "./client.ts";
 import { onOneMember } from "./cluster.ts";
 
 const KIB = 1024;
@@ -11,7 +17,7 @@ const KIB = 1024;
 /** Sends a request of this length, from 17 KiB to 2 MiB. Returns the outcome. */
 function send(client: TestClient, length: number): Promise<string> {
   const request = { key: Uint8Array.of(97), value: new Uint8Array(length - 7) };
-  return outcomeOf(client.call(put, request));
+  return describeOutcome(client.call(put, request));
 }
 
 describe("the limit for the requests of etcd clients", () => {

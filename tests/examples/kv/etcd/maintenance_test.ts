@@ -5,8 +5,8 @@ import {
   alarm,
   compact,
   deleteRange,
+  describeOutcome,
   hashKv,
-  outcomeOf,
   put,
   rpc,
   Status,
@@ -50,7 +50,7 @@ describe("the hash of the keys", () => {
       for (const { client, group } of members) {
         await group.barrier();
         const outcomes = [2, 8].map((revision) =>
-          outcomeOf(client.call(hashKv, { revision }))
+          describeOutcome(client.call(hashKv, { revision }))
         );
         assertEquals(await Promise.all(outcomes), [
           `${Status.OutOfRange} etcdserver: mvcc: required revision has been compacted`,
@@ -102,9 +102,9 @@ describe("the maintenance calls of etcd clients", () => {
       assert(other !== undefined);
       const targetId = other.group.id;
       assertEquals([
-        await outcomeOf(other.client.call(moveLeader, { targetId })),
-        await outcomeOf(leader.client.call(moveLeader, { targetId: 0 })),
-        await outcomeOf(leader.client.call(moveLeader, { targetId })),
+        await describeOutcome(other.client.call(moveLeader, { targetId })),
+        await describeOutcome(leader.client.call(moveLeader, { targetId: 0 })),
+        await describeOutcome(leader.client.call(moveLeader, { targetId })),
       ], [
         `${Status.FailedPrecondition} etcdserver: not leader`,
         `${Status.FailedPrecondition} etcdserver: bad leader transferee`,
@@ -117,7 +117,9 @@ describe("the maintenance calls of etcd clients", () => {
     "cannot raise an alarm",
     onOneMember(async ({ client }) => {
       const call = client.call(alarm, { action: "ACTIVATE", alarm: "CORRUPT" });
-      assert((await outcomeOf(call)).startsWith(`${Status.Unimplemented} `));
+      assert(
+        (await describeOutcome(call)).startsWith(`${Status.Unimplemented} `),
+      );
     }),
   );
 
@@ -137,7 +139,7 @@ describe("the maintenance calls of etcd clients", () => {
           token: "a",
         });
         assertEquals(
-          await outcomeOf(call),
+          await describeOutcome(call),
           `${Status.PermissionDenied} etcdserver: permission denied`,
         );
       }

@@ -5,7 +5,7 @@ import { until } from "../../../support/waiting.ts";
 import { memberMethods } from "../../../../examples/kv/etcd/members.ts";
 import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
 import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
-import { outcomeOf, rpc, Status } from "./client.ts";
+import { describeOutcome, rpc, Status } from "./client.ts";
 import { onOneMember, startHost, withMembers } from "./cluster.ts";
 
 describe("the list of members for etcd clients", () => {
@@ -106,7 +106,7 @@ describe("changes of the members by etcd clients", () => {
         client.call(add, { peerUrls: ["http://member:1"] }),
         client.call(add, { peerUrls: ["http://a:1", "http://b:1"] }),
       ];
-      assertEquals(await Promise.all(calls.map(outcomeOf)), [
+      assertEquals(await Promise.all(calls.map(describeOutcome)), [
         `${Status.NotFound} etcdserver: member not found`,
         `${Status.FailedPrecondition} etcdserver: can only promote a learner member`,
         `${Status.FailedPrecondition} etcdserver: Peer URLs already exists`,

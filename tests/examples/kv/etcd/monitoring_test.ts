@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { describe, it } from "node:test";
 import { until } from "../../../support/waiting.ts";
-import { outcomeOf, put, rpc, watch } from "./client.ts";
+import { describeOutcome, put, rpc, watch } from "./client.ts";
 import {
   cutOff,
   type EtcdMember,
@@ -76,8 +76,10 @@ describe("the metrics on the port for etcd clients", () => {
       const token = { token: "secret" };
       assertMatch(await get(member, "/metrics"), /^401 /);
       await client.call(put, { key }, token);
-      await outcomeOf(client.call(put, { key }, { token: "wrong" }));
-      await outcomeOf(client.call(rpc("KV/Odd", "Empty", "Empty"), {}, token));
+      await describeOutcome(client.call(put, { key }, { token: "wrong" }));
+      await describeOutcome(
+        client.call(rpc("KV/Odd", "Empty", "Empty"), {}, token),
+      );
       await get(member, "/v3/kv/put", {
         method: "POST",
         headers: { authorization: "secret" },

@@ -33,7 +33,9 @@ const bytes = (text: string) => encoder.encode(text);
 const ALL = { key: Uint8Array.of(0), rangeEnd: Uint8Array.of(0) };
 
 /** Returns the events of a watch as text, such as `3 a=x`. */
-function eventsOf(responses: readonly Message<"WatchResponse">[]): string[] {
+function formatEvents(
+  responses: readonly Message<"WatchResponse">[],
+): string[] {
   return responses.flatMap(({ events }) =>
     events.map(({ kv, type }) =>
       `${kv?.modRevision} ${decoder.decode(kv?.key)}${
@@ -67,8 +69,8 @@ describe("EtcdServer", () => {
       assertEquals(machine.revision, 2);
       const stream = client.stream(watch);
       stream.send({ createRequest: { ...ALL, startRevision: 1 } });
-      await stream.until((responses) => eventsOf(responses).length > 0);
-      assertEquals(eventsOf(stream.responses), ["2 a="]);
+      await stream.until((responses) => formatEvents(responses).length > 0);
+      assertEquals(formatEvents(stream.responses), ["2 a="]);
       stream.close();
     }),
   );
@@ -215,7 +217,7 @@ describe("EtcdServer", () => {
       stream.send({ createRequest: { key, startRevision: 3 } });
       stream.send({ createRequest: { key, startRevision: 2 } });
       await stream.until((responses) => responses.at(-1)?.canceled === true);
-      assertEquals(eventsOf(stream.responses), ["3 a=2", "4 a=3"]);
+      assertEquals(formatEvents(stream.responses), ["3 a=2", "4 a=3"]);
       assertEquals(stream.responses.at(-1)?.compactRevision, 3);
       stream.close();
     }),
@@ -232,20 +234,20 @@ describe("EtcdServer", () => {
       const stream = first.client.stream(watch);
       stream.send({ createRequest: { key: bytes("k"), startRevision: 2 } });
       for (let at = 1; at < 10; at++) await write(at);
-      await stream.until((responses) => eventsOf(responses).length >= 5);
+      await stream.until((responses) => formatEvents(responses).length >= 5);
       await first.server.close();
       const status = await stream.ended;
       assertEquals(status?.code, Status.Unavailable);
-      const seen = eventsOf(stream.responses);
+      const seen = formatEvents(stream.responses);
       const startRevision = 2 + seen.length;
       const next = second.client.stream(watch);
       next.send({ createRequest: { key: bytes("k"), startRevision } });
       for (let at = 10; at < 20; at++) await write(at);
       await next.until((responses) =>
-        seen.length + eventsOf(responses).length === 20
+        seen.length + formatEvents(responses).length === 20
       );
       assertEquals(
-        [...seen, ...eventsOf(next.responses)],
+        [...seen, ...formatEvents(next.responses)],
         Array.from({ length: 20 }, (_, at) => `${at + 2} k=${at}`),
       );
       next.close();
@@ -290,7 +292,7 @@ describe("EtcdServer", () => {
       stream.resume();
       await stream.until((responses) =>
         responses.at(-1)?.canceled === true ||
-        eventsOf(responses).length === 400
+        formatEvents(responses).length === 400
       );
       assert((stream.responses.at(-1)?.compactRevision ?? 0) > 100);
       lazy.close();
@@ -309,8 +311,10 @@ describe("EtcdServer", () => {
           await stream.until((responses) => responses.length === 1);
           await client.call(put, { key: bytes("a"), lease: id });
           assertEquals((await client.call(leaseKeepAlive, { id })).ttl, 2);
-          await stream.until((responses) => eventsOf(responses).length === 2);
-          assertEquals(eventsOf(stream.responses), ["2 a=", "3 a deleted"]);
+          await stream.until((responses) =>
+            formatEvents(responses).length === 2
+          );
+          assertEquals(formatEvents(stream.responses), ["2 a=", "3 a deleted"]);
           assertEquals((await client.call(leaseKeepAlive, { id })).ttl, 0);
           stream.close();
         }),
@@ -359,8 +363,8 @@ describe("EtcdServer", () => {
       const stream = client.stream(watch);
       stream.send({ createRequest: { key, startRevision: revision } });
       await client.call(put, { key, value: bytes("x") });
-      await stream.until((responses) => eventsOf(responses).length > 0);
-      assertEquals(eventsOf(stream.responses), [`${revision + 1} a=x`]);
+      await stream.until((responses) => formatEvents(responses).length > 0);
+      assertEquals(formatEvents(stream.responses), [`${revision + 1} a=x`]);
       stream.close();
     }),
   );
@@ -380,7 +384,7 @@ describe("EtcdServer", () => {
       const other = new TestClient(server.port);
       await other.call(put, { key });
       await closed;
-      await stream.until((responses) => eventsOf(responses).length === 1);
+      await stream.until((responses) => formatEvents(responses).length === 1);
       stream.close();
       other.close();
     }, { maxConnections: 2 }),

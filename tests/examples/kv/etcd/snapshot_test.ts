@@ -8,6 +8,7 @@ import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
 import { decode } from "../../../../examples/kv/etcd/protobuf.ts";
 import { snapshotChunks } from "../../../../examples/kv/etcd/snapshot.ts";
 import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
+import { Status } from "./client.ts";
 import { onOneMember, withMembers } from "./cluster.ts";
 
 const PAGE_BYTES = 4_096;

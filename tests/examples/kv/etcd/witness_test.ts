@@ -11,7 +11,7 @@ import { onOneMember, startHost } from "./cluster.ts";
  * On Node 20, `fetch` would wait forever if the server closes the connection
  * before the request is written.
  */
-async function responseOf(port: number): Promise<string> {
+async function sendRawRequest(port: number): Promise<string> {
   const socket = connect(port, "127.0.0.1");
   let response = "";
   socket.on("data", (chunk) => response += chunk);
@@ -36,7 +36,7 @@ describe("EtcdServer on a witness", () => {
       // A new witness cannot prove that it has caught up.
       await first.changeMembership({ add: [witness] }, { force: true });
       await group.ready;
-      assertEquals(await responseOf(server.port), "");
+      assertEquals(await sendRawRequest(server.port), "");
       const { members } = await client.call(memberList, {});
       const urls = members.map(({ clientUrls }) => clientUrls);
       assertEquals(urls, [["http://client:1"], []]);

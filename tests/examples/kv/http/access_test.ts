@@ -67,13 +67,13 @@ describe("KvApp", () => {
 
   it("needs no token for health checks", async () => {
     const app = new KvApp({ timeoutMs: 1, tokens: { client, admin } });
-    const statusOf = async (path: string, method = "GET") =>
+    const fetchStatus = async (path: string, method = "GET") =>
       (await app.fetch(new Request(`http://a${path}`, { method }))).status;
-    assertEquals(await statusOf("/healthz"), 200);
-    assertEquals(await statusOf("/readyz"), 503);
-    assertEquals(await statusOf("/kv", "OPTIONS"), 204);
-    assertEquals(await statusOf("/metrics"), 401);
-    assertEquals(await statusOf("/unknown"), 401);
+    assertEquals(await fetchStatus("/healthz"), 200);
+    assertEquals(await fetchStatus("/readyz"), 503);
+    assertEquals(await fetchStatus("/kv", "OPTIONS"), 204);
+    assertEquals(await fetchStatus("/metrics"), 401);
+    assertEquals(await fetchStatus("/unknown"), 401);
     app.close();
   });
 });

@@ -12,7 +12,7 @@ import { MemoryStorage } from "@balsa/raft/testing";
 import { BackupReader } from "../../../../src/codec/backup_format.ts";
 import { EventReader } from "../../../support/event_reader.ts";
 import { present } from "../../../support/present.ts";
-import { assertError, Trio } from "../support/trio.ts";
+import { assertError, getField, Trio } from "../support/trio.ts";
 
 let trio: Trio;
 
@@ -88,10 +88,12 @@ describe("the dashboard", () => {
     // The charts contain only time slots that are over. A slot has 2 seconds.
     let found = [0, 0];
     while ((found[1] ?? 0) < 2) {
-      const { reads, writes } = Object((await reader.next())?.data);
-      found = [reads, writes].map((kind) =>
-        kind?.rate.reduce((sum: number, rate: number) => sum + 2 * rate, 0)
-      );
+      const event = await reader.next();
+      found = ["reads", "writes"].map((kind) => {
+        const rates = getField(event?.data, kind, "rate") ?? [];
+        assert(Array.isArray(rates));
+        return rates.reduce((sum: number, rate: number) => sum + 2 * rate, 0);
+      });
     }
     await reader.cancel();
     await own.stop();
@@ -151,7 +153,7 @@ describe("POST /leader", () => {
     assertEquals(trio.leader, before);
     const response = await lead();
     assertEquals(response.status, 200, response.text);
-    assertNotEquals(Object(response.json).leader, before);
+    assertNotEquals(getField(response.json, "leader"), before);
   });
 });
 

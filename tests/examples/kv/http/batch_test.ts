@@ -28,7 +28,7 @@ function post(body: Call["body"], path = "/batch"): Promise<TestResponse> {
   return trio.call(path, { method: "POST", body });
 }
 
-async function outcomesOf(
+async function outcomeTypes(
   batch: BatchRequest,
 ): Promise<readonly (KvOutcome | null)[]> {
   const response = await post(new Uint8Array(encodeRequest(batch)));
@@ -42,7 +42,7 @@ async function run(
   client: string,
   commands: readonly KvSingleCommand[],
 ): Promise<string[]> {
-  const outcomes = await outcomesOf({
+  const outcomes = await outcomeTypes({
     once: { client, sequence: 1 },
     operations: commands.map(encodeCbor),
   });
@@ -111,7 +111,7 @@ describe("POST /batch", () => {
     assertEquals(await run("repeater", commands), ["put"]);
     assertEquals(await run("repeater", commands), ["put"]);
     const query = encodeOperation({ type: "get", key: "once" });
-    const [response] = await outcomesOf({ once: null, operations: [query] });
+    const [response] = await outcomeTypes({ once: null, operations: [query] });
     assert(response?.type === "get");
     assertEquals(response.item?.version, 1);
     const others: KvSingleCommand[] = [{ type: "delete", key: "once" }];
@@ -127,7 +127,7 @@ describe("POST /batch", () => {
     await run("writer", [{ type: "put", key: "big", value: big }]);
     const query = encodeOperation({ type: "get", key: "big" });
     const operations = Array.from({ length: 9 }, () => query);
-    const outcomes = await outcomesOf({ once: null, operations });
+    const outcomes = await outcomeTypes({ once: null, operations });
     const answered = outcomes.filter((outcome) => outcome !== null).length;
     assert(answered > 0 && answered < 9, `${answered} queries were answered`);
   });
@@ -154,7 +154,7 @@ describe("POST /batch", () => {
     const list = { type: "list", prefix: "small/", limit: 1_000 } as const;
     const query = encodeOperation(list);
     const operations = Array.from({ length: 60 }, () => query);
-    const outcomes = await outcomesOf({ once: null, operations });
+    const outcomes = await outcomeTypes({ once: null, operations });
     assert(outcomes.includes(null));
   });
 
@@ -166,7 +166,7 @@ describe("POST /batch", () => {
     const query = encodeOperation(list);
     const operations = Array.from({ length: 1_000 }, () => query);
     const { pauses, result: outcomes } = await countPauses(() =>
-      outcomesOf({ once: null, operations })
+      outcomeTypes({ once: null, operations })
     );
     const answered = outcomes.filter((outcome) => outcome !== null).length;
     assert(answered > 0 && answered < 100, `${answered} reads were answered`);
@@ -179,7 +179,7 @@ describe("POST /batch", () => {
     const operations = Array.from({ length: 1_000 }, () => operation);
     const once = { client: "large", sequence: 1 };
     const { pauses, result } = await countPauses(() =>
-      outcomesOf({ once, operations })
+      outcomeTypes({ once, operations })
     );
     const codes = result.map((one) => one?.type === "refused" && one.code);
     assertEquals(codes, operations.map(() => "badRequest"));

@@ -132,14 +132,14 @@ describe("BodyReader behind a server", () => {
   const surplus = "x".repeat(150_000);
 
   for (const announced of [true, false]) {
-    const lengthOf = (text: string) => announced ? text.length : undefined;
+    const contentLength = (text: string) => announced ? text.length : undefined;
     const framed = (text: string) =>
       announced ? text : `${text.length.toString(16)}\r\n${text}\r\n`;
     const last = announced ? "" : "0\r\n\r\n";
     const how = announced ? "with" : "without";
 
     it(`responds with 503 if the bodies exceed the memory budget, ${how} a content length`, async () => {
-      const first = put(server, lengthOf(most + rest))
+      const first = put(server, contentLength(most + rest))
         .send(framed(most));
       await held((bytes) => bytes >= most.length);
       const second = put(server, announced ? 1_000_000 : undefined)
@@ -204,7 +204,7 @@ describe("BodyReader", () => {
   it("holds at most twice the received bytes, even if a body arrives byte by byte", async () => {
     const bodies = new BodyReader({ bodyTimeoutMs: MINUTE_MS });
     const incoming = new Readable({ read() {} });
-    const body = bodies.read(putOf(incoming));
+    const body = bodies.read(putRequest(incoming));
     const sent = new Uint8Array(1_000).map((_, i) => i);
     for (let i = 0; i < sent.length; i += 1) {
       // A socket can deliver a single byte as a view of a buffer of 64 KiB.
@@ -229,7 +229,7 @@ describe("BodyReader", () => {
       return request;
     });
     const [first, large, small] = incoming.map((request) =>
-      bodies.read(putOf(request))
+      bodies.read(putRequest(request))
     );
     await assertRejects(async () => await large, Problem, "than 70000 bytes");
     for (const request of incoming) request.push(null);
@@ -244,7 +244,7 @@ describe("BodyReader", () => {
     performance.now = () => now.call(performance) + skippedMs;
     const begin = async () => {
       const incoming = new Readable({ read() {} });
-      const body = bodies.read(putOf(incoming));
+      const body = bodies.read(putRequest(incoming));
       await send(incoming);
       return { incoming, body };
     };
@@ -272,7 +272,7 @@ describe("BodyReader", () => {
   });
 });
 
-function putOf(incoming: Readable): Request {
+function putRequest(incoming: Readable): Request {
   const chunks = incoming[Symbol.asyncIterator]();
   const body = new ReadableStream({
     async pull(controller) {

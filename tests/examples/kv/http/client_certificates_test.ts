@@ -46,7 +46,7 @@ function send(
 const get = (path: string) => `GET ${path} HTTP/1.1\r\nHost: x\r\n\r\n`;
 
 /** Returns the status for `/kv/a`, or "" if there is no response. */
-async function statusOf(port: number, options: ConnectionOptions) {
+async function fetchStatus(port: number, options: ConnectionOptions) {
   const client = send(port, get("/kv/a"), options);
   const status = (await client.answer).slice(9, 12);
   client.socket.destroy();
@@ -79,9 +79,9 @@ describe("the HTTP port with a client CA", () => {
         ] as const;
         for (const [name, certificate, expected] of clients) {
           const options = { ...certificate, maxVersion };
-          const first = await statusOf(port, options);
+          const first = await fetchStatus(port, options);
           const { session } = first;
-          const second = await statusOf(port, { ...options, session });
+          const second = await fetchStatus(port, { ...options, session });
           // A runtime may refuse a damaged chain during the handshake.
           const statuses = [first, second].map(({ status }) => status || "401");
           assertEquals(statuses, [expected, expected], name);
@@ -105,8 +105,8 @@ describe("the HTTP port with a client CA", () => {
 
   it("trusts an intermediate authority without its root", () =>
     withPort(() => INTERMEDIATE, async (port) => {
-      assertEquals((await statusOf(port, HOSTS.chained)).status, "200");
-      assertEquals((await statusOf(port, HOSTS.host)).status, "401");
+      assertEquals((await fetchStatus(port, HOSTS.chained)).status, "200");
+      assertEquals((await fetchStatus(port, HOSTS.host)).status, "401");
     }));
 
   it("uses new authorities, and ends the connections and sessions of a removed one", async () => {
@@ -115,25 +115,25 @@ describe("the HTTP port with a client CA", () => {
       const old = send(port, get("/kv/a"), HOSTS.host);
       assertMatch(await old.answer, /^HTTP\/1.1 200 /);
       ca = OTHER_CA;
-      assertEquals((await statusOf(port, HOSTS.untrusted)).status, "200");
+      assertEquals((await fetchStatus(port, HOSTS.untrusted)).status, "200");
       await old.closed;
       const resuming = { ...HOSTS.host, session: old.session };
-      assertEquals((await statusOf(port, resuming)).status, "401");
+      assertEquals((await fetchStatus(port, resuming)).status, "401");
     });
   });
 
   it("serves a trusted client that offers the session of another port, or of older authorities", async () => {
     let ca = CA + OTHER_CA;
     await withPort(() => ca, async (port) => {
-      const { session } = await statusOf(port, HOSTS.host);
+      const { session } = await fetchStatus(port, HOSTS.host);
       const resuming = { ...HOSTS.host, session };
       await withPort(() => ca, async (other) => {
-        assertEquals((await statusOf(other, resuming)).status, "200");
+        assertEquals((await fetchStatus(other, resuming)).status, "200");
       });
-      const newest = await statusOf(port, HOSTS.host);
+      const newest = await fetchStatus(port, HOSTS.host);
       ca = CA;
       const again = { ...HOSTS.host, session: newest.session };
-      assertEquals((await statusOf(port, again)).status, "200");
+      assertEquals((await fetchStatus(port, again)).status, "200");
     });
   });
 
@@ -159,8 +159,8 @@ describe("the HTTP port with a client CA", () => {
     let ca = CA;
     await withPort(() => ca, async (port) => {
       ca = "";
-      assertEquals((await statusOf(port, HOSTS.host)).status, "200");
-      assertEquals((await statusOf(port, {})).status, "401");
+      assertEquals((await fetchStatus(port, HOSTS.host)).status, "200");
+      assertEquals((await fetchStatus(port, {})).status, "401");
     });
   });
 

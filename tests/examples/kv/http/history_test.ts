@@ -8,8 +8,8 @@ import { KvApp } from "../../../../examples/kv/server/app.ts";
 import {
   assertError,
   clientAddress,
-  locationOf,
-  revisionOf,
+  parseRevision,
+  redirectTarget,
   type TestResponse,
   Trio,
 } from "../support/trio.ts";
@@ -26,11 +26,11 @@ function useTrio(): void {
 /** Removes a key and returns the revision of the store. */
 async function remove(key: string): Promise<number> {
   const response = await trio.call(`/kv/${key}`, { method: "DELETE" });
-  return revisionOf(response.json);
+  return parseRevision(response.json);
 }
 
 /** Returns the value of `oldest` in an error. */
-function oldestOf({ json }: TestResponse): unknown {
+function parseOldest({ json }: TestResponse): unknown {
   assert(typeof json === "object" && json !== null && "error" in json);
   const { error } = json;
   assert(typeof error === "object" && error !== null && "oldest" in error);
@@ -88,7 +88,7 @@ describe("GET /kv/{key}?revision=", () => {
     const redirect = await trio.call(path, { member: follower });
     assertError(redirect, 307, "notLeader");
     const location = `http://${clientAddress(leader)}${path}`;
-    assertEquals(locationOf(redirect), location);
+    assertEquals(redirectTarget(redirect), location);
   });
 
   it("shows all writes of a transaction or none", async () => {
@@ -98,7 +98,7 @@ describe("GET /kv/{key}?revision=", () => {
       method: "POST",
       body: JSON.stringify({ then: steps }),
     });
-    const revision = revisionOf(response.json);
+    const revision = parseRevision(response.json);
     const keysAt = async (revision: number) => {
       const path = `/kv?prefix=pair/&revision=${revision}`;
       const { json } = await trio.call(path);
@@ -209,7 +209,7 @@ describe("a read above the store's revision", () => {
       body: "now",
       member,
     });
-    const revision = revisionOf(written.json);
+    const revision = parseRevision(written.json);
     const path = `/kv/late?consistency=stale`;
     const read = trio.call(`${path}&revision=${revision}`, {
       member: follower,
@@ -238,7 +238,7 @@ describe("a read before the history", () => {
         const before = `${path}?revision=${oldest - 1}`;
         const response = await trio.call(before, { member });
         assertError(response, 410, "compacted");
-        assertEquals(oldestOf(response), oldest);
+        assertEquals(parseOldest(response), oldest);
       }
       const path = `/kv/history?revision=${oldest}`;
       assertEquals((await trio.call(path, { member })).text, "2");

@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
 import { after, before, describe, it } from "node:test";
-import { assertError, revisionOf, Trio } from "../support/trio.ts";
+import { assertError, parseRevision, Trio } from "../support/trio.ts";
 
 describe("the HTTP API for keys", () => {
   let trio: Trio;
@@ -17,7 +17,7 @@ describe("the HTTP API for keys", () => {
         body: bytes,
         member: 1,
       });
-      const revision = revisionOf(written.json);
+      const revision = parseRevision(written.json);
       assertEquals(written.text, `{"revision":${revision}}`);
       assertEquals(written.headers.get("etag"), `"${revision}"`);
       assertEquals(written.headers.get("content-type"), "application/json");

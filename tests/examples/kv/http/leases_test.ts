@@ -8,11 +8,16 @@ import {
 } from "@std/assert";
 import { RaftError } from "@balsa/raft";
 import { after, before, describe, it, mock } from "node:test";
-import { assertError, type TestResponse, Trio } from "../support/trio.ts";
+import {
+  assertError,
+  getField,
+  type TestResponse,
+  Trio,
+} from "../support/trio.ts";
 
 /** Returns a number in a JSON response. */
 function numberIn({ json, text }: TestResponse, field: string): number {
-  const value: unknown = Object(json)[field];
+  const value = getField(json, field);
   assert(typeof value === "number", text);
   return value;
 }
@@ -168,7 +173,7 @@ describe("The lease routes", () => {
     await put(`/kv/moved?lease=${first}`);
     await put(`/kv/moved?lease=${second}`);
     const ended = await trio.call(`/leases/${first}`, { method: "DELETE" });
-    const { deleted } = Object(ended.json);
+    const deleted = getField(ended.json, "deleted");
     assertEquals(deleted, []);
     assertEquals((await trio.call("/kv/free")).status, 200);
     assertEquals((await trio.call("/kv/moved")).status, 200);
@@ -193,7 +198,7 @@ describe("The lease routes", () => {
     assertEquals((await put(`/kv/full/1?lease=${lease}`)).status, 200);
     assertEquals((await putAll([2, 3])).status, 200);
     const ended = await trio.call(`/leases/${lease}`, { method: "DELETE" });
-    assertEquals(Object(ended.json).deleted.length, 10_000);
+    assertEquals(getField(ended.json, "deleted", "length"), 10_000);
   });
 
   it("end a lease that is not renewed, but not before its time has passed", async () => {

@@ -11,6 +11,7 @@ import {
   assertError,
   type Call,
   clientAddress,
+  getField,
   type TestResponse,
   Trio,
   type TrioMember,
@@ -34,7 +35,7 @@ interface LockCall {
 
 /** Returns a number in a JSON response. */
 function numberIn({ json, text }: TestResponse, field: string): number {
-  const value: unknown = Object(json)[field];
+  const value = getField(json, field);
   assert(typeof value === "number", text);
   return value;
 }
@@ -92,9 +93,9 @@ class Locks {
     }
   }
 
-  async ownerOf(name: string, member = 1): Promise<unknown> {
+  async fetchOwner(name: string, member = 1): Promise<unknown> {
     const { json } = await this.trio.call(`/locks/${name}`, { member });
-    return Object(json).owner;
+    return getField(json, "owner");
   }
 }
 
@@ -165,7 +166,7 @@ describe("The lock routes", () => {
       for (const owner of ["a", "b"]) {
         const refused = await locks.lock("job", { owner }, { member: other });
         assertError(refused, 409, "locked");
-        assertEquals(Object(refused.json).error.owner, "a");
+        assertEquals(getField(refused.json, "error", "owner"), "a");
       }
 
       const keepalive = (token: number) =>
@@ -216,14 +217,14 @@ describe("The lock routes", () => {
     };
     for (const [path, name] of Object.entries(names)) {
       const taken = await locks.lock(path, { owner: name });
-      assertEquals(Object(taken.json).name, name, taken.text);
+      assertEquals(getField(taken.json, "name"), name, taken.text);
       const token = numberIn(taken, "token");
       const renewed = await trio.call(`/locks/${path}/keepalive`, {
         method: "POST",
         body: JSON.stringify({ token }),
       });
-      assertEquals(Object(renewed.json).name, name, renewed.text);
-      assertEquals(await locks.ownerOf(path), name);
+      assertEquals(getField(renewed.json, "name"), name, renewed.text);
+      assertEquals(await locks.fetchOwner(path), name);
       assertEquals((await locks.release(path, token)).status, 200);
     }
     const long = "x".repeat(1_024);
@@ -279,7 +280,7 @@ describe("The lock routes", () => {
     const token = await locks.take("mine", { owner: "a" });
     await trio.put("/kv//locks/mine", "b");
     await trio.call("/kv//locks/mine", { method: "DELETE" });
-    assertEquals(await locks.ownerOf("mine"), "a");
+    assertEquals(await locks.fetchOwner("mine"), "a");
     await locks.release("mine", token);
   });
 
@@ -299,10 +300,10 @@ describe("The lock routes", () => {
       await locks.release("queue", token, { member: 3 });
       const taken = await response;
       assertEquals(taken.status, 200, taken.text);
-      assertEquals(Object(taken.json).owner, `${position}`);
+      assertEquals(getField(taken.json, "owner"), `${position}`);
       assertGreater(numberIn(taken, "token"), token);
       token = numberIn(taken, "token");
-      assertEquals(await locks.ownerOf("queue"), `${position}`);
+      assertEquals(await locks.fetchOwner("queue"), `${position}`);
     }
     await locks.release("queue", token);
     const changes = machine.changesAfter(revision, { key: lockKey("queue") });
@@ -322,7 +323,7 @@ describe("The lock routes", () => {
     const refused = await locks.lock("late", { owner: "b", waitMs: 300 });
     assertGreater(performance.now() - startedAt, 299);
     assertError(refused, 409, "locked");
-    assertEquals(Object(refused.json).error.owner, "holder");
+    assertEquals(getField(refused.json, "error", "owner"), "holder");
     await locks.waiting("late", 0);
     await locks.release("late", token);
     assertError(await trio.call("/locks/late"), 404, "noSuchLock");
@@ -386,12 +387,12 @@ describe("A lock request with an Idempotency-Key", () => {
     const late = await locks.lock("lost", body, { key, member: 2 });
     assertError(late, 409, "lockLost");
     // The first request took the lock.
-    assertEquals(Object(late.json).error.outcome, "unknown");
+    assertEquals(getField(late.json, "error", "outcome"), "unknown");
     const next = await locks.take("lost", { owner: "c" });
     const later = await locks.lock("lost", body, { key, member: 3 });
     assertError(later, 409, "locked");
-    assertEquals(Object(later.json).error.owner, "c");
-    assertEquals(Object(later.json).error.outcome, "unknown");
+    assertEquals(getField(later.json, "error", "owner"), "c");
+    assertEquals(getField(later.json, "error", "outcome"), "unknown");
     await locks.release("lost", next);
   });
 
@@ -440,10 +441,10 @@ describe("A lock request with an Idempotency-Key", () => {
     await locks.waiting("both", 2);
     assertError(await refused, 409, "locked");
     // The client can still get the lock through the other member.
-    assertEquals(Object((await refused).json).error.outcome, "unknown");
+    assertEquals(getField((await refused).json, "error", "outcome"), "unknown");
     held.mock.restore();
     await locks.release("both", token);
-    assertEquals(await locks.ownerOf("both"), "b");
+    assertEquals(await locks.fetchOwner("both"), "b");
     await locks.release("both", tokenIn(await again));
     await locks.release("both", tokenIn(await last));
   });
@@ -483,13 +484,13 @@ describe("A lock request with an Idempotency-Key", () => {
     const call = { headers: { "idempotency-key": "f/1" } };
     assertEquals((await locks.release("old", token, call)).status, 200);
     for (let count = 0; count < 5; count++) await trio.put("/kv/a", "1");
-    const outcomeOf = async (call?: Call) => {
+    const fetchOutcome = async (call?: Call) => {
       const response = await locks.release("old", token, call);
       assertError(response, 409, "lockLost");
-      return Object(response.json).error.outcome;
+      return getField(response.json, "error", "outcome");
     };
-    assertEquals(await outcomeOf(call), "unknown");
-    assertEquals(await outcomeOf(), "notAppended");
+    assertEquals(await fetchOutcome(call), "unknown");
+    assertEquals(await fetchOutcome(), "notAppended");
     await trio.stop();
   });
 });

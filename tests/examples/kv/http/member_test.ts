@@ -10,7 +10,7 @@ import {
   assertError,
   type Call,
   clientAddress,
-  locationOf,
+  redirectTarget,
   Trio,
 } from "../support/trio.ts";
 
@@ -169,7 +169,7 @@ describe("the HTTP API of a member", () => {
         const response = await trio.call(path, { ...call, member: follower });
         assertError(response, 307, "notLeader");
         assertEquals(
-          locationOf(response),
+          redirectTarget(response),
           `http://${clientAddress(leader)}${path}`,
         );
       });
@@ -402,11 +402,11 @@ describe("the HTTP API of a member", () => {
 
     it("report that a stopping member is not ready, although it still responds to requests", async () => {
       const own = await Trio.start({ timeoutMs: 10_000 });
-      const statusOf = async (path: string) => (await own.call(path)).status;
+      const fetchStatus = async (path: string) => (await own.call(path)).status;
       own.members[0]?.host.drain();
       assertError(await own.call("/readyz"), 503, "stopping");
-      assertEquals(await statusOf("/healthz"), 200);
-      assertEquals(await statusOf("/kv?prefix=x"), 200);
+      assertEquals(await fetchStatus("/healthz"), 200);
+      assertEquals(await fetchStatus("/kv?prefix=x"), 200);
       await own.stop();
     });
 
@@ -477,7 +477,7 @@ describe("the outcome in an error response", () => {
    * Returns the `error` object of the response, with its message replaced by an
    * empty text.
    */
-  async function errorOf(path: string, call: Call): Promise<unknown> {
+  async function fetchError(path: string, call: Call): Promise<unknown> {
     const { json } = await trio.call(path, call);
     assert(typeof json === "object" && json !== null && "error" in json);
     assert(typeof json.error === "object" && json.error !== null);
@@ -496,7 +496,7 @@ describe("the outcome in an error response", () => {
     for (const [path, code, call] of refused) {
       for (const method of ["PUT", "DELETE"]) {
         assertEquals(
-          await errorOf(path, { ...call, method, member }),
+          await fetchError(path, { ...call, method, member }),
           { code, message: "", outcome: "notAppended" },
         );
       }
@@ -506,10 +506,13 @@ describe("the outcome in an error response", () => {
   it("is missing for reads and failed conditions", async () => {
     const headers = { "If-Match": `"999999"` };
     assertEquals(
-      await errorOf("/kv/a", { method: "PUT", body: "x", headers }),
+      await fetchError("/kv/a", { method: "PUT", body: "x", headers }),
       { code: "preconditionFailed", message: "" },
     );
-    assertEquals(await errorOf("/kv/%F", {}), { code: "badKey", message: "" });
+    assertEquals(await fetchError("/kv/%F", {}), {
+      code: "badKey",
+      message: "",
+    });
   });
 
   it("is notAppended while the member is starting", async () => {

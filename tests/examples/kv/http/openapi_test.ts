@@ -1,7 +1,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { after, before, describe, it } from "node:test";
 import * as z from "zod";
-import { revisionOf, Trio } from "../support/trio.ts";
+import { parseRevision, Trio } from "../support/trio.ts";
 
 const content = z.record(
   z.string(),
@@ -87,7 +87,7 @@ describe("GET /openapi.json", () => {
     await check("GET /kv", "/kv");
     await check("GET /kv/{key}", "/kv/missing");
     await check("POST /txn", "/txn", {
-      if: [{ key: "a", revision: revisionOf(put), exists: true }],
+      if: [{ key: "a", revision: parseRevision(put), exists: true }],
       then: [{ put: "b", value: "MQ==" }, { delete: "c" }, { get: "a" }, {
         get: "missing",
       }],

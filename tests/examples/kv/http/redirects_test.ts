@@ -25,7 +25,7 @@ function serverOf(cluster: GroupServers, id: number) {
 }
 
 /** Returns the target of a redirect by one of the followers. */
-async function redirectOf(cluster: GroupServers, path: string) {
+async function fetchRedirect(cluster: GroupServers, path: string) {
   for (;; await sleep(20)) {
     for (const { address } of cluster.running.values()) {
       const response = await fetch(`http://${address}${path}`, {
@@ -49,7 +49,7 @@ describe("members whose HTTP addresses lead to another server", () => {
     let location = "";
     while (!/receiver=1\./.test(location)) {
       await transfer();
-      location = await redirectOf(cluster, "/kv/a?forward=no");
+      location = await fetchRedirect(cluster, "/kv/a?forward=no");
     }
     const response = await fetch(location, { method: "PUT", body: "1" });
     assertMatch(await response.text(), /"wrongMember".*another cluster/);
@@ -59,7 +59,7 @@ describe("members whose HTTP addresses lead to another server", () => {
 
   it("redirect to a leader that accepts the request if the addresses are right", async () => {
     const cluster = await start(3);
-    const location = await redirectOf(cluster, "/kv/first?forward=no");
+    const location = await fetchRedirect(cluster, "/kv/first?forward=no");
     assertEquals(await (await fetch(location)).text(), "1");
   });
 });

@@ -6,8 +6,8 @@ import {
   assertError,
   type Call,
   clientAddress,
-  locationOf,
-  revisionOf,
+  parseRevision,
+  redirectTarget,
   type TestResponse,
   Trio,
 } from "../support/trio.ts";
@@ -39,11 +39,11 @@ function txn(
 
 /** Returns the revision of the store. */
 async function currentRevision(): Promise<number> {
-  return revisionOf((await txn({})).json);
+  return parseRevision((await txn({})).json);
 }
 
 /** Returns the base64 of `bytes` equal bytes. */
-function base64Of(bytes: number): string {
+function base64Filler(bytes: number): string {
   return btoa("v".repeat(bytes));
 }
 
@@ -125,7 +125,7 @@ describe("POST /txn", () => {
     for (const key of ["漢/🌳 ?", "__proto__", "\0", "k".repeat(1024)]) {
       const steps = [{ put: key, value }, { get: key }];
       const { json } = await txn({ then: steps }, { member: 2 });
-      const revision = revisionOf(json);
+      const revision = parseRevision(json);
       const results = [{ revision }, { key, value, revision }];
       assertEquals(json, { succeeded: true, revision, results });
       const read = await trio.call(`/kv/${encodeURIComponent(key)}`);
@@ -351,14 +351,14 @@ describe("the size of a transaction", () => {
   const keys = ["big/1", "big/2", "big/3", "big/4"];
 
   it("is sufficient to write, compare and read four values of 1 MiB", async () => {
-    const value = base64Of(MIB);
+    const value = base64Filler(MIB);
     const written = await txn({ then: keys.map((put) => ({ put, value })) });
     assertEquals(written.status, 200, written.text);
     const read = await txn({
       if: keys.map((key) => ({ key, value })),
       then: keys.map((get) => ({ get })),
     }, { member: 3 });
-    const revision = revisionOf(written.json);
+    const revision = parseRevision(written.json);
     assertEquals(read.json, {
       succeeded: true,
       revision,
@@ -412,7 +412,7 @@ describe("the size of a transaction", () => {
   });
 
   it("does not allow values of more than 1 MiB, or more than 6 MiB of JSON", async () => {
-    const value = base64Of(MIB + 1);
+    const value = base64Filler(MIB + 1);
     const long = await txn({ then: [{ put: "long", value }] });
     assertError(long, 413, "tooLarge");
     const compared = await txn({ if: [{ key: "long", value }] });
@@ -529,7 +529,7 @@ describe("the route /txn", () => {
     const redirect = await trio.call(path, { ...call, member: follower });
     assertError(redirect, 307, "notLeader");
     assertEquals(
-      locationOf(redirect),
+      redirectTarget(redirect),
       `http://${clientAddress(leader)}${path}`,
     );
     const response = await trio.call(path, { ...call, member: leader });

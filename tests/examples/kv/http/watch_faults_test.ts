@@ -9,7 +9,7 @@ import {
 } from "../../../support/event_reader.ts";
 import {
   assertError,
-  revisionOf,
+  parseRevision,
   Trio,
   type TrioMember,
 } from "../support/trio.ts";
@@ -46,7 +46,7 @@ async function write(
   for (;;) {
     const call = { method: "PUT", body, headers, member };
     const response = await trio.call(`/kv/${key}`, call);
-    if (response.status === 200) return revisionOf(response.json);
+    if (response.status === 200) return parseRevision(response.json);
     assertEquals(response.status, 503, response.text);
   }
 }

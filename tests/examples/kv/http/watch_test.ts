@@ -13,14 +13,19 @@ import {
   readyAt,
 } from "../../../support/event_reader.ts";
 import { RawClient } from "../support/raw_client.ts";
-import { assertError, type Call, revisionOf, Trio } from "../support/trio.ts";
+import {
+  assertError,
+  type Call,
+  parseRevision,
+  Trio,
+} from "../support/trio.ts";
 import { until } from "../../../support/waiting.ts";
 
 /** Sends a write and returns the revision after it. */
 async function send(trio: Trio, path: string, call: Call): Promise<number> {
   const response = await trio.call(path, call);
   assert(response.status < 300, response.text);
-  return revisionOf(response.json);
+  return parseRevision(response.json);
 }
 
 function transact(trio: Trio, ...then: readonly unknown[]): Promise<number> {
@@ -180,7 +185,7 @@ describe("GET /watch", () => {
     const then = ["l/2", "l/1"].map((put) => ({ put, value: "", lease }));
     const body = JSON.stringify({ then });
     const written = await trio.call("/txn", { method: "POST", body });
-    const from = revisionOf(written.json);
+    const from = parseRevision(written.json);
     const reader = await open(`?prefix=l/&from=${from}`);
     assertEquals(await reader.next(), readyAt(from));
     const event = await reader.next();

@@ -67,7 +67,7 @@ export function clientAddress(id: number): string {
 }
 
 /** Returns the target of a redirect without the name of its receiver. */
-export function locationOf(
+export function redirectTarget(
   { headers }: Pick<TestResponse, "headers">,
 ): string | null {
   return headers.get("location")?.replace(/&receiver=[^&]*$/, "") ?? null;
@@ -169,7 +169,7 @@ export class Trio {
   async put(path: string, body: string, call: Call = {}): Promise<number> {
     const response = await this.call(path, { ...call, method: "PUT", body });
     assertEquals(response.status, 200, response.text);
-    return revisionOf(response.json);
+    return parseRevision(response.json);
   }
 
   /** Separates a member from the others until the network heals. */
@@ -223,8 +223,17 @@ export function assertError(
   assertEquals(response.headers.get("content-type"), "application/json");
 }
 
+/** Returns the value at `path` in parsed JSON, or `undefined`. */
+export function getField(json: unknown, ...path: string[]): unknown {
+  for (const name of path) {
+    if (typeof json !== "object" || json === null) return undefined;
+    json = Reflect.get(json, name);
+  }
+  return json;
+}
+
 /** Returns the revision in the response to a successful write. */
-export function revisionOf(json: unknown): number {
+export function parseRevision(json: unknown): number {
   assert(typeof json === "object" && json !== null && "revision" in json);
   assert(typeof json.revision === "number");
   return json.revision;

@@ -7,7 +7,7 @@ import { withLimit } from "../../../../examples/kv/util/pause.ts";
 const isNode = !("Deno" in globalThis) && !("Bun" in globalThis);
 
 /** Resolves when the signal aborts. */
-function abortOf(signal: AbortSignal): Promise<string> {
+function waitForAbort(signal: AbortSignal): Promise<string> {
   return new Promise((resolve) => {
     signal.addEventListener("abort", () => resolve(`${signal.reason}`));
   });
@@ -16,7 +16,7 @@ function abortOf(signal: AbortSignal): Promise<string> {
 describe("withLimit()", () => {
   it("aborts after the time limit, even if memory is cleaned up before", async () => {
     const reason = await withLimit(10, new AbortController().signal, (end) => {
-      const aborted = abortOf(end);
+      const aborted = waitForAbort(end);
       if (isNode) {
         setFlagsFromString("--expose-gc");
         runInNewContext("gc")();
@@ -28,7 +28,7 @@ describe("withLimit()", () => {
 
   it("aborts with the signal", async () => {
     const leaving = new AbortController();
-    const aborted = withLimit(60_000, leaving.signal, abortOf);
+    const aborted = withLimit(60_000, leaving.signal, waitForAbort);
     leaving.abort("enough");
     assertEquals(await aborted, "enough");
   });
