@@ -22,14 +22,12 @@ import { KV } from "./cli/commands.ts";
 import { processIo } from "./util/process_io.ts";
 import { prepareSignals } from "./util/signals.ts";
 
-/**
- * How long the process waits before it exits, so that its last lines are read.
- */
+/** How long to wait for output to be flushed before exiting. */
 const LAST_LINES_MS = 1_000;
 
 // If the stream of a response fails, `@hono/node-server` calls `console.error`,
-// and has no option for another logger. On Deno, the console would block the member
-// until the line is read.
+// and has no option for another logger. On Deno, the console would block the
+// member until the line is read.
 console.error = (...parts: readonly unknown[]) =>
   processIo.log.error(format(...parts));
 

@@ -28,7 +28,9 @@ function assertLost(ack: Promise<void>) {
   return assertRejects(() => ack, HandlerError, "has ended");
 }
 
-/** Opens the feed. Returns a function that reads some messages and closes it. */
+/**
+ * Opens the feed. Returns a function that reads some messages and closes it.
+ */
 async function openFeed(queue: Queue, lastId?: string) {
   const app = new Hono().get("/events", (c) => streamEvents(queue, c));
   const headers = lastId === undefined ? {} : { "last-event-id": lastId };
@@ -63,7 +65,7 @@ describe("the job queue", () => {
     assertEquals(counts, { ready: 1, claimed: 0, done: 1, dead: 0 });
   });
 
-  it("gives each waiting worker another job, and null if none comes", async () => {
+  it("gives each waiting worker a different job, or null on timeout", async () => {
     const { one, two } = await startService();
     assertEquals(await claim(one, { waitMs: 20 }), null);
     const waiting = [one, two, two]

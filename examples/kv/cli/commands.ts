@@ -1,8 +1,8 @@
 /**
  * The program `kv`: the commands of `balsa`, and those for servers and keys.
  *
- * The server is loaded only by the command that needs it. Otherwise it would take
- * longer to start a client command than to run it.
+ * The server is imported lazily, because loading it takes longer than running a
+ * client command.
  *
  * @module
  */

@@ -22,7 +22,7 @@ export type ClientCommand = (
   call: Call,
 ) => Promise<number | void>;
 
-/** Returns a client with the addresses, the group and the credentials in the flags. */
+/** Creates a client from the connection flags. */
 export function createClient(
   { flags, servers }: Call,
   send: KvClientOptions["fetch"] = servers.fetch,
@@ -57,7 +57,6 @@ export function withClient(
   };
 }
 
-/** Returns the option for `--consistency`. */
 export function parseConsistency(
   { flags }: Call,
 ): Pick<KvReadOptions, "consistency"> {
@@ -65,7 +64,7 @@ export function parseConsistency(
   return flag === "lease" || flag === "stale" ? { consistency: flag } : {};
 }
 
-/** Creates an error that a command finds itself, with a code of the server. */
+/** Creates a client-side error with one of the server's error codes. */
 export function refusal(code: string, message: string): KvError {
   return new KvError({ code, message, outcome: undefined, retryable: false });
 }

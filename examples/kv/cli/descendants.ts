@@ -1,6 +1,6 @@
 /**
- * Finds and ends all processes of a command. This is shell code, because the
- * guard of the command must do the same after this process has been killed.
+ * Finds and kills all processes of a command. It is written in shell, because
+ * the guard must do the same after this process has been killed.
  *
  * @module
  */
@@ -20,8 +20,8 @@ const RETRY_MS = 200;
  *   name the wrong processes.
  * - `descendants` prints these entries for the command's group and session, for
  *   the processes that have inherited its marker, and for all their children.
- * - `send SIGNAL` signals each descendant once. `send SIGNAL session` leaves out
- *   those with a session of their own, as a terminal does.
+ * - `send SIGNAL` signals each descendant once. `send SIGNAL session` leaves
+ *   out those with a session of their own, as a terminal does.
  * - `sweep` kills the descendants, and returns when none is left. It stops the
  *   group first, so that the search takes none of the lock's time, and parents
  *   still lead to their children. Killed processes count as marked, so it

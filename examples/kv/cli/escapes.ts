@@ -9,8 +9,8 @@ import { type Call, escapeControls, usage } from "../internal/cli.ts";
 
 /**
  * Returns bytes as one line of text, with escaped backslashes and control
- * characters. If they are not UTF-8, all bytes except printable ASCII are escaped,
- * for example as `\xff`.
+ * characters. If they are not UTF-8, all bytes except printable ASCII are
+ * escaped, for example as `\xff`.
  */
 export function escapeValue(value: Uint8Array): string {
   const isText = isUtf8(value);
@@ -31,12 +31,13 @@ export function escapeKey(key: string): string {
  * Returns the bytes of an argument. With `--escaped`, it has the form of
  * {@linkcode escapeValue}.
  *
- * @throws {ExitError} Code 2, if an escape is malformed or the bytes are unclear.
+ * @throws {ExitError} Code 2, if an escape is malformed or the bytes are
+ *   ambiguous.
  */
 export function parseBytes({ flags }: Call, text: string): Uint8Array {
   const refuse = (why: string) => usage(`Cannot use "${text}": ${why}`);
-  // The runtimes put this character in place of each byte that is not UTF-8, so
-  // the command would read or delete another key.
+  // The runtimes replace invalid UTF-8 with this character, so the command
+  // would read or delete the wrong key.
   if (text.includes("\ufffd")) {
     throw refuse(
       "it is not UTF-8 or contains U+FFFD, expected --escaped and escapes such as \\xff",

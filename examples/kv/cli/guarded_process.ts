@@ -16,7 +16,7 @@ import {
 } from "./descendants.ts";
 
 /**
- * Shell script that reads a line from file descriptor 3 and then becomes the
+ * Shell script that reads a line from file descriptor 3 and then execs the
  * command `$@`. If this process ends before it writes the line, the command
  * never starts.
  */
@@ -25,12 +25,13 @@ const GATE = 'read -r _ <&3 || exit 1; exec "$@" 3<&-';
 /**
  * Shell script that ends the processes of the {@linkcode Family} `$1 $2`: it
  * sends SIGTERM and, after `$3` seconds, SIGKILL. Each line of standard input
- * contains the number of seconds until SIGTERM. A new line replaces the previous
- * one. At the end of standard input, the script ends the processes at once.
+ * contains the number of seconds until SIGTERM. A new line replaces the
+ * previous one. At the end of standard input, the script ends the processes at
+ * once.
  *
- * A replaced timer is only marked, and ends when its `sleep` does. If it were
- * killed, the `sleep` would become a child of process 1. In a container, that is
- * this process, which cannot collect such children.
+ * A replaced timer is only flagged, and exits when its `sleep` does. Killing it
+ * would reparent the `sleep` to PID 1, which in a container is this process and
+ * cannot reap orphans.
  *
  * The script has its own process group. `kill 0` ends it with all its timers.
  */
@@ -60,15 +61,16 @@ const environment = { ...process.env };
 export interface GuardedProcessOptions {
   /** Additional environment variables of the command. */
   readonly env: Readonly<Record<string, string>>;
-  /** Time at which the command gets SIGTERM, see {@linkcode performance.now}. */
+  /**
+   * Time at which the command gets SIGTERM, see {@linkcode performance.now}.
+   */
   readonly deadline: number;
   /** Time between SIGTERM and SIGKILL, in milliseconds. */
   readonly graceMs: number;
 }
 
 /**
- * A command in its own session. It has the standard input, output and error
- * of this process.
+ * A command in its own session. It inherits this process's standard streams.
  */
 export class GuardedProcess {
   /**
@@ -124,10 +126,7 @@ export class GuardedProcess {
     return performance.now() >= this.#deadline;
   }
 
-  /**
-   * Moves the deadline to a later time. Does nothing if the deadline has passed
-   * already or `deadline` is earlier.
-   */
+  /** Postpones the deadline, unless it has already passed. */
   extend(deadline: number): void {
     if (deadline > this.#deadline && !this.isLate) this.#setDeadline(deadline);
   }

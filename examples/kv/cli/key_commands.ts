@@ -92,8 +92,8 @@ export async function deleteKey(kv: KvClient, call: Call): Promise<void> {
 }
 
 /**
- * Returns the number of deleted keys. Each transaction gets a list of its own,
- * because the deletions would push the revision of one list out of the history.
+ * Returns the number of deleted keys. Lists afresh for each transaction,
+ * because the deletions would push a single list's revision out of the history.
  */
 async function deletePrefix(kv: KvClient, prefix: string): Promise<number> {
   const limit = KV_LIMITS.maxTxnSteps;
@@ -128,7 +128,7 @@ export async function listKeys(kv: KvClient, call: Call): Promise<void> {
     prefix: parseKey(call, args[0]),
     after: parseKey(call, flags.get("after")),
     revision: call.number("revision"),
-    // A further key shows whether the list continues.
+    // One extra key reveals whether there is another page.
     limit: limit && form === "json" ? limit + 1 : limit,
   });
   if (form === "json") {

@@ -120,9 +120,9 @@ export async function unlock(kv: KvClient, call: Call): Promise<void> {
 }
 
 /**
- * Parses the id of a lease. Clients of etcd choose ids of 64 bits.
+ * Parses the ID of a lease. etcd clients choose 64-bit IDs.
  *
- * @throws {ExitError} Code 2, if no lease can have this id.
+ * @throws {ExitError} Code 2, if no lease can have this ID.
  */
 export function parseLeaseId(text = ""): KvLeaseId {
   const { data, error } = leaseId().safeParse(text);

@@ -12,13 +12,15 @@ import { GuardedProcess } from "./guarded_process.ts";
 import { DEFAULT_TTL_MS } from "./lease_commands.ts";
 
 /**
- * Without `--wait`, this process waits as long as others hold the lock, but gives
- * up if no member can serve for this long.
+ * Without `--wait`, this process waits as long as others hold the lock, but
+ * gives up if no member can serve for this long.
  */
 const OUTAGE_MS = 60_000;
-/** An attempt that fails later than this has waited in the queue for a while. */
+/**
+ * An attempt that fails later than this has waited in the queue for a while.
+ */
 const SERVED_MS = 20_000;
-/** Time between two checks for how long the lock is still held. */
+/** Interval between checks of the lock's remaining time. */
 const CHECK_MS = 100;
 /** Longest time between SIGTERM and SIGKILL. */
 const MAX_GRACE_MS = 5_000;
@@ -60,8 +62,8 @@ export async function runLocked(kv: KvClient, call: Call): Promise<number> {
     remainingMs: () => number,
   ) => {
     lost.throwIfAborted();
-    // SIGKILL follows SIGTERM after the grace period. The lock is then held for
-    // another half of this period, because some processes are slow to end.
+    // Leave one grace period between SIGTERM and SIGKILL, and another half for
+    // processes that are slow to die.
     const deadline = () => performance.now() + remainingMs() - graceMs * 3 / 2;
     const env = { BALSA_LOCK_TOKEN: `${token}` };
     running = new GuardedProcess(command, {
@@ -91,7 +93,7 @@ export async function runLocked(kv: KvClient, call: Call): Promise<number> {
   }
 }
 
-/** Repeats an attempt to take the lock while no member can serve. */
+/** Retries acquiring the lock while the cluster is unavailable. */
 async function retryOutages(
   call: Call,
   attempt: (waitMs: number | undefined) => Promise<number>,
@@ -114,8 +116,8 @@ async function retryOutages(
 }
 
 /**
- * Moves the deadline of a command as the lock is renewed or lost. Returns the exit
- * code of the command.
+ * Moves the deadline of a command as the lock is renewed or lost. Returns the
+ * exit code of the command.
  *
  * @throws {ExitError} Code 1, if the lock ended before the command started.
  */

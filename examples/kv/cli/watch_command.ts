@@ -30,7 +30,7 @@ export async function watchKeys(kv: KvClient, call: Call): Promise<void> {
   }
 }
 
-/** Returns a client that says once when it loses contact with the members. */
+/** Creates a client that reports each loss of contact once. */
 export function createReportingClient(call: Call): KvClient {
   const { io, servers } = call;
   let wasReached = false;

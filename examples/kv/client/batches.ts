@@ -1,5 +1,5 @@
 /**
- * Combines calls into requests. Retries each request until it succeeds or its
+ * Batches calls into requests, which are retried until they succeed or their
  * calls time out.
  *
  * @module
@@ -26,38 +26,36 @@ import {
 import { KvError, type Members } from "./members.ts";
 
 /**
- * Maximum number of concurrent requests. While this many requests are running,
- * new calls wait and then share the next request. So requests contain more
- * calls if the members are slow.
+ * Maximum number of concurrent requests. Further calls queue up and share the
+ * next request, so batches grow when the members are slow.
  */
 const MAX_REQUESTS = 3;
 /** The client adds no more calls to a request of this size. */
 const FULL_BYTES = 512 << 10;
-/** Maximum size of a call. The request also contains a few other bytes. */
+/** Maximum size of a call, leaving room for the request's envelope. */
 const MAX_CALL_BYTES = MAX_BATCH_BYTES - 256;
 /**
  * The client reads a response of up to this size in one step. On Deno, this
  * takes half the CPU time.
  */
 const SMALL_BYTES = 16 << 10;
-/** Limits for the calls without a result. */
+/** Limits on pending calls. */
 const MAX_WAITING_COUNT = 20_000;
 const MAX_WAITING_BYTES = 64 << 20;
 /**
- * A request may take this many times as long as the last response. Every
- * response needs at least two round trips: one to the leader, and one to a
- * majority. A request to a follower on a new connection can need six.
+ * A request's timeout, as a multiple of the last latency. A response takes at
+ * least two round trips (to the leader and to a quorum), but up to six through
+ * a follower on a new connection.
  */
 const LATENCY_FACTOR = 4;
 /**
- * The slowest upload, 1 Mbit/s, for which the time limit of a request is long
- * enough. Up to three requests upload at the same time.
+ * Timeouts allow for uploads as slow as 1 Mbit/s per request. Up to three
+ * requests upload at once.
  */
 const UPLOAD_BYTES_PER_MS = 128;
 /**
- * Maximum difference between the sequence numbers of a new write request and
- * the oldest write request without a result. The group stores only the results
- * of the latest 1,024 requests of a client, so the limit must be lower.
+ * How far a write's sequence number may run ahead of the oldest pending one.
+ * Must stay below 1,024, the number of results the group keeps per client.
  */
 const MAX_AHEAD = 1_000;
 /**
@@ -80,11 +78,11 @@ interface Call {
   readonly bytes: Uint8Array;
   /** True if the call is a transaction that writes nothing. */
   readonly isRead: boolean;
-  /** The name and the number of the request, if the caller has chosen them. */
+  /** The caller's idempotency key, if any. */
   readonly once: BatchRequest["once"];
   /** True if the call needs a request of its own. */
   isLarge: boolean;
-  /** On the clock of `performance.now()`. */
+  /** By `performance.now()`. */
   readonly deadline: number;
   readonly resolve: (outcome: Result) => void;
   readonly reject: (error: unknown) => void;
@@ -98,8 +96,8 @@ interface Call {
 interface Session {
   readonly name: string;
   /**
-   * The highest log index in the responses of this session. A new request names
-   * it, so that the group can tell the request from those it has forgotten.
+   * The highest log index in the responses of this session. New requests carry
+   * it, so that the group can distinguish them from retries of forgotten ones.
    */
   index: number;
 }
@@ -107,12 +105,11 @@ interface Session {
 /** The next attempt of a request. */
 interface Attempt {
   /**
-   * The attempt ends after this time without data from the member. The limit
-   * doubles when every member has reached it once, so that large values can
-   * reach the members over a slow connection.
+   * Inactivity timeout. It doubles after timing out on every member, so that
+   * large values get through a slow connection.
    */
   timeoutMs: number;
-  /** Number of attempts that have reached the limit. */
+  /** Number of attempts that have timed out. */
   timeouts: number;
   /** Returns false if no call waits for the request any more. */
   readonly isNeeded: () => boolean;
@@ -149,16 +146,13 @@ export class Batches {
   readonly #timeoutMs: number;
   readonly #attemptMs: number;
   readonly #pace: Pace;
-  /**
-   * The highest limit for the first attempt of a request. The rest of the time is
-   * for another member.
-   */
+  /** Caps the first attempt's timeout, to leave time for another member. */
   readonly #longestMs: number;
   readonly #isWrite: boolean;
-  /** All calls without a known outcome, in the order of their deadlines. */
+  /** Pending calls, ordered by deadline. */
   readonly #waiting = new Set<Call>();
   #waitingBytes = 0;
-  /** The calls of `#waiting` that no running request contains, in order. */
+  /** Pending calls that are not in flight, in order. */
   #queue = new Set<Call>();
   /** The numbers of the requests in flight, in order. */
   readonly #running = new Set<number>();
@@ -178,7 +172,6 @@ export class Batches {
   /** URL of the member that got the last request. */
   #asked = "";
 
-  /** Creates an empty queue. */
   constructor(
     { attemptMs, members, pace, path, timeoutMs, type }: BatchesOptions,
   ) {
@@ -360,12 +353,10 @@ export class Batches {
           const once = session === null
             ? own
             : { client: session.name, sequence, afterIndex };
-          // Leave out calls that have ended. The server has not executed them,
-          // so they have no effect.
+          // Drop calls that have already ended, since none has been executed.
           calls = calls.filter(isWaiting);
           if (calls.length === 0) break;
-          // Send the same content in all attempts. Otherwise the group would
-          // not recognise a retry.
+          // All attempts must be identical for the group to recognize a retry.
           const operations = calls.map(({ bytes }) => bytes);
           body = encode({ once, operations });
         }
@@ -449,15 +440,14 @@ export class Batches {
       body.length / UPLOAD_BYTES_PER_MS,
       Math.max(0, this.#longestMs - attempt.timeoutMs),
     );
-    // The member cannot respond during the upload, so do not count the steps of
-    // the upload as silence.
+    // The upload time does not count as silence.
     let silentMs = -stepMs * Math.round(uploadMs / stepMs);
     let hasResponded = false;
     const timer = setInterval(() => {
       silentMs += stepMs;
       const isNeeded = attempt.isNeeded();
       if (silentMs < attempt.timeoutMs && isNeeded) return;
-      // If data has just arrived, the member works. So keep using it.
+      // A member that has just sent data is healthy, so do not fail over.
       if (!isNeeded && hasResponded && silentMs < stepMs) unneeded.abort();
       if (++attempt.timeouts % this.#members.count === 0) {
         attempt.timeoutMs *= 2;
@@ -496,7 +486,7 @@ export class Batches {
     }
   }
 
-  /** Returns the current session. Opens one if there is none. */
+  /** Opens the session on first use. */
   async #currentSession(url: string, attempt: Attempt): Promise<Session> {
     const opening = this.#session ??= this.#open(url, attempt);
     try {
@@ -508,8 +498,7 @@ export class Batches {
   }
 
   /**
-   * Returns true if the log is shorter now than before a request. The log of a
-   * cluster never becomes shorter. A shorter log therefore belongs to a new
+   * Returns true if the log index has gone backwards. That implies a new
    * cluster, which has not applied the request.
    */
   async #wasReset(

@@ -51,8 +51,8 @@ export type KvValue = string | Uint8Array;
 /** Options that every call accepts. */
 export interface KvCallOptions {
   /**
-   * Ends the wait for the result. The call then rejects with the reason of the
-   * signal. A write may still take effect.
+   * Aborts the call, which rejects with the signal's reason. A write may still
+   * take effect.
    */
   readonly signal?: AbortSignal | undefined;
 }
@@ -85,9 +85,9 @@ export interface KvListOptions extends KvReadOptions {
 /** Options of writes. */
 export interface KvWriteOptions extends KvCallOptions {
   /**
-   * `<client>/<sequence>`, for example `till-4/17`. All calls with this key take
-   * effect once and get the same result, even in another process or after a crash.
-   * Such a call does not share its request with others.
+   * `<client>/<sequence>`, for example `till-4/17`. All calls with this key
+   * take effect once and get the same result, even in another process or after
+   * a crash. Such calls are not batched.
    *
    * @default {none, so only the retries of this call are recognized}
    */
@@ -160,12 +160,12 @@ export type KvStep =
 
 /** A lease that the client renews until you revoke it. */
 export interface KvLease {
-  /** The id, for {@linkcode KvPutOptions.lease}. */
+  /** The ID, for {@linkcode KvPutOptions.lease}. */
   readonly id: number;
   /**
    * Aborts when the lease may have ended, for example because no member
-   * responded. The lease then stays lost, and its keys disappear. Create a new
-   * lease, and write the keys again.
+   * responded. A lost lease never recovers and its keys are deleted, so create
+   * a new one and write them again.
    */
   readonly lost: AbortSignal;
   /** Ends the lease and removes its keys. */
@@ -216,24 +216,23 @@ const TXN_PARTS: CallShape<KvTransaction> = {
 /** Time limit for the first attempt of a request. */
 const ATTEMPT_MS = 2_000;
 /**
- * Like {@linkcode ATTEMPT_MS}, but for locks and leases, and only if the members
- * respond fast. If a member hangs, the client must renew even the shortest
- * lease in time on another member.
+ * Replaces {@linkcode ATTEMPT_MS} for locks and leases while latency is low. If
+ * a member hangs, there must be time to renew even the shortest lease on
+ * another one.
  */
 const LOCK_ATTEMPT_MS = KV_LIMITS.minTtlMs / 4;
 
 const encoder = new TextEncoder();
 
 /**
- * A client of the key-value server. Use one client for the whole program: calls
- * at the same time share requests, and all watches share at most two
- * connections.
+ * A client of the key-value server. Use one client for the whole program:
+ * concurrent calls are batched, and all watches share at most two connections.
  *
  * If a member fails, the client retries its calls on another one. Each write
  * takes effect at most once.
  *
- * If a call fails, it rejects with a {@linkcode KvError}. Wrong options cause a
- * `TypeError` or a `RangeError`.
+ * If a call fails, it rejects with a {@linkcode KvError}. Invalid options cause
+ * a `TypeError` or a `RangeError`.
  */
 export class KvClient {
   readonly #members: Members;
@@ -242,7 +241,9 @@ export class KvClient {
   readonly #requests: Omit<BatchesOptions, "path" | "type">;
   readonly #writes: Batches;
   readonly #reads = new Map<string, Batches>();
-  /** For the commands of locks and leases, so that no other calls delay them. */
+  /**
+   * For the commands of locks and leases, so that no other calls delay them.
+   */
   readonly #lockWrites: Batches;
   readonly #lockReads: Batches;
   readonly #group: LockGroup = {
@@ -262,9 +263,9 @@ export class KvClient {
   };
 
   /**
-   * Creates a client. Connects with the first call.
+   * Creates a client, which connects on its first call.
    *
-   * @throws {TypeError | RangeError} If an option is wrong.
+   * @throws {TypeError | RangeError} If an option is invalid.
    */
   constructor(options: KvClientOptions) {
     const settings = parseClientOptions(options);
@@ -280,7 +281,7 @@ export class KvClient {
       members: this.#members,
       timeoutMs,
       attemptMs,
-      // No member has responded yet, so the members may be far away.
+      // Assume high latency until a member has responded.
       pace: { neededMs: attemptMs },
     };
     this.#writes = new Batches({
@@ -290,9 +291,8 @@ export class KvClient {
     });
     const locks = {
       ...this.#requests,
-      // Locks and leases choose their member separately. If a member stalls for
-      // a moment, only locks and leases switch to another member, and watches
-      // stay connected.
+      // Locks and leases fail over independently, so that a brief stall does
+      // not disconnect the watches.
       members: new Members(settings),
       attemptMs: Math.min(attemptMs, LOCK_ATTEMPT_MS),
     };
@@ -318,8 +318,8 @@ export class KvClient {
 
   /**
    * Yields the keys with their values in order, all from the same revision.
-   * Rejects with `compacted` if the history no longer contains this revision.
-   * This can happen if other clients write many keys during the list.
+   * Rejects with `compacted` if concurrent writes push that revision out of the
+   * history.
    */
   async *list(
     options: KvListOptions = {},
@@ -348,8 +348,7 @@ export class KvClient {
       );
       while (coming !== undefined) {
         const page: KvListAnswer = await coming;
-        // The state at a past revision is the same on all members. So the member
-        // can answer without asking the others.
+        // A past revision is the same on all members, so a stale read suffices.
         coming = page.next === null || rest <= 0
           ? undefined
           : read({ after: page.next, revision: page.revision }, "stale");
@@ -390,9 +389,9 @@ export class KvClient {
   }
 
   /**
-   * Runs a command of the store, and resolves with its whole result. Use it for a
-   * lease that outlives this program, because the client does not renew such a
-   * lease, or to learn the revision of a deletion.
+   * Runs a store command and resolves with its full result. Use it to get the
+   * revision of a deletion, or to grant a lease that the client does not renew
+   * and that can outlive this program.
    *
    * @example
    * ```ts ignore
@@ -413,7 +412,7 @@ export class KvClient {
     return expectOutcome(result, "put", "delete", "lease", "revoke");
   }
 
-  /** Reads and writes several keys in one step. */
+  /** Reads and writes several keys atomically. */
   async txn(
     transaction: KvTransaction,
     options: KvWriteOptions = {},
@@ -435,9 +434,9 @@ export class KvClient {
   }
 
   /**
-   * Yields all changes in the order of their revisions, each once. If a member
-   * fails, continues on another one. Rejects with `compacted` if the history no
-   * longer contains the next change.
+   * Yields each change exactly once, in revision order, and resumes on another
+   * member after a failure. Rejects with `compacted` if the history no longer
+   * contains the next change.
    *
    * All watches of a client share at most two connections, so they do not delay
    * other calls. A watch that replays a long history, or that the program reads
@@ -458,9 +457,9 @@ export class KvClient {
   }
 
   /**
-   * Yields the current holder of a lock, and then each new one. `null` means that
-   * the lock is free. Use it to follow the leader of an election. It shares the
-   * connections of {@linkcode watch}, and fails in the same cases.
+   * Yields the current holder of a lock, and then each new one. `null` means
+   * that the lock is free. Use it to follow the leader of an election. It
+   * shares the connections of {@linkcode watch}, and fails in the same cases.
    */
   watchLock(
     name: string,
@@ -477,7 +476,7 @@ export class KvClient {
     key: string,
     signal: AbortSignal,
   ): AsyncGenerator<KvHolder | null, void, undefined> {
-    // Unlike a `get`, a list also tells the revision if the key is missing. The
+    // Unlike a `get`, a list reports the revision if the key is missing. The
     // key sorts before all others that begin with it.
     const query = { type: "list", prefix: key, limit: 1 } as const;
     const page = await this.#read(query, { signal });
@@ -491,14 +490,14 @@ export class KvClient {
   }
 
   /**
-   * Creates a lease and renews it until you revoke it. If this program dies, the
-   * lease ends after `ttlMs`, and its keys are removed.
+   * Creates a lease and renews it until you revoke it. If this program dies,
+   * the lease expires after `ttlMs`, and its keys are removed.
    *
    * If the client cannot renew the lease in time, {@linkcode KvLease.lost}
    * aborts. The client does not replace a lost lease. Create a new lease, and
    * write the keys again.
    *
-   * @param ttlMs 1,000 to 86,400,000 milliseconds.
+   * @param ttlMs The time to live in milliseconds (1 s to 24 h).
    */
   async lease(
     ttlMs: number,
@@ -510,19 +509,19 @@ export class KvClient {
     const granting = KeptLease.grant(this.#group, ttlMs);
     try {
       const lease = await unlessAborted(granting, signal);
-      // The response may have been late, so the lease may have ended already.
+      // The lease may have expired while the response was in transit.
       const lost = await lease.keep(signal);
       lost.throwIfAborted();
       return { id: lease.id, lost, revoke: () => lease.revoke() };
     } catch (error) {
-      // The group may have created the lease, or may still do so. Do not wait for
-      // the revocation, because no member may respond.
+      // The group may have created the lease, or may still do so. Do not wait
+      // for the revocation, because the cluster may be unreachable.
       granting.then((lease) => lease.revoke()).catch(noop);
       throw error;
     }
   }
 
-  /** Resolves with the ids of all leases, including those of locks. */
+  /** Resolves with the IDs of all leases, including those of locks. */
   async leases(
     options: Omit<KvReadOptions, "revision"> = {},
   ): Promise<readonly KvLeaseId[]> {
@@ -541,12 +540,11 @@ export class KvClient {
   }
 
   /**
-   * Waits for a lock and then runs `work`. Only one client at a time runs `work`
-   * for a lock. `work` must stop when its signal aborts, because another client
-   * can then get the lock. Pass the token to the system that `work` changes, and
-   * let that system refuse a token that is lower than one it has seen.
-   * `remainingMs()` says how long the lock is certain to last without another
-   * renewal.
+   * Acquires a lock and runs `work` while holding it. `work` must stop when its
+   * signal aborts, because another client may then acquire the lock. Pass the
+   * fencing token to any system that `work` changes, and have it reject tokens
+   * lower than one it has seen. `remainingMs()` returns how long the lock is
+   * guaranteed to last without another renewal.
    */
   async withLock<T>(
     { waitMs = Infinity, ...options }: KvLockOptions,
@@ -585,7 +583,8 @@ export class KvClient {
       changed: (signal: AbortSignal) =>
         new Promise<void>((resolve) => {
           wake = resolve;
-          // If the watch fails, `withLock` still reads the lock at each renewal.
+          // If the watch fails, `withLock` still reads the lock at each
+          // renewal.
           watching ??= watch().catch(noop);
           signal.addEventListener("abort", () => resolve(), { once: true });
           if (signal.aborted) resolve();
@@ -612,8 +611,8 @@ export class KvClient {
         ...this.#requests,
         path: `/batch?consistency=${consistency}`,
         type: "reads",
-        // Other reads need no majority, so they are faster. Their responses
-        // must not shorten the time limit of locks.
+        // Stale and lease reads skip the quorum, so their low latency must not
+        // shorten the timeouts of locks.
         pace: consistency === "linearizable" ? pace : { ...pace },
       });
       this.#reads.set(consistency, reads);
@@ -635,7 +634,9 @@ export class KvClient {
 
 type Outcome<T> = Extract<KvOutcome, { readonly type: T }>;
 
-/** @throws {KvError} If the outcome has another type, because it is a refusal. */
+/**
+ * @throws {KvError} If the outcome has another type, because it is a refusal.
+ */
 function expectOutcome<T extends KvOutcome["type"]>(
   outcome: KvOutcome,
   ...types: readonly T[]

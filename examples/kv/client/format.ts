@@ -2,10 +2,11 @@
  * The body of `POST /batch` and of its response, as CBOR. The client and the
  * server both use this module, also for the limits of `POST /watches`.
  *
- * A request with reads is `[null, 0, query, …]`. A request with writes is
- * `[client, sequence, command, …]`. Each query and each command is a separate
- * byte string, so that a malformed one does not affect the others. The response
- * is `[index, outcome, …]`, with one outcome for each query or command.
+ * A request with reads is `[null, 0, null, query, …]`. A request with writes is
+ * `[client, sequence, afterIndex, command, …]`. Each query and each command is
+ * a separate byte string, so that a malformed one does not affect the others.
+ * The response is `[index, outcome, …]`, with one outcome for each query or
+ * command.
  *
  * @module
  */
@@ -65,7 +66,9 @@ export interface BatchRequest {
     /** The `index` of a response that preceded the first attempt. */
     readonly afterIndex?: number | undefined;
   } | null;
-  /** At most `KV_LIMITS.maxBatchCount` results of {@linkcode encodeOperation}. */
+  /**
+   * At most `KV_LIMITS.maxBatchCount` results of {@linkcode encodeOperation}.
+   */
   readonly operations: readonly Uint8Array[];
 }
 
@@ -75,19 +78,19 @@ export interface KvRefusal {
   readonly type: "refused";
   /** The code of the HTTP interface, for example `badKey`. */
   readonly code: string;
-  /** Describes the error for people. */
+  /** A human-readable description. */
   readonly message: string;
 }
 
 /** The state of a lease. */
 export interface KvLeaseStatus {
-  /** The id of the lease. */
+  /** The ID of the lease. */
   readonly lease: KvLeaseId;
   /** How long the lease lasts after a renewal, in milliseconds. */
   readonly ttlMs: number;
-  /** Time until the lease ends without a renewal, in milliseconds. */
+  /** Time until the lease expires unless it is renewed, in milliseconds. */
   readonly remainingMs: number;
-  /** The keys that end with the lease. */
+  /** The keys attached to the lease. */
   readonly keys: readonly string[];
 }
 
@@ -109,10 +112,9 @@ export interface BatchResponse {
    */
   readonly index: number;
   /**
-   * One outcome for each operation. `null` means that the response had no room
-   * for the outcome. So the server did not execute the operation, and the
-   * client must send it again. The client sends the first such command in a
-   * request of its own.
+   * One outcome for each operation. `null` marks an operation that was skipped
+   * because the response was full, and must be resent. The client resends the
+   * first such command in a request of its own.
    */
   readonly outcomes: readonly (KvOutcome | null)[];
 }
@@ -239,7 +241,6 @@ export function encodeOperation(
   return operationBuffers.copy(bytes);
 }
 
-/** Encodes a request. */
 export function encodeRequest({ once, operations }: BatchRequest): Uint8Array {
   return encodeCbor([
     once?.client ?? null,
@@ -310,7 +311,7 @@ export function malformedError(
   return new KvError({ code, message, outcome, retryable: false }, cause);
 }
 
-/** Returns the code of the HTTP interface for a malformed operation. */
+/** Returns the HTTP API's error code for a malformed operation. */
 function classifyMalformed(input: unknown): string {
   const { data } = malformed.safeParse(input);
   if (data === undefined) return "badRequest";
@@ -329,7 +330,6 @@ function classifyMalformed(input: unknown): string {
   return isRepeated ? "duplicateKey" : "badRequest";
 }
 
-/** Encodes a response. */
 export function encodeResponse({ index, outcomes }: BatchResponse): Uint8Array {
   return encodeCbor([index, ...outcomes]);
 }

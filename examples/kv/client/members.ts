@@ -1,6 +1,5 @@
 /**
- * Sends requests to the members of a cluster, one member at a time. After a
- * failure, uses the next member.
+ * Sends requests to one member at a time, and fails over to the next.
  *
  * @module
  */
@@ -31,9 +30,9 @@ export interface KvRequest {
 /** Options of {@linkcode KvClient}. */
 export interface KvClientOptions {
   /**
-   * URLs of members, for example `http://127.0.0.1:8001`. The client uses the
-   * first URL. After a failure, the client uses the next URL. A URL can have a
-   * path, for example if a proxy uses the path to choose the member.
+   * URLs of members, for example `http://127.0.0.1:8001`. The client starts
+   * with the first and fails over in order. A URL may include a path, for
+   * example for a proxy that routes by path.
    */
   readonly endpoints: readonly string[];
   /**
@@ -53,9 +52,9 @@ export interface KvClientOptions {
    */
   readonly timeoutMs?: number | undefined;
   /**
-   * If true, and no member has ever responded to this client, calls reject with
-   * `unreachable` as soon as a connection to each endpoint has failed. A short-lived
-   * program then reports a wrong address at once, instead of after `timeoutMs`.
+   * Rejects calls with `unreachable` as soon as every endpoint has failed to
+   * connect, provided that no member has ever responded. This lets a
+   * short-lived program report a wrong address without waiting for `timeoutMs`.
    *
    * @default {false}
    */
@@ -124,8 +123,9 @@ export class KvError extends Error {
    *   from a proxy.
    * - `leaseLost`: the client could not renew a lease or a lock in time, or
    *   the lease was revoked.
-   * - `tokenFailed`: the function `token` of the options has thrown an error.
-   * - `overloaded`: too many calls are waiting, in this client or on the server.
+   * - `tokenFailed`: the `token` function threw an error.
+   * - `overloaded`: too many calls are waiting, in this client or on the
+   *   server.
    */
   readonly code: string;
   /**
@@ -151,7 +151,7 @@ export class KvError extends Error {
 
 /** Longest pause between two attempts. */
 const MAX_PAUSE_MS = 1_000;
-/** Maximum length of the part of a response that an error message contains. */
+/** How much of an unexpected response an error message quotes. */
 const MAX_FOREIGN_LENGTH = 200;
 /**
  * HTTP statuses after which another member or a later attempt can succeed. A
@@ -175,7 +175,9 @@ export class Members {
   /** Position of the member that gets the next request. */
   #at = 0;
   #leaving = new AbortController();
-  /** With `failFast`, the members that may still respond, until one has. */
+  /**
+   * With `failFast`, the members yet to fail. Cleared by the first response.
+   */
   #untried: Set<string> | undefined;
 
   /** @throws {TypeError} If an endpoint is not the URL of a member. */
@@ -206,9 +208,8 @@ export class Members {
    * Sends a request to the member at `url` and reads the response. After a
    * temporary error, the next request goes to another member.
    *
-   * @param caller Aborts if the caller no longer needs the response. An abort
-   * does not count as a failure of the member, so the client continues to use
-   * this member.
+   * @param caller Aborts if the caller no longer needs the response. This does
+   *   not trigger a failover.
    * @throws {KvError} If the response is an error or does not arrive.
    */
   async request<T>(
@@ -228,10 +229,9 @@ export class Members {
   }
 
   /**
-   * Like {@linkcode request}, but continues to use the member.
+   * Like {@linkcode request}, but never fails over.
    *
-   * @param canSwitch True if another member may succeed when a proxy does not
-   * find this member. Then the error is temporary.
+   * @param canSwitch Whether a proxy's 404 is retryable on another member.
    */
   async ask<T>(
     url: string,
@@ -246,8 +246,8 @@ export class Members {
       const headers = token === undefined
         ? request.headers
         : { authorization: `Bearer ${token}`, ...request.headers };
-      // In browsers, `this.#fetch(…)` would fail, because `fetch` must not be called
-      // as a method of another object.
+      // Browsers reject `fetch` when it is called as a method of another
+      // object.
       const send = this.#fetch;
       const response = await send(url + path, { ...request, headers });
       this.#untried = undefined;
@@ -258,9 +258,9 @@ export class Members {
       throw isMissing && canSwitch ? temporary(error) : error;
     } catch (error) {
       if (error instanceof KvError) throw error;
-      // After a timeout, the member may only be slow.
+      // After a timeout, the member may just be slow.
       if (!request.signal.aborted) this.#untried?.delete(url);
-      // `fetch` says only that it has failed. Its cause tells why.
+      // `fetch` puts the actual reason in the error's cause.
       const reason = error instanceof TypeError && error.cause || error;
       throw new KvError({
         code: "unreachable",
@@ -302,7 +302,7 @@ export class Members {
   }
 
   /**
-   * Waits before the next attempt of a call.
+   * Backs off exponentially before a retry.
    *
    * @param attempts Number of attempts that have failed. The first pause comes
    * after every member has failed.
@@ -311,7 +311,7 @@ export class Members {
     const rounds = Math.floor(attempts / this.#urls.length);
     if (rounds === 0) return;
     const longest = Math.min(MAX_PAUSE_MS, 25 * 2 ** Math.min(rounds, 10));
-    // The pause is random, so that not all clients return at the same time.
+    // Add jitter, so that clients do not retry in lockstep.
     const pauseMs = longest * (0.5 + Math.random() / 2);
     await sleep(pauseMs);
   }
@@ -321,7 +321,7 @@ function sendRequest(url: string, request: KvRequest): Promise<Response> {
   return fetch(url, { ...request, body: request.body ?? null });
 }
 
-/** Returns the URL without a slash at the end, so that paths can follow. */
+/** Returns the URL without a trailing slash, so that paths can follow. */
 function toBaseUrl(endpoint: string): string {
   if (URL.canParse(endpoint)) {
     const { hash, origin, pathname, protocol, search } = new URL(endpoint);
@@ -336,8 +336,7 @@ function toBaseUrl(endpoint: string): string {
 }
 
 /**
- * Returns the error in a response. A proxy may have sent an error in another
- * format.
+ * Parses an error response, which may also come from a proxy.
  *
  * @param unknown The outcome if the response does not contain it.
  */

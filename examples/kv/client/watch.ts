@@ -24,7 +24,7 @@ export type KvWatchChange =
 
 /** All watched changes of one revision, in the order of their operations. */
 export interface KvWatchEvent {
-  /** The revision. To continue a watch after it, pass it as `from`. */
+  /** The revision. To resume a watch after it, pass it as `from`. */
   readonly revision: number;
   /** At least one change. */
   readonly changes: readonly KvWatchChange[];
@@ -58,9 +58,8 @@ const SILENCE_MS = 40_000;
 export const MAX_RESPONSE_MS = 7_000;
 const MIN_RESPONSE_MS = 500;
 /**
- * If a member reports this many times in a row that it is not ready, the client
- * uses another member. One report is not enough, because even a healthy member
- * is not ready while the leader changes.
+ * Consecutive failed readiness checks before a failover. One is not enough,
+ * because even a healthy member is not ready during a leader change.
  */
 const MAX_REFUSALS = 3;
 /** Pause before the client asks the same member again. */
@@ -79,7 +78,7 @@ export interface ServerEvent {
   readonly data: string;
 }
 
-/** One request for a stream of changes, and the checks of its member. */
+/** A watch request, with readiness checks of the member that serves it. */
 export class Connection {
   readonly url: string;
   readonly #members: Members;
@@ -141,8 +140,7 @@ export class Connection {
         );
         return true;
       } catch (error) {
-        // A proxy may refuse `/readyz`. This does not mean that the member has a
-        // problem.
+        // A proxy may block `/readyz` even though the member is healthy.
         if (error instanceof KvError && !error.retryable) return true;
         if (refusals === MAX_REFUSALS || this.#request.signal.aborted) {
           return false;
@@ -202,8 +200,8 @@ export function tooLate(timeoutMs: number, error: KvError): KvError {
 
 /**
  * Yields the events and comments of a response. Stops when the connection ends,
- * when no data arrives for too long, or when the signal aborts. Reads only as fast
- * as the caller, so that the rest stays on the server.
+ * when no data arrives for too long, or when the signal aborts. Reads only as
+ * fast as the caller, so that the rest stays on the server.
  */
 async function* readEvents(
   { body }: Response,

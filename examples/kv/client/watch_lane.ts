@@ -1,9 +1,9 @@
 /**
  * Serves a set of watches from one stream at a time.
  *
- * The servers keep no state between requests. To add a watch, the client replaces
- * the stream with one in which every watch continues after its own revision,
- * exactly as it does after a broken connection.
+ * The servers keep no state between requests. To add a watch, the client
+ * replaces the stream with one in which every watch resumes after its own
+ * revision, exactly as it does after a broken connection.
  *
  * @module
  */
@@ -19,13 +19,13 @@ import {
 import { type Watch, WatchStream } from "./watch_stream.ts";
 
 /**
- * Shortest time between two requests that replace a stream, so that watches that
- * begin one after another share a request.
+ * Minimum interval between streams, so that watches added in quick succession
+ * share a request.
  */
 const MIN_STREAM_MS = 25;
 /**
- * The client checks its member after each comment. If it replaces its streams
- * before they contain one, it checks the member after this time.
+ * Readiness is checked after each keep-alive comment, or at this interval if
+ * streams are replaced before one arrives.
  */
 const CHECK_MS = 20_000;
 
@@ -34,8 +34,8 @@ export interface LaneExit {
   /** Returns true if the stream must end, so that watches can leave. */
   isDue(stream: WatchStream): boolean;
   /**
-   * Moves watches to another lane. Called after such a stream has ended and each
-   * watch knows where to continue, so no change is lost or repeated.
+   * Moves watches to another lane. Called after such a stream has ended and
+   * each watch knows where to resume, so no change is lost or repeated.
    */
   move(stream: WatchStream): void;
 }
@@ -47,7 +47,7 @@ export class WatchLane {
   readonly #exit: LaneExit;
   readonly #watches = new Set<Watch>();
   #isRunning = false;
-  /** Ends the current stream or pause. The member is not to blame for this. */
+  /** Ends the current stream or pause without triggering a failover. */
   #ending = new AbortController();
   /** True if a watch waits for the next stream. */
   #isStale = false;
@@ -57,7 +57,7 @@ export class WatchLane {
   #failures = 0;
   #checkedAt = 0;
 
-  /** @param timeoutMs Time limit for the beginning of a watch. */
+  /** @param timeoutMs Time limit for starting a watch. */
   constructor(members: Members, timeoutMs: number, exit: LaneExit) {
     this.#members = members;
     this.#timeoutMs = timeoutMs;
@@ -71,7 +71,7 @@ export class WatchLane {
     this.#refresh();
   }
 
-  /** Continues a watch after its pause, if it belongs to this lane. */
+  /** Resumes a paused watch, if it belongs to this lane. */
   resume(watch: Watch): void {
     if (this.#watches.has(watch)) this.add(watch);
   }
@@ -115,7 +115,9 @@ export class WatchLane {
     this.#isRunning = false;
   }
 
-  /** Opens and reads a stream. Returns false if the client itself has ended it. */
+  /**
+   * Opens and reads a stream. Returns false if the client itself has ended it.
+   */
   async #connect(): Promise<boolean> {
     const watches = [...this.#watches].filter(({ isActive }) => isActive);
     const stream = new WatchStream(watches);
@@ -144,7 +146,7 @@ export class WatchLane {
     return true;
   }
 
-  /** Passes the events on. Returns true if the member is healthy. */
+  /** Dispatches the events. Returns true if the member is healthy. */
   async #read(
     events: AsyncIterable<ServerEvent>,
     stream: WatchStream,

@@ -2,14 +2,14 @@
  * Serves all watches of a client from at most two streams.
  *
  * Runtimes limit the number of concurrent requests: Bun to 256, and browsers to
- * six for each server. With a request for each watch, the watches would leave no
- * room for other calls.
+ * six for each server. With a request for each watch, the watches would leave
+ * no room for other calls.
  *
- * A stream is in the order of the revisions, so one watch's backlog would delay
- * all others. Like etcd, the client therefore separates synced from unsynced
- * watches. Only the size of a backlog matters, which a revision does not reveal.
- * So every watch begins in the live lane, moves to the catch-up lane if its
- * backlog turns out to be large, and returns when it has caught up.
+ * A stream is ordered by revision, so one watch's backlog would delay all
+ * others. Like etcd, the client therefore separates synced from unsynced
+ * watches. Only the size of a backlog matters, which a revision does not
+ * reveal. So every watch begins in the live lane, moves to the catch-up lane if
+ * its backlog turns out to be large, and returns when it has caught up.
  *
  * @module
  */
@@ -27,9 +27,9 @@ import { Watch, type WatchStream } from "./watch_stream.ts";
 /** A stream of the live lane ends after this many bytes of backlog. */
 const MAX_BACKLOG_BYTES = 256 << 10;
 /**
- * After this many such streams, an unsynced watch leaves the live lane even if it
- * has received nothing. Otherwise, thousands of backlogs would be found one by
- * one while the synced watches wait.
+ * After this many such streams, an unsynced watch leaves the live lane even if
+ * it has received nothing. Otherwise, thousands of backlogs would be found one
+ * by one while the synced watches wait.
  */
 const MAX_DELAYS = 4;
 
@@ -43,8 +43,8 @@ export class WatchSet {
   readonly #catchUp: WatchLane;
 
   /**
-   * @param timeoutMs Time limit for the beginning of a watch. The client tries
-   *   each member at least once, even if this takes longer.
+   * @param timeoutMs Time limit for starting a watch. The client tries each
+   *   member at least once, even if this takes longer.
    */
   constructor(members: Members, timeoutMs: number) {
     this.#timeoutMs = timeoutMs;
@@ -62,8 +62,8 @@ export class WatchSet {
   /**
    * Yields the changes in order, each once.
    *
-   * @throws {KvError} If a member refuses the watch, if no member responds the
-   *   first request in time, or if the client has too many watches.
+   * @throws {KvError} If a member refuses the watch, if no member responds to
+   *   the first request in time, or if the client has too many watches.
    */
   async *watch(
     options: KvClientWatchOptions & { readonly signal: AbortSignal },
@@ -126,7 +126,7 @@ export class WatchSet {
     }
   }
 
-  /** Returns the watches of a stream that has caught up to the live lane. */
+  /** Moves watches that have caught up back to the live lane. */
   #promote(stream: WatchStream): void {
     for (const watch of stream.watches) {
       this.#catchUp.remove(watch);

@@ -30,8 +30,8 @@ const OPTIONS: CallShape<KvClientWatchOptions> = {
 };
 
 /**
- * A watch with this many unread bytes leaves the stream until the program has
- * read them. So it neither fills the memory nor delays the other watches.
+ * A watch with this many unread bytes is paused until the program has read
+ * them, so that it neither exhausts memory nor delays other watches.
  */
 const MAX_UNREAD_BYTES = 4 << 20;
 /** Approximate size of a change without its key and value. */
@@ -104,7 +104,9 @@ export class Watch {
   hasBegun = false;
   /** Number of failed requests. */
   failures = 0;
-  /** Number of streams in which this unsynced watch has waited for a backlog. */
+  /**
+   * Number of streams in which this unsynced watch has waited for a backlog.
+   */
   delays = 0;
   #isSynced = false;
   #state: "active" | "paused" | "ended" = "active";
@@ -150,7 +152,7 @@ export class Watch {
     this.#wake?.();
   }
 
-  /** Ends a pause if the program has read everything. Returns true if it did. */
+  /** Resumes a paused watch once it is drained. Returns true if it did. */
   resume(): boolean {
     if (this.#state !== "paused" || this.#unread.length > 0) return false;
     this.#state = "active";
@@ -179,7 +181,7 @@ export class Watch {
   }
 }
 
-/** The watches of one request, and how far its response has come. */
+/** The watches of one request, and the progress of its response. */
 export class WatchStream {
   /** The body of the request. */
   readonly request: Uint8Array<ArrayBuffer>;
@@ -254,7 +256,7 @@ export class WatchStream {
       performance.now() - this.#openedAt > CATCH_UP_MS;
   }
 
-  /** Records in each watch where the next stream must continue. */
+  /** Records in each watch where the next stream must resume. */
   end(): void {
     for (const watch of this.#watches) {
       watch.last = Math.max(watch.last ?? 0, this.#position);

@@ -1,6 +1,5 @@
 /**
- * Checks that the settings fit together, and adds the defaults that depend on
- * other settings.
+ * Validates combinations of settings, and fills in derived defaults.
  *
  * @module
  */
@@ -27,7 +26,7 @@ import {
 } from "./settings.ts";
 import { type ConfigSources, readSettings } from "./sources.ts";
 
-/** The values of a schema, of which the settings `K` are never missing. */
+/** The output of a schema, with the settings `K` required. */
 type With<S, K extends keyof z.output<S>> = Readonly<
   z.output<S> & { [name in K]-?: NonNullable<z.output<S>[name]> }
 >;
@@ -49,10 +48,12 @@ export type CredentialFiles = z.output<typeof CREDENTIAL_FILES>;
 /** The name of a setting in {@linkcode CredentialFiles}. */
 export type CredentialFile = keyof CredentialFiles;
 
-/** Who this member and the others are. */
+/** The identities and addresses of this member and its peers. */
 interface Topology {
   readonly id: number | undefined;
-  /** With `id`, the members and their ids. Otherwise, addresses or a DNS name. */
+  /**
+   * With `id`, the members and their IDs. Otherwise, addresses or a DNS name.
+   */
   readonly members: readonly (string | MemberAddress)[] | DnsMembers;
   /** Missing if only the data directory knows the address of this member. */
   readonly raft: string | undefined;

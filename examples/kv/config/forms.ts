@@ -1,6 +1,6 @@
 /**
- * The forms of the settings' values, as zod schemas. Each of them accepts text,
- * as in a flag or an environment variable, and JSON of the configuration file.
+ * Zod schemas for setting values. Each accepts both text, from a flag or an
+ * environment variable, and JSON, from the configuration file.
  *
  * @module
  */
@@ -36,7 +36,7 @@ function form<T extends z.ZodType>(schema: T, names: Form): T {
   return schema;
 }
 
-/** A list, which is separated by commas in text. */
+/** A comma-separated list. */
 function list<T>(item: z.ZodType<T>): z.ZodType<T[]> {
   return z.union([z.int(), z.string().max(1 << 16)])
     .transform((text): unknown => `${text}`.split(",")).pipe(z.array(item));
@@ -49,7 +49,6 @@ export function onOff(): z.ZodDefault<z.ZodType<boolean>> {
     .default(false);
 }
 
-/** One of these words. */
 export function choice<const T extends readonly string[]>(
   ...words: T
 ): z.ZodType<T[number]> {
@@ -61,7 +60,7 @@ export function choice<const T extends readonly string[]>(
   });
 }
 
-/** A whole number between the limits, which are inclusive. */
+/** An integer in an inclusive range. */
 export function count(least: number, most = Infinity): z.ZodType<number> {
   const digits = z.string().regex(/^\d{1,15}$/).transform(Number);
   const limits = z.int().min(least).max(most);
@@ -159,7 +158,7 @@ export const fixedAddress = form(withPort.transform(formatHostPort), {
   expected: "HOST:PORT",
 });
 
-/** It is normalized, because members compare addresses as text. */
+/** Normalized, because members compare addresses as strings. */
 export const reachableAddress = form(
   withPort.refine((address) => !isWildcard(address)).transform(formatHostPort)
     .refine((address) => URL.canParse(`http://${address}`)),
@@ -179,7 +178,7 @@ const address = z.string().regex(/^[^=]*$/).pipe(raftAddress);
 const pair = z.string().transform((text): unknown => text.split("="));
 const member = z.tuple([count(1), address]);
 
-/** The addresses of members, either all with ids or all without. */
+/** The addresses of members, either all with IDs or all without. */
 export const members = form(
   z.union([
     z.union([z.array(address), list(address)]),
@@ -200,7 +199,7 @@ export const members = form(
   },
 );
 
-/** Log indexes by the number of their group. An index alone is for group 1. */
+/** Log indexes by group number. A bare index refers to group 1. */
 export const groupIndexes = form(
   list(
     z.string().transform((item) => item.includes("=") ? item : `1=${item}`)

@@ -1,7 +1,8 @@
 /**
  * The settings of the servers. Each name is a flag, a key in the configuration
- * file and, as `BALSA_<NAME>`, an environment variable. The help, the completion,
- * the types and `docs/server/settings.md` come from these schemas too.
+ * file and, as `BALSA_<NAME>`, an environment variable. The help, the
+ * completion, the types and `docs/server/settings.md` come from these schemas
+ * too.
  *
  * @module
  */
@@ -46,7 +47,7 @@ export const CREDENTIAL_FILES = z.object({
   ),
 });
 
-/** Settings of `serve` that the launcher also has and passes on. */
+/** Settings that the launcher passes through to `serve`. */
 export const SHARED = z.object({
   "transport": form.choice("tcp", "http", "websocket").default("tcp").describe(
     "protocol between members; with websocket, members connect to each other's HTTP ports and their Raft addresses are ws:// or wss:// URLs",
@@ -181,7 +182,7 @@ export const CLUSTER = z.object({
   ...SHARED.shape,
 });
 
-/** The settings that work only together with others. */
+/** The other settings that each setting requires. */
 export const NEEDS: {
   readonly [name in keyof typeof SERVE.shape]?:
     readonly (keyof typeof SERVE.shape)[];

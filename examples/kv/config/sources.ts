@@ -1,6 +1,7 @@
 /**
  * Derives the flags from a schema of settings, and reads the settings from the
- * flags, the environment and the configuration file, in this order of precedence.
+ * flags, the environment and the configuration file, in this order of
+ * precedence.
  *
  * @module
  */
@@ -20,7 +21,10 @@ export interface ConfigSources {
   readonly env: Readonly<Record<string, string | undefined>>;
 }
 
-/** The variables that Kubernetes sets for a service whose name begins with balsa. */
+/**
+ * The variables that Kubernetes sets for a service whose name begins with
+ * balsa.
+ */
 const SERVICE_LINK = /_SERVICE_(HOST|PORT)|_PORT(_\d+_\w+)?$/;
 
 /** A form with a description, and with or without a default. */
@@ -84,9 +88,8 @@ export function readSettings<T extends Settings>(
 }
 
 /**
- * Returns the `BALSA_` variables that are none of these settings, and so may be
- * misspelled. They are no error, because the variables of clients have the same
- * prefix.
+ * Returns unknown, possibly misspelled `BALSA_` variables. They are not an
+ * error, because client variables share the prefix.
  */
 export function unknownVariables(
   names: readonly string[],

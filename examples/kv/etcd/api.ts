@@ -38,29 +38,28 @@ export interface ApiOptions extends StoreOptions, AuthOptions {
    */
   readonly maxRequestBytes?: number | undefined;
   /**
-   * Time between two progress notifications of a watch without events, in
-   * milliseconds. Only watches with `progress_notify` get them.
+   * Interval between progress notifications for idle watches that have set
+   * `progress_notify`, in milliseconds.
    *
    * @default {5_000}
    */
   readonly progressMs?: number | undefined;
   /**
-   * Time without a leader after which the member refuses the calls and ends the
-   * streams that require a leader, in milliseconds. Until then, they wait for
-   * the end of the election. Choose about three election timeouts or more.
+   * How long calls and streams that require a leader wait for an election
+   * before they fail, in milliseconds. Allow at least three election timeouts.
    *
    * @default {3_000}
    */
   readonly noLeaderMs?: number | undefined;
   /**
-   * The server sends two snapshots at a time. If another one waits, it ends
-   * those whose clients have not read for this many milliseconds.
+   * The server sends at most two snapshots at a time. When a third is waiting,
+   * it aborts transfers that have stalled for this many milliseconds.
    *
    * @default {30_000}
    */
   readonly snapshotStallMs?: number | undefined;
   /**
-   * Returns the text of `/metrics` in the format of Prometheus. Default: the
+   * Returns the text of `/metrics` in the Prometheus text format. Default: the
    * result of `EtcdServer.renderMetrics()`.
    */
   readonly metrics?: (() => Promise<string>) | undefined;
@@ -77,10 +76,10 @@ const SETTINGS = z.object({
   snapshotStallMs: z._default(wholeNumber(), 30_000),
 });
 
-/** Time between two checks of the leader and of the open streams. */
+/** Interval between checks of the leader and of the open streams. */
 const CHECK_MS = 500;
 
-/** What an open stream needs to continue. */
+/** The conditions under which a stream stays open. */
 export interface OpenStream {
   readonly needsLeader: boolean;
   readonly token: string | undefined;
@@ -100,15 +99,12 @@ export class Api {
   readonly #methods: ReadonlyMap<string, Method>;
   readonly #authenticate: ((password: string) => boolean) | undefined;
   readonly #authenticateAdmin: ((password: string) => boolean) | undefined;
-  /**
-   * The open streams. Each key is the function that ends a stream, and the
-   * value describes what the stream needs to continue.
-   */
+  /** The open streams, keyed by the function that ends them. */
   readonly #streams = new Map<(error?: unknown) => void, OpenStream>();
   readonly #timer: ReturnType<typeof setInterval>;
   /**
-   * Number of checks in a row that have found no leader. A clock would also
-   * count the time in which this process was paused and could not learn of one.
+   * Consecutive checks that found no leader. Unlike elapsed time, this excludes
+   * pauses of the process, during which it could not learn of one.
    */
   #checksWithoutLeader = 0;
   #hasJoined = false;
@@ -159,8 +155,9 @@ export class Api {
   /**
    * Checks the token of a call, which is the password.
    *
-   * @throws {EtcdError} `InvalidArgument` if the token is missing, 16 if the token is wrong,
-   * and 7 if the method needs the administrator's token.
+   * @throws {EtcdError} `InvalidArgument` if the token is missing,
+   *   `Unauthenticated` if it is wrong, and `PermissionDenied` if the method
+   *   needs the administrator's token.
    */
   authorize(
     method: Pick<Method, "isOpen" | "needsAdmin">,
@@ -191,12 +188,17 @@ export class Api {
       this.#store.role() !== "witness";
   }
 
-  /** @throws {EtcdError} `Unavailable` if this member is cut off from the leader. */
+  /**
+   * @throws {EtcdError} `Unavailable` if this member is cut off from the
+   *   leader.
+   */
   requireLeader(): void {
     if (this.#isCutOff()) throw etcdError("noLeader");
   }
 
-  /** Returns true if the leader has been missing for longer than an election. */
+  /**
+   * Returns true if the leader has been missing for longer than an election.
+   */
   #isCutOff(): boolean {
     return (this.#checksWithoutLeader - 1) * CHECK_MS >= this.#noLeaderMs &&
       this.#store.group.status().leader === null;
@@ -212,8 +214,7 @@ export class Api {
     { needsLeader, token }: OpenStream,
     receiver: Pick<Receiver<unknown>, "interrupt">,
   ): () => void {
-    // If the server checks no passwords, do not store the token. A client could
-    // send a very long one.
+    // A token can be very long, so keep it only if it will be checked.
     const known = this.#authenticate === undefined ? undefined : token;
     const interrupt = (error?: unknown) => {
       receiver.interrupt?.();

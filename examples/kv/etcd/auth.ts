@@ -1,5 +1,5 @@
 /**
- * The service `Auth`. The server has tokens instead of users and roles.
+ * The `Auth` service. The server has tokens instead of users and roles.
  *
  * @module
  */
@@ -10,8 +10,8 @@ import type { EtcdStore } from "./store.ts";
 /** The passwords of clients. */
 export interface AuthOptions {
   /**
-   * Returns true if a password is right. Clients can use any user name. Default:
-   * clients need no password.
+   * Returns true if a password is valid. Clients can use any user name.
+   * Default: clients need no password.
    */
   readonly authenticate?: ((password: string) => boolean) | undefined;
   /**
@@ -22,7 +22,6 @@ export interface AuthOptions {
   readonly authenticateAdmin?: ((password: string) => boolean) | undefined;
 }
 
-/** Returns the methods of the service. */
 export function authMethods(
   store: EtcdStore,
   options: AuthOptions,
@@ -49,7 +48,7 @@ export function authMethods(
     AuthStatus: unary("Empty", "AuthStatusResponse", () => ({
       header: store.header(),
       enabled: authenticate !== undefined,
-      // It counts the changes of users and roles, and begins with 1.
+      // etcd counts changes to users and roles here, starting at 1.
       authRevision: 1,
     })),
   };

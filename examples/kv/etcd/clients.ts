@@ -7,7 +7,7 @@ import { HeldData } from "../internal/server.ts";
 
 const MIB = 1024 * 1024;
 
-/** Memory that a call needs besides the content of its request. */
+/** Memory overhead of a call, excluding its payload. */
 export const REQUEST_BYTES = 4_096;
 /** Maximum size of a request that needs no token. */
 export const MAX_OPEN_REQUEST_BYTES = 8_192;
@@ -17,24 +17,20 @@ export const MAX_OPEN_REQUEST_BYTES = 8_192;
  * calls or connections that have waited longest are ended.
  */
 export interface ClientBudgets {
-  /**
-   * Responses that clients do not read, and requests of streams that are
-   * incomplete or wait for an earlier request.
-   */
+  /** Unread responses, and stream requests that are incomplete or queued. */
   readonly held: HeldData;
-  /** The other requests that have not arrived completely. */
+  /** Partially received unary requests. */
   readonly unfinished: HeldData;
-  /** Data of gRPC connections that waits for the network. */
+  /** gRPC data that is waiting for the network. */
   readonly waiting: HeldData;
   /**
-   * Replaces the other budgets for calls that need no token, and for connections
-   * that have made no other call. So strangers get little memory, and cannot
-   * displace the calls of other clients.
+   * A small, separate budget for calls that need no token and for connections
+   * that have made only such calls. It keeps anonymous clients from displacing
+   * authenticated ones.
    */
   readonly anonymous: HeldData;
 }
 
-/** Returns the budgets of a new server. */
 export function createBudgets(): ClientBudgets {
   return {
     held: new HeldData(256 * MIB),

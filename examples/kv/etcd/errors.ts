@@ -27,7 +27,7 @@ export type StatusCode = typeof Status[keyof typeof Status];
 export class EtcdError extends Error {
   readonly code: StatusCode;
 
-  /** Clients compare the text of known errors, so it must be exactly etcd's. */
+  /** Clients match known errors by message, so it must be exactly etcd's. */
   constructor(code: StatusCode, message: string, source = "etcdserver") {
     super(`${source}: ${message}`);
     this.name = "EtcdError";
@@ -35,7 +35,7 @@ export class EtcdError extends Error {
   }
 }
 
-/** Errors whose texts clients compare. */
+/** Errors that clients match by message. */
 const ERRORS = {
   emptyKey: [Status.InvalidArgument, "key is not provided"],
   keyNotFound: [Status.InvalidArgument, "key not found"],
@@ -75,21 +75,20 @@ const ERRORS = {
   invalidToken: [Status.Unauthenticated, "invalid auth token"],
 } as const;
 
-/** Returns one of the known errors. */
 export function etcdError(name: keyof typeof ERRORS): EtcdError {
   const [code, text] = ERRORS[name];
   return new EtcdError(code, text);
 }
 
-/** Stands for the outcome of a call whose client has left. */
+/** The outcome of a call whose client has disconnected. */
 export const CANCELED: EtcdError = new EtcdError(
   Status.Canceled,
   "request canceled",
 );
 
 /**
- * Converts any error. The result never has the code 2 or 13, because some
- * clients retry a write after these codes.
+ * Never returns `Unknown` or `Internal`, because some clients retry a write
+ * after these codes.
  */
 export function toEtcdError(error: unknown): EtcdError {
   if (error instanceof EtcdError) return error;
@@ -118,7 +117,7 @@ export function toEtcdError(error: unknown): EtcdError {
     case "unknownMember":
     case "removedMember":
     case "unreachable":
-      // An operator's change of the members or the leader has failed.
+      // A membership change or leadership transfer has failed.
       return new EtcdError(Status.FailedPrecondition, error.message);
     default:
       return etcdError("stopped");

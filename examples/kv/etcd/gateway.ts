@@ -88,7 +88,7 @@ const HTTP_STATUS: Readonly<Record<StatusCode, ContentfulStatusCode>> = {
 const MAX_VALUES = 50_000;
 /** Maximum length of one request in a stream. */
 const MAX_STREAM_REQUEST = 16 * 1024;
-/** Python sends ids as numbers, whose last digits `JSON.parse` would round. */
+/** Python clients send IDs as numbers, which `JSON.parse` would round. */
 const LONG_LEASE_ID = /("(?:ID|lease)"\s*:\s*)(-?\d{16,20})(?=\s*[,}])/g;
 const JSON_TYPE = { "content-type": "application/json" };
 const PROMETHEUS_TYPE = { "content-type": "text/plain; version=0.0.4" };
@@ -101,7 +101,6 @@ interface Call {
   readonly count: CountCall;
 }
 
-/** Creates the routes of the gateway. */
 export function createGateway(api: Api, budgets: ClientBudgets): FetchHandler {
   const methods = new Hono<Env>();
   for (const [path, name] of Object.entries(ROUTES)) {
@@ -136,7 +135,7 @@ export function createGateway(api: Api, budgets: ClientBudgets): FetchHandler {
   app.get("/version", (c) => c.json(api.version()));
   app.route("/", api.health);
   app.get("/metrics", async (c) => {
-    // Prometheus sends the token as it does to the port for HTTP.
+    // Accept a bearer token, as the HTTP port does.
     const token = c.req.header("authorization")?.replace(/^Bearer +/i, "");
     api.authorize({}, token ?? "");
     return c.text(await api.renderMetrics(), 200, PROMETHEUS_TYPE);
@@ -159,7 +158,7 @@ function needsLeader(c: Context<Env>): boolean {
   return c.req.header("grpc-metadata-hasleader") === "true";
 }
 
-/** Returns the JSON format with a limit for the size of requests as protobuf. */
+/** Returns a JSON format that limits requests by their protobuf size. */
 function limitedTo(maxBytes: number): Format<unknown> {
   return {
     ...JSON_FORMAT,
@@ -181,7 +180,7 @@ async function respondOnce(
   { api, budgets, count }: Call,
 ): Promise<Response> {
   const budget = method.isOpen ? budgets.anonymous : budgets.unfinished;
-  // Values are in base64, which needs a third more bytes.
+  // Base64 makes values a third larger.
   const maxBytes = method.isOpen
     ? MAX_OPEN_REQUEST_BYTES
     : 2 * api.maxRequestBytes;
@@ -262,8 +261,8 @@ async function* readRequests(c: Context<Env>): AsyncGenerator<unknown, void> {
 }
 
 /**
- * Runs a method with a stream of requests. Each response is one line. Resolves
- * at the first line, so that an earlier error still decides the status.
+ * Runs a streaming method, with one response per line. Resolves only at the
+ * first line, so that an earlier error can still set the HTTP status.
  */
 function openStream(
   c: Context<Env>,
@@ -315,7 +314,9 @@ function openStream(
   });
 }
 
-/** A body of JSON lines, which count as held until the socket has taken them. */
+/**
+ * A body of JSON lines, which count as held until the socket has taken them.
+ */
 class Lines {
   readonly body: ReadableStream<Uint8Array>;
   readonly #held: ClientBudgets["held"];

@@ -40,21 +40,19 @@ const LIMITS = {
   maxReceived: 256 * 1024 * 1024,
 } as const;
 /**
- * Maximum number of characters in an error message. The message contains a part
- * of the request, for example its path. Because headers are compressed, a client
- * can repeat a long path with one byte. So short requests could cause long
- * responses.
+ * Error messages quote parts of the request, such as its path. Header
+ * compression lets a client repeat a long path in one byte, so untruncated
+ * messages would allow amplification attacks.
  */
 const MAX_MESSAGE_LENGTH = 300;
 /**
- * After this many refused calls in a row, the server sends no more error
- * messages, because refusals without a message need less work. The connection
- * stays open, because a proxy may use it for several clients. Calls of open
- * methods do not count, because they need no token.
+ * After this many consecutive refusals, calls are reset without an error
+ * message, which is cheaper. The connection stays open, because a proxy may
+ * share it among clients. Methods that need no token do not count.
  */
 const MAX_REFUSED = 100;
 
-/** Limits the bytes that are decompressed before sockets and timers get a turn. */
+/** Limits the bytes decompressed per turn of the event loop. */
 const inflating = new Turns(1024 * 1024);
 
 const FIRST_HEADERS = {
@@ -181,13 +179,12 @@ class UnaryCall implements CallHandler, Caller {
   data(chunk: Uint8Array): Promise<void> | void {
     this.#hold(chunk.length);
     try {
-      // Copy the request. The chunk can be a small part of a large buffer,
-      // which would otherwise stay in memory.
+      // Copy the request, or it could pin a much larger buffer in memory.
       const [message] = this.#frames.split(chunk);
       this.#request ??= message &&
         { ...message, bytes: new Uint8Array(message.bytes) };
-      // The result lets the client continue a request that is longer than
-      // the window of its call.
+      // Returning a promise replenishes the flow-control window, so that the
+      // client can send the rest of a long request.
       if (this.#request === undefined) return Promise.resolve();
     } catch (error) {
       this.#refuse(error);
@@ -196,7 +193,7 @@ class UnaryCall implements CallHandler, Caller {
 
   end(): void {
     const { isOpen } = this.#method;
-    // A stranger's call counts until its response is sent.
+    // An anonymous call counts until its response is sent.
     if (!isOpen) this.#budget.remove(this.#call);
     if (this.#request === undefined) {
       return this.#refuse(
@@ -238,7 +235,8 @@ class UnaryCall implements CallHandler, Caller {
           "the request did not arrive completely",
         ),
       );
-      // The error may have to wait behind a response that the client does not read.
+      // The error may have to wait behind a response that the client does not
+      // read.
       this.#call.cancel(ERROR.calm);
     });
   }
@@ -324,15 +322,16 @@ function encodeStatus(
   });
 }
 
-/** @throws {EtcdError} If the message is too long, or not in the format gzip. */
+/** @throws {EtcdError} If the message is too long, or not valid gzip. */
 async function inflate(bytes: Uint8Array, limit: number): Promise<Uint8Array> {
   // The last four bytes declare the length.
   const length = bytes.subarray(-4).reduceRight((sum, it) => sum * 256 + it, 0);
   checkRequestBytes(length, limit);
-  // Otherwise, strangers could fill the queue with calls that they cancel.
+  // Small requests skip the queue, or anonymous clients could fill it with
+  // calls that they cancel.
   if (length > MAX_OPEN_REQUEST_BYTES) await inflating.take(length);
   try {
-    // A copy has the plain type, and does not share the memory of a pool.
+    // Copy into a plain `Uint8Array`, because a `Buffer` may be pooled.
     return new Uint8Array(gunzipSync(bytes, { maxOutputLength: length || 1 }));
   } catch {
     throw malformed("expected gzip");

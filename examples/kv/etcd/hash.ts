@@ -1,5 +1,5 @@
 /**
- * The hash with which operators compare the keys of the members.
+ * The hash that operators use to compare the data of members.
  *
  * @module
  */
@@ -9,20 +9,20 @@ import { etcdError } from "./errors.ts";
 import { compactedAt } from "./kv.ts";
 import type { EtcdStore } from "./store.ts";
 
-/** Hashing an item takes about as long as hashing this many more bytes. */
+/** The fixed cost of hashing an item, expressed in bytes. */
 const ITEM_BYTES = 1_024;
 
 /**
- * Returns a 32-bit hash of all keys at a revision, with their values, revisions,
- * versions and leases.
+ * Returns a 32-bit hash of all keys at a revision, with their values,
+ * revisions, versions and leases.
  *
- * The hash is the sum of the hashes of the items. So the function can begin
- * with the items that later changes have replaced, and then read the unchanged
- * ones in steps.
+ * Item hashes are summed, so order does not matter: the items that have since
+ * been replaced come first, and the unchanged ones follow incrementally.
  *
  * @param revision 0 selects the newest revision of this member.
  * @param pause Called before each item, with a measure of the work in bytes.
- * @throws {EtcdError} `OutOfRange` if the history does not contain the revision.
+ * @throws {EtcdError} `OutOfRange` if the history does not contain the
+ *   revision.
  */
 export async function hashAt(
   store: EtcdStore,

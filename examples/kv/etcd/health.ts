@@ -1,6 +1,6 @@
 /**
- * The health checks of etcd: `/health`, `/livez` and `/readyz` over HTTP, and
- * the service `Health` of gRPC. None of them needs a token.
+ * etcd's health checks: `/health`, `/livez` and `/readyz` over HTTP, and the
+ * gRPC `Health` service. None of them needs a token.
  *
  * @module
  */
@@ -9,10 +9,9 @@ import { etcdError, toEtcdError } from "./errors.ts";
 import { type Method, unary } from "./service.ts";
 import type { EtcdStore } from "./store.ts";
 
-/** Resolves with the reason why the check has failed, if it has. */
+/** Returns the reason for a failure, or `undefined` on success. */
 type Check = () => string | undefined | Promise<string | undefined>;
 
-/** Returns the methods of the service. */
 export function healthMethods(
   { group }: EtcdStore,
 ): Readonly<Record<string, Method>> {
@@ -26,7 +25,6 @@ export function healthMethods(
   };
 }
 
-/** Returns the routes of the checks over HTTP. */
 export function healthRoutes(store: EtcdStore): Hono {
   const { group, machine, timeoutMs } = store;
   const describeError = (error: unknown) => toEtcdError(error).message;
@@ -35,7 +33,7 @@ export function healthRoutes(store: EtcdStore): Hono {
       .then(() => undefined, describeError);
   let reading: Promise<string | undefined> | undefined;
   const readNewest: Check = () => {
-    // A load balancer should send no more clients to a member that will stop.
+    // Steer load balancers away from a draining member.
     if (group.status().draining) return etcdError("stopped").message;
     // Checks share a read, so that they cannot crowd out the reads of clients.
     return reading ??= group.barrier({ timeoutMs })
@@ -44,7 +42,7 @@ export function healthRoutes(store: EtcdStore): Hono {
   const probes: Readonly<Record<string, Readonly<Record<string, Check>>>> = {
     livez: { serializable_read: readOwn },
     readyz: {
-      // A member stops as soon as it finds that its data is wrong.
+      // A member stops as soon as it detects corruption.
       data_corruption: readOwn,
       serializable_read: readOwn,
       linearizable_read: readNewest,
@@ -77,7 +75,7 @@ export function healthRoutes(store: EtcdStore): Hono {
   });
 }
 
-/** Runs checks. Lists them if one has failed, or if the client asks for it. */
+/** Runs the checks, and lists their results on failure or with `?verbose`. */
 async function report(
   c: Context,
   checks: readonly (readonly [name: string, check: Check])[],

@@ -23,8 +23,8 @@ export function parseKey(bytes: Uint8Array): string {
 /**
  * Converts the range of a request.
  *
- * @param end The field `range_end`: no bytes select only `key`, and one zero
- * byte selects all keys from `key` on.
+ * @param end The `range_end` field. An empty one selects only `key`, and a
+ *   single zero byte selects all keys from `key` on.
  */
 export function parseRange(key: Uint8Array, end: Uint8Array): KvRange {
   if (key.length === 0) throw etcdError("emptyKey");
@@ -33,7 +33,7 @@ export function parseRange(key: Uint8Array, end: Uint8Array): KvRange {
   return { key: toBound(key), end: isOpen ? null : toBound(end) };
 }
 
-/** One byte more than the longest key decides every comparison with a key. */
+/** Truncates a bound to the bytes that can affect a comparison with a key. */
 function toBound(bytes: Uint8Array): string {
   return keyFromBytes(bytes.subarray(0, KV_LIMITS.maxKeyBytes + 1));
 }

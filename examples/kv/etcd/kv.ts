@@ -1,5 +1,5 @@
 /**
- * The service `KV`: ranges, writes, transactions and compaction.
+ * The `KV` service: ranges, writes, transactions and compaction.
  *
  * @module
  */
@@ -23,14 +23,15 @@ import { checkSize, checkWrites } from "./txn_checks.ts";
 type Request = Message<"RequestOp">;
 
 /**
- * Number of keys that long ranges read or encode before sockets and timers get
- * a turn. Otherwise, these ranges would delay the heartbeats of this member.
+ * Keys to read or encode before yielding to the event loop, so that large
+ * ranges do not delay heartbeats.
  */
 const KEYS_PER_TURN = 2_000;
-/** etcd does not limit what a transaction reads, so allow as much as possible. */
+/**
+ * etcd does not limit what a transaction reads, so allow as much as possible.
+ */
 const UNLIMITED = { maxResultBytes: KV_LIMITS.highestTxnResultBytes } as const;
 
-/** Returns the methods of the service. */
 export function kvMethods(store: EtcdStore): Readonly<Record<string, Method>> {
   const turns = new Turns(KEYS_PER_TURN);
   return {
@@ -58,8 +59,8 @@ export function kvMethods(store: EtcdStore): Readonly<Record<string, Method>> {
 }
 
 /**
- * @param pause Called before each part of a long range. Rejects if the client no
- * longer waits.
+ * @param pause Called before each part of a long range. Rejects if the client
+ *   no longer waits.
  */
 async function range<D>(
   store: EtcdStore,
@@ -156,10 +157,7 @@ async function txn(
   return withHeader(store, txnResponse(request, result));
 }
 
-/**
- * Completes the header of a response. Does not change the headers of the
- * responses that a transaction contains.
- */
+/** Fills in the top-level header, leaving those of nested responses alone. */
 function withHeader<
   A extends { readonly header?: Reply<"ResponseHeader"> | undefined },
 >(store: EtcdStore, answer: A): A {
@@ -178,10 +176,10 @@ async function compact(
 }
 
 /**
- * Returns the revision of the last compaction, or 0. In etcd, a watch can start
- * at this revision, and then reports the changes of this revision too. But the
- * history contains only the changes after `oldestRevision`. So the result is
- * `oldestRevision + 1`, even if no command has used this revision yet.
+ * Returns the revision of the last compaction, or 0. In etcd, a watch that
+ * starts at this revision includes its changes, whereas the history holds only
+ * those after `oldestRevision`. Hence the `+ 1`, even if no command has used
+ * that revision yet.
  */
 export function compactedAt({ machine }: EtcdStore): number {
   return machine.oldestRevision === 0 ? 0 : machine.oldestRevision + 1;
@@ -241,7 +239,7 @@ function selectPage(
   return { items: found.slice(0, most), more: isCut };
 }
 
-/** Filters and sorts items. Items with equal fields stay in their order. */
+/** Filters and sorts items. Ties keep their order. */
 function select(
   request: Message<"RangeRequest">,
   items: readonly KvItem[],
@@ -274,8 +272,8 @@ function isWithin(revision: number, least: number, most: number): boolean {
 }
 
 /**
- * Returns the operation for a write. If the response must contain the former
- * data, the operation is a transaction that reads it first.
+ * Returns the operation for a write. If the response must contain the previous
+ * value, the operation is a transaction that reads it first.
  */
 function putOperation(
   request: Message<"PutRequest">,
@@ -414,7 +412,7 @@ function unexpectedOperation(result?: KvOperationResult): Error {
   );
 }
 
-/** Returns the nearest safe integer. The store has no higher numbers. */
+/** Clamps to a safe integer, which covers every number in the store. */
 function safe(value: number): number {
   const most = Number.MAX_SAFE_INTEGER;
   return Math.max(-most, Math.min(value, most));

@@ -1,5 +1,5 @@
 /**
- * The service `Lease`.
+ * The `Lease` service.
  *
  * @module
  */
@@ -15,12 +15,11 @@ import {
 } from "./service.ts";
 import { type EtcdStore, randomId, unexpected } from "./store.ts";
 
-/** Shortest duration of a lease in seconds, as in etcd with its defaults. */
+/** Minimum TTL in seconds, as in etcd's default configuration. */
 const MIN_TTL = 2;
-/** Longest duration of a lease in seconds, as in etcd. */
+/** Maximum TTL in seconds, as in etcd. */
 const MAX_TTL = 9_000_000_000;
 
-/** Returns the methods of the service. */
 export function leaseMethods(
   store: EtcdStore,
 ): Readonly<Record<string, Method>> {
@@ -78,9 +77,9 @@ async function grant(
 }
 
 /**
- * Creates a lease with a random id, as etcd does. The machine itself would count
- * from 1. If an operator replaced the cluster with an empty one, old clients
- * would then renew and revoke the leases of new clients.
+ * Creates a lease with a random ID, as etcd does. With the machine's sequential
+ * IDs, the clients of a cluster that was replaced by an empty one would renew
+ * and revoke the leases of new clients.
  */
 export async function newLease(
   store: EtcdStore,
@@ -92,7 +91,7 @@ export async function newLease(
   }
 }
 
-/** Creates a lease. Returns `undefined` if the id exists. */
+/** Creates a lease. Returns `undefined` if the ID exists. */
 async function grantAs(
   store: EtcdStore,
   lease: KvLeaseId,
@@ -124,10 +123,10 @@ async function timeToLive(
   };
 }
 
-/** Maximum number of renewals of a stream that are in progress. */
+/** Maximum number of renewals in flight per stream. */
 const MAX_WAITING = 1_000;
 
-/** Renews leases. */
+/** Renews leases concurrently, and responds in request order. */
 class KeepAlives implements Receiver<Message<"LeaseKeepAliveRequest">> {
   readonly #store: EtcdStore;
   readonly #client: Client<Reply<"LeaseKeepAliveResponse">>;
@@ -160,7 +159,7 @@ class KeepAlives implements Receiver<Message<"LeaseKeepAliveRequest">> {
     const result = id !== 0
       ? await this.#store.propose({ type: "renew", lease: id })
       : undefined;
-    // If the lease has ended, etcd responds with the time 0, not with an error.
+    // etcd reports an expired lease with a TTL of 0 rather than an error.
     const ttl = result?.type === "lease" ? Math.ceil(result.ttlMs / 1_000) : 0;
     return { header: this.#store.header(), id, ttl };
   }

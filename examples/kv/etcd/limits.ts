@@ -1,5 +1,5 @@
 /**
- * The limit for the size of requests.
+ * The request size limit.
  *
  * @module
  */
@@ -14,19 +14,18 @@ export const REQUEST_LIMIT: {
 } = { default: 1.5 * MIB, highest: 10 * MIB };
 
 /**
- * The value of `limits.maxEntryBytes` with which a group can take requests of
- * every allowed size. A command is longer than its request, because it also
- * contains the names of its fields.
+ * A `limits.maxEntryBytes` that fits the largest allowed request. A command is
+ * larger than its request, because it includes field names.
  */
 export const MAX_ENTRY_BYTES: number = REQUEST_LIMIT.highest + 2 * MIB;
 
 /** etcd counts the header of the log entry as a part of the request. */
 const ENTRY_HEADER_BYTES = 17;
-/** In etcd, gRPC itself refuses requests that exceed the limit by more. */
+/** Beyond this margin, etcd's gRPC layer rejects the request itself. */
 const GRPC_MARGIN_BYTES = MIB / 2;
 
 /**
- * Checks the length of a request as protobuf.
+ * Checks the protobuf size of a request.
  *
  * @throws {EtcdError} See {@linkcode sizeError}.
  */
@@ -34,7 +33,7 @@ export function checkRequestBytes(length: number, limit: number): void {
   if (length + ENTRY_HEADER_BYTES > limit) throw sizeError(length, limit);
 }
 
-/** Returns code 3 for a request that is too long, or 8 if it is much too long. */
+/** Returns `InvalidArgument`, or `ResourceExhausted` beyond the gRPC margin. */
 export function sizeError(length: number, limit: number): EtcdError {
   const most = limit + GRPC_MARGIN_BYTES;
   if (length <= most) return etcdError("tooLarge");

@@ -1,12 +1,10 @@
 /**
- * The services `Lock` and `Election`.
+ * The `Lock` and `Election` services.
  *
- * A lock and an election have a name. Each client writes a key below the name.
- * The key belongs to the client's lease. The client whose key was created first
- * holds the lock, or is the leader. Some clients implement locks themselves,
- * with transactions and watches. These clients use the same keys as this
- * service. So two clients never hold the same lock, even if one of them
- * implements the lock itself.
+ * Each contender writes a leased key under the name of the lock or election,
+ * and the oldest key wins. Clients that implement locks themselves, with
+ * transactions and watches, use the same keys, so mutual exclusion holds across
+ * both kinds of client.
  *
  * @module
  */
@@ -29,7 +27,7 @@ import {
 } from "./service.ts";
 import { type EtcdStore, keyValue, unexpected } from "./store.ts";
 
-/** Duration of the lease for a client that has none, in milliseconds. */
+/** TTL of the lease that is created for a client without one. */
 const LEASE_MS = 60_000;
 const NO_VALUE = new Uint8Array();
 
@@ -116,7 +114,7 @@ export function lockServices(
   };
 }
 
-/** Returns the keys of the clients, the oldest first. */
+/** Returns the contenders' keys, oldest first. */
 function candidates({ machine }: EtcdStore, name: string): KvItem[] {
   // `0` is the next character after `/`, so the range contains all keys below
   // the name.
@@ -126,10 +124,7 @@ function candidates({ machine }: EtcdStore, name: string): KvItem[] {
   return [...answer.items].sort((left, right) => left.created - right.created);
 }
 
-/**
- * Returns the current data of a key. Returns `undefined` if the key was removed,
- * even if it was then created again.
- */
+/** Rereads a key. Returns `undefined` if it was deleted or recreated. */
 function current(
   { machine }: EtcdStore,
   { created, key }: KvItem,
@@ -168,14 +163,12 @@ async function acquire(
     type: "txn",
     if: [{ key, exists: false }],
     then: [{ type: "put", key, value, lease }],
-    // The client has retried its request. An update does not change the
-    // position of its key in the queue.
+    // This is a retry. An update preserves the key's place in the queue.
     else: [{ type: "update", key, value }],
   });
   if (result.type !== "txn") throw unexpected(result);
   let place = findPlace(store, name, key);
-  // The client already held the lock. It keeps the lock even if it has cancelled
-  // this call.
+  // An existing holder keeps the lock, even if it has cancelled this call.
   if (!result.succeeded && place.previous === undefined) return place.own;
   // The client may have retried its request on another connection. The key
   // belongs to the newest request.
@@ -188,15 +181,15 @@ async function acquire(
   while (!closed.aborted) {
     const { own, previous } = place;
     if (previous === undefined) return own;
-    // Thousands of clients can wait. So wake this client only after a change of
-    // these two keys. Read the whole queue only if one of the keys was removed.
+    // To avoid a thundering herd, wait only on these two keys, and rescan the
+    // queue only if one of them was deleted.
     await store.machine.changed(closed, [own.key, previous.key]);
     if (!current(store, own) || !current(store, previous)) {
-      // This member may be behind the group, and may not know yet that the
-      // client's own lease has ended too. A client that did not wait needs no
-      // such check: its write has just proved that its lease exists.
+      // A lagging member may not know yet that the client's own lease has ended
+      // too. A client that did not wait needs no such check: its write has just
+      // proved that its lease exists.
       await store.catchUp().catch((error) => {
-        // The client gets an error. Its key must not take the lock afterwards.
+        // A client that gets an error must not acquire the lock later.
         leave().catch(noop);
         throw error;
       });

@@ -1,5 +1,5 @@
 /**
- * The service `Maintenance`.
+ * The `Maintenance` service.
  *
  * @module
  */
@@ -21,24 +21,20 @@ import { snapshotChunks } from "./snapshot.ts";
 import type { EtcdStore } from "./store.ts";
 
 /**
- * The version of etcd that clients see, and with which `deno task verify etcd`
- * compares this server. Kubernetes chooses the features that it uses by this
- * number.
+ * The etcd version reported to clients, and the one that
+ * `deno task verify etcd` compares against. Kubernetes enables features based
+ * on it.
  */
 export const VERSION = "3.5.30";
 
-/** Number of bytes that all clients may hash before sockets and timers get a turn. */
+/** Shared by all clients. */
 const HASHED_BYTES_PER_TURN = 2 * 1024 * 1024;
-/** Maximum number of snapshots at the same time. They need much memory. */
+/** Limits concurrent snapshots, which are memory-intensive. */
 const MAX_SNAPSHOTS = 2;
-/** Time after which a waiting snapshot looks for a free place again. */
+/** How often a waiting snapshot polls for a free slot. */
 const RETRY_MS = 100;
 
-/**
- * Returns the methods of the service.
- *
- * @param stallMs See `ApiOptions.snapshotStallMs`.
- */
+/** @param stallMs See `ApiOptions.snapshotStallMs`. */
 export function maintenanceMethods(
   store: EtcdStore,
   stallMs: number,
@@ -66,7 +62,7 @@ export function maintenanceMethods(
           "only the store itself can raise an alarm",
         );
       }
-      // The store ends the alarm itself as soon as it has room.
+      // The alarm clears itself as soon as the store has room.
       const isRaised = store.machine.isFull && alarm !== "CORRUPT";
       const own = { memberId: store.group.id, alarm: "NOSPACE" } as const;
       return { header: store.header(), alarms: isRaised ? [own] : [] };
@@ -135,12 +131,12 @@ async function moveLeader(
 
 /** A snapshot on its way to a client. */
 interface Transfer {
-  /** Time of the last chunk, on the clock of `performance.now()`. */
+  /** Time of the last chunk, by `performance.now()`. */
   sentAt: number;
   readonly end: (error: unknown) => void;
 }
 
-/** Sends the store as a database of etcd. */
+/** Sends the store as an etcd database. */
 function snapshotMethod(store: EtcdStore, stallMs: number): StreamMethod {
   const running = new Set<Transfer>();
   const endStalled = () => {

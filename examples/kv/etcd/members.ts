@@ -1,5 +1,5 @@
 /**
- * The service `Cluster`: the list of members, and changes of this list.
+ * The `Cluster` service, which lists and changes the members.
  *
  * @module
  */
@@ -16,7 +16,7 @@ import type { EtcdStore } from "./store.ts";
 
 type Member = GroupStatus["members"][number];
 
-/** Time between two attempts while another change is in progress. */
+/** Retry delay while another membership change is in progress. */
 const RETRY_MS = 50;
 
 /** Returns the URLs at which etcd clients reach a member. */
@@ -24,7 +24,6 @@ export type ClientUrls = (
   member: number,
 ) => readonly string[] | Promise<readonly string[]>;
 
-/** Returns the methods of the service. */
 export function memberMethods(
   store: EtcdStore,
   clientUrls: ClientUrls,
@@ -43,7 +42,7 @@ export function memberMethods(
     );
     return { header: store.header(0), members: await Promise.all(members) };
   };
-  /** Makes the change that `plan` returns for the newest members. */
+  /** Applies the change that `plan` derives from the latest membership. */
   const change = async (plan: (status: GroupStatus) => MembershipChange) => {
     const deadline = performance.now() + timeoutMs;
     for (;;) {
@@ -59,7 +58,8 @@ export function memberMethods(
         const isLeaving = planned.remove?.includes(group.id) === true;
         if (isLeaving && isRaftError(error, "removed")) return await list();
         if (error instanceof RangeError) throw etcdError("badPeerUrls");
-        // The group also makes changes by itself, which etcd clients do not expect.
+        // Retry on conflict, because etcd clients do not expect the group to
+        // make changes of its own.
         const isBusy = isRaftError(error, "conflict") ||
           isRaftError(error, "changePending");
         if (!isBusy || performance.now() > deadline) throw error;
@@ -119,7 +119,9 @@ export function memberMethods(
   };
 }
 
-/** Returns the address in the URL of a member. A member has only one address. */
+/**
+ * Returns the address in the URL of a member. A member has only one address.
+ */
 function newAddress(
   urls: readonly string[],
   others: readonly Member[],

@@ -1,6 +1,5 @@
 /**
- * Defines the messages of etcd's v3 API. `protobuf.ts` and `json.ts` use these
- * definitions.
+ * The message schemas of etcd's v3 API, shared by `protobuf.ts` and `json.ts`.
  *
  * @module
  */
@@ -11,8 +10,8 @@ import type { KvLeaseId } from "@balsa/raft/machines/kv";
  * has its name in snake case. If etcd uses a different name in JSON, that name
  * follows the type. `repeated` marks a list.
  *
- * Integers are JavaScript numbers, which lose their last digits beyond 2^53. The
- * type `id` is an `int64` that keeps them, in the same form as a `KvLeaseId`.
+ * Integers are JavaScript numbers, which lose precision beyond 2^53. The type
+ * `id` is a lossless `int64`, represented like a `KvLeaseId`.
  */
 export const MESSAGES = {
   ResponseHeader: {
@@ -295,8 +294,8 @@ type FieldType<F> = F extends `${number} repeated ${infer T} ${string}` ? [T]
   : never;
 
 /**
- * A received message. Missing fields have the value 0, `false`, "", no bytes or
- * the first value of their enumeration. Missing messages are `undefined`.
+ * A received message. Absent fields have their protobuf defaults, and absent
+ * messages are `undefined`.
  */
 export type Message<N extends MessageName> = {
   readonly [K in keyof Messages[N]]: FieldType<Messages[N][K]> extends [infer T]
@@ -366,7 +365,7 @@ export function fieldsOf(name: MessageName): readonly Field[] {
 
 const NO_BYTES = new Uint8Array();
 
-/** Returns the value of a field that a message lacks. */
+/** Returns the protobuf default of a field. */
 export function missing({ fields, isList, type, values }: Field): unknown {
   if (isList) return [];
   if (fields !== undefined) return undefined;
@@ -376,13 +375,13 @@ export function missing({ fields, isList, type, values }: Field): unknown {
   return type === "bool" ? false : 0;
 }
 
-/** Returns the value of a field of the type `id`. */
+/** Converts to a signed 64-bit ID, which is a number if that is lossless. */
 export function toId(integer: bigint): KvLeaseId {
   const id = BigInt.asIntN(64, integer);
   return Number.isSafeInteger(Number(id)) ? Number(id) : id;
 }
 
-/** Returns true for a value that is the same as a missing field. */
+/** Returns true for a default value, which encoders omit. */
 export function isDefault({ values }: Field, value: unknown): boolean {
   return value === undefined || value === 0 || value === "" ||
     value === false || value === values?.[0] ||

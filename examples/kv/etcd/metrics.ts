@@ -1,5 +1,5 @@
 /**
- * Metrics of the calls of etcd clients for Prometheus.
+ * Prometheus metrics for etcd calls.
  *
  * @module
  */
@@ -9,16 +9,13 @@ import type { Method } from "./service.ts";
 
 /** Upper bounds of the duration buckets, in seconds. */
 const BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5];
-/** These calls wait for other clients, so their duration says nothing. */
+/** These calls block on other clients, so their latency is meaningless. */
 const WAITING = new Set(["Lock", "Campaign"]);
 const STATUS_NAMES = Object.fromEntries(
   Object.entries(Status).map(([name, code]) => [code, name]),
 );
 
-/**
- * Counts a call that has ended, with an error if there is one. Only the first
- * call of the function counts.
- */
+/** Records how a call ended. Repeated invocations are ignored. */
 export type CountCall = (error?: unknown) => void;
 
 /** Counts the calls of gRPC and of the gateway. */
@@ -55,10 +52,10 @@ export class CallMetrics {
     });
   }
 
-  /** Call this method when a call of the method with this path begins. */
+  /** Starts timing a call. */
   begin(path: string): CountCall {
     const type = this.#methods.get(path)?.type;
-    // Clients can send any path, and each label needs memory.
+    // Clients can send any path, so bound the label's cardinality.
     const method = type ? path.slice(path.lastIndexOf("/") + 1) : "other";
     const start = performance.now();
     let isCounted = false;
@@ -72,7 +69,7 @@ export class CallMetrics {
     };
   }
 
-  /** Returns the metrics in the text format of Prometheus. */
+  /** Returns the metrics in the Prometheus text format. */
   render(): Promise<string> {
     return this.#registry.metrics();
   }

@@ -60,8 +60,8 @@ export function decode(name: MessageName, bytes: Uint8Array): object {
 }
 
 /**
- * Encodes a message as a frame of gRPC: a zero byte, the length in four bytes,
- * and the message.
+ * Encodes a message as a gRPC frame: a zero byte, the length in four bytes, and
+ * the message.
  */
 export function encodeFrame<N extends MessageName>(
   name: N,
@@ -157,7 +157,9 @@ class Reader {
     else throw malformed(`the type ${wire} of a field is unknown`);
   }
 
-  /** Reads an integer. Returns its lower 32 bits, and keeps the upper ones. */
+  /**
+   * Reads a varint. Returns its low 32 bits, and stores the rest in `#high`.
+   */
   #low(): number {
     let low = 0;
     this.#high = 0;
@@ -188,18 +190,14 @@ export function valueAt({ jsonName, values = [] }: Field, at: number): string {
   return value;
 }
 
-/** Returns the error for a request that does not have the right form. */
 export function malformed(what: string): EtcdError {
   return new EtcdError(Status.InvalidArgument, `malformed request: ${what}`);
 }
 
-/** Every message begins in this buffer, because a new one is expensive. */
+/** The initial buffer of every message, reused to avoid an allocation. */
 const SCRATCH = new Uint8Array(16_384);
 
-/**
- * Writes from the end of the buffer to its start. So the length of a message is
- * known when the bytes before it are written.
- */
+/** Writes backwards, so that a message's length is known before its prefix. */
 class Writer {
   #bytes = SCRATCH;
   #at = SCRATCH.length;
@@ -273,7 +271,9 @@ class Writer {
     this.#copy(Uint8Array.of(...bytes, Number(rest)));
   }
 
-  /** Moves the start by `length` bytes, and enlarges the buffer if necessary. */
+  /**
+   * Moves the start by `length` bytes, and enlarges the buffer if necessary.
+   */
   #reserve(length: number): void {
     if (length > this.#at) {
       const used = this.#bytes.subarray(this.#at);

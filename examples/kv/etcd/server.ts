@@ -20,9 +20,8 @@ export interface EtcdServerOptions extends ApiOptions, PortTlsOptions {
   /** The port. 0 selects a free one. */
   readonly port: number;
   /**
-   * Maximum number of connections. When the limit is reached, a new connection
-   * replaces the connection that has had no calls for the longest time. If all
-   * connections have calls, the server closes the new connection.
+   * Maximum number of connections. At the limit, a new connection evicts the
+   * one that has been idle longest, or is closed if all are busy.
    *
    * @default {10_000}
    */
@@ -34,7 +33,6 @@ const GRACE_MS = 1_000;
 
 /** Handles etcd clients on one port. Closes when its group stops. */
 export class EtcdServer {
-  /** The port on which the server listens. */
   readonly port: number;
   readonly #server: HttpServer;
   readonly #api: Api;
@@ -64,7 +62,10 @@ export class EtcdServer {
     }
   }
 
-  /** Returns the metrics of the calls and watches, in the format of Prometheus. */
+  /**
+   * Returns the metrics of the calls and watches, in the Prometheus text
+   * format.
+   */
   renderMetrics(): Promise<string> {
     return this.#api.metrics.render();
   }
@@ -93,12 +94,12 @@ export function openPort(
     maxConnections,
     admitsHealthChecks: false,
     maxPipelined: 100,
-    // As in etcd, a member refuses clients until it has joined its group. Before
-    // that, they would get old data, or an error because it knows no leader.
+    // As in etcd, a member refuses clients until it has joined its group. Until
+    // then, it could offer only stale data or "no leader" errors.
     isReady: () => api.hasJoined(),
     serveHttp2: (socket, beginCall) =>
       serveGrpc(socket, { api, beginCall, budgets }),
-    // The program around this server may depend on the original classes.
+    // The embedding program may rely on the native `Request` and `Response`.
     overrideGlobalObjects: false,
   });
 }

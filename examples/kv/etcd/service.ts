@@ -1,24 +1,24 @@
 /**
- * Methods of the API, which gRPC and the JSON gateway call in the same way.
+ * The method interface that gRPC and the JSON gateway share.
  *
  * @module
  */
 import type { Message, MessageName, Reply } from "./messages.ts";
 
-/** Converts messages to the data of a protocol, and back. */
+/** A wire format for messages. */
 export interface Format<D> {
   /** Throws an `EtcdError` if the data is not a valid message. */
   decode<N extends MessageName>(name: N, data: D): Message<N>;
   encode<N extends MessageName>(name: N, message: Reply<N>): D;
-  /** Joins the parts of a message. Each part has other fields or list items. */
+  /** Merges partial messages with disjoint fields or list items. */
   join(parts: readonly D[]): D;
 }
 
 /** The client of a unary call. */
 export interface Caller {
   /**
-   * Aborts when the client no longer waits. Read it only if the call takes long,
-   * because creating a signal costs more than a short call.
+   * Aborts when the client cancels. Access it only in long calls, because
+   * creating a signal costs more than a short call.
    */
   readonly signal: AbortSignal;
 }
@@ -59,13 +59,10 @@ export interface Receiver<Q> {
    * resolved.
    */
   receive(request: Q): Promise<void>;
-  /**
-   * Called when the client sends no more requests. It may still wait for
-   * responses.
-   */
+  /** Called when the client half-closes. It may still await responses. */
   requestsEnded(): void;
   /**
-   * Called before the server ends a stream that the client may continue
+   * Called before the server ends a stream that the client may resume
    * elsewhere. Responses that are sent during the call still reach the client.
    */
   interrupt?(): void;
@@ -73,7 +70,6 @@ export interface Receiver<Q> {
   close(): void;
 }
 
-/** A method of the API. */
 export type Method = UnaryMethod | StreamMethod;
 
 /** Returns a method that needs the administrator's token, if there is one. */
@@ -81,24 +77,23 @@ export function forAdmins(method: Method): Method {
   return { ...method, needsAdmin: true };
 }
 
-/** Gives sockets and timers a turn. */
+/** Yields to the event loop. */
 export function pause(): Promise<void> {
   // `setImmediate` is not enough, because Deno then reads no sockets.
   return new Promise((resolve) => setTimeout(resolve, 0));
 }
 
-/** Limits the work of all clients between two turns of the event loop. */
+/** A work budget per turn of the event loop, shared by all clients. */
 export class Turns {
   readonly #most: number;
   #done = 0;
   #next: Promise<void> | undefined;
 
-  /** Creates a limit of `most` steps per turn. */
   constructor(most: number) {
     this.#most = most;
   }
 
-  /** Waits until a client may do this number of steps. */
+  /** Waits for a turn with budget left, and charges `steps` to it. */
   async take(steps: number): Promise<void> {
     while (this.#done >= this.#most) {
       this.#next ??= pause().then(() => {
@@ -111,7 +106,6 @@ export class Turns {
   }
 }
 
-/** Creates a method with one request and one response. */
 export function unary<Q extends MessageName, A extends MessageName>(
   request: Q,
   response: A,
@@ -129,7 +123,7 @@ export function unary<Q extends MessageName, A extends MessageName>(
   };
 }
 
-/** Creates a method with a stream in each direction. */
+/** Creates a bidirectional streaming method. */
 export function stream<Q extends MessageName, A extends MessageName>(
   request: Q,
   response: A,

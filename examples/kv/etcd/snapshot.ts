@@ -1,11 +1,10 @@
 /**
- * Writes the content of a store as a database of etcd 3, for `etcdctl
- * snapshot`. `etcdutl snapshot restore` creates a data directory of etcd from
- * this file.
+ * Writes the content of a store as an etcd database, for `etcdctl snapshot`.
+ * `etcdutl snapshot restore` creates an etcd data directory from this file.
  *
- * The database is a file of bbolt. It consists of pages of 4 KiB. A larger page
- * takes the space of several such pages. Pages 0 and 1 describe the file, page
- * 2 lists free pages, and page 3 lists the buckets. Each bucket is a B+ tree.
+ * The database is a bbolt file with 4 KiB pages, and larger pages span several
+ * of them. Pages 0 and 1 are meta pages, page 2 is the freelist, and page 3
+ * lists the buckets, each of which is a B+ tree.
  *
  * @module
  */
@@ -35,7 +34,7 @@ const REVISION_BYTES = 17;
 const MAX_CHILDREN = Math.floor(
   (PAGE_BYTES - PAGE_HEAD_BYTES) / (ELEMENT_BYTES + REVISION_BYTES),
 );
-/** Number of items to process before sockets and timers get a turn. */
+/** Number of items to process before yielding to the event loop. */
 const ITEMS_PER_TURN = 20_000;
 /** Approximate size of the chunks of the file. */
 const CHUNK_BYTES = 256 * 1024;
@@ -73,8 +72,8 @@ export interface SnapshotChunk {
 }
 
 /**
- * Yields the database and then its SHA-256, as etcd does. The content is that
- * of this member at the time of the call.
+ * Yields the database and then its SHA-256, as etcd does. It captures this
+ * member's state at the time of the call.
  */
 export async function* snapshotChunks(
   store: EtcdStore,
@@ -95,8 +94,8 @@ export async function* snapshotChunks(
     ),
     meta: toTable([
       [encoder.encode("consistent_index"), integer(1)],
-      // The database contains no removals. Without this entry, the restored
-      // revision would be too low if the newest change is a removal.
+      // The database has no tombstones. Without this entry, the restored
+      // revision would be too low if the latest change is a deletion.
       [encoder.encode("finishedCompactRev"), revisionKey(revision, 0)],
     ]),
   };
@@ -142,14 +141,16 @@ export async function* snapshotChunks(
   yield { bytes: new Uint8Array(hash.digest()), remainingBytes: 0 };
 }
 
-/** The keys of a bucket are ordered by their bytes, so negative ids come last. */
+/**
+ * The keys of a bucket are ordered by their bytes, so negative IDs come last.
+ */
 function byId(left: KvLeaseItem, right: KvLeaseItem): number {
   const unsigned = ({ lease }: KvLeaseItem) =>
     BigInt.asUintN(64, BigInt(lease));
   return Number(unsigned(left) - unsigned(right));
 }
 
-/** Sorts items by revision. */
+/** A merge sort that yields to the event loop. */
 async function byRevision(items: Iterable<KvItem>): Promise<KvItem[]> {
   const runs: KvItem[][] = [];
   let run: KvItem[] = [];
@@ -204,7 +205,7 @@ function itemTable(items: readonly KvItem[]): Table {
     },
     key(row) {
       const { revision } = at(row);
-      // Items of the same revision have different numbers in their keys.
+      // A sub-revision distinguishes items of the same revision.
       let sub = 0;
       while (items[row - sub - 1]?.revision === revision) sub++;
       return revisionKey(revision, sub);
@@ -223,7 +224,7 @@ function toTable(rows: readonly (readonly [Uint8Array, Uint8Array])[]): Table {
   };
 }
 
-/** Distributes a table to pages from `next` on. The last page is the root. */
+/** Splits a table into pages numbered from `next`. The last is the root. */
 async function layOut(table: Table, next: number): Promise<Page[]> {
   const pages: Page[] = [];
   const add = (page: Pick<Page, "span" | "from" | "to" | "children">) => {
@@ -247,8 +248,8 @@ async function layOut(table: Table, next: number): Promise<Page[]> {
   let level: readonly Page[] = [...pages];
   while (level.length > 1) {
     const start = pages.length;
-    // All branches get nearly the same number of children, because bbolt fails
-    // if a branch has only one.
+    // Spread the children evenly, because bbolt fails on a branch with only
+    // one.
     const count = Math.ceil(level.length / MAX_CHILDREN);
     for (let at = 0; at < count; at++) {
       const children = level.slice(
@@ -333,7 +334,7 @@ function metaPage(id: number, count: number): Uint8Array {
   view.setUint32(32, 2, true); // the page with the free pages
   view.setUint32(40, count, true);
   view.setUint32(48, id, true); // the number of the transaction
-  // FNV-1a with 64 bits.
+  // 64-bit FNV-1a.
   let hash = 0xcbf29ce484222325n;
   for (let at = 0; at < 56; at++) {
     const mixed = (hash ^ BigInt(view.getUint8(at))) * 0x100000001b3n;

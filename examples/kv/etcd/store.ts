@@ -23,7 +23,6 @@ export type KvGroup = RaftGroup<KvCommand, KvResult, KvQuery, KvAnswer>;
 
 /** The data that the API serves. */
 export interface StoreOptions {
-  /** The group. */
   readonly group: KvGroup;
   /** The machine of this member. */
   readonly machine: KvMachine;
@@ -89,7 +88,7 @@ export class EtcdStore {
       : this.tryToIdentify());
   }
 
-  /** Gives the cluster its id, unless that fails for lack of a quorum. */
+  /** Assigns the cluster ID if it is missing and a quorum is available. */
   async tryToIdentify(): Promise<void> {
     if (this.machine.id !== 0 || this.group.status().leader === null) return;
     await this.#identify().catch(() => {});
@@ -101,9 +100,9 @@ export class EtcdStore {
   }
 
   /**
-   * Gives the cluster a random id, unless another member has been faster. The
-   * `clusterId` of the library cannot be this id, because a new cluster with the
-   * same members has the same one.
+   * Proposes a random cluster ID; the first proposal wins. The library's
+   * `clusterId` will not do, because it repeats when a cluster is recreated
+   * with the same members.
    */
   #identify(): Promise<unknown> {
     return this.#identifying ??= this.group.propose(
@@ -113,13 +112,14 @@ export class EtcdStore {
   }
 }
 
-/** Returns a number from 1 to 2^48, which JavaScript clients can hold exactly. */
+/**
+ * Returns a number from 1 to 2^48, which JavaScript clients can hold exactly.
+ */
 export function randomId(): number {
   const [high = 0, low = 0] = crypto.getRandomValues(new Uint32Array(2));
   return (high >>> 16) * 2 ** 32 + low + 1;
 }
 
-/** Converts an item. */
 export function keyValue(
   { created, key, lease, revision, value, version }: KvItem,
   keysOnly = false,
@@ -134,7 +134,7 @@ export function keyValue(
   };
 }
 
-/** Returns the error for a result that a request cannot have. */
+/** Converts an unsuccessful or unexpected result to an error. */
 export function unexpected({ type }: KvResult | KvAnswer): Error {
   switch (type) {
     case "noSuchLease":

@@ -23,7 +23,10 @@ interface Writes {
   readonly deletes: readonly SortRange[];
 }
 
-/** @throws {EtcdError} `InvalidArgument` if a transaction has too many operations. */
+/**
+ * @throws {EtcdError} `InvalidArgument` if a transaction has too many
+ *   operations.
+ */
 export function checkSize(request: Message<"TxnRequest">): void {
   if (countOperations(request, KV_LIMITS.maxTxnSteps) > MAX_OPERATIONS) {
     throw etcdError("tooManyOperations");
@@ -31,9 +34,8 @@ export function checkSize(request: Message<"TxnRequest">): void {
 }
 
 /**
- * Returns the size of a transaction: the length of its longest list, plus the
- * sizes of its inner transactions. Throws if the longest lists of a transaction
- * and of all transactions around it have more than `most` items in total.
+ * Counts a transaction as the length of its longest list, plus its nested
+ * transactions. Throws if these lengths exceed `most` along any nesting path.
  */
 function countOperations(
   { compare, failure, success }: Message<"TxnRequest">,
@@ -51,12 +53,12 @@ function countOperations(
 }
 
 /**
- * Returns the writes of a branch, and checks them by the rules of etcd. These miss
- * two conflicts: a removal without an end, and one in an inner transaction after
- * another inner transaction has written the key. Such operations run in order.
+ * Returns the writes of a branch, and checks them for conflicts. Like etcd, it
+ * overlooks open-ended deletions, and nested deletions of a key that an earlier
+ * nested transaction wrote. Such operations run in order.
  *
- * @throws {EtcdError} `InvalidArgument` if one operation writes a key that another one
- * writes or removes.
+ * @throws {EtcdError} `InvalidArgument` if one operation writes a key that
+ *   another one writes or removes.
  */
 export function checkWrites(requests: readonly Message<"RequestOp">[]): Writes {
   const puts = new Set<string>();

@@ -1,5 +1,5 @@
 /**
- * The service `Watch`.
+ * The `Watch` service.
  *
  * @module
  */
@@ -29,11 +29,11 @@ import {
 } from "./service.ts";
 import { type EtcdStore, keyValue } from "./store.ts";
 
-/** A quiet watch may always be this many revisions behind its stream. */
+/** Smallest lag, in revisions, that triggers an early progress notification. */
 const MIN_PROGRESS_REVISIONS = 100;
-/** Events are sent together until they have about this size. */
+/** Approximate size of a batch of events. */
 const BATCH_BYTES = 1024 * 1024;
-/** Maximum size of the events that all watches of a stream have not sent yet. */
+/** Maximum size of a stream's unsent events. */
 const MAX_PENDING_BYTES = 8 * BATCH_BYTES;
 /** Approximate size of an event without its keys and values. */
 const EVENT_BYTES = 48;
@@ -41,12 +41,9 @@ const EVENT_BYTES = 48;
 const WATCH_BYTES = 1_024;
 /** Maximum memory for the watches of all clients. */
 const MAX_WATCH_BYTES = 256 * 1024 * 1024;
-/**
- * Number of comparisons between changes and watches before sockets and timers
- * get a turn. These comparisons take a few milliseconds.
- */
+/** Changes to match against watches per turn: a few milliseconds of work. */
 const CHECKS_PER_TURN = 50_000;
-/** The id in responses that belong to no watch. */
+/** The ID in responses that belong to no watch. */
 const NO_WATCH = -1;
 const ZERO = new Uint8Array(1);
 
@@ -73,8 +70,7 @@ interface Watch {
   readonly from: number;
   /**
    * The watch gets no progress notification before this revision. Some clients
-   * continue at the revision of a notification, and would then get events that
-   * they do not want.
+   * resume from a notification's revision, and would get unwanted events.
    */
   readonly progressFrom: number;
   /** Types of changes that the client does not want. */
@@ -84,7 +80,7 @@ interface Watch {
   readonly progressNotify: boolean;
   /** True if the watch has sent no events since the last `#notify`. */
   isSilent: boolean;
-  /** The client would continue the watch after this revision. */
+  /** The client would resume the watch after this revision. */
   sent: number;
   /** Events that were not sent yet, and their approximate size. */
   events: Event[];
@@ -99,7 +95,7 @@ export class Watches {
     (client) => new WatchStream(this, client),
   );
   readonly store: EtcdStore;
-  /** Time between two progress notifications of a quiet watch. */
+  /** Interval between progress notifications for an idle watch. */
   readonly progressMs: number;
   readonly turns: Turns = new Turns(CHECKS_PER_TURN);
   count = 0;
@@ -143,7 +139,9 @@ export class Watches {
     }
   }
 
-  /** Returns sort keys, or `null` if they are unknown or too many for one turn. */
+  /**
+   * Returns sort keys, or `null` if they are unknown or too many for one turn.
+   */
   #keysAfter(revision: number): string[] | null {
     const revisions = this.store.machine.changesAfter(revision);
     if (revisions === null) return null;
@@ -160,10 +158,9 @@ export class Watches {
 /**
  * The watches of one client.
  *
- * All watches share one position in the history of the machine. The next changes
- * are read when the client has taken the previous ones. So a slow client needs
- * only a limited amount of memory. If the history no longer contains the next
- * change, the watches of this client end as compacted.
+ * All watches share one cursor into the machine's history. It advances only as
+ * the client reads, which bounds the memory of a slow client. If the cursor
+ * falls out of the history, the watches are cancelled as compacted.
  */
 class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   readonly #all: Watches;
@@ -178,11 +175,11 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   last: number;
   /** All watches have sent their events up to this revision. */
   #flushed = 0;
-  /** The work in progress. Requests and events are handled one after another. */
+  /** Tail of the queue that serializes requests and events. */
   #turn: Promise<void> = Promise.resolve();
-  /** How much work is in progress or waits. */
+  /** Number of running and queued tasks. */
   #queued = 0;
-  /** True if work waits that will send the latest changes. */
+  /** True if a task to send the latest changes is already queued. */
   #isWoken = false;
   #hasMoreRequests = true;
   #isClosed = false;
@@ -203,9 +200,10 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   }
 
   /**
-   * Continues after the machine has changed.
+   * Handles new changes in the machine.
    *
-   * @param keys The sort keys of all changes after the revision `after`, if known.
+   * @param keys The sort keys of all changes after the revision `after`, if
+   *   known.
    */
   advance(after: number, keys: readonly string[] | null): void {
     const { revision } = this.#store.machine;
@@ -257,8 +255,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
 
   /**
    * Sends a progress notification to each watch that is behind its stream.
-   * Otherwise the client would continue a quiet watch after its last event, which
-   * the history may have lost.
+   * Otherwise, the client would resume an idle watch from its last event, which
+   * may have been compacted.
    */
   interrupt(): void {
     for (const { id: watchId, sent } of this.#watches.values()) {
@@ -290,8 +288,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   }
 
   /**
-   * Runs `work` after all earlier work. Ends the stream after an error, or if it
-   * has no watches and cannot get new ones.
+   * Runs `work` after all earlier work. Ends the stream after an error, or if
+   * it has no watches and cannot get new ones.
    */
   #next(work: () => Promise<void>): Promise<void> {
     this.#queued += 1;
@@ -331,8 +329,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     let from = startRevision;
     if (startRevision === 0) {
       // The client wants only new changes, so first apply all committed writes.
-      // This step fails without a quorum, but the group cannot commit new
-      // changes without a quorum either.
+      // That fails without a quorum, but then nothing new can be committed
+      // either.
       await this.#store.catchUp().catch(() => {});
       from = Math.max(this.last, this.#store.machine.revision) + 1;
     }
@@ -362,16 +360,15 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   }
 
   /**
-   * Sends the earlier events of a new watch, up to the position that the
-   * client's other watches have reached. Returns false if the history no longer
-   * contains them.
+   * Replays the history for a new watch, up to the stream's cursor. Returns
+   * false if it has been compacted.
    */
   async #sendHistory(watch: Watch, range: KvRange): Promise<boolean> {
     if (watch.from > this.last) return true;
     const filter = { range, previous: watch.prevKv };
     const { machine } = this.#store;
-    // Choose the first change before the first `await`. If the history loses this
-    // change meanwhile, the watch must end. It must not begin with a later change.
+    // Fix the starting point before the first `await`. If it is compacted
+    // meanwhile, the watch must fail rather than skip ahead.
     let last = watch.from - 1;
     await this.#turns.take(this.last - watch.from);
     while (last < this.last) {
@@ -424,7 +421,9 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     return revisions && takeBatch(revisions, machine.revision);
   }
 
-  /** Ends the watches that need changes which the history no longer contains. */
+  /**
+   * Ends the watches that need changes which the history no longer contains.
+   */
   async #endCompacted(): Promise<void> {
     const oldest = this.#store.machine.oldestRevision;
     for (const watch of [...this.#watches.values()]) {
@@ -467,7 +466,6 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     ) await this.#flush(watch, revision);
   }
 
-  /** Sends the events of a watch. */
   async #flush(watch: Watch, revision: number = this.last): Promise<void> {
     const { bytes, events, fragment, id: watchId } = watch;
     if (events.length === 0) return;
@@ -476,8 +474,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     this.#pendingBytes -= bytes;
     watch.isSilent = false;
     watch.sent = events.at(-1)?.kv?.modRevision ?? watch.sent;
-    // All fragments have the same number of events. So a fragment can exceed
-    // the limit if its events are larger than the average.
+    // Fragments are split by event count, so one with unusually large events
+    // can exceed the limit.
     const fragmentCount = fragment ? Math.ceil(bytes / BATCH_BYTES) : 1;
     const length = Math.ceil(events.length / fragmentCount);
     for (let at = 0; at < events.length; at += length) {
@@ -493,10 +491,9 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   }
 
   /**
-   * Returns true if the client would continue a watch in the older half of the
-   * history. Many writes to other keys can push this revision out of the
-   * history before the next timer. If this member then failed, the watch would
-   * end as compacted on the next member.
+   * Returns true if a watch would resume from the older half of the history.
+   * Writes to other keys could compact that revision before the next periodic
+   * notification, and the watch would not survive a failover.
    */
   #needsProgress({ progressNotify, sent }: Watch, last = this.last): boolean {
     if (!progressNotify) return false;
@@ -530,8 +527,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
 }
 
 /**
- * Takes the first changes, until their size exceeds a limit. A client that reads
- * slowly then keeps only these changes in memory, and not the whole history.
+ * Takes changes up to a size limit, so that a slow client pins one batch in
+ * memory rather than the whole history.
  */
 function takeBatch(revisions: Iterable<KvRevision>, now: number): Batch {
   const taken: KvRevision[] = [];

@@ -1,6 +1,5 @@
 /**
- * The routes of operators: the admin app of the library, and what the server adds
- * to it.
+ * The library's admin app, and the server's additions to it.
  *
  * @module
  */
@@ -18,7 +17,7 @@ import type { KvEnv, Services } from "./context.ts";
 import { groupChanges } from "./groups.ts";
 import { forAdmin, requireAdmin, withStore } from "./middleware.ts";
 
-/** The routes that wait for their group. The others describe a starting member. */
+/** Routes that wait for their group. The others also work during startup. */
 const GROUP_PATHS = [
   "/members",
   "/leader",
@@ -26,9 +25,8 @@ const GROUP_PATHS = [
   "/backup",
   "/clients/*",
 ];
-/** Requests for keys, as opposed to those of operators. */
+/** Matches data requests, as opposed to admin requests. */
 const DATA_PATH = /^(?:\/groups\/\d+)?\/(?:kv|txn|batch)(?![^/])/;
-/** Status of a response if the store is full. */
 const STORE_FULL = 507;
 
 /** Creates the library's admin app with the tokens and names of the server. */
@@ -73,15 +71,16 @@ for (const path of GROUP_PATHS) {
 beforeAdmin.use(forAdmin);
 
 /**
- * Counts the requests for keys for the charts of the dashboard. The host would
- * count a batch of many requests only once.
+ * Counts data requests for the dashboard's charts. The host's own counters
+ * would see a whole batch as one request.
  */
 export function countTraffic(traffic: Traffic): MiddlewareHandler<KvEnv> {
   return async (c, next) => {
     const startedAt = performance.now();
     await next();
     const { req, res: { status } } = c;
-    // A full store is not a failure of the cluster. The page shows it separately.
+    // A full store is not a failure of the cluster. The page shows it
+    // separately.
     if (status === STORE_FULL || !DATA_PATH.test(req.path)) return;
     // A batch of writes has no parameter `consistency`.
     const isRead = SAFE_METHODS.has(req.method) || req.query("consistency");

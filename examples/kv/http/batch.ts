@@ -50,16 +50,11 @@ import { checkStep, checkTxn } from "./txn.ts";
 const MAX_RESPONSE_BYTES = 4 << 20;
 /** Approximate size of an item without its key and value. */
 const ITEM_BYTES = 64;
-/** Added to the size of each list, because a list also needs CPU time. */
+/** Surcharge for the CPU time of a list. */
 const LIST_BYTES = 4 << 10;
-/**
- * Added to the size of each read of the past, because such a read visits all
- * later changes.
- */
+/** Surcharge for a historical read, which scans all later changes. */
 const PAST_BYTES = 64 << 10;
-/**
- * After decoding this many bytes of commands, the server lets other work run.
- */
+/** Bytes of commands to decode before yielding to the event loop. */
 const STEP_BYTES = 256 << 10;
 
 export const batches = new Routes(withStore, withoutTags);
@@ -91,10 +86,9 @@ batches.define({
 refuseOtherMethods(batches);
 
 /**
- * Proposes all commands as one, so that they need only one entry of the log.
- * Commands that are malformed or not allowed are refused, and do not affect the
- * others. If the results would be too large, the last commands are not carried
- * out, and their outcomes are `null`.
+ * Proposes all commands in one log entry. Malformed or forbidden commands are
+ * refused individually. If the results would be too large, the trailing
+ * commands are skipped, with `null` as their outcome.
  */
 async function writeAll(
   c: KvContext,
@@ -125,9 +119,8 @@ async function writeAll(
 }
 
 /**
- * Answers queries one after another. Only the first query waits for the group.
- * After that, this member has applied all writes that the other queries must
- * see.
+ * Answers queries in order. Only the first needs a read barrier, which covers
+ * the rest as well.
  */
 async function readAll(
   c: KvContext,
@@ -185,7 +178,6 @@ async function answerQuery(
   return { type: "leases", leases };
 }
 
-/** Returns the approximate size of an answer in bytes. */
 function estimateSize(answer: BatchAnswer): number {
   if (answer.type === "leaseIds") return LIST_BYTES + 9 * answer.leases.length;
   if (answer.type === "leases") {
@@ -246,10 +238,7 @@ function parse<T>(decode: () => T): T {
   }
 }
 
-/**
- * Describes why an operation was refused. Throws the error again if it is not a
- * {@linkcode Problem}, because it then concerns the whole batch.
- */
+/** Rethrows anything but a {@linkcode Problem}, which fails the whole batch. */
 function toRefusal(error: unknown): KvRefusal {
   if (!(error instanceof Problem)) throw error;
   const { code, message } = error;

@@ -1,6 +1,5 @@
 /**
- * Reads request bodies. The size of each body, the memory of all bodies
- * together and the time for each body are limited.
+ * Reads request bodies, with limits on size, total memory and time.
  *
  * @module
  */
@@ -12,9 +11,9 @@ import { MAX_VALUE_BYTES } from "./schemas.ts";
 /** Settings of {@linkcode BodyReader}. */
 export interface BodyLimits {
   /**
-   * Total memory for unfinished bodies, in bytes. If a body would exceed it,
-   * bodies whose clients have stopped sending fail first. If that is not enough,
-   * the body is refused. One eighth is reserved for bodies of at most 64 KiB.
+   * Total memory for unfinished bodies, in bytes. When it runs out, stalled
+   * bodies are evicted first, and then the new body is refused. One eighth is
+   * reserved for bodies of at most 64 KiB.
    *
    * @default {67_108_864}
    */
@@ -27,7 +26,6 @@ export interface BodyLimits {
 interface Reading {
   /** Fails the request. The rest of the body is ignored. */
   readonly abort: (problem: Problem) => void;
-  /** Maximum length of the body. */
   readonly maxBytes: number;
   /** True if the request declares `maxBytes` as its length. */
   readonly hasLength: boolean;
@@ -35,18 +33,14 @@ interface Reading {
   buffer: Uint8Array<ArrayBuffer>;
   /** Number of received bytes, at most `buffer.length`. */
   length: number;
-  /** Time at which the last data arrived, on the clock of `performance.now()`. */
+  /** Time at which the last data arrived, by `performance.now()`. */
   receivedAt: number;
-  /** Ends the body when its time is over. */
   readonly timer: ReturnType<typeof setTimeout>;
 }
 
 const DEFAULT_BUDGET_BYTES = 64 << 20;
 const DEFAULT_TIMEOUT_MS = 30_000;
-/**
- * If no data of a body arrives for this time, the body may fail to make room for
- * other bodies.
- */
+/** A body that stalls for this long may be evicted to make room. */
 const STALLED_MS = 1_000;
 /** Share of the budget that is reserved for small bodies. */
 const SMALL_SHARE = 1 / 8;
@@ -70,13 +64,12 @@ export class BodyReader {
   /** Unfinished bodies in the order in which they started. */
   readonly #waiting = new Set<Reading>();
 
-  /** Creates a reader. The limits apply to all bodies together. */
   constructor(limits: BodyLimits = {}) {
     this.#budgetBytes = limits.bodyBudgetBytes ?? DEFAULT_BUDGET_BYTES;
     this.#timeoutMs = limits.bodyTimeoutMs ?? DEFAULT_TIMEOUT_MS;
   }
 
-  /** Bytes that unfinished bodies use now. */
+  /** Memory currently held by unfinished bodies. */
   get heldBytes(): number {
     return this.#heldBytes;
   }
@@ -115,8 +108,9 @@ export class BodyReader {
         timer: setTimeout(timeOut, this.#timeoutMs),
       };
       this.#waiting.add(reading);
-      // After a failure, the rest of the body is read and dropped. Destroying the
-      // stream would close the connection before the client has its response.
+      // After a failure, the rest of the body is read and dropped. Destroying
+      // the stream would close the connection before the client has its
+      // response.
       body.on("data", (chunk: Uint8Array) => {
         if (this.#waiting.has(reading)) this.#add(reading, chunk);
       });
@@ -134,8 +128,8 @@ export class BodyReader {
   }
 
   /**
-   * Copies a chunk into one buffer, which doubles when it is full. Many separate
-   * tiny chunks would use more memory than the budget counts.
+   * Copies a chunk into one buffer, which doubles when it is full. Many
+   * separate tiny chunks would use more memory than the budget counts.
    */
   #add(reading: Reading, chunk: Uint8Array): void {
     reading.receivedAt = performance.now();
@@ -159,8 +153,8 @@ export class BodyReader {
   }
 
   /**
-   * Reserves `bytes` for a body. If this exceeds the budget, fails stalled bodies.
-   * If there is still not enough room, fails the body and returns false.
+   * Reserves `bytes` for a body, evicting stalled ones if necessary. If that is
+   * not enough, fails the body and returns false.
    */
   #hold(reading: Reading, bytes: number): boolean {
     const addedBytes = bytes - reading.buffer.length;
@@ -188,8 +182,8 @@ export class BodyReader {
   }
 
   /**
-   * Releases the memory of a body. May be called again, because the connection
-   * can still break after the body has failed.
+   * Releases the memory of a body. Idempotent, because the connection can still
+   * break after the body has failed.
    */
   #end(reading: Reading): void {
     if (!this.#waiting.delete(reading)) return;

@@ -18,7 +18,9 @@ const TAG_LIST = new RegExp(
   `^(?:\\*|[ \\t,]*${TAG.source}(?:[ \\t]*,[ \\t,]*${TAG.source})*[ \\t,]*)$`,
 );
 
-/** Tags that do not match `revision` come from other servers, and are skipped. */
+/**
+ * Tags that do not match `revision` come from other servers, and are skipped.
+ */
 function tags(revision: RegExp) {
   return z.string().regex(TAG_LIST, "expected * or revisions in double quotes")
     .transform((header): Tags =>
@@ -38,7 +40,9 @@ export function matches(tags: Tags, revision: number): boolean {
   return tags === "*" || tags.includes(revision);
 }
 
-/** Returns the condition of a write. With two headers, both must hold. */
+/**
+ * Returns the condition of a write. If both headers are set, both must hold.
+ */
 export function toExpectation(
   headers: z.infer<typeof conditionHeaders>,
 ): KvExpectation | undefined {

@@ -1,18 +1,15 @@
 /**
  * Limits the connections of a port, and closes them without interrupting
- * requests. The options of `node:http` are not enough for this: its limit of
- * connections lets idle clients lock out new ones, and its time limits apply
- * neither to TLS handshakes nor to responses.
+ * requests. `node:http` cannot do this on its own: its connection limit lets
+ * idle clients lock out new ones, and its timeouts cover neither TLS handshakes
+ * nor responses.
  *
  * @module
  */
 import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 
-/**
- * If a client does not read its response for this time, its connection may be
- * closed to make room for others.
- */
+/** A connection whose response is unread for this long may be evicted. */
 const STALLED_MS = 1_000;
 /** Maximum number of connections that are reserved for health checks. */
 const MAX_RESERVED = 16;
@@ -22,7 +19,6 @@ const LARGE_BYTES = 16 << 10;
 
 /** Limits for the clients of a port. */
 export interface ConnectionLimits {
-  /** Maximum number of connections. */
   readonly maxConnections: number;
   /**
    * Whether health checks get a response even if clients use all connections,
@@ -30,9 +26,8 @@ export interface ConnectionLimits {
    */
   readonly admitsHealthChecks: boolean;
   /**
-   * Maximum number of requests that wait for the response to an earlier request
-   * on their connection, for all clients together. Each of them takes memory on
-   * the server, but costs the client very little.
+   * Maximum number of pipelined requests across all connections. They are cheap
+   * for a client to send, but take memory on the server.
    */
   readonly maxPipelined: number;
   /**
@@ -47,7 +42,9 @@ export interface ConnectionLimits {
    * it, in milliseconds.
    */
   readonly responseMs: number;
-  /** Maximum size of all large responses that clients have not read, in bytes. */
+  /**
+   * Maximum size of all large responses that clients have not read, in bytes.
+   */
   readonly maxUnreadBytes: number;
 }
 
@@ -61,9 +58,9 @@ interface Connection {
   maxIdleMs: number;
   /** Time at which a check first found the response written but not read. */
   unreadSince: number;
-  /** True if responses tell the client that the connection will close. */
+  /** True if responses carry `Connection: close`. */
   isEnding: boolean;
-  /** Tells a client of HTTP/2 that the connection will close. */
+  /** Sends an HTTP/2 GOAWAY frame. */
   goAway?: () => void;
 }
 
@@ -88,13 +85,14 @@ export class Connections {
   /** Open connections that may only be used for a health check. */
   readonly #reserved = new Set<Socket>();
   readonly #maxReserved: number;
-  /** Large responses that clients have not read completely, the oldest first. */
+  /**
+   * Large responses that clients have not read completely, the oldest first.
+   */
   readonly #unread = new Map<Socket, { bytes: number; since: number }>();
   #unreadBytes = 0;
   #pipelined = 0;
   #evictedCount = 0;
 
-  /** Creates an instance without connections. */
   constructor(limits: ConnectionLimits) {
     const { admitsHealthChecks, maxConnections } = this.#limits = limits;
     this.#maxReserved = admitsHealthChecks
@@ -107,7 +105,7 @@ export class Connections {
     return this.#open.size;
   }
 
-  /** Number of requests of HTTP/1.1 without a complete response. */
+  /** Number of HTTP/1.1 requests without a complete response. */
   get running(): number {
     return [...this.#open.values()]
       .reduce((sum, { responses }) => sum + responses.length, 0);
@@ -123,7 +121,9 @@ export class Connections {
     return this.#evictedCount;
   }
 
-  /** Registers a new connection. Closes it or another one if there are too many. */
+  /**
+   * Registers a new connection. Closes it or another one if there are too many.
+   */
   add(socket: Socket): void {
     if (!this.#makeRoom()) {
       if (this.#maxReserved === 0) return this.#evict(socket);
@@ -159,10 +159,10 @@ export class Connections {
   }
 
   /**
-   * Registers a request of HTTP/1.1 until its response has been sent.
+   * Registers an HTTP/1.1 request until its response has been sent.
    *
-   * @returns False if the server is too busy for the request. The connection is
-   *   closed then.
+   * @returns False if the server is too busy for the request. Its connection
+   *   has then been closed.
    */
   beginRequest(response: ServerResponse): boolean {
     const { socket } = response.req;
@@ -198,8 +198,8 @@ export class Connections {
   }
 
   /**
-   * Marks a connection of HTTP/2. It has no idle limit, because clients of gRPC
-   * keep one connection for their whole life.
+   * Marks an HTTP/2 connection. It has no idle limit, because gRPC clients keep
+   * one connection for their whole life.
    */
   useHttp2(socket: Socket, goAway: () => void): void {
     const connection = this.#open.get(socket);
@@ -208,7 +208,7 @@ export class Connections {
     connection.goAway = goAway;
   }
 
-  /** Registers a call of HTTP/2. Call the returned function when it has ended. */
+  /** Registers an HTTP/2 call. Call the returned function when it has ended. */
   beginCall(socket: Socket): () => void {
     const connection = this.#open.get(socket);
     if (connection === undefined) return () => {};
@@ -220,12 +220,10 @@ export class Connections {
   }
 
   /**
-   * Reserves memory for a large response, or for a further part of it, until its
-   * client has read it. If there is not enough, closes the connections whose
-   * clients have not read a large response for some time.
+   * Reserves memory for all or part of a large response until the client has
+   * read it, evicting stalled readers if necessary.
    *
-   * @returns False if all clients together leave too many bytes unread. The
-   *   response must not be sent then.
+   * @returns False if there is no room, and the response must not be sent.
    */
   reserve(response: ServerResponse, bytes: number): boolean {
     if (bytes < LARGE_BYTES) return true;
@@ -284,9 +282,8 @@ export class Connections {
   }
 
   /**
-   * Closes a connection if clients use all that are not reserved: the one that
-   * has been idle for the longest time, or else a stalled one. Returns false if
-   * all are busy.
+   * If all unreserved connections are taken, evicts the one that has been idle
+   * longest, or else a stalled one. Returns false if all are busy.
    */
   #makeRoom(): boolean {
     const most = this.#limits.maxConnections - this.#maxReserved;
@@ -331,7 +328,7 @@ function isIdle({ calls, responses }: Connection): boolean {
 
 /**
  * Returns true if the client has not sent its whole request, or does not read
- * its response. A stream in both directions is not stalled.
+ * its response. A bidirectional stream is not stalled.
  */
 function isStalled({ responses, unreadSince }: Connection, now: number) {
   const [response] = responses;

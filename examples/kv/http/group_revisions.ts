@@ -1,12 +1,11 @@
 /**
- * Keeps the revisions of a group number from going back when the group is
- * deleted and created again. Clients may still have the ETags, fencing tokens
- * and lease ids of the deleted group.
+ * Keeps revisions monotonic when a group is deleted and recreated. Clients may
+ * still have the ETags, fencing tokens and lease IDs of the deleted group.
  *
  * For each number, the first group stores a low-water mark, at which the next
- * group with this number starts. The mark rises with the revision of the first
- * group. So a restore, which skips revisions of the first group, also lifts all
- * marks above the groups that were lost.
+ * group with this number starts. Marks rise with the first group's revision.
+ * Because a restore skips that revision ahead, it also lifts every mark above
+ * the groups that were lost.
  *
  * @module
  */
@@ -18,9 +17,9 @@ import type { KvStore } from "./store.ts";
 
 const LOW_WATER_PREFIX = reservedKey("revisions/");
 /**
- * Revisions that a group may still use between the start of its deletion and
- * its end: 100 seconds at 100,000 writes per second. A larger margin would let
- * fewer deletions fit into the 10^12 revisions that a restore skips.
+ * Revisions that a group may still use while it is being deleted: 100 seconds
+ * at 100,000 writes per second. A larger margin would let fewer deletions fit
+ * into the 10^12 revisions that a restore skips.
  */
 const MARGIN = 1e7;
 /** The margin for a group that cannot report its revision: 11 days. */
@@ -44,7 +43,7 @@ export function startRevisions(
   number: number,
 ): Promise<void> {
   const start = async () => {
-    // This member may only be behind.
+    // The group may have started while this member was lagging.
     await catchUp(store, store.timeoutMs);
     if (hasStarted(store)) return;
     // Raise the low-water mark now too, because a deletion that was prepared

@@ -1,6 +1,6 @@
 /**
- * Finds the store that may answer a request to a group. The name of each group in
- * the catalog is its number.
+ * Finds the store that may answer a request to a group. The name of each group
+ * in the catalog is its number.
  *
  * @module
  */
@@ -42,7 +42,7 @@ export class GroupStores {
     return this.#catalog;
   }
 
-  /** The id of the cluster. */
+  /** The ID of the cluster. */
   get cluster(): string {
     const { clusterId } = this.catalog.member.status().conf;
     return formatClusterId(clusterId, this.#deployment);
@@ -85,8 +85,7 @@ export class GroupStores {
    * the same time, and a member that has just started may still run a deleted
    * group. In both cases, the catalog decides.
    *
-   * @param isStale True for a request that accepts an old state, and so must work
-   *   without a quorum.
+   * @param isStale True for a stale read, which must work without a quorum.
    */
   async open(group: number, isStale = false): Promise<KvStore> {
     const first = await this.first();
@@ -108,7 +107,6 @@ export class GroupStores {
   }
 }
 
-/** Creates the error for a request that comes too early. */
 export function starting(): Problem {
   return unavailable("starting", "Cannot serve: the member is starting");
 }

@@ -1,5 +1,6 @@
 /**
- * The server's part in creating and deleting groups. The admin app has the routes.
+ * The server's part in creating and deleting groups. The admin app has the
+ * routes.
  *
  * @module
  */

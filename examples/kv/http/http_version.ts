@@ -11,10 +11,9 @@ const START_BYTES = 4;
 const HTTP1_START = /^(?:GET |HEAD|POST|PUT |DELE|CONN|OPTI|TRAC|PATC)/;
 
 /**
- * Waits for the first bytes of a connection, and calls `serve` with its version
- * of HTTP. The socket delivers these bytes again when `serve` returns. Anything
- * that does not begin with a method of HTTP/1.1 counts as HTTP/2, whose
- * connection then checks the preface. The caller limits the waiting time.
+ * Peeks at the first bytes of a connection, and calls `serve` with its HTTP
+ * version. Anything that does not start with an HTTP/1.1 method counts as
+ * HTTP/2, whose preface is checked later. The caller enforces a timeout.
  */
 export function detectHttpVersion(
   socket: Duplex,
@@ -28,8 +27,7 @@ export function detectHttpVersion(
     if (start.length < START_BYTES) return;
     socket.off("data", onData);
     socket.pause();
-    // Put the bytes back now. If the stream ends first, it no longer accepts
-    // them.
+    // Put the bytes back now, because a stream that has ended rejects them.
     for (const chunk of chunks.reverse()) socket.unshift(chunk);
     // On Deno, `node:http` loses data if it gets the socket in this event.
     setTimeout(() => {

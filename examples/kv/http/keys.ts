@@ -1,5 +1,5 @@
 /**
- * The routes of keys.
+ * The key routes.
  *
  * @module
  */
@@ -38,8 +38,8 @@ const value = {
 } as const;
 
 /**
- * Only clients of etcd can write such a key. If none has, the path is more likely
- * a mistake, for example text that was not encoded as UTF-8.
+ * Only etcd clients can write keys outside the HTTP limits. If such a key is
+ * missing, the path is probably a mistake, such as text that is not UTF-8.
  */
 function refuseUnwritable(missingKey: string): void {
   if (isWritable(missingKey)) return;
@@ -97,9 +97,8 @@ keys.define({
   const { key } = c.req.valid("param");
   const query = c.req.valid("query");
   const { consistency = "linearizable", revision } = query;
-  // A stale or lease read could be answered immediately. Wait until the server
-  // has read the other sockets, because writing many responses in a row needs
-  // less CPU time.
+  // Defer stale and lease reads until the other sockets have been read, because
+  // writing responses back to back takes less CPU time.
   if (consistency !== "linearizable") await nextTask();
   // The store checks a query faster if it has no undefined field.
   const past = revision === undefined ? undefined : { revision };
@@ -113,12 +112,15 @@ keys.define({
   const { "if-match": match, "if-none-match": none } = c.req.valid("header");
   if (match && !matches(match, item.revision)) throw conflict(item.revision);
   c.header("etag", `"${item.revision}"`);
-  // Caches may store a value, but must validate it before each use. A proxy that
-  // compressed the value would make the ETag weak, and useless for `If-Match`.
+  // Caches may store a value, but must validate it before each use. A proxy
+  // that compressed the value would make the ETag weak, and useless for
+  // `If-Match`.
   c.header("cache-control", "no-cache, no-transform");
-  // Caches copy the headers of a 304 to the stored response, so it needs them too.
+  // Caches copy the headers of a 304 to the stored response, so it needs them
+  // too.
   c.header("content-type", "application/octet-stream");
-  // Otherwise, a foreign page could load a value as a script, and so read it.
+  // Otherwise, a cross-origin page could read a value by loading it as a
+  // script.
   c.header("x-content-type-options", "nosniff");
   if (none && matches(none, item.revision)) return c.body(null, 304);
   c.header("content-length", `${item.value.length}`);
@@ -142,7 +144,7 @@ keys.define({
   const query = c.req.valid("query");
   const header = c.req.valid("header");
   const [condition, { lease }] = [toExpectation(header), query];
-  // An undefined field would need space in each entry of the log.
+  // Undefined fields would take up space in the log entry.
   const put: KvPut = {
     type: "put",
     key,

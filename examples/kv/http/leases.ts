@@ -1,5 +1,5 @@
 /**
- * The routes of leases.
+ * The lease routes.
  *
  * @module
  */
@@ -58,8 +58,8 @@ leases.define({
   const once = c.req.valid("header")["idempotency-key"];
   const result = await write(c, { type: "grant", ttlMs }, query, once);
   const { lease } = expect(result, "lease");
-  // A retry gets the lease of the first request, and a part of its time may have
-  // passed. If the renewal fails, the lease may still exist.
+  // A retry gets the original lease, with part of its TTL used up. If the
+  // renewal fails, the lease may still exist.
   if (once !== undefined) {
     try {
       expect(await write(c, { type: "renew", lease }, query), "lease");

@@ -45,7 +45,7 @@ export interface RequestEnv {
    * too many responses unread. The response must not be sent then.
    */
   readonly reserve?: ((bytes: number) => boolean) | undefined;
-  /** The body. The web stream of the `Request` costs more than a small write. */
+  /** The raw body. Using the web stream costs more than a whole small write. */
   readonly incoming?: Readable | undefined;
   /** Closes the connection immediately. */
   readonly disconnect?: (() => void) | undefined;
@@ -70,14 +70,13 @@ export type UpgradeHandler = (
 /** Options of {@linkcode listen}. */
 export interface HttpOptions extends PortTlsOptions, Partial<ConnectionLimits> {
   /**
-   * Maximum number of connections that wait in the operating system until the
-   * server accepts them. Further clients retry after a second. @default {511}
+   * The listen backlog. Clients beyond it retry after a second. @default {511}
    */
   readonly maxWaiting?: number | undefined;
   /** New connections are closed while this returns false. */
   readonly isReady?: (() => boolean) | undefined;
   /**
-   * Takes over a connection of HTTP/2. Default: the port serves only HTTP/1.1.
+   * Takes over an HTTP/2 connection. Default: the port serves only HTTP/1.1.
    *
    * @param beginCall See {@linkcode Connections.beginCall}.
    */
@@ -85,7 +84,7 @@ export interface HttpOptions extends PortTlsOptions, Partial<ConnectionLimits> {
     | ((socket: Socket, beginCall: () => () => void) => { close(): void })
     | undefined;
   /**
-   * Takes over the requests for a WebSocket. Their connections no longer count as
+   * Takes over WebSocket upgrades. Their connections no longer count as
    * clients, and stay open after `close`. Default: the port ignores `Upgrade`.
    */
   readonly serveWebSocket?: UpgradeHandler | undefined;
@@ -132,7 +131,7 @@ const CLOSING_SWEEP_MS = 20;
  * long, because a request may be on its way.
  */
 const LAST_REQUEST_MS = 500;
-/** How long a closing server takes the connections that wait for it. */
+/** How long a closing server keeps accepting from its listen backlog. */
 const LAST_CONNECTIONS_MS = 100;
 /** How long a refused client may keep sending its body. */
 const LINGER_MS = 30_000;
@@ -140,8 +139,8 @@ const LINGER_MS = 30_000;
 const IPV6_HOST = /^\[[\da-f:.]+\](:\d+)?$/i;
 
 /**
- * Starts a server. Rejects if it cannot listen on the address, or cannot use the
- * TLS settings.
+ * Starts a server. Rejects if it cannot listen on the address, or cannot use
+ * the TLS settings.
  */
 export async function listen(
   where: HttpServer["address"],
@@ -373,7 +372,9 @@ function lingering(response: Response, incoming: IncomingMessage): Response {
   return new Response(body.pipeThrough(ending), { status, headers });
 }
 
-/** Reads the rest of a body without keeping it in the stream of the `Request`. */
+/**
+ * Reads the rest of a body without keeping it in the stream of the `Request`.
+ */
 function discard(incoming: IncomingMessage): void {
   incoming.removeAllListeners("data").resume();
 }

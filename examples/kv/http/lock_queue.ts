@@ -17,9 +17,9 @@ import { expect, withOutcome } from "./problems.ts";
 import type { IdempotencyKey } from "./schemas.ts";
 import type { KvStore } from "./store.ts";
 
-/** Time between two renewals of the lease of a waiting client. */
+/** Interval between lease renewals for a waiting client. */
 const RENEW_MS = KV_LIMITS.waitingTtlMs / 3;
-/** Time until the next attempt if the group has refused a command. */
+/** Retry delay after the group has refused a command. */
 const RETRY_MS = 100;
 
 /** A request to take a lock. */
@@ -29,7 +29,7 @@ interface LockRequest {
   readonly key: IdempotencyKey | undefined;
   /** Aborts when the server begins to close. */
   readonly closing: AbortSignal;
-  /** When the client stops waiting, on the clock of `performance.now()`. */
+  /** When the client stops waiting, by `performance.now()`. */
   readonly deadline: number;
   /** Aborts when the client hangs up or the server begins to close. */
   readonly leaving: AbortSignal;
@@ -44,9 +44,9 @@ interface TakenLock {
 /**
  * Takes a lock, or waits for it.
  *
- * If the client retries its request with the same `Idempotency-Key`, the store
- * returns the first lease again. If the client still holds the lock, it gets the
- * full time again. If it has left the queue, it enters the queue again.
+ * A retry with the same `Idempotency-Key` gets the original lease. If that
+ * still holds the lock, it is renewed. If it has left the queue, the client is
+ * queued again.
  *
  * @param propose Proposes the command of the request, once for each key.
  * @throws {Problem} 409, if the client does not get the lock in time, or has
@@ -66,7 +66,7 @@ export async function takeLock(
       const token = await waitForLock(request, lease);
       if (token !== undefined) return { token, lease };
     } else if (key === undefined || await renew(request, lease)) {
-      // A request with a key may be a retry, whose lease needs its full time again.
+      // A request with a key may be a retry, hence the renewal.
       return { token: granted, lease };
     }
     // The lease has ended.
@@ -84,10 +84,10 @@ export async function takeLock(
 }
 
 /**
- * Returns the key for another attempt after a lease has ended. It is the same
- * for all requests with the same `Idempotency-Key`. A client cannot choose it,
- * because it contains a slash. It keeps the sequence, which the client has
- * chosen high enough for a name that the store does not know.
+ * Derives the idempotency key for the attempt after a lease has ended. All
+ * retries derive the same key, and its slash keeps it apart from those that
+ * clients choose. The sequence is kept, because it is already high enough for a
+ * name that the store does not know.
  */
 function keyAfter(
   { client, sequence }: IdempotencyKey,
@@ -101,8 +101,8 @@ function keyAfter(
  * Waits until a lease holds the lock, and renews it meanwhile.
  *
  * @returns The token, or `undefined` if the lease has ended.
- * @throws {Problem} 409, if the time is over or the client has hung up. 503, if
- *   the member is stopping.
+ * @throws {Problem} 409, on timeout or if the client has hung up. 503, if the
+ *   member is stopping.
  */
 async function waitForLock(
   request: LockRequest,
@@ -118,8 +118,7 @@ async function waitForLock(
       await timeOut(request, { lease, renewals }, locked(name, owner));
     }
     if (!await renew(request, lease)) return undefined;
-    // The lease was just renewed. So a client that holds the lock now has it
-    // for the full duration of the lease.
+    // The renewal above gives a new holder the full TTL.
     if (token !== undefined && !leaving.aborted) return token;
     const pauseMs = Math.ceil(Math.min(leftMs, RENEW_MS));
     await withLimit(pauseMs, leaving, async (end) => {
@@ -186,10 +185,7 @@ async function renew(request: LockRequest, lease: number): Promise<boolean> {
   return result.type !== "noSuchLease";
 }
 
-/**
- * Proposes a command for a client that has asked for a lock. If the group cannot
- * write, tries again as long as the client waits.
- */
+/** Retries transient failures for as long as the client is waiting. */
 async function proposeWithRetry(
   { deadline, leaving, store }: LockRequest,
   command: KvCommand,

@@ -1,5 +1,5 @@
 /**
- * The routes of locks.
+ * The lock routes.
  *
  * @module
  */
@@ -198,8 +198,7 @@ function countWaiting(c: KvContext, key?: IdempotencyKey): () => void {
 }
 
 /**
- * Returns the holder of a lock before a write. The machine of this member then
- * contains all acknowledged writes.
+ * Reads the holder ahead of a write, which also brings this member up to date.
  */
 async function readHolder(
   c: KvContext,

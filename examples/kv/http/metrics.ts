@@ -12,19 +12,15 @@ import { isOpen } from "./middleware.ts";
 /** Upper bounds of the duration buckets, in seconds. */
 const BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5];
 
-/**
- * Methods with a label of their own. All other methods share one label, because
- * clients can send any word as the method.
- */
+/** Other methods share one label, because clients can send arbitrary ones. */
 const METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 
 /** The responses to the requests with one method. */
 interface Responses {
   readonly labels: { readonly method: string };
   /**
-   * Number of responses for each HTTP status. This is a map, because
-   * incrementing a `Counter` with labels takes longer than reading a key from
-   * the store.
+   * Responses by status. A plain map, because incrementing a labelled `Counter`
+   * takes longer than reading a key from the store.
    */
   readonly counts: Map<number, number>;
 }
@@ -88,8 +84,8 @@ export class Metrics {
   }
 
   /**
-   * Counts and times the responses. Health checks are left out, or a failed one
-   * would look like the failed request of a client.
+   * Counts and times the responses. Health checks are excluded, so that their
+   * failures do not look like failed client requests.
    */
   readonly middleware: MiddlewareHandler<KvEnv> = async (c, next) => {
     if (isOpen(c.req.path)) return await next();
@@ -104,7 +100,7 @@ export class Metrics {
     this.#durations.observe(labels, (performance.now() - startedAt) / 1_000);
   };
 
-  /** Returns all metrics in the text format of Prometheus. */
+  /** Returns all metrics in the Prometheus text format. */
   render(): Promise<string> {
     return this.#server.metrics();
   }

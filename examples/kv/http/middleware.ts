@@ -33,8 +33,9 @@ const OPEN_PATH =
 const DIAGNOSTICS = /^\/groups\/\d+\/(?:members|record|explain)$/;
 
 /**
- * Returns true for the routes that never need a token, because load balancers and
- * the address bars of browsers do not send one. The page at `/` contains no data.
+ * Returns true for the routes that never need a token, because load balancers
+ * and the address bars of browsers do not send one. The page at `/` contains no
+ * data.
  */
 export function isOpen(path: string): boolean {
   return OPEN_PATH.test(path);
@@ -71,7 +72,7 @@ export const checkReceiver: Middleware = createMiddleware(async (c, next) => {
   c.res.headers.set(SENDER, name);
 });
 
-/** Refuses the writes of web pages from other origins. */
+/** Refuses cross-origin writes from browsers. */
 export const refuseForeignWrites: Middleware = createMiddleware((c, next) => {
   if (!SAFE_METHODS.has(c.req.method)) {
     refuseForeignPage((name) => c.req.header(name), c.env.hostNames);
@@ -94,7 +95,9 @@ export const requireAdmin: Middleware = createMiddleware((c, next) => {
   return next();
 });
 
-/** Returns a function that tells whether the token of a request is still valid. */
+/**
+ * Returns a function that tells whether the token of a request is still valid.
+ */
 export function tokenCheck(c: KvContext): () => boolean {
   const [{ tokens }, sent] = [c.env, c.req.header("authorization")];
   return () => hasAccess(tokens, sent, "client");
@@ -126,8 +129,8 @@ function isStale({ req }: KvContext): boolean {
 }
 
 /**
- * Prepares a request for the admin app, which refuses the parameter `receiver`,
- * and whose bodies must count towards the limits of this server.
+ * Prepares a request for the admin app: strips the `receiver` parameter, which
+ * it would reject, and reads the body within this server's limits.
  */
 export const forAdmin: Middleware = createMiddleware(async (c, next) => {
   const { headers, method, url: sent } = c.req.raw;

@@ -1,5 +1,5 @@
 /**
- * Reads and writes the group of a request, as its parameters ask.
+ * Runs reads and writes with the consistency and forwarding of a request.
  *
  * @module
  */
@@ -60,8 +60,7 @@ export async function read<Query extends KvQuery>(
   serving: Serving,
 ): Promise<Extract<KvAnswer, { type: Query["type"] }>> {
   const { consistency = "linearizable" } = serving;
-  // With a status from before the read, the data is at least as new as the
-  // headers say.
+  // Take the status first, so that the headers never overstate freshness.
   const before = consistency === "linearizable"
     ? undefined
     : c.get("store").recentStatus();

@@ -1,5 +1,5 @@
 /**
- * The error responses for what the store refuses.
+ * Maps the store's refusals to error responses.
  *
  * @module
  */
@@ -103,8 +103,8 @@ export function future(revision: number): Problem {
 }
 
 /**
- * Returns the same error with another outcome. Use this if a request consists of
- * several commands. Returns errors of other types unchanged.
+ * Returns the same error with another outcome. Use this if a request consists
+ * of several commands. Returns errors of other types unchanged.
  */
 export function withOutcome(error: unknown, outcome: ProposalOutcome): unknown {
   if (error instanceof Problem) {

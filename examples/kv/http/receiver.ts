@@ -3,9 +3,10 @@
  * address alone does not prove this: it may be a loopback address, lead to a
  * load balancer, or belong to another cluster by now.
  *
- * The request names its receiver in a query parameter, because a redirect cannot
- * set headers. Every other member refuses the request before it has any effect.
- * The receiver echoes its name in a header, which other programs do not send.
+ * The request names its receiver in a query parameter, because a redirect
+ * cannot set headers. Every other member refuses the request before it has any
+ * effect. The receiver echoes its name in a header, which other programs do not
+ * send.
  *
  * @module
  */
@@ -27,8 +28,8 @@ export interface MemberName {
 }
 
 /**
- * Returns the id of a cluster. Several clusters may have the default name of the
- * deployment, so the id includes the `clusterId` of the first group.
+ * Returns the ID of a cluster. Clusters may share the default deployment name,
+ * so the ID includes the `clusterId` of the first group.
  */
 export function formatClusterId(clusterId: number, deployment = ""): string {
   // URL parsers would encode an apostrophe on the way.
@@ -37,7 +38,7 @@ export function formatClusterId(clusterId: number, deployment = ""): string {
   }`;
 }
 
-/** Returns the text for a member in the parameter and in the header. */
+/** Formats the value of the `receiver` parameter and the sender header. */
 export function formatMemberName({ cluster, id }: MemberName): string {
   return `${id}.${cluster}`;
 }
@@ -59,8 +60,8 @@ export function parseReceiver(target: string): string | undefined {
 }
 
 /**
- * Compares two results of {@linkcode formatMemberName}. Describes the `actual` member if it
- * is not the expected one, and returns `undefined` otherwise.
+ * Compares two results of {@linkcode formatMemberName}. Describes the `actual`
+ * member if it is not the expected one, and returns `undefined` otherwise.
  */
 export function findMismatch(
   expected: string,
@@ -68,7 +69,7 @@ export function findMismatch(
 ): string | undefined {
   const [wantedId, wantedClusterId, ...wanted] = expected.split(".");
   const [id = "", clusterId, ...deployment] = actual.split(".");
-  // A member knows no cluster id until it has received its first data.
+  // A member knows no cluster ID until it has received its first data.
   const hasClusterId = clusterId === wantedClusterId || clusterId === "0" ||
     wantedClusterId === "0";
   if (!hasClusterId || deployment.join(".") !== wanted.join(".")) {
@@ -96,8 +97,7 @@ export async function askMember(
   if (who === undefined) return response;
   await response.body?.cancel();
   const { host } = new URL(url);
-  // A member that is starting does not know its id. Proxies respond like this
-  // too.
+  // This is a proxy, or a starting member that does not know its ID yet.
   if (sender === null && response.status >= 500) {
     throw new Error(`${host} responds with status ${response.status}`);
   }

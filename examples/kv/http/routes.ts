@@ -26,7 +26,9 @@ interface BodyLimit {
 
 /** A route of `@hono/zod-openapi` with limits for its body. */
 interface Route extends Omit<RouteConfig, "middleware"> {
-  /** The regular expression of the path parameter, if it may contain slashes. */
+  /**
+   * The regular expression of the path parameter, if it may contain slashes.
+   */
   readonly pattern?: string;
   readonly limits?: BodyLimit;
 }
@@ -45,9 +47,9 @@ export class Routes extends OpenAPIHono<KvEnv> {
   }
 
   /**
-   * Adds a route like `openapi()`, whose validators do not fit a store: they lose
-   * bytes that are not UTF-8, refuse the content type of `curl -d`, and read bodies
-   * of any size.
+   * Adds a route like `openapi()`, whose validators do not fit a store: they
+   * lose bytes that are not UTF-8, refuse the content type of `curl -d`, and
+   * read bodies of any size.
    */
   define<const R extends Route & RouteConfig>(
     route: R,

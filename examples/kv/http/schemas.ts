@@ -24,8 +24,8 @@ export interface IdempotencyKey {
 }
 
 /**
- * The limits of writes. Clients of etcd have higher ones, and whatever they wrote
- * can be read and deleted.
+ * Write limits over HTTP. etcd clients have higher ones, and whatever they
+ * write can still be read and deleted.
  */
 export const MAX_VALUE_BYTES = 1 << 20;
 const MAX_KEY_BYTES = 1_024;
@@ -57,7 +57,6 @@ export function writableKey(code = "badRequest"): z.ZodString {
   return z.string().refine(isWritable, { error, params: { code } });
 }
 
-/** The beginning of a key. */
 export const prefix = z.string().refine(
   (text) => text === "" || isKvKey(text),
   `expected at most ${KV_LIMITS.maxKeyBytes} bytes`,
@@ -75,7 +74,7 @@ export function segment(schema: z.ZodString): z.ZodType<string, string> {
     .describe("Percent-encoded. It may contain slashes");
 }
 
-/** The id of a lease as text: any 64-bit integer but 0. */
+/** The ID of a lease as text: any 64-bit integer but 0. */
 export function leaseId(
   params?: { readonly status: number; readonly code: string },
 ): z.ZodType<KvLeaseId, string> {
@@ -91,7 +90,7 @@ export function leaseId(
 /** The duration of a lease: at most one day. */
 export const ttlMs = z.int().min(KV_LIMITS.minTtlMs).max(86_400_000);
 
-/** An integer in a query. Larger ones count as the largest safe integer. */
+/** An integer in a query. Huge values are clamped to a safe integer. */
 export function integer(
   least = 0,
   most: number = Number.MAX_SAFE_INTEGER,
@@ -122,7 +121,7 @@ export const itemSchema = z.object({
   revision: z.int(),
 });
 
-/** Returns an item as JSON responses contain it. */
+/** Returns the JSON form of an item. */
 export function itemBody(
   { key, revision, value }: KvItem,
 ): z.infer<typeof itemSchema> {
@@ -130,25 +129,27 @@ export function itemBody(
 }
 
 /**
- * Returns a key in base64 if it is not UTF-8. Its text then has lone surrogates,
- * which many JSON parsers lose.
+ * Returns a key in base64 if it is not UTF-8. Its text then has lone
+ * surrogates, which many JSON parsers lose.
  */
 export function binary(key: string): string | undefined {
   return key.isWellFormed() ? undefined : base64(keyToBytes(key));
 }
 
-/** Like {@linkcode binary}, for all keys of a list if one needs it. */
+/** Returns all keys in base64 if any of them is not UTF-8. */
 export function binaries(keys: readonly string[]): string[] | undefined {
   if (keys.every((key) => key.isWellFormed())) return undefined;
   return keys.map((key) => base64(keyToBytes(key)));
 }
 
-/** Returns the id of a lease for JSON. Most parsers would round a `bigint`. */
+/** Returns the ID of a lease for JSON. Most parsers would round a `bigint`. */
 export function idBody(lease: KvLeaseId): number | string {
   return typeof lease === "bigint" ? `${lease}` : lease;
 }
 
-/** Returns the name of the lock with this key, or `undefined` for other keys. */
+/**
+ * Returns the name of the lock with this key, or `undefined` for other keys.
+ */
 export function parseLockKey(key: string): string | undefined {
   return key.startsWith(LOCKS) ? key.slice(LOCKS.length) : undefined;
 }
@@ -161,7 +162,6 @@ export function holderBody(
   return { name: key.slice(LOCKS.length), owner, token: revision };
 }
 
-/** Encodes bytes for JSON. */
 export function base64(value: Uint8Array): string {
   return Buffer.from(value.buffer, value.byteOffset, value.length)
     .toString("base64");

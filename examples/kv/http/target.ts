@@ -1,6 +1,7 @@
 /**
- * Reads the path and the query as the client sent them. A URL drops dot segments,
- * and Hono does not decode bytes that are not UTF-8, but keys may contain both.
+ * Reads the path and the query as the client sent them. A URL drops dot
+ * segments, and Hono does not decode bytes that are not UTF-8, but keys may
+ * contain both.
  *
  * @module
  */
@@ -12,7 +13,7 @@ import { RECEIVER } from "./receiver.ts";
 
 /** The routes whose parameter is a key or the name of a lock. */
 const NAMED = /^(?:\/groups\/[^/]+)?\/(?:kv|locks)\//;
-/** Visible ASCII characters, with two hexadecimal digits after each `%`. */
+/** Matches anything but visible ASCII, and `%` without two hex digits. */
 const MALFORMED = /[^\x21-\x7e]|%(?![\da-f]{2})/i;
 
 /** Returns the path and the query of a request. */

@@ -15,7 +15,10 @@ export interface ServerCertificate {
   readonly key: string;
 }
 
-/** The TLS settings of a port. The functions may return new texts at any time. */
+/**
+ * The TLS settings of a port. The functions may return new PEM data at any
+ * time.
+ */
 export interface PortTlsOptions {
   /**
    * Returns the certificate for a new connection. Default: none, so the port
@@ -23,19 +26,22 @@ export interface PortTlsOptions {
    */
   readonly tls?: (() => ServerCertificate) | undefined;
   /**
-   * Returns authorities in PEM. Clients must present a certificate that one of
-   * them has signed. A connection is closed when its certificate expires or an
-   * authority is removed. Needs `tls`. Default: clients need no certificate.
+   * Returns CAs in PEM. Clients must present a certificate that one of them has
+   * signed. A connection is closed when its certificate expires or a CA is
+   * removed. Needs `tls`. Default: clients need no certificate.
    */
   readonly clientCa?: (() => string) | undefined;
   /**
-   * Called with the IP address of a client and the reason when the port closes a
-   * connection because of its certificate. The client does not learn the reason.
+   * Called with the IP address of a client and the reason when the port closes
+   * a connection because of its certificate. The client does not learn the
+   * reason.
    */
   readonly onRefused?: ((address: string, reason: string) => void) | undefined;
 }
 
-/** `distrust` explains why the client's certificate is refused, or is `null`. */
+/**
+ * `distrust` explains why the client's certificate is refused, or is `null`.
+ */
 type Secured = (socket: TLSSocket, distrust: string | null) => void;
 
 /**
@@ -46,20 +52,20 @@ export class TlsHandshakes {
   readonly #tls: () => ServerCertificate;
   readonly #clientCa: (() => string) | undefined;
   readonly #trust = new PeerTrust();
-  /** The running handshakes, by {@linkcode connectionKey} their connection. */
+  /** Handshakes in progress, by {@linkcode connectionKey}. */
   readonly #running = new Map<string, Secured>();
-  /** What the trust in each open connection depends on. */
+  /** The CAs and expiry time that each connection was verified with. */
   readonly #trusted = new Map<TLSSocket, { ca: string; end: number }>();
   #current: ServerCertificate & { ca: string | undefined; server: Server };
 
-  /** Throws if the first texts cannot be parsed. */
+  /** Throws if the initial PEM data cannot be parsed. */
   constructor(tls: () => ServerCertificate, clientCa?: () => string) {
     this.#tls = tls;
     this.#clientCa = clientCa;
     this.#current = this.#load(tls(), clientCa?.());
   }
 
-  /** Begins a handshake. The caller limits its time. */
+  /** Starts a handshake. The caller enforces a timeout. */
   start(socket: Socket, secured: Secured): void {
     const name = connectionKey(socket);
     this.#running.set(name, secured);
@@ -79,7 +85,7 @@ export class TlsHandshakes {
     }
   }
 
-  /** Returns the server for the newest texts that can be parsed. */
+  /** Returns the server for the latest valid PEM data. */
   #refresh(): Server {
     const { ca, cert, key } = this.#current;
     try {
@@ -97,9 +103,9 @@ export class TlsHandshakes {
     const server = createServer({
       cert,
       key,
-      // Only clients of gRPC offer nothing but HTTP/2.
+      // Prefer HTTP/1.1, so that only gRPC clients negotiate HTTP/2.
       ALPNProtocols: ["http/1.1", "h2"],
-      // `PeerTrust` refuses clients, because the runtimes accept too many.
+      // `PeerTrust` verifies clients, because the runtimes are too lenient.
       ...this.#clientCa &&
         { ...trustOptions(ca ?? ""), requestCert: true },
       rejectUnauthorized: false,
@@ -122,7 +128,7 @@ export class TlsHandshakes {
   }
 }
 
-/** Returns a name that a TLS socket shares with the socket below it. */
+/** The same for a TLS socket and its underlying TCP socket. */
 function connectionKey(
   { localAddress, remoteAddress, remotePort }: Socket,
 ): string {

@@ -1,5 +1,5 @@
 /**
- * The route of transactions.
+ * The transaction route.
  *
  * @module
  */
@@ -34,8 +34,8 @@ transactions.define({
   method: "post",
   path: "/txn",
   summary: "Runs an atomic transaction",
-  // Enough for four values of the maximum length. The member does no other work
-  // while it parses the JSON.
+  // Enough for four values of the maximum length. Parsing the JSON blocks the
+  // member.
   limits: { maxBytes: 6 << 20 },
   request: {
     query: writeQuery,
@@ -57,7 +57,7 @@ transactions.define({
 refuseOtherMethods(transactions);
 
 /**
- * Checks what the store would accept, but clients may not send over HTTP.
+ * Enforces the restrictions of the HTTP API, which is stricter than the store.
  *
  * @throws {Problem} 400 or 413.
  */
@@ -88,8 +88,8 @@ export function checkTxn(txn: KvTxn): void {
 }
 
 /**
- * Checks the key and the value of an operation. Of the reserved keys, clients may
- * only read those of locks.
+ * Checks the key and the value of an operation. Of the reserved keys, clients
+ * may only read those of locks.
  *
  * @param code The code of the error for a wrong key.
  * @throws {Problem} 400 or 413.

@@ -95,7 +95,7 @@ export const txnBodySchema = z.object({
   results: z.array(resultSchema),
 });
 
-/** Returns the result of a transaction as the response contains it. */
+/** Returns the JSON form of a transaction's result. */
 export function txnBody(
   txn: z.output<typeof txnSchema>,
   { results, revision, succeeded }: Omit<KvTxnResult, "type">,

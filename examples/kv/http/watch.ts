@@ -13,22 +13,22 @@ import type { Selection } from "./watch_selection.ts";
 /** Settings of {@linkcode Watches}. */
 export interface WatchLimits {
   /**
-   * Maximum number of clients that watch or wait for a lock. Each of them uses a
-   * connection for a long time.
+   * Maximum number of clients that watch or wait for a lock. Each of them uses
+   * a connection for a long time.
    *
    * @default {5_000}
    */
   readonly maxWatches?: number | undefined;
   /**
-   * Time between two comment lines, in milliseconds. Without these lines,
-   * proxies could close a connection that has no events.
+   * Interval between keep-alive comments, in milliseconds. They stop proxies
+   * from closing idle connections.
    *
    * @default {15_000}
    */
   readonly watchCommentMs?: number | undefined;
   /**
-   * Maximum size of all events that clients have not read, in bytes. Events that
-   * several clients share count once. @default {134_217_728}
+   * Maximum size of all events that clients have not read, in bytes. Events
+   * that several clients share count once. @default {134_217_728}
    */
   readonly maxWatchBytes?: number | undefined;
 }
@@ -36,8 +36,8 @@ export interface WatchLimits {
 /** What a client watches. */
 export interface WatchRequest extends KvWatchFilter {
   /**
-   * Returns false if the client's token is not valid any more. The stream then
-   * ends instead of its next comment line. Default: the token stays valid.
+   * Checked before each keep-alive comment. The stream ends if the client's
+   * token is no longer valid. Default: the token stays valid.
    */
   readonly isAllowed?: (() => boolean) | undefined;
   /**
@@ -51,20 +51,17 @@ export interface WatchRequest extends KvWatchFilter {
 
 const DEFAULT_MAX_WATCHES = 5_000;
 /**
- * The member keeps the keys of a stream in memory. So for `maxWatches`, a stream
- * counts once for each part of its request with this size.
+ * A stream's keys stay in memory, so it takes one slot of `maxWatches` per this
+ * many bytes of its request.
  */
 const BYTES_PER_SLOT = 16 << 10;
 /**
- * Until the history is full, its length is unknown. A quiet stream then gets a
- * new event id after this many revisions.
+ * Revisions between progress updates for an idle stream, used while the history
+ * is still filling up and its length is unknown.
  */
 const PROGRESS_REVISIONS = 1_000;
 const DEFAULT_MAX_BYTES = 128 << 20;
-/**
- * If a client leaves this many bytes unread, it gets no more events until it
- * reads.
- */
+/** Backpressure threshold for a client's unread events. */
 const MAX_UNREAD_BYTES = 4 << 20;
 /**
  * While a client catches up with the history, the server prepares only this
@@ -72,18 +69,16 @@ const MAX_UNREAD_BYTES = 4 << 20;
  */
 const MAX_BACKLOG_BYTES = 256 << 10;
 /**
- * Maximum size of a chunk. The server notices that a client reads when the
- * client takes a chunk.
+ * Maximum size of a chunk. A client's progress is visible only chunk by chunk.
  */
 const CHUNK_BYTES = 64 << 10;
 
 const DEFAULT_COMMENT_MS = 15_000;
-/** Time between two checks for clients that do not read. */
+/** Interval between checks for stalled clients. */
 const CHECK_MS = 25;
 /**
- * A client with too many unread bytes is disconnected if it has not read for
- * this time. So a client that keeps reading stays connected, even if it gets
- * many changes at once.
+ * A client with a full buffer is disconnected after stalling for this long. One
+ * that keeps reading survives a burst of changes.
  */
 const STALL_MS = 100;
 /**
@@ -125,19 +120,19 @@ interface Watcher {
   readonly feed: Feed;
   readonly controller: ReadableStreamDefaultController<Uint8Array>;
   readonly filter: WatchRequest;
-  /** `filter` as text. Equal filters have equal texts. */
+  /** `filter` serialized as a cache key. */
   readonly filterText: string;
   /** The revision of the machine when the stream began. */
   readonly newest: number;
   /** The stream contains all changes up to this revision. */
   last: number;
-  /** The last event id that was sent in the stream. */
+  /** The last event ID that was sent in the stream. */
   sent: number;
   /** True once the stream has reached the newest revision. */
   hasCaughtUp: boolean;
   /** True after the last event. */
   isOver: boolean;
-  /** Number of unread bytes when the server last looked. */
+  /** Number of unread bytes at the last check. */
   unread: number;
   /**
    * The sent data that the client has not read completely, the oldest first.
@@ -161,10 +156,7 @@ export class Watches {
   readonly #commentMs: number;
   /** Clients with unread data. */
   readonly #readers = new Set<Watcher>();
-  /**
-   * Each piece of unread data, with the number of clients that still have to
-   * read it.
-   */
+  /** Unread buffers with their reference counts. */
   readonly #unread = new Map<Uint8Array, number>();
   /** Size of `#unread`. */
   #unreadBytes = 0;
@@ -235,8 +227,8 @@ export class Watches {
           readAt: performance.now(),
           checks: 0,
         };
-        // Add the client first. To make room for the event, `#send` may drop the
-        // last other client. A feed without clients ends.
+        // Add the client first, because `#send` may evict the only other one,
+        // which would end the feed.
         this.#add(watcher);
         const data = { revision: last, ...ready };
         this.#send(watcher, eventText("ready", data, last));
@@ -252,7 +244,7 @@ export class Watches {
   }
 
   /**
-   * Counts a client that waits for a lock as if it watched.
+   * Counts a lock waiter towards `maxWatches`.
    *
    * @returns A function to call when the client no longer waits.
    * @throws {Problem} 503, if there are too many of these clients.
@@ -266,7 +258,7 @@ export class Watches {
   }
 
   /**
-   * Ends all streams and refuses new ones. The clients can continue on another
+   * Ends all streams and refuses new ones. Clients can resume on another
    * member.
    */
   close(): void {
@@ -391,14 +383,14 @@ export class Watches {
   }
 
   /**
-   * Tells a client how far the stream has come since its last event. The client
-   * can then continue even if the history no longer contains that event.
+   * Sends the stream's current revision, so that the client can resume even
+   * after its last event has been compacted.
    */
   #sendProgress(watcher: Watcher): void {
     const { filter, isOver, last, sent } = watcher;
     if (isOver || last <= sent) return;
     watcher.sent = last;
-    // Only browsers store an id without data. Other parsers need an event.
+    // Only browsers store an ID without data. Other parsers need an event.
     this.#send(
       watcher,
       filter.many === undefined
@@ -436,7 +428,7 @@ export class Watches {
     this.#checkTimer = undefined;
   }
 
-  /** Disconnects the clients that do not read. */
+  /** Disconnects stalled clients. */
   #check(): void {
     for (const watcher of this.#full) {
       const { controller, hasCaughtUp, isOver } = watcher;
@@ -447,8 +439,8 @@ export class Watches {
       }
       this.#observe(watcher);
       const limitMs = hasCaughtUp && !isOver ? STALL_MS : LONG_STALL_MS;
-      // Count the checks, not the time. After a suspension of this process, the
-      // check can run before the process notices that the client has read.
+      // Count checks rather than time: after a pause of this process, the timer
+      // can fire before the client's reads are noticed.
       if (++watcher.checks * CHECK_MS <= limitMs) continue;
       if (isOver) this.#drop(watcher);
       else this.#cutOff(watcher);
@@ -470,10 +462,9 @@ export class Watches {
   }
 
   /**
-   * Sends data. If the clients together then have too many unread bytes,
-   * disconnects those that have not read for the longest time. They can continue
-   * with the next event. The last client stays connected, so that it can receive
-   * an event of any size.
+   * Sends data. While the total of unread bytes is over the limit, evicts the
+   * client that has stalled longest, which can resume without loss. The last
+   * client is spared, so that an event of any size can be delivered.
    */
   #send(watcher: Watcher, content: string | Uint8Array): void {
     const { controller } = watcher;
@@ -532,8 +523,8 @@ function countSlots({ filter: { many } }: Watcher): number {
 }
 
 /**
- * Returns true if a client needs a newer event id now. A connection can end
- * without warning, and on a busy store, the history may have lost the last id
+ * Returns true if a client needs a newer event ID now. A connection can end
+ * without warning, and on a busy store, the history may have lost the last ID
  * long before the next comment.
  */
 function isProgressDue({ feed, filter, last, newest, sent }: Watcher): boolean {

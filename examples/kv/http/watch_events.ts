@@ -29,7 +29,7 @@ export interface Events {
 }
 
 /**
- * Encodes the changes of one machine. Keeps the latest events, because most
+ * Encodes the changes of one machine. Caches recent events, because most
  * clients with equal filters need the same events at the same time.
  */
 export class EventEncoder {
@@ -42,11 +42,10 @@ export class EventEncoder {
   }
 
   /**
-   * Returns the next events after a revision. Returns `null` if the history no
-   * longer contains them. If there are many changes, returns only the first.
+   * Returns the next batch of events after a revision, or `null` if they have
+   * been compacted.
    *
-   * @param filterText Identifies the filter. Different filters have different
-   * texts.
+   * @param filterText A cache key that identifies the filter.
    */
   after(
     revision: number,
@@ -71,8 +70,8 @@ export class EventEncoder {
 }
 
 /**
- * Encodes revisions in order, until they have at least `STEP_BYTES` or there are
- * no more revisions. `newest` is the last revision of the store.
+ * Encodes revisions in order, until they have at least `STEP_BYTES` or there
+ * are no more revisions. `newest` is the last revision of the store.
  */
 function encodeRevisions(
   revisions: Iterable<KvRevision>,
@@ -87,8 +86,7 @@ function encodeRevisions(
     for (const [at, change] of changes.entries()) {
       text += (at === 0 ? "" : ",") + JSON.stringify(changeBody(change));
       if (text.length < STEP_BYTES) continue;
-      // A revision can have so many changes that a single text for all of them
-      // would be too long for the runtime.
+      // A large revision could exceed the runtime's maximum string length.
       parts.push(Buffer.from(text));
       text = "";
     }
@@ -103,7 +101,7 @@ function encodeRevisions(
   return { bytes, through: newest, last };
 }
 
-/** Returns a change as the data of an event contains it. */
+/** Returns the JSON form of a change. */
 export function changeBody(
   change:
     | {
@@ -123,7 +121,7 @@ export function changeBody(
   return { type: change.type, key, keyBase64: binary(key), value };
 }
 
-/** Formats one event. A client continues after the last `id` it received. */
+/** Formats one event. A client resumes after the last `id` it received. */
 export function eventText(type: string, data: unknown, id?: number): string {
   const idLine = id === undefined ? "" : `id: ${id}\n`;
   return `event: ${type}\n${idLine}data: ${JSON.stringify(data)}\n\n`;

@@ -1,5 +1,5 @@
 /**
- * The routes of watches.
+ * The watch routes.
  *
  * @module
  */
@@ -29,7 +29,7 @@ const selected = z.strictObject({
   prefix: z.string().optional(),
   lock: z.string().optional().describe("Watches who holds this lock"),
 });
-/** These checks come later, because a wrong watch must not end the others. */
+/** Checked per watch, so that an invalid one does not fail the others. */
 const checked = z.object({
   key: anyKey("badKey").optional(),
   prefix: prefix.optional(),
@@ -39,7 +39,7 @@ const checked = z.object({
     [key, lock, prefix].filter((one) => one !== undefined).length <= 1,
   "expected only one of key, prefix and lock",
 );
-// A wrong number must only end its own watch. JSON turns NaN into `null`.
+// An invalid number must fail only its own watch. JSON turns NaN into `null`.
 const requested = selected.extend({ from: z.number().nullish() });
 const responses = streams("text/event-stream");
 
@@ -120,12 +120,12 @@ watches.define({
 refuseOtherMethods(watches);
 
 /**
- * Waits until this member has all acknowledged writes, unless it has reached the
- * start of each watch. A start that is still ahead afterwards comes from another
- * cluster, which was at the same address before.
+ * Waits for all acknowledged writes, unless this member has already reached
+ * every start revision. A start that is still in the future afterwards must
+ * come from an earlier cluster at the same address.
  *
- * @throws {RaftError} If this member cannot answer reads, for example because it
- *   is a witness.
+ * @throws {RaftError} If this member cannot answer reads, for example because
+ *   it is a witness.
  */
 async function catchUp(
   c: KvContext,

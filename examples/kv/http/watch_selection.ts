@@ -58,8 +58,8 @@ export class Selection {
     if (revision > (this.#keys.get(key) ?? Infinity)) return true;
     if (parseLockKey(key) !== undefined) return false;
     const bytes = toSortKey(key);
-    // The last prefix that sorts before the key begins with all prefixes of the
-    // key.
+    // Every matching prefix is the key's predecessor in sort order or one of
+    // its parents.
     let low = 0;
     for (let high = this.#prefixes.length; low < high;) {
       const middle = (low + high) >>> 1;
@@ -71,8 +71,8 @@ export class Selection {
   };
 
   /**
-   * Identifies the changes that are selected after a revision. Streams with the
-   * same name share their encoded events.
+   * Returns a cache key for the changes selected after a revision, so that
+   * equivalent streams share their encoded events.
    */
   nameAfter(revision: number): string {
     return revision < this.#latest ? this.#earlyName : this.#lateName;

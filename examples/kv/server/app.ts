@@ -1,6 +1,6 @@
 /**
- * The HTTP interface of one member. This file puts the Hono app together, and
- * `../http/` has its middleware and the routes of each resource.
+ * The HTTP interface of one member. Assembles the Hono app from the middleware
+ * and routes in `../http/`.
  *
  * @module
  */
@@ -90,21 +90,25 @@ const api = new OpenAPIHono<KvEnv>()
  * attached. They get 503 if that takes longer than the timeout.
  */
 export class KvApp {
-  /** The metrics of the server. {@linkcode renderMetrics} adds those of the host. */
+  /**
+   * The metrics of the server. {@linkcode renderMetrics} adds those of the
+   * host.
+   */
   readonly metrics: Metrics = new Metrics();
-  /** The URL of this member for clients of etcd, or `null`. */
+  /** The URL of this member for etcd clients, or `null`. */
   etcdUrl: string | null = null;
-  /** Returns the metrics of the clients of etcd, if the member serves them. */
+  /** Returns the metrics of the etcd clients, if the member serves them. */
   etcdMetrics: (() => Promise<string>) | undefined;
   readonly #timeoutMs: number;
   readonly #services: Services;
   readonly #traffic = new Traffic();
   readonly #closing = new AbortController();
-  /** The admin app needs the host, which starts only after it has read its log. */
+  /**
+   * The admin app needs the host, which starts only after it has read its log.
+   */
   #admin: Hono | undefined;
   #app: Hono<KvEnv>;
 
-  /** Creates the routes. */
   constructor(options: KvAppOptions) {
     const { deployment, hostNames = [], timeoutMs, tokens = {} } = options;
     const groups = new GroupStores(timeoutMs, deployment);
@@ -159,7 +163,7 @@ export class KvApp {
   ): Promise<Response> =>
     await this.#app.fetch(request, { ...this.#services, ...env });
 
-  /** Adds the routes of operators, which also work while a member waits. */
+  /** Adds the admin routes, which work even before the member has started. */
   serve(host: GroupHost): void {
     if (this.#admin !== undefined) return;
     const options = { timeoutMs: this.#timeoutMs, traffic: this.#traffic };
@@ -196,8 +200,8 @@ export class KvApp {
   }
 
   /**
-   * Ends the watches, and the requests that wait for a lock. Call this method
-   * when the server begins to close, because these requests can last very long.
+   * Ends watches and lock waits. Call it at the start of a shutdown, which
+   * these long-lived requests would otherwise hold up.
    */
   close(): void {
     this.#closing.abort();
@@ -210,7 +214,8 @@ export class KvApp {
     app.use(defaultHeaders, checkReceiver, refuseForeignWrites, requireClient);
     // Load balancers send `OPTIONS *` to check that a server is running.
     app.options("/:all{[*]}", () => otherMethod("OPTIONS", "*", ALL_METHODS));
-    // The first route that responds wins, so ours replace those of the admin app.
+    // The first route that responds wins, so ours replace those of the admin
+    // app.
     app.route("/", api);
     app.route("/", this.#ownRoutes(admin));
     app.route("/", beforeAdmin);
@@ -222,7 +227,9 @@ export class KvApp {
     return app.onError(respondToError);
   }
 
-  /** Returns the routes that describe this process. They work without a host. */
+  /**
+   * Returns the routes that describe this process. They work without a host.
+   */
   #ownRoutes(admin: Hono): Routes {
     const own = new Routes();
     for (const path of ["/healthz", "/livez"]) {

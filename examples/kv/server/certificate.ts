@@ -1,5 +1,5 @@
 /**
- * The certificate of the servers for HTTP and for clients of etcd.
+ * The TLS certificate of the HTTP and etcd ports.
  *
  * @module
  */
@@ -17,7 +17,7 @@ const RECHECK_MS = 10_000;
 
 /** The content of the files, in PEM. */
 interface Files extends ServerCertificate {
-  /** The authorities with which other members check the certificate. */
+  /** The CAs with which other members check the certificate. */
   readonly ca: string | undefined;
 }
 
@@ -27,12 +27,11 @@ export interface HttpCertificateOptions {
   readonly read: () => Files;
   /** Path of the certificate, for the log. */
   readonly file: string;
-  /** The names that the certificate needs. */
+  /** The host names that the certificate must cover. */
   readonly hosts: readonly string[];
   readonly log: (line: string, level: "info" | "warn") => void;
 }
 
-/** Returns the hosts that a member gives to clients and other members. */
 export function advertisedHosts(
   { advertise, "etcd-advertise": etcdAdvertise, http }: ServeConfig,
 ): readonly string[] {
@@ -43,15 +42,15 @@ export function advertisedHosts(
 
 /**
  * Replaces the certificate only if the new one passes every check that the old
- * one passes. If the member trusts neither, clients have an authority that it
- * does not know, so the new chain must lead to the same issuer as the old one.
+ * one passes. If the member trusts neither, clients must be using a CA unknown
+ * to it, and the new chain must lead to the same issuer as the old one.
  *
  * The first certificate is used even if it fails a check, with a warning. The
- * cluster needs the vote of this member, and clients may have other authorities
- * or reach the member under another name.
+ * cluster needs the vote of this member, and clients may have other CAs or
+ * reach the member under another name.
  */
 export class HttpCertificate {
-  /** When it expires, in milliseconds since 1970. 0 before the first check. */
+  /** Expiry as a Unix time in milliseconds, or 0 before the first check. */
   expiresAt = 0;
   readonly #options: HttpCertificateOptions;
   #inUse: Files;
@@ -61,7 +60,7 @@ export class HttpCertificate {
   #checks: Promise<void> = Promise.resolve();
   #lastWarning = "";
 
-  /** Uses the first files. Call {@linkcode check} next. */
+  /** Call {@linkcode check} after construction. */
   constructor(options: HttpCertificateOptions) {
     this.#options = options;
     this.#inUse = options.read();
@@ -137,7 +136,9 @@ function findGap(cert: string, old: string): string | undefined {
     "; add the missing intermediate certificate, or name the new authority with --ca";
 }
 
-/** Returns the quoted names of the issuers in a chain, from the leaf upwards. */
+/**
+ * Returns the quoted names of the issuers in a chain, from the leaf upwards.
+ */
 function listIssuers(pem: string): readonly string[] {
   const chain = parseCertificates(pem);
   const names: string[] = [];

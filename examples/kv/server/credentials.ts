@@ -29,19 +29,17 @@ export interface Credentials {
   readonly tokens: AccessTokens;
   /** Certificate of the HTTP server. */
   readonly http: (() => ServerCertificate) | undefined;
-  /** Authorities of the certificates of clients, in PEM. */
+  /** CAs for client certificates, in PEM. */
   readonly clientCa: (() => string) | undefined;
-  /** Authorities for HTTPS requests to other members, in PEM. */
+  /** CAs for HTTPS requests to other members, in PEM. */
   readonly ca: (() => string) | undefined;
   /** Certificate for connections between members. */
   readonly tls: (() => TlsCredentials) | undefined;
   /** Secrets for connections between members. */
   readonly secret: (() => readonly string[]) | undefined;
   /**
-   * Reads the files that have changed. Without this call, the member would read
-   * a file, and log its change, only when it next uses the file's content. A new
-   * certificate of the HTTP server is checked and used only after this call.
-   * Never rejects.
+   * Reloads changed files now, rather than on their next use. A new HTTP
+   * certificate is checked and adopted only through this call. Never rejects.
    */
   readonly readChanged: () => Promise<void>;
   /**
@@ -51,14 +49,13 @@ export interface Credentials {
   readonly httpExpiresAt: () => number | undefined;
 }
 
-/** Shortest secret, in bytes. */
 const MIN_SECRET_BYTES = 32;
 
 /**
- * Reads the files. They are read again when they change.
+ * Loads the credential files, and reloads them when they change.
  *
- * @param log Writes a line to the log when the files have changed, or if clients
- *   would refuse a certificate.
+ * @param log Writes a line to the log when the files have changed, or if
+ *   clients would refuse a certificate.
  * @param httpHosts The names that the certificate of the HTTP server needs.
  * @throws {ExitError} Code 2, if a file cannot be used.
  */
@@ -112,7 +109,7 @@ export function readCredentials(
   }
   return {
     tokens: {
-      // The ports let no request pass without a certificate.
+      // With a client CA, the ports already require a certificate.
       client: clientCa === undefined ? token : undefined,
       admin: read(["admin-token-file"], parseTokens),
     },
@@ -130,8 +127,8 @@ export function readCredentials(
 }
 
 /**
- * Returns when the first certificate that a member uses expires, in milliseconds
- * since 1970, or 0 without certificates.
+ * Returns the earliest expiry of the member's certificates as a Unix time in
+ * milliseconds, or 0 if there are none.
  */
 export function certificateEnd(
   { httpExpiresAt }: Credentials,

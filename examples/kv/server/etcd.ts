@@ -1,5 +1,5 @@
 /**
- * Serves the clients of etcd on the first group.
+ * Serves the etcd clients on the first group.
  *
  * @module
  */
@@ -19,11 +19,11 @@ import { askMember, formatClusterId } from "../http/receiver.ts";
 /** The route with which members ask each other for {@linkcode etcdUrl}. */
 export const ETCD_PATH = "/etcd";
 
-/** The election timeout of etcd, for which its clients are made. */
+/** etcd's election timeout, which its clients are tuned for. */
 const ETCD_ELECTION_MS = 1_000;
 /** How long another member may take to respond. */
 const RESPONSE_MS = 1_000;
-/** Time until a member is asked again. */
+/** How long a member's URL is cached. */
 const KEEP_MS = 10_000;
 const MAX_RESPONSE_BYTES = 10_000;
 
@@ -33,7 +33,7 @@ const responseSchema = z.object({ url: z.string().nullable() });
 export interface EtcdParts {
   readonly group: KvGroup;
   readonly machine: KvMachine;
-  /** Gets the URL and the metrics of the server for clients of etcd. */
+  /** Receives the etcd server's URL and metrics. */
   readonly app: {
     etcdUrl: string | null;
     etcdMetrics?: (() => Promise<string>) | undefined;
@@ -59,7 +59,7 @@ export async function startEtcd(
   if (etcd === undefined) return undefined;
   const { tokens } = credentials;
   const urls = new MemberUrls(parts, credentials, deployment);
-  // Clients of etcd connect again and again.
+  // Refused etcd clients keep reconnecting.
   const refusals = new Throttle((line) => parts.warn(line));
   const allows = (need: "client" | "admin") => (password: string) =>
     hasAccess(tokens, `Bearer ${password}`, need);
@@ -82,7 +82,7 @@ export async function startEtcd(
     });
     app.etcdMetrics = () => server.renderMetrics();
     const { hostname, protocol } = new URL(toHttpUrl(clientAddress));
-    // Clients of etcd need the port, even if it is the default of the protocol.
+    // etcd clients need the port, even if it is the default of the protocol.
     const address = config["etcd-advertise"] ?? `${hostname}:${server.port}`;
     app.etcdUrl = urls.own = `${protocol}//${address}`;
     return server;
@@ -97,7 +97,6 @@ export async function startEtcd(
   }
 }
 
-/** Returns the URL of a member for HTTP. */
 function toHttpUrl(clientAddress: string): string {
   return `${SCHEME.test(clientAddress) ? "" : "http://"}${clientAddress}`;
 }

@@ -1,6 +1,6 @@
 /**
- * Warns if only some members have `--history manual`. A rolling restart needs this
- * state for a while, so a member cannot refuse it.
+ * Warns if only some members have `--history manual`. This cannot be an error,
+ * because a rolling restart passes through that state.
  *
  * @module
  */
@@ -11,8 +11,8 @@ import type { KvGroup } from "../http/store.ts";
 const CHECK_MS = 1_000;
 
 /**
- * Warns each time the leader begins to have another kind of history than this
- * member. Runs until the member stops.
+ * Warns whenever the leader's history mode starts to differ from this member's.
+ * Runs until the member stops.
  */
 export async function compareHistory(
   group: KvGroup,

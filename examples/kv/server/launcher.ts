@@ -1,6 +1,5 @@
 /**
- * The launcher. It runs three members on this host, each in a process of its
- * own.
+ * Runs a local three-member cluster, with one process per member.
  *
  * @module
  */
@@ -32,7 +31,7 @@ interface Member {
   readonly id: number;
   /** URL for clients, without a trailing slash. */
   readonly url: string;
-  /** Address for clients of etcd. */
+  /** Address for etcd clients. */
   readonly etcd: string;
   /** The shell command that restarts this member. */
   readonly command: string;
@@ -122,8 +121,7 @@ function startMember(
     });
   });
   eachLine(child.stderr, (line) => io.err(line));
-  // Ignore write errors. They mean that the member has ended, which `ended`
-  // reports.
+  // A write error means that the member has exited, which `ended` reports.
   child.stdin?.on("error", () => {});
   return {
     id,

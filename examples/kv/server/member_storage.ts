@@ -17,7 +17,7 @@ export class MemberStorage extends WalStorage {
   hasData = false;
   readonly #id: number | null;
 
-  /** @param id The id that the member must have, or `null` for any id. */
+  /** @param id The ID that the member must have, or `null` for any ID. */
   constructor(options: WalStorageOptions, id: number | null) {
     super(options);
     this.#id = id;

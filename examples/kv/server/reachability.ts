@@ -14,8 +14,8 @@ import {
 import type { Credentials } from "./credentials.ts";
 
 /**
- * Returns the addresses at which clients on other hosts need no
- * credentials, not even for the requests of operators.
+ * Returns the addresses at which clients on other hosts need no credentials,
+ * even for admin requests.
  */
 export async function findOpenAddresses(
   { clientCa, tokens }: Pick<Credentials, "clientCa" | "tokens">,

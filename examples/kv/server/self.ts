@@ -1,7 +1,6 @@
 /**
- * Finds the command that starts this program again. The launcher starts members
- * with it. The program may run from source, as a bundle or as an executable
- * file.
+ * Finds the command that re-executes this program, which the launcher uses to
+ * start members. The program may run from source, a bundle or an executable.
  *
  * @module
  */
@@ -17,10 +16,7 @@ export interface SelfCommand {
 /** Directory where `bun build --compile` mounts the files in an executable. */
 const EMBEDDED = /^(\/\$bunfs\/|[A-Za-z]:[\\/]~BUN[\\/])/;
 
-/**
- * Returns the command that runs this program. It is a runtime with the script,
- * or only the compiled executable.
- */
+/** Returns the runtime and script, or just the compiled executable. */
 export function selfCommand(): SelfCommand {
   const script = process.argv[1] ?? "";
   if ("Deno" in globalThis) return denoCommand();

@@ -1,5 +1,5 @@
 /**
- * Runs one member from its start to its end.
+ * Runs one member from startup to shutdown.
  *
  * @module
  */
@@ -62,9 +62,9 @@ import {
 } from "./reachability.ts";
 import { webSocketTransport } from "./websocket.ts";
 
-/** Ticks without a request after which a group pauses its heartbeats. */
+/** Idle ticks before a group quiesces. */
 const QUIESCE_TICKS = 20;
-/** Time between two checks whether the files with credentials have changed. */
+/** Polling interval for the credential files. */
 const CHECK_FILES_MS = 1_000;
 /**
  * How long a stopping server waits for unfinished requests, in addition to the
@@ -72,14 +72,13 @@ const CHECK_FILES_MS = 1_000;
  */
 const HTTP_GRACE_MS = 1_000;
 /**
- * How long a member that has failed still responds. Open dashboards ask for its
- * report once per second.
+ * How long a failed member keeps responding. Dashboards poll once per second.
  */
 const LAST_REPORT_MS = 1_500;
 /**
- * Share of the client connections that watches and clients that wait for a lock
- * may use. The other connections remain free, for example for the holder of the
- * lock. Connections for health checks do not count.
+ * Share of client connections, excluding those reserved for health checks, that
+ * watches and lock waiters may use. The rest stay free so that, for example, a
+ * lock's holder can still connect.
  */
 const WATCH_SHARE = 3 / 4;
 
@@ -98,7 +97,7 @@ const DATA_CODES: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
 interface StartedHost {
   readonly host: RaftHost;
   readonly app: KvApp;
-  /** Ends the server because another group than the first one has failed. */
+  /** Stops the server when a group other than the first has failed. */
   readonly fail: (reason: StopReason) => void;
   /** Resolves with the reason when the process must stop. */
   readonly asked: Promise<string>;
@@ -146,8 +145,8 @@ export async function serve(
       (shares.clients - reservedConnections(shares.clients)) * WATCH_SHARE,
     ),
   });
-  // Start HTTP first, because the other members need its port for redirects. If
-  // the port is 0, the system chooses it now.
+  // Start HTTP first to resolve port 0, because other members need the actual
+  // port for redirects.
   const server = await listen(config.http, app.fetch, {
     tls: credentials.http,
     clientCa: credentials.clientCa,
@@ -344,10 +343,10 @@ function memberOptions(config: ServeConfig, number: number): NamedGroupOptions {
       timeoutMs: config.timeout,
       // Watches use the machine's own history, and not the change feed.
       maxFeedEntries: 0,
-      // Another member may accept larger requests of etcd clients than this one.
+      // Another member may accept larger etcd requests than this one.
       maxEntryBytes: MAX_ENTRY_BYTES,
     },
-    // Clients may create thousands of groups, so let the idle ones sleep.
+    // Clients may create thousands of groups, so let the idle ones quiesce.
     tuning: {
       quiesceTicks: number === FIRST_GROUP ? 0 : QUIESCE_TICKS,
       leaseReads: config["lease-reads"],
@@ -360,7 +359,7 @@ function memberOptions(config: ServeConfig, number: number): NamedGroupOptions {
   };
 }
 
-/** Tells the operator how to start a group whose state was wrong. */
+/** Tells the operator how to restart a group that has diverged. */
 function withAdvice(error: RaftError, group: number | string): RaftError {
   const { code, index, message } = error;
   const advice = `add ${group}=${index} to --recheck`;
@@ -400,13 +399,13 @@ async function startMember(
     const machine = newMachine(config.history);
     const catalog = await startCatalog(host, {
       id,
-      // With `--id` and `--join`, the list only tells this member's address.
+      // With `--id` and `--join`, the list only supplies this member's address.
       members: id !== undefined && join && !moved ? undefined : members,
       join: join && (id === undefined || !moved),
       signal: waiting.signal,
       ...memberOptions(config, FIRST_GROUP),
       machine,
-      // Clients of etcd reach only the first group, so nobody could compact these.
+      // etcd clients reach only the first group, so nobody could compact these.
       newMachine: () =>
         newMachine(config.history === "manual" ? undefined : config.history),
       groupOptions: (name) => memberOptions(config, Number(name)),
@@ -419,7 +418,7 @@ async function startMember(
         });
       },
       onProblem({ cause, name }) {
-        // Another attempt cannot help.
+        // Only divergence is fatal, because a retry cannot fix it.
         if (name === null || !isRaftError(cause, "diverged")) return;
         const error = withAdvice(cause, name);
         const { code, message } = error;

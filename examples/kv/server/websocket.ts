@@ -16,18 +16,18 @@ import { formatHostPort } from "../util/address.ts";
 
 const SOCKET_OPTIONS = {
   maxPayload: MAX_MESSAGE_BYTES,
-  // Each piece of a message costs more memory than its bytes.
+  // Each fragment has a memory overhead.
   maxFragments: 1_024,
   maxBufferedChunks: 1_024,
   perMessageDeflate: false,
-  // No limit counts a closing socket, so do not wait long for its peer.
+  // Closing sockets escape all limits, so do not wait long for the peer.
   closeTimeout: 1_000,
 };
 
 /**
  * Creates the transport, and the handler that the HTTP port needs for it.
  *
- * @param ca Returns the authorities for `wss:` URLs. Default: those of the system.
+ * @param ca Returns the CAs for `wss:` URLs. Default: those of the system.
  */
 export function webSocketTransport(
   options: WebSocketTransportOptions,

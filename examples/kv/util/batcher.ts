@@ -1,5 +1,5 @@
 /**
- * Combines writes that begin at the same time.
+ * Batches concurrent writes.
  *
  * @module
  */
@@ -14,7 +14,9 @@ import type {
 } from "@balsa/raft/machines/kv";
 import { scheduler, Slab } from "../internal/server.ts";
 
-/** Maximum number of writes in a batch. All members wait while it is applied. */
+/**
+ * Maximum number of writes in a batch. All members wait while it is applied.
+ */
 const MAX_COUNT = 256;
 /** A write with a longer value gets its own log entry. */
 const MAX_SHARED_BYTES = 4 << 10;
@@ -49,8 +51,8 @@ interface Write {
  * with many clients completes 25 % more writes per second.
  *
  * Each command still succeeds or fails on its own and has its own revision, see
- * `KvBatch`. Commands that wait at the same time are usually applied in the
- * order of the calls. If the order matters, await each call.
+ * `KvBatch`. Concurrent commands are usually applied in call order. If the
+ * order matters, await each call.
  */
 export class KvBatcher {
   readonly #group: KvBatcherGroup;
@@ -60,7 +62,6 @@ export class KvBatcher {
   /** Small writes of this turn, in order. */
   #waiting: Write[] = [];
 
-  /** Uses the member of the group in this process. */
   constructor(group: KvBatcherGroup, { timeoutMs }: KvBatcherOptions = {}) {
     this.#group = group;
     this.#options = { timeoutMs };
@@ -74,7 +75,7 @@ export class KvBatcher {
         this.#flush();
         return this.#proposeAlone({ command, resolve, reject });
       }
-      // The caller may change the command after this call.
+      // The caller may mutate the command after this call.
       const copy = command.type === "put"
         ? { ...command, value: this.#values.copy(command.value) }
         : { ...command };

@@ -9,10 +9,9 @@ const MAX_PARTS = 10_000;
 const decoder = new TextDecoder("utf-8", { fatal: true });
 
 /**
- * Parses JSON. Unlike `JSON.parse`, it refuses objects that have two fields with
- * the same name. `JSON.parse` would ignore the first one, and a transaction would
- * lack an operation. It also refuses text with too many parts, because
- * `JSON.parse` needs seconds for a million of them.
+ * Like `JSON.parse`, but rejects duplicate field names, which could silently
+ * drop an operation from a transaction. It also limits the number of parts,
+ * because parsing a million of them takes seconds.
  *
  * @throws {Error} If the bytes are not UTF-8, or if the JSON is invalid or
  * refused.
@@ -26,7 +25,7 @@ export function parseJson(
   return JSON.parse(text);
 }
 
-/** Throws if an object has a name twice, or if there are too many parts. */
+/** Throws on duplicate field names or too many parts. */
 function checkParts(json: string, maxParts: number): void {
   const objects: Set<string>[] = [];
   let count = 0;
@@ -46,10 +45,10 @@ function checkParts(json: string, maxParts: number): void {
         objects.pop();
         continue;
       case ":": {
-        // The text before a colon is a name. It may contain escapes.
+        // The string before a colon is a field name, possibly with escapes.
         const name = String(JSON.parse(json.slice(textAt, textEnd)));
-        // Clear the text. Otherwise, invalid JSON with many colons after one
-        // long text would make this loop parse the text many times.
+        // Consume the string, or invalid JSON with many colons after one long
+        // string would take quadratic time.
         textAt = textEnd;
         const names = objects.at(-1);
         if (names?.has(name) === true) {
@@ -71,7 +70,7 @@ function checkParts(json: string, maxParts: number): void {
   }
 }
 
-/** Returns the position of the quote that ends the text at `start`. */
+/** Returns the position of the quote that closes the string at `start`. */
 function endOfText(json: string, start: number): number {
   let at = start + 1;
   while (at < json.length && json[at] !== '"') at += json[at] === "\\" ? 2 : 1;

@@ -6,20 +6,18 @@
 import type { LogFields, Logger } from "@balsa/raft";
 import { escapeControls } from "../internal/cli.ts";
 
-/** The levels of log lines, from the most to the least important one. */
+/** In descending order of severity. */
 export const LOG_LEVELS = ["error", "warn", "info"] as const;
 
-/** How important a log line is. */
 export type LogLevel = typeof LOG_LEVELS[number];
 
 /** Settings of a {@linkcode Log}. */
 export interface LogSettings {
   readonly format: "text" | "json";
-  /** Less important lines are left out. */
+  /** The minimum severity to log. */
   readonly level: LogLevel;
 }
 
-/** Writes log lines. */
 export class Log implements Logger {
   settings: LogSettings = { format: "text", level: "info" };
   /** Fields of all JSON lines. */
@@ -56,9 +54,8 @@ export class Log implements Logger {
   }
 
   /**
-   * Returns the line for a message, without a line break at its end. In plain
-   * text, all lines of a message after the first are indented. Otherwise, text
-   * from another host could imitate a log line.
+   * Formats a message without a trailing newline. In plain text, continuation
+   * lines are indented to prevent log injection.
    */
   format(level: LogLevel, message: string, fields: LogFields = {}): string {
     if (this.settings.format === "text") {

@@ -1,5 +1,5 @@
 /**
- * Time limits, and pauses that let other work continue.
+ * Timeouts, and yielding to the event loop.
  *
  * @module
  */
@@ -7,9 +7,9 @@ import { setImmediate } from "node:timers";
 import { joinSignals } from "../internal/server.ts";
 
 /**
- * Runs `work` with a signal that aborts after `ms` or with `signal`. On Node 20,
- * the garbage collection can remove the timer of an `AbortSignal.timeout` that only
- * `AbortSignal.any` refers to.
+ * Runs `work` with a signal that aborts after `ms` or with `signal`. Avoids
+ * `AbortSignal.timeout`, which Node 20 can garbage-collect if only
+ * `AbortSignal.any` refers to it.
  */
 export async function withLimit<T>(
   ms: number,
@@ -33,9 +33,9 @@ export async function withLimit<T>(
 let next: Promise<void> | undefined;
 
 /**
- * Lets the process finish the work of this turn of the event loop first. All calls
- * in the same turn return the same promise. Long work needs a timer instead,
- * because Deno can run about 60 such turns before it reads its sockets again.
+ * Resolves after the current turn of the event loop, with one promise shared by
+ * all callers. Long work needs a timer instead, because Deno can run about 60
+ * such turns without polling its sockets.
  */
 export function nextTask(): Promise<void> {
   return next ??= new Promise((resolve) => {

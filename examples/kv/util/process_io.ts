@@ -16,24 +16,18 @@ import {
 } from "../internal/cli.ts";
 import { Log } from "./log.ts";
 
-/**
- * Number of files and sockets for the runtime, the log, snapshots and backups.
- */
+/** File descriptors reserved for the runtime, log, snapshots and backups. */
 const OWN_FILES = 48;
 /** Minimum number of sockets for connections between members. */
 const MIN_PEER_FILES = 24;
 /** Maximum number of sockets for connections between members. */
 const MAX_PEER_FILES = 1_536;
 /**
- * Maximum number of connections that wait to be accepted. Deno accepts all
- * waiting connections at once, before the server can close any. So each waiting
- * connection needs a file descriptor.
+ * Deno accepts the whole listen backlog before the server can close any
+ * connection, so each entry needs a file descriptor.
  */
 const MAX_BACKLOG = 511;
-/**
- * The process must be allowed to open at least this many files. With a lower
- * limit, too few clients could connect.
- */
+/** With a lower limit on open files, too few clients could connect. */
 const MIN_FILES = 96;
 /** Maximum number of client connections. More would use too much memory. */
 const MAX_CLIENTS = 10_000;
@@ -88,9 +82,9 @@ export function stopRequested(options: {
 /** Maximum number of connections of each kind. */
 export interface FileShares {
   readonly clients: number;
-  /** Clients of etcd. */
+  /** etcd clients. */
   readonly etcd: number;
-  /** Limit for client connections that the server has not accepted yet. */
+  /** The listen backlog. */
   readonly waiting: number;
   readonly peers: number;
 }

@@ -24,7 +24,7 @@ export function prepareSignals(): void {
   // Deno discards this setting when the first listener of any signal is added.
   if (IGNORES_HANG_UP) process.on("SIGHUP", () => {});
   // If the parent has ignored SIGCHLD, the system discards the exit codes of
-  // children, and Deno and Bun fail. A listener ends this setting.
+  // children, and Deno and Bun fail. A listener overrides this.
   if (process.platform !== "win32") process.on("SIGCHLD", () => {});
 }
 

@@ -9,7 +9,10 @@ import { assertMentions, type Fact } from "../../../support/messages.ts";
 import { run } from "../support/run_client.ts";
 
 describe("kv", () => {
-  /** The arguments, the facts in the error, and the help that it refers to. */
+  /**
+   * Each case has the arguments, what the error mentions, and the help it
+   * cites.
+   */
   const wrong: readonly (readonly [string, readonly Fact[], string])[] = [
     ["put a", ["missing", "VALUE"], "kv help put"],
     [

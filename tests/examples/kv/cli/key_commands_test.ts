@@ -52,7 +52,7 @@ describe("The commands of kv", () => {
     return JSON.parse(err).error.code;
   }
 
-  /** Writes what only clients of etcd can write. */
+  /** Writes what only etcd clients can write. */
   async function propose(command: KvCommand): Promise<void> {
     await trio.members[0]?.group.propose(command);
   }

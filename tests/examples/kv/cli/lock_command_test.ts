@@ -29,8 +29,8 @@ const SIGNALS = [
 ];
 
 /**
- * Returns the client of a member that grants every lock. `intercept` gets the type
- * of each command, and may replace its outcome.
+ * Returns the client of a member that grants every lock. `intercept` gets the
+ * type of each command, and may replace its outcome.
  */
 function connect(
   intercept: (type: string) => KvOutcome | void = () => {},
@@ -158,14 +158,14 @@ describe("the command of kv lock (runLocked)", () => {
     await assertRejects(() => run(kv), KvError, "The store is full");
   });
 
-  it("says once why it tries again", async () => {
+  it("reports the reason for retrying only once", async () => {
     assertEquals(
       await run(failing(4, 10_000)),
       { code: 0, out: "", err: "No leader. Trying again" },
     );
   });
 
-  it("gives up if no member can serve for a minute", async () => {
+  it("gives up after an outage of one minute", async () => {
     await assertRejects(() => run(failing(7, 10_000)), KvError, "No leader");
   });
 

@@ -28,7 +28,7 @@ async function requestsFor(
 }
 
 describe("kv watch", () => {
-  it("continues after the id of the last progress event, because the history may lack older revisions", async () => {
+  it("resumes from the last progress event, because older revisions may be compacted", async () => {
     const ready = 'event: ready\nid: 3\ndata: {"newest":3,"refused":[]}\n\n';
     const { ids } = await requestsFor([
       `${ready}:\n\nevent: progress\nid: 9\ndata: {}\n\n`,

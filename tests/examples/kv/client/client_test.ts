@@ -218,7 +218,7 @@ describe("KvClient", () => {
     assertEquals(toText(await kv.get("taken")), "1");
   });
 
-  it("refuses wrong options", () => {
+  it("rejects invalid options", () => {
     const endpoints = ["http://a"];
     const wrong: readonly [KvClientOptions, string][] = [
       [{ endpoints: [] }, "endpoints"],
@@ -264,7 +264,7 @@ describe("KvClient", () => {
     assert(count > 10, "no response was lost");
   });
 
-  it("uses another member if one does not respond", async () => {
+  it("fails over if a member does not respond", async () => {
     const kv = connect((url, request) =>
       url.includes(clientAddress(1)) ? hang(request) : deliver(url, request)
     );
@@ -272,7 +272,7 @@ describe("KvClient", () => {
     assertEquals((await kv.get("slow"))?.version, 1);
   });
 
-  it("uses another member if the disk of a member fails", async () => {
+  it("fails over if a member's disk fails", async () => {
     const error = { code: "storageFailed", message: "", outcome: "unknown" };
     const kv = connect((url, request) =>
       url.includes(clientAddress(1))
@@ -301,7 +301,7 @@ describe("KvClient", () => {
     assertEquals([read.code, read.outcome], ["timeout", undefined]);
   });
 
-  it("does not send a call that ended while the session was opened", async () => {
+  it("does not send a call that ended while the session was opening", async () => {
     const ending = new AbortController();
     const kv = connect((url, request) => {
       if (ending.signal.aborted) return deliver(url, request);
@@ -357,7 +357,7 @@ describe("KvClient", () => {
     const kv = connect((url, request) => {
       const { once } = decodeRequest(request.body ?? new Uint8Array());
       slow ??= once?.sequence;
-      // The first write does not arrive as long as the others make progress.
+      // Hold back the first write while the others make progress.
       const isStalled = later > 0 && later === seen;
       if (once === null || once.sequence !== slow || isStalled) {
         return deliver(url, request);
@@ -376,7 +376,7 @@ describe("KvClient", () => {
     assertEquals(toText(await kv.get("ahead/slow")), "1");
   });
 
-  it("ends a call when its signal aborts", async () => {
+  it("rejects a call when its signal aborts", async () => {
     const kv = connect((_, request) => hang(request));
     const ending = new AbortController();
     const reason = new Error("no longer needed");
@@ -485,7 +485,7 @@ describe("KvClient", () => {
     await fresh.stop();
   });
 
-  it("calls the function `token` for every request", async () => {
+  it("calls `token` for every request", async () => {
     let token = "wrong";
     const kv = connect(deliver, { token: () => token });
     assertEquals((await expectFailure(kv.get("missing"))).code, "unauthorized");
@@ -493,7 +493,7 @@ describe("KvClient", () => {
     assertEquals(await kv.get("missing"), null);
   });
 
-  it("calls the function `fetch` without an object, as browsers require", async () => {
+  it("calls `fetch` unbound, as browsers require", async () => {
     const kv = connect(function (this: unknown, url, request) {
       assertEquals(this, undefined);
       return deliver(url, request);
@@ -529,7 +529,7 @@ describe("KvClient.watch()", () => {
     assert(count > 1, "no connection broke");
   });
 
-  it("pauses if the members end the streams without a change", async () => {
+  it("backs off if streams end without a change", async () => {
     const ending = new AbortController();
     let count = 0;
     const kv = connect(() => {
@@ -625,7 +625,7 @@ describe("KvClient.withLock()", () => {
     await waiting;
   });
 
-  it("lets one client work at a time, with increasing tokens", async () => {
+  it("provides mutual exclusion, with increasing tokens", async () => {
     const steps: string[] = [];
     const tokens: number[] = [];
     const run = (owner: string) =>

@@ -116,8 +116,8 @@ async function withManualIntervals(
 }
 
 /**
- * Returns a client whose first members never respond. The last member responds.
- * Their hosts are `m1`, `m2` and so on.
+ * Returns a client for the hosts `m1`, `m2`, …, of which only the last
+ * responds.
  *
  * @param silent Number of members that never respond.
  * @param hosts Gets the host of every request.
@@ -148,7 +148,7 @@ function settle(): Promise<void> {
 }
 
 describe("KvClient", () => {
-  it("requests the next page of a list before the caller needs it", async () => {
+  it("prefetches the next page of a list", async () => {
     const paths: string[] = [];
     let onSecond: () => void = () => {};
     const second = new Promise<void>((resolve) => onSecond = resolve);
@@ -208,7 +208,7 @@ describe("KvClient", () => {
     assertEquals(listeners, 1);
   });
 
-  it("rejects at once with the error of the function `token`", async () => {
+  it("rejects at once if `token` throws", async () => {
     const cause = new Error("no such file");
     let count = 0;
     const kv = new KvClient({
@@ -269,7 +269,7 @@ describe("KvClient", () => {
     }
   });
 
-  it("sends a transaction again if the group has not stored its result, but only if the transaction writes nothing", async () => {
+  it("resends a transaction whose result was not stored only if it is read-only", async () => {
     const run = (type: "get" | "delete") => {
       const clients = new Set<string>();
       const answer = (request: KvRequest) => {
@@ -294,7 +294,7 @@ describe("KvClient", () => {
     assertEquals([error.code, error.outcome], ["sessionExpired", "unknown"]);
   });
 
-  it("uses another member for a lease, but not for other calls, if its member stalls for a moment", () =>
+  it("fails over only for leases if a member stalls briefly", () =>
     withManualIntervals(async (advance) => {
       const hosts: string[] = [];
       let isStalled = false;
@@ -324,7 +324,7 @@ describe("KvClient", () => {
       await revoked;
     }));
 
-  it("asks another member in time if `timeoutMs` is short", () =>
+  it("fails over in time if `timeoutMs` is short", () =>
     withManualIntervals(async (advance) => {
       const hosts: string[] = [];
       const kv = afterSilent(3, hosts, 1_500);
@@ -337,7 +337,7 @@ describe("KvClient", () => {
       assertEquals(hosts, ["m1", "m2", "m3", "m4"]);
     }));
 
-  it("uses another member if a proxy does not find the first one", async () => {
+  it("fails over if a proxy responds with 404", async () => {
     const kv = new KvClient({
       endpoints: ["http://one", "http://two"],
       fetch: (url, request) =>
@@ -350,7 +350,7 @@ describe("KvClient", () => {
     assertEquals(await kv.get("a"), null);
   });
 
-  it("uses another member after a silent one, even if the caller has stopped waiting", () =>
+  it("fails over from a silent member, even if the caller has stopped waiting", () =>
     withManualIntervals(async (advance) => {
       const hosts: string[] = [];
       const kv = afterSilent(1, hosts);
@@ -365,7 +365,7 @@ describe("KvClient", () => {
       assertEquals(hosts, ["m1", "m2"]);
     }));
 
-  it("names the silent member in a timeout, and no failure from before the last success", async () => {
+  it("blames a timeout on the silent member, not on a failure before the last success", async () => {
     let count = 0;
     const kv = new KvClient({
       endpoints: ["http://member"],
@@ -422,7 +422,7 @@ describe("KvClient", () => {
       }
     }));
 
-  it("waits longer for the next response if the responses are slow", () =>
+  it("raises its timeout after slow responses", () =>
     withManualIntervals(async (advance) => {
       let count = 0;
       const kv = new KvClient({
@@ -440,7 +440,7 @@ describe("KvClient", () => {
       assertEquals(count, 1);
     }));
 
-  it("creates a lease without a retried request if the members are far away", () =>
+  it("creates a lease without retries despite high latency", () =>
     withManualIntervals(async (advance) => {
       for (const isFirst of [true, false]) {
         const connected = new Set<string>();
@@ -500,7 +500,7 @@ describe("KvClient", () => {
       assertEquals(hosts, ["m1", "m2"]);
     }));
 
-  it("waits longer for the next write if the writes take several seconds", () =>
+  it("raises its timeout after writes that take several seconds", () =>
     withManualIntervals(async (advance) => {
       let count = 0;
       const kv = new KvClient({
@@ -521,7 +521,7 @@ describe("KvClient", () => {
       assertEquals(count, 1);
     }));
 
-  it("waits for a response as long as data arrives, and otherwise asks another member", () =>
+  it("keeps waiting while data arrives, and fails over when it stops", () =>
     withManualIntervals(async (advance) => {
       const hosts: string[] = [];
       const kv = new KvClient({
@@ -554,7 +554,7 @@ describe("KvClient", () => {
 });
 
 describe("the session of a client", () => {
-  it("has another name after a restart, even if the runtime has a fixed seed (H102)", async () => {
+  it("gets a new name after a restart, even if the runtime has a fixed seed (H102)", async () => {
     const [first, second] = await inTwoSeededRuns(async () => {
       let name: string | undefined;
       await new KvClient({
@@ -571,7 +571,7 @@ describe("the session of a client", () => {
 });
 
 describe("A request that cannot be sent", () => {
-  it("fails with the reason, which fetch has only in the cause of its error", async () => {
+  it("reports the cause of the fetch error", async () => {
     const cause = new Error("self-signed certificate");
     const kv = new KvClient({
       endpoints: ["https://member"],

@@ -1,6 +1,6 @@
 /**
- * Tests requests whose connection breaks before the response. If the connection
- * was reused, `fetch` of Deno sends such a request again without an error.
+ * Tests requests whose connection breaks before the response. On a reused
+ * connection, Deno's `fetch` silently resends them.
  */
 import { assertEquals, assertRejects } from "@std/assert";
 import { buffer } from "node:stream/consumers";
@@ -15,7 +15,7 @@ import { KvClient, KvError } from "../../../../examples/kv/client/mod.ts";
 import { withServer } from "../../../cli/run.ts";
 
 describe("KvClient after a broken connection", () => {
-  it("repeats a write under the same name, and does not claim that it had no effect", async () => {
+  it("retries a write under the same idempotency key, and does not claim that it had no effect", async () => {
     const writes: BatchRequest["once"][] = [];
     await withServer(async (request, response) => {
       const { once } = decodeRequest(await buffer(request));

@@ -1,4 +1,6 @@
-/** Tests that the watches of a client share a connection without harm. */
+/**
+ * Tests that the watches of a client share a connection without interfering.
+ */
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { createServer } from "node:http";
 import { buffer } from "node:stream/consumers";
@@ -39,7 +41,7 @@ async function streamCount(): Promise<number> {
   return Number(/^balsa_kv_watches (\d+)$/m.exec(text)?.[1]);
 }
 
-/** Writes until the history has lost all earlier revisions. */
+/** Writes until all earlier revisions are compacted. */
 async function fillHistory(kv: KvClient): Promise<void> {
   for (let count = 0; count < 2 * HISTORY + 100; count += 100) {
     await Promise.all(Array.from({ length: 100 }, () => kv.put("noise", "")));
@@ -81,8 +83,9 @@ async function listen(): Promise<{ url: string; close: () => void }> {
 }
 
 /**
- * Stalls each stream after it has carried `mostBytes`, until `release` is called.
- * A watch behind such a backlog gets nothing, however fast the machine is.
+ * Stalls each stream after it has carried `mostBytes`, until `release` is
+ * called. A watch behind such a backlog gets nothing, however fast the machine
+ * is.
  */
 function stalling(mostBytes: number) {
   let release = () => {};
@@ -158,7 +161,7 @@ describe("The watches of a KvClient", () => {
     await steady.return();
   });
 
-  it("begin with the next change without `from`, even beside a watch of the past", async () => {
+  it("start at the next change without `from`, even while another replays history", async () => {
     const kv = connect();
     const from = await kv.put("start", "") - 1;
     const [past, fresh] = [kv.watch({ from }), kv.watch()];
@@ -169,7 +172,7 @@ describe("The watches of a KvClient", () => {
     await Promise.all([past.return(), fresh.return()]);
   });
 
-  it("continue if the member refuses another watch, and if their last change has left the history", async () => {
+  it("survive the refusal of another watch, and the compaction of their last change", async () => {
     const kv = connect();
     const from = await kv.put("quiet", "") - 1;
     const quiet = kv.watch({ key: "quiet", from });
@@ -196,7 +199,7 @@ describe("The watches of a KvClient", () => {
     await quiet.return();
   });
 
-  it("do not wait for a watch that the program does not read, which later continues without a gap", async () => {
+  it("are not blocked by an unread watch, which later resumes without a gap", async () => {
     let requested = "";
     const kv = connect((url, request) => {
       if (url.endsWith("/watches")) {
@@ -276,7 +279,7 @@ describe("The watches of a KvClient", () => {
     ending.abort();
   });
 
-  it("leave room for a lease and for writes, even if there are more than the runtime allows requests", async () => {
+  it("do not block leases or writes, even beyond the runtime's request limit", async () => {
     const { close, url } = await listen();
     const kv = new KvClient({ endpoints: [url], timeoutMs: 30_000 });
     const from = await kv.put("many", "");

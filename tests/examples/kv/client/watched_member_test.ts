@@ -1,4 +1,4 @@
-/** Tests when `KvClient.watch()` leaves its member, and when it ends. */
+/** Tests when `KvClient.watch()` fails over, and when it ends. */
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import { describe, it } from "node:test";
 import {
@@ -102,7 +102,7 @@ async function withFastTimers(run: () => Promise<void>): Promise<void> {
 }
 
 describe("KvClient.watch()", () => {
-  it("uses another member if its member is a witness or cannot reach the others", async () => {
+  it("fails over from a witness or a partitioned member", async () => {
     const options = { timeoutMs: 10_000, watchCommentMs: 20 };
     const trio = await Trio.start(options);
     const { follower, leader, network } = trio;
@@ -196,7 +196,7 @@ describe("KvClient.watch()", () => {
     }
   });
 
-  it("switches to another member if its member does not respond to the readiness check", () =>
+  it("fails over if the readiness check times out", () =>
     withFastTimers(async () => {
       const hosts = await recordHosts((url, request) =>
         url.endsWith("/readyz")
@@ -206,7 +206,7 @@ describe("KvClient.watch()", () => {
       assertEquals(hosts, ["one", "two"]);
     }));
 
-  it("leaves its member only after several failed readiness checks in a row", () =>
+  it("fails over only after several consecutive failed readiness checks", () =>
     withFastTimers(async () => {
       for (const [refusals, next] of [[2, "one"], [3, "two"]] as const) {
         let checks = 0;
@@ -261,7 +261,7 @@ describe("KvClient.watch()", () => {
     assertEquals(error.code, "timeout");
   });
 
-  it("uses another member if a proxy responds with a web page", async () => {
+  it("fails over if a proxy responds with a web page", async () => {
     const hosts = await recordHosts((url) =>
       Promise.resolve(url.includes("one") ? webPage() : streamResponse(""))
     );
@@ -282,7 +282,7 @@ describe("KvClient.watch()", () => {
   });
 });
 
-/** Adds member 4 to a cluster. It votes, but keeps no data. */
+/** Adds member 4 as a witness. */
 async function startWitness({ members: [first], network }: Trio) {
   const address = "member-4:1";
   const host = await RaftHost.start({

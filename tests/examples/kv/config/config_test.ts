@@ -504,7 +504,7 @@ describe("--transport websocket", () => {
     }
   });
 
-  it("is the only transport with URLs, and has no other addresses", () => {
+  it("requires URLs as addresses, which other transports refuse", () => {
     assertUsage(() => read({ members: MEMBERS }), "expected a ws://");
     assertUsage(
       () => read({ transport: "tcp" }),
@@ -517,7 +517,7 @@ describe("--transport websocket", () => {
     }
   });
 
-  it("refuses the settings that cannot work with it", () => {
+  it("refuses incompatible settings", () => {
     const flags = {
       "raft-listen": "a:1",
       "tls-cert": "f",

@@ -16,7 +16,9 @@ import { decode, encodeFrame } from "../../../../examples/kv/etcd/protobuf.ts";
 /** Length of the header before each response. */
 const HEADER_BYTES = 5;
 
-/** Copied from the gRPC specification, so that tests check the server's table. */
+/**
+ * Copied from the gRPC specification, so that tests check the server's table.
+ */
 export const Status = {
   OK: 0,
   InvalidArgument: 3,
@@ -30,7 +32,6 @@ export const Status = {
   Unauthenticated: 16,
 } as const;
 
-/** A response with an error. */
 export class CallError extends Error {
   readonly code: number;
 
@@ -127,13 +128,13 @@ export interface OpenStream<Q extends MessageName, A extends MessageName> {
   /** Sends bytes as a compressed message. */
   sendCompressed(bytes: Uint8Array): void;
   /**
-   * Waits until the responses pass a test. Rejects if the stream ends before.
+   * Waits until the responses satisfy `test`. Rejects if the stream ends first.
    */
   until(test: (responses: readonly Message<A>[]) => boolean): Promise<void>;
   /** Resolves with the error of the stream, if it has one. */
   readonly ended: Promise<CallError | undefined>;
   close(): void;
-  /** Ends the requests, but not the responses. */
+  /** Half-closes the stream. */
   endRequests(): void;
   /** Stops reading responses until {@linkcode OpenStream.resume}. */
   pause(): void;

@@ -24,7 +24,7 @@ import { until } from "../../../support/waiting.ts";
 const LENGTH = 100_000;
 const key = new TextEncoder().encode("k");
 
-/** Returns a test with a server that has other budgets than usual. */
+/** Returns a test with a server that has custom budgets. */
 function onServer(
   budgets: Partial<ClientBudgets>,
   work: (port: number, member: EtcdMember) => Promise<void>,
@@ -44,7 +44,9 @@ function onServer(
   });
 }
 
-/** Sends a part of a request to the gateway. Resolves when the server closes. */
+/**
+ * Sends a part of a request to the gateway. Resolves when the server closes.
+ */
 function sendPart(port: number, body: string): Promise<void> {
   const socket = connect(port, "127.0.0.1");
   socket.on("error", () => {});
@@ -58,7 +60,7 @@ function sendPart(port: number, body: string): Promise<void> {
 describe("the budgets of clients", () => {
   const few = new HeldData(2.5 * LENGTH);
   it(
-    "ends the oldest unfinished request if all clients together send too much",
+    "evict the oldest unfinished request when they are exhausted",
     onServer({ unfinished: few }, async (port) => {
       const clients = [1, 2, 3].map(() => new TestClient(port));
       const send = (client: TestClient | undefined) => {
@@ -86,7 +88,7 @@ describe("the budgets of clients", () => {
 
   const brief = new HeldData(LENGTH, 1);
   it(
-    "ends a request that does not arrive in time",
+    "time out an unfinished request",
     onServer({ unfinished: brief }, async (port) => {
       const client = new TestClient(port);
       assertEquals(
@@ -101,7 +103,7 @@ describe("the budgets of clients", () => {
 
   const held = new HeldData(2.5 * LENGTH);
   it(
-    "ends the oldest stream if the incomplete messages of all streams are too long",
+    "evict the oldest stream if incomplete messages take too much memory",
     onServer({ held }, async (port) => {
       const message = new Uint8Array(5 + LENGTH);
       new DataView(message.buffer).setUint32(1, LENGTH + 1);
@@ -127,7 +129,7 @@ describe("the budgets of clients", () => {
   );
 
   it(
-    "closes a connection that does not complete its headers in time",
+    "close a connection that does not complete its headers in time",
     onServer(
       { anonymous: new HeldData(undefined, 1) },
       async (port) => {
@@ -141,7 +143,7 @@ describe("the budgets of clients", () => {
   );
 
   it(
-    "sends no error messages after 100 refused calls, and shortens a long path in a message",
+    "truncate long error messages, and omit them after 100 refused calls",
     onServer({}, async (port) => {
       const socket = connect(port, "127.0.0.1");
       const received: number[] = [];
@@ -161,7 +163,7 @@ describe("the budgets of clients", () => {
 
   const unread = new HeldData(10 * LENGTH);
   it(
-    "closes the connection of a watch on the gateway whose client does not read",
+    "disconnect a gateway watch whose client has stalled",
     onServer({ held: unread }, async (port, { group }) => {
       const body = JSON.stringify({ create_request: { key: btoa("k") } });
       const sockets = [1, 2].map(() => connect(port, "127.0.0.1"));

@@ -93,7 +93,7 @@ export function onOneMember(
     }, options);
 }
 
-/** Cuts all members off from each other, and returns one that has noticed. */
+/** Isolates every member, and returns one that has noticed. */
 export async function cutOff(
   members: readonly EtcdMember[],
 ): Promise<EtcdMember> {

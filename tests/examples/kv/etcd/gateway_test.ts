@@ -21,7 +21,7 @@ describe("the JSON gateway", () => {
   };
 
   it(
-    "reads and writes with the names and forms of etcd",
+    "uses etcd's field names and encodings",
     onOneMember(async (member) => {
       const [, first] = await post(member, "/v3/maintenance/status", {});
       const header = (revision: string) => ({
@@ -123,7 +123,7 @@ describe("the JSON gateway", () => {
   );
 
   it(
-    "takes a client that hangs up out of the queue of a lock",
+    "dequeues a lock waiter that hangs up",
     onOneMember(async (member) => {
       const name = btoa("a");
       await post(member, "/v3/lock/lock", { name });

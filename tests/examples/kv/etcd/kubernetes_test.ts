@@ -1,6 +1,6 @@
 /**
- * Sends the requests that the Kubernetes API server sends to etcd. Each object is
- * a key below `/registry/`. Its resource version is the revision of its last
+ * Sends the requests that the Kubernetes API server sends to etcd. Each object
+ * is a key below `/registry/`. Its resource version is the revision of its last
  * write.
  */
 import type { KvLeaseId } from "../../../../src/machines/kv/mod.ts";
@@ -57,7 +57,9 @@ class Registry {
     return this.#change(key, modRevision, { requestDeleteRange: { key } });
   }
 
-  /** Returns the new revision, or the present object if the write has failed. */
+  /**
+   * Returns the new revision, or the current object if the write has failed.
+   */
   async #change(
     key: Uint8Array,
     modRevision: number,

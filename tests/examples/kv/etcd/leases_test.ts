@@ -6,7 +6,7 @@ import { onOneMember } from "./cluster.ts";
 
 describe("new leases of EtcdServer", () => {
   it(
-    "have other ids than the leases of an earlier cluster, so that its clients cannot renew them",
+    "do not reuse the IDs of an earlier cluster, whose clients could renew them",
     async () => {
       const ids: KvLeaseId[] = [];
       const grant = onOneMember(async ({ client }) => {
@@ -24,7 +24,7 @@ describe("new leases of EtcdServer", () => {
   );
 
   it(
-    "get another id if the first choice exists",
+    "get a different ID after a collision",
     onOneMember(async ({ client, group, machine }) => {
       const propose = group.propose.bind(group);
       let first: KvLeaseId | undefined;

@@ -14,15 +14,17 @@ import { onOneMember } from "./cluster.ts";
 
 const KIB = 1024;
 
-/** Sends a request of this length, from 17 KiB to 2 MiB. Returns the outcome. */
+/**
+ * Sends a request of this length, from 17 KiB to 2 MiB. Returns the outcome.
+ */
 function send(client: TestClient, length: number): Promise<string> {
   const request = { key: Uint8Array.of(97), value: new Uint8Array(length - 7) };
   return describeOutcome(client.call(put, request));
 }
 
-describe("the limit for the requests of etcd clients", () => {
+describe("the etcd request size limit", () => {
   it(
-    "gives the errors of etcd at the same sizes as etcd",
+    "matches etcd's errors and thresholds",
     onOneMember(async ({ client }) => {
       const sizes = [100 * KIB - 17, 100 * KIB - 16, 612 * KIB, 612 * KIB + 1];
       assertEquals(await Promise.all(sizes.map((it) => send(client, it))), [

@@ -25,8 +25,8 @@ const observe: Rpc<"LeaderRequest", "LeaderResponse"> = {
 };
 
 /**
- * Lets lease 1 hold a lock and lease 2 wait for it. Then ends lease 1. Returns a
- * function that returns the response to the waiting client.
+ * Queues lease 2 behind lease 1, then ends lease 1. The returned function gives
+ * the waiter's response.
  */
 async function nextHolder(store: EtcdStore): Promise<() => Promise<unknown>> {
   const { group, machine } = store;
@@ -95,7 +95,7 @@ describe("locks of EtcdServer", () => {
   );
 
   it(
-    "need no reads after a write to another key while many clients wait",
+    "do not wake their waiters on a write to an unrelated key",
     onOneMember(async ({ client, machine }) => {
       await client.call(lock, { name });
       const observer = client.stream(observe);

@@ -19,7 +19,7 @@ const moveLeader = rpc("Maintenance/MoveLeader", "MoveLeaderRequest", "Empty");
 const authStatus = rpc("Auth/AuthStatus", "Empty", "AuthStatusResponse");
 
 describe("the hash of the keys", () => {
-  it("differs between revisions, and stays the same for each one on all members", () =>
+  it("differs between revisions, but not between members", () =>
     withMembers(2, async (...members) => {
       assert(members[0] !== undefined);
       const { client } = members[0];
@@ -31,7 +31,7 @@ describe("the hash of the keys", () => {
         () => client.call(txn, { success }),
         () => client.call(deleteRange, { key: a }),
         () => client.call(put, { key: a, value: b }),
-        // Only a removal without an end may follow a write of the same key.
+        // Only an open-ended deletion may follow a write of the same key.
         () =>
           client.call(txn, {
             success: [{ requestPut: { key: b } }, {
@@ -66,7 +66,7 @@ describe("the hash of the keys", () => {
     }));
 
   it(
-    "lets other work run while it reads many keys, and ignores their changes",
+    "yields to the event loop, and ignores concurrent writes",
     onOneMember(async ({ client, group, machine }) => {
       const value = new Uint8Array(1_000_000);
       for (let at = 0; at < 12; at++) {
@@ -93,7 +93,7 @@ describe("the hash of the keys", () => {
 });
 
 describe("the maintenance calls of etcd clients", () => {
-  it("move the leadership, but only on the leader and to a member", () =>
+  it("transfer leadership only from the leader and to a member", () =>
     withMembers(2, async (...members) => {
       const leader = await until(() =>
         members.find(({ group }) => group.status().role === "leader")

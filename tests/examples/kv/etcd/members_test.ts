@@ -10,7 +10,7 @@ import { onOneMember, startHost, withMembers } from "./cluster.ts";
 
 describe("the list of members for etcd clients", () => {
   it(
-    "contains the newest members if the client asks for a linearizable answer",
+    "is up to date if the request is linearizable",
     onOneMember(async ({ group, machine }) => {
       /** Learns of member 2 only when it catches up with the group. */
       class LateStore extends EtcdStore {
@@ -44,7 +44,7 @@ const add = rpc("Cluster/MemberAdd", "MemberAddRequest", "MemberAddResponse");
 const change = (name: string) =>
   rpc(`Cluster/Member${name}`, "MemberRequest", "MemberListResponse");
 
-describe("changes of the members by etcd clients", () => {
+describe("membership changes by etcd clients", () => {
   it("add a learner, move it, promote it and remove it", () =>
     withMembers(2, async (first, second) => {
       assert(first !== undefined && second !== undefined);
@@ -98,7 +98,7 @@ describe("changes of the members by etcd clients", () => {
   );
 
   it(
-    "fail with the errors of etcd",
+    "fail with etcd's errors",
     onOneMember(async ({ client }) => {
       const calls = [
         client.call(change("Remove"), { id: 5 }),

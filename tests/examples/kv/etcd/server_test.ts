@@ -138,7 +138,7 @@ describe("EtcdServer", () => {
   );
 
   it(
-    "refuses wrong requests with the codes and texts of etcd",
+    "refuses invalid requests with etcd's codes and messages",
     onOneMember(async ({ client }) => {
       const key = bytes("a");
       const one = { requestPut: { key } };
@@ -223,7 +223,7 @@ describe("EtcdServer", () => {
     }),
   );
 
-  it("continues a watch on another member without gaps and repetitions", () =>
+  it("resumes a watch on another member without gaps or duplicates", () =>
     withMembers(3, async (first, second, third) => {
       assert(first && second && third);
       const write = async (at: number) => {
@@ -283,8 +283,9 @@ describe("EtcdServer", () => {
       stream.send({ createRequest: ALL });
       await stream.until((responses) => responses.length === 1);
       stream.pause();
-      // The store removes 100 changes at a time, and keeps them for a slow watch
-      // until the next removal. So the watch ends only after the second one.
+      // The store compacts 100 changes at a time and keeps them for slow
+      // watches until the next compaction, so only the second one ends the
+      // watch.
       const value = new Uint8Array(20_000);
       for (let at = 0; at < 400; at++) {
         await client.call(put, { key: bytes("k"), value });
@@ -300,7 +301,7 @@ describe("EtcdServer", () => {
   );
 
   it(
-    "removes the keys of a lease that nobody renews, and reports 0 afterwards",
+    "deletes the keys of an expired lease, and then reports a TTL of 0",
     () =>
       withVirtualTime(
         onOneMember(async ({ client }) => {
@@ -370,7 +371,7 @@ describe("EtcdServer", () => {
   );
 
   it(
-    "closes a silent connection to accept a new one if there are too many connections",
+    "evicts an idle connection at the connection limit",
     onOneMember(async ({ client, server }) => {
       const key = bytes("a");
       const stream = client.stream(watch);
@@ -398,7 +399,7 @@ describe("EtcdServer", () => {
       await stream.until((responses) => responses.length === 1);
       await group.stop();
       assertEquals((await stream.ended)?.code, Status.Unavailable);
-      // The port first takes the connections that already wait for it.
+      // The port first drains its listen backlog.
       await until(() =>
         fetch(`http://127.0.0.1:${server.port}/health`)
           .then((response) => response.text()).then(() => false, () => true)
@@ -580,7 +581,7 @@ describe("HTTP/2 connections of EtcdServer", () => {
   );
 
   it(
-    "refuse a call with another method than POST",
+    "refuse methods other than POST",
     onOneMember(async (member) => {
       const headers = encodeHeaders({ ":method": "GET", ":path": put.path });
       const response = await talk(member, PREFACE, [

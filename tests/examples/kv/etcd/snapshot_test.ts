@@ -14,10 +14,7 @@ import { onOneMember, withMembers } from "./cluster.ts";
 const PAGE_BYTES = 4_096;
 const decoder = new TextDecoder();
 
-/**
- * Reads a database of bbolt. Supports only the features that snapshots of etcd
- * use.
- */
+/** A minimal bbolt reader for etcd snapshots. */
 class Database {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
@@ -60,7 +57,7 @@ class Database {
 
 describe("A snapshot for etcdctl", () => {
   it(
-    "ends if its client does not read, but only when another snapshot waits",
+    "is aborted for stalling only when another snapshot is waiting",
     onOneMember(async ({ group, machine }) => {
       const store = new EtcdStore({ group, machine });
       const method = maintenanceMethods(store, 1).Snapshot;

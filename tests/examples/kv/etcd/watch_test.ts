@@ -36,7 +36,7 @@ describe("watches of EtcdServer", () => {
   );
 
   it(
-    "tell quiet watches how far they have come before the server stops",
+    "get a progress notification before the server stops, if they are idle",
     onOneMember(async ({ client, group, server }) => {
       const stream = client.stream(watch);
       const [quiet, busy] = ["quiet", "busy"].map((key) =>
@@ -81,7 +81,7 @@ describe("watches of EtcdServer", () => {
   );
 
   it(
-    "report changes that the member applies together with their compaction",
+    "report changes that are applied and compacted in the same batch",
     onOneMember(async ({ client, group }) => {
       const stream = client.stream(watch);
       stream.send({ createRequest: ALL });
@@ -123,7 +123,7 @@ describe("watches of EtcdServer", () => {
   );
 
   it(
-    "report changes that the member applies together with a deletion of more keys than the history contains",
+    "report changes batched with a deletion that overflows the history",
     onOneMember(async ({ client, group }) => {
       await client.call(range, ALL);
       const then = Array.from({ length: 30 }, (_, at) => put(`k${at}`));
@@ -179,7 +179,7 @@ describe("watches of EtcdServer", () => {
   );
 
   for (const history of [10_000, "manual"] as const) {
-    it(`can continue on another member after 12,000 writes to other keys, with the history ${history}`, () =>
+    it(`can resume on another member after 12,000 writes to other keys, with the history ${history}`, () =>
       withMembers(2, async (first, second) => {
         assert(first !== undefined && second !== undefined);
         const key = new TextEncoder().encode("quiet");
@@ -199,8 +199,8 @@ describe("watches of EtcdServer", () => {
         const of = (id: number) =>
           stream.responses.filter((it) => it.watchId === id);
         assertEquals(of(7).length, 1, "it has not asked for notifications");
-        // The first member is lost now, without a last notification.
-        // If only clients compact, even a watch without notifications survives.
+        // The first member fails without a final notification. With manual
+        // compaction, even a watch without notifications survives.
         const id = history === "manual" ? 7 : 0;
         const startRevision = (of(id).at(-1)?.header?.revision ?? 0) + 1;
         await second.group.propose(put("quiet"));
@@ -212,7 +212,7 @@ describe("watches of EtcdServer", () => {
   }
 
   it(
-    "are refused while all watches together need too much memory",
+    "are refused while their shared memory budget is exhausted",
     onOneMember(async ({ group, machine }) => {
       await group.propose(put("a"));
       const all = new Watches(new EtcdStore({ group, machine }), 600_000);
@@ -227,7 +227,7 @@ describe("watches of EtcdServer", () => {
       const request = { createRequest: { key: btoa("a"), startRevision: 2 } };
       for (let at = 0; at < 10_001; at++) await greedy.receive(request);
       assertEquals(all.count, 10_001);
-      // Instead of a quarter of a million more watches:
+      // Simulate a quarter of a million more watches.
       all.bytes += 250 * 1024 * 1024;
       await other.receive(request);
       assertMatch(last, /"canceled":true.*too many watches/);
@@ -238,7 +238,7 @@ describe("watches of EtcdServer", () => {
     }),
   );
 
-  it("report no progress before the revision from which a client watches", () =>
+  it("report no progress before their start revision", () =>
     withMembers(1, async (member) => {
       assert(member !== undefined);
       const { group, machine } = member;
@@ -322,7 +322,7 @@ describe("watches of EtcdServer", () => {
           ...Array.from({ length: count - 2 }, () => put("a")),
         );
         const store = new EtcdStore({ group, machine });
-        // This machine is not that of the group, so it never gets a cluster id.
+        // This machine is not that of the group, so it never gets a cluster ID.
         store.prepare = () => Promise.resolve();
         const { method } = new Watches(store, 5_000);
         const responses: string[] = [];
@@ -341,9 +341,9 @@ describe("watches of EtcdServer", () => {
               filters: ["NOPUT"],
             },
           });
-        // This watch uses up the changes of the current turn.
+        // This watch uses up the budget of the current turn.
         if (isFirst) await create("other");
-        // This timer runs before the one of the watch, because it is older.
+        // This timer was set first, so it fires before the watch's.
         setTimeout(() =>
           apply({ type: "compact", revision: count - 1 }, put("a"))
         );

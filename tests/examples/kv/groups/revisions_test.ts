@@ -1,4 +1,4 @@
-/** Tests that a group number never uses a revision, token or lease id twice. */
+/** Tests that a group number never uses a revision, token or lease ID twice. */
 import { assertEquals, assertGreater } from "@std/assert";
 import { describe, it } from "node:test";
 import { GroupServers } from "../support/group_servers.ts";

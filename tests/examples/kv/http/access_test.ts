@@ -25,9 +25,8 @@ const client = () => ["token-of-clients", "next-token-of-clients"];
 const admin = () => ["token-of-operators"];
 
 /**
- * The tokens of the server, the token in the request, and the statuses of a
- * client's and an administrator's request. 503 means that the server accepts the
- * request, because the server has no group.
+ * Each case has the server's tokens, the token sent, and the statuses of a
+ * client and an admin request. This server has no group, so 503 means accepted.
  */
 const CASES = [
   ["no tokens", {}, "", 503, 503],
@@ -192,7 +191,7 @@ describe("readCredentials()", () => {
     assertEquals(lines, [`uses the new content of ${files["token-file"]}`]);
   });
 
-  /** Starts with one certificate for HTTP, and replaces it by another one. */
+  /** Starts with one HTTP certificate, and then replaces it. */
   async function replace(
     first: TlsCredentials,
     second: TlsCredentials,
@@ -232,14 +231,14 @@ describe("readCredentials()", () => {
       ["elsewhere", "expected 127.0.0.1"],
     ] as const
   ) {
-    it(`keeps the certificate for HTTP if clients would refuse the new one: ${name}`, async () => {
+    it(`keeps the HTTP certificate if clients would refuse the new one: ${name}`, async () => {
       const { warnings, ...state } = await replace(HOSTS.host, HOSTS[name]);
       assertEquals(state, { isReplaced: false, isValid: true });
       assertMatch(warnings, /^keeps its old certificate/);
       assertStringIncludes(warnings, reason);
     });
 
-    it(`warns about a first certificate for HTTP that clients refuse, and replaces it: ${name}`, async () => {
+    it(`warns about an unusable initial HTTP certificate, and accepts its replacement: ${name}`, async () => {
       const { warnings, ...state } = await replace(HOSTS[name], HOSTS.host);
       assertEquals(state, { isReplaced: true, isValid: true });
       assertMatch(warnings, /^uses the certificate in .* may refuse it/);
@@ -253,13 +252,13 @@ describe("readCredentials()", () => {
     const { chained } = HOSTS;
     const bare = { ...chained, cert: chained.cert.replace(INTERMEDIATE, "") };
 
-    it(`keeps the certificate for HTTP if the new one lacks its intermediate, with ${flags} --ca`, async () => {
+    it(`keeps the HTTP certificate if the new one lacks its intermediate, with ${flags} --ca`, async () => {
       const { warnings, ...state } = await replace(chained, bare, trusted);
       assertEquals(state, { isReplaced: false, isValid: true });
       assertMatch(warnings, /keeps its old .* add the missing intermediate/);
     });
 
-    it(`renews and repairs a certificate for HTTP of an unknown authority, with ${flags} --ca`, async () => {
+    it(`renews and repairs an HTTP certificate from an unknown CA, with ${flags} --ca`, async () => {
       for (
         const [first, second] of [
           [HOSTS.host, HOSTS.renewed],
@@ -275,7 +274,7 @@ describe("readCredentials()", () => {
     });
   }
 
-  it("accepts a certificate for HTTP that is only for servers", async () => {
+  it("accepts a server-only HTTP certificate", async () => {
     assertEquals(await replace(HOSTS.host, HOSTS.serverOnly), {
       isReplaced: true,
       isValid: true,

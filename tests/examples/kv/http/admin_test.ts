@@ -72,7 +72,7 @@ describe("GET /backup", () => {
 describe("the dashboard", () => {
   useTrio();
 
-  it("counts requests for keys, but not those of operators", async () => {
+  it("counts data requests, but not admin requests", async () => {
     const own = await Trio.start({ timeoutMs: 20_000 });
     const paths = ["/status", "/healthz", "/kvs"];
     paths.push("/kv/a", "/kv?prefix=a", "/groups/1/kv/a");
@@ -85,7 +85,7 @@ describe("the dashboard", () => {
     const reader = new EventReader(
       await present(own.members[0]).app.fetch(request),
     );
-    // The charts contain only time slots that are over. A slot has 2 seconds.
+    // The charts show only completed two-second slots.
     let found = [0, 0];
     while ((found[1] ?? 0) < 2) {
       const event = await reader.next();

@@ -75,7 +75,7 @@ describe("POST /batch", () => {
   });
   after(() => trio.stop());
 
-  it("carries out the valid commands although others are malformed or not allowed", async () => {
+  it("executes valid commands alongside malformed or forbidden ones", async () => {
     const put = { type: "put", value } as const;
     const key = reservedKey("revisions/7");
     const commands: KvSingleCommand[] = [
@@ -158,7 +158,7 @@ describe("POST /batch", () => {
     assert(outcomes.includes(null));
   });
 
-  it("answers only some of many reads of the past in one response, and pauses between these reads", async () => {
+  it("limits historical reads per response, and yields between them", async () => {
     const put = { type: "put", key: "past", value } as const;
     await run("past", [put, put]);
     const revision = (trio.members[0]?.machine.revision ?? 0) - 1;
@@ -173,7 +173,7 @@ describe("POST /batch", () => {
     assert(pauses >= answered, `${pauses} pauses for ${answered} reads`);
   });
 
-  it("pauses while it checks large commands", async () => {
+  it("yields to the event loop while validating large commands", async () => {
     const conditions = Array.from({ length: 4_000 }, () => ({}));
     const operation = encodeCbor({ type: "txn", if: conditions });
     const operations = Array.from({ length: 1_000 }, () => operation);

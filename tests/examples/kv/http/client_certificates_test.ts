@@ -109,7 +109,7 @@ describe("the HTTP port with a client CA", () => {
       assertEquals((await fetchStatus(port, HOSTS.host)).status, "401");
     }));
 
-  it("uses new authorities, and ends the connections and sessions of a removed one", async () => {
+  it("reloads its CAs, and ends the connections and sessions of a removed one", async () => {
     let ca = CA;
     await withPort(() => ca, async (port) => {
       const old = send(port, get("/kv/a"), HOSTS.host);
@@ -122,7 +122,7 @@ describe("the HTTP port with a client CA", () => {
     });
   });
 
-  it("serves a trusted client that offers the session of another port, or of older authorities", async () => {
+  it("serves a trusted client that offers a TLS session from another port or from before a CA change", async () => {
     let ca = CA + OTHER_CA;
     await withPort(() => ca, async (port) => {
       const { session } = await fetchStatus(port, HOSTS.host);
@@ -155,7 +155,7 @@ describe("the HTTP port with a client CA", () => {
       );
     }));
 
-  it("keeps its authorities if the new text has none", async () => {
+  it("keeps its CAs if the new PEM data has none", async () => {
     let ca = CA;
     await withPort(() => ca, async (port) => {
       ca = "";

@@ -1,4 +1,4 @@
-/** Clients of etcd may write more than those of HTTP, which must still read it. */
+/** Data that exceeds the HTTP write limits must still be readable over HTTP. */
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { KvClient } from "@balsa/kv/client";
 import { EtcdServer } from "../../../../examples/kv/etcd/server.ts";
@@ -11,7 +11,7 @@ import { assertError, clientAddress, Trio } from "../support/trio.ts";
 
 const bytes = (text: string) => new Uint8Array(Buffer.from(text, "latin1"));
 
-describe("data that a client of etcd has written", () => {
+describe("data written by an etcd client", () => {
   let trio: Trio;
   let server: EtcdServer;
   let etcd: TestClient;
@@ -56,7 +56,8 @@ describe("data that a client of etcd has written", () => {
     for (const key of keys) revisions.push(await write(key, bytes(key)));
     assertEquals((await trio.call("/kv/e%FF")).bytes, bytes("e\xff"));
     assertEquals((await trio.call("/kv/e%25FF")).text, "e%FF");
-    // An encoded number of a group must not make the router decode a key twice.
+    // A percent-encoded group number must not make the router decode a key
+    // twice.
     assertEquals((await trio.call("/groups/%31/kv/e%25FF")).status, 404);
     const page = await trio.call("/kv?prefix=e&limit=3");
     const [, text, binary] = JSON.parse(page.text).items;

@@ -62,8 +62,7 @@ describe("A full store", () => {
       assert(Number(bytes) >= 3_000, bytes);
       assertStringIncludes(metrics.text, "\nbalsa_kv_store_limit_bytes 3000\n");
     }
-    // The first request was carried out, so its repetition must not say that
-    // nothing was written.
+    // The first request was applied, so its retry must not claim otherwise.
     assertEquals((await put("once", { headers })).text, first.text);
 
     const value = new Uint8Array(500);

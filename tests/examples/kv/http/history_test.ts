@@ -68,7 +68,7 @@ describe("GET /kv/{key}?revision=", () => {
     }
   });
 
-  it("works with HEAD, conditions and all kinds of consistency", async () => {
+  it("works with HEAD, conditions and every consistency level", async () => {
     const old = await trio.put("/kv/kinds", "old");
     await trio.put("/kv/kinds", "newer");
     const path = `/kv/kinds?revision=${old}`;
@@ -179,7 +179,7 @@ describe("GET /kv?revision=", () => {
   });
 });
 
-describe("a read above the store's revision", () => {
+describe("a read of a future revision", () => {
   useTrio();
 
   it("gets 400 futureRevision from any member", async () => {
@@ -223,7 +223,7 @@ describe("a read above the store's revision", () => {
   });
 });
 
-describe("a read before the history", () => {
+describe("a read of a compacted revision", () => {
   useTrio();
 
   it("gets 410 compacted with the oldest revision that can be read", async () => {
@@ -302,7 +302,7 @@ describe("a read before the history", () => {
   });
 });
 
-describe("reads of the past without a quorum", () => {
+describe("historical reads without a quorum", () => {
   useTrio();
 
   it("get 503, except stale reads of a revision that the member has", async () => {

@@ -1,4 +1,4 @@
-/** Tests the HTTP server with TLS, and the client that trusts its authority. */
+/** Tests the HTTP server with TLS, and the client that trusts its CA. */
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { fetchWithCa } from "@balsa/raft/tools";
 import { once } from "node:events";
@@ -81,7 +81,7 @@ describe("fetchWithCa()", () => {
     assertEquals(await response.text(), `PUT ${body}`);
   });
 
-  it("uses the same connection for several requests with the same authority", async () => {
+  it("reuses a connection for requests with the same CA", async () => {
     const send = async (ca: string) => {
       await (await fetchWithCa(url, { ca, method: "POST", body: "a" })).text();
       return connections;
@@ -101,7 +101,7 @@ describe("fetchWithCa()", () => {
     await assertRejects(() => fetchWithCa(url, options), RangeError, "`cert`");
   });
 
-  it("refuses a server of another authority", async () => {
+  it("refuses a server signed by a different CA", async () => {
     await (await fetchWithCa(url, { ca })).text();
     await assertRejects(() => fetchWithCa(url, { ca: OTHER_CA }));
   });
@@ -159,7 +159,7 @@ describe("Servers", () => {
   const get = (endpoints: string, ca?: string) =>
     new Servers({ endpoints, tls: () => ({ ca }) }).call("/");
 
-  it("advises to use --ca if the authority of the server is unknown", async () => {
+  it("suggests --ca if the server's CA is unknown", async () => {
     for (const trusted of [undefined, OTHER_CA]) {
       const { message } = await assertRejects(() => get(url, trusted), Error);
       assertMatch(message, /; use --ca with the authority of the server$/);
@@ -167,7 +167,7 @@ describe("Servers", () => {
     assertEquals((await get(url, ca)).status, 200);
   });
 
-  it("advises to write https:// if a server closes a connection without TLS", async () => {
+  it("suggests https:// if a server closes a plaintext connection", async () => {
     const silent = createServer((socket) => socket.end());
     silent.listen(0, "127.0.0.1");
     await once(silent, "listening");
@@ -198,7 +198,7 @@ describe("the HTTP server with TLS", () => {
     await assertRejects(() => fetch(url.replace("https:", "http:")));
   });
 
-  it("closes a connection without a handshake at the time limit", async () => {
+  it("times out a connection that sends no handshake", async () => {
     const strict = await listen(LOCAL, answer, {
       tls: () => certificate,
       headMs: 50,

@@ -46,7 +46,7 @@ describe("The lease routes", () => {
     return numberIn(response, "lease");
   }
 
-  it("grant, show, renew and end a lease through any member", async () => {
+  it("grant, show, renew and revoke a lease through any member", async () => {
     for (const member of [1, 2, 3]) {
       const other = member % 3 + 1;
       const granted = await post("/leases", { ttlMs: 10_000 }, member);
@@ -130,7 +130,7 @@ describe("The lease routes", () => {
     assertEquals((await trio.call("/kv/a")).status, 404);
   });
 
-  it("refuse a wrong duration and unknown fields", async () => {
+  it("refuse an invalid TTL and unknown fields", async () => {
     for (const ttlMs of [1_000, 86_400_000]) {
       const lease = await grant(ttlMs);
       await trio.call(`/leases/${lease}`, { method: "DELETE" });
@@ -149,7 +149,7 @@ describe("The lease routes", () => {
     await trio.call(`/leases/${lease}`, { method: "DELETE" });
   });
 
-  it("respond other methods with 405 and the allowed methods", async () => {
+  it("respond to other methods with 405 and Allow", async () => {
     const allowed = {
       "/leases": "GET, HEAD, POST",
       "/leases/7": "GET, HEAD, DELETE",
@@ -201,7 +201,7 @@ describe("The lease routes", () => {
     assertEquals(getField(ended.json, "deleted", "length"), 10_000);
   });
 
-  it("end a lease that is not renewed, but not before its time has passed", async () => {
+  it("expire an unrenewed lease, but not before its TTL", async () => {
     const member = trio.follower;
     const { machine } = trio.members[member - 1] ?? {};
     assert(machine !== undefined);
@@ -244,14 +244,16 @@ describe("The lease routes", () => {
     await trio.call(`/leases/${lease}`, { method: "DELETE" });
     const late = await post("/leases", { ttlMs: 10_000 }, 3, key);
     assertError(late, 404, "noSuchLease");
-    // The first request with this key has created a lease, which has ended since.
+    // The first request with this key has created a lease, which has ended
+    // since.
     assertStringIncludes(late.text, '"outcome":"unknown"');
   });
 
   it("report an unknown outcome if the new lease exists but cannot be renewed", async () => {
     const { group } = trio.members[0] ?? {};
     assert(group !== undefined);
-    // The group grants the lease with `session()`, and renews it with `propose`.
+    // The group grants the lease with `session()`, and renews it with
+    // `propose`.
     const renewal = mock.method(group, "propose", () => {
       const options = { outcome: "notAppended" } as const;
       return Promise.reject(new RaftError("overloaded", "Too busy", options));

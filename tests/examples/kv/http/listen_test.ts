@@ -210,7 +210,7 @@ for (const isTls of [false, true]) {
       assertStringIncludes(response, `{"key":"old","bytes":0}`);
     });
 
-    it("does not wait for the rest of a body after the client has closed its sending side", async () => {
+    it("does not wait for the rest of a body after the client has half-closed", async () => {
       const client = new RawClient(server)
         .send(`PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc`)
         .finish();
@@ -329,8 +329,8 @@ describe("HttpServer.close()", () => {
     const response = fetch(`http://127.0.0.1:${server.address.port}/`)
       .then((response) => response.text(), () => "cut off");
     await running;
-    // The request runs until `release()` is called. So `close` can resolve only
-    // because its grace period ends.
+    // The request blocks until `release()`, so only the grace period can end
+    // `close`.
     await server.close(10);
     release();
     await response;

@@ -133,7 +133,7 @@ describe("The lock routes", () => {
   });
   after(() => trio.stop());
 
-  it("exclude requests that wait for a lock from the request durations in the metrics", async () => {
+  it("exclude lock waits from the latency metrics", async () => {
     const member = 3;
     const count = async () => {
       const { text } = await trio.call("/metrics", { member });
@@ -284,7 +284,7 @@ describe("The lock routes", () => {
     await locks.release("mine", token);
   });
 
-  it("give a lock to the waiting clients in the order of their requests", async () => {
+  it("grant a lock to waiters in FIFO order", async () => {
     let token = await locks.take("queue", { owner: "first" });
     const waitMs = 30_000;
     const responses: Promise<TestResponse>[] = [];
@@ -419,8 +419,7 @@ describe("A lock request with an Idempotency-Key", () => {
     const [, second, third] = trio.members;
     assert(second !== undefined && third !== undefined);
     const token = await locks.take("both", { owner: "a" });
-    // The time of the first request ends after the second one has renewed the
-    // lease.
+    // The first request times out after the second one has renewed the lease.
     const isRenewed = proposed(third, "renew");
     const propose = second.group.propose.bind(second.group);
     const held = mock.method(
@@ -496,7 +495,7 @@ describe("A lock request with an Idempotency-Key", () => {
 });
 
 describe("A client that waits for a lock", () => {
-  it("causes no work after a write to a key", async () => {
+  it("is not woken by a write to a key", async () => {
     const trio = await Trio.start({ timeoutMs: 5_000 });
     const locks = new Locks(trio);
     const token = await locks.take("l", { owner: "a" });
@@ -571,7 +570,7 @@ describe("A client that waits for a lock", () => {
     await trio.stop();
   });
 
-  it("gets 503 if the group has no quorum at the end of the waiting time", async () => {
+  it("gets 503 if the group has no quorum when the wait times out", async () => {
     const trio = await Trio.start({ timeoutMs: 1_000 });
     const locks = new Locks(trio);
     const { leader: member } = trio;

@@ -9,7 +9,7 @@ describe("without a quorum", () => {
   });
   after(() => trio.stop());
 
-  /** Returns the id of the member that still runs. */
+  /** Returns the ID of the member that still runs. */
   const running = () =>
     trio.members.find(({ group }) => group.status().stopped === null)?.id ?? 0;
 

@@ -24,7 +24,7 @@ function serverOf(cluster: GroupServers, id: number) {
   return server;
 }
 
-/** Returns the target of a redirect by one of the followers. */
+/** Returns the URL that a follower redirects to. */
 async function fetchRedirect(cluster: GroupServers, path: string) {
   for (;; await sleep(20)) {
     for (const { address } of cluster.running.values()) {

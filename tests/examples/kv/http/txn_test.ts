@@ -54,7 +54,7 @@ function repeat(step: Step, count: number): Step[] {
 describe("POST /txn", () => {
   useTrio();
 
-  it("responds to the example of the documentation", async () => {
+  it("runs the example from the documentation", async () => {
     const fresh = await Trio.start({ timeoutMs: 20_000 });
     for (const key of ["x", "x", "a", "c", "x", "x", "x", "x"]) {
       await fresh.call(`/kv/${key}`, { method: "PUT", body: "hi" });
@@ -133,7 +133,7 @@ describe("POST /txn", () => {
     }
   });
 
-  it("never loses an update if members run transactions at the same time", async () => {
+  it("loses no update when members run transactions concurrently", async () => {
     await trio.put("/kv/counter", "0");
     const increment = async (member: number) => {
       for (let done = 0; done < 10;) {
@@ -156,9 +156,9 @@ describe("POST /txn", () => {
 describe("a condition of a transaction", () => {
   useTrio();
 
-  // The tests of the machine have all combinations. These rows show that each
-  // field reaches it, also if it is 0, false or empty. "now" stands for the
-  // revision of the key "present".
+  // The machine's tests cover all combinations. These rows show that each field
+  // reaches it, even if it is 0, false or empty. "now" stands for the revision
+  // of the key "present".
   const conditions: readonly [Step, ifPresent: boolean, ifMissing: boolean][] =
     [
       [{ revision: "now" }, true, false],

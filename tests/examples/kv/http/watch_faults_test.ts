@@ -32,10 +32,7 @@ async function open(
   }
 }
 
-/**
- * Retries a request until it succeeds. The store applies the write only once.
- * Returns the revision.
- */
+/** Retries an idempotent write until it succeeds, and returns its revision. */
 async function write(
   trio: Trio,
   member: number,

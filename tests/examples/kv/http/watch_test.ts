@@ -245,7 +245,7 @@ describe("GET /watch", () => {
     assertError(await trio.call("/watch", { headers }), 400, "badRequest");
   });
 
-  it("responds to HEAD without a stream, and other methods with 405 and Allow", async () => {
+  it("responds to HEAD without a stream, and to other methods with 405 and Allow", async () => {
     const head = await trio.call("/watch", { method: "HEAD" });
     assertEquals([head.status, head.text], [200, ""]);
     assertEquals(head.headers.get("content-type"), "text/event-stream");
@@ -261,7 +261,7 @@ describe("GET /watch", () => {
     ]);
   });
 
-  it("does not allow web pages of other servers to read the events", async () => {
+  it("does not allow cross-origin reads", async () => {
     const headers = { origin: "http://example.com" };
     const { body, headers: sent } = await request("", { headers });
     assertEquals(sent.get("access-control-allow-origin"), null);
@@ -276,7 +276,7 @@ describe("GET /watch with a short history", () => {
   });
   after(() => trio.stop());
 
-  it("responds with 410 with the smallest valid value of ?from", async () => {
+  it("responds with 410 and the smallest valid ?from", async () => {
     for (let n = 1; n < 10; n++) await trio.put("/kv/a", `${n}`);
     const last = await trio.put("/kv/a", "10");
     const answer = await trio.call(`/watch?from=${last - 9}`);

@@ -14,7 +14,7 @@ import { until } from "../../../support/waiting.ts";
 
 const MIB = 1 << 20;
 const LIMIT_BYTES = 4 * MIB;
-/** Time between two checks for clients that do not read. */
+/** Interval between checks for clients that do not read. */
 const CHECK_MS = 25;
 const LARGE = new Uint8Array(MIB);
 
@@ -184,7 +184,7 @@ describe("Watches", () => {
     watches.close();
   });
 
-  it("disconnect the client that has not read for the longest time if all unread events are too large", async () => {
+  it("evict the longest-stalled client when unread events exceed the budget", async () => {
     const watches = new Watches({ maxWatchBytes: 4_000_000 });
     const machine = new KvMachine();
     const open = (prefix: string) => watches.open(machine, { prefix }, 0);
@@ -208,7 +208,7 @@ describe("Watches", () => {
     watches.close();
   });
 
-  it("send changes to a new client whose start disconnected the only other client", async () => {
+  it("serve a new client whose arrival evicted the only other one", async () => {
     const machine = new KvMachine();
     write(machine, ["a"], LARGE);
     const measured = new Watches();
@@ -268,7 +268,7 @@ describe("Watches", () => {
     watches.close();
   });
 
-  it("send comments to an idle client, with the revision after which it can continue", async () => {
+  it("send an idle client comments with the revision to resume from", async () => {
     const watches = new Watches({ watchCommentMs: 5 });
     const machine = new KvMachine();
     const reader = new EventReader(watches.open(machine, { key: "a" }, 0));
@@ -282,7 +282,7 @@ describe("Watches", () => {
     watches.close();
   });
 
-  it("tell a quiet client how far its stream has come when they close", async () => {
+  it("report progress to an idle client when they close", async () => {
     const watches = new Watches();
     const machine = machineWith({ history: 2 });
     const reader = new EventReader(watches.open(machine, { key: "a" }, 0));
@@ -293,7 +293,7 @@ describe("Watches", () => {
     assertEquals([await reader.next(), reader.lastId], [undefined, "9"]);
   });
 
-  it("tell a client that lags how far its stream has come", async () => {
+  it("report progress to a lagging client", async () => {
     const watches = new Watches();
     const machine = new KvMachine();
     write(machine, ["b", "b"]);
@@ -307,7 +307,7 @@ describe("Watches", () => {
     watches.close();
   });
 
-  it("give a quiet client a newer id before the history loses its last one", async () => {
+  it("give an idle client a newer event ID before its last one is compacted", async () => {
     const watches = new Watches({ watchCommentMs: 2 ** 30 });
     const machine = machineWith({ history: 100 });
     write(machine, Array(1_000).fill("b"));

@@ -1,6 +1,6 @@
 /**
- * KV servers with all their groups in one process. Their disks are in memory and
- * survive a restart.
+ * KV servers with all their groups in one process. Their disks are in memory
+ * and survive a restart.
  *
  * @module
  */
@@ -89,7 +89,7 @@ export class GroupServers {
     return { status: response.status, text: await response.text() };
   }
 
-  /** Retries a request that takes effect once, until it gets no 503. */
+  /** Retries an idempotent request while it gets 503. */
   async settle(
     method: string,
     path: string,

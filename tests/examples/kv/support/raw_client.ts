@@ -9,7 +9,7 @@ import type { HttpServer } from "../../../../examples/kv/http/listen.ts";
 
 /** The server of a client. */
 export interface RawTarget extends Pick<HttpServer, "address"> {
-  /** The authority of the server, if it uses TLS. */
+  /** The CA of the server, if it uses TLS. */
   readonly ca?: string | undefined;
 }
 
@@ -79,13 +79,12 @@ export class RawClient {
     }
   }
 
-  /** Closes the sending side and continues to read. */
+  /** Half-closes the connection. */
   finish(): this {
     this.#socket.end();
     return this;
   }
 
-  /** Closes the connection. */
   async end(): Promise<void> {
     this.#socket.destroy();
     await this.closed;
@@ -103,7 +102,6 @@ export async function exchange(
   return response;
 }
 
-/** Returns true if the response is complete. */
 function isWhole(text: string): boolean {
   const response = text.replace(/^(HTTP\/1\.1 1\d\d [^\r]*\r\n\r\n)+/, "");
   const end = response.indexOf("\r\n\r\n");

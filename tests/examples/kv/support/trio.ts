@@ -128,7 +128,6 @@ export class Trio {
     return trio;
   }
 
-  /** Id of the leader. */
   get leader(): number {
     const leading = this.members.find(({ group }) =>
       group.status().role === "leader"
@@ -137,7 +136,6 @@ export class Trio {
     return leading.id;
   }
 
-  /** Id of a follower. */
   get follower(): number {
     return this.leader === 1 ? 2 : 1;
   }
@@ -172,7 +170,7 @@ export class Trio {
     return parseRevision(response.json);
   }
 
-  /** Separates a member from the others until the network heals. */
+  /** Partitions a member from the others until the network heals. */
   isolate(id: number): void {
     const addresses = this.members.map((member) => `member-${member.id}:1`);
     const own = `member-${id}:1`;

@@ -111,7 +111,7 @@ describe("KvBatcher", () => {
     ]);
   });
 
-  it("lets the caller change the command after the call", async () => {
+  it("lets the caller mutate a command after proposing it", async () => {
     const group = new Group();
     const batcher = new KvBatcher(group);
     const value = new Uint8Array([1]);
@@ -151,7 +151,7 @@ describe("KvBatcher", () => {
     assertEquals(group.log.map(keysOf), [["a"], ["b"]]);
   });
 
-  it("proposes nothing again if the outcome of a batch is unknown (H104)", async () => {
+  it("does not retry a batch whose outcome is unknown (H104)", async () => {
     const group = new Group();
     group.check = () => {
       throw new RaftError("timeout", "No leader", { outcome: "unknown" });

@@ -6,7 +6,6 @@ import { withLimit } from "../../../../examples/kv/util/pause.ts";
 
 const isNode = !("Deno" in globalThis) && !("Bun" in globalThis);
 
-/** Resolves when the signal aborts. */
 function waitForAbort(signal: AbortSignal): Promise<string> {
   return new Promise((resolve) => {
     signal.addEventListener("abort", () => resolve(`${signal.reason}`));
@@ -14,7 +13,7 @@ function waitForAbort(signal: AbortSignal): Promise<string> {
 }
 
 describe("withLimit()", () => {
-  it("aborts after the time limit, even if memory is cleaned up before", async () => {
+  it("aborts after the timeout, even across a garbage collection", async () => {
     const reason = await withLimit(10, new AbortController().signal, (end) => {
       const aborted = waitForAbort(end);
       if (isNode) {
