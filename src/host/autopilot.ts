@@ -1,5 +1,5 @@
 /**
- * Replaces lost members by learners that are up to date.
+ * Replaces lost members with learners that have caught up.
  *
  * @module
  */
@@ -26,10 +26,7 @@ import { sleep } from "../util/timers.ts";
  * A group with fewer than three voters does not survive the loss of a voter.
  */
 const LEAST_VOTERS = 3;
-/**
- * Minimum number of times that the leader checks the members before a member
- * counts as gone.
- */
+/** Minimum number of checks before a member counts as gone. */
 const LOOKS = 10;
 /** Maximum time between two of these checks, in milliseconds. */
 const MOST_LOOK_MS = 10_000;
@@ -38,17 +35,16 @@ const MOST_LOOK_MS = 10_000;
  */
 const STANDBY_LOOKS = 3;
 /**
- * Timeout of a change in milliseconds. It is short, so that a process that was
- * suspended during a change does not continue with it later.
+ * Kept short, so that a process suspended during a change does not resume it.
  */
 const CHANGE_MS = 10_000;
 
 /** Options of {@linkcode runAutopilot}. */
 export interface AutopilotOptions {
   /**
-   * The wanted number of voters, at least 3. With fewer voters, the autopilot
-   * promotes standbys. It removes a voter without a replacement only if at
-   * least this many voters remain.
+   * The target number of voters, at least 3. Below it, the autopilot promotes
+   * standbys. It removes a voter without a replacement only if at least this
+   * many voters remain.
    */
   readonly voters: number;
   /**
@@ -101,7 +97,7 @@ export interface AutopilotEvent {
   readonly type: "changed" | "planned" | "failed" | "blocked";
   /** The change. */
   readonly change: MembershipChange;
-  /** Describes the change and its reason, for people. */
+  /** A human-readable description of the change and its reason. */
   readonly message: string;
 }
 
@@ -176,7 +172,6 @@ interface Sight {
   readonly freshLooks: number;
 }
 
-/** The next change, and its description. */
 interface Plan extends Pick<AutopilotEvent, "change" | "message"> {
   /** True if the change would leave too few voters. */
   readonly isBlocked?: boolean;
@@ -189,7 +184,6 @@ class Autopilot {
   #sights: ReadonlyMap<MemberId, Sight> = new Map();
   /** The status at the last check. */
   #last: GroupStatus;
-  /** The last reported message. */
   #reported = "";
 
   constructor(group: AutopilotGroup, settings: Settings) {
@@ -198,7 +192,6 @@ class Autopilot {
     this.#last = group.status();
   }
 
-  /** Checks the members repeatedly until the signal aborts. */
   async run(lost: AbortSignal): Promise<void> {
     const { clock, goneMs } = this.#settings;
     const lookMs = Math.min(goneMs / LOOKS, MOST_LOOK_MS);
@@ -208,9 +201,9 @@ class Autopilot {
       // If the process was delayed, let it read the network first (H116).
       await sleep(1, { clock, signal: lost });
       if (lost.aborted) return;
-      // After a suspension of all hosts, all members seem to be silent. So
-      // discard the measured times. Also compare the wall clock, because the
-      // monotonic clock may have stopped during the suspension.
+      // If all hosts were suspended, every member looks silent, so discard the
+      // measurements. The wall clock is checked too, because the monotonic
+      // clock may stop during a suspension.
       const passedMs = clock.now() - now;
       const longestMs = Math.max(passedMs, clock.wallNow() - wall);
       if (longestMs > goneMs / 2) this.#sights = new Map();
@@ -235,8 +228,7 @@ class Autopilot {
     }
     const failure = await this.#group.changeMembership(change, {
       expect: status.conf.version,
-      // If another member leads now, do not forward the change to that member.
-      // The autopilot of the new leader makes its own decision.
+      // A new leader's autopilot makes its own decision.
       forward: false,
       timeoutMs: CHANGE_MS,
     }).then(() => undefined, messageOf);
@@ -284,7 +276,6 @@ class Autopilot {
     );
   }
 
-  /** Returns the next change, or `undefined` if none is necessary. */
   #plan({ conf, members }: GroupStatus): Plan | undefined {
     const { goneMs, keep, voters: wanted } = this.#settings;
     const { length: count } = conf.voters;
@@ -292,17 +283,17 @@ class Autopilot {
       (this.#sights.get(id)?.silentMs ?? 0) >= goneMs
     );
     const goneVoters = gone.filter((id) => conf.voters.includes(id));
-    // A surplus voter can be removed without a replacement. So the standby
-    // first replaces a voter that is not surplus.
+    // A surplus voter needs no replacement, so save the standby for one that
+    // does.
     const isSurplus = (id: MemberId) =>
       count > wanted && keepsDataQuorums(conf, id);
     const voter = goneVoters.find((id) => !isSurplus(id));
     const surplus = goneVoters.find(isSurplus);
     const managed = members.filter(({ id }) => !keep.includes(id));
-    // Leave a new learner alone until it has stored entries. It may not have
-    // started yet, or it may still receive its first snapshot. A new leader
-    // does not know the `matchIndex` of a silent learner. So also check whether
-    // the configuration contains the learner's data directory.
+    // Spare a new learner until it has stored entries: it may not have started
+    // yet, or may be receiving its first snapshot. A new leader does not know a
+    // silent learner's `matchIndex`, so a registered storage id counts as proof
+    // too.
     const learner = managed.find(({ id, matchIndex }) =>
       gone.includes(id) && !conf.voters.includes(id) &&
       ((matchIndex ?? 0) > 0 || conf.storageIds.some((it) => it.id === id))

@@ -66,10 +66,11 @@ export function isSuperseded(
 
 /**
  * Returns the id of a member from the options or from its data. Returns
- * `undefined` if the group has to choose the id. The id of a blank member is
- * asked for again, because its group may have removed it.
+ * `undefined` if the group has to choose the id. A blank member requests a new
+ * id, because its group may have removed it.
  *
- * @throws {RangeError} If the options tell neither, or do not list this host.
+ * @throws {RangeError} If the options determine no id, or do not list this
+ * host.
  */
 export function identify(
   { id, join, members, seeds }: StartSettings,
@@ -95,9 +96,8 @@ export function identify(
 }
 
 /**
- * Returns the address of this host. Normally, this is the address in the stored
- * groups. If the storage has no groups or the host has moved, this is the
- * option `address`.
+ * Returns the address in the stored groups, or the `address` option if there
+ * are none or the host has moved.
  *
  * @param first The group that starts together with the host, if there is one.
  * @throws {RangeError} If the `address` option is required and missing.
@@ -120,8 +120,8 @@ export function hostAddress(
   const known = relevant.flatMap((group) =>
     addressOf(newestConf(group).conf, group.id) ?? []
   );
-  // The groups can have different addresses for this host. This happens if the
-  // host moves again before all groups have recorded its previous move.
+  // The groups disagree if the host moved again before all of them had recorded
+  // its previous move.
   const isNew = moved || address !== undefined && known.includes(address);
   const chosen = isNew ? address : known[0] ?? address;
   if (chosen !== undefined) return chosen;
@@ -245,7 +245,7 @@ export function explainAddress(
  * - The configuration is outdated if the other member has moved, but this host
  *   has not.
  *
- * So this member tries both addresses.
+ * This member therefore tries both.
  */
 export function memberLocationsOf(
   stored: StoredGroup,
@@ -273,10 +273,8 @@ export function memberLocationsOf(
 }
 
 /**
- * Returns a stored group with all entries above the stored commit index in its
- * tail. The uncommitted entries may contain new addresses of members. This
- * member may need these addresses to elect a leader, and only a leader can
- * commit the entries.
+ * Extends the tail of a stored group to all uncommitted entries. They may
+ * contain new addresses, without which no leader can be elected to commit them.
  */
 export async function withUncommitted(
   storage: Pick<Storage, "read">,

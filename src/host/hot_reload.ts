@@ -1,10 +1,9 @@
 /**
  * Restarts hosts when `bun --hot` or `next dev` reloads a program.
  *
- * Both evaluate modules again in the same process, and stop nothing. So the
- * host of the previous load still holds the lock and the port, and runs the old
- * state machine. It is stopped in order before its successor starts, which is
- * the same as a restart of the process.
+ * Both re-evaluate modules in the same process without stopping anything, so
+ * the previous host still holds the lock and the port, and runs the old state
+ * machine. Shutting it down first makes a reload equivalent to a restart.
  *
  * @module
  */

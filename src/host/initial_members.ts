@@ -18,7 +18,7 @@ export function withIds(
   });
 }
 
-/** Numbers the members anew, independently of the order of the list. */
+/** Renumbers the members, so that the order of the list does not matter. */
 export function numberedByAddress(
   members: readonly ListedMember[],
 ): InitialMember[] {
@@ -28,7 +28,7 @@ export function numberedByAddress(
   );
 }
 
-/** Returns the list that results in a first configuration. */
+/** Recovers the list of initial members from the first configuration. */
 export function initialMembersOf(
   { addresses, witnesses }: ConfState,
 ): InitialMember[] {

@@ -10,25 +10,21 @@ import type { Transfers } from "./calls/transfers.ts";
 import type { Clock } from "../util/clock.ts";
 import type { HostObserver } from "./engine/turns.ts";
 
-/**
- * Milliseconds between two steps. In each step, a host hands over some groups.
- */
+/** Interval between rebalancing steps. */
 const STEP_MS = 5_000;
 /** Largest share of its groups that a host hands over in one step. */
 const MAX_SHARE = 1 / 8;
 /**
- * After a host has returned, the other hosts hand over groups to it for this
- * many milliseconds. The returned host may need some time before it can lead,
- * for example to restore its snapshots.
+ * How long a returned host keeps being offered groups. It may be unable to lead
+ * at first, for example while it restores snapshots.
  */
 export const RETURN_MS = 600_000;
 /**
- * If a host returns again within `RETURN_MS`, it must stay connected for this
- * many milliseconds before it gets groups. Otherwise, an unstable connection
- * would interrupt the same groups again and again.
+ * A host that returns again within `RETURN_MS` must stay connected this long,
+ * so that a flapping link does not keep interrupting groups.
  */
 const PROBATION_MS = 60_000;
-/** First pause after a failed transfer. Each further pause is twice as long. */
+/** Initial backoff after a failed transfer; doubles with each failure. */
 const FIRST_PAUSE_MS = 10_000;
 
 /** The part of a member that this module needs. */
@@ -37,7 +33,6 @@ export type BalancedGroup = Pick<
   "leaderAddress" | "request" | "successors"
 >;
 
-/** Dependencies of {@linkcode LeaderBalance}. */
 export interface LeaderBalanceOptions {
   readonly clock: Clock;
   /** Returns the groups that run on this host. */
@@ -46,15 +41,11 @@ export interface LeaderBalanceOptions {
 
 /** A host that was unreachable and is connected again. */
 interface ReturnedHost {
-  /**
-   * Time at which the local host stops handing over groups to the returned
-   * host.
-   */
+  /** When handovers to this host end. */
   readonly until: number;
   /**
-   * Groups that the host has led since its return. This class transfers none of
-   * them to the host again, because an operator may have moved the leadership
-   * to another host on purpose.
+   * Groups that the host has led since its return. They are not handed over
+   * again, because an operator may have moved them away on purpose.
    */
   readonly led: Set<BalancedGroup>;
   /**
@@ -69,10 +60,9 @@ interface ReturnedHost {
 }
 
 /**
- * Transfers the leadership of some groups to hosts that have returned. At other
- * times, the leaders stay where they are. Each host sees only its own groups.
- * If the hosts balanced all the time, they could pass the leadership of a group
- * around forever.
+ * Hands some groups over to hosts that have returned, and otherwise leaves
+ * leaders in place. Each host sees only its own groups, so continuous balancing
+ * might never converge.
  */
 export class LeaderBalance implements HostObserver {
   readonly #options: LeaderBalanceOptions;
@@ -116,8 +106,7 @@ export class LeaderBalance implements HostObserver {
     const now = this.#options.clock.now();
     for (const [address, host] of this.#returned) {
       if (now >= host.until) this.#returned.delete(address);
-      // For a short time after a crash, other members still report the host as
-      // the leader of its groups. Wait until they know better.
+      // Just after a crash, the host is still believed to lead its groups.
       else if (now >= host.until - RETURN_MS + STEP_MS) {
         this.#handOver(address, host);
       }
@@ -126,9 +115,8 @@ export class LeaderBalance implements HostObserver {
   }
 
   /**
-   * Transfers the leadership of some groups to the returned host `to`. Does
-   * this only if the local host leads at least two groups more than `to` has
-   * led since its return.
+   * Hands groups over if this host leads at least two more than `to` has led
+   * since its return.
    */
   #handOver(to: string, host: ReturnedHost): void {
     const groups = this.#options.groups();
@@ -139,12 +127,10 @@ export class LeaderBalance implements HostObserver {
     const others = groups.filter(({ leaderAddress }) => leaderAddress === to);
     for (const group of others) host.led.add(group);
     if (this.#options.clock.now() < host.retryAt) return;
-    // If the host no longer leads most of these groups, it may be stopping, or
-    // an operator may be moving its leaderships to other hosts. In both cases,
-    // do not transfer further groups to this host.
+    // A host that has lost most of these groups is probably stopping, or being
+    // drained by an operator.
     if (others.length < host.led.size / 2) return;
-    // Count only groups that run on both hosts. Then both hosts agree on which
-    // host leads more groups.
+    // Count only shared groups, so that both hosts agree on who leads more.
     const own = groups.flatMap((group) => {
       if (host.led.has(group)) return [];
       const successor = group.successors().find((one) => one.address === to);
@@ -152,8 +138,8 @@ export class LeaderBalance implements HostObserver {
     });
     const surplus = Math.floor((own.length - host.led.size) / 2);
     if (surplus <= 0) return;
-    // Each failed transfer blocks the writes of a group for some time. So after
-    // a failure, try only one group.
+    // A failed transfer blocks a group's writes, so after one, try just one
+    // group at a time.
     const most = host.pauseMs > 0
       ? 1
       : Math.max(1, Math.floor(own.length * MAX_SHARE));

@@ -78,7 +78,6 @@ import type {
 import type { GroupHost, RaftGroup } from "./raft_group.ts";
 import { backupOf, type GroupBackup } from "./snapshots/backup.ts";
 
-/** Dependencies of {@linkcode LocalGroup}. */
 export interface LocalGroupOptions<C, R, Q, A> {
   readonly member: Member<C, R, Q, A>;
   readonly host: GroupHost;
@@ -90,9 +89,8 @@ export interface LocalGroupOptions<C, R, Q, A> {
 }
 
 /**
- * A group whose member runs in this process. It checks the options of each
- * call, adds a deadline, and passes the call to the part of the member that
- * settles the promise. Every failure is reported as a rejection.
+ * Validates the options of each call, sets its deadline, and delegates it to a
+ * component of the member. Asynchronous methods reject instead of throwing.
  */
 export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   readonly commands: Methods<C, CommandOptions>;
@@ -358,7 +356,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     const { engine, member: { memberships } } = this.#options;
     checkOptions("Cannot change the membership", options, MEMBERSHIP_OPTIONS);
     checkMembershipChange(change, (address) => engine.checkAddress(address));
-    // The caller may change its objects while this member waits for the leader.
+    // Copy the arguments, which the caller may mutate during the wait.
     const [copy, own] = [structuredClone(change), { ...options }];
     return await this.#changeWith(
       this.#wait(options),
@@ -411,9 +409,9 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   }
 
   /**
-   * Runs a membership change. This member checks the change against its own
-   * configuration, so it first applies the newest configuration. A leader does
-   * this too, because the group may already have a newer leader.
+   * Runs a membership change after a read barrier, because it is validated
+   * against the local configuration. Even a leader needs the barrier, since it
+   * may have been deposed.
    */
   async #changeWith<T>(
     wait: ForwardableWait,
@@ -495,7 +493,6 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     };
   }
 
-  /** Validates a command and encodes it. */
   #encode(command: C): Uint8Array {
     this.#assertServes("propose", "notAppended");
     return this.#member.runner.encode(command);
@@ -543,7 +540,6 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     );
   }
 
-  /** @throws {TypeError | RangeError} If an option is wrong. */
   #wait(
     { forward, onAppended, signal, timeoutMs }: ProposeOptions,
   ): ProposalWait {

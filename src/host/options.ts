@@ -84,9 +84,8 @@ export interface RaftHostOptions {
      */
     readonly tickMs?: number | undefined;
     /**
-     * Whether this host transfers the leadership of some of its groups to hosts
-     * that have restarted. So after a rolling restart, all hosts lead some
-     * groups again.
+     * Whether this host hands some of its groups over to hosts that have
+     * restarted, so that leaders are spread out again after a rolling restart.
      *
      * @default {true}
      */
@@ -96,8 +95,8 @@ export interface RaftHostOptions {
   readonly recovery?: {
     /**
      * Set this if the address of this host or of another member has changed
-     * since the last start. Then `address` replaces the stored address of this
-     * host. The addresses in `members` of {@linkcode GroupOptions} replace
+     * since the last start. `address` then replaces the stored address of this
+     * host, and the addresses in `members` of {@linkcode GroupOptions} replace
      * those of the other members.
      *
      * The group records the new addresses in its log, so the next start does
@@ -282,7 +281,7 @@ export interface GroupOptions<C, R, Q, A, E = C> {
      * The history is in memory, and grows as needed.
      *
      * While a reader has not yet received them, the history may exceed both
-     * limits by the entries that the member has applied in one go. So a single
+     * limits by the entries that the member has applied in one go, so a single
      * large entry or batch causes no gap.
      *
      * @default {4 MiB}
@@ -295,10 +294,9 @@ export interface GroupOptions<C, R, Q, A, E = C> {
      * The member takes a snapshot after it has applied this many entries since
      * the last snapshot (thesis §5.1.2). A restart replays these entries.
      *
-     * If the last snapshot is larger than 4 MiB, the new entries must also have
-     * at least the size of that snapshot. Otherwise, the member would write
-     * a large state again after few changes. With such a large state, a restart
-     * can replay more entries than this number.
+     * If the last snapshot is larger than 4 MiB, the new entries must also add
+     * up to its size, so that a large state is not rewritten after a few
+     * changes. A restart may then replay more entries than this.
      *
      * @default {100_000}
      */
@@ -361,11 +359,10 @@ export interface GroupOptions<C, R, Q, A, E = C> {
   /** Options for a start after a move or an incident. */
   readonly recovery?: {
     /**
-     * Starts a member that has stopped with `diverged`, after you have removed
-     * the cause. Every storage remembers that verdict, and without this option
-     * the start rejects with `diverged`. The value is the `index` of that
-     * error, a log index. So the option has no effect on a later verdict, and
-     * can stay set.
+     * Starts a member that has stopped with `diverged`, after you have fixed
+     * the cause. The divergence is stored, so without this option the start
+     * rejects with `diverged`. Pass the `index` of that error. The option does
+     * not affect a later divergence, and can stay set.
      *
      * The member computes its state again from its snapshot and its log. It
      * votes and stores entries, but it is not `ready` and rejects calls with
@@ -417,10 +414,9 @@ export interface ProposeOptions extends WaitOptions {
    * If a follower forwards the command, it calls the function when the leader's
    * response arrives, or at the latest when it applies the command.
    *
-   * If the function throws an error, the proposal rejects with this error,
-   * after the command was applied or has failed. The proposal does not wait for
-   * an asynchronous function. It ignores errors of this function that occur after
-   * the proposal has settled.
+   * If the function throws, the proposal rejects with that error once the
+   * command has been applied or has failed. An asynchronous function is not
+   * awaited, and its errors are ignored once the proposal has settled.
    */
   readonly onAppended?:
     | ((entry: { readonly index: LogIndex; readonly term: Term }) => void)
@@ -455,9 +451,9 @@ export interface ReadOptions extends WaitOptions {
   readonly forward?: boolean | undefined;
   /**
    * The read waits until this member has applied the entry with this log index,
-   * for example the `index` of a write or of an event on another member. So even
-   * a `stale` read includes that write. If the deadline passes first, the read
-   * rejects with `timeout`.
+   * for example the `index` of a write or of an event on another member, so
+   * even a `stale` read includes that write. If the deadline passes first, the
+   * read rejects with `timeout`.
    *
    * @default {0}
    */
@@ -486,8 +482,8 @@ export interface FeedItem<E> {
   /** The reader's own copy of the event. */
   readonly event: E;
   /**
-   * Pass this as `after` to continue with the next event. It is a short text of
-   * digits and `-`, so it can be the `id` of a server-sent event.
+   * Pass this as `after` to resume with the next event. It consists of digits
+   * and `-`, so it can serve as the `id` of a server-sent event.
    */
   readonly cursor: string;
 }
@@ -515,10 +511,7 @@ export interface Committed<R> {
   readonly term: Term;
 }
 
-/**
- * When to take snapshots, and how many entries stay in the log although the
- * newest snapshot contains them.
- */
+/** When to take snapshots, and how many entries compaction keeps. */
 export interface SnapshotSettings {
   readonly entries: number;
   readonly bytes: number;
@@ -537,7 +530,7 @@ export interface FirstOptions {
   readonly join: boolean;
 }
 
-/** The hosts that a host without data and without an id asks. */
+/** The hosts that discovery contacts first. */
 export type Seeds = readonly InitialMember[] | DnsMembers;
 
 /** The settings of a member whose id may still be unknown. */

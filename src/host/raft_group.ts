@@ -92,9 +92,10 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * has applied it. The command takes effect exactly once, even if the leader
    * fails during the call.
    *
-   * The call rejects with a `HandlerError` if the handler throws, and nothing has
-   * changed then. It rejects with a `RaftError` as {@linkcode Session.propose}
-   * does, or with `unknownCommand` or `outdated` during an upgrade.
+   * The call rejects with a `HandlerError` if the handler throws, in which case
+   * nothing has changed. It rejects with a `RaftError` as
+   * {@linkcode Session.propose} does, or with `unknownCommand` or `outdated`
+   * during an upgrade.
    */
   readonly commands: Methods<C, CommandOptions>;
 
@@ -112,9 +113,9 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * replaced its entry. A member that is not the leader forwards the command to
    * the leader.
    *
-   * Commands that wait at the same time are usually applied in the order of the
-   * calls. A new leader or a slow connection can change their order. If the order
-   * matters, await each call before the next one.
+   * Concurrent commands are usually applied in call order, but a failover or a
+   * slow connection can reorder them. If the order matters, await each call
+   * before making the next.
    *
    * The `outcome` of every rejection tells what happened to the command:
    * - `notAppended`: this attempt will never be applied. Propose it again.
@@ -218,11 +219,11 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   session(client: string): Session<C, R>;
 
   /**
-   * Ends all sessions of a client. The group drops the results of the client,
-   * which frees memory on all members. It refuses further commands with this
-   * name, also retries, with `sessionExpired`, for as long as it remembers the
-   * name (see `maxRetiredClients`). No command is ever applied twice. Use this
-   * for a client that is gone. To continue, a client needs a new name.
+   * Ends all sessions of a client that is gone, and frees its cached results on
+   * every member. Further commands under this name, including retries, fail
+   * with `sessionExpired` for as long as the group remembers the name (see
+   * `maxRetiredClients`). No command is ever applied twice. To continue, the
+   * client needs a new name.
    *
    * Resolves when this member has cleared the client. You can safely retry the
    * call.
@@ -239,10 +240,9 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   status(): GroupStatus;
 
   /**
-   * Returns the events of this member. Every iteration starts with the current
-   * role, leader and membership. Then it yields each change in order. It ends
-   * after `stopped` or when the signal aborts. If a reader is too slow, it gets
-   * an event `dropped` with the number of lost events.
+   * Yields the current role, leader and membership, followed by each change in
+   * order, until `stopped` or until the signal aborts. A reader that falls
+   * behind gets a `dropped` event with the number of events it missed.
    */
   events(
     options?: { readonly signal?: AbortSignal | undefined },
@@ -261,11 +261,10 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * aborts, and `work` has to end soon. If the member leads again, `work` is
    * called again, but only after the previous call has ended.
    *
-   * A leader that has lost contact with the other members notices this only
-   * after some time. The next leader may start before that, so `work` may
-   * briefly run on two members. If this can do harm, pass `term` to the system
-   * that `work` changes. This system must refuse a term that is lower than the
-   * highest one that it has received.
+   * A partitioned leader takes a while to notice that it has been replaced, so
+   * `work` may briefly run on two members. If that can do harm, use `term` as a
+   * fencing token: the system that `work` changes must refuse any term below
+   * the highest it has seen.
    *
    * Resolves when the member stops or `options.signal` aborts, after `work` has
    * ended. If `work` throws while the member leads, the call rejects with that
@@ -328,11 +327,9 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * to remove them: retry the same call, with a corrected address if
    * necessary.
    *
-   * While new voters receive the log, their change waits. Another change can
-   * replace the waiting one, for example to correct an address or to remove the
-   * new members. The other change must contain the id of every new voter of the
-   * waiting change. The call that requested the waiting change then rejects with
-   * `conflict`.
+   * A change that is waiting for new voters can be replaced by one that names
+   * all of them, for example to correct an address or to remove them. The
+   * replaced call rejects with `conflict`.
    *
    * A leader that removes itself transfers its leadership first. The id of a
    * removed member can never be used again. The removed member stops with code
@@ -393,11 +390,10 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   drain(): void;
 
   /**
-   * Shuts this member down gracefully. New proposals are rejected. The member
-   * first waits for pending proposals and then transfers the leadership. Each
-   * of these two steps takes about one election timeout at most. At the end the
-   * member settles all remaining calls, completes its writes and closes its
-   * state machine. Further calls return the same promise.
+   * Shuts this member down gracefully. It rejects new proposals, waits up to
+   * one election timeout for pending ones, and up to two more to transfer the
+   * leadership. Finally, it settles all remaining calls, completes its writes
+   * and closes its state machine. Further calls return the same promise.
    *
    * @throws {RaftError} `machineFailed` if `close` of the machine fails. The
    * member has stopped nevertheless.
@@ -417,10 +413,9 @@ export interface GroupHost {
   readonly address: string;
 
   /**
-   * Returns the events of this host. Every iteration starts with the repairs
-   * and the damage of the storage since this start, and with the current state
-   * of each connection. Then it yields each new event in order. It ends when the host
-   * stops or the signal aborts.
+   * Yields the storage repairs and damage found since startup and the current
+   * state of each connection, followed by each new event in order, until the
+   * host stops or the signal aborts.
    */
   events(
     options?: { readonly signal?: AbortSignal | undefined },

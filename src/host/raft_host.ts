@@ -173,7 +173,7 @@ export const RaftHost: {
   },
 };
 
-/** What a host is used for, if a program has not started it directly. */
+/** Internal options for hosts that the library starts itself. */
 export interface HostUse {
   /** The only group of a host of `startMember`. The host stops with it. */
   readonly onlyGroup?: StartSettings;
@@ -233,13 +233,12 @@ export class LocalHost implements RaftHost {
   readonly #tombstones: Tombstones;
   readonly #discovery: Discovery;
   /**
-   * The forwarded proposals that each group has received. The host keeps their
-   * request ids, because they must survive a stop and restart of the group.
+   * Kept by the host, so that deduplication survives the restart of a group.
    */
   readonly #receivedRequests = new Map<GroupId, ReceivedRequests>();
   /** One entry for each group that is starting, running or stopping. */
   readonly #groups = new Map<GroupId, Occupant>();
-  /** The members in `#groups`, as programs use them. */
+  /** The public handles of the members in `#groups`. */
   readonly #members = new Map<GroupId, AnyGroup>();
   #stopping: Promise<void> | null = null;
 
@@ -334,7 +333,7 @@ export class LocalHost implements RaftHost {
       const own = { deployment, address, clientAddress, storageId };
       await transport.start(own, engine.ownership.guard(opened, transport));
     } catch (error) {
-      // Ignore a second failure. The caller must get the first one.
+      // Do not mask the original error.
       await host.stop().catch(() => {});
       throw explainAddress(error, { address, given: options.address });
     }
@@ -491,7 +490,7 @@ export class LocalHost implements RaftHost {
       this.#discovery.watch(given, member);
       return local;
     } catch (error) {
-      // Ignore a second failure. The caller must get the first one.
+      // Do not mask the original error.
       await closeMachine(runner, this.#engine.clock).catch(() => {});
       throw error;
     } finally {
@@ -513,8 +512,8 @@ export class LocalHost implements RaftHost {
         // even if deleting the data fails.
         await this.#tombstones.add(group, stored.id);
       }
-      // If the storage cannot delete all data now, the group stays in the list
-      // of groups. But its loaded data is no longer valid.
+      // If the deletion fails, the group stays listed, but its loaded data is
+      // stale.
       if (this.#stored.delete(group)) this.#stopped.add(group);
       await this.#options.storage.destroyGroup(group);
       this.#stopped.delete(group);
@@ -593,10 +592,9 @@ export class LocalHost implements RaftHost {
   }
 
   /**
-   * Reserves a group, so that no other call starts or destroys it. If a stopped
-   * member of the group is still finishing its work, waits for it first.
-   * Otherwise, reserves the group synchronously. Returns a function that ends
-   * the reservation. `stop` waits for this, but at most 5 seconds.
+   * Locks a group against concurrent starts and destruction, and returns the
+   * unlock function. Locks synchronously, unless a stopped member is still
+   * cleaning up. `stop` waits up to 5 seconds for the unlock.
    *
    * @param starting The machine of a start. If the start takes longer, `stop`
    * closes the machine, because the directory is unlocked afterwards.
@@ -726,8 +724,7 @@ export class LocalHost implements RaftHost {
     }
     const { group } = member;
     this.#engine.add(member);
-    // Forget the data that was loaded for this start. It would soon be
-    // outdated, and its log entries would stay in memory.
+    // The loaded data would go stale, and pin its entries in memory.
     this.#stored.delete(group);
     this.#groups.set(group, member);
     this.#stopped.delete(group);

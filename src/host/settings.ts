@@ -77,10 +77,8 @@ export interface CheckedGroupOptions extends Omit<AnyGroupOptions, "machine"> {
   readonly recovery: WithDefaults<GroupRecovery>;
 }
 
-/** Maximum length of a name or an address. */
 const MAX_NAME_LENGTH = 256;
 
-/** A name or an address. */
 export const NAME: z.ZodMiniString<string> = utf8Text(MAX_NAME_LENGTH);
 
 export const CLOCK: z.ZodMiniType<Clock, Clock> = withMethods<Clock>(
@@ -306,9 +304,8 @@ export function checkGroupId(action: string, group: GroupId): void {
 const usedMachines = new WeakSet<object>();
 
 /**
- * Starts a member with a machine. Refuses a machine in memory that was used
- * before: it already has a state, and the new member would apply the log to
- * this state.
+ * Guards against reusing an in-memory machine, which would apply the log on top
+ * of its old state.
  *
  * @throws {TypeError} If the machine is in use or was used before, and has no
  * `appliedIndex`.
@@ -510,11 +507,10 @@ function sizeLimits(
 const MAX_CLOCK_DRIFT = 0.1;
 
 /**
- * Returns the length of a lease in milliseconds: how long a leader may rely on
- * a follower's promise not to vote. The promise lasts for `electionTicks` ticks
- * of the follower. These ticks can take almost two ticks less than usual if the
- * first one is late and the others are on time. So the lease is two ticks
- * shorter than the promise (H95).
+ * Returns how long a leader may rely on a follower's promise not to vote. The
+ * promise lasts `electionTicks` ticks, which can pass almost two ticks early if
+ * the first is late and the rest are on time, so the lease is two ticks shorter
+ * (H95).
  */
 function leaseMs(
   { checkQuorum, electionTicks, leaseReads }: Checked<GroupTuning>,

@@ -8,9 +8,8 @@
  * member could then vote twice in a term, or help to elect a leader that lacks
  * committed entries (H80).
  *
- * The same log contains the verdicts on members whose state was wrong, and the
- * storages of the other workers, so every storage keeps them without knowing
- * about them.
+ * The same log records divergences and the storages of the other workers, so
+ * storage backends need no special support for any of them.
  *
  * @module
  */
@@ -48,8 +47,8 @@ const NO_VERDICT: Divergence = { index: 0, message: null };
 /**
  * The tombstones of one host, stored in the log of {@linkcode TOMBSTONE_GROUP}.
  * Each entry is a command that holds the CBOR array `[group, id]`. An entry
- * with id 0 voids all earlier tombstones of the group. An entry with a verdict
- * replaces the group's earlier verdict. When most of the log is void, it is
+ * with id 0 voids all earlier tombstones of the group. A divergence record
+ * replaces the group's previous one. When most of the log is void, it is
  * rewritten from index 1.
  */
 export class Tombstones {
@@ -138,10 +137,10 @@ export class Tombstones {
   }
 
   /**
-   * Returns the verdict on a member that is about to start.
+   * Returns the divergence record of a member that is about to start.
    *
-   * @param isNew True if the storage has no data of the group. An earlier verdict
-   * was then about other data.
+   * @param isNew True if the storage has no data of the group, which voids an
+   * earlier record.
    * @throws {RaftError} `diverged` if the member must not start.
    */
   async verdictOn(
@@ -160,8 +159,8 @@ export class Tombstones {
     const snapshot = { index: 0, term: 0, conf: EMPTY_CONF };
     const create = this.#lastIndex === null ? { id: 1, snapshot } : undefined;
     const last = this.#lastIndex ?? 0;
-    // Do not rewrite the log during another write. The record of that write is
-    // not in memory yet and would be lost.
+    // A rewrite would lose the record of a concurrent write, which is not in
+    // memory yet.
     const isVoid = this.#writing === 0 &&
       last >= 2 * (this.#count + this.#verdicts.size) + MAX_VOID_COUNT;
     const kept = isVoid ? this.#all() : [];

@@ -154,7 +154,9 @@ class Trial {
   }
 }
 
-/** Asserts that there is only the given event, with the facts in its message. */
+/**
+ * Asserts that this is the only event, and that its message has these facts.
+ */
 function assertEvent(
   events: Trial["events"],
   expected: object,
@@ -309,7 +311,7 @@ describe("runAutopilot() when a voter is gone", () => {
       assertEquals((await trial.voters()).length, 3);
     }));
 
-  it("retries a change that fails, without waiting for the set time again", () =>
+  it("retries a failed change without waiting for `goneMs` again", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world);
       const { id } = await trial.follower();
@@ -407,7 +409,7 @@ describe("runAutopilot() with standbys", () => {
 });
 
 describe("runAutopilot() when it cannot know how long a member is gone", () => {
-  it("measures the time again from the start on a new leader", () =>
+  it("restarts the measurement on a new leader", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world);
       const { id } = await trial.follower();
@@ -423,7 +425,7 @@ describe("runAutopilot() when it cannot know how long a member is gone", () => {
     }));
 
   for (const clock of ["runs on", "stands still"] as const) {
-    it(`measures the time again from the start after a suspension during which the monotonic clock ${clock}`, () =>
+    it(`restarts the measurement after a suspension during which the monotonic clock ${clock}`, () =>
       withWorld(4, async (world) => {
         const trial = await Trial.start(world);
         const { id } = await trial.follower();

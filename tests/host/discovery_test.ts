@@ -83,7 +83,7 @@ async function assertWaits(world: World, host: number, ...parts: string[]) {
   for (const part of parts) assertStringIncludes(waiting.reason, part);
 }
 
-/** Loses the messages of Raft for which `isLost` returns true. */
+/** Drops the Raft messages that match `isLost`. */
 function lose(world: World, isLost: (message: Message) => boolean): void {
   world.network.drop = ({ envelopes }) =>
     envelopes.some((one) => isForMember(one) && isLost(one.message));
@@ -104,7 +104,7 @@ function linesOf(world: World, member: TestGroup): Promise<string[]> {
 }
 
 describe("Hosts without data and without ids", () => {
-  it("bootstrap when all are there, whatever the order of their lists", () =>
+  it("bootstrap once all are up, whatever the order of their lists", () =>
     withWorld(3, async (world) => {
       const early = [
         start(world, 3, { members: listOf(3, 1, 2) }),
@@ -127,7 +127,7 @@ describe("Hosts without data and without ids", () => {
       await assertWaits(world, 3, `"${addressOf(1)}" has other`);
     }));
 
-  it("adopt the numbers of a host that has the option `id`", () =>
+  it("adopt the numbering of a host that has the `id` option", () =>
     withWorld(3, async (world) => {
       const starts = [
         start(world, 1),
@@ -151,7 +151,7 @@ describe("Hosts without data and without ids", () => {
       await assertWaits(world, 1, "no host in `members` has a group");
     }));
 
-  it("join without being listed only with `join`", () =>
+  it("need `join` to join if they are not listed", () =>
     withWorld(2, async (world) => {
       const members = listOf(1);
       await world.leader([await world.value(start(world, 1, { members }))]);
@@ -186,7 +186,7 @@ describe("Hosts without data and without ids", () => {
       assertEquals((await world.value(start(world, 4, { members }))).id, 4);
     }));
 
-  it("keep one id although responses get lost", () =>
+  it("keep the same id when responses are lost", () =>
     withWorld(4, async (world) => {
       const { leader } = await cluster(world);
       let lost = 0;
@@ -266,7 +266,7 @@ describe("A host without an id", () => {
       await world.leader(await started(world, ...starts));
     }));
 
-  it("replaces its old self after it has lost its disk", () =>
+  it("replaces its former member after losing its disk", () =>
     withWorld(3, async (world) => {
       await cluster(world);
       await wipe(world, 2);
@@ -276,7 +276,7 @@ describe("A host without an id", () => {
       assertEquals(member.status().conf.removedAddresses, undefined);
     }));
 
-  it("is not ready after it has lost its disk until the group can spare another voter", () =>
+  it("stays unready after losing its disk until the group can spare another voter", () =>
     withWorld(3, async (world) => {
       await cluster(world);
       for (const host of [1, 2, 3, 1]) {
@@ -393,7 +393,7 @@ describe("A host without an id", () => {
       await assertWaits(world, 4, "was removed from the group");
     }));
 
-  it("keeps the role of its old self, also in a group with a witness", () =>
+  it("inherits its former member's role, even in a group with a witness", () =>
     withWorld(4, async (world) => {
       const first = await world.value(start(world, 1, { members: listOf(1) }));
       await world.leader([first]);
@@ -522,7 +522,7 @@ describe("Hosts behind a DNS name", () => {
           ...hosts.map((it) => start(world, it, { members: DNS })),
         );
       world.network.names.set(DNS.dns, listOf(1, 2, 3));
-      // Only member 1 gets as far as to vote, for itself.
+      // Only member 1 gets to vote, for itself.
       lose(
         world,
         ({ from, type }) =>

@@ -93,8 +93,8 @@ class Deployment {
 }
 
 /**
- * Writes lines one by one until there are no more faults. Repeats each line
- * until it is applied.
+ * Writes lines one by one until the faults end, retrying each until it is
+ * applied.
  */
 async function client(
   deployment: Deployment,

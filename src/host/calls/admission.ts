@@ -23,7 +23,7 @@ export interface Newcomer {
 
 export const NEWCOMER: CallShape<Newcomer> = { address: z.string() };
 
-/** The place of a new member in its group. */
+/** The id of a newly admitted member, and the group's membership. */
 export interface Admission {
   /** Id of the new member. */
   readonly id: MemberId;

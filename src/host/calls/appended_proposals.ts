@@ -36,7 +36,6 @@ export class AppendedProposals<R> {
     this.#waiters.set(proposal.index, proposal);
   }
 
-  /** Removes a proposal that was added before. */
   remove(proposal: Proposal<R>): void {
     const { index, nextWaiter } = proposal;
     this.#bytes -= proposal.bytes;

@@ -15,13 +15,12 @@ import { Proposals } from "./proposals.ts";
 import { Reads } from "./reads.ts";
 import { Transfers } from "./transfers.ts";
 
-/** What the comparison of states needs of {@linkcode Calls}. */
+/** The subset of {@linkcode Calls} that `StateChecks` uses. */
 export type OwnCalls = Pick<
   Calls<unknown, unknown, unknown>,
   "proposeControlEntry" | "rejectAll"
 >;
 
-/** The calls of one member, by their kind. */
 export class Calls<R, Q, A> {
   readonly proposals: Proposals<R>;
   readonly reads: Reads<Q, A>;
@@ -37,20 +36,15 @@ export class Calls<R, Q, A> {
     this.memberships = new Memberships(context, this.proposals);
   }
 
-  /** Number of unsettled promises. */
   get pendingCount(): number {
     return this.proposals.pendingCount + this.reads.pendingCount +
       this.transfers.pendingCount + this.memberships.pendingCount;
   }
 
-  /**
-   * Proposes an entry of the member itself, for which nobody waits. The entry may
-   * be lost.
-   */
+  /** Fire and forget: the entry may be lost. */
   proposeControlEntry(entry: ControlEntry): void {
     const { clock, isStopped, settings } = this.#context;
-    // A member can stop in the middle of a turn. The remaining steps of the
-    // turn still run.
+    // A turn runs to its end even if the member stops halfway.
     if (isStopped) return;
     const deadline = clock.now() + settings.timeoutMs;
     const wait = { deadline, forward: true, signal: undefined };

@@ -1,8 +1,8 @@
 /**
- * Requests with proposals that a member has forwarded to the leader, until the
- * member knows whether and where the leader has appended them.
+ * Tracks forwarded proposals until the member knows whether, and at which
+ * index, the leader appended them.
  *
- * It learns this from whatever comes first:
+ * It learns this from whichever comes first:
  *
  * - the leader's response;
  * - the first entry of the request, which contains the request id;
@@ -17,8 +17,8 @@ import type { EntryId, LogIndex, MemberId, Term } from "../../core/types.ts";
 import { type Proposal, RESEND_MS } from "./proposal.ts";
 
 /**
- * Milliseconds to wait for a request after the connection to its leader was lost
- * or a snapshot may have covered its entry. The response may still be on the way.
+ * Grace period for a response that may still be in flight after the leader's
+ * connection was lost, or a snapshot may have covered the entry.
  */
 const LAST_RESPONSE_MS = 500;
 
@@ -34,23 +34,20 @@ interface Sent {
 
 /** Proposals that were sent to the leader in one message. */
 interface Request<R> extends Sent {
-  /**
-   * Some may have been settled or sent again since, so users must check the stage
-   * of each proposal.
-   */
+  /** Check each one's stage: it may have been settled or resent since. */
   readonly proposals: readonly Proposal<R>[];
   /** Time of the first tick after the request was sent. */
   sentAt: number | null;
   /** Time at which the member stops waiting. `null` while all is well. */
   giveUpAt: number | null;
   /**
-   * True if the member has skipped entries that may contain the request id. That
-   * it has not seen the id then proves nothing.
+   * True if the member skipped entries that may carry the request id, in which
+   * case not having seen the id proves nothing.
    */
   mayBeSkipped: boolean;
 }
 
-/** The forwarded requests whose fate is not known yet, by request id. */
+/** Forwarded requests whose outcome is not known yet, by request id. */
 export class ForwardedRequests<R> {
   readonly #requests = new Map<number, Request<R>>();
 
@@ -110,8 +107,8 @@ export class ForwardedRequests<R> {
   }
 
   /**
-   * Called if this member does not get to see the commands up to `last`, because
-   * it has installed a snapshot or is a witness.
+   * Called when this member will never see the commands up to `last`, because
+   * it installed a snapshot or is a witness.
    */
   skipped(last: EntryId): void {
     for (const request of this.#requests.values()) {
@@ -122,10 +119,8 @@ export class ForwardedRequests<R> {
   }
 
   /**
-   * Called when the connection to a member was lost. If the process of this
-   * member has ended, no response will arrive, and the next call of
-   * {@linkcode takeOverdue} returns the proposals that were sent to the member.
-   * Otherwise, it returns them after `LAST_RESPONSE_MS`.
+   * Makes the requests sent to `peer` overdue: immediately if its process has
+   * ended, and otherwise after `LAST_RESPONSE_MS`.
    */
   peerLost(peer: MemberId, now: number, hasEnded: boolean): void {
     const giveUpAt = hasEnded ? now : now + LAST_RESPONSE_MS;
@@ -136,8 +131,8 @@ export class ForwardedRequests<R> {
   }
 
   /**
-   * Returns the proposals whose fate is still unknown after their time has run
-   * out. Some may be returned twice.
+   * Returns the proposals whose response is overdue. Some may be returned
+   * twice.
    */
   takeOverdue(now: number): Proposal<R>[] {
     const overdue: Proposal<R>[] = [];

@@ -208,7 +208,6 @@ export function planOf(
   };
 }
 
-/** Returns true if a configuration contains a member in any role. */
 export function isMember(conf: ConfState, id: MemberId): boolean {
   const { voters, votersOutgoing, learners, learnersNext } = conf;
   return [voters, votersOutgoing, learners, learnersNext].some((part) =>
@@ -216,7 +215,6 @@ export function isMember(conf: ConfState, id: MemberId): boolean {
   );
 }
 
-/** Returns the address of a member in a configuration. */
 export function addressOf(
   conf: ConfState,
   memberId: MemberId,
@@ -269,7 +267,6 @@ const MISFITS: Readonly<Record<ConfMisfit, string>> = {
   otherStorage: "another data directory is registered for a member",
 };
 
-/** Describes why a change of `conf` is invalid. */
 export function whyInvalid(conf: ConfState, change: ConfChange): string {
   const result = tryChange(conf, change);
   if (typeof result === "string") return MISFITS[result];

@@ -40,9 +40,8 @@ import { isTransient } from "./proposal_errors.ts";
 import type { Proposals } from "./proposals.ts";
 
 /**
- * Milliseconds to wait for the leader's response before a forwarded proposal is
- * sent again. The leader accepts only one of these attempts, because all of
- * them require the same version of the configuration.
+ * How long to wait for the leader's response before resending. All attempts
+ * expect the same configuration version, so at most one succeeds.
  */
 const RESPONSE_MS = 500;
 
@@ -69,10 +68,9 @@ type Stage =
   | "confirming";
 
 /**
- * A proposed log entry that has not taken effect yet. It can take effect only
- * while the configuration has the given `version`. Therefore the entry takes
- * effect at most once, even if it is sent several times. It never takes effect
- * after another change.
+ * A proposed entry that has not taken effect yet. It is conditional on the
+ * configuration's `version`, so it takes effect at most once, however often it
+ * is resent, and never after another change.
  */
 interface Proposed {
   readonly change: ConfChange;
@@ -82,10 +80,7 @@ interface Proposed {
    * - `final`: the entry makes the requested change.
    */
   readonly kind: "learners" | "final";
-  /**
-   * Identifies the newest attempt. The response contains the same number. 0
-   * after this response has arrived.
-   */
+  /** Identifies the latest attempt; 0 once its response has arrived. */
   requestId: number;
   /** Number of attempts that were not refused. One of them may take effect. */
   attempts: number;
@@ -155,7 +150,6 @@ export class Memberships {
     });
   }
 
-  /** Number of unsettled promises. */
   get pendingCount(): number {
     return this.#calls.count;
   }
@@ -208,10 +202,9 @@ export class Memberships {
   }
 
   /**
-   * Called when a snapshot has replaced a part of the log. That part may have
-   * contained an entry of the change. The call succeeds if the snapshot's
-   * configuration contains the change. Otherwise it is unknown whether the
-   * `final` entry took effect, so the call fails.
+   * A snapshot may cover the entry of the change. The call succeeds if the
+   * snapshot's configuration includes the change. Otherwise, the outcome of a
+   * `final` entry is unknown and the call fails.
    */
   installed({ conf, index }: SnapshotMeta): void {
     const running = this.#running;
@@ -230,7 +223,7 @@ export class Memberships {
   responded({ outcome, requestId }: ForwardResponse): void {
     const running = this.#running;
     if (running?.proposed?.requestId !== requestId) return;
-    // The network may deliver the response twice. Ignore the second copy.
+    // Ignore a duplicate of this response.
     running.proposed.requestId = 0;
     this.#concluded(running, running.proposed, outcome);
   }
@@ -323,16 +316,14 @@ export class Memberships {
     const { conf } = core;
     const { learners, newVoters, options, steps } = running.plan;
     if (running.stage === "waiting") {
-      // If all these members are already removed, the call succeeds. The caller
-      // may have retried it after a timeout.
+      // Removal is idempotent, so that the caller can retry after a timeout.
       const isDone = steps.length > 0 &&
         steps.every(({ id, type }) =>
           type === "remove" && conf.removed.includes(id)
         );
       if (isDone) return this.#done(conf, core.appliedIndex);
       if (this.#refuses(running)) return;
-      // Add a learner again if the configuration does not contain the requested
-      // address. An earlier change may have added it with a wrong address.
+      // Re-add a learner that an earlier change added with a wrong address.
       const missing = learners.filter(({ id, address }) =>
         !conf.learners.includes(id) || addressOf(conf, id) !== address
       );
@@ -361,8 +352,7 @@ export class Memberships {
     { steps }: ConfChange,
     { conf, index }: MembershipOutcome,
   ): void {
-    // Ignore changes that only register the storage ids of members. The
-    // leader makes them without a request.
+    // The leader registers storage ids on its own, which is no conflict.
     const isRegistration = steps.length > 0 &&
       steps.every(({ type }) => type === "register");
     if (isRegistration) return;
@@ -445,9 +435,8 @@ export class Memberships {
   }
 
   /**
-   * Called when a leader refused a proposal. If the reason will probably
-   * disappear, for example after an election, the next tick tries again.
-   * Otherwise rejects the call.
+   * Rejects the call, unless the leader's refusal is transient, in which case
+   * the next tick retries.
    */
   #dropped({ change }: Proposed, reason: DropReason): void {
     const { conf } = this.#context.core;
@@ -478,7 +467,6 @@ export class Memberships {
     return plan.newVoters.filter((id) => !this.#context.core.isCaughtUp(id));
   }
 
-  /** Describes the new voters that have not caught up yet. */
   #describeLagging(running: Running): string {
     const { conf } = this.#context.core;
     return this.#lagging(running)
@@ -536,9 +524,8 @@ export class Memberships {
 }
 
 /**
- * Returns true if a later change names all new voters that the running change
- * waits for. The later change then replaces the running one. So a caller can
- * correct the address of a new voter. With a wrong address, that voter would
+ * A change replaces the running one if it names every new voter that is still
+ * awaited. This lets a caller correct a wrong address, at which the voter would
  * never catch up.
  */
 function replacesRunning(

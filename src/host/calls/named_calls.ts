@@ -1,6 +1,6 @@
 /**
- * Builds `commands` and `queries` of a group from its other methods, so they work
- * alike in this thread and through a worker.
+ * Builds a group's typed `commands` and `queries` on top of `session` and
+ * `read`, for both local groups and groups on worker threads.
  *
  * @module
  */
@@ -48,7 +48,6 @@ export type Methods<Call, Options> = {
     : never;
 };
 
-/** The methods of a group on which the named calls build. */
 interface Group {
   session(): Session<unknown, unknown>;
   read(query: unknown, options?: ReadOptions): Promise<unknown>;
@@ -59,16 +58,18 @@ const COMMAND_OPTIONS: CallShape<CommandOptions> = {
   session: z.unknown(),
 };
 
-/** The member that opened each session. A session proposes through that member. */
+/** The member that opened each session, and through which it proposes. */
 const owners = new WeakMap<object, Group>();
 
-/** Allows a new session as the option `session` of a member's commands. */
+/** Makes `session` valid as the `session` option of this member's commands. */
 export function ownedBy<S extends object>(group: Group, session: S): S {
   owners.set(session, group);
   return session;
 }
 
-/** Returns `commands` of a group. */
+/**
+ * Each method proposes through a session, so that it takes effect only once.
+ */
 export function commandsOf<C>(
   group: Group,
   names: CallNames | undefined,
@@ -95,7 +96,6 @@ export function commandsOf<C>(
   );
 }
 
-/** Returns `queries` of a group. */
 export function queriesOf<Q>(
   group: Group,
   names: CallNames | undefined,
@@ -106,7 +106,7 @@ export function queriesOf<Q>(
   );
 }
 
-/** Returns a method for each name, which passes its call to `send`. */
+/** Creates one method per name, each delegating to `send`. */
 export function methodsOf<Call, Options>(
   names: readonly string[] | undefined,
   send: (call: NamedCall, options?: Options) => Promise<unknown>,

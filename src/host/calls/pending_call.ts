@@ -1,7 +1,6 @@
 /**
- * Calls that wait for a result, and their options. Each call is settled exactly
- * once: by its result, an error, its deadline, its abort signal or the stop of
- * the member (H124).
+ * Pending calls and their options. Each call is settled exactly once: by a
+ * result, an error, its deadline, its abort signal or shutdown (H124).
  *
  * @module
  */
@@ -28,7 +27,7 @@ export type StopError = (outcome?: ProposalOutcome) => RaftError;
 
 /** The deadline and the abort signal of a call. */
 export interface Wait {
-  /** Time at which the wait ends, in milliseconds of the clock. */
+  /** Compared with `clock.now()`. */
   readonly deadline: number;
   /** Ends the wait early. The call then rejects with the signal's reason. */
   readonly signal: AbortSignal | undefined;
@@ -44,10 +43,10 @@ export interface ForwardableWait extends Wait {
 }
 
 /**
- * One call with the functions that settle its promise. Only
- * {@linkcode PendingCalls} may call these functions and change the other
- * fields. The fields are public because private fields would be too slow: a
- * member handles hundreds of thousands of proposals per second.
+ * A call and the functions that settle its promise. Only
+ * {@linkcode PendingCalls} may settle or modify it. The fields are public
+ * because private ones are too slow for hundreds of thousands of proposals per
+ * second.
  */
 export class PendingCall<T> {
   readonly deadline: number;
@@ -74,7 +73,6 @@ export class PendingCall<T> {
   }
 }
 
-/** Functions that {@linkcode PendingCalls} calls. */
 export interface PendingCallsOptions<Call> {
   /** Called for each call before its promise is settled. */
   readonly onSettled?: (call: Call) => void;
@@ -89,9 +87,9 @@ export interface PendingCallsOptions<Call> {
 export class PendingCalls<Call extends PendingCall<never>> {
   readonly #onSettled: ((call: Call) => void) | undefined;
   readonly #measured: PendingCallsOptions<Call>["measured"];
-  /** The list of calls. `#calls[i].position` is always `i`. */
+  /** Invariant: `#calls[i].position === i`. */
   readonly #calls: Call[] = [];
-  /** Every unsettled call has this deadline or a later one. */
+  /** A lower bound on the deadlines of all unsettled calls. */
   #earliestDeadline = Infinity;
 
   constructor({ measured, onSettled }: PendingCallsOptions<Call> = {}) {
@@ -99,7 +97,6 @@ export class PendingCalls<Call extends PendingCall<never>> {
     this.#measured = measured;
   }
 
-  /** Number of unsettled calls. */
   get count(): number {
     return this.#calls.length;
   }
@@ -137,7 +134,7 @@ export class PendingCalls<Call extends PendingCall<never>> {
     call.onError(error);
   }
 
-  /** Rejects a call that is not accepted. */
+  /** Rejects a call before it is added, and counts the failure. */
   refuse<T>(error: unknown): Promise<T> {
     this.#failed(error);
     return Promise.reject(error);
@@ -167,7 +164,7 @@ export class PendingCalls<Call extends PendingCall<never>> {
     for (const call of this) this.reject(call, errorOf(call));
   }
 
-  /** Iterates over all calls. The loop body may settle calls. */
+  /** Iterates over a copy, so that the loop body may settle calls. */
   [Symbol.iterator](): Iterator<Call> {
     return [...this.#calls].values();
   }
@@ -177,8 +174,7 @@ export class PendingCalls<Call extends PendingCall<never>> {
   }
 
   /**
-   * Removes a call from the list. The last call of the list moves to the free
-   * position.
+   * Removes a call in constant time, by moving the last one into its slot.
    *
    * @returns `false` if the call was already settled.
    */

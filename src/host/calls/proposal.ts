@@ -1,6 +1,5 @@
 /**
- * One proposal of a member with its stages, and how it reports its progress and
- * its result to the caller.
+ * A proposal, its stages, and the callbacks that report its progress.
  *
  * @module
  */
@@ -15,26 +14,21 @@ export const NO_BYTES: Uint8Array<ArrayBuffer> = new Uint8Array(0);
 export interface ProposalWait extends ForwardableWait {
   /** See {@linkcode ProposeOptions.onAppended}. */
   readonly onAppended?: ProposeOptions["onAppended"];
-  /**
-   * True if the limits on waiting proposals do not apply. Default: false.
-   */
+  /** Exempts the proposal from the limits on pending proposals. */
   readonly isUnlimited?: boolean;
   /**
-   * True if the group applies the command only once, even if its log contains
-   * several copies. The command is then sent again if its result does not
-   * arrive. Default: false.
+   * True if the group deduplicates the command, which makes it safe to resend
+   * when no result arrives.
    */
   readonly isRetryable?: boolean;
 }
 
 /**
- * Milliseconds to wait for the leader's response before a retryable command is
- * sent again. The wait doubles with each copy, which limits the number of
- * copies.
+ * How long a retryable command waits for the leader's response before it is
+ * resent. Doubles with each attempt, to limit the duplicates in the log.
  */
 export const RESEND_MS = 2_000;
 
-/** One unsettled command. */
 export class Proposal<R> extends PendingCall<Committed<R>> {
   /**
    * - `queued`: not sent yet. See `hasCopies`.
@@ -49,12 +43,9 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
   /** Size of the encoded command. Does not change when `data` is emptied. */
   readonly bytes: number;
   readonly forward: boolean;
-  /**
-   * If the leader does not respond for this many milliseconds, the command is
-   * sent again. `Infinity` if the command must not be sent twice.
-   */
+  /** The current resend delay; `Infinity` if resending is unsafe. */
   resendMs: number;
-  /** Proposals with lower numbers were added earlier. */
+  /** Increases in the order of the calls. */
   number = 0;
   /** True if the command was sent before and may be in a log. */
   hasCopies = false;
@@ -89,7 +80,7 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
   }
 }
 
-/** A live view of how far a proposal has come. */
+/** A live view of a proposal's progress. */
 export type ProposalProgress = Readonly<
   Pick<Proposal<never>, "index" | "stage">
 >;
@@ -108,10 +99,9 @@ export class AppendNotices {
   }
 
   /**
-   * Calls `onAppended` in a microtask, because the function may propose more
-   * commands. That is not possible while the member passes its queue to the
-   * core. If the proposal is settled after this call, `onAppended` still runs
-   * before the caller gets the result.
+   * Defers `onAppended` to a microtask, because it may propose, and flushing
+   * the queue is not reentrant. It still runs before the caller sees the
+   * result.
    */
   send({ index, term }: EntryId): void {
     queueMicrotask(() => {
@@ -128,10 +118,7 @@ export class AppendNotices {
     });
   }
 
-  /**
-   * Settles like `call`. But if `onAppended` has failed by then, rejects with
-   * its error.
-   */
+  /** Settles like `call`, unless `onAppended` has failed by then. */
   async settle<T>(call: Promise<T>): Promise<T> {
     await Promise.allSettled([call]);
     if (this.#failure !== undefined) throw this.#failure.error;

@@ -73,8 +73,8 @@ export function notLeader(leader: MemberId | null): RaftError {
 }
 
 /**
- * Returns the error for a forwarded proposal if neither the leader's response nor
- * the log has shown what became of it.
+ * For a forwarded proposal whose outcome neither a response nor the log has
+ * revealed.
  */
 export function noResponse(): RaftError {
   return new RaftError(

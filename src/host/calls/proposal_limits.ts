@@ -1,45 +1,37 @@
 /**
- * The limits on the proposals of a member: how many may wait, and how many go
- * into one chunk, which is one call of the core and at most one message.
+ * Limits on pending proposals and on the size of a chunk. A chunk is passed to
+ * the core in one call, and forwarded in one message.
  *
  * @module
  */
 import type { RaftError } from "../../contracts/errors.ts";
 import { notAppended } from "./proposal_errors.ts";
 
-/** Largest number of commands passed to the core in one call. */
 const MAX_CHUNK_COUNT = 1_024;
-/**
- * Largest total size of the commands passed to the core in one call. A single
- * command always fits.
- */
+/** A single command may exceed this. */
 const MAX_CHUNK_BYTES = 1 << 20;
 /**
- * Bytes that each command needs in a message in addition to its size. The
- * limit `maxMessageBytes` already leaves room for one command's head.
+ * Overhead per command in a message. `maxMessageBytes` already allows for the
+ * first command's.
  */
 const COMMAND_HEAD_BYTES = 5;
 /**
- * Largest number of bytes that a leader appends for one storage write. All
- * groups of a host share the write, so a large write of one group delays the
- * other groups. Commands that arrive during a write are added to the next one,
- * so the limit does not leave the disk idle.
+ * The most that a leader appends per storage write. All groups of a host share
+ * the write, so a large one delays the others. The disk stays busy regardless,
+ * because commands that arrive meanwhile join the next write.
  */
 export const MAX_WRITE_BYTES: number = 2 << 20;
 /**
- * Bytes that count toward the limit of a storage write for each command, in
- * addition to its size. This also limits the number of short commands in one
- * write.
+ * Fixed cost per command toward `MAX_WRITE_BYTES`, which thereby also caps the
+ * number of small commands.
  */
 const COMMAND_COST_BYTES = 1_024;
 /**
- * A large command delays the other groups for longer than a short one. The
- * limit of unapplied commands therefore counts this many bytes as one
- * additional command.
+ * Large commands delay other groups longer, so this many bytes count as one
+ * more command toward `WritePipeline.maxCommands`.
  */
 export const BYTES_PER_COMMAND = 20_000;
 
-/** Returns true if `count` commands with `bytes` in total fit into one chunk. */
 export function fitsChunk(
   count: number,
   bytes: number,
@@ -50,17 +42,13 @@ export function fitsChunk(
     bytes + COMMAND_HEAD_BYTES * (count - 1) <= maxMessageBytes;
 }
 
-/**
- * Returns the number of bytes that a chunk uses of the limit of a storage
- * write.
- */
+/** How much of `MAX_WRITE_BYTES` a chunk uses up. */
 export function writeCost(entries: readonly Uint8Array[]): number {
   let cost = entries.length * COMMAND_COST_BYTES;
   for (const { length } of entries) cost += length;
   return cost;
 }
 
-/** The limits on the proposals of one member. */
 export interface ProposalLimits {
   readonly maxPendingCount: number;
   readonly maxPendingBytes: number;

@@ -61,19 +61,18 @@ export class Proposals<R> {
   readonly #context: MemberContext;
   readonly #limits: ProposalLimits;
   readonly #calls: PendingCalls<Proposal<R>>;
-  /** Number of commands in calls of {@linkcode hold}. */
+  /** Commands that {@linkcode hold} has reserved room for. */
   #heldCount = 0;
   /** Total bytes of these commands and of all unsettled proposals. */
   #bytes = 0;
-  /** Number of all proposals so far. */
   #totalCount = 0;
   /** Proposals of stage `queued`, oldest first. Some may be settled already. */
   #queue: Proposal<R>[] = [];
   /** True if the queue has to wait for the next tick or the next leader. */
   #blocked = false;
-  /** Identifies the newest storage write that contains proposed commands. */
+  /** The latest storage write that contains proposals of this member. */
   #write = 0;
-  /** Total size of the commands in the write with the number `#write`. */
+  /** The cost of the commands in that write. */
   #writeBytes = 0;
   /** Proposals of stage `forwarded`. */
   readonly #forwarded: ForwardedRequests<R> = new ForwardedRequests();
@@ -103,12 +102,11 @@ export class Proposals<R> {
     this.#appliedIndex = core.appliedIndex;
   }
 
-  /** Number of unsettled promises. */
   get pendingCount(): number {
     return this.#calls.count;
   }
 
-  /** Number of forwarded requests whose fate is not known yet. */
+  /** Number of forwarded requests whose outcome is not known yet. */
   get forwardedCount(): number {
     return this.#forwarded.size;
   }
@@ -120,8 +118,8 @@ export class Proposals<R> {
   }
 
   /**
-   * Runs `prepare` for a command that will be proposed afterwards. Until then,
-   * the command counts toward the limits. Rejects if a limit is exceeded.
+   * Reserves room for a command within the limits while `prepare` runs. Rejects
+   * if there is none.
    *
    * @param bytes Size of the encoded command.
    */
@@ -215,7 +213,7 @@ export class Proposals<R> {
     if (last.term > this.#appliedTerm) this.#enterTerm(last.term);
   }
 
-  /** Rejects the proposals whose deadline has passed. */
+  /** Retries or rejects overdue forwarded proposals, and enforces deadlines. */
   expire(now: number): void {
     const { core: { leader }, engine, group, machineWatch } = this.#context;
     const overdue = this.#forwarded.takeOverdue(now);
@@ -240,7 +238,6 @@ export class Proposals<R> {
     }
   }
 
-  /** Called when the connection to another member was lost. */
   peerLost(peer: MemberId, now: number, hasEnded: boolean): void {
     this.#forwarded.peerLost(peer, now, hasEnded);
     this.expire(now);
@@ -435,14 +432,16 @@ export class Proposals<R> {
     }
   }
 
-  /** Chunks can come back in any order, so restores the order of the calls. */
+  /**
+   * Restores the order of the calls, since chunks can come back in any order.
+   */
   #requeue(proposals: readonly Proposal<R>[]): void {
     this.#queue = [...proposals, ...this.#queue].sort((one, other) =>
       one.number - other.number
     );
   }
 
-  /** Rejects a proposal that the leader does not append. */
+  /** The outcome remains unknown if an earlier copy may be in a log. */
   #refuse(proposal: Proposal<R>, error: RaftError): void {
     const { hasCopies } = proposal;
     if (hasCopies) this.#calls.reject(proposal, withOutcome(error, "unknown"));
@@ -479,7 +478,7 @@ export class Proposals<R> {
     }
   }
 
-  /** Checks whether an entry is the first one of a request of this member. */
+  /** Recognizes the first entry of a request that this member forwarded. */
   #matchRequest(entry: Entry): void {
     if (entry.type === "omitted") this.#forwarded.skipped(entry);
     if (entry.type !== "command") return;
@@ -489,10 +488,8 @@ export class Proposals<R> {
   }
 
   /**
-   * Called when the applied part of the log reaches a new term. Terms never
-   * decrease along a log, so no further entry of an earlier term will be
-   * applied. If a proposal still waits for such an entry, another leader has
-   * replaced the entry.
+   * Retries the proposals of earlier terms. Terms never decrease along a log,
+   * so once an entry of `term` is applied, theirs cannot commit.
    */
   #enterTerm(term: Term): void {
     this.#appliedTerm = term;
@@ -505,10 +502,7 @@ export class Proposals<R> {
     this.#requeue(takeBack(superseded, "forwarded"));
   }
 
-  /**
-   * Settles a proposal after the entry at its index was applied. `term` is the
-   * term of that entry.
-   */
+  /** @param term The term of the entry applied at the proposal's index. */
   #settleWith(
     proposal: Proposal<R>,
     term: Term,

@@ -20,17 +20,13 @@ import {
 } from "./pending_call.ts";
 
 /**
- * Largest number of heartbeat rounds that run at the same time. Further reads
- * wait and share the next round. Without this limit, a steady stream of reads
- * would start a round in every turn.
+ * Limits concurrent heartbeat rounds; further reads share the next one.
+ * Otherwise, a steady stream of reads would start a round in every turn.
  */
 const MAX_ROUNDS = 4;
-/** Milliseconds after which {@linkcode Reads.serve} ends. */
+/** Time budget of one call of {@linkcode Reads.serve}. */
 const SERVE_BUDGET_MS = 2;
-/**
- * After this many reads, `serve` checks the clock again. A check takes about as
- * long as a fast query.
- */
+/** Reading the clock costs about as much as a fast query. */
 const READS_PER_CLOCK_CHECK = 8;
 
 /** A query, and the index that the member must apply before it answers. */
@@ -65,9 +61,8 @@ class Read<Q, A> extends PendingCall<A> {
 interface Round<Q, A> {
   readonly reads: readonly Read<Q, A>[];
   /**
-   * The context of each request for this round. A response to any of these
-   * requests confirms all reads of the round, because they began before the
-   * first request.
+   * One context per attempt. A response to any of them confirms the round,
+   * because all its reads began before the first attempt.
    */
   readonly contexts: number[];
   requestedAt: number;
@@ -94,13 +89,13 @@ export class Reads<Q, A> {
   #rounds: Round<Q, A>[] = [];
   #confirmed: Confirmed<Q, A>[] = [];
   /**
-   * Unsettled reads that wait only for their `minIndex`. They are not in
-   * `#confirmed`, which every read searches, because they can wait for long.
+   * Reads that wait only for their `minIndex`. That can take long, so they are
+   * kept out of `#confirmed`, which is scanned on every read.
    */
   #parked: Set<Read<Q, A>> | undefined;
   /** No read in `#parked` waits for a lower index. */
   #lowestParkedIndex: LogIndex = Infinity;
-  /** The number that identifies the newest request of a round to the core. */
+  /** The context of the latest ReadIndex request. */
   #lastContext: number;
   /**
    * Term of this member when it last requested a round or noticed a new leader.
@@ -118,7 +113,6 @@ export class Reads<Q, A> {
     this.#lastContext = requestNumberBase(context.clock);
   }
 
-  /** Number of unsettled promises. */
   get pendingCount(): number {
     return this.#calls.count;
   }
@@ -156,8 +150,8 @@ export class Reads<Q, A> {
       } else this.#enqueue(read);
     });
     if (consistency !== "linearizable") this.serve();
-    // A quiesced member does not check deadlines. So wake it while reads are
-    // pending, for example during a slow query.
+    // A quiesced member enforces no deadlines, so wake it if reads remain
+    // pending, for example behind a slow query.
     if (this.#calls.count > 0) this.#context.wake();
     return answer;
   }
@@ -237,9 +231,8 @@ export class Reads<Q, A> {
   }
 
   /**
-   * Answers the reads whose confirmed index is applied. If the queries are slow,
-   * some of these reads wait for the next call, so that other groups can work in
-   * between (H110).
+   * Answers the reads whose read index is applied, until the time budget is
+   * spent, so that slow queries do not starve other groups (H110).
    */
   serve(): void {
     const { clock, runner: { appliedIndex, pending } } = this.#context;
@@ -306,8 +299,8 @@ export class Reads<Q, A> {
   }
 
   /**
-   * A lease or a group with one voter confirms a read without any message. So
-   * the read itself waits until the ownership of the storage is confirmed.
+   * A lease or a single voter confirms reads without any message passing the
+   * ownership gate, so the read itself has to pass it.
    */
   #whenOwner(work: () => void): void {
     let isLate = false;
@@ -318,10 +311,7 @@ export class Reads<Q, A> {
     isLate = true;
   }
 
-  /**
-   * Adds a read that is answered when the entry at `index` is applied. Reads
-   * with the same index share one item, because `serve` checks every item.
-   */
+  /** Groups reads with the same read index, because `serve` scans the list. */
   #addConfirmed(read: Read<Q, A>, index: LogIndex): void {
     const last = this.#confirmed.at(-1);
     if (last?.index === index) last.reads.push(read);

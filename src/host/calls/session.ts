@@ -33,14 +33,12 @@ export interface SessionProposeOptions extends WaitOptions {
    * Identifies the command among the commands of this client. It is a safe
    * integer of at least 0.
    *
-   * If the same command is proposed again with the same sequence, the call
-   * returns the first result. Another command with that sequence is refused.
-   * Two commands are the same only if all their values are equal. So when you
-   * propose a command again, keep its timestamps and random numbers.
+   * Retrying a command with the same sequence returns the first result, and a
+   * different command with that sequence is refused. Commands are compared by
+   * value, so a retry must keep the original timestamps and random numbers.
    *
-   * If a client must be able to retry its commands after a crash, it chooses
-   * the sequences itself. It stores each command with its sequence before it
-   * calls `propose`.
+   * To retry commands after a crash, choose the sequences yourself, and store
+   * each command with its sequence before you call `propose`.
    *
    * An explicit `undefined` is a `TypeError`. It usually comes from a request
    * that lacks its number, and a retry of that request would be applied twice.
@@ -85,10 +83,10 @@ export const SESSION_OPTIONS: CallShape<SessionProposeOptions> = {
 };
 
 /**
- * A client of a group. Its commands carry the client's name and a sequence
- * number. Every member stores the results of the latest commands (thesis §6.3).
- * The session sends a command again until its outcome is known. The group
- * applies it only once.
+ * A client whose commands take effect exactly once (thesis §6.3). Each command
+ * carries the client's name and a sequence number, and every member caches the
+ * latest results, so the session can safely resend a command until its outcome
+ * is known.
  *
  * Opening a session needs no message and no log entry. It can be opened again
  * under the same name, also in another process or several times at once.
@@ -98,13 +96,13 @@ export const SESSION_OPTIONS: CallShape<SessionProposeOptions> = {
  */
 export interface Session<C, R> {
   /**
-   * Name of the client. After a restart of the client, open a session with the
-   * same name. If you did not choose a name, it is a random one.
+   * The client's name, random unless you chose one. Reuse it after the client
+   * restarts.
    */
   readonly client: string;
   /**
-   * Proposes a command. Resolves when it is applied. The group never applies it
-   * twice. Commands that wait at the same time may be applied in any order.
+   * Proposes a command, and resolves once it is applied. The group never
+   * applies it twice. Concurrent commands may be applied in any order.
    *
    * If the session chooses the sequences, at most
    * `sessions.maxResultsPerClient` commands are in progress at the same time.
@@ -122,8 +120,8 @@ export interface Session<C, R> {
    *
    * `sequenceReused` if the group has already applied a different command with
    * this `sequence`. This command was not applied. The other command may be an
-   * earlier attempt with slightly different values. So read the state before you
-   * propose the command with a new `sequence`.
+   * earlier attempt with slightly different values, so read the state before
+   * you propose the command with a new `sequence`.
    *
    * `sessionExpired` if the group no longer has the result, or cannot prove that
    * the command is new. This happens after too many later commands of this
@@ -178,10 +176,9 @@ export function newClientName(clock: Pick<Clock, "random">): string {
 }
 
 /**
- * Checks the arguments of `session`, and returns the name of the client, or
- * `undefined` if there is no argument. Without this check, a missing header
- * (`null` or `undefined`) would give each command a session of its own, and
- * retries would take effect twice.
+ * Returns the client name passed to `session`, if any. An explicit `null` or
+ * `undefined`, typically from a missing header, is refused: each command would
+ * get its own session, and retries would take effect twice.
  *
  * @throws {TypeError} If there is an argument that is not a string.
  */
@@ -200,14 +197,16 @@ export function clientNameIn(given: readonly unknown[]): string | undefined {
 export class MemberSession<C, R> implements Session<C, R> {
   readonly client: string;
   readonly #context: SessionContext<C, R>;
-  /** Separates the sequences of this object from all others of the client. */
+  /**
+   * Keeps this instance's sequences apart from the client's other sequences.
+   */
   readonly #nonce: number;
   #nextSequence = 0;
   /** The chosen sequences of all commands in progress, in ascending order. */
   readonly #inProgress = new Set<number>();
   /** No command in progress has a lower sequence. */
   #lowest = 0;
-  /** Each function gives a waiting command its sequence. Oldest first. */
+  /** Commands waiting for a sequence, oldest first. */
   readonly #waiting = new Set<(sequence: number) => void>();
 
   /** Creates a session. If `client` is `undefined`, the client is new. */
@@ -226,7 +225,7 @@ export class MemberSession<C, R> implements Session<C, R> {
     const deadline = clock.now() + (options.timeoutMs ?? timeoutMs);
     const { forward = true, onAppended, signal } = options;
     const wait = { deadline, forward, signal, onAppended, isRetryable: true };
-    // Later changes to the command object have no effect.
+    // Encode now, in case the caller mutates the command later.
     const encoded = encode(command);
     const { client } = this;
     if (options.sequence !== undefined) {
@@ -255,17 +254,17 @@ export class MemberSession<C, R> implements Session<C, R> {
   /** Waits until a command can be sent, and returns its sequence. */
   async #prepare(wait: ProposalWait): Promise<number> {
     const { catchUp, status } = this.#context;
-    // The commit index of a member that is behind may be too old to prove that
-    // the command is new.
+    // A lagging member's commit index may be too old to prove that the command
+    // is new.
     if (!status().ready) await beforeProposal(catchUp(wait), wait.signal);
     return this.#takeSequence() ?? await this.#untilFree(wait);
   }
 
   /**
-   * Returns the next sequence, or `undefined` if too many commands are in
-   * progress. The group refuses a command whose sequence is too far below the
-   * highest one (see `maxResultsPerClient`). So with one more command, the
-   * group could refuse an earlier command that arrives late.
+   * Returns the next sequence, or `undefined` if the window is full. The group
+   * refuses sequences that trail the highest one too far
+   * (`maxResultsPerClient`), so exceeding the window could fail an earlier
+   * command that arrives late.
    */
   #takeSequence(): number | undefined {
     const { limits, runner } = this.#context;
@@ -311,7 +310,7 @@ export class MemberSession<C, R> implements Session<C, R> {
     });
   }
 
-  /** Called when a command is settled. Gives its place to waiting commands. */
+  /** Advances the window, and hands out sequences to waiting commands. */
   #settled(sequence: number): void {
     this.#inProgress.delete(sequence);
     for (const take of this.#waiting) {
@@ -321,7 +320,9 @@ export class MemberSession<C, R> implements Session<C, R> {
     }
   }
 
-  /** Proposes an encoded command, after this member's limits if necessary. */
+  /**
+   * Proposes a command, preceded by this member's session limits if necessary.
+   */
   #send(
     command: Uint8Array,
     session: SessionRef,
@@ -329,9 +330,8 @@ export class MemberSession<C, R> implements Session<C, R> {
   ): Promise<Committed<R>> {
     const { isAnnounced, limits, propose, runner } = this.#context;
     const entry = runner.withSession(command, session);
-    // Do not wait until the limits are committed. The log gets the limits
-    // before the command anyway, and later commands could overtake this command
-    // during the wait.
+    // Not awaited: the limits precede the command in the log anyway, and
+    // waiting would let later commands overtake this one.
     if (limits !== undefined && !isAnnounced) this.#announce(limits, wait);
     return propose(entry, wait);
   }
@@ -390,9 +390,8 @@ function tooManyInProgress(): RaftError {
 }
 
 /**
- * Waits for `work`, which must be done before a command is proposed. If it
- * fails, the command is not in any log, so the outcome is `notAppended`. If the
- * signal has aborted, rejects with its reason.
+ * Awaits a step that precedes the proposal, so its errors have the outcome
+ * `notAppended`. An abort rejects with the signal's reason.
  */
 async function beforeProposal<T>(
   work: Promise<T>,

@@ -31,8 +31,8 @@ class Transfer extends PendingCall<void> {
    */
   to: MemberId | null = null;
   /**
-   * Time at which a follower stops waiting, or at which a leader stops waiting
-   * for a message of the target. `null` until the next tick.
+   * When a follower stops waiting for the transfer, or a leader for a silent
+   * target. `null` until the next tick.
    */
   giveUpAt: number | null = null;
 
@@ -56,7 +56,6 @@ export class Transfers {
     this.#context = context;
   }
 
-  /** Number of unsettled promises. */
   get pendingCount(): number {
     return this.#calls.count;
   }
@@ -101,11 +100,10 @@ export class Transfers {
   }
 
   /**
-   * Returns the voter that is best prepared to lead: reachable, with the
-   * right release (see `Upgrades`), and with the longest log. If several logs have
-   * this length, the choice depends on the group, so that the groups of a stopping
-   * host go to different hosts. Returns `undefined` if no other voter can take
-   * over, or if this member is not the leader.
+   * Picks the best successor: a reachable voter with the right release (see
+   * `Upgrades`) and the longest log. Ties are broken by group number, to spread
+   * a stopping host's groups over the other hosts. Returns `undefined` if there
+   * is none, or if this member does not lead.
    *
    * @param except A voter that must not be chosen.
    */
@@ -201,9 +199,8 @@ export class Transfers {
       const why = `member ${target} is not a voter that can lead`;
       this.#refuse(transfer, "notMember", why);
     } else if (core.role === "leader" && !this.#context.isAlive(target)) {
-      // During a transfer, the group accepts no writes. So do not start it while
-      // the target may be down: `tick` starts it when the target responds. A
-      // quiesced leader sends no heartbeats, so wake it.
+      // A transfer blocks writes, so leave it to `tick` to start one when the
+      // target responds. That takes heartbeats, so wake a quiesced leader.
       core.wake();
     } else {
       transfer.to = target;

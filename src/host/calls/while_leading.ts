@@ -49,8 +49,8 @@ export async function whileLeading(
     try {
       await work(lost, term);
     } catch (error) {
-      // If the member stops, its calls can fail before `lost` is aborted. But
-      // the error can also come from another group.
+      // A stopping member's calls can fail before `lost` aborts, but `stopped`
+      // may also come from another group.
       if (lost.aborted || end.signal.aborted) return;
       if (isRaftError(error, "stopped") && await group.isStopping()) return;
       errors = [error];

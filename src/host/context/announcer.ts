@@ -30,7 +30,7 @@ export type SnapshotProgress = Extract<
 export class Announcer {
   readonly events: EventStream<GroupEvent>;
   readonly #core: RawNode;
-  // The next five fields contain the values that were announced last.
+  // The last announced values of this and the next four fields.
   #role: Role;
   #leader: MemberId | null;
   #term: Term;
@@ -89,7 +89,6 @@ export class Announcer {
     this.events.emit({ type: "leading", term });
   }
 
-  /** True after {@linkcode caughtUp} was called. */
   get isReady(): boolean {
     return this.#isReady;
   }
@@ -182,10 +181,7 @@ export class Announcer {
   }
 }
 
-/**
- * Returns true for changes of the leadership. A subscriber must never miss such
- * an event. Each election causes only a few of them.
- */
+/** Leadership events are never dropped, which is safe because they are rare. */
 export function isLeadership({ type }: GroupEvent): boolean {
   return type === "role" || type === "leader" || type === "leading";
 }

@@ -10,24 +10,19 @@ import { noop } from "../../util/tasks.ts";
 import { MAX_SETTLED_PER_TURN } from "../engine/turns.ts";
 
 /**
- * How long a member should take to apply one slice of entries, in milliseconds.
- * After a slower slice, the next slice has half as many entries. After a much
- * faster slice, the next slice has twice as many.
+ * Target duration of a slice. The slice size halves after a slower slice, and
+ * doubles after a much faster one.
  */
 const SLICE_BUDGET_MS = 2;
 /**
- * Largest number of entries in a slice. The results of a slice are in memory at
- * the same time, and each one can have several megabytes.
+ * Bounds memory: a slice's results, each possibly megabytes, are held at once.
  */
 const MAX_SLICE_COUNT = 256;
-/**
- * Largest number of entries in the first slice after a pause. The duration of
- * earlier slices says little about new commands.
- */
+/** Starts small after a pause, when earlier timings predict little. */
 const FIRST_SLICE_COUNT = 64;
 /**
- * A slice of effects ends when it has this many bytes. An effect can contain
- * thousands of writes, so the number of entries says little about the duration.
+ * Effects are also limited by size, because one entry can hold thousands of
+ * writes.
  */
 const EFFECT_SLICE_BYTES = 128 << 10;
 
@@ -37,9 +32,8 @@ type Runner<R> = Pick<
 >;
 
 /**
- * The queue of committed entries that the machine has not applied yet. It
- * applies them in order and in small slices, so that one group does not delay
- * other groups (H110).
+ * Queues committed entries and applies them in small slices, so that one group
+ * cannot starve the others (H110).
  */
 export class Applier<R> {
   readonly #runner: Runner<R>;
@@ -65,7 +59,6 @@ export class Applier<R> {
     return this.#running === null && !this.#isHeld && this.#batches.length > 0;
   }
 
-  /** True while an asynchronous apply is running. */
   get isBusy(): boolean {
     return this.#running !== null;
   }
@@ -104,8 +97,8 @@ export class Applier<R> {
   }
 
   /**
-   * Applies a slice. If the machine is asynchronous, the result is a promise, and
-   * there is no further work until the caller has called {@linkcode finished}.
+   * If this returns a promise, the applier pauses until {@linkcode finished} is
+   * called.
    */
   apply(
     entries: readonly Entry[],
@@ -127,10 +120,7 @@ export class Applier<R> {
     this.#running = null;
   }
 
-  /**
-   * Removes the next entries for {@linkcode apply} from the queue. The slice is
-   * small if callers wait for the results.
-   */
+  /** Dequeues the next slice, a smaller one if callers await the results. */
   nextSlice(hasCallers: boolean): readonly Entry[] {
     const maxCount = Math.min(
       this.#sliceCount,
@@ -159,7 +149,7 @@ export class Applier<R> {
   }
 }
 
-/** Returns where a slice of effects ends: after `from`, and at `end` at the latest. */
+/** Returns the end of a slice of effects, in the range (`from`, `end`]. */
 function endOfEffects(
   entries: readonly Entry[],
   from: number,

@@ -23,10 +23,9 @@ import { stopError } from "./stop_reasons.ts";
 import { Upgrades } from "./upgrades.ts";
 
 /**
- * The state and the services of one member. Every part of the member, such as
- * its proposals or its snapshots, gets this object. A part that needs another
- * part gets it as a further parameter of its constructor. No part knows the
- * `Member`, which calls the parts in the turns of the host.
+ * The state and services shared by a member's components, such as `Proposals`
+ * and `Snapshots`. A component that depends on another receives it in its
+ * constructor. None of them knows the `Member` that drives them.
  *
  * The core changes only within a turn. Code that runs between two turns calls
  * {@linkcode MemberContext.inTurn} to access it.
@@ -120,7 +119,6 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     return state !== undefined && state.type !== "connected";
   }
 
-  /** Requests a turn. */
   wake(): void {
     this.engine.wake(this.#member);
   }
@@ -139,7 +137,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     for (const run of work) if (!this.isStopped) run();
   }
 
-  /** Called at the stop, so that waiting functions keep nothing in memory. */
+  /** Releases the queued closures when the member stops. */
   discardWork(): void {
     this.#work = [];
   }

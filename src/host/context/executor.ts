@@ -1,6 +1,6 @@
 /**
- * Keeps the fork on which a leader executes requests, for a machine with the
- * method `fork`.
+ * Manages the fork on which a leader executes requests, if the machine
+ * implements `fork`.
  *
  * An effect is correct only after exactly the entries that its fork has seen. By
  * Log Matching, every log that contains the effect also contains the leader's
@@ -25,7 +25,7 @@ import { outdatedError } from "../../rsm/versions.ts";
 import type { Clock } from "../../util/clock.ts";
 import type { Upgrades } from "./upgrades.ts";
 
-/** A slice ends with the request during which it exceeds this many milliseconds. */
+/** Time budget of a slice. A running request is never interrupted. */
 export const SLICE_MS = 10;
 
 type Runner = Pick<
@@ -67,8 +67,8 @@ export class Executor {
   }
 
   /**
-   * True if requests must wait until the machine has applied more entries, until
-   * it is clear which release leads, or for the next slice.
+   * True if requests must wait for the machine to catch up, for an upgrade's
+   * handover, or for the next slice.
    */
   get isWaiting(): boolean {
     if (!this.isActive) return false;
@@ -89,9 +89,9 @@ export class Executor {
   }
 
   /**
-   * Calls `append` with the entries for the first of `requests`, at least one, and
-   * returns its result. Only allowed while {@linkcode isWaiting} and
-   * {@linkcode isPaused} are false.
+   * Executes a non-empty prefix of `requests`, and passes its entries to
+   * `append`. Requires {@linkcode isWaiting} and {@linkcode isPaused} to be
+   * false.
    *
    * @param append Passes the entries to the core, which may refuse them.
    */
@@ -182,7 +182,7 @@ export class Executor {
   }
 }
 
-/** Effects of a wrong state would spread to the members whose state is right. */
+/** Effects computed from a diverged state would corrupt the healthy members. */
 function suspectLeader(): RaftError {
   return new RaftError(
     "rechecking",

@@ -38,7 +38,10 @@ export class IdleLinks {
     return this.#wasQuiesced && this.#core.role === "follower";
   }
 
-  /** Called after each message of the leader. Returns true if it ends the doubt. */
+  /**
+   * Called for each message from the leader. Returns true if it clears
+   * {@linkcode isLeaderInDoubt}.
+   */
   heardLeader(): boolean {
     if (this.#engine.idleMs === undefined) return false;
     const wasQuiesced = this.#wasQuiesced;

@@ -17,9 +17,8 @@ export interface MemberLocations {
     /** The current address, which differs from `stored` after a move. */
     readonly address: string;
     /**
-     * True if `address` comes from the operator and may be older than `stored`.
-     * The member is then at one of the two addresses. This member uses `stored`
-     * until it gets a message from `address`.
+     * True if `address` comes from the operator and may be older than `stored`,
+     * which is then used until a message arrives from `address`.
      */
     readonly isUnsure?: boolean | undefined;
   }[];

@@ -1,5 +1,5 @@
 /**
- * Tells a state machine that hangs from one that is slow (H20).
+ * Distinguishes a hung state machine from a slow one (H20).
  *
  * @module
  */
@@ -9,15 +9,15 @@ import type { GroupSettings } from "../options.ts";
 import type { Applier } from "./applier.ts";
 
 /**
- * One call of `apply` may take this many times `stallTicks`. It gets more time
- * than a flush, because it runs the program's code for many commands.
+ * Minimum stall limit of `apply`, in multiples of `stallTicks`. It gets longer
+ * than a disk flush, because it runs user code for many commands.
  */
 const LEAST_FACTOR = 5;
-/** However slow earlier calls were, a call hangs after this many `stallTicks`. */
+/** Maximum stall limit, however slow earlier calls were. */
 export const MOST_FACTOR = 60;
 /** A call may take this many times as long as earlier calls suggest. */
 const MARGIN = 3;
-/** At each tick with progress, earlier calls count less by this factor. */
+/** Decay of the recorded durations, per tick with progress. */
 const DECAY = 0.9;
 /** `explain()` names a call that has been running for this many milliseconds. */
 const NOTABLE_MS = 1_000;
@@ -42,9 +42,9 @@ export class MachineWatch {
   #ticks = 0;
   /** Number of entries in the current call; 0 for a restore. */
   #count = 0;
-  /** Ticks that the slowest recent call of `apply` took. */
+  /** Duration of the slowest recent `apply`. */
   #callTicks = 0;
-  /** Ticks per entry of the recent call with the slowest entries. */
+  /** Highest recent duration per entry. */
   #entryTicks = 0;
 
   constructor(
@@ -76,7 +76,6 @@ export class MachineWatch {
     return this.#ticks >= Math.min(limit, MOST_FACTOR * stallTicks);
   }
 
-  /** Called at every tick. */
   tick(): void {
     const { appliedIndex, pending } = this.#runner;
     if (appliedIndex !== this.#appliedIndex) this.#progressed(appliedIndex);

@@ -27,9 +27,8 @@ interface Peer {
   /** The current address. Messages from other addresses need further checks. */
   address: string;
   /**
-   * The address to which responses go, if the last accepted message came from
-   * another address than `address`. Otherwise `null`. Only vote requests and
-   * messages from the leader of an earlier term set this field.
+   * Overrides `address` for responses, if the last accepted message was a vote
+   * request or a deposed leader's message from a different address.
    */
   candidateAddress: string | null;
   /** Term and address of the last accepted vote request. */
@@ -46,14 +45,16 @@ interface Peer {
   lastContactAt: number | null;
   /** The version of the member's machine, according to its last message. */
   version: number | null;
-  /** The end of the member's log according to its last vote request, and when. */
+  /**
+   * The member's last entry according to its latest vote request, received
+   * `at`.
+   */
   lastEntry: EntryId & { readonly at: number } | null;
 }
 
 /**
- * The current address of a member that has moved. It is used instead of the
- * address `configured` until the configuration has a new address for that
- * member.
+ * A moved member's address, which overrides `configured` until the
+ * configuration is updated.
  */
 interface Move {
   readonly address: string;
@@ -90,7 +91,6 @@ type PeersCore = Pick<
 /** Largest number of remembered senders that are not in the configuration. */
 const MAX_UNKNOWN_PEERS = 64;
 
-/** The members of a group according to the configuration in force. */
 export class Peers {
   readonly conflicts: Conflicts = new Conflicts();
   readonly #core: PeersCore;
@@ -124,7 +124,7 @@ export class Peers {
     for (const { stored: configured, id, ...place } of members) {
       this.#moves.set(id, { ...place, configured, isFromOperator: true });
     }
-    // A restarted member replays its log from the snapshot. So its current
+    // A restarted member replays its log from the snapshot, so its current
     // configuration can be older than the newest stored one.
     this.update(core.conf, 0);
   }
@@ -164,9 +164,8 @@ export class Peers {
   }
 
   /**
-   * Identifies the group. It is 0 while this member has no log entries. Such a
-   * member has no data of any group, so it follows the first leader that
-   * contacts it.
+   * 0 while the log is empty: such a member belongs to no cluster yet, and
+   * follows the first leader that contacts it.
    */
   get clusterId(): number {
     const { conf, lastIndex } = this.#core;
@@ -200,11 +199,9 @@ export class Peers {
   /**
    * Returns the addresses to which a message must be sent.
    *
-   * The log may contain a new address of the receiver that is not known to be
-   * committed, or the operator may have given another address. In that case,
-   * this member does not know where the receiver runs. Vote requests and
-   * heartbeats then go to all these addresses. The response shows which address
-   * is correct.
+   * The receiver's location is uncertain if an uncommitted entry or the
+   * operator names a new address. Vote requests and heartbeats then go to every
+   * known address, and the response reveals the right one.
    */
   addressesFor(message: Message): readonly string[] {
     const { to, type } = message;
@@ -244,9 +241,8 @@ export class Peers {
   }
 
   /**
-   * Called when the connection to another member is lost. If its address was
-   * only observed in messages, replaces it with the address in the
-   * configuration. The other member may have moved to that address.
+   * Falls back to the configured address if the lost one was merely observed in
+   * messages, since the peer may have moved there by now.
    */
   unreachable(id: MemberId): void {
     const peer = this.#peers.get(id);
@@ -258,9 +254,8 @@ export class Peers {
   }
 
   /**
-   * Returns the members to which the operator gave a new address that is not in
-   * the configuration yet. Apart from this member itself, the result contains
-   * only members that have sent a message to this member.
+   * Returns the operator's address changes that the configuration still lacks,
+   * leaving out peers that have not been heard from.
    */
   movedMembers(): readonly MemberAddress[] {
     if (!this.#hasMoved) return [];
@@ -295,9 +290,9 @@ export class Peers {
   }
 
   /**
-   * Returns where the logs of this member and of those that ask it for votes end.
-   * Without a leader, each voter asks at least once in two election timeouts. So
-   * does a witness, to learn whether it was removed.
+   * Returns the last entries of this member and of recent candidates. Without a
+   * leader, every voter requests votes at least every two election timeouts,
+   * even a witness, to learn whether it was removed.
    */
   lastEntries(now: number, electionMs: number): Map<MemberId, EntryId> {
     const { id: self, lastIndex: index } = this.#core;
@@ -367,8 +362,7 @@ export class Peers {
       }
       const { configured } = peer;
       const move = this.#moves.get(message.from);
-      // Earlier, this member accepted another address of the sender. Now the
-      // sender uses the address in the configuration.
+      // The sender has moved from an observed address to its configured one.
       const hasArrived = address === configured &&
         move?.isFromOperator === false;
       if (
@@ -409,9 +403,9 @@ export class Peers {
    * Records the request id of a received proposal. Returns false for a
    * duplicate, which this member must ignore, and true for all other messages.
    *
-   * A transport may deliver a proposal twice. If this member refused the
-   * proposal the first time, the sender may have sent the command again. So the
-   * second delivery must not append it (H102, H104).
+   * A transport may deliver a proposal twice. If the first copy was refused,
+   * the sender may have retried, so the second must not be appended (H102,
+   * H104).
    */
   #takeRequest(message: Message): boolean {
     return message.type !== "propose" || message.requestId === 0 ||
@@ -419,8 +413,8 @@ export class Peers {
   }
 
   /**
-   * Returns the addresses that a member gets from changes in the log that are
-   * not known to be committed, and the unsure address from the operator.
+   * Returns a member's unconfirmed addresses, from uncommitted changes or from
+   * the operator.
    */
   #otherAddressesOf(id: MemberId): readonly string[] {
     const move = this.#moves.get(id);
@@ -436,11 +430,10 @@ export class Peers {
    * Returns true if the sender's new address is in the log of this member, or
    * if the operator gave this address.
    *
-   * The entry may be committed although this member does not know it. In that
-   * case, the sender may already have moved, and the group may need its vote to
-   * elect a leader. So an address counts as soon as its entry is in the log
-   * (thesis §4.1). The old address counts too, until the entry is known to be
-   * committed.
+   * An address counts as soon as its entry is in the log (thesis §4.1): the
+   * entry may be committed without this member's knowledge, and an election may
+   * need the moved sender's vote. The old address remains valid until the entry
+   * is known to be committed.
    */
   #isMovedMember(
     peer: Peer,
@@ -487,12 +480,9 @@ export class Peers {
   }
 
   /**
-   * Returns true if this member must handle a vote request although its log
-   * does not have the candidate's address. The candidate may need this vote to
-   * win.
-   *
-   * The candidate's log must be more up to date than this member's log. Only
-   * then can this member lack the entry with the new address.
+   * Returns true if a candidate at an unknown address has a more up-to-date
+   * log. This member may then lack the entry with that address, and the
+   * candidate may need its vote.
    */
   #isMovedCandidate(
     peer: Peer,
@@ -511,9 +501,8 @@ export class Peers {
    * Returns true if a message from an unknown address comes from the leader of
    * an earlier term, and this member has no leader.
    *
-   * This member must respond with its term (H04). A leader that ignores
-   * candidates learns about the new term only from this response. Without the
-   * response, this member would stay cut off from the leader.
+   * This member must respond with its term (H04), or it would stay cut off: a
+   * leader that ignores candidates has no other way to learn of the new term.
    */
   #isOutdatedLeader(
     peer: Peer,
@@ -551,9 +540,8 @@ export class Peers {
   }
 
   /**
-   * Called for the first configuration of a joining member. This configuration
-   * can be as old as the group, and may have an outdated address of the leader.
-   * So keep the addresses that this member has observed.
+   * A joining member's first configuration can be as old as the group, so
+   * prefer the addresses that it has observed, notably the leader's.
    */
   #keepObservedAddresses(conf: ConfState): void {
     for (const { id, address: configured } of conf.addresses) {
@@ -605,7 +593,6 @@ function isProved({ registered }: Peer, storageId: string | null): boolean {
     (registered === null || registered === storageId);
 }
 
-/** Remembers the term and the address of an accepted vote request. */
 function noteVoteRequest(
   peer: Peer,
   { address }: Sender,

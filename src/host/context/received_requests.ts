@@ -1,29 +1,23 @@
 /**
- * Recognises forwarded proposals that arrive twice.
+ * Deduplicates forwarded proposals.
  *
  * @module
  */
 import type { MemberId } from "../../core/types.ts";
 
 /**
- * Distinguishes a late proposal from a proposal after a restart of the sender
- * (H96). The id of a late request is lower than the sender's latest id by less
- * than this number, because a sender never has so many requests on the way.
- * After a restart, the ids begin at a random number, which is almost never in
- * this range.
+ * Request ids closer together than this belong to the same run of the sender
+ * (H96). No sender has this many requests in flight, and after a restart its
+ * ids begin at a random number, almost certainly farther away.
  */
 const MAX_PENDING_REQUESTS = 2 ** 24;
-/** A late proposal is accepted if fewer request ids than this came after it. */
+/** Size of the window in which reordered proposals are accepted. */
 const MAX_LATE_REQUESTS = 1_024;
-/**
- * The request ids of this many members are kept. A configuration has at most
- * 100 members, but a faulty member can claim to be any other member.
- */
+/** A configuration has at most 100 members, but a faulty one can invent ids. */
 const MAX_SENDERS = 256;
 /**
- * The request ids of this many runs of a member are kept. A member can restart
- * while its host keeps running, so a connection may still deliver a second copy
- * of a proposal from an earlier run.
+ * Runs remembered per sender. Connections survive a member's restart, so they
+ * may still deliver a duplicate from an earlier run.
  */
 const MAX_RUNS = 8;
 
@@ -41,21 +35,19 @@ interface Run {
 }
 
 /**
- * The ids of the requests that other members have forwarded to a group on this
- * host. The host keeps them while the group is stopped, because its connections
- * may still deliver a second copy of an old proposal.
+ * The ids of the requests forwarded to one group. They outlive a stop of the
+ * group, because the host's connections may still deliver duplicates.
  */
 export class ReceivedRequests {
-  /** The members that sent the latest proposals are at the end. */
+  /** In least-recently-used order. */
   readonly #runs = new Map<MemberId, Run[]>();
 
   /**
    * Records the request id of a received proposal. Returns false if the same
    * proposal has already arrived, or if it arrives far too late.
    *
-   * An earlier proposal can arrive after a later one, because a transport may
-   * reorder messages. Do not ignore the earlier proposal:
-   * nobody would respond to it, and its caller would wait until the deadline.
+   * Reordered proposals must be accepted. Otherwise they would get no response,
+   * and their callers would wait until the deadline.
    */
   take(from: MemberId, requestId: number): boolean {
     const run = this.#runOf(from, requestId);

@@ -2,10 +2,10 @@
  * Decides who may lead while the members run releases with different `versions`
  * of their machine.
  *
- * The first effect of a newer leader raises the version of the state. That cannot
- * be undone, and older members stop serving. So the oldest release that can still
- * read the state leads for as long as one of its voters is alive. Any other
- * leader holds its requests and hands over.
+ * A newer leader's first effect irreversibly raises the version of the state,
+ * after which older members stop serving. The oldest release that can read the
+ * state therefore leads as long as one of its voters is alive. Any other leader
+ * holds its requests and hands over.
  *
  * @module
  */
@@ -17,12 +17,11 @@ import { isUnfit } from "../../rsm/versions.ts";
 import type { Peers } from "./peers.ts";
 
 /**
- * A leader tries for this many election timeouts to hand over to an older voter.
- * Then it assumes that the voter is stuck, and raises the version.
+ * Election timeouts after which a leader gives up handing over to an older
+ * voter, and raises the version.
  */
 export const PATIENCE_TIMEOUTS = 20;
 
-/** Dependencies of {@linkcode Upgrades}. */
 export interface UpgradesOptions {
   readonly core: RawNode;
   readonly peers: Pick<Peers, "versionOf">;
@@ -78,8 +77,8 @@ export class Upgrades {
     if (heirs.length > 0 && isPatient) return true;
     // The others may have the same problem, so the handovers must end.
     if (problem !== undefined) return false;
-    // A leader that is cut off hears no older voter either. Its effect could
-    // still commit when the network heals.
+    // A partitioned leader hears from no older voter either, yet its effect
+    // could commit once the partition heals.
     const { voters, votersOutgoing } = core.conf;
     const agrees = (id: MemberId) => this.#responds(id) && !heirs.includes(id);
     return jointVote(voters, votersOutgoing, agrees) !== "won";
@@ -160,8 +159,8 @@ export class Upgrades {
     if (transferTarget !== null || core.appliedIndex < core.lastIndex) return;
     const { ticks, triedAt } = leadership;
     const lastTry = (id: MemberId) => triedAt.get(id) ?? -2 * electionTicks;
-    // A transfer blocks membership changes, such as the removal of a stuck voter.
-    // So pause after each one that has failed.
+    // Back off after a failed transfer, because transfers block membership
+    // changes, such as the removal of the stuck voter.
     if (ticks < Math.max(...triedAt.values()) + 2 * electionTicks) return;
     const heirs = this.#heirs(versions);
     const [target] = progress

@@ -24,7 +24,10 @@ export type Decision =
   | { readonly type: "join"; readonly leader: FoundMember }
   | { readonly type: "wait"; readonly reason: string };
 
-/** A member that has no entries, and so depends on the place that it has found. */
+/**
+ * A member with an empty log, whose id and configuration may still turn out to
+ * be invalid.
+ */
 export interface EmptyMember {
   readonly id: MemberId;
   readonly term: Term;
@@ -33,7 +36,7 @@ export interface EmptyMember {
 
 /** What a host has learned in one round of probes. */
 export interface Survey {
-  /** The initial members with which it would bootstrap now; empty if with none. */
+  /** The initial members it would bootstrap with; empty if it would not. */
   readonly members: readonly InitialMember[];
   readonly findings: readonly Finding[];
 }
@@ -91,7 +94,7 @@ export function decideToBootstrap(
   return { type: "bootstrap", members };
 }
 
-/** Returns why a member would wait for its first entry forever, if it would. */
+/** Returns the reason if a member can never receive its first entry. */
 export function whyStranded(
   { conf, id, term }: EmptyMember,
   { findings, members }: Survey,

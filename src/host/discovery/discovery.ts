@@ -25,7 +25,6 @@ import { Search, type SearchOptions } from "./search.ts";
 /** Milliseconds between the probes of a member that has no entries yet. */
 const WATCH_MS = 2_000;
 
-/** Dependencies of {@linkcode Discovery}. */
 export interface DiscoveryOptions
   extends Pick<SearchOptions, "address" | "transport"> {
   readonly engine: HostEngine;

@@ -29,7 +29,7 @@ export type Probed =
   | {
     /** The host has no log entries. */
     readonly type: "empty";
-    /** The initial members with which it would bootstrap; empty if with none. */
+    /** The initial members it would bootstrap with; empty if it would not. */
     readonly members: readonly InitialMember[];
   }
   | {
@@ -52,9 +52,9 @@ export type Probed =
 export interface JoinRequest {
   readonly group: GroupId;
   /**
-   * The version of the configuration that the sender has seen while it had no
-   * data. The leader accepts the request only for this version, so a delayed
-   * copy cannot replace the member that the sender has become since then.
+   * The configuration version that the sender saw while it had no data. The
+   * request is valid only for this version, so a delayed duplicate cannot evict
+   * the member that the sender has since become.
    */
   readonly version: number;
   /** The sender's storage. The id that it gets is valid only with this one. */

@@ -38,7 +38,7 @@ export function probeResponse(member: RespondingMember): Probed {
   };
 }
 
-/** Makes a host that has no data a member. */
+/** Adds a host without data to the group. */
 export async function joinResponse(
   member: RespondingMember,
   applicant: Applicant,

@@ -27,10 +27,9 @@ import { JOIN, JOIN_RESPONSE, PROBE, PROBED } from "./protocol.ts";
 
 /** Milliseconds between the first rounds of probes. */
 const FIRST_PAUSE_MS = 100;
-/** The pause doubles with each round, up to this many milliseconds. */
+/** Cap of the exponential backoff. */
 const LONGEST_PAUSE_MS = 1_000;
 
-/** Dependencies of a {@linkcode Search}. */
 export interface SearchOptions {
   readonly engine: HostEngine;
   readonly transport: Pick<Transport, "resolve">;
@@ -105,7 +104,9 @@ export class Search {
     return { findings, members, obstacle };
   }
 
-  /** Returns this host's place, or the reason why it has none yet. */
+  /**
+   * Returns this host's id and initial members, or the reason to keep waiting.
+   */
   async #round(): Promise<FirstOptions | string> {
     const decision = await this.#decide();
     switch (decision.type) {
@@ -199,9 +200,9 @@ export class Search {
   }
 
   /**
-   * Returns a reason to wait if the group knows this host by another name. The
-   * host would join as an additional voter, and its old self would count against
-   * the quorum for ever.
+   * Returns a reason to wait if the group knows this host under another
+   * address. It would join as an extra voter, and its former member would count
+   * against the quorum forever.
    */
   async #findAlias({ members }: FoundMember): Promise<string | undefined> {
     const { address: own, transport } = this.#options;

@@ -9,15 +9,13 @@ import type { TimerClock } from "../../util/clock.ts";
 import { SnapshotSlots } from "./snapshot_slots.ts";
 
 /**
- * Largest number of snapshots that all groups together send at the same time.
- * Each transfer uses as much of the disk and the network as it can get (H74,
- * H110).
+ * Limits concurrent transfers across all groups, because each one can saturate
+ * the disk and the network (H74, H110).
  */
 const MAX_SENDING = 4;
 /**
- * Largest number of snapshots sent to one host at the same time. A host with a
- * hanging disk blocks its transfers until `MAX_IDLE_MS` is over. The limit keeps
- * room for the other hosts.
+ * Leaves room for other receivers while one with a hung disk blocks its
+ * transfers for `MAX_IDLE_MS`.
  */
 const MAX_PER_HOST = 2;
 /**
@@ -33,7 +31,7 @@ interface Waiting {
   readonly enter: () => void;
 }
 
-/** Sends a few snapshots at a time. Further ones wait in order. */
+/** Sends a few snapshots at a time, and queues the rest. */
 export class BulkLane {
   /** Limits the snapshots that the groups take of their own machines. */
   readonly slots: SnapshotSlots;
@@ -92,10 +90,6 @@ export class BulkLane {
     }
   }
 
-  /**
-   * Waits until a transfer to this address may start. Then counts it as
-   * running.
-   */
   #room(address: string, signal: AbortSignal): Promise<void> {
     return new Promise((resolve, reject) => {
       const leave = () => {

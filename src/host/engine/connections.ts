@@ -34,7 +34,6 @@ export interface GroupPeers {
   addressOf(id: MemberId): string | undefined;
 }
 
-/** Dependencies of {@linkcode Connections}. */
 export interface ConnectionsOptions {
   /** The address of this host. */
   readonly address: string;
@@ -96,12 +95,11 @@ export class Connections {
   }
 
   /**
-   * Connects to hosts that this host may have to reach quickly. Followers send
-   * each other messages only when the leader fails. The election should not have
-   * to wait for new connections then.
+   * Connects in advance, so that an election need not wait for connections:
+   * followers talk to each other only when the leader fails.
    *
-   * A member that reads its log applies old configurations first. There, a
-   * former member can have the address of this host.
+   * Skips this host's own address, which a former member may have in the old
+   * configurations of a replayed log.
    */
   prepare(addresses: readonly string[]): void {
     for (const address of addresses) {

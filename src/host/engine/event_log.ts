@@ -17,8 +17,8 @@ import type { TimerClock } from "../../util/clock.ts";
 import type { Log } from "../../util/log.ts";
 
 /**
- * How long a host may be unreachable, or a group may wait for its start, before
- * this is a warning. Both are normal while the hosts start or stop one by one.
+ * Grace period before an unreachable host or a waiting group causes a warning.
+ * Both are normal while hosts start or stop one by one.
  */
 const PATIENCE_MS = 5_000;
 /** Time between two warnings about groups that still wait. */
@@ -31,7 +31,6 @@ interface Outage {
   timer: number | null;
 }
 
-/** Logs the events of a host. */
 export class HostEventLog {
   readonly #log: Log;
   readonly #clock: TimerClock;
@@ -112,7 +111,7 @@ export class HostEventLog {
     const known = this.#outages.get(address);
     if (state.type === "connected") {
       this.#outages.delete(address);
-      // Whoever has read the warning must also learn that the problem is over.
+      // Report the recovery at the same level as the outage.
       if (known?.timer === null) {
         return this.#warn("peer", `${address} is connected again`);
       }

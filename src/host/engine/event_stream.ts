@@ -12,15 +12,13 @@ export interface Dropped {
 }
 
 /**
- * Largest number of queued events per subscriber, without the events that must
- * not be dropped. When the queue is full, the oldest event is dropped.
+ * Droppable events queued per subscriber. Beyond this, the oldest is dropped.
  */
 const MAX_QUEUED_EVENTS = 1_024;
 
 /** The result that ends an iteration. Shared to avoid allocations. */
 const DONE: IteratorReturnResult<undefined> = { done: true, value: undefined };
 
-/** An event in the queue of a subscriber. */
 interface Queued<E> {
   readonly event: E;
   /** True if the event is never dropped. */

@@ -83,7 +83,7 @@ export class HostRequests {
     if (this.#isClosed) throw hostStopped();
     const clock = this.#clock;
     const bytes = encode([name, data]);
-    // A random id keeps a late response to an earlier process from matching.
+    // Random, so that a late response to an earlier process cannot match.
     const requestId = uniqueInteger(() => clock.random());
     const response = new Promise((resolve, reject) => {
       this.#sent.set(requestId, { address, resolve, reject });

@@ -5,24 +5,21 @@
  */
 
 /**
- * Within a window, the monotonic clock and the wall clock may drift apart by
- * this many milliseconds. The value is below the safety margin of a lease,
- * which is 40 ms with the default options.
+ * Tolerated drift between the monotonic and wall clocks per window. It is below
+ * a lease's safety margin, which is 40 ms by default.
  */
 const MAX_PARTING_MS = 20;
 /**
- * Length of a window in milliseconds. At the start of each window, the
- * comparison of the clocks begins again. A window is longer than a lease with
- * the default options. It is so short that gradual corrections of the wall
- * clock stay below `MAX_PARTING_MS`.
+ * Drift is measured per window, which is longer than a default lease, but short
+ * enough for clock slewing to stay below `MAX_PARTING_MS`.
  */
 const WINDOW_MS = 1_000;
 
 /**
- * Compares the monotonic clock with the wall clock. The monotonic clock stops
- * while a server is suspended, so a lease may have expired unnoticed (H117).
- * The wall clock can be set at any time (H118). So a difference does not prove
- * that the server was suspended, but the lease can no longer be trusted.
+ * Compares the monotonic clock with the wall clock. The former stops during a
+ * suspension, so a lease may expire unnoticed (H117). A difference may also
+ * mean that the wall clock was set (H118), but either way the lease can no
+ * longer be trusted.
  */
 export class LeaseGuard {
   /** Start of the window on the monotonic clock. */

@@ -8,9 +8,8 @@ import { envelopeBytes } from "../../contracts/envelopes.ts";
 import type { Envelope, Transport } from "../../contracts/transport.ts";
 
 /**
- * Bytes after which a new frame begins. If its queue is full, the
- * transport drops whole frames. With this limit, the data of one group does not
- * cause the loss of all other groups' heartbeats (H110).
+ * A congested transport drops whole frames, so keep one group's data from
+ * taking every other group's heartbeats with it (H110).
  */
 const MAX_FRAME_BYTES = 4 << 20;
 
@@ -48,7 +47,6 @@ export class Outbox {
     return this.#frameCount;
   }
 
-  /** Adds a message to the frame for `address`. */
   add(address: string, envelope: Envelope): void {
     const bytes = envelopeBytes(envelope);
     let frame = this.#open.get(address);
@@ -57,13 +55,12 @@ export class Outbox {
       this.#open.set(address, frame);
       this.#frames.push(frame);
     }
-    // Raft sends all other messages again, and does not depend on their order.
+    // Raft tolerates the loss and reordering of all other messages.
     const isOrdered = envelope.message.type === "propose";
     frame.envelopes.push(isOrdered ? { ...envelope, isOrdered } : envelope);
     frame.bytes += bytes;
   }
 
-  /** Sends all frames. */
   flush(): void {
     if (this.#frames.length === 0) return;
     const frames = this.#frames;

@@ -24,7 +24,7 @@ import { Ticker } from "../../util/timers.ts";
  * messages are dropped, as a congested network would do.
  */
 const MAX_WAITING_BYTES = 64 << 20;
-/** Milliseconds between the confirmations that stop an idle old process. */
+/** Interval at which an idle process checks whether it has been replaced. */
 const IDLE_CHECK_MS = 1_000;
 
 /** The host that an {@linkcode OwnershipGate} protects. */

@@ -24,7 +24,7 @@ export class PeerStates {
   readonly #reportedAt = new Map<string, number>();
   readonly #onForgotten: (address: string) => void;
 
-  /** @param onForgotten Called when an address makes room for another one. */
+  /** @param onForgotten Called when an address is evicted. */
   constructor(onForgotten: (address: string) => void) {
     this.#onForgotten = onForgotten;
   }
@@ -44,8 +44,8 @@ export class PeerStates {
       this.#reportedAt.set(address, now);
     }
     if (before === undefined) this.#forgetOldest();
-    // Without a network, an attempt to connect can be refused, the next one can
-    // time out, and so on. Report only the first refusal of each outage.
+    // During an outage, attempts may alternate between refusals and timeouts.
+    // Report only the first refusal.
     const refused = state.type === "unreachable" &&
       (state.refused || before?.type === "unreachable" && before.refused);
     const current = refused ? { ...state, refused } : state;
@@ -72,9 +72,8 @@ export class PeerStates {
 }
 
 /**
- * Returns the part of a state whose changes are reported. This part does not
- * contain the reason why a host is unreachable, because each attempt to reach a
- * server that is switched off can fail for a different reason.
+ * Returns the part of a state whose changes are reported. It omits why a host
+ * is unreachable, which can vary from one attempt to the next.
  */
 function describeState(state: PeerState): string {
   switch (state.type) {

@@ -9,13 +9,11 @@ const PAUSE_MS = 60_000;
 /** Largest number of remembered servers and codes. */
 const MAX_SERVERS = 4_096;
 /**
- * Largest number of peers on one server that are reported with the same code
- * within `PAUSE_MS`. An unknown peer can claim a new address in each attempt.
- * Without this limit, subscribers could miss the refusals of other servers.
+ * Peers reported per server and code within `PAUSE_MS`. An unknown peer could
+ * otherwise flood subscribers by claiming a new address each time.
  */
 const MAX_PEERS = 8;
 
-/** A connection of another host that this host has refused. */
 export interface RefusedConnection {
   /** Address from which the other host connected. */
   readonly remote: string;

@@ -6,25 +6,21 @@
 import type { TimerClock } from "../../util/clock.ts";
 
 /**
- * At most this many groups store their own snapshots at the same time, because
- * all groups and the log share the disk (H110). Node has only four threads for
- * files, and the log needs one of them.
+ * Snapshots share the disk with the log (H110), and the log needs one of Node's
+ * four file system threads.
  */
 const MAX_TAKING = 3;
-/**
- * A waiting group has this many milliseconds to begin after it was woken. Its
- * server may be busy.
- */
+/** How long a slot stays reserved for a woken group, which may be busy. */
 const MAX_CALL_MS = 1_000;
 
 /**
- * Limits how many groups of a host store their own snapshots at the same time.
- * Further groups wait in order. The function that wakes a group identifies it.
+ * A FIFO semaphore for taking snapshots. Each group is identified by its `wake`
+ * callback.
  */
 export class SnapshotSlots {
   readonly #clock: TimerClock;
   readonly #running = new Set<() => void>();
-  /** Woken groups that have not begun, with the timers that end their turns. */
+  /** Reserved slots, with the timers that expire them. */
   readonly #called = new Map<() => void, number>();
   readonly #waiting = new Set<() => void>();
 
@@ -32,17 +28,13 @@ export class SnapshotSlots {
     this.#clock = clock;
   }
 
-  /**
-   * Returns true if a group may begin a snapshot now. Otherwise, the group
-   * waits, and this object calls `wake` when the group may begin.
-   */
+  /** Returns true if a slot is free. Otherwise, queues `wake` until one is. */
   mayBegin(wake: () => void): boolean {
     if (this.#called.has(wake) || this.#hasRoom) return true;
     this.#waiting.add(wake);
     return false;
   }
 
-  /** Called when a group begins a snapshot. */
   begin(wake: () => void): void {
     this.#forget(wake);
     this.#running.add(wake);

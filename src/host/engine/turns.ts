@@ -1,7 +1,7 @@
 /**
- * The turns of a host. In each turn the members first handle everything that
- * has arrived. Then the host submits the writes and messages of all members
- * together. At the end they apply committed entries.
+ * The host's event loop. Each turn delivers messages and ticks to the members,
+ * flushes their messages and writes in one batch, and then applies committed
+ * entries.
  *
  * @module
  */
@@ -40,21 +40,17 @@ import { OwnershipGate } from "./ownership.ts";
 import { Refusals } from "./refusals.ts";
 
 /**
- * Milliseconds that a turn may always spend on applying entries. If the other
- * steps of the turn took longer than this, applying may take as long as those
- * steps. So a host with thousands of busy groups also applies enough entries in
- * its long turns.
+ * Minimum time budget for applying entries. It grows to match the rest of the
+ * turn, so that applying keeps up even with thousands of busy groups.
  */
 const APPLY_BUDGET_MS = 5;
 /**
- * Number of settled calls after which a turn stops applying entries. After the
- * turn, the program handles the results, for example by writing responses to
- * sockets. Handling the results can take much longer than applying the entries.
- * With this limit, the host can process new requests in between.
+ * A turn stops applying after it has settled this many calls. Their
+ * continuations, such as writing responses, can take much longer than the
+ * entries, and would hold up new requests.
  *
- * A turn in which more members than this have worked may settle one call for each
- * of them. Otherwise, one call to each of N awake groups would need N / 64 turns,
- * and the heartbeats in each of these turns grow with N too.
+ * The limit rises to the number of members active in the turn. Otherwise, one
+ * call to each of N groups would take N / 64 turns, each with O(N) heartbeats.
  */
 export const MAX_SETTLED_PER_TURN = 64;
 /**
@@ -72,18 +68,16 @@ const MAX_TICK_SPAN = 3;
 /** Milliseconds between two checks for absent members of quiesced groups. */
 const LOOKOUT_MS = 5_000;
 /**
- * Largest number of groups that one check wakes for members on connected hosts.
- * Awake groups send heartbeats, so do not wake thousands of them together.
+ * Groups woken per check for absent members on connected hosts, to avoid a
+ * burst of heartbeats.
  */
 const MAX_WOKEN = 100;
-/**
- * Largest number of remembered reports. A remembered report is not repeated.
- */
+/** Bounds the set that deduplicates `ignored` events. */
 const MAX_COMPLAINTS = 4_096;
 
 type StorageFinding = HostEvent & { readonly type: "repaired" | "damaged" };
 
-/** What the turns of a host need of a `Member`. */
+/** A `Member`, as the engine sees it. */
 export interface Participant {
   readonly group: GroupId;
   readonly id: MemberId;
@@ -95,9 +89,8 @@ export interface Participant {
   /** True if the member needs no ticks until a message or a call wakes it. */
   readonly isQuiesced: boolean;
   /**
-   * The members that did not respond to this leader of a quiesced group. If
-   * there are any, the engine calls {@linkcode checkAbsentMembers} from time to
-   * time.
+   * Members that did not respond to this quiesced leader. While there are any,
+   * the engine periodically calls {@linkcode checkAbsentMembers}.
    */
   readonly absent: readonly MemberId[];
   /** Number of calls that wait for their results. */
@@ -116,7 +109,6 @@ export interface Participant {
   ): IgnoredReason | null;
   /** Receives a snapshot outside of turns. Resolves when it is installed. */
   receiveSnapshot(sender: Sender, transfer: SnapshotTransfer): Promise<void>;
-  /** Called on every tick. */
   tick(now: number): void;
   /** Wakes the group to find out which absent members respond again. */
   checkAbsentMembers(): void;
@@ -137,7 +129,6 @@ export interface Participant {
   fail(error: unknown): void;
 }
 
-/** Dependencies of {@linkcode HostEngine}. */
 export interface HostEngineOptions {
   readonly clock: Clock;
   readonly storage: Storage;
@@ -153,7 +144,7 @@ export interface HostEngineOptions {
   readonly onWork?: ((group: GroupId) => void) | undefined;
 }
 
-/** A part of the host that is told when other hosts return. */
+/** Is notified when other hosts reconnect. */
 export interface HostObserver {
   /** Called when a host that was unreachable is connected again. */
   peerReturned(address: string): void;
@@ -205,11 +196,7 @@ export class HostEngine implements TransportHandler {
    * cheap even with thousands of groups.
    */
   readonly #awake = new Set<Participant>();
-  /**
-   * Leaders of quiesced groups in which some members did not respond. The
-   * leaders take turns to check whether these members respond again. The first
-   * leader in the set is next.
-   */
+  /** Quiesced leaders with absent members, probed round-robin. */
   readonly #incomplete = new Set<Participant>();
   readonly #absenceTicker: Ticker;
   readonly #leaseGuard: LeaseGuard;
@@ -358,9 +345,8 @@ export class HostEngine implements TransportHandler {
   }
 
   /**
-   * Returns true if the monotonic clock and the wall clock have advanced by
-   * about the same time. Otherwise a lease may have expired unnoticed, so this
-   * method notifies all members and returns false.
+   * Returns false, and revokes all leases, if the monotonic and wall clocks
+   * have drifted apart: a lease may have expired unnoticed.
    */
   clocksAgree(): boolean {
     const { clock } = this;
@@ -419,8 +405,8 @@ export class HostEngine implements TransportHandler {
 
   peerState(address: string, state: PeerState): void {
     if (state.type === "rejected") {
-      // Do not use the reason as a label. The other host chooses the reason, so
-      // the number of different labels would have no limit.
+      // The peer chooses the reason, so as a label it would have unbounded
+      // cardinality.
       this.metrics?.refused("ownConnection", state.type);
     }
     const change = this.connections.update(address, state);
@@ -578,13 +564,13 @@ export class HostEngine implements TransportHandler {
   }
 
   /**
-   * Lets one quiesced group check whether its absent members respond again. The
-   * groups take turns. One group is enough for a lost host: when its connection
-   * is restored, all groups with members there are notified (H107).
+   * Wakes one quiesced group, round-robin, to probe its absent members. One is
+   * enough for a lost host, because its reconnection notifies all groups
+   * (H107).
    *
-   * Also lets groups check whose absent members are on connected hosts. Such a
-   * member may have started after its host had connected. If it is new or a
-   * learner, it does not know its leader. So it waits until the leader finds it.
+   * Also wakes groups with absent members on connected hosts. Such a member may
+   * have started after its host connected, and a new member or a learner has to
+   * wait for the leader to contact it.
    */
   #checkForMembers(): void {
     const groups = [...this.#incomplete].filter((it) => it.absent.length > 0);
@@ -617,9 +603,8 @@ export class HostEngine implements TransportHandler {
   }
 
   /**
-   * Lets the members apply entries until the time is up, or until enough calls
-   * are settled. Each member applies one slice of its entries, and then the
-   * next member continues (H110).
+   * Applies slices round-robin, until the time budget is spent or enough calls
+   * are settled (H110).
    */
   #apply(now: number, maxSettled: number): void {
     if (this.#applying.length === 0) return;

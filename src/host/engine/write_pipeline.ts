@@ -9,10 +9,7 @@ import { entryBytes, type GroupId } from "../../core/types.ts";
 import type { Clock } from "../../util/clock.ts";
 import type { Tasks } from "../../util/tasks.ts";
 
-/**
- * Adds writes to the pipeline. `written` is called in the order in which the
- * writes were added.
- */
+/** Is notified of its writes in the order in which it added them. */
 export interface WriteOwner {
   /** Called when this write and all earlier ones are durable. */
   written(number: number): void;
@@ -30,7 +27,6 @@ interface Batch {
   readonly barriers: (() => void)[];
 }
 
-/** Dependencies of {@linkcode WritePipeline}. */
 export interface WritePipelineOptions {
   readonly clock: Pick<Clock, "now">;
   readonly metrics?: Pick<HostMetrics, "wrote"> | undefined;
@@ -41,23 +37,18 @@ export interface WritePipelineOptions {
 }
 
 /**
- * If only one group has written entries in this many consecutive batches,
- * {@linkcode WritePipeline.maxCommands} no longer limits this group.
+ * {@linkcode WritePipeline.maxCommands} is lifted once a group has been the
+ * only writer for this many batches.
  */
 const SHARED_COUNT = 10_000;
-/** Lowest value of {@linkcode WritePipeline.maxCommands}. */
 const MIN_COMMANDS = 48;
-/**
- * At each tick that is not late, {@linkcode WritePipeline.maxCommands} grows by
- * this number.
- */
+/** Increase of {@linkcode WritePipeline.maxCommands} per punctual tick. */
 const MORE_COMMANDS = 2;
-/** If a tick is later than this, the host has too much work in each turn. */
+/** A tick later than this indicates that turns are too long. */
 const MAX_LATE_MS = 3;
 /**
- * If the entries of a batch have more bytes than this, the storage gets the batch
- * in several parts. The batch can be very large after a slow write. A single part
- * would block the host, or it would be too large for the storage.
+ * Larger batches, which build up behind a slow write, are split. In one piece
+ * they could block the host or exceed the storage's limits.
  */
 const MAX_PART_BYTES = 16 << 20;
 
@@ -87,9 +78,8 @@ export class WritePipeline {
   }
 
   /**
-   * Maximum number of commands in a leader's log that are not applied yet.
-   * Without a limit, each step of a busy group would take long and would delay
-   * the other groups on all members. `Infinity` if only one group writes.
+   * Limits a leader's unapplied commands, so that a busy group does not delay
+   * the others on every host. `Infinity` if only one group writes.
    */
   get maxCommands(): number {
     const isShared = this.#writeCount - this.#changedAt < SHARED_COUNT;
@@ -97,9 +87,8 @@ export class WritePipeline {
   }
 
   /**
-   * Adapts {@linkcode maxCommands} at each tick. A late tick shows that the
-   * host is busy, so the limit is halved. Otherwise the limit grows, because
-   * the commands may be waiting for a slow network.
+   * Additive increase, multiplicative decrease: a late tick means that the host
+   * is busy, while otherwise commands may just be waiting for a slow network.
    */
   ticked(lateMs: number): void {
     this.#maxCommands = lateMs > MAX_LATE_MS

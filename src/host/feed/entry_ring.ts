@@ -25,7 +25,9 @@ export class EntryRing {
   #start = 0;
   #end = 0;
 
-  /** @param usualBytes The buffer is larger only while the entries are. */
+  /**
+   * @param usualBytes The capacity, exceeded only while the entries require it.
+   */
   constructor(usualBytes: number) {
     this.#usualBytes = usualBytes;
   }

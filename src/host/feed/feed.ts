@@ -14,7 +14,7 @@ import type { FeedItem } from "../options.ts";
 import { EntryRing } from "./entry_ring.ts";
 import { type FeedPosition, itemsOf } from "./watch.ts";
 
-/** What the comparisons of states have found out about this member. */
+/** The subset of `StateChecks` that the feed uses. */
 interface Standing {
   readonly isWrong: boolean;
   assertConfirmed(): void;
@@ -29,7 +29,6 @@ interface Reader {
   wake: () => void;
 }
 
-/** The number of some entries, and their total size. */
 interface Amount {
   count: number;
   bytes: number;
@@ -137,7 +136,7 @@ export class Feed implements FeedObserver {
     this.#droppedIndex = index;
   }
 
-  /** Lets the waiting readers look at the history and at the member again. */
+  /** Wakes blocked readers. */
   wake(): void {
     for (const reader of this.#readers) reader.wake();
   }
@@ -208,7 +207,7 @@ export class Feed implements FeedObserver {
     return from.skipsReplay ? Math.max(index, this.#replayedIndex) : index;
   }
 
-  /** No reader that can continue needs the entries up to this index. */
+  /** The position of the slowest reader that is still within the history. */
   get #readIndex(): LogIndex {
     let lowest = Infinity;
     for (const reader of this.#readers) {
@@ -234,10 +233,7 @@ export class Feed implements FeedObserver {
     this.#history.shrink();
   }
 
-  /**
-   * Drops the oldest entries, so that further ones can be added. Returns true if
-   * these then fit into the limits.
-   */
+  /** Evicts old entries for new ones. Returns true if the new ones now fit. */
   #makeRoom(count: number, bytes: number, readIndex: LogIndex): boolean {
     const excess = this.#excess;
     while (this.#isOverLimits(count, bytes)) {

@@ -21,9 +21,9 @@ import type { FeedItem, WatchOptions } from "../options.ts";
 export interface FeedPosition {
   /** All events up to this log index are before the position. */
   readonly index: LogIndex;
-  /** So many events of the entry at `index + 1` are before it too. */
+  /** The first `eventCount` events of entry `index + 1` precede it too. */
   readonly eventCount: number;
-  /** True if the position moves past the log that the member had at its start. */
+  /** True if entries replayed at startup are skipped. */
   readonly skipsReplay: boolean;
 }
 
@@ -77,8 +77,8 @@ export function watchFeed<E>(
         }
       }
     } catch (error) {
-      // A loop in the background must not crash a program that shuts down. But
-      // a loop that watches a stopped member again and again must not spin.
+      // A shutdown ends a running watch quietly, so as not to crash the
+      // program. A new watch throws, so that a retry loop cannot spin.
       const isShutdown = from !== undefined && isRaftError(error, "stopped");
       if (!isShutdown && !signal.aborted) throw error;
     }

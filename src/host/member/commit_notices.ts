@@ -7,26 +7,20 @@ import type { AppendEntries, Message } from "../../core/message.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
 import type { MemberContext } from "../context/context.ts";
 
-/**
- * Milliseconds for which an append without entries is held back. This delays
- * the commit index on followers by only a small part of a tick.
- */
+/** A small fraction of a tick, so that followers barely notice the delay. */
 const HOLD_MS = 1;
 
 /**
- * Holds back appends without entries. They only tell followers the commit
- * index, and the next append contains it too. If they were sent immediately,
- * the leader would send twice as many messages for the writes of a single
- * client.
+ * Holds back empty appends, since the next append carries the commit index
+ * anyway. This halves the messages for a single client's writes.
  */
 export class CommitNotices {
   readonly #context: MemberContext;
   /** The newest held message for each follower. */
   readonly #held = new Map<MemberId, AppendEntries>();
   /**
-   * Index of the last entry that each follower has forwarded to this leader.
-   * Clients of the follower wait for the commit of this entry. So the append
-   * that reports the commit is not held back.
+   * The last index that each follower has forwarded. Its clients are waiting
+   * for that commit, so its appends are not held back.
    */
   readonly #awaited = new Map<MemberId, LogIndex>();
   /** Time since which at least one message is held. */
@@ -80,8 +74,7 @@ export class CommitNotices {
   #release(): void {
     this.#timer = null;
     if (this.#held.size === 0) return;
-    // An earlier message may have started the timer. Wait for the rest of the
-    // time, because the next append may still come.
+    // The timer may date from an earlier message, so wait out the remainder.
     const leftMs = this.#heldSinceMs + HOLD_MS - this.#context.clock.now();
     if (leftMs > 0) {
       this.#timer = this.#startTimer(leftMs);

@@ -94,10 +94,7 @@ export class Durability implements WriteOwner {
     });
   }
 
-  /**
-   * Called at each tick. Writes the commit index if the previous tick already
-   * found an unwritten commit index.
-   */
+  /** Flushes a commit index that has been unwritten for a whole tick. */
   tick(): void {
     if (this.#hasWaited) this.flush();
     this.#hasWaited = this.#unwritten !== undefined;

@@ -18,9 +18,8 @@ import { type Conflict, describeConflict } from "../context/conflicts.ts";
 import type { Peers } from "../context/peers.ts";
 
 /**
- * If a host is connected but its member has sent nothing for this many
- * milliseconds, the member is probably not running. After a shorter silence,
- * the host may only be busy.
+ * After this much silence on a live connection, a member is probably not
+ * running, rather than just busy.
  */
 const SILENT_MS = 3_000;
 
@@ -51,7 +50,6 @@ export interface Observations {
   readonly snapshotProgress: SnapshotProgress | null;
 }
 
-/** Explains the state of a group. */
 export function explain(
   status: GroupStatus,
   observations: Observations,
@@ -80,8 +78,8 @@ export function explain(
   const hasQuorum = !knowsOthers ||
     hasMajority(conf.voters, silent) &&
       hasMajority(conf.votersOutgoing, silent);
-  // A follower hears only from the leader. After the loss of the leader, the
-  // other members need time to respond. Do not report a lost quorum before.
+  // Followers hear only from the leader, so after losing it, give the others
+  // time to respond before reporting a lost quorum.
   const isElecting = leader === null && silenceMs(silent) < SILENT_MS;
   const missingEntries = describeMissingEntries(status, observations);
   if (leader === null && isMachineStalled) {
@@ -258,7 +256,7 @@ function describeOwnWork(
       `the disk of member ${id} does not complete a write: check whether it is overloaded or broken`,
     );
   }
-  // A machine that hangs is the first of all reasons.
+  // `explain` has already listed a hung machine first.
   if (machineWait !== null && !isMachineStalled) reasons.push(machineWait);
   if (appliedIndex < commitIndex) {
     reasons.push(
@@ -275,7 +273,6 @@ function describeOwnWork(
   return reasons;
 }
 
-/** Explains why a member that has stopped does not serve. */
 export function explainStop(
   self: MemberId,
   { message }: StopReason,
@@ -306,7 +303,7 @@ function explainWaiting(
   const reasons = [
     `member ${self} waits until the leader of its group contacts it`,
   ];
-  // The refused host may be the one of the leader.
+  // The refused host may be the leader's.
   if (refusal !== null) {
     reasons.push(
       `its host has refused a connection from ${refusal.remote}: ${refusal.reason}`,
@@ -394,7 +391,6 @@ function describeConnections(
   });
 }
 
-/** Returns why a connection failed. */
 function reasonOf({ reason }: { readonly reason: string }): string {
   return reason.replace("Cannot connect: ", "");
 }

@@ -50,17 +50,17 @@ export class ForwardedProposals {
     this.flush();
   }
 
-  /** Passes on the held proposals in order, as far as the executor is ready. */
+  /** Submits held proposals in order, while the executor accepts them. */
   flush(): void {
     const { core, executor } = this.#context;
     while (this.canFlush) {
       const [message] = this.#held;
       if (message === undefined) return;
-      // The core refuses a proposal for another term. Executing it first would
-      // cost the fork.
+      // The core refuses a proposal for another term, and executing it first
+      // would invalidate the fork.
       if ((message.leaderTerm ?? core.term) !== core.term) this.#step(message);
       else {
-        // The sender expects its commands in one piece of the log.
+        // The sender expects its commands at consecutive indexes.
         const isDone = executor.submitAll(
           message.commands,
           (commands) => this.#step({ ...message, commands }),

@@ -8,7 +8,6 @@ import { Milestones } from "../../core/milestones.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { LogIndex, MemberId, Term } from "../../core/types.ts";
 
-/** Options of {@linkcode Freshness}. */
 export interface FreshnessOptions {
   /** Current reading of the clock. */
   readonly now: number;
@@ -20,15 +19,13 @@ export interface FreshnessOptions {
 }
 
 /**
- * Measures how old this member's state may be. For this, it keeps a time T:
- * this member has applied all writes that were acknowledged before T. The
- * reported age may be too high, but never too low.
+ * Computes an upper bound on the staleness of this member's state, by tracking
+ * a time T such that all writes acknowledged before T are applied.
  *
- * The arrival time of a message proves nothing about its age, because the
- * message may have waited in a socket buffer while a process was suspended.
- * Therefore a follower puts a stamp with its own time on its heartbeat
- * responses. After a stamp has arrived, the leader waits until a quorum has
- * confirmed its leadership. Then the leader returns the stamp to the follower.
+ * A message's arrival time proves nothing, because it may have sat in a socket
+ * buffer during a suspension. Instead, a follower stamps its heartbeat
+ * responses with its own time, and the leader echoes a stamp once a quorum has
+ * confirmed its leadership after the stamp arrived.
  *
  * The leader itself uses the time at which it sent the latest heartbeats that a
  * quorum has acknowledged.
@@ -43,10 +40,7 @@ export class Freshness {
    * latest leader returns a stamp.
    */
   #earlierCommit: LogIndex = 0;
-  /**
-   * Possible next values of the time T (see {@linkcode Freshness}). Each value
-   * has a log index and becomes valid when the log is applied up to this index.
-   */
+  /** Future values of T, each valid once its log index is applied. */
   #proofs = new Milestones();
   /**
    * The sender and the term of the last heartbeat with a stamp. `null` if this
@@ -84,15 +78,14 @@ export class Freshness {
       this.#earlierCommit = this.#knownCommit;
       this.#latest = { from, term, commitIndex: 0 };
     }
-    // Keep the highest index, because messages may arrive out of order. So a
-    // wrong index from a faulty leader remains until the leader changes.
+    // Messages may be reordered, so keep the highest index, even though a
+    // faulty leader's wrong index then lasts until the leader changes.
     this.#latest.commitIndex = Math.max(this.#latest.commitIndex, committed);
     if (message.type !== "heartbeat" || message.echoedTimestamp === undefined) {
       return;
     }
-    // Forget the indexes of earlier leaders, because they could be too high. The
-    // leader has returned a stamp, so it knows all entries that earlier leaders
-    // have committed.
+    // A leader that echoes a stamp knows all earlier commits, so drop its
+    // predecessors' indexes, which could be too high.
     if (message.echoedTimestamp > 0) {
       this.#earlierCommit = 0;
       this.#follow(message);
@@ -130,8 +123,8 @@ export class Freshness {
   }
 
   /**
-   * Discards all recorded times. The clock may have stood still while the host
-   * was suspended. The recorded times would then seem too recent (H117).
+   * Discards all recorded times, which would look too recent if the clock
+   * stopped during a suspension (H117).
    */
   clockJumped(now: number): void {
     this.#lowWaterMark = now;
@@ -170,8 +163,7 @@ export class Freshness {
    */
   #prove(at: number, committed: LogIndex, appliedIndex: LogIndex): void {
     if (at <= this.#lowWaterMark) return;
-    // The new value may replace a pending one. So first check whether a pending
-    // value has become valid.
+    // Promote pending values first, because the new one may replace one.
     this.applied(appliedIndex);
     this.#proofs.add(committed, at);
     this.applied(appliedIndex);

@@ -62,7 +62,6 @@ import { assertNeedsNoMachine, hasCommands } from "./witness.ts";
 /** Largest number of Readys per turn. Further Readys wait for the next turn. */
 const MAX_READYS_PER_TURN = 8;
 
-/** Dependencies of {@linkcode Member}. */
 export interface MemberOptions<C, R, Q, A> {
   readonly engine: HostEngine;
   readonly settings: GroupSettings;
@@ -78,8 +77,8 @@ export interface MemberOptions<C, R, Q, A> {
 }
 
 /**
- * A member. In the turns of its host, it calls its parts in the right order. The
- * parts share one {@linkcode MemberContext}.
+ * Drives a member's components in each turn of the host. They share one
+ * {@linkcode MemberContext}.
  */
 export class Member<C, R, Q, A> implements Participant {
   readonly context: MemberContext<C, R, Q, A>;
@@ -116,7 +115,7 @@ export class Member<C, R, Q, A> implements Participant {
   /** Set by the first call of `stop`. After that, new calls are rejected. */
   #stopping: Promise<void> | null = null;
   #shutdown: GracefulShutdown | null = null;
-  /** The work after the stop. Rejects if the machine cannot be closed. */
+  /** Cleanup after the stop. Rejects if the machine cannot be closed. */
   #windingUp: Promise<void> | undefined;
   /** Resolves `ended`. */
   #end: () => void = noop;
@@ -161,7 +160,6 @@ export class Member<C, R, Q, A> implements Participant {
     this.snapshots = new Snapshots(context, options.restored);
   }
 
-  /** True after the member has stopped. */
   get isStopped(): boolean {
     return this.context.isStopped;
   }
@@ -170,10 +168,7 @@ export class Member<C, R, Q, A> implements Participant {
     return this.runner.pending !== undefined;
   }
 
-  /**
-   * `stopping` after `stop` was called. Also `stopping` while a member with a
-   * wrong state waits to stop.
-   */
+  /** Also `stopping` while a diverged member waits to stop. */
   get phase(): "running" | "stopping" | "stopped" {
     if (this.isStopped) return "stopped";
     const isRunning = this.#stopping === null && !this.checks.isWrong;
@@ -215,7 +210,9 @@ export class Member<C, R, Q, A> implements Participant {
     return { commitIndex: this.core.commitIndex, ready };
   }
 
-  /** Like {@linkcode status}, but ready ignores the release and the role. */
+  /**
+   * Like {@linkcode status}, but an outdated or joining member can be ready.
+   */
   #describe(): GroupStatus {
     return describeMember(this.context, {
       checks: this.checks,
@@ -227,8 +224,7 @@ export class Member<C, R, Q, A> implements Participant {
 
   /** Returns the current time. */
   #updateFreshness(): number {
-    // The clock may have stood still while the host was suspended. Check this
-    // first. Otherwise, the state would seem more recent than it is.
+    // Detect a suspension first, or the state would look fresher than it is.
     this.context.engine.clocksAgree();
     const now = this.context.clock.now();
     const { appliedIndex } = this.runner;
@@ -242,10 +238,7 @@ export class Member<C, R, Q, A> implements Participant {
     return this.context.announcer.events.iterable(signal);
   }
 
-  /**
-   * Stops the member. Before that, waits for pending proposals and transfers the
-   * leadership, but only for a limited time.
-   */
+  /** Shuts down gracefully; see {@linkcode GracefulShutdown}. */
   stop(): Promise<void> {
     this.#stopping ??= this.#stopGracefully();
     return this.#stopping;
@@ -266,7 +259,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.context.inTurn(() => this.#timeouts.check());
   }
 
-  // Methods that `HostEngine` calls. `Participant` explains them.
+  // The implementation of `Participant`, called by `HostEngine`.
 
   receive(
     sender: Sender,
@@ -426,8 +419,8 @@ export class Member<C, R, Q, A> implements Participant {
 
   #submitCalls(now: number): void {
     const { context: { executor }, proposals, reads } = this;
-    // Forwarded and local commands get a time slice each, so neither starves.
-    // That of forwarded commands began before this turn's messages arrived.
+    // Forwarded and local commands each get a time slice, so neither starves.
+    // The slice for forwarded ones began before this turn's messages arrived.
     this.#forwarded.flush();
     executor.startSlice();
     proposals.flush();
@@ -525,9 +518,9 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   /**
-   * This is not one of the member's tasks, because the machine may hang and a
-   * stop waits for all tasks. After a failure, the state of the machine is
-   * unknown, so the member stops (H125).
+   * Not registered as a task, because shutdown awaits all tasks and the machine
+   * may hang. A failure leaves its state unknown, and so stops the member
+   * (H125).
    */
   #awaitApply(
     entries: readonly Entry[],

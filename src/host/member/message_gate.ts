@@ -25,18 +25,13 @@ export class MessageGate {
     this.#context = context;
   }
 
-  /**
-   * Returns when a member last sent a message from another storage than the
-   * registered one, or `-Infinity` if it never did.
-   */
+  /** When a member last sent from an unregistered storage, or `-Infinity`. */
   replacedAt(id: MemberId): number {
     return this.#replacedAt.get(id) ?? -Infinity;
   }
 
   /**
-   * Called each time a member has rejected an append. If the member has lost
-   * entries that it had acknowledged, tells the member that the group no longer
-   * accepts it (H80).
+   * Turns away a member that has lost entries it had acknowledged (H80).
    *
    * Such a member runs on an old copy of its data directory. The copy has the
    * same id as the newer directory, so only the missing entries reveal it.
@@ -49,9 +44,8 @@ export class MessageGate {
   }
 
   /**
-   * Checks a message to this member. Returns `null` if this member accepts the
-   * message, or else the reason to ignore it. Then also tells the sender the
-   * reason, if necessary.
+   * Returns `null` to accept a message, or the reason to ignore it. Notifies
+   * the sender where necessary.
    */
   admit(
     sender: Sender,
@@ -82,8 +76,8 @@ export class MessageGate {
   }
 
   /**
-   * Returns true if a notice rejects the data directory of another process. That
-   * process has, or had until recently, the id and the address of this member.
+   * Returns true if a `replacedDisk` notice is meant for another process that
+   * has, or recently had, this member's id and address.
    */
   #isForSecondProcess(message: Message): boolean {
     return message.type === "removed" && message.reason === "replacedDisk" &&

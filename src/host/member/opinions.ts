@@ -1,9 +1,8 @@
 /**
  * Decides which state is right if the checksums of the voters differ.
  *
- * A snapshot copies the mistakes of its sender. So the votes are not counted by
- * member, but by _opinion_: states that were computed independently of each
- * other since a comparison last confirmed them.
+ * A snapshot inherits its sender's errors, so states count as separate votes
+ * only if they were computed independently since they were last confirmed.
  *
  * @module
  */
@@ -22,14 +21,14 @@ export type Tally =
   | {
     readonly type: "decided";
     readonly checksum: number;
-    /** Number of independent opinions for `checksum`. */
+    /** Number of independent votes for `checksum`. */
     readonly opinions: number;
   };
 
 /**
- * A checksum wins if it has more opinions than all others together, even if
- * every voter that has not reported yet contradicts it. Without copies, this is
- * a majority of the voters.
+ * A checksum wins with a majority of the independent votes, counting every
+ * missing report against it. If no state was copied, this is a majority of the
+ * voters.
  *
  * @param reports At most one report for each voter.
  */
@@ -45,7 +44,6 @@ export function tally(reports: readonly Report[], voterCount: number): Tally {
     : { type: "open" };
 }
 
-/** Groups the reports by their checksums. */
 function campsOf(reports: readonly Report[]): Map<number, Report[]> {
   const camps = new Map<number, Report[]>();
   for (const report of reports) {
@@ -54,7 +52,7 @@ function campsOf(reports: readonly Report[]): Map<number, Report[]> {
   return camps;
 }
 
-/** Counts reports about states of which no two have a member in common. */
+/** Counts the states that were computed by disjoint sets of members. */
 function countOpinions(reports: readonly Report[]): number {
   const heard = new Set<MemberId>();
   let count = 0;

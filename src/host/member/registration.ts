@@ -19,9 +19,9 @@ export function registerMembers(context: MemberContext): void {
     ? registrations
     : addressSteps(context);
   if (steps.length === 0) return;
-  // The core refuses this proposal during another change. The next tick then
-  // tries again. `force` is safe: all these members have sent messages from
-  // their new addresses, so no quorum is at risk, even if every member moved.
+  // If another change is in progress, the next tick retries. `force` is safe
+  // even if every member moved, because all of them have been heard from at
+  // their new addresses.
   context.core.proposeConfChange({ transition: "simple", steps }, {
     force: true,
   });

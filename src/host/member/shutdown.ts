@@ -18,7 +18,7 @@ export const MACHINE_LIMIT_MS = 5_000;
 /** Milliseconds to wait for `close` of a machine, which may hang as well. */
 const CLOSE_LIMIT_MS = 10_000;
 
-/** The calls for which a stop waits, and that it makes. */
+/** The subset of `Calls` that a shutdown uses. */
 interface StoppingCalls {
   readonly proposals: Pick<Proposals<unknown>, "pendingCount">;
   readonly transfers: Transfers;
@@ -42,9 +42,8 @@ export class GracefulShutdown {
   }
 
   /**
-   * Waits for pending proposals for at most one election timeout. Then
-   * transfers the leadership within two election timeouts. If the first
-   * successor does not take over, tries another one.
+   * Waits up to one election timeout for pending proposals, and up to two more
+   * for a leadership transfer, trying a second successor if necessary.
    */
   async prepare(): Promise<void> {
     const { clock, electionMs } = this.#context;
@@ -82,9 +81,9 @@ export class GracefulShutdown {
 }
 
 /**
- * Waits until a stopped member no longer uses the storage. The storage must not
- * be closed earlier. Then waits for the member's machine, at most
- * `MACHINE_LIMIT_MS`, and closes it.
+ * Waits until a stopped member has finished with the storage, which must stay
+ * open until then. Closes the machine once it is idle, or after
+ * `MACHINE_LIMIT_MS`.
  *
  * @throws {RaftError} See {@linkcode closeMachine}.
  */

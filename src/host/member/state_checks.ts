@@ -1,19 +1,17 @@
 /**
- * Compares the states of the members. A machine that is not deterministic, or
- * damaged memory, can make the members differ without any other sign.
+ * Detects members whose states have silently diverged, through a
+ * nondeterministic machine or memory corruption.
  *
- * The leader appends a `check` entry to the log. Each member computes the
- * checksum of its machine when it applies this entry. So all checksums describe
- * the state at the same log index. The voters then append their checksums, and
- * each member compares its own checksum with them (see `opinions.ts`).
+ * The leader appends a `check` entry, and every member checksums its machine on
+ * applying it, so all checksums refer to the same index. The voters append
+ * their checksums, and each member compares them with its own (see
+ * `opinions.ts`).
  *
- * A member that loses the comparison immediately refuses all calls, and so do
- * all voters if nobody wins. The member stores this verdict and stops. It starts
- * again only with the option `recovery.recheck`, and then serves only after a
- * later comparison has confirmed its state.
+ * An outvoted member, or every voter after a tie, refuses all calls, records
+ * the divergence and stops. It restarts only with `recovery.recheck`, and
+ * serves only once a later comparison confirms its state.
  *
- * A member whose machine returns no checksum takes no part in that comparison.
- * It reports nothing, and is neither confirmed nor convicted.
+ * A member whose machine returns no checksum sits the comparison out.
  *
  * @module
  */
@@ -52,7 +50,7 @@ export class StateChecks {
   readonly #verdict: VerdictRecord;
   /** Index of the last entry that the log had when this member started. */
   readonly #replayedIndex: LogIndex;
-  /** The checks up to this index led to a verdict that is being revised. */
+  /** Checks up to this index are superseded by a recheck. */
   readonly #disregarded: LogIndex;
   #timer: number | undefined;
   /** The last confirmed check and all later ones, oldest first. */
@@ -61,7 +59,9 @@ export class StateChecks {
   #checkedAt: LogIndex = 0;
   /** Index of the last check that confirmed the state of this member. */
   #agreedAt: LogIndex = 0;
-  /** The members whose last report differs from this state, and its check. */
+  /**
+   * Members whose last report differs from this state, with the check's index.
+   */
   readonly #dissenters = new Map<MemberId, LogIndex>();
   /** True if this member will request a check without a new command. */
   #wantsCheck = false;
@@ -81,8 +81,8 @@ export class StateChecks {
     const { core, runner, settings: { recheck, stateCheckMs } } = context;
     const { stored } = verdict;
     this.#replayedIndex = core.lastIndex;
-    // A voter may have stopped before it learned of a tie. It then has the check
-    // in its log, but no verdict.
+    // A voter that stopped before it learned of a tie has the check in its log,
+    // but no record of the divergence.
     const isPending = recheck > stored.index && recheck <= core.lastIndex;
     this.#disregarded = isPending ? recheck : stored.index;
     if (isPending || stored.message !== null) this.#standing = "rechecking";
@@ -92,7 +92,7 @@ export class StateChecks {
     this.#adopt();
   }
 
-  /** True if the state of this member is wrong. The member then stops soon. */
+  /** True if this member's state has diverged, and it is about to stop. */
   get isWrong(): boolean {
     return this.#standing === "wrong";
   }
@@ -215,7 +215,6 @@ export class StateChecks {
     this.#schedule();
   }
 
-  /** Cancels the timer. */
   stop(): void {
     if (this.#timer !== undefined) this.#context.clock.clearTimer(this.#timer);
     this.#timer = undefined;
@@ -235,7 +234,7 @@ export class StateChecks {
   #adopt(): void {
     const { core, runner } = this.#context;
     runner.computedBy = [...this.#copiedFrom, core.id];
-    // Until a check confirms the copy, the group has one opinion less.
+    // Until a check confirms the copy, the group is one independent vote short.
     this.#wantsCheck = runner.computedBy.length > 1;
   }
 
@@ -250,7 +249,7 @@ export class StateChecks {
     if (delayMs === 0 || runner.checkableIndex === undefined) return;
     if (!this.#hasUnchecked && !this.#needsDecision) return;
     this.#later(delayMs, () => {
-      // The next leader causes a call of `look`.
+      // `scheduleCheck` runs again once there is a leader.
       if (core.liveLeader === null) return;
       const leads = core.role === "leader";
       if (!this.#needsDecision && !(leads && this.#hasUnchecked)) return;
@@ -304,7 +303,9 @@ export class StateChecks {
     this.#store(index - 1, null, noop);
   }
 
-  /** Refuses all calls, and stops the member when the verdict is durable. */
+  /**
+   * Refuses all calls, and stops the member once the divergence is recorded.
+   */
   #convict(conviction: Conviction): void {
     const { electionMs } = this.#context;
     const { index, result } = conviction;
@@ -321,7 +322,10 @@ export class StateChecks {
     });
   }
 
-  /** Stores a verdict, and calls `then` in a turn when it is durable. */
+  /**
+   * Records or clears a divergence, and runs `then` in a turn once that is
+   * durable.
+   */
   #store(index: LogIndex, message: string | null, then: () => void): void {
     // The storage may be closed already. The next start replays the check.
     if (this.#context.isStopped) return;

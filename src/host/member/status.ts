@@ -12,7 +12,7 @@ import type { Freshness } from "./freshness.ts";
 import type { MessageGate } from "./message_gate.ts";
 import type { StateChecks } from "./state_checks.ts";
 
-/** What the status of a member describes besides its context. */
+/** The components that contribute to a member's status. */
 export interface StatusSources {
   readonly checks: StateChecks;
   readonly freshness: Freshness;

@@ -1,5 +1,5 @@
 /**
- * Proposes the commands that a state machine needs because time has passed.
+ * Proposes the commands that a state machine's timers have made due.
  *
  * @module
  */
@@ -9,7 +9,7 @@ import type { DueCommands } from "../../contracts/state_machine.ts";
 import type { Proposals } from "../calls/proposals.ts";
 import type { MemberContext } from "../context/context.ts";
 
-/** Largest number of proposed commands whose results are not known. */
+/** Limits the due commands in flight. */
 const MAX_COMMANDS = 10_000;
 
 /**
@@ -34,7 +34,7 @@ interface Leadership {
   readonly term: Term;
   /** Aborts the pending proposals when the leadership ends. */
   readonly end: AbortController;
-  /** Digests of the proposed commands whose results are not known. */
+  /** Digests of the commands in flight. */
   readonly proposed: Set<number>;
   /** No command is proposed before this time. */
   pausedUntil: number;
@@ -74,9 +74,8 @@ export class Timeouts {
   check(): void {
     const { clock, core, runner } = this.#context;
     this.#updateLeadership();
-    // During an election, do not tell the machine the new term yet. The machine
-    // would restart its timeouts immediately, and they would continue to run
-    // during a slow election.
+    // Withhold the new term until the election is over. The machine restarts
+    // its timeouts on seeing it, and a slow election would eat into them.
     if (core.leader === null) return;
     const now = clock.now();
     const stalledMs = this.#earlierStallsMs + this.#stallMs;
@@ -108,9 +107,9 @@ export class Timeouts {
    * Measures the stalls, in which entries are waiting but none is applied. This
    * happens if the disks of a quorum hang.
    *
-   * Stalls without a recovery between them count only as long as the longest of
-   * them. Otherwise, a busy group with slow disks would be stalled all the time,
-   * and no timeout would ever end, although clients can still write.
+   * Of several stalls without a recovery in between, only the longest counts.
+   * Otherwise, a busy group with slow disks would always be stalled, and no
+   * timeout would expire, although clients can still write.
    */
   tick(now: number): void {
     const { appliedIndex, lastIndex } = this.#context.core;
@@ -132,7 +131,6 @@ export class Timeouts {
     this.#recoveredAt = now + Math.min(this.#stallMs, RECOVERY_MS);
   }
 
-  /** Stops the timer. */
   stop(): void {
     if (this.#timer !== undefined) this.#context.clock.clearTimer(this.#timer);
     this.#timer = undefined;
@@ -154,9 +152,8 @@ export class Timeouts {
   }
 
   /**
-   * Aborts the waiting proposals of an earlier leadership. Otherwise, this
-   * member would still propose them if it became the leader again. By then, the
-   * machine has restarted its timeouts.
+   * Aborts the pending proposals of an earlier term. They must not be submitted
+   * after a re-election, which restarts the machine's timeouts.
    */
   #updateLeadership(): void {
     const { core: { role, term } } = this.#context;
@@ -183,8 +180,7 @@ export class Timeouts {
     const wait = {
       deadline: now + timeoutMs,
       forward: false,
-      // The limits on waiting proposals are for clients. They must not delay
-      // the commands of the machine.
+      // Backpressure on clients must not delay the machine's own commands.
       isUnlimited: true,
       signal,
     };
@@ -196,8 +192,7 @@ export class Timeouts {
       proposed.add(digest);
       const settled = () => {
         proposed.delete(digest);
-        // The machine may have returned more commands than the limit allows.
-        // Now propose the others.
+        // Pick up any commands beyond `MAX_COMMANDS`.
         if (proposed.size === 0) this.#context.inTurn(() => this.check());
       };
       this.#proposals.add(runner.encodeDue(command), wait).then(
@@ -210,7 +205,6 @@ export class Timeouts {
         },
       );
     }
-    // The host passes the proposals to the core in its next turn. Request one.
     if (proposed.size > before) this.#context.wake();
   }
 

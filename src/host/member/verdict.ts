@@ -1,7 +1,6 @@
 /**
- * What a host remembers about a member whose state was wrong. Supervisors
- * restart processes, and a restarted member would serve its wrong state until
- * the next comparison.
+ * The durable record that a member has diverged. Without it, a member restarted
+ * by its supervisor would serve a wrong state until the next comparison.
  *
  * @module
  */
@@ -11,17 +10,16 @@ import type { LogIndex, MemberId } from "../../core/types.ts";
 import type { GroupSettings } from "../options.ts";
 import { describeCamps, type Report, type Tally } from "./opinions.ts";
 
-/** The durable verdict on one member. */
 export interface VerdictRecord {
-  /** The verdict when the member starts. */
+  /** The record at startup. */
   readonly stored: Divergence;
-  /** Replaces the verdict. Resolves when this is durable. */
+  /** Resolves once the new record is durable. */
   readonly save: (verdict: Divergence) => Promise<void>;
 }
 
 /**
- * @throws {RaftError} `diverged` if the member's state was wrong, unless the
- * option `recovery.recheck` names this verdict.
+ * @throws {RaftError} `diverged` if the member has diverged, unless
+ * `recovery.recheck` names the index of that check.
  */
 export function refuseDiverged(
   { group, recheck }: Pick<GroupSettings, "group" | "recheck">,
@@ -48,7 +46,7 @@ export interface Conviction {
   readonly result: Tally;
 }
 
-/** Explains a verdict, and what the operator can do. */
+/** Explains a divergence, and what the operator can do about it. */
 export function describeConviction(
   { from, id, index, own, reports, result }: Conviction,
 ): string {
@@ -61,7 +59,7 @@ export function describeConviction(
   if (others.includes(id)) {
     return `The state of member ${id} differs from its state before a restart, ${cause} Check whether the new release changes the initial state or the effect of a command. ${recheck}`;
   }
-  // A single opinion is no better than that of this member.
+  // A single independent vote is worth no more than this member's.
   const advice = result.type === "decided" && result.opinions > 1
     ? "To repair a member, replace it by one with an empty disk"
     : `No majority decides which state is right (${

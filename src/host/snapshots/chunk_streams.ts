@@ -13,9 +13,7 @@ import type { MemberContext } from "../context/context.ts";
 
 /** Bytes to process before other work gets its turn. */
 const SLICE_BYTES = 128 << 10;
-/**
- * Bytes added to the size of each chunk, because even a small chunk takes time.
- */
+/** Fixed cost per chunk, because even a small one takes time. */
 const CHUNK_OVERHEAD_BYTES = 1 << 10;
 
 /** Milliseconds to pause between two slices of background work. */
@@ -35,10 +33,8 @@ export interface PaceOptions {
    */
   readonly sliceBytes?: number | undefined;
   /**
-   * Set this for background work. Reading then pauses between two slices. A
-   * proposal takes several rounds of the event loop on several members. Without
-   * the pauses, each of these rounds would also process a slice, and the
-   * proposal would take much longer.
+   * Sleeps between slices. A proposal takes several event loop iterations on
+   * several members, and each would otherwise be delayed by a slice.
    *
    * @default {false}
    */

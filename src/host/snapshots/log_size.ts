@@ -16,10 +16,7 @@ import { type Entry, entryBytes, type LogIndex } from "../../core/types.ts";
  * estimated, with an error of at most this many bytes.
  */
 const MAX_BLOCK_BYTES = 64 << 10;
-/**
- * Number of bytes of entries to read as a sample, if the storage returned no
- * entries at the start.
- */
+/** How much of the log to sample if none of it is in memory at startup. */
 const SAMPLE_BYTES = 64 << 10;
 
 /** The log at the start of a member. */
@@ -41,11 +38,9 @@ interface Mark {
   readonly bytes: number;
 }
 
-/** The size of the log of one member. */
 export class LogSize {
   /** Sorted by index. The index of the first mark precedes the first entry. */
   #marks: Mark[] = [];
-  /** Index of the last entry. */
   #lastIndex: LogIndex = 0;
   /** Total size of all entries up to `#lastIndex`. */
   #lastBytes = 0;

@@ -185,7 +185,7 @@ export class SnapshotReceiver {
       incoming.state = "installing";
       await writer.commit();
     } catch (error) {
-      // Ignore a failure of `suspend`. The caller must get the original error.
+      // Do not mask the original error.
       if (incoming.isUseful) await writer.suspend().catch(() => {});
       throw error;
     } finally {
@@ -221,8 +221,8 @@ export class SnapshotReceiver {
       const found = this.#objection(incoming);
       if (found === null) return null;
       incoming.isUseful = this.#isNeeded(message);
-      // The core does not install this snapshot. But it tells the leader which
-      // entries this member already has (H63).
+      // The core will not install it, but tells the leader which entries this
+      // member already has (H63).
       this.#context.core.step(message);
       return found;
     });

@@ -19,10 +19,9 @@ import { measured, paced } from "./chunk_streams.ts";
 import type { SnapshotTaker } from "./taker.ts";
 
 /**
- * When the leader sends a snapshot, it keeps the log entries after this
- * snapshot until the receiver has caught up. But it may drop the entries when
- * it has taken more than `MAX_AGE` newer snapshots. This limit gives a slow
- * transfer enough time and prevents the log from filling the disk (H66).
+ * The leader keeps the log after a sent snapshot until the receiver has caught
+ * up, or until it has taken more than this many newer snapshots. That gives a
+ * slow transfer time without filling the disk (H66).
  */
 const MAX_AGE = 4;
 /**
@@ -59,7 +58,7 @@ interface Outgoing {
   problem: RaftError | undefined;
 }
 
-/** A snapshot that a member may have received in part. */
+/** A snapshot that a member may have partially received. */
 interface Begun {
   readonly reader: SnapshotReader;
   /**
@@ -372,9 +371,8 @@ export class SnapshotSender {
   }
 
   /**
-   * Forgets the snapshot that a member has received in part, if the log after
-   * this snapshot may have been compacted. The next transfer to the member then
-   * sends the newest snapshot.
+   * Abandons a partial transfer if the log after its snapshot may have been
+   * compacted, so that the next transfer sends the newest snapshot.
    */
   #forgetOld(peer: MemberId): void {
     const begun = this.#begun.get(peer);
@@ -400,7 +398,7 @@ export class SnapshotSender {
   }
 }
 
-/** A storage of the application can throw any error. */
+/** A custom storage can throw anything. */
 function problemOf({ index }: SnapshotMeta, cause: unknown): RaftError {
   return isRaftError(cause) ? cause : new RaftError(
     "storageFailed",

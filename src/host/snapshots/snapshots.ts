@@ -32,7 +32,6 @@ export interface Restored {
   readonly logSize: LogSize;
 }
 
-/** The snapshots of one member. */
 export class Snapshots {
   readonly #context: MemberContext;
   /** Takes snapshots of this member's machine. */
@@ -103,7 +102,6 @@ export class Snapshots {
     return this.#logSize.bytes;
   }
 
-  /** Called when entries are written to the log. */
   written(entries: readonly Entry[]): void {
     this.#logSize.written(entries);
   }
@@ -161,7 +159,6 @@ export class Snapshots {
     this.#receiver?.installed();
   }
 
-  /** Called on every tick. */
   tick(now: number): void {
     this.#sender?.tick(this.#compactable);
     this.#receiver?.tick();
@@ -199,10 +196,9 @@ export class Snapshots {
   }
 
   /**
-   * Returns the index up to which the log may be compacted. Limits the number
-   * and the total size of the old entries after this index. If a follower lacks
-   * more bytes than the snapshot has, the snapshot arrives faster than the
-   * entries.
+   * Returns the index up to which the log may be compacted. The trailing
+   * entries are limited by size as well as by count: beyond the size of the
+   * snapshot, sending the snapshot is faster.
    */
   #findCompactable(): LogIndex {
     const { bytes, trailing } = this.#context.settings.snapshots;

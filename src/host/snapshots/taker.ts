@@ -28,9 +28,8 @@ import { measured, paced } from "./chunk_streams.ts";
 const FIRST_DELAY = 4;
 const MAX_DELAY = 256;
 /**
- * If the last snapshot is larger than this, the next one waits until the new
- * entries have at least the same size. Otherwise, the member would write a large
- * state again after few changes.
+ * After a snapshot larger than this, the next one waits until the log has grown
+ * by as much, to limit write amplification.
  */
 const LARGE_BYTES = 4 << 20;
 
@@ -71,7 +70,7 @@ interface Run {
   /** Resolves when the storage can write another snapshot of this group. */
   readonly ended: Promise<void>;
   readonly end: () => void;
-  /** When data was last stored, or when this was last reported as a problem. */
+  /** Time of the last progress, or of the last report of a stall. */
   movedAt: number;
   /** Fires when the snapshot may have made no progress for too long. */
   timer: number;
@@ -150,7 +149,7 @@ export class SnapshotTaker {
     this.look();
   }
 
-  /** Starts a snapshot if one is due. Gives waiting calls the current state. */
+  /** Starts a snapshot if one is due, and serves pending captures. */
   look(): void {
     this.#maybeBegin();
     if (this.#captures.count > 0) this.#serveCaptures();
@@ -349,7 +348,7 @@ export class SnapshotTaker {
     if (now - run.movedAt >= MAX_IDLE_MS) {
       // Other groups no longer wait for this snapshot.
       bulk.slots.end(this.#wake);
-      // Report the problem again after the same time.
+      // Repeat the report after another `MAX_IDLE_MS`.
       run.movedAt = now;
       const { index } = run.capture.meta;
       this.#context.inTurn(() =>
@@ -457,8 +456,8 @@ export class SnapshotTaker {
       this.#retryTimer = null;
       this.#context.inTurn(() => this.look());
     }, delay * electionMs);
-    // Only a stored snapshot ends the reported problem. So take one even if the
-    // group does not change.
+    // Only a successful snapshot clears the problem, so retry even if the group
+    // is idle.
     this.#retakeFrom ??= index;
     this.#requests.stop(() => error);
     this.#context.announcer.snapshotFailed(index, error);

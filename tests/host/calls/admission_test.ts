@@ -16,7 +16,7 @@ import { NOT_UTF8 } from "../../support/plain_data.ts";
 
 const JOINING = { join: true, members: [] } as const;
 
-/** Admits a machine and returns its id. */
+/** Admits a server and returns its id. */
 async function admit(
   world: World,
   member: TestGroup,
@@ -72,7 +72,7 @@ describe("admit()", () => {
       );
     }));
 
-  it("admits the machine that the caller named at the time of the call", () =>
+  it("admits the address as it was at the time of the call", () =>
     withWorld(3, async (world) => {
       const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
       const newcomer = { address: addressOf(4) };
@@ -101,7 +101,7 @@ describe("admit()", () => {
       assertEquals(changing().type, "resolved");
     }));
 
-  it("rejects on a follower that must not ask the leader, even if the machine was added before", () =>
+  it("rejects on a follower with `forward: false`, even if the server was already admitted", () =>
     withWorld(4, async (world) => {
       const { follower, leader } = await world.ledGroup({
         members: INITIAL_MEMBERS,

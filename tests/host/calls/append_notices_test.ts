@@ -28,7 +28,7 @@ function proposeWatched(member: TestGroup, line: string, timeoutMs = 9_000) {
 }
 
 describe("onAppended", () => {
-  it("tells a leader the index and the term of a command that is not committed", () =>
+  it("reports the index and term on the leader before the command commits", () =>
     withGroup(3, async ({ world, leader }) => {
       isolate(world, leader);
       const { appended, result } = proposeWatched(leader, "a");

@@ -132,7 +132,7 @@ describe("Proposals.flush()", () => {
     }
   });
 
-  it("keeps few commands in progress if other groups use the host, too", () => {
+  it("limits the commands in flight if other groups share the host", () => {
     const core = new FakeLeader();
     const proposals = registry(core, countUp(), 5_000, 48);
     for (let count = 0; count < 100; count++) addOne(proposals, 10);
@@ -149,7 +149,7 @@ describe("Proposals.flush()", () => {
     assertEquals(proposals.canFlush, false, "the turns would not end");
   });
 
-  it("appends one large command at a time if other groups use the host, too", () => {
+  it("appends one large command at a time if other groups share the host", () => {
     const core = new FakeLeader();
     const proposals = registry(core, countUp(), 5_000, 48);
     for (let count = 0; count < 3; count++) addOne(proposals, 1 << 20);

@@ -24,10 +24,7 @@ class Observed {
   readonly #freshness = new WeakMap<RawNode, Freshness>();
   /** Number of times that a member has started. */
   #starts = 0;
-  /**
-   * At index `i`, the real time at which a member first knew that entry `i` is
-   * committed.
-   */
+  /** When each entry was first known to be committed, in real time. */
   readonly #committedAt: number[] = [-Infinity];
 
   constructor(seed: number) {

@@ -107,7 +107,7 @@ describe("a lease read (thesis §6.4.1)", () => {
       assertEquals(read(), { type: "resolved", value: ["a", "b"] });
     }));
 
-  it("does not use the lease after the machine was suspended (H117)", () =>
+  it("does not use the lease after the server was suspended (H117)", () =>
     withWorld(3, async (world) => {
       const { leader } = await world.ledGroup(LEASES);
       await world.value(leader.propose("a"));
@@ -119,7 +119,7 @@ describe("a lease read (thesis §6.4.1)", () => {
       assert(await isAnsweredAtOnce(world, leader, LEASE));
     }));
 
-  it("waits for responses of a quorum after the machine was suspended (H117)", () =>
+  it("waits for a quorum after the server was suspended (H117)", () =>
     withWorld(3, async (world) => {
       const { leader } = await world.ledGroup(LEASES);
       await world.value(leader.propose("a"));

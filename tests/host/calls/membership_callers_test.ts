@@ -145,8 +145,8 @@ describe("a follower that adds a member of another group", () => {
     }));
 });
 
-describe("a replaced leader that does not know its successor yet", () => {
-  it("does not mistake an equal change by its successor for its own change", () =>
+describe("a deposed leader that does not know its successor yet", () => {
+  it("does not mistake its successor's identical change for its own", () =>
     withWorld(5, async (world) => {
       const { caller, leader: old, others } = await bootstrap(world, 5);
       const members = [caller, ...others];
@@ -181,8 +181,7 @@ describe("a replaced leader that does not know its successor yet", () => {
 
 describe("a call that removes members", () => {
   /**
-   * The followers get the change, but no later messages from the leader. So they
-   * do not learn that the change is committed.
+   * Lets the followers receive the change, but not learn that it is committed.
    */
   function hideCommit(world: World, leader: TestGroup): void {
     const { address } = world.place(leader.id);

@@ -255,7 +255,7 @@ describe("a forwarded proposal", () => {
       assertEquals(await world.value(leader.read(null)), ["a", "b", "c"]);
     }));
 
-  it("is sent to the next leader if the replaced leader has not committed it", () =>
+  it("is sent to the next leader if the deposed leader has not committed it", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       isolate(world, leader);
       await world.value(

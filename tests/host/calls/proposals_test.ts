@@ -20,7 +20,7 @@ import { memberContext } from "../support/member_context.ts";
 
 const BYTES = new Uint8Array(10);
 
-/** A core with outcomes that the test chooses. */
+/** A core with scripted outcomes. */
 class FakeCore implements Partial<RawNode> {
   readonly id = 1;
   role: Role = "leader";
@@ -249,7 +249,7 @@ describe("a forwarded request", () => {
     assertEquals([fate().type, proposals.canFlush], ["pending", false]);
   });
 
-  it("is sent again, in order, when a later term begins without it", () => {
+  it("is resent in order if the log reaches a later term without it", () => {
     const core = new FakeCore();
     const proposals = registry(core);
     core.follow(1);
@@ -266,7 +266,7 @@ describe("a forwarded request", () => {
     assertEquals(core.lastSizes, [1, 2, 3]);
   });
 
-  it("sends only the replaced commands again if the next leader has kept the first one", async () => {
+  it("resends only the overwritten commands if the next leader kept the first one", async () => {
     const { proposals, core, fates } = forward();
     const first = requestEntry(1, 2, core.lastRequestId);
     proposals.applied([first, entry(2, 3)], [result("a"), result("next")]);
@@ -278,7 +278,7 @@ describe("a forwarded request", () => {
     assertEquals(core.calls, [2, 1]);
   });
 
-  it("waits for the next term if the response names an index at which another entry was applied", async () => {
+  it("waits for the next term if its reported index holds a different entry", async () => {
     const core = new FakeCore();
     const proposals = registry(core);
     core.follow(2);
@@ -400,7 +400,7 @@ describe("a forwarded request", () => {
     });
   }
 
-  it("sends each command alone if one of them is too large for the leader", async () => {
+  it("is split into single commands if one is too large for the leader", async () => {
     const { proposals, core, fates } = forward();
     answer(core, proposals, { type: "dropped", reason: "tooLarge" });
     assertEquals(core.calls, [2, 1, 1]);
@@ -415,7 +415,7 @@ describe("a forwarded request", () => {
     assertEquals(rejection(second), ["tooLarge", "notAppended"]);
   });
 
-  it("sends the last unsettled command of a message again if the message was too large", async () => {
+  it("resends the last unsettled command of an oversized message", async () => {
     const core = new FakeCore();
     const proposals = registry(core);
     core.follow(1);
@@ -432,7 +432,7 @@ describe("a forwarded request", () => {
     assertEquals(small().type, "resolved");
   });
 
-  it("keeps the order of commands that were sent alone and refused one by one", () => {
+  it("keeps the order of commands that were split up and refused one by one", () => {
     const core = new FakeCore();
     const proposals = registry(core);
     core.follow(1);
@@ -542,7 +542,7 @@ describe("Proposals.stop()", () => {
   });
 });
 
-describe("a repeatable proposal", () => {
+describe("a retryable proposal", () => {
   function forward(): {
     readonly core: FakeCore;
     readonly proposals: Proposals<string>;
@@ -558,7 +558,7 @@ describe("a repeatable proposal", () => {
     return { core, proposals, fate };
   }
 
-  it("is sent again if the leader does not respond, after pauses that double", () => {
+  it("is resent with exponential backoff if the leader does not respond", () => {
     const { core, proposals } = forward();
     const sentAt: number[] = [];
     for (let now = 0; now < 60_000; now += 500) {
@@ -570,7 +570,7 @@ describe("a repeatable proposal", () => {
     assertEquals(sentAt, [2_000, 4_000, 8_000, 16_000, 32_000]);
   });
 
-  it("is sent again as soon as the leader's process has ended", () => {
+  it("is resent as soon as the leader's process has ended", () => {
     const { core, proposals } = forward();
     proposals.peerLost(2, 0, true);
     proposals.flush();
@@ -596,7 +596,7 @@ describe("a repeatable proposal", () => {
     });
   });
 
-  it("is rejected with outcome unknown if only its last copy was certainly not appended (H104)", async () => {
+  it("has an unknown outcome if only its last copy is known not to be appended (H104)", async () => {
     const refused = forward();
     const expired = forward();
     for (const { core, proposals } of [refused, expired]) {

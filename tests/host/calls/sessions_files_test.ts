@@ -91,7 +91,7 @@ async function inLives(
 }
 
 describe("sessions of a member with a log in files", () => {
-  it("continue after a restart, and never return the result of another command", () =>
+  it("survive a restart, and never return another command's result", () =>
     inLives(() => new Sum(), [
       async (member) => {
         const first = await member.session("till").propose(100, {

@@ -44,7 +44,7 @@ describe("Session.propose()", () => {
       assertEquals(await world.value(follower.read(null)), ["a"]);
     }));
 
-  it("sends the same bytes again, even if the schema returns another command each time", () =>
+  it("resends the same bytes, even if the schema's output varies", () =>
     withWorld(3, async (world) => {
       const members = [
         await world.member(1, new StampedJournal()),
@@ -123,7 +123,7 @@ describe("Session.propose()", () => {
 });
 
 describe("a session", () => {
-  it("returns the result of a command that takes longer to commit than the wait for a lost message", () =>
+  it("returns the result of a command that commits more slowly than the resend timeout", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       const sessions = [leader.session(), follower.session()];
       await world.value(Promise.all(sessions.map((one) => one.propose("a"))));
@@ -145,7 +145,7 @@ describe("a session", () => {
       assertEquals(leader.status().lastIndex, lastIndex + 2);
     }));
 
-  it("sends a command again if the response of the leader is lost, while later commands continue", () =>
+  it("resends a command whose response is lost, without blocking later commands", () =>
     withWorld(3, async (world) => {
       const sessions = { maxResultsPerClient: 4 };
       const members = await world.group({ sessions });
@@ -257,8 +257,8 @@ describe("a session", () => {
   }
 });
 
-describe("a session that is opened again", () => {
-  it("never confuses the numbers that it chooses with those of others", () =>
+describe("a reopened session", () => {
+  it("never confuses its own sequences with those of other sessions", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       await world.value(leader.session("till").propose("a"));
       await world.value(follower.session("till").propose("a"));
@@ -301,7 +301,7 @@ describe("a session that is opened again", () => {
       assertEquals((await world.value(idle.propose("b"))).result, 11);
     }));
 
-  it("refuses another command with a used sequence number", () =>
+  it("refuses a different command with a used sequence number", () =>
     withWorld(1, async (world) => {
       const member = await world.member(1);
       await world.value(member.session("till").propose("a", { sequence: 0 }));
@@ -333,7 +333,7 @@ describe("a session that is opened again", () => {
     }));
 });
 
-describe("a session without a name", () => {
+describe("an anonymous session", () => {
   it("gets a unique name", () =>
     withWorld(1, async (world) => {
       const member = await world.member(1);
@@ -346,7 +346,7 @@ describe("a session without a name", () => {
     }));
 });
 
-describe("a session without a name on a member that is behind", () => {
+describe("an anonymous session on a lagging member", () => {
   it("is not mistaken for the session of a forgotten client", () =>
     withWorld(3, async (world) => {
       const sessions = { maxClients: 1, maxRetiredClients: 0 };
@@ -462,7 +462,7 @@ describe("a machine with its own disk", () => {
       assertEquals(machine.lines, ["a"]);
     }));
 
-  it("cannot return the result of a retried command if the member stopped before it wrote the result to the log", () =>
+  it("loses a retried command's result if the member stopped before logging it", () =>
     withWorld(1, async (world) => {
       const machine = new DurableJournal();
       const { disk } = world.place(1);
@@ -488,7 +488,7 @@ describe("a machine with its own disk", () => {
     }));
 });
 
-/** A journal whose schema returns another command at each call. */
+/** A journal whose schema returns a different command each time. */
 class StampedJournal extends Journal {
   #stamp = 0;
   override readonly command: Schema<string> = {

@@ -87,7 +87,7 @@ describe("a read with a slow query (H124)", () => {
 });
 
 describe("many slow queries", () => {
-  it("let other groups work in between, and all get an answer (H110)", () =>
+  it("are all answered without starving other groups (H110)", () =>
     withWorld(1, async (world) => {
       const asked: number[] = [];
       const members: TestGroup[] = [];

@@ -170,7 +170,7 @@ describe("commands, queries and results", () => {
       }
     }));
 
-  it("contain a Uint8Array instead of a Buffer, and a plain object instead of one without a prototype", () =>
+  it("turn Buffers into Uint8Arrays, and null-prototype objects into plain ones", () =>
     withEcho(new Echo(), async (group) => {
       const value = Object.assign(Object.create(null), { a: 1 });
       assertSameData((await group.propose(value)).result, { a: 1 });

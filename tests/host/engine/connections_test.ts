@@ -46,7 +46,7 @@ describe("Connections", () => {
     }
   });
 
-  it("connects again to a host that has returned after the transport gave up", () => {
+  it("reconnects to a host that returns after the transport gave up", () => {
     const sent: string[] = [];
     const { clock, connections } = newConnections((address, envelopes) => {
       sent.push(`${address} ${envelopes.length}`);
@@ -63,7 +63,7 @@ describe("Connections", () => {
     assertEquals(sent, ["c:1 0"]);
   });
 
-  it("reports at most once a minute that a peer rejects connections for another reason", () => {
+  it("reports a peer's changing rejection reasons at most once a minute", () => {
     const { clock, connections } = newConnections(() => true);
     const reject = (reason: string) =>
       connections.update("c:1", { type: "rejected", reason });

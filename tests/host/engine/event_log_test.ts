@@ -41,7 +41,7 @@ describe("The log of a host", () => {
       ]);
     }));
 
-  it("contains why a member has failed, with the stack of the machine's error", () =>
+  it("says why a member failed, with the stack of the machine's error", () =>
     withLoggedWorld(3, async (world, logger) => {
       const members = [{ id: 1, address: addressOf(1) }];
       const { leader } = await world.ledGroup({ group: 7, members });

@@ -189,7 +189,7 @@ describe("a full disk", () => {
   for (const { make, name, options } of disks) {
     for (const role of ["follower", "leader"] as const) {
       it(
-        `(${name}) stops the ${role}, which recovers completely when there is space again (H56, W09)`,
+        `(${name}) stops the ${role}, which recovers completely when there is space again (H56)`,
         options,
         async () => {
           const disk = make();
@@ -289,7 +289,7 @@ describe("a disk that cannot be written at the start", () => {
 
 describe("a failing disk of a leader", () => {
   for (const [name, make] of Object.entries(stopping)) {
-    it(`(${name}) stops the leader until a restart, and the leader's status contains the cause (H44, W09)`, () =>
+    it(`(${name}) stops the leader until a restart, and the leader's status contains the cause (H44)`, () =>
       withFault(make, async (trio, fault, place) => {
         const sick = trio.member(2);
         fault.isOn = true;

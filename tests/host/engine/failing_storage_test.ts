@@ -114,7 +114,7 @@ describe("a failing storage", () => {
       assertEquals(proposal().type, "resolved");
     }));
 
-  it("acknowledges nothing of a write that hangs right after a completed one (H45)", () =>
+  it("does not acknowledge a write that hangs right after a completed one (H45)", () =>
     withGroup(3, async ({ world, leader }) => {
       const disks = world.places.map(({ disk }) => disk);
       for (const disk of disks) disk.hold = true;
@@ -132,7 +132,7 @@ describe("a failing storage", () => {
       for (const disk of disks) disk.release();
     }));
 
-  it("makes the leader lose its leadership if a write hangs, even though heartbeats are still sent (H20)", () =>
+  it("makes the leader step down if a write hangs, although it still sends heartbeats (H20)", () =>
     withGroup(3, async ({ world, members, leader }) => {
       const { disk } = world.place(leader.id);
       disk.hold = true;

@@ -23,7 +23,7 @@ function assertFailure(error: unknown, code: RaftErrorCode, text: string) {
 }
 
 describe("A request between hosts", () => {
-  it("needs no group, and tells the responder who asks", () =>
+  it("needs no group, and passes the sender's address to the responder", () =>
     withWorld(2, async (world) => {
       world.place(2).host.respond("echo", (data, from) => ({ data, from }));
       assertEquals(await world.value(ask(world, "echo", [1, "a"])), {
@@ -59,7 +59,7 @@ describe("A request between hosts", () => {
       }
     }));
 
-  it("names the reason of a lost connection after its timeout", () =>
+  it("times out with the reason why the connection was lost", () =>
     withWorld(2, async (world) => {
       world.network.breakLink(addressOf(1), addressOf(2));
       const error = await world.error(ask(world, "echo"));

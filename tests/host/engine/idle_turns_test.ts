@@ -87,7 +87,7 @@ describe("an idle host", () => {
     await world.value(Promise.all(lines.map((line) => member.propose(line))));
     await world.restartHost(1);
     const machine = new Journal();
-    // Each call of `now` advances the clock by 10 ms. So a turn ends after its
+    // Each call of `now` advances the clock by 10 ms, so a turn ends after its
     // first slice.
     let now = world.clock.now();
     world.clock.now = () => now += 10;

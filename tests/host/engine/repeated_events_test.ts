@@ -71,7 +71,7 @@ describe("a host", () => {
       assertEquals(told(place, "peer").length, 2);
     }));
 
-  it("reports refused connections at most once a minute per machine and code, even if the reasons differ", () =>
+  it("reports refused connections at most once a minute per server and code, even if the reasons differ", () =>
     withWorld(1, async (world) => {
       await world.member(1);
       const place = world.place(1);
@@ -95,7 +95,7 @@ describe("a host", () => {
       assertEquals(place.host.status().refusedCount, 5_004);
     }));
 
-  it("reports the refused connections of each peer on a machine, but only of eight per minute", () =>
+  it("reports refused connections for up to eight peers per server and minute", () =>
     withWorld(1, async (world) => {
       await world.member(1);
       const place = world.place(1);

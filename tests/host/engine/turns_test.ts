@@ -24,10 +24,7 @@ function newEngine(clock: ManualClock): HostEngine {
   });
 }
 
-/**
- * Creates a participant of the engine. Functions that `parts` does not contain
- * do nothing.
- */
+/** Creates a participant whose methods default to no-ops. */
 function participant(group: number, parts: Partial<Participant>): Participant {
   const idle: Participant = {
     group,
@@ -67,7 +64,7 @@ function bytesOf({ entries }: GroupWrite): number {
 }
 
 describe("HostEngine", () => {
-  it("does not tell its observer about other hosts after it was closed", () => {
+  it("does not notify its observer once closed", () => {
     const told: string[] = [];
     const engine = newEngine(new ManualClock());
     engine.observer = {
@@ -203,7 +200,7 @@ describe("HostEngine with many groups", () => {
     engine.close();
   });
 
-  it("settles a call for each member that works in a turn, and otherwise 64", () => {
+  it("settles 64 calls per turn, or one per active member if that is more", () => {
     const clock = new ManualClock();
     const engine = newEngine(clock);
     const settledByTurn = new Map<number, number>();

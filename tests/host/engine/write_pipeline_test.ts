@@ -31,7 +31,7 @@ describe("WritePipeline", () => {
   };
   const empty = { group: 1, entries: [] };
 
-  it("limits the commands only while several groups write, and allows more commands if the host has time left", async () => {
+  it("limits commands only while several groups write, and raises the limit while ticks are on time", async () => {
     const { writes } = await pipeline(new MemoryDisk());
     const owner = { written: () => {} };
     const entries = [{ type: "noop", term: 1, index: 1 } as const];

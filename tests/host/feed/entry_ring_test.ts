@@ -4,7 +4,7 @@ import { EntryRing } from "../../../src/host/feed/entry_ring.ts";
 import { SimRandom } from "../../../src/simulator/base/prng.ts";
 
 describe("EntryRing", () => {
-  it("returns what a list would return, while it wraps, grows and shrinks", () => {
+  it("behaves like a list while it wraps, grows and shrinks", () => {
     const random = new SimRandom(1);
     const ring = new EntryRing(100);
     const list: { index: number; data: Uint8Array }[] = [];
@@ -26,7 +26,7 @@ describe("EntryRing", () => {
     }
   });
 
-  it("keeps neither the buffer of an entry nor that of a reader", () => {
+  it("shares no buffer with entries or readers", () => {
     const ring = new EntryRing(1_000);
     const frame = new Uint8Array(100_000).fill(7);
     ring.push(1, frame.subarray(10, 13));

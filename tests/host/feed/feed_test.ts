@@ -58,7 +58,7 @@ describe("watch()", () => {
       }
     }));
 
-  it("begins at the call, in each of its iterations", () =>
+  it("starts every iteration at the position of the call", () =>
     withGroup(1, async ({ leader, world }) => {
       const feed = leader.watch();
       await write(world, leader, ["a"]);
@@ -67,7 +67,7 @@ describe("watch()", () => {
       for (const { events } of readers) assertEquals(events, ["a", "b"]);
     }));
 
-  it("leaves out the retries of a session and the entries of the library", () =>
+  it("omits session retries and control entries", () =>
     withGroup(1, async ({ leader, world }) => {
       const reader = new FeedReader(leader.watch());
       const session = leader.session("client");
@@ -78,7 +78,7 @@ describe("watch()", () => {
       assertEquals(reader.events, ["a"]);
     }));
 
-  it("continues on another member after each cursor and each index", () =>
+  it("resumes on another member from any cursor or index", () =>
     withWords(3, {}, async ({ follower, leader, world }) => {
       const reader = new FeedReader(leader.watch());
       await write(world, leader, ["a b c", "", "d", "e f"]);
@@ -205,7 +205,7 @@ describe("watch() after a restart", () => {
       assertEquals(reader.events, ["new"]);
     }));
 
-  it("has the events that a machine with its own disk does not apply again", () =>
+  it("includes replayed events that a machine with its own disk skips", () =>
     withWorld(1, async (world) => {
       class OnDisk extends Journal {
         appliedIndex = 0;
@@ -311,8 +311,8 @@ describe("the history of the change feed", () => {
   }
 });
 
-describe("the end of watch()", () => {
-  it("is quiet after an abort, and after a return during a pending next()", () =>
+describe("an iteration of watch()", () => {
+  it("ends quietly after an abort, or a return during a pending next()", () =>
     withGroup(1, async ({ leader, world }) => {
       const controller = new AbortController();
       const reader = new FeedReader(
@@ -338,7 +338,7 @@ describe("the end of watch()", () => {
       }
     }));
 
-  it("is quiet after stop(), but an error on a member that had stopped before", () =>
+  it("ends quietly on stop(), but throws if the member had already stopped", () =>
     withGroup(1, async ({ leader, world }) => {
       const early = new FeedReader(leader.watch());
       await world.value(leader.stop());
@@ -347,7 +347,7 @@ describe("the end of watch()", () => {
       assertEquals([early.state, late.state], ["ended", "stopped"]);
     }));
 
-  it("is the error of a member that has failed, without the failed command", () =>
+  it("throws the error of a failed member, without yielding the failed command", () =>
     withGroup(1, async ({ leader, world }) => {
       const reader = new FeedReader(leader.watch());
       await world.error(leader.propose("throw"));
@@ -370,7 +370,7 @@ describe("the end of watch()", () => {
       }));
   }
 
-  it("is outdated when the state has a later version than the release", () =>
+  it("throws outdated if the state is newer than the release", () =>
     withWorld(1, async (world) => {
       class Versioned extends Journal {
         get versions() {
@@ -389,7 +389,7 @@ describe("the end of watch()", () => {
       assertEquals([reader.state, reader.events], ["outdated", ["a"]]);
     }));
 
-  it("is unsupported on a witness", () =>
+  it("throws unsupported on a witness", () =>
     withWorld(3, async (world) => {
       const { leader } = await world.ledGroup({
         members: [memberAt(1), memberAt(2)],
@@ -404,7 +404,7 @@ describe("the end of watch()", () => {
       assertEquals(reader.state, "unsupported");
     }));
 
-  it("is diverged on a member with a wrong state, and rechecking after its restart", () =>
+  it("throws diverged on a diverged member, and rechecking after its restart", () =>
     withWorld(3, async (world) => {
       const summed = (flaw: string) =>
         Object.assign(new Journal(), { checksum: () => hashText(flaw) });

@@ -36,7 +36,7 @@ function countOfSort({ lines }: Journal): number {
   return lines.filter((line) => line === "sort").length;
 }
 
-/** Members whose programs are exchanged one after another. */
+/** Members that are upgraded one by one. */
 class Upgrade {
   readonly world: World;
   readonly members: TestGroup[] = [];

@@ -112,7 +112,7 @@ describe("the data directory of a member", () => {
       await write(world, await world.leader(joined), ["b"]);
     }));
 
-  it("is not blamed for a notice to an earlier process with an empty directory", () =>
+  it("is unaffected by a notice meant for an earlier process with an empty directory", () =>
     withWorld(3, async (world) => {
       const { follower, leader } = await registered(world);
       const { conf: { version } } = leader.status();

@@ -74,7 +74,10 @@ async function disagree(world: World) {
   return group;
 }
 
-/** Checks that the members have stopped, and that none is to lose its data. */
+/**
+ * Checks that the members have stopped, and that none is told to discard its
+ * data.
+ */
 function assertTied(members: readonly TestGroup[]): void {
   for (const member of members) {
     const { code, message = "" } = member.status().stopped ?? {};
@@ -117,7 +120,7 @@ describe("two members that disagree while the third one is away", () => {
       );
     }));
 
-  it("do not count a copy of the leader's snapshot as a second opinion", () =>
+  it("do not count a copy of the leader's snapshot as an independent vote", () =>
     withWorld(3, async (world) => {
       const { first, second } = await disagree(world);
       await world.value(first.snapshot());
@@ -302,7 +305,7 @@ describe("tally()", () => {
 });
 
 describe("members that have stopped with different states", () => {
-  /** Returns the index of the verdict. */
+  /** Returns the index of the failed check. */
   async function diverge(world: World): Promise<number> {
     const machines = ["x", "y", "z"].map((flaw) => new Flawed(flaw));
     const { first, members } = await start(world, machines);
@@ -418,7 +421,7 @@ describe("members that have stopped with different states", () => {
       }));
   }
 
-  it("do not pass the verdict on to a new group with the same number", () =>
+  it("do not block a new group with the same number", () =>
     withWorld(3, async (world) => {
       await diverge(world);
       for (const { host } of world.places) {

@@ -235,7 +235,7 @@ describe("a leader whose apply() is slow", () => {
       assertEquals(leader.status().term, term);
     }, PATIENT));
 
-  it("hands over only once if every call takes longer than the first limit", () =>
+  it("hands over only once if every call exceeds the initial stall limit", () =>
     withMachines(3, async ({ leader, machines, members, world }) => {
       for (const machine of machines) machine.commandMs = 7_000;
       await write(world, leader, ["a"]);

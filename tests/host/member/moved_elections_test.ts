@@ -189,7 +189,7 @@ function situations(
 }
 
 describe("a running quorum with moved members", () => {
-  it("elects the voter with the longest log, although this voter does not know that the new address is committed", () =>
+  it("elects the voter with the longest log, although it does not know that the move is committed", () =>
     elect({
       moved: [1],
       one: { last: 2, commit: 2 },
@@ -232,7 +232,7 @@ describe("a running quorum with moved members", () => {
       await write(world, await world.leader([one, two]), ["a"]);
     }));
 
-  it("commits with a moved follower that starts after the election and does not know the leader's address, without check-quorum", () =>
+  it("commits without check-quorum through a moved follower that starts late and lacks the leader's address", () =>
     withDisks(async (world) => {
       const moved = [1, 2];
       const options = { tuning: { checkQuorum: false } };

@@ -435,10 +435,9 @@ describe("a member that has moved", () => {
           refused: true,
         });
       }
-      // Drop the vote requests of the moved member, so that the leader must
-      // contact the moved member first. In production, the moved member sends
-      // the leader no vote requests if the moved member's configuration does
-      // not contain the leader yet.
+      // Drop the moved member's vote requests, so that the leader has to make
+      // first contact, as it would if that member's configuration lacked the
+      // leader.
       world.network.drop = ({ from, envelopes }) =>
         from === newAddress(id) &&
         envelopes.some(({ message }) => message.type === "requestPreVote");
@@ -489,9 +488,8 @@ describe("a member that has moved", () => {
       assertEquals(place.host.status().ignoredCount, ignoredCount + 2);
       assertEquals(members[1]?.status().term, term);
       assertEquals(members[1]?.status().members[0]?.address, newAddress(1));
-      // A process with the copied directory may have a longer log and get the
-      // vote of member 2. Then member 2 must not vote for the moved member in
-      // the same term.
+      // The copy may have a longer log and win member 2's vote, which the moved
+      // member must then not get in the same term.
       const votes: string[] = [];
       const up = { ...vote, lastLogIndex: lastIndex + 1 };
       world.network.onSend = ({ to, envelopes }) => {
@@ -545,7 +543,7 @@ describe("a new member at the address of a removed one", () => {
       assertEquals(late.status().leader, 9);
     }));
 
-  it("can add another member, even though that member first receives the configuration with the removed member", () =>
+  it("can add a member whose first configuration still lists the removed one", () =>
     withWorld(4, async (world) => {
       const nine = await replaceFirst(world, await bootstrap(world));
       const joined = await world.member(4, new Journal(), joining);

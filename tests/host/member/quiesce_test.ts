@@ -176,7 +176,7 @@ describe("quiesced groups with a missing member (H107)", () => {
     return world.value(member.read(null, { consistency: "stale" }));
   }
 
-  it("stay quiesced, but each host wakes one group at a time to look for the member", () =>
+  it("stay quiesced, except for one group per host that probes for the member", () =>
     withWorld(3, async (world) => {
       const groups: TestGroup[] = [];
       for (let group = 1; group <= 20; group++) {

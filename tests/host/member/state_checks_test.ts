@@ -96,7 +96,7 @@ describe("members that compare their states", () => {
       }));
   }
 
-  it("reject pending and new calls between the verdict and the stop", () =>
+  it("reject pending and new calls between detecting a divergence and stopping", () =>
     withWorld(3, async (world) => {
       const query = () => new Promise<never>(() => {});
       const { leader } = await world.ledGroup({
@@ -108,7 +108,8 @@ describe("members that compare their states", () => {
       await world.value(leader.propose("a"));
       const read = () =>
         leader.read(null, { consistency: "stale", timeoutMs: 60_000 });
-      // The query hangs, so the first read is pending at the verdict.
+      // The query hangs, so the first read is still pending when the check
+      // fails.
       assertEquals(tell(await world.error(read())), ["stopped", undefined]);
       assertEquals(tell(await world.error(read())), ["stopped", undefined]);
       const write = leader.propose("b");

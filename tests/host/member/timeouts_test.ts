@@ -117,7 +117,7 @@ describe("The commands that MachineHooks.dueCommands returns", () => {
       }
     }));
 
-  it("are not proposed for an old state of a new leader that lags", () =>
+  it("are not proposed from the stale state of a lagging new leader", () =>
     withWorld(3, async (world) => {
       const players = await start(world);
       const [leader, ...others] = players;

@@ -54,7 +54,7 @@ describe("a command that the schema of another release refuses", () => {
       assertEquals(await world.value(again.read(null)), ["refund"]);
     }));
 
-  it("is refused by an old leader, which applies the commands next to it", () =>
+  it("is refused by an old leader, which still applies the surrounding commands", () =>
     withUpgraded(async ({ leader, world }, upgraded) => {
       const [before, refused, after] = ["pay", "refund", "pay"].map((one) =>
         watch(upgraded.propose(one))

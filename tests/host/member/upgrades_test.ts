@@ -251,7 +251,7 @@ describe("a leader whose release is newer than the state", () => {
       await fleet.raisedTo(2);
     }));
 
-  it("keeps its patience if the leadership is given to it again and again", () =>
+  it("keeps handing over, however often it is made leader", () =>
     withFleet([1, 2, 2], async (fleet, world) => {
       for (let count = 0; count <= PATIENCE_TIMEOUTS; count++) {
         await fleet.handTo(2);
@@ -261,7 +261,7 @@ describe("a leader whose release is newer than the state", () => {
       assertEquals(fleet.stored, [1, 1, 1]);
     }));
 
-  it("finishes a raise that it has executed, even if an older voter returns", () =>
+  it("completes a version raise that it has executed, even if an older voter returns", () =>
     withFleet([1, 2, 2], async (fleet, world) => {
       await world.value(fleet.at(1).stop());
       const leader = await world.leader(fleet.running);
@@ -313,7 +313,7 @@ describe("a leader whose release is newer than the state", () => {
 });
 
 describe("a voter whose release is newer than that of its leader", () => {
-  it("gets no groups from the leader balance, unlike an old voter", () =>
+  it("gets no groups from leader balancing, unlike an old voter", () =>
     withWorld(3, async (world) => {
       const groups: TestGroup[] = [];
       for (let group = 1; group <= 4; group++) {

@@ -140,7 +140,7 @@ describe("a witness (thesis §11.7.2)", () => {
 
   it("refuses stale reads even before it has applied the change that made it a witness", () =>
     withWorld(3, async (world) => {
-      // These entries do not fit in one message. So the membership change
+      // These entries do not fit in one message, so the membership change
       // arrives in a later message than the first entries.
       const data = await withData(world, lines("x".repeat(100_000), 12));
       const leader = await world.leader(data);

@@ -37,7 +37,7 @@ describe("RaftHost", () => {
     await host.stop();
   });
 
-  it("sends measurements to metrics that were added later, and to its first ones", async () => {
+  it("reports to both the initial metrics and those added later", async () => {
     const first = new RaftMetrics();
     const { host, start } = await startHost(first);
     const member = await start(1);

@@ -122,7 +122,7 @@ for (const step of ["snapshot", "chunks"] as const) {
         await ended;
       }));
 
-    it("is called again at increasing intervals", () =>
+    it("is retried with backoff", () =>
       withWorld(1, async (world) => {
         const machine = new Fragile(step);
         const member = await world.member(1, machine, {
@@ -141,7 +141,7 @@ for (const step of ["snapshot", "chunks"] as const) {
         assert(first < 10, `${counts}`);
       }));
 
-    it("is called again while the group is quiesced, but not after the member has stopped", () =>
+    it("is retried while the group is quiesced, but not after the member has stopped", () =>
       withWorld(1, async (world) => {
         const machine = new Fragile(step);
         const options = {

@@ -197,7 +197,7 @@ describe("a follower that is behind the leader's log", () => {
 });
 
 describe("a snapshot transfer", () => {
-  it("that breaks is reported, leaves no partial snapshot and is retried (H65)", () =>
+  it("is reported and retried if it breaks, and leaves no partial snapshot (H65)", () =>
     withWorld(3, async (world) => {
       const { leader, follower, written } = await behind(world);
       const { bulk } = world.network;
@@ -216,7 +216,7 @@ describe("a snapshot transfer", () => {
       assertEquals(await held(world, follower), written);
     }));
 
-  it("that fails repeatedly is not retried at every heartbeat (H66)", () =>
+  it("is not retried at every heartbeat if it keeps failing (H66)", () =>
     withWorld(3, async (world) => {
       const { leader } = await behind(world);
       const { bulk } = world.network;
@@ -228,7 +228,7 @@ describe("a snapshot transfer", () => {
       await write(world, leader, ["b"]);
     }));
 
-  it("is not started again while it runs, and meanwhile the leader keeps all entries that follow the snapshot (H66, H73)", () =>
+  it("is not restarted while it runs, and pins the log after its snapshot (H66, H73)", () =>
     withWorld(3, async (world) => {
       const { leader, follower, written } = await behind(world);
       const { bulk } = world.network;

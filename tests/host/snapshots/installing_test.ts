@@ -39,7 +39,7 @@ describe("a member that receives a snapshot", () => {
       assertEquals(await world.value(read), written);
     }));
 
-  it("restores it only once if that takes longer than the leader waits for a response", () =>
+  it("restores it only once, even if the leader times out meanwhile", () =>
     withWorld(3, async (world) => {
       const machines = [1, 2, 3].map(() => new Mortal());
       const { follower, leader, written } = await behind(world, machines);

@@ -92,7 +92,7 @@ describe("status().logBytes", () => {
 });
 
 describe("LogSize", () => {
-  /** A generator of numbers that look random and are always the same. */
+  /** A seeded pseudorandom generator. */
   function dice(seed: number): (limit: number) => number {
     let state = seed;
     return (limit) => {

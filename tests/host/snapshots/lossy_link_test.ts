@@ -128,7 +128,7 @@ describe("a large snapshot over a connection that breaks", () => {
         ({ index: last } = await one.group.propose(each));
       }
       // Either member can send the snapshot, because a slow disk can cause an
-      // election. So both snapshots must contain all lines.
+      // election, so both snapshots must contain all lines.
       await until(() => two.group.status().appliedIndex >= last);
       await Promise.all([one.group.snapshot(), two.group.snapshot()]);
       const { term } = one.group.status();

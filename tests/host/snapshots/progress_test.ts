@@ -52,7 +52,7 @@ function assertWhole({ events, times }: Log, total: number): void {
 }
 
 describe("snapshotProgress", () => {
-  it("reports the size of a snapshot that the member has taken, before the event snapshot", () =>
+  it("reports the size of a local snapshot before the `snapshot` event", () =>
     withWorld(1, async (world) => {
       const { leader: member } = await world.ledGroup(NOTHING_TRAILS);
       const collected = collectEvents(member);
@@ -107,7 +107,7 @@ describe("snapshotProgress", () => {
       }]);
     }));
 
-  it("includes the bytes of an interrupted transfer when the next transfer continues it", () =>
+  it("counts the bytes of an interrupted transfer when it resumes", () =>
     withWorld(3, async (world) => {
       const { leader, follower } = await behind(world);
       const sent = record(world, leader, "sending");

@@ -49,7 +49,7 @@ describe("a received snapshot", () => {
       assertEquals(machine, [...written, "b"]);
     }));
 
-  it("from a replaced leader, a wrong address or an unknown group is refused (H131)", () =>
+  it("is refused from a deposed leader, a wrong address or an unknown group (H131)", () =>
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { follower } = scene;
@@ -74,7 +74,7 @@ describe("a received snapshot", () => {
       assertEquals(ignored.length, 4);
     }));
 
-  it("that no correct leader sends is refused before it is stored", () =>
+  it("is refused before it is stored if no correct leader could have sent it", () =>
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { follower } = scene;
@@ -95,7 +95,7 @@ describe("a received snapshot", () => {
       assertEquals(follower.status().stopped, null);
     }));
 
-  it("from a second leader of the same term is refused before it is stored", () =>
+  it("is refused before it is stored if it comes from a second leader of the term", () =>
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { follower, leader, members } = scene;
@@ -111,7 +111,7 @@ describe("a received snapshot", () => {
       assertEquals(world.disk(follower.id).snapshotEvents, []);
     }));
 
-  it("that contradicts a committed entry is not installed (H64)", () =>
+  it("is not installed if it contradicts a committed entry (H64)", () =>
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { follower, leader } = scene;

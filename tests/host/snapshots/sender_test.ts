@@ -23,10 +23,7 @@ import { memberContext } from "../support/member_context.ts";
 /** A transport whose snapshot transfers end when the test ends them. */
 class FakeLine {
   readonly begun: string[] = [];
-  /**
-   * If true, each transfer succeeds by itself after it has read all data of the
-   * snapshot.
-   */
+  /** If true, transfers complete on their own once all data is read. */
   isDrawing = false;
   /** Functions that end the running transfers. */
   readonly open: { readonly pass: () => void; readonly fail: () => void }[] =

@@ -251,7 +251,7 @@ describe("automatic snapshots", () => {
       assertEquals(bounds, [snapshotIndex, firstIndex]);
     }));
 
-  it("leave at most `snapshotBytes` of old entries in the log, or the size of the snapshot if it is larger", async () => {
+  it("leave at most `snapshots.bytes` of old entries in the log, or the size of the snapshot if it is larger", async () => {
     const cases = [
       { machine: new SmallJournal(), kept: 40_000 },
       { machine: new Journal(), kept: 190_000 },
@@ -288,7 +288,7 @@ describe("automatic snapshots", () => {
       );
     }));
 
-  it("replace a large snapshot only after entries of the same size", () =>
+  it("replace a large snapshot only once the log has grown by its size", () =>
     withWorld(1, async (world) => {
       const options = { snapshots: { entries: 5 } };
       const member = await world.member(1, new Journal(), options);

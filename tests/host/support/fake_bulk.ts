@@ -14,7 +14,7 @@ export interface FakeTransfer {
   readonly from: string;
   readonly to: string;
   readonly transfer: Omit<SnapshotTransfer, "chunks">;
-  /** Number of chunks that the receiver has got. */
+  /** Number of chunks received. */
   chunkCount: number;
   /** The offset that the receiver has requested. */
   fromOffset: number;

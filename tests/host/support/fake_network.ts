@@ -50,7 +50,7 @@ export class FakeNetwork {
   /** The snapshot transfers. */
   readonly bulk: FakeBulk = new FakeBulk();
 
-  /** The property of new transports. The test reports what a dial finds. */
+  /** Passed to new transports. The test itself reports the results of dials. */
   idleMs: number | undefined;
 
   transport(): Transport {

@@ -25,10 +25,7 @@ export class ManualClock implements Clock {
   /** Milliseconds that `wallNow()` is ahead of `now()`. A test may set it. */
   wallOffset = 1_000_000;
 
-  /**
-   * Returns random numbers, the same ones in every run. A test may replace this
-   * function.
-   */
+  /** Seeded, so that runs are repeatable. A test may replace it. */
   random: () => number = seededRandom(1);
 
   now(): number {

@@ -86,7 +86,7 @@ export function memberContext(fakes: ContextFakes = {}): TestContext {
   });
 }
 
-/** Returns an object that has the members of `fake`, and else those of `real`. */
+/** Returns a proxy that prefers the properties of `fake` to those of `real`. */
 export function overlay<T extends object>(real: T, fake: Partial<T> = {}): T {
   return new Proxy(real, {
     get(_, name) {

@@ -29,8 +29,8 @@ export function isolate(world: World, member: TestGroup): void {
 }
 
 /**
- * Drops all messages to a leader as soon as it sends a membership change. So the
- * followers have the change, but the leader cannot commit it.
+ * Drops all messages to a leader as soon as it sends a membership change, so
+ * the followers have the change, but the leader cannot commit it.
  */
 export function loseResponsesToChange(world: World, leader: TestGroup): void {
   const { address } = world.place(leader.id);

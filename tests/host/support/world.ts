@@ -127,7 +127,6 @@ export class World {
     return place;
   }
 
-  /** Returns the disk of a host. */
   disk(id: number): MemoryDisk {
     return this.place(id).disk;
   }
@@ -417,7 +416,7 @@ export function followerOf(
   return follower;
 }
 
-/** Returns a function that returns the current state of a promise. */
+/** Lets a test inspect the state of a promise synchronously. */
 export function watch<T>(promise: Promise<T>): () => Fate<T> {
   let fate: Fate<T> = { type: "pending" };
   promise.then(
@@ -431,7 +430,6 @@ export function watch<T>(promise: Promise<T>): () => Fate<T> {
   return () => fate;
 }
 
-/** Records the events of a host. */
 export async function recordEvents(
   host: RaftHost,
   events: HostEvent[],
