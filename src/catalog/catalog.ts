@@ -20,7 +20,7 @@ import { LocalGroup } from "../host/local_group.ts";
 import type { WaitOptions } from "../host/options.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import { LocalHost, type RaftHost } from "../host/raft_host.ts";
-import { GROUP_OPTIONS, membersOf, NAME } from "../host/settings.ts";
+import { GROUP_OPTIONS, NAME, resolveMembers } from "../host/settings.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
 import type { KvCommand, KvResult } from "../machines/kv/types.ts";
 import { noop } from "../util/tasks.ts";
@@ -107,7 +107,7 @@ export async function startCatalog<
   }
   const { groupOptions, newMachine, onProblem, onStart, ...own } = options;
   const { machine = new KvMachine() } = own;
-  const moved = host.isMoved ? membersOf(own).members : undefined;
+  const moved = host.isMoved ? resolveMembers(own).members : undefined;
   const group = CATALOG_GROUP;
   const catalog = await host.startGroup({ ...own, group, machine });
   const program = { groupOptions, moved, newMachine, onProblem, onStart };

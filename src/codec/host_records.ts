@@ -39,9 +39,9 @@ export interface Divergence {
 export function divergenceEntry(
   index: LogIndex,
   group: GroupId,
-  verdict: Divergence,
+  divergence: Divergence,
 ): Entry {
-  const data = encodeCbor([group, verdict.index, verdict.message]);
+  const data = encodeCbor([group, divergence.index, divergence.message]);
   return { type: "command", term: 1, index, data };
 }
 
@@ -68,7 +68,7 @@ export function storageSetEntry(index: LogIndex, set: StorageSet): Entry {
 /** The content of an entry of {@linkcode TOMBSTONE_GROUP}. */
 export type HostRecord =
   | { readonly group: GroupId; readonly id: MemberId }
-  | { readonly group: GroupId; readonly verdict: Divergence }
+  | { readonly group: GroupId; readonly divergence: Divergence }
   | StorageSet;
 
 /**
@@ -92,5 +92,5 @@ export function parseHostRecord(entry: Entry): HostRecord | undefined {
   if (![group, number].every(Number.isSafeInteger)) return undefined;
   if (value.length === 2) return { group, id: number };
   if (message !== null && typeof message !== "string") return undefined;
-  return { group, verdict: { index: number, message } };
+  return { group, divergence: { index: number, message } };
 }

@@ -15,7 +15,11 @@ import {
 import type { CallNames } from "../contracts/named_calls.ts";
 import type { GroupStatus } from "../contracts/status.ts";
 import type { LogIndex } from "../core/types.ts";
-import { type Methods, methodsOf, valueOf } from "../host/calls/named_calls.ts";
+import {
+  bindMethods,
+  type Methods,
+  unwrapReply,
+} from "../host/calls/named_calls.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/pending_call.ts";
 import { withOutcome } from "../host/calls/proposal_errors.ts";
 import { newClientName } from "../host/calls/session.ts";
@@ -122,14 +126,14 @@ export class FailoverClient<C, R, Q, A> implements DurableClient<C, R, Q, A> {
 
   constructor(context: ClientContext) {
     this.#context = context;
-    this.commands = methodsOf<C, DurableWriteOptions>(
+    this.commands = bindMethods<C, DurableWriteOptions>(
       context.names?.commands,
       async (call, options) =>
-        valueOf((await this.propose(call, options)).result),
+        unwrapReply((await this.propose(call, options)).result),
     );
-    this.queries = methodsOf<Q, Omit<ReadOptions, "forward">>(
+    this.queries = bindMethods<Q, Omit<ReadOptions, "forward">>(
       context.names?.queries,
-      async (call, options) => valueOf(await this.read(call, options)),
+      async (call, options) => unwrapReply(await this.read(call, options)),
     );
   }
 

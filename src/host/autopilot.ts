@@ -25,19 +25,19 @@ import { sleep } from "../util/timers.ts";
 /**
  * A group with fewer than three voters does not survive the loss of a voter.
  */
-const LEAST_VOTERS = 3;
+const MIN_VOTERS = 3;
 /** Minimum number of checks before a member counts as gone. */
-const LOOKS = 10;
+const MIN_CHECKS = 10;
 /** Maximum time between two of these checks, in milliseconds. */
-const MOST_LOOK_MS = 10_000;
+const MAX_CHECK_INTERVAL_MS = 10_000;
 /**
  * A learner is a standby if it was up to date at this many consecutive checks.
  */
-const STANDBY_LOOKS = 3;
+const STANDBY_CHECKS = 3;
 /**
  * Kept short, so that a process suspended during a change does not resume it.
  */
-const CHANGE_MS = 10_000;
+const CHANGE_TIMEOUT_MS = 10_000;
 
 /** Options of {@linkcode runAutopilot}. */
 export interface AutopilotOptions {
@@ -113,7 +113,7 @@ export type AutopilotGroup = Pick<
 
 const OPTIONS = z.strictObject(
   {
-    voters: wholeNumber(LEAST_VOTERS),
+    voters: wholeNumber(MIN_VOTERS),
     goneMs: z._default(wholeNumber(10_000), 600_000),
     keep: z._default(z.array(wholeNumber()), []),
     dryRun: z._default(z.boolean(), false),
@@ -165,11 +165,11 @@ export async function runAutopilot(
 }
 
 /** What the leader has seen of another member. */
-interface Sight {
+interface MemberHealth {
   /** Time without contact, in milliseconds. */
   readonly silentMs: number;
   /** Number of consecutive checks at which the member was up to date. */
-  readonly freshLooks: number;
+  readonly freshChecks: number;
 }
 
 interface Plan extends Pick<AutopilotEvent, "change" | "message"> {
@@ -181,7 +181,7 @@ interface Plan extends Pick<AutopilotEvent, "change" | "message"> {
 class Autopilot {
   readonly #group: AutopilotGroup;
   readonly #settings: Settings;
-  #sights: ReadonlyMap<MemberId, Sight> = new Map();
+  #health: ReadonlyMap<MemberId, MemberHealth> = new Map();
   /** The status at the last check. */
   #last: GroupStatus;
   #reported = "";
@@ -194,10 +194,10 @@ class Autopilot {
 
   async run(lost: AbortSignal): Promise<void> {
     const { clock, goneMs } = this.#settings;
-    const lookMs = Math.min(goneMs / LOOKS, MOST_LOOK_MS);
+    const intervalMs = Math.min(goneMs / MIN_CHECKS, MAX_CHECK_INTERVAL_MS);
     while (!lost.aborted) {
       const [now, wall] = [clock.now(), clock.wallNow()];
-      await sleep(lookMs, { clock, signal: lost });
+      await sleep(intervalMs, { clock, signal: lost });
       // If the process was delayed, let it read the network first (H116).
       await sleep(1, { clock, signal: lost });
       if (lost.aborted) return;
@@ -206,13 +206,13 @@ class Autopilot {
       // clock may stop during a suspension.
       const passedMs = clock.now() - now;
       const longestMs = Math.max(passedMs, clock.wallNow() - wall);
-      if (longestMs > goneMs / 2) this.#sights = new Map();
-      else await this.#look(passedMs, lost);
+      if (longestMs > goneMs / 2) this.#health = new Map();
+      else await this.#check(passedMs, lost);
     }
   }
 
   /** Checks the members and makes at most one change. */
-  async #look(passedMs: number, lost: AbortSignal): Promise<void> {
+  async #check(passedMs: number, lost: AbortSignal): Promise<void> {
     const status = this.#group.status();
     this.#observe(status, passedMs);
     if (status.quiesced || status.conf.votersOutgoing.length > 0) return;
@@ -230,7 +230,7 @@ class Autopilot {
       expect: status.conf.version,
       // A new leader's autopilot makes its own decision.
       forward: false,
-      timeoutMs: CHANGE_MS,
+      timeoutMs: CHANGE_TIMEOUT_MS,
     }).then(() => undefined, messageOf);
     if (failure === undefined) {
       this.#report({ type: "changed", change, message });
@@ -256,21 +256,21 @@ class Autopilot {
     const { commitIndex, conf } = this.#last;
     this.#last = status;
     if (status.conf.voters.join() !== conf.voters.join()) {
-      this.#sights = new Map();
+      this.#health = new Map();
       return;
     }
     // The members of a quiesced group send nothing.
     if (status.quiesced) return;
-    this.#sights = new Map(
+    this.#health = new Map(
       status.members.map(({ id, lastContactMs, lostLog, matchIndex }) => {
-        const { silentMs = 0, freshLooks = 0 } = this.#sights.get(id) ?? {};
+        const { silentMs = 0, freshChecks = 0 } = this.#health.get(id) ?? {};
         // A member that has lost its log must be replaced, too.
         const contactMs = lostLog ? Infinity : lastContactMs ?? Infinity;
         const isFresh = contactMs <= passedMs &&
           (matchIndex ?? 0) >= commitIndex;
         return [id, {
           silentMs: Math.min(silentMs + passedMs, contactMs),
-          freshLooks: isFresh ? freshLooks + 1 : 0,
+          freshChecks: isFresh ? freshChecks + 1 : 0,
         }];
       }),
     );
@@ -280,7 +280,7 @@ class Autopilot {
     const { goneMs, keep, voters: wanted } = this.#settings;
     const { length: count } = conf.voters;
     const gone = members.map(({ id }) => id).filter((id) =>
-      (this.#sights.get(id)?.silentMs ?? 0) >= goneMs
+      (this.#health.get(id)?.silentMs ?? 0) >= goneMs
     );
     const goneVoters = gone.filter((id) => conf.voters.includes(id));
     // A surplus voter needs no replacement, so save the standby for one that
@@ -300,12 +300,12 @@ class Autopilot {
     )?.id;
     const standby = managed.find(({ id, role }) =>
       role === "learner" &&
-      (this.#sights.get(id)?.freshLooks ?? 0) >= STANDBY_LOOKS
+      (this.#health.get(id)?.freshChecks ?? 0) >= STANDBY_CHECKS
     )?.id;
     if (voter !== undefined && standby !== undefined) {
-      return this.#removal(voter, standby);
+      return this.#planRemoval(voter, standby);
     }
-    if (surplus !== undefined) return this.#removal(surplus);
+    if (surplus !== undefined) return this.#planRemoval(surplus);
     if (standby !== undefined && count < wanted) {
       return {
         change: { promote: [standby] },
@@ -313,9 +313,9 @@ class Autopilot {
           `promote member ${standby}: the group has ${count} of ${wanted} voters`,
       };
     }
-    if (learner !== undefined) return this.#removal(learner);
+    if (learner !== undefined) return this.#planRemoval(learner);
     if (voter === undefined) return undefined;
-    const { change, message } = this.#removal(voter);
+    const { change, message } = this.#planRemoval(voter);
     const obstacle = count > wanted
       ? "the witnesses alone would be a quorum"
       : `${count - 1} of ${wanted} voters would be left`;
@@ -326,7 +326,7 @@ class Autopilot {
     };
   }
 
-  #removal(id: MemberId, successor?: MemberId): Plan {
+  #planRemoval(id: MemberId, successor?: MemberId): Plan {
     const why = `no response for ${this.#settings.goneMs / 1_000} s`;
     return successor === undefined
       ? { change: { remove: [id] }, message: `remove member ${id}: ${why}` }

@@ -29,7 +29,7 @@ import type { MemberLocations } from "./context/locations.ts";
 import type { Peers } from "./context/peers.ts";
 import { removalReason } from "./context/stop_reasons.ts";
 import {
-  initialMembersOf,
+  toInitialMembers,
   withoutRoles,
   witnessesIn,
 } from "./initial_members.ts";
@@ -61,7 +61,7 @@ export function isSuperseded(
   if (join && members.length > 0) return true;
   const given = sortedById(members);
   return stored.id !== member ||
-    !isSame(given, initialMembersOf(stored.snapshot.conf));
+    !isSame(given, toInitialMembers(stored.snapshot.conf));
 }
 
 /**
@@ -247,7 +247,7 @@ export function explainAddress(
  *
  * This member therefore tries both.
  */
-export function memberLocationsOf(
+export function locateMembers(
   stored: StoredGroup,
   { address: own, members = [] }: {
     readonly address: string;

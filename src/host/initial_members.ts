@@ -29,7 +29,7 @@ export function numberedByAddress(
 }
 
 /** Recovers the list of initial members from the first configuration. */
-export function initialMembersOf(
+export function toInitialMembers(
   { addresses, witnesses }: ConfState,
 ): InitialMember[] {
   return addresses.map((member) =>

@@ -20,8 +20,8 @@ import {
   admittedId,
   NEWCOMER,
   type Newcomer,
+  retryWhileBusy,
   unusedId,
-  whileBusy,
 } from "./calls/admission.ts";
 import {
   assertAddress,
@@ -30,7 +30,7 @@ import {
   type MembershipChange,
   type MembershipOptions,
   refusal,
-  unconfirmed,
+  unconfirmedError,
 } from "./calls/membership_change.ts";
 import type { MembershipOutcome } from "./calls/memberships.ts";
 import {
@@ -43,17 +43,17 @@ import {
   WAIT_OPTIONS,
 } from "./calls/pending_call.ts";
 import {
+  bindCommands,
+  bindQueries,
   type CommandOptions,
-  commandsOf,
   type Methods,
-  ownedBy,
-  queriesOf,
+  registerSession,
 } from "./calls/named_calls.ts";
 import type { ProposalWait } from "./calls/proposal.ts";
 import { proposeAll } from "./calls/propose_all.ts";
 import {
-  clientNameIn,
   MemberSession,
+  parseClientName,
   type Session,
   type SessionContext,
 } from "./calls/session.ts";
@@ -76,7 +76,7 @@ import type {
   WatchOptions,
 } from "./options.ts";
 import type { GroupHost, RaftGroup } from "./raft_group.ts";
-import { backupOf, type GroupBackup } from "./snapshots/backup.ts";
+import { createBackup, type GroupBackup } from "./snapshots/backup.ts";
 
 export interface LocalGroupOptions<C, R, Q, A> {
   readonly member: Member<C, R, Q, A>;
@@ -108,8 +108,8 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   constructor(options: LocalGroupOptions<C, R, Q, A>) {
     this.#options = options;
     this.#member = options.member;
-    this.commands = commandsOf(this, options.member.runner.names);
-    this.queries = queriesOf(this, options.member.runner.names);
+    this.commands = bindCommands(this, options.member.runner.names);
+    this.queries = bindQueries(this, options.member.runner.names);
   }
 
   /** Returns the member behind a group in this thread, for the test cluster. */
@@ -153,7 +153,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     try {
       this.#assertRunning("notAppended");
       checkOptions("Cannot propose", options, PROPOSE_OPTIONS);
-      return this.#proposeEntry(this.#encode(command), this.#wait(options));
+      return this.#proposeEntry(this.#encode(command), this.#toWait(options));
     } catch (error) {
       return Promise.reject(error);
     }
@@ -171,7 +171,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       this.#assertRunning();
       checkOptions("Cannot read", options, READ_OPTIONS);
       this.#assertServes("read");
-      return this.#member.reads.add(query, this.#wait(options), options);
+      return this.#member.reads.add(query, this.#toWait(options), options);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -181,7 +181,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     this.#assertRunning();
     checkOptions("Cannot read", options, WAIT_OPTIONS);
     this.#assertKeepsData("read");
-    await this.#member.reads.barrier(this.#wait(options));
+    await this.#member.reads.barrier(this.#toWait(options));
   }
 
   watch(options: WatchOptions = {}): AsyncIterable<FeedItem<E>> {
@@ -196,8 +196,8 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 
   session(...given: readonly [] | readonly [client: string]): Session<C, R> {
     this.#sessions ??= this.#newSessionContext();
-    const client = clientNameIn(given);
-    return ownedBy(this, new MemberSession(client, this.#sessions));
+    const client = parseClientName(given);
+    return registerSession(this, new MemberSession(client, this.#sessions));
   }
 
   async clearClient(
@@ -210,7 +210,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     assertClientId(client);
     await this.#proposeEntry(
       encodeControlEntry({ type: "clear", client }),
-      this.#wait(options),
+      this.#toWait(options),
     );
   }
 
@@ -218,7 +218,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   async fence(): Promise<void> {
     await this.#proposeEntry(
       encodeControlEntry({ type: "fence" }),
-      this.#wait({}),
+      this.#toWait({}),
     );
   }
 
@@ -317,14 +317,14 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     const action = "Cannot transfer leadership";
     checkOptions(action, { id: to }, { id: wholeNumber() });
     checkOptions(action, options, WAIT_OPTIONS);
-    await this.#member.transfers.request(to, this.#wait(options));
+    await this.#member.transfers.request(to, this.#toWait(options));
   }
 
   /** Also works while the member is stopping. */
   async snapshot(options: WaitOptions = {}): Promise<LogIndex> {
     this.#assertNotStopped();
     checkOptions("Cannot take a snapshot", options, WAIT_OPTIONS);
-    return await this.#member.snapshots.taker.request(this.#wait(options));
+    return await this.#member.snapshots.taker.request(this.#toWait(options));
   }
 
   async backup(options: BackupOptions = {}): Promise<GroupBackup> {
@@ -340,12 +340,12 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
         { leader },
       );
     }
-    const wait = this.#wait(options);
+    const wait = this.#toWait(options);
     if (options.consistency !== "stale") await this.#member.reads.barrier(wait);
     this.#assertNotStopped();
     const capture = await member.snapshots.taker.capture(wait);
     const { deployment, engine: { clock } } = this.#options;
-    return backupOf(capture, { clock, deployment, group: member.group });
+    return createBackup(capture, { clock, deployment, group: member.group });
   }
 
   async changeMembership(
@@ -359,7 +359,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     // Copy the arguments, which the caller may mutate during the wait.
     const [copy, own] = [structuredClone(change), { ...options }];
     return await this.#changeWith(
-      this.#wait(options),
+      this.#toWait(options),
       (wait) => memberships.request(copy, own, wait),
     );
   }
@@ -374,8 +374,8 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     const { address } = newcomer;
     assertAddress("Cannot admit a member: its address", address);
     engine.checkAddress(address);
-    const wait = this.#wait(options);
-    return await whileBusy(engine.clock, wait, () => {
+    const wait = this.#toWait(options);
+    return await retryWhileBusy(engine.clock, wait, () => {
       this.#assertRunning("notAppended");
       return this.#changeWith(wait, async (forwardable) => {
         const { core: { leader, role } } = this.#member;
@@ -403,7 +403,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     const { memberships } = this.#member;
     checkOptions("Cannot change the membership", options, FORWARD_OPTIONS);
     return await this.#changeWith(
-      this.#wait(options),
+      this.#toWait(options),
       (wait) => memberships.leaveJoint(wait),
     );
   }
@@ -425,7 +425,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       await this.#member.reads.barrier(wait).catch((error) => {
         // The caller gets the reason of the signal, which may be a `RaftError`.
         wait.signal?.throwIfAborted();
-        throw isRaftError(error) ? unconfirmed(error) : error;
+        throw isRaftError(error) ? unconfirmedError(error) : error;
       });
       this.#assertRunning("notAppended");
     } else {
@@ -540,7 +540,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     );
   }
 
-  #wait(
+  #toWait(
     { forward, onAppended, signal, timeoutMs }: ProposeOptions,
   ): ProposalWait {
     const { engine: { clock }, settings } = this.#options;

@@ -31,7 +31,7 @@ import {
   hostAddress,
   identify,
   isSuperseded,
-  memberLocationsOf,
+  locateMembers,
   withUncommitted,
 } from "./first_start.ts";
 import { assertAddress } from "./calls/membership_change.ts";
@@ -42,7 +42,11 @@ import type { Responder } from "./engine/host_requests.ts";
 import { memberEventLog } from "./engine/event_log.ts";
 import { HostEngine } from "./engine/turns.ts";
 import { Member, type MemberOptions } from "./member/member.ts";
-import { type Closable, closeMachine, limited } from "./member/shutdown.ts";
+import {
+  type Closable,
+  closeMachine,
+  waitForMachine,
+} from "./member/shutdown.ts";
 import { ReceivedRequests } from "./context/received_requests.ts";
 import { absentMachine, assertNeedsNoMachine } from "./member/witness.ts";
 import type {
@@ -406,7 +410,7 @@ export class LocalHost implements RaftHost {
   async startGroup<C, R, Q = void, A = unknown, E = C>(
     options: GroupOptions<C, R, Q, A, E>,
   ): Promise<RaftGroup<C, R, Q, A, E>> {
-    const settings = this.settingsOf(parseGroupOptions(options));
+    const settings = this.resolveSettings(parseGroupOptions(options));
     if (this.isReserved?.(settings.group)) {
       throw new RangeError(
         `Cannot start group ${settings.group}: the catalog issues this number, expected a lower one`,
@@ -416,7 +420,7 @@ export class LocalHost implements RaftHost {
   }
 
   /** Returns the settings that a group with these options has on this host. */
-  settingsOf(options: CheckedGroupOptions): StartSettings {
+  resolveSettings(options: CheckedGroupOptions): StartSettings {
     return groupSettings(options, this.#options);
   }
 
@@ -467,14 +471,17 @@ export class LocalHost implements RaftHost {
         // From now on, calls are refused, even before the member knows its role.
         runner.skipTo(0);
       }
-      const verdict = await this.#tombstones.verdictOn(settings, !found);
+      const divergence = await this.#tombstones.loadDivergence(
+        settings,
+        !found,
+      );
       const { clock, storage } = this.#engine;
       const stored = await withUncommitted(storage, initial);
       await runner.open();
       checkMachineIndex(machine, initial);
       const restored = await restoreGroup(runner, storage, stored, clock);
-      const parts = { hasMachine, stored, runner, restored, verdict };
-      const member = this.#member(settings, parts);
+      const parts = { hasMachine, stored, runner, restored, divergence };
+      const member = this.#createMember(settings, parts);
       // Create the data last: a failed start must leave no group behind.
       if (found === undefined) {
         const { group, id, snapshot } = stored;
@@ -574,10 +581,10 @@ export class LocalHost implements RaftHost {
     const { storage } = this.#options;
     for (const group of remaining ?? []) this.#stopped.add(group);
     for (const stored of groups) this.#stored.set(stored.group, stored);
-    const buried = this.#stored.get(TOMBSTONE_GROUP);
-    if (buried === undefined) return;
+    const tombstoneLog = this.#stored.get(TOMBSTONE_GROUP);
+    if (tombstoneLog === undefined) return;
     this.#stored.delete(TOMBSTONE_GROUP);
-    await this.#tombstones.load(storage, buried);
+    await this.#tombstones.load(storage, tombstoneLog);
     if (this.#use.isWorker !== true) this.#tombstones.requireOnlyStorage();
     for (const { group, id } of this.#stored.values()) {
       if (!this.#tombstones.has(group, id)) continue;
@@ -633,7 +640,7 @@ export class LocalHost implements RaftHost {
     const ended = new Promise<void>((resolve) => end = resolve);
     const stop = async () => {
       const { clock } = this.#engine;
-      await limited(ended, clock);
+      await waitForMachine(ended, clock);
       if (starting !== undefined) await closeMachine(starting, clock);
     };
     const reservation = { isStopped: false, isBusy: false, ended, stop };
@@ -675,12 +682,12 @@ export class LocalHost implements RaftHost {
     return state;
   }
 
-  #member<C, R, Q, A>(
+  #createMember<C, R, Q, A>(
     settings: GroupSettings,
-    { hasMachine, stored, restored, runner, verdict }:
+    { hasMachine, stored, restored, runner, divergence }:
       & Pick<
         MemberOptions<C, R, Q, A>,
-        "hasMachine" | "restored" | "runner" | "verdict"
+        "hasMachine" | "restored" | "runner" | "divergence"
       >
       & { readonly stored: StoredGroup },
   ): Member<C, R, Q, A> {
@@ -705,12 +712,12 @@ export class LocalHost implements RaftHost {
       runner,
       hasMachine,
       restored,
-      memberLocations: memberLocationsOf(stored, {
+      memberLocations: locateMembers(stored, {
         address: this.address,
         members,
       }),
       receivedRequests,
-      verdict,
+      divergence,
     });
     return member;
   }

@@ -349,7 +349,7 @@ export function groupSettings(
 ): StartSettings {
   const { group, id, join, limits, sessions, signal, snapshots, tuning } =
     options;
-  const { members, seeds } = membersOf(options);
+  const { members, seeds } = resolveMembers(options);
   const { maxCommandBytes = Infinity } = transport;
   checkMembers(members ?? [], transport);
   if (seeds !== undefined) checkSeeds(seeds, transport);
@@ -393,7 +393,7 @@ export function groupSettings(
  *
  * @throws {RangeError} If `id` is combined with a DNS name.
  */
-export function membersOf(
+export function resolveMembers(
   { id, members }: Pick<CheckedGroupOptions, "id" | "members">,
 ): Pick<StartSettings, "members" | "seeds"> {
   if (members === undefined) return { members, seeds: undefined };

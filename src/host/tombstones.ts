@@ -31,7 +31,7 @@ import {
   TOMBSTONE_GROUP,
   tombstoneEntry,
 } from "../codec/host_records.ts";
-import { refuseDiverged, type VerdictRecord } from "./member/verdict.ts";
+import { type DivergenceRecord, refuseDiverged } from "./member/divergence.ts";
 import type { GroupSettings } from "./options.ts";
 
 /** Largest number of bytes per read of the tombstone log. */
@@ -42,7 +42,7 @@ const PAGE_BYTES = 1 << 20;
  */
 const MAX_VOID_COUNT = 1_000;
 
-const NO_VERDICT: Divergence = { index: 0, message: null };
+const NO_DIVERGENCE: Divergence = { index: 0, message: null };
 
 /**
  * The tombstones of one host, stored in the log of {@linkcode TOMBSTONE_GROUP}.
@@ -54,7 +54,7 @@ const NO_VERDICT: Divergence = { index: 0, message: null };
 export class Tombstones {
   readonly #write: (write: GroupWrite) => Promise<void>;
   readonly #ids = new Map<GroupId, readonly MemberId[]>();
-  readonly #verdicts = new Map<GroupId, Divergence>();
+  readonly #divergences = new Map<GroupId, Divergence>();
   #storages: StorageSet | undefined;
   /** Number of valid tombstones. */
   #count = 0;
@@ -84,7 +84,7 @@ export class Tombstones {
       for (const entry of entries) {
         const record = parseHostRecord(entry);
         if (record === undefined) throw unreadable(entry.index);
-        this.#take(record);
+        this.#apply(record);
       }
       if (entries.length === 0) throw unreadable(from);
       from += entries.length;
@@ -143,14 +143,15 @@ export class Tombstones {
    * earlier record.
    * @throws {RaftError} `diverged` if the member must not start.
    */
-  async verdictOn(
+  async loadDivergence(
     settings: Pick<GroupSettings, "group" | "recheck">,
     isNew: boolean,
-  ): Promise<VerdictRecord> {
+  ): Promise<DivergenceRecord> {
     const { group } = settings;
-    const save = (verdict: Divergence) => this.#append({ group, verdict });
-    if (isNew && this.#verdicts.has(group)) await save(NO_VERDICT);
-    const stored = this.#verdicts.get(group) ?? NO_VERDICT;
+    const save = (divergence: Divergence) =>
+      this.#append({ group, divergence });
+    if (isNew && this.#divergences.has(group)) await save(NO_DIVERGENCE);
+    const stored = this.#divergences.get(group) ?? NO_DIVERGENCE;
     refuseDiverged(settings, stored);
     return { stored, save };
   }
@@ -162,17 +163,17 @@ export class Tombstones {
     // A rewrite would lose the record of a concurrent write, which is not in
     // memory yet.
     const isVoid = this.#writing === 0 &&
-      last >= 2 * (this.#count + this.#verdicts.size) + MAX_VOID_COUNT;
+      last >= 2 * (this.#count + this.#divergences.size) + MAX_VOID_COUNT;
     const kept = isVoid ? this.#all() : [];
     const from = isVoid ? 1 : last + 1;
     const entries = [...kept, record].map((one, position) =>
-      entryOf(from + position, one)
+      toEntry(from + position, one)
     );
     this.#lastIndex = from + kept.length;
     this.#writing++;
     await this.#write({ group: TOMBSTONE_GROUP, create, entries });
     this.#writing--;
-    this.#take(record);
+    this.#apply(record);
   }
 
   #all(): HostRecord[] {
@@ -180,20 +181,23 @@ export class Tombstones {
       ...[...this.#ids].flatMap(([group, ids]) =>
         ids.map((id) => ({ group, id }))
       ),
-      ...[...this.#verdicts].map(([group, verdict]) => ({ group, verdict })),
+      ...[...this.#divergences].map(([group, divergence]) => ({
+        group,
+        divergence,
+      })),
       ...this.#storages === undefined ? [] : [this.#storages],
     ];
   }
 
-  #take(record: HostRecord): void {
+  #apply(record: HostRecord): void {
     if ("own" in record) return void (this.#storages = record);
     const { group } = record;
-    if ("id" in record) this.#note(group, record.id);
-    else if (record.verdict.index === 0) this.#verdicts.delete(group);
-    else this.#verdicts.set(group, record.verdict);
+    if ("id" in record) this.#applyTombstone(group, record.id);
+    else if (record.divergence.index === 0) this.#divergences.delete(group);
+    else this.#divergences.set(group, record.divergence);
   }
 
-  #note(group: GroupId, id: MemberId): void {
+  #applyTombstone(group: GroupId, id: MemberId): void {
     const ids = this.#ids.get(group) ?? [];
     if (id === 0) {
       this.#ids.delete(group);
@@ -205,11 +209,11 @@ export class Tombstones {
   }
 }
 
-function entryOf(index: number, record: HostRecord): Entry {
+function toEntry(index: number, record: HostRecord): Entry {
   if ("own" in record) return storageSetEntry(index, record);
   return "id" in record
     ? tombstoneEntry(index, record)
-    : divergenceEntry(index, record.group, record.verdict);
+    : divergenceEntry(index, record.group, record.divergence);
 }
 
 function unreadable(index: number): RaftError {

@@ -35,7 +35,7 @@ import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
 import { type OptionShape, parseOptions, text } from "../codec/options.ts";
 import { numberedByAddress, witnessesIn } from "../host/initial_members.ts";
-import { membersOf } from "../host/settings.ts";
+import { resolveMembers } from "../host/settings.ts";
 import { onStopRequest } from "../util/signals.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
 import type {
@@ -319,7 +319,9 @@ function checkRecovery(settings: Settings): void {
   }
   if (join) refuse("`join` is true, but the member starts a cluster");
   const isWitness = settings.machine === undefined ||
-    witnessesIn(membersOf(settings).seeds).some((it) => it.address === address);
+    witnessesIn(resolveMembers(settings).seeds).some((it) =>
+      it.address === address
+    );
   if (isWitness) {
     refuse(
       "only a member with a `machine` that is not a witness has data. Start a witness with an empty directory and without this option",
@@ -346,7 +348,7 @@ function checkRecovery(settings: Settings): void {
 function recoveredMember(
   settings: Settings,
 ): { id: MemberId | undefined; members: readonly MemberAddress[] } {
-  const { members: listed = [], seeds = [] } = membersOf(settings);
+  const { members: listed = [], seeds = [] } = resolveMembers(settings);
   const withData = "dns" in seeds
     ? []
     : seeds.filter(({ role }) => role !== "witness");

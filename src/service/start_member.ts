@@ -24,8 +24,8 @@ import {
   HOST_TUNING,
   type HostSettings,
   MACHINE,
-  membersOf,
   NAME,
+  resolveMembers,
 } from "../host/settings.ts";
 
 /**
@@ -105,7 +105,8 @@ export function addressIn(
   { address, id, members }: Pick<MemberSettings, "address" | "id" | "members">,
 ): string | undefined {
   return address ??
-    membersOf({ id, members }).members?.find((it) => it.id === id)?.address;
+    resolveMembers({ id, members }).members?.find((it) => it.id === id)
+      ?.address;
 }
 
 /**

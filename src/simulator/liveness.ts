@@ -7,7 +7,7 @@
 import { RETURN_MS } from "../host/leader_balance.ts";
 import { resolveConfig } from "../core/config.ts";
 import type { MemberId } from "../core/types.ts";
-import { MOST_FACTOR } from "../host/context/machine_watch.ts";
+import { MAX_STALL_FACTOR } from "../host/context/machine_watch.ts";
 import type { SimRandom } from "./base/prng.ts";
 import { type CheckName, fail } from "./base/violation.ts";
 import { votesIn } from "./checks/conf_model.ts";
@@ -237,7 +237,7 @@ async function serveWithHungMachine(world: Simulation): Promise<void> {
     if (member.core?.role !== "leader" || !canSpare(member)) return true;
     return !machine.isHanging && !world.clientsOf(member).probe(member).isSent;
   }, {
-    limitMs: recoveryTimeoutMs(world) + MOST_FACTOR * stallTicks * tickMs,
+    limitMs: recoveryTimeoutMs(world) + MAX_STALL_FACTOR * stallTicks * tickMs,
     describe: () =>
       `member ${member.id} still leads although its state machine hangs: ${
         describe(world.groupOf(member))

@@ -25,17 +25,17 @@ import type {
 import type { MembershipOutcome } from "../host/calls/memberships.ts";
 import { EVENT_OPTIONS } from "../host/calls/pending_call.ts";
 import {
+  bindCommands,
+  bindQueries,
   type CommandOptions,
-  commandsOf,
   type Methods,
-  ownedBy,
-  queriesOf,
+  registerSession,
 } from "../host/calls/named_calls.ts";
 import { AppendNotices } from "../host/calls/proposal.ts";
 import { proposeAll } from "../host/calls/propose_all.ts";
 import {
-  clientNameIn,
   newClientName,
+  parseClientName,
   type Session,
   type SessionProposeOptions,
 } from "../host/calls/session.ts";
@@ -117,8 +117,8 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   constructor(options: RemoteGroupOptions, view: GroupView) {
     this.#options = options;
     this.#view = view;
-    this.commands = commandsOf(this, view.names);
-    this.queries = queriesOf(this, view.names);
+    this.commands = bindCommands(this, view.names);
+    this.queries = bindQueries(this, view.names);
     this.closed = new Promise((resolve) => this.#onClosed = resolve);
   }
 
@@ -194,7 +194,10 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   }
 
   session(...given: readonly [] | readonly [client: string]): Session<C, R> {
-    return ownedBy(this, new RemoteSession<C, R>(clientNameIn(given), this));
+    return registerSession(
+      this,
+      new RemoteSession<C, R>(parseClientName(given), this),
+    );
   }
 
   clearClient(client: string, options?: ProposeOptions): Promise<void> {
@@ -503,7 +506,7 @@ export class ViewClock {
    */
   age(at: number): { readonly ageMs: number; readonly isCertain: boolean } {
     const now = this.#clock.now();
-    if (!this.#guard.look(now, this.#clock.wallNow())) this.#jumpedAt = now;
+    if (!this.#guard.check(now, this.#clock.wallNow())) this.#jumpedAt = now;
     return { ageMs: Math.max(0, now - at), isCertain: at > this.#jumpedAt };
   }
 }

@@ -189,7 +189,7 @@ class GroupRunner<D> {
     const machine = this.#newMachine(name);
     checkMachine("Cannot start a group", machine);
     const group = await host.startWithSettings(
-      host.settingsOf(options),
+      host.resolveSettings(options),
       machine,
     );
     const served = new ServedGroup(group, {

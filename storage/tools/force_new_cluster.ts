@@ -298,7 +298,7 @@ async function copyHostRecords(
     }
     if (!groups.some((it) => it.group === record.group)) continue;
     const id = asGroup ?? record.group;
-    entries.push(divergenceEntry(entries.length + 1, id, record.verdict));
+    entries.push(divergenceEntry(entries.length + 1, id, record.divergence));
   }
   if (entries.length === 0) return;
   await createGroup(storage, { group, id: 1, conf: EMPTY_CONF });

@@ -66,11 +66,11 @@ describe("A host responds to the requests of 0.1.0", () => {
 
 it("encodes the records of a host as the golden bytes, and decodes them", () => {
   const member = { group: 7, id: 2 };
-  const verdict = { index: 9, message: "m" };
+  const divergence = { index: 9, message: "m" };
   const set = { own: "a", all: ["a", "b"] };
   const records = [
     [tombstoneEntry(1, member), "820702", member],
-    [divergenceEntry(1, 7, verdict), "830709616d", { group: 7, verdict }],
+    [divergenceEntry(1, 7, divergence), "830709616d", { group: 7, divergence }],
     [storageSetEntry(1, set), "8261618261616162", set],
   ] as const;
   for (const [entry, golden, record] of records) {

@@ -376,7 +376,7 @@ describe("runAutopilot() with standbys", () => {
 
   it("removes a learner that was gone before this leader was elected", () =>
     withWorld(4, async (world) => {
-      world.network.tellsStorageIds = true;
+      world.network.sendsStorageIds = true;
       const trial = await Trial.start(world);
       await world.advance(1_000);
       trial.gone.add(4);

@@ -26,7 +26,7 @@ function start(world: World, count = 3): Promise<TestGroup[]> {
 describe("an initial member that starts late", () => {
   it("restarts at its new address even if its log lacks the address change", () =>
     withWorld(4, async (world) => {
-      world.network.tellsStorageIds = true;
+      world.network.sendsStorageIds = true;
       const leader = await world.leader(await start(world, 2));
       for (let count = 0; count < 30; count++) {
         await write(world, leader, lines(`${count}`, 20, 20_000));
@@ -61,7 +61,7 @@ describe("an initial member that starts late", () => {
 describe("an initial member with a wrong address of another member", () => {
   it("takes the address from the leader", () =>
     withWorld(3, async (world) => {
-      world.network.tellsStorageIds = true;
+      world.network.sendsStorageIds = true;
       const leader = await world.leader(await start(world, 2));
       await write(world, leader, ["a"]);
       const late = await world.replaceDisk(3, {
@@ -93,7 +93,7 @@ describe("a new member that was started with `members` instead of `join`", () =>
 describe("a member that was added with the address of another group's member", () => {
   it("can immediately be added again with the correct address", () =>
     withWorld(5, async (world) => {
-      world.network.tellsStorageIds = true;
+      world.network.sendsStorageIds = true;
       const wrong = at(4, addressOf(5));
       const options = { id: 4, members: [wrong] };
       const foreign = await world.member(5, new Journal(), options);

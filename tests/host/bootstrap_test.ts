@@ -159,7 +159,7 @@ describe("a group whose `members` were extended", () => {
 describe("two of three members with empty disks", () => {
   it("do not bootstrap while the third is down, and stop when it returns", () =>
     withWorld(3, async (world) => {
-      world.network.tellsStorageIds = true;
+      world.network.sendsStorageIds = true;
       await write(world, (await world.ledGroup()).leader, ["100"]);
       await world.advance(1_000);
       await world.crash(3);

@@ -13,9 +13,9 @@ import { Journal } from "./support/machines.ts";
 import { MemoryDisk } from "./support/memory_disk.ts";
 import {
   addressOf,
-  type Fate,
   lines,
   memberAt,
+  type PromiseState,
   type TestGroup,
   type TestOptions,
   watch,
@@ -24,23 +24,23 @@ import {
   write,
 } from "./support/world.ts";
 
-type Start = () => Fate<TestGroup>;
+type Start = () => PromiseState<TestGroup>;
 
 /** Long enough for many rounds of probes. */
 const WHILE_MS = 10_000;
 const DNS = { dns: "service:1", expect: 3 };
 
-function listOf(...hosts: readonly number[]): string[] {
+function toAddresses(...hosts: readonly number[]): string[] {
   return hosts.map(addressOf);
 }
 
 /** Starts the group on a host, which by default lists itself and hosts 1 to 3. */
 function start(world: World, host: number, options: TestOptions = {}): Start {
-  world.network.tellsStorageIds = true;
+  world.network.sendsStorageIds = true;
   return watch(
     world.place(host).host.startGroup({
       group: 1,
-      members: listOf(...new Set([1, 2, 3, host])),
+      members: toAddresses(...new Set([1, 2, 3, host])),
       machine: new Journal(),
       ...options,
     }),
@@ -99,7 +99,7 @@ function hasEntries(member: TestGroup): boolean {
   return member.status().lastIndex > 0;
 }
 
-function linesOf(world: World, member: TestGroup): Promise<string[]> {
+function readLines(world: World, member: TestGroup): Promise<string[]> {
   return world.value(member.read(null));
 }
 
@@ -107,7 +107,7 @@ describe("Hosts without data and without ids", () => {
   it("bootstrap once all are up, whatever the order of their lists", () =>
     withWorld(3, async (world) => {
       const early = [
-        start(world, 3, { members: listOf(3, 1, 2) }),
+        start(world, 3, { members: toAddresses(3, 1, 2) }),
         start(world, 1),
       ];
       await assertWaits(world, 1, `"${addressOf(2)}" does not run the group`);
@@ -120,7 +120,7 @@ describe("Hosts without data and without ids", () => {
 
   it("wait while their lists differ", () =>
     withWorld(3, async (world) => {
-      start(world, 1, { members: listOf(1, 2) });
+      start(world, 1, { members: toAddresses(1, 2) });
       start(world, 2);
       start(world, 3);
       await assertWaits(world, 1, "has other `members`", addressOf(3));
@@ -132,7 +132,7 @@ describe("Hosts without data and without ids", () => {
       const starts = [
         start(world, 1),
         start(world, 2),
-        start(world, 3, { id: 1, members: listOf(3, 2, 1) }),
+        start(world, 3, { id: 1, members: toAddresses(3, 2, 1) }),
       ];
       const members = await started(world, ...starts);
       assertEquals(members.map(({ id }) => id), [3, 2, 1]);
@@ -147,13 +147,13 @@ describe("Hosts without data and without ids", () => {
 
   it("never bootstrap with `join`", () =>
     withWorld(1, async (world) => {
-      start(world, 1, { members: listOf(1), join: true });
+      start(world, 1, { members: toAddresses(1), join: true });
       await assertWaits(world, 1, "no host in `members` has a group");
     }));
 
   it("need `join` to join if they are not listed", () =>
     withWorld(2, async (world) => {
-      const members = listOf(1);
+      const members = toAddresses(1);
       await world.leader([await world.value(start(world, 1, { members }))]);
       const error = await world.error(start(world, 2, { members }));
       assertStringIncludes(messageOf(error), "lacks this host's address");
@@ -163,11 +163,13 @@ describe("Hosts without data and without ids", () => {
 
   it("grow a group from 1 to 3 to 5 voters", () =>
     withWorld(5, async (world) => {
-      const first = await world.value(start(world, 1, { members: listOf(1) }));
+      const first = await world.value(
+        start(world, 1, { members: toAddresses(1) }),
+      );
       await write(world, first, ["a"]);
       await started(world, start(world, 2), start(world, 3));
       await assertVoters(world, first, [1, 2, 3]);
-      const members = listOf(1, 2, 3, 4, 5);
+      const members = toAddresses(1, 2, 3, 4, 5);
       const added = await started(
         world,
         start(world, 4, { members }),
@@ -175,14 +177,14 @@ describe("Hosts without data and without ids", () => {
       );
       await assertVoters(world, first, [1, 2, 3, 4, 5]);
       for (const member of added) {
-        assertEquals(await linesOf(world, member), ["a"]);
+        assertEquals(await readLines(world, member), ["a"]);
       }
     }));
 
   it("find a leader that their list lacks", () =>
     withWorld(4, async (world) => {
       const { leader } = await cluster(world);
-      const members = listOf(leader.id % 3 + 1, 4);
+      const members = toAddresses(leader.id % 3 + 1, 4);
       assertEquals((await world.value(start(world, 4, { members }))).id, 4);
     }));
 
@@ -272,7 +274,7 @@ describe("A host without an id", () => {
       await wipe(world, 2);
       const member = await world.value(start(world, 2));
       await assertVoters(world, member, [1, 3, 4]);
-      assertEquals(await linesOf(world, member), ["a"]);
+      assertEquals(await readLines(world, member), ["a"]);
       assertEquals(member.status().conf.removedAddresses, undefined);
     }));
 
@@ -293,7 +295,7 @@ describe("A host without an id", () => {
       const { leader } = await cluster(world);
       const old = leader.id % 3 + 1;
       await world.crash(old);
-      world.network.names.set(addressOf(old), listOf(4));
+      world.network.names.set(addressOf(old), toAddresses(4));
       const renamed = start(world, 4);
       await assertWaits(world, 4, `of member ${old} leads to this host`);
       assertEquals(leader.status().members.length, 3);
@@ -325,7 +327,7 @@ describe("A host without an id", () => {
       await write(world, leader, lines("b", 200));
       await world.value(start(world, 4, { id: 4, join: true, members: [] }));
       // Without storage ids, the leader registers no disk.
-      world.network.tellsStorageIds = false;
+      world.network.sendsStorageIds = false;
       lose(
         world,
         (it) => it.to === 4 && "prevLogIndex" in it && it.prevLogIndex === 3,
@@ -365,7 +367,7 @@ describe("A host without an id", () => {
     }));
 
   it("asks the newest of several leaders", () => {
-    const leaderOf = (term: number): FoundMember => ({
+    const leaderInTerm = (term: number): FoundMember => ({
       address: addressOf(term),
       clusterId: 1,
       term,
@@ -376,9 +378,9 @@ describe("A host without an id", () => {
       removed: [],
       type: "member",
     });
-    assertEquals(decideToJoin([1, 3, 2].map(leaderOf)), {
+    assertEquals(decideToJoin([1, 3, 2].map(leaderInTerm)), {
       type: "join",
-      leader: leaderOf(3),
+      leader: leaderInTerm(3),
     });
   });
 
@@ -395,7 +397,9 @@ describe("A host without an id", () => {
 
   it("inherits its former member's role, even in a group with a witness", () =>
     withWorld(4, async (world) => {
-      const first = await world.value(start(world, 1, { members: listOf(1) }));
+      const first = await world.value(
+        start(world, 1, { members: toAddresses(1) }),
+      );
       await world.leader([first]);
       const roles = [[2, "voter"], [3, "witness"], [4, "learner"]] as const;
       for (const [id, role] of roles) {
@@ -434,7 +438,7 @@ describe("A host without an id", () => {
 
   it("does not bootstrap after it has seen a group", () =>
     withWorld(2, async (world) => {
-      const members = listOf(1, 2);
+      const members = toAddresses(1, 2);
       await world.leader(
         await started(
           world,
@@ -490,7 +494,7 @@ describe("A host without an id", () => {
   it("does not choose between two clusters", () =>
     withWorld(3, async (world) => {
       for (const host of [1, 2]) {
-        const alone = start(world, host, { members: listOf(host) });
+        const alone = start(world, host, { members: toAddresses(host) });
         await world.leader([await world.value(alone)]);
       }
       start(world, 3);
@@ -505,12 +509,12 @@ describe("Hosts behind a DNS name", () => {
         start(world, host, { members: DNS })
       );
       await assertWaits(world, 1, "no such name");
-      world.network.names.set(DNS.dns, listOf(1, 2));
+      world.network.names.set(DNS.dns, toAddresses(1, 2));
       world.network.leftOut = "10.0.0.3:1: wrongSecret";
       await assertWaits(world, 1, "exactly 3 hosts", "found 2", "wrongSecret");
-      world.network.names.set(DNS.dns, listOf(1, 2, 3, 4));
+      world.network.names.set(DNS.dns, toAddresses(1, 2, 3, 4));
       await assertWaits(world, 1, "needs exactly 3 hosts", "found 4");
-      world.network.names.set(DNS.dns, listOf(3, 2, 1));
+      world.network.names.set(DNS.dns, toAddresses(3, 2, 1));
       await world.leader(await started(world, ...starts));
     }));
 
@@ -521,7 +525,7 @@ describe("Hosts behind a DNS name", () => {
           world,
           ...hosts.map((it) => start(world, it, { members: DNS })),
         );
-      world.network.names.set(DNS.dns, listOf(1, 2, 3));
+      world.network.names.set(DNS.dns, toAddresses(1, 2, 3));
       // Only member 1 gets to vote, for itself.
       lose(
         world,
@@ -531,12 +535,12 @@ describe("Hosts behind a DNS name", () => {
       const [voter, second, third] = await startOn(1, 2, 3);
       assert(voter && second && third);
       await world.until("member 1 votes", () => voter.status().term > 0);
-      world.network.names.set(DNS.dns, listOf(1, 2, 4));
+      world.network.names.set(DNS.dns, toAddresses(1, 2, 4));
       await assertGivesUp(world, second, "have changed");
       await world.advance(WHILE_MS);
       assertEquals(voter.status().stopped, null);
 
-      world.network.names.set(DNS.dns, listOf(2, 3, 4));
+      world.network.names.set(DNS.dns, toAddresses(2, 3, 4));
       await assertGivesUp(world, third, "have changed");
       lose(world, () => false);
       await world.leader(await startOn(2, 3, 4));
@@ -546,9 +550,9 @@ describe("Hosts behind a DNS name", () => {
 
   it("join a running group in any number", () =>
     withWorld(4, async (world) => {
-      world.network.names.set(DNS.dns, listOf(1, 2, 3));
+      world.network.names.set(DNS.dns, toAddresses(1, 2, 3));
       const { leader } = await cluster(world, { members: DNS });
-      world.network.names.set(DNS.dns, listOf(2, 4));
+      world.network.names.set(DNS.dns, toAddresses(2, 4));
       await world.value(start(world, 4, { members: DNS }));
       await assertVoters(world, leader, [1, 2, 3, 4]);
     }));

@@ -8,7 +8,7 @@ import {
 } from "@std/assert";
 import { MemoryDisk } from "./support/memory_disk.ts";
 import { Journal } from "./support/machines.ts";
-import { tell } from "./support/outcomes.ts";
+import { codeAndOutcome } from "./support/outcomes.ts";
 import {
   addressOf,
   followerOf,
@@ -30,7 +30,7 @@ const ALL_VOTERS = { members: [1, 2, 3].map(addressOf) };
 
 /** Starts a member of a group whose witness on host 3 has no machine. */
 function start(world: World, host: number, options: TestOptions = {}) {
-  world.network.tellsStorageIds = true;
+  world.network.sendsStorageIds = true;
   const machine = host === 3 ? undefined : new Journal();
   return watch(
     world.place(host).host.startGroup({
@@ -224,7 +224,7 @@ describe("A member without a machine", () => {
       await cluster(world, () => ({ ...ALL_VOTERS, machine: new Journal() }));
       await world.restartHost(3);
       assertEquals(
-        tell(await world.error(start(world, 3)))[0],
+        codeAndOutcome(await world.error(start(world, 3)))[0],
         "identityMismatch",
       );
       await wipe(world, 3);
@@ -242,7 +242,7 @@ describe("A member without a machine", () => {
           start(world, 3, { id: 3, join: true, members: undefined }),
         );
         assertEquals(
-          tell(await world.error(member.propose("b")))[0],
+          codeAndOutcome(await world.error(member.propose("b")))[0],
           "unsupported",
         );
         const add = [{ ...memberAt(3), role: "staging" }] as const;

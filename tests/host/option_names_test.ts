@@ -293,7 +293,7 @@ const takers: readonly Taker[] = [
 ];
 
 /** Returns the error of a call that throws or rejects. */
-async function refusalOf({ call }: Taker, options: object): Promise<Error> {
+async function catchError({ call }: Taker, options: object): Promise<Error> {
   const errors: unknown[] = [];
   await withGroup(1, async ({ world, leader: group }) => {
     const called = async () => await call(options, { world, group });
@@ -307,14 +307,14 @@ async function refusalOf({ call }: Taker, options: object): Promise<Error> {
 describe("options", () => {
   for (const taker of takers) {
     it(`of ${taker.name} are rejected if a name is unknown`, async () => {
-      const error = await refusalOf(taker, { consistancy: 1 });
+      const error = await catchError(taker, { consistancy: 1 });
       assertInstanceOf(error, TypeError);
       assertMatch(error.message, /there is no option "(.+\.)?consistancy"/);
     });
 
     for (const [name, values] of Object.entries(taker.lists ?? {})) {
       it(`of ${taker.name} are rejected if ${name} has an unknown value`, async () => {
-        const error = await refusalOf(taker, { [name]: "Stale" });
+        const error = await catchError(taker, { [name]: "Stale" });
         assert(error instanceof TypeError || error instanceof RangeError);
         assertStringIncludes(error.message, `${name} is "Stale"`);
         for (const value of values) {

@@ -7,7 +7,7 @@ import { Journal } from "./support/machines.ts";
 import { withWorld } from "./support/world.ts";
 import { assertMentions } from "../support/messages.ts";
 
-async function messageOf(work: () => unknown): Promise<string> {
+async function catchMessage(work: () => unknown): Promise<string> {
   try {
     await work();
   } catch (error) {
@@ -23,7 +23,7 @@ async function messageOf(work: () => unknown): Promise<string> {
 describe("new WalStorage()", () => {
   it("names the type of options that are not an object", async () => {
     const create = () => Reflect.construct(WalStorage, ["data"]);
-    const message = await messageOf(create);
+    const message = await catchMessage(create);
     assertStringIncludes(message, "the options are a string");
   });
 });
@@ -57,7 +57,7 @@ describe("a machine", () => {
       withWorld(1, async (world) => {
         const machine = Object.assign(new Journal(), methods);
         const group = await world.member(1, machine);
-        const found = await messageOf(async () => {
+        const found = await catchMessage(async () => {
           await world.value(group.propose("a"));
           await world.value(group.snapshot());
         });
@@ -79,7 +79,7 @@ describe("a group", () => {
       withWorld(1, async (world) => {
         const group = await world.member(1);
         const call = () => Reflect.apply(group[method], group, [argument]);
-        assertStringIncludes(await messageOf(call), fact);
+        assertStringIncludes(await catchMessage(call), fact);
       }));
   }
 
@@ -91,7 +91,9 @@ describe("a group", () => {
         await world.value(group.propose("a", options));
       }
       for (const timeoutMs of [0, NaN]) {
-        const found = await messageOf(() => group.propose("a", { timeoutMs }));
+        const found = await catchMessage(() =>
+          group.propose("a", { timeoutMs })
+        );
         assertMentions(found, `timeoutMs is ${timeoutMs}`, "above 0");
       }
     }));
@@ -101,19 +103,21 @@ describe("a group", () => {
       const group = await world.member(1);
       const timeoutMs = "500" as unknown as number;
       assertStringIncludes(
-        await messageOf(() => group.propose("a", { timeoutMs })),
+        await catchMessage(() => group.propose("a", { timeoutMs })),
         'timeoutMs is "500" (a string)',
       );
       for (const missing of [null, undefined]) {
         const client = missing as unknown as string;
         assertStringIncludes(
-          await messageOf(() => group.session(client)),
+          await catchMessage(() => group.session(client)),
           `the name of the client is ${missing}`,
         );
       }
       const unnumbered: object = { sequence: undefined };
       assertStringIncludes(
-        await messageOf(() => group.session("till").propose("a", unnumbered)),
+        await catchMessage(() =>
+          group.session("till").propose("a", unnumbered)
+        ),
         "sequence is undefined",
       );
     }));

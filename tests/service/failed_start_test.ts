@@ -14,7 +14,7 @@ import { WalStorage } from "../../storage/wal/mod.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
 import { freeAddress } from "../support/ports.ts";
 import { Journal } from "../host/support/machines.ts";
-import { tell } from "../host/support/outcomes.ts";
+import { codeAndOutcome } from "../host/support/outcomes.ts";
 import { RawListener } from "../support/raw_sockets.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 
@@ -126,7 +126,7 @@ describe("a failed start", () => {
       try {
         const options = optionsFor(directory, listener.address);
         const error = await failure(startCustomMember(options));
-        assertEquals(tell(error)[0], "unreachable");
+        assertEquals(codeAndOutcome(error)[0], "unreachable");
       } finally {
         await listener.close();
       }

@@ -13,7 +13,7 @@ import type { Wait } from "./pending_call.ts";
 import { sleep } from "../../util/timers.ts";
 
 /** Milliseconds between two attempts while another change is in progress. */
-const BUSY_MS = 50;
+const RETRY_MS = 50;
 
 /** A server that wants to join a group. */
 export interface Newcomer {
@@ -38,7 +38,7 @@ export interface Admission {
  *
  * @throws {RaftError} `changePending` if there is no time for another attempt.
  */
-export async function whileBusy<T>(
+export async function retryWhileBusy<T>(
   clock: Clock,
   { deadline, signal }: Wait,
   attempt: () => Promise<T>,
@@ -50,7 +50,7 @@ export async function whileBusy<T>(
       const isBusy = isRaftError(error, "changePending") ||
         isRaftError(error, "conflict");
       if (!isBusy) throw error;
-      if (clock.now() + BUSY_MS >= deadline) {
+      if (clock.now() + RETRY_MS >= deadline) {
         const { leader, outcome } = error;
         throw new RaftError(
           "changePending",
@@ -59,7 +59,7 @@ export async function whileBusy<T>(
         );
       }
     }
-    await sleep(BUSY_MS, { clock, signal });
+    await sleep(RETRY_MS, { clock, signal });
     signal?.throwIfAborted();
   }
 }

@@ -20,7 +20,7 @@ import { type Proposal, RESEND_MS } from "./proposal.ts";
  * Grace period for a response that may still be in flight after the leader's
  * connection was lost, or a snapshot may have covered the entry.
  */
-const LAST_RESPONSE_MS = 500;
+const RESPONSE_GRACE_MS = 500;
 
 /** The state of a member when it sent a request. */
 interface Sent {
@@ -120,10 +120,10 @@ export class ForwardedRequests<R> {
 
   /**
    * Makes the requests sent to `peer` overdue: immediately if its process has
-   * ended, and otherwise after `LAST_RESPONSE_MS`.
+   * ended, and otherwise after `RESPONSE_GRACE_MS`.
    */
   peerLost(peer: MemberId, now: number, hasEnded: boolean): void {
-    const giveUpAt = hasEnded ? now : now + LAST_RESPONSE_MS;
+    const giveUpAt = hasEnded ? now : now + RESPONSE_GRACE_MS;
     for (const request of this.#requests.values()) {
       if (request.to !== peer) continue;
       request.giveUpAt = Math.min(request.giveUpAt ?? Infinity, giveUpAt);
@@ -138,7 +138,7 @@ export class ForwardedRequests<R> {
     const overdue: Proposal<R>[] = [];
     for (const [requestId, request] of this.#requests) {
       request.sentAt ??= now;
-      if (request.mayBeSkipped) request.giveUpAt ??= now + LAST_RESPONSE_MS;
+      if (request.mayBeSkipped) request.giveUpAt ??= now + RESPONSE_GRACE_MS;
       if (request.giveUpAt !== null && now >= request.giveUpAt) {
         this.#requests.delete(requestId);
         for (const proposal of request.proposals) overdue.push(proposal);

@@ -148,7 +148,7 @@ const STEP_OF_ROLE = {
 } as const;
 
 /** Returns the steps of a change in the order in which they are applied. */
-export function stepsOf(change: MembershipChange): ConfChangeStep[] {
+export function toSteps(change: MembershipChange): ConfChangeStep[] {
   const { add = [], remove = [], promote = [], demote = [], update = [] } =
     change;
   return [
@@ -184,7 +184,7 @@ export interface Plan {
 }
 
 /** Plans a change. With `force`, new voters do not have to catch up. */
-export function planOf(
+export function planChange(
   change: MembershipChange,
   options: MembershipOptions,
 ): Plan {
@@ -195,7 +195,7 @@ export function planOf(
     ? []
     : add.filter(({ role = "voter" }) => role === "voter");
   return {
-    steps: stepsOf(change),
+    steps: toSteps(change),
     named: [...remove, ...promote, ...demote, ...update.map(({ id }) => id)],
     added: add.map(({ id }) => id),
     newVoters: [...voters.map(({ id }) => id), ...isForced ? [] : promote],
@@ -227,7 +227,7 @@ export function addressOf(
  * configuration if a simple change is not sufficient (thesis §4.3). Without
  * steps, the change ends the joint configuration that is in force.
  */
-export function changeOf(
+export function toConfChange(
   steps: readonly ConfChangeStep[],
   conf: ConfState,
   options: MembershipOptions,
@@ -341,7 +341,7 @@ const REFUSALS: Readonly<
  * Returns the error for a change that was not proposed, because this member
  * could not learn the newest configuration.
  */
-export function unconfirmed(cause: RaftError): RaftError {
+export function unconfirmedError(cause: RaftError): RaftError {
   const why = cause.code === "noLeader"
     ? cause.message.replace("Cannot read: ", "")
     : "the leader did not confirm the newest configuration";

@@ -19,15 +19,15 @@ import type {
 import type { MemberContext } from "../context/context.ts";
 import {
   addressOf,
-  changeOf,
   hasSteps,
   isMember,
   type MembershipChange,
   type MembershipOptions,
   type Plan,
-  planOf,
+  planChange,
   refusal,
   type RefusalReason,
+  toConfChange,
   whyInvalid,
 } from "./membership_change.ts";
 import {
@@ -43,7 +43,7 @@ import type { Proposals } from "./proposals.ts";
  * How long to wait for the leader's response before resending. All attempts
  * expect the same configuration version, so at most one succeeds.
  */
-const RESPONSE_MS = 500;
+const RESEND_MS = 500;
 
 /** A configuration that is in force on this member. */
 export interface MembershipOutcome {
@@ -94,7 +94,7 @@ interface Proposed {
 }
 
 /** The call whose change is in progress. */
-class Running extends PendingCall<MembershipOutcome> {
+class PendingChange extends PendingCall<MembershipOutcome> {
   readonly plan: Plan;
   readonly forward: boolean;
   stage: Stage = "waiting";
@@ -136,8 +136,8 @@ export class Memberships {
   readonly #context: MemberContext;
   readonly #proposals: Pick<Proposals<unknown>, "newRequestId">;
   /** Contains only `#running`. */
-  readonly #calls: PendingCalls<Running>;
-  #running: Running | null = null;
+  readonly #calls: PendingCalls<PendingChange>;
+  #running: PendingChange | null = null;
 
   constructor(
     context: MemberContext,
@@ -165,7 +165,7 @@ export class Memberships {
     wait: ForwardableWait,
     registrations: readonly ConfChangeStep[] = [],
   ): Promise<MembershipOutcome> {
-    const plan = planOf(change, options);
+    const plan = planChange(change, options);
     const steps = [...plan.steps, ...registrations];
     if (steps.length === 0) {
       const more = "the change is empty";
@@ -178,7 +178,7 @@ export class Memberships {
 
   /** Leaves a joint configuration that was entered with `leave: "explicit"`. */
   leaveJoint(wait: ForwardableWait): Promise<MembershipOutcome> {
-    return this.#run(planOf({}, {}), wait);
+    return this.#run(planChange({}, {}), wait);
   }
 
   /** Called when the change in a log entry took effect. */
@@ -189,16 +189,16 @@ export class Memberships {
     const isJoint = conf.votersOutgoing.length > 0;
     if (stage === "confirming") return;
     if (stage === "leaving") {
-      if (!isJoint) this.#done(conf, index);
+      if (!isJoint) this.#complete(conf, index);
       return;
     }
     running.proposed = null;
     if (proposed === null || !isSameChange(change, proposed.change)) {
-      this.#overtaken(running, change, { conf, index });
+      this.#handleOtherChange(running, change, { conf, index });
     } else if (proposed.kind === "learners") running.stage = "catchingUp";
     else if (isJoint && plan.options.leave !== "explicit") {
       running.stage = "leaving";
-    } else this.#done(conf, index);
+    } else this.#complete(conf, index);
   }
 
   /**
@@ -211,9 +211,9 @@ export class Memberships {
     if (running === null) return;
     const { plan, proposed, stage } = running;
     if (stage === "leaving") {
-      if (conf.votersOutgoing.length === 0) this.#done(conf, index);
+      if (conf.votersOutgoing.length === 0) this.#complete(conf, index);
     } else if (proposed !== null && proposed.version < conf.version) {
-      if (hasSteps(conf, plan.steps)) this.#done(conf, index);
+      if (hasSteps(conf, plan.steps)) this.#complete(conf, index);
       else if (proposed.kind === "final") this.#fail("leadershipLost");
       else running.proposed = null;
     }
@@ -225,7 +225,7 @@ export class Memberships {
     if (running?.proposed?.requestId !== requestId) return;
     // Ignore a duplicate of this response.
     running.proposed.requestId = 0;
-    this.#concluded(running, running.proposed, outcome);
+    this.#handleOutcome(running, running.proposed, outcome);
   }
 
   /**
@@ -235,9 +235,9 @@ export class Memberships {
   leaderChanged(): void {
     const running = this.#running;
     if (running === null || running.forward) return;
-    const isMade = running.stage === "leaving" ||
+    const isInForce = running.stage === "leaving" ||
       running.stage === "confirming";
-    if (this.#context.core.role === "leader" || isMade) return;
+    if (this.#context.core.role === "leader" || isInForce) return;
     const { newVoters } = running.plan;
     const more = running.isCatchingUp
       ? `members ${newVoters.join(", ")} remain learners`
@@ -258,7 +258,7 @@ export class Memberships {
 
   /** Continues the change. Rejects the call after its deadline. */
   tick(now: number): void {
-    this.#calls.expire(now, (running) => this.#expired(running));
+    this.#calls.expire(now, (running) => this.#timeoutError(running));
     const proposed = this.#running?.proposed ?? null;
     if (this.#running === null) return;
     if (this.#running.stage === "confirming") {
@@ -271,7 +271,7 @@ export class Memberships {
     if (proposed === null) return this.#continue(this.#running);
     // A leader accepted the entry in the current term, so do not send it again.
     if (proposed.term === this.#context.core.term) return;
-    proposed.retryAt ??= now + RESPONSE_MS;
+    proposed.retryAt ??= now + RESEND_MS;
     if (now >= proposed.retryAt) this.#send(this.#running, proposed);
   }
 
@@ -301,7 +301,7 @@ export class Memberships {
       this.#fail("corrected", more);
     }
     return new Promise((resolve, reject) => {
-      const running = new Running(plan, wait, resolve, reject);
+      const running = new PendingChange(plan, wait, resolve, reject);
       this.#running = running;
       this.#calls.add(running);
       this.#context.inTurn(() => this.#continue(running));
@@ -309,7 +309,7 @@ export class Memberships {
   }
 
   /** Proposes the next log entry that the change needs, if it can be proposed. */
-  #continue(running: Running): void {
+  #continue(running: PendingChange): void {
     const isBusy = running.proposed !== null || running.stage === "leaving";
     if (running.isSettled || isBusy) return;
     const { core } = this.#context;
@@ -321,8 +321,8 @@ export class Memberships {
         steps.every(({ id, type }) =>
           type === "remove" && conf.removed.includes(id)
         );
-      if (isDone) return this.#done(conf, core.appliedIndex);
-      if (this.#refuses(running)) return;
+      if (isDone) return this.#complete(conf, core.appliedIndex);
+      if (this.#rejectIfInvalid(running)) return;
       // Re-add a learner that an earlier change added with a wrong address.
       const missing = learners.filter(({ id, address }) =>
         !conf.learners.includes(id) || addressOf(conf, id) !== address
@@ -338,7 +338,7 @@ export class Memberships {
     // Wake the group: a quiesced leader would not notice that a new voter has
     // started.
     if (mustWait) core.wake();
-    else this.#propose(running, changeOf(steps, conf, options), "final");
+    else this.#propose(running, toConfChange(steps, conf, options), "final");
   }
 
   /**
@@ -347,8 +347,8 @@ export class Memberships {
    * ends. Otherwise the next tick proposes the requested change for the new
    * configuration.
    */
-  #overtaken(
-    { plan, stage }: Running,
+  #handleOtherChange(
+    { plan, stage }: PendingChange,
     { steps }: ConfChange,
     { conf, index }: MembershipOutcome,
   ): void {
@@ -358,7 +358,7 @@ export class Memberships {
     if (isRegistration) return;
     const { learners, newVoters, options } = plan;
     if (options.expect !== undefined) return this.#fail("conflict");
-    if (hasSteps(conf, plan.steps)) return this.#done(conf, index);
+    if (hasSteps(conf, plan.steps)) return this.#complete(conf, index);
     const isCorrected = newVoters.some((id) => !isMember(conf, id)) ||
       learners.some(({ address, id }) => addressOf(conf, id) !== address);
     if (stage === "catchingUp" && isCorrected) {
@@ -370,7 +370,7 @@ export class Memberships {
    * Checks the change before new voters receive the log. If the change cannot
    * succeed, rejects the call and returns true.
    */
-  #refuses({ forward, plan }: Running): boolean {
+  #rejectIfInvalid({ forward, plan }: PendingChange): boolean {
     const { conf, role } = this.#context.core;
     const { added, named, newVoters, options: { expect } } = plan;
     const missing = named.filter((id) => !isMember(conf, id));
@@ -392,7 +392,11 @@ export class Memberships {
     return true;
   }
 
-  #propose(running: Running, change: ConfChange, kind: Proposed["kind"]): void {
+  #propose(
+    running: PendingChange,
+    change: ConfChange,
+    kind: Proposed["kind"],
+  ): void {
     const { version } = this.#context.core.conf;
     const unsent = { requestId: 0, attempts: 0, term: 0, retryAt: null };
     running.proposed = { change, version, kind, ...unsent };
@@ -402,7 +406,7 @@ export class Memberships {
   /**
    * Proposes an entry if this member leads. Otherwise sends it to the leader.
    */
-  #send(running: Running, proposed: Proposed): void {
+  #send(running: PendingChange, proposed: Proposed): void {
     const { core } = this.#context;
     const { change, version } = proposed;
     const { force } = running.plan.options;
@@ -413,12 +417,12 @@ export class Memberships {
     const guard = { expect: version, force };
     const outcome = core.proposeConfChange(change, guard, proposed.requestId);
     if (outcome.type !== "forwarded") {
-      this.#concluded(running, proposed, outcome);
+      this.#handleOutcome(running, proposed, outcome);
     }
   }
 
-  #concluded(
-    running: Running,
+  #handleOutcome(
+    running: PendingChange,
     proposed: Proposed,
     outcome: ForwardResponse["outcome"],
   ): void {
@@ -431,14 +435,14 @@ export class Memberships {
     // attempt may still take effect.
     if (proposed.attempts === 0) running.proposed = null;
     else proposed.retryAt = 0;
-    this.#dropped(proposed, outcome.reason);
+    this.#handleDrop(proposed, outcome.reason);
   }
 
   /**
    * Rejects the call, unless the leader's refusal is transient, in which case
    * the next tick retries.
    */
-  #dropped({ change }: Proposed, reason: DropReason): void {
+  #handleDrop({ change }: Proposed, reason: DropReason): void {
     const { conf } = this.#context.core;
     // Only `leaveJoint` can leave this joint configuration, so waiting is
     // useless.
@@ -446,8 +450,8 @@ export class Memberships {
       conf.votersOutgoing.length > 0 && !conf.autoLeave;
     // `conflict` is transient too, because this member will soon apply the
     // leader's newer configuration.
-    const mayPass = isTransient(reason) || reason === "conflict";
-    if (mayPass && !isHeld) return;
+    const mayRetry = isTransient(reason) || reason === "conflict";
+    if (mayRetry && !isHeld) return;
     // The change was valid when the new voters were added as learners. If the
     // leader refuses it now, one of the new voters belongs to another group.
     if (reason === "invalidChange" && this.#running?.isCatchingUp === true) {
@@ -463,17 +467,17 @@ export class Memberships {
     this.#fail(reason, more);
   }
 
-  #lagging({ plan }: Running): MemberId[] {
+  #lagging({ plan }: PendingChange): MemberId[] {
     return plan.newVoters.filter((id) => !this.#context.core.isCaughtUp(id));
   }
 
-  #describeLagging(running: Running): string {
+  #describeLagging(running: PendingChange): string {
     const { conf } = this.#context.core;
     return this.#lagging(running)
       .map((id) => `member ${id} at "${addressOf(conf, id)}"`).join(", ");
   }
 
-  #expired(running: Running): RaftError {
+  #timeoutError(running: PendingChange): RaftError {
     const { leader } = this.#context.core;
     const { isCatchingUp, outcome, stage } = running;
     if (stage === "confirming") return refusal("unconfirmed", { outcome });
@@ -489,7 +493,7 @@ export class Memberships {
     return refusal("timeout", { outcome, leader, more });
   }
 
-  #done(conf: ConfState, index: LogIndex): void {
+  #complete(conf: ConfState, index: LogIndex): void {
     if (this.#running === null) return;
     this.#running.stage = "confirming";
     this.#running.proposed = null;
@@ -529,7 +533,7 @@ export class Memberships {
  * never catch up.
  */
 function replacesRunning(
-  { isCatchingUp, plan: { newVoters } }: Running,
+  { isCatchingUp, plan: { newVoters } }: PendingChange,
   { added, named }: Plan,
 ): boolean {
   return isCatchingUp &&

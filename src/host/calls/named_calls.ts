@@ -62,7 +62,7 @@ const COMMAND_OPTIONS: CallShape<CommandOptions> = {
 const owners = new WeakMap<object, Group>();
 
 /** Makes `session` valid as the `session` option of this member's commands. */
-export function ownedBy<S extends object>(group: Group, session: S): S {
+export function registerSession<S extends object>(group: Group, session: S): S {
   owners.set(session, group);
   return session;
 }
@@ -70,12 +70,12 @@ export function ownedBy<S extends object>(group: Group, session: S): S {
 /**
  * Each method proposes through a session, so that it takes effect only once.
  */
-export function commandsOf<C>(
+export function bindCommands<C>(
   group: Group,
   names: CallNames | undefined,
 ): Methods<C, CommandOptions> {
   let ownSession: Session<unknown, unknown> | undefined;
-  return methodsOf(
+  return bindMethods(
     names?.commands,
     async (call, given: CommandOptions = {}) => {
       const action = "Cannot propose";
@@ -91,23 +91,23 @@ export function commandsOf<C>(
       }
       const chosen: Session<NamedCall, unknown> = session ??
         (ownSession ??= group.session());
-      return valueOf((await chosen.propose(call, options)).result);
+      return unwrapReply((await chosen.propose(call, options)).result);
     },
   );
 }
 
-export function queriesOf<Q>(
+export function bindQueries<Q>(
   group: Group,
   names: CallNames | undefined,
 ): Methods<Q, ReadOptions> {
-  return methodsOf(
+  return bindMethods(
     names?.queries,
-    async (call, options) => valueOf(await group.read(call, options)),
+    async (call, options) => unwrapReply(await group.read(call, options)),
   );
 }
 
 /** Creates one method per name, each delegating to `send`. */
-export function methodsOf<Call, Options>(
+export function bindMethods<Call, Options>(
   names: readonly string[] | undefined,
   send: (call: NamedCall, options?: Options) => Promise<unknown>,
 ): Methods<Call, Options> {
@@ -119,7 +119,7 @@ export function methodsOf<Call, Options>(
 }
 
 /** @throws {HandlerError} If the reply has an error. */
-export function valueOf(reply: unknown): unknown {
+export function unwrapReply(reply: unknown): unknown {
   const { error, value } = reply as Reply; // See `names` of `MachineHooks`.
   if (error === undefined) return value;
   throw new HandlerError(error.code, error.message);

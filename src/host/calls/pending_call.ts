@@ -130,13 +130,13 @@ export class PendingCalls<Call extends PendingCall<never>> {
   /** Rejects the promise of a call, unless it is settled. */
   reject(call: Call, error: unknown): void {
     if (!this.#settle(call)) return;
-    this.#failed(error);
+    this.#countFailure(error);
     call.onError(error);
   }
 
   /** Rejects a call before it is added, and counts the failure. */
   refuse<T>(error: unknown): Promise<T> {
-    this.#failed(error);
+    this.#countFailure(error);
     return Promise.reject(error);
   }
 
@@ -146,12 +146,12 @@ export class PendingCalls<Call extends PendingCall<never>> {
    * @returns True if a deadline has passed since the last call of this method.
    * It may be the deadline of a call that was already settled.
    */
-  expire(now: number, errorOf: (call: Call) => unknown): boolean {
+  expire(now: number, toError: (call: Call) => unknown): boolean {
     if (now < this.#earliestDeadline) return false;
     this.#earliestDeadline = Infinity;
     for (const call of this) {
       const { deadline } = call;
-      if (deadline <= now) this.reject(call, errorOf(call));
+      if (deadline <= now) this.reject(call, toError(call));
       else if (deadline < this.#earliestDeadline) {
         this.#earliestDeadline = deadline;
       }
@@ -160,8 +160,8 @@ export class PendingCalls<Call extends PendingCall<never>> {
   }
 
   /** Rejects all calls because the member stops. */
-  stop(errorOf: (call: Call) => unknown): void {
-    for (const call of this) this.reject(call, errorOf(call));
+  stop(toError: (call: Call) => unknown): void {
+    for (const call of this) this.reject(call, toError(call));
   }
 
   /** Iterates over a copy, so that the loop body may settle calls. */
@@ -169,7 +169,7 @@ export class PendingCalls<Call extends PendingCall<never>> {
     return [...this.#calls].values();
   }
 
-  #failed(error: unknown): void {
+  #countFailure(error: unknown): void {
     this.#measured?.engine.metrics?.failed(this.#measured.kind, error);
   }
 

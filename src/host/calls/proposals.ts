@@ -114,7 +114,7 @@ export class Proposals<R> {
   /** True if {@linkcode flush} has something to pass to the core. */
   get canFlush(): boolean {
     return this.#queue.length > 0 && !this.#blocked && !this.#isWriteFull &&
-      this.#freeCount > 0;
+      this.#capacity > 0;
   }
 
   /**
@@ -277,7 +277,7 @@ export class Proposals<R> {
    * Number of commands that may be appended now. Followers have no limit,
    * because they append none.
    */
-  get #freeCount(): number {
+  get #capacity(): number {
     const { core, engine: { pipeline }, executor } = this.#context;
     if (core.role !== "leader") return Infinity;
     if (executor.isWaiting || executor.isPaused) return 0;
@@ -287,7 +287,7 @@ export class Proposals<R> {
 
   /** Dequeues as many proposals as one call of the core can take. */
   #takeChunk(): Proposal<R>[] {
-    const freeCount = this.#freeCount;
+    const capacity = this.#capacity;
     const chunk: Proposal<R>[] = [];
     let bytes = 0;
     let takenCount = 0;
@@ -298,7 +298,7 @@ export class Proposals<R> {
       }
       if (!proposal.isSettled) {
         bytes += proposal.bytes;
-        if (chunk.length >= freeCount) break;
+        if (chunk.length >= capacity) break;
         if (!fitsChunk(chunk.length + 1, bytes, this.#limits)) break;
         chunk.push(proposal);
       }

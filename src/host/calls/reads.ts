@@ -274,7 +274,7 @@ export class Reads<Q, A> {
     wait: ForwardableWait,
     enqueue: (read: Read<Q, A>) => void,
   ): Promise<A> {
-    const refusal = this.#refusal(wait);
+    const refusal = this.#checkLimits(wait);
     if (refusal !== null) return this.#calls.refuse(refusal);
     return new Promise((resolve, reject) => {
       const read = new Read<Q, A>(query, wait, resolve, reject);
@@ -336,7 +336,7 @@ export class Reads<Q, A> {
   }
 
   /** Returns the error if no further read is accepted, or `null`. */
-  #refusal({ signal }: ForwardableWait): unknown {
+  #checkLimits({ signal }: ForwardableWait): unknown {
     if (signal?.aborted === true) return signal.reason;
     const { count } = this.#calls;
     const { maxPendingReads } = this.#context.settings.core;

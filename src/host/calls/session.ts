@@ -182,7 +182,7 @@ export function newClientName(clock: Pick<Clock, "random">): string {
  *
  * @throws {TypeError} If there is an argument that is not a string.
  */
-export function clientNameIn(given: readonly unknown[]): string | undefined {
+export function parseClientName(given: readonly unknown[]): string | undefined {
   if (given.length === 0) return undefined;
   const [client] = given;
   if (typeof client === "string") return client;
@@ -233,7 +233,7 @@ export class MemberSession<C, R> implements Session<C, R> {
       const session = { client, nonce: 0, sequence, afterIndex };
       const committed = await this.#send(encoded, session, wait);
       // Only the caller's own sequences can be retried after a restart.
-      await this.#keepResult(session, wait);
+      await this.#persistResult(session, wait);
       return committed;
     }
     const { commitIndex, ready } = status();
@@ -247,7 +247,7 @@ export class MemberSession<C, R> implements Session<C, R> {
       const session = { client, nonce: this.#nonce, sequence, afterIndex };
       return await this.#send(encoded, session, wait);
     } finally {
-      this.#settled(sequence);
+      this.#releaseSequence(sequence);
     }
   }
 
@@ -257,7 +257,7 @@ export class MemberSession<C, R> implements Session<C, R> {
     // A lagging member's commit index may be too old to prove that the command
     // is new.
     if (!status().ready) await beforeProposal(catchUp(wait), wait.signal);
-    return this.#takeSequence() ?? await this.#untilFree(wait);
+    return this.#takeSequence() ?? await this.#waitForSequence(wait);
   }
 
   /**
@@ -284,7 +284,7 @@ export class MemberSession<C, R> implements Session<C, R> {
   }
 
   /** Returns a sequence as soon as enough earlier commands are settled. */
-  #untilFree({ deadline, signal }: ProposalWait): Promise<number> {
+  #waitForSequence({ deadline, signal }: ProposalWait): Promise<number> {
     const { clock } = this.#context;
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
@@ -311,7 +311,7 @@ export class MemberSession<C, R> implements Session<C, R> {
   }
 
   /** Advances the window, and hands out sequences to waiting commands. */
-  #settled(sequence: number): void {
+  #releaseSequence(sequence: number): void {
     this.#inProgress.delete(sequence);
     for (const take of this.#waiting) {
       const next = this.#takeSequence();
@@ -332,7 +332,9 @@ export class MemberSession<C, R> implements Session<C, R> {
     const entry = runner.withSession(command, session);
     // Not awaited: the limits precede the command in the log anyway, and
     // waiting would let later commands overtake this one.
-    if (limits !== undefined && !isAnnounced) this.#announce(limits, wait);
+    if (limits !== undefined && !isAnnounced) {
+      this.#announceLimits(limits, wait);
+    }
     return propose(entry, wait);
   }
 
@@ -340,7 +342,7 @@ export class MemberSession<C, R> implements Session<C, R> {
    * Writes the result of an applied command to the log if a restart would lose
    * it. If that fails, the caller still gets the result.
    */
-  async #keepResult(session: SessionRef, wait: ProposalWait): Promise<void> {
+  async #persistResult(session: SessionRef, wait: ProposalWait): Promise<void> {
     const control = this.#context.runner.resultEntry(session);
     if (control === undefined) return;
     await this.#proposeControl(control, wait).catch(noop);
@@ -351,7 +353,7 @@ export class MemberSession<C, R> implements Session<C, R> {
    * first session command after each start of the member, and again if the
    * write failed.
    */
-  #announce(limits: SessionLimits, wait: ProposalWait): void {
+  #announceLimits(limits: SessionLimits, wait: ProposalWait): void {
     const context = this.#context;
     context.isAnnounced = true;
     this.#proposeControl({ type: "limits", limits }, wait).catch(() => {

@@ -150,7 +150,7 @@ export class Transfers {
       core.status().transferTarget === null;
     for (const transfer of this.#calls) {
       if (transfer.to === null) {
-        if (core.role === "leader") this.#beginLater(transfer, now);
+        if (core.role === "leader") this.#retryBegin(transfer, now);
         continue;
       }
       // The target has won in this turn, and `leaderChanged` is still to come.
@@ -213,7 +213,7 @@ export class Transfers {
    * Starts a transfer if its target responds again. Rejects it if the target
    * has not responded for another election timeout.
    */
-  #beginLater(transfer: Transfer, now: number): void {
+  #retryBegin(transfer: Transfer, now: number): void {
     transfer.giveUpAt ??= now + this.#context.electionMs;
     if (now < transfer.giveUpAt) return this.#begin(transfer);
     const why = `member ${transfer.target} does not respond`;

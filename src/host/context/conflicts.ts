@@ -10,7 +10,7 @@ import type { RawNode } from "../../core/raw_node.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
 
 /** Milliseconds for which a conflict is reported after its last message. */
-const CONFLICT_MS = 10_000;
+const CONFLICT_TTL_MS = 10_000;
 /** Senders choose their own addresses, so their number needs a limit (H126). */
 const MAX_CONFLICTS = 16;
 
@@ -47,7 +47,7 @@ export class Conflicts {
   /** Returns the current conflicts, ordered by address. */
   current(now: number): readonly Conflict[] {
     return [...this.#byAddress.values()]
-      .filter(({ at }) => now - at < CONFLICT_MS)
+      .filter(({ at }) => now - at < CONFLICT_TTL_MS)
       .sort((left, right) => left.address < right.address ? -1 : 1);
   }
 }
@@ -66,7 +66,7 @@ export function isVoteRequest(
  * But its vote in a first election confirms that it has the same initial
  * members as the candidate, so the cluster ids must match.
  */
-export function conflictOf(
+export function detectConflict(
   { conf, id, lastIndex }: Pick<RawNode, "conf" | "id" | "lastIndex">,
   { message, clusterId = 0 }: Pick<Envelope<Message>, "message" | "clusterId">,
 ): Conflict["kind"] | null {

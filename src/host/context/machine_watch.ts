@@ -12,15 +12,15 @@ import type { Applier } from "./applier.ts";
  * Minimum stall limit of `apply`, in multiples of `stallTicks`. It gets longer
  * than a disk flush, because it runs user code for many commands.
  */
-const LEAST_FACTOR = 5;
+const MIN_STALL_FACTOR = 5;
 /** Maximum stall limit, however slow earlier calls were. */
-export const MOST_FACTOR = 60;
+export const MAX_STALL_FACTOR = 60;
 /** A call may take this many times as long as earlier calls suggest. */
 const MARGIN = 3;
 /** Decay of the recorded durations, per tick with progress. */
 const DECAY = 0.9;
 /** `explain()` names a call that has been running for this many milliseconds. */
-const NOTABLE_MS = 1_000;
+const SLOW_CALL_MS = 1_000;
 
 type Runner = Pick<
   MachineRunner<unknown, unknown, unknown, unknown>,
@@ -72,13 +72,13 @@ export class MachineWatch {
     const { stallTicks } = this.#settings.core;
     if (stallTicks === 0 || this.#count === 0) return false;
     const usual = Math.max(this.#callTicks, this.#entryTicks * this.#count);
-    const limit = Math.max(LEAST_FACTOR * stallTicks, MARGIN * usual);
-    return this.#ticks >= Math.min(limit, MOST_FACTOR * stallTicks);
+    const limit = Math.max(MIN_STALL_FACTOR * stallTicks, MARGIN * usual);
+    return this.#ticks >= Math.min(limit, MAX_STALL_FACTOR * stallTicks);
   }
 
   tick(): void {
     const { appliedIndex, pending } = this.#runner;
-    if (appliedIndex !== this.#appliedIndex) this.#progressed(appliedIndex);
+    if (appliedIndex !== this.#appliedIndex) this.#recordDuration(appliedIndex);
     else if (pending !== undefined) {
       this.#ticks++;
       this.#count = this.#applier.runningCount;
@@ -90,7 +90,7 @@ export class MachineWatch {
     const { id } = this.#settings;
     const ms = this.#ticks * this.#tickMs;
     if (this.#runner.pending === undefined) return null;
-    if (ms < NOTABLE_MS && !this.isStalled) return null;
+    if (ms < SLOW_CALL_MS && !this.isStalled) return null;
     const method = this.#count === 0 ? "restore" : "apply";
     const wait =
       `the state machine of member ${id} has not returned from ${method} for ${
@@ -102,7 +102,7 @@ export class MachineWatch {
   }
 
   /** Remembers how long the finished call took. */
-  #progressed(appliedIndex: LogIndex): void {
+  #recordDuration(appliedIndex: LogIndex): void {
     const count = this.#count;
     this.#callTicks *= DECAY;
     this.#entryTicks *= DECAY;

@@ -18,7 +18,7 @@ import type {
   Term,
 } from "../../core/types.ts";
 import type { Sender } from "../engine/connections.ts";
-import { conflictOf, Conflicts, isVoteRequest } from "./conflicts.ts";
+import { Conflicts, detectConflict, isVoteRequest } from "./conflicts.ts";
 import type { MemberLocations } from "./locations.ts";
 import type { ReceivedRequests } from "./received_requests.ts";
 
@@ -40,7 +40,7 @@ interface Peer {
   /**
    * Id of the data directory from which the member last acknowledged entries.
    */
-  proved: string | null;
+  ackedStorageId: string | null;
   /** Time of the member's last message, in milliseconds of the clock. */
   lastContactAt: number | null;
   /** The version of the member's machine, according to its last message. */
@@ -141,12 +141,12 @@ export class Peers {
     );
     this.#peers = new Map(
       conf.addresses.map(({ id, address: configured }) => [id, {
-        address: this.#placeOf(id, configured, index),
+        address: this.#resolveAddress(id, configured, index),
         candidateAddress: null,
         voteRequest: before.get(id)?.voteRequest ?? null,
         configured,
         registered: registered.get(id) ?? null,
-        proved: before.get(id)?.proved ?? null,
+        ackedStorageId: before.get(id)?.ackedStorageId ?? null,
         lastContactAt: before.get(id)?.lastContactAt ?? null,
         version: before.get(id)?.version ?? null,
         lastEntry: null,
@@ -211,7 +211,7 @@ export class Peers {
       case "heartbeat":
       case "requestPreVote":
       case "requestVote":
-        return [...new Set([known, ...this.#otherAddressesOf(to)])];
+        return [...new Set([known, ...this.#unconfirmedAddresses(to)])];
       case "requestVoteResponse": {
         // Another process with the same id may have sent a message since then
         // (H58). Only the process that asked may get the vote.
@@ -275,7 +275,7 @@ export class Peers {
    * count, because a member with an empty directory can send them too (H80).
    */
   storageIdOf(id: MemberId): string | null {
-    return this.#peers.get(id)?.proved ?? null;
+    return this.#peers.get(id)?.ackedStorageId ?? null;
   }
 
   /** Returns the version of a member's machine, or `null` if it is unknown. */
@@ -284,7 +284,7 @@ export class Peers {
   }
 
   /** Records the machine version in an accepted envelope. */
-  noteVersion({ machineVersion = 1, message }: Envelope<Message>): void {
+  recordVersion({ machineVersion = 1, message }: Envelope<Message>): void {
     const peer = this.#peers.get(message.from);
     if (peer !== undefined) peer.version = machineVersion;
   }
@@ -339,13 +339,13 @@ export class Peers {
     const { message, clusterId = 0 } = envelope;
     const { address, storageId } = sender;
     const isForOther = message.to !== this.#core.id;
-    const kind = conflictOf(this.#core, envelope);
+    const kind = detectConflict(this.#core, envelope);
     // A new member can have the address of a removed one, and get its messages.
     if (isForOther && kind !== "sameId") return "wrongReceiver";
     if (kind === null) this.conflicts.resolve(address);
     else this.conflicts.add({ kind, id: message.from, address }, now);
     if (isForOther) return "wrongReceiver";
-    if (this.#isOther(clusterId)) return "otherGroup";
+    if (this.#isOtherCluster(clusterId)) return "otherGroup";
     if (kind === "sameId") return "unknownSender";
     if (kind === "otherMembers") return kind;
     const peer = this.#peers.get(message.from);
@@ -357,7 +357,7 @@ export class Peers {
         this.#isOutdatedLeader(peer, sender, message)
       ) {
         peer.candidateAddress = address;
-        noteVoteRequest(peer, sender, message);
+        recordVoteRequest(peer, sender, message);
         return null;
       }
       const { configured } = peer;
@@ -386,7 +386,7 @@ export class Peers {
       peer.registered !== null && storageId !== null &&
       peer.registered !== storageId
     ) return "replacedDisk";
-    noteVoteRequest(peer, sender, message);
+    recordVoteRequest(peer, sender, message);
     peer.lastContactAt = now;
     if (isVoteRequest(message)) {
       const { lastLogIndex: index, lastLogTerm: term } = message;
@@ -395,7 +395,7 @@ export class Peers {
     if (
       message.type === "appendEntriesResponse" && !message.reject &&
       message.index > 0
-    ) peer.proved = storageId;
+    ) peer.ackedStorageId = storageId;
     return this.#takeRequest(message) ? null : "repeated";
   }
 
@@ -416,7 +416,7 @@ export class Peers {
    * Returns a member's unconfirmed addresses, from uncommitted changes or from
    * the operator.
    */
-  #otherAddressesOf(id: MemberId): readonly string[] {
+  #unconfirmedAddresses(id: MemberId): readonly string[] {
     const move = this.#moves.get(id);
     const changed = this.#core.uncommittedChanges.flatMap(({ steps }) =>
       steps.flatMap(({ id: member, address }) =>
@@ -440,8 +440,8 @@ export class Peers {
     { address, storageId }: Sender,
     { from }: Message,
   ): boolean {
-    return isProved(peer, storageId) &&
-      this.#otherAddressesOf(from).includes(address);
+    return matchesStorage(peer, storageId) &&
+      this.#unconfirmedAddresses(from).includes(address);
   }
 
   /**
@@ -475,8 +475,8 @@ export class Peers {
     { storageId }: Sender,
     { term, type }: Message,
   ): boolean {
-    return isOfLeader(type) && term >= this.#core.term &&
-      isProved(peer, storageId);
+    return isLeaderMessage(type) && term >= this.#core.term &&
+      matchesStorage(peer, storageId);
   }
 
   /**
@@ -489,7 +489,9 @@ export class Peers {
     { storageId }: Sender,
     message: Message,
   ): boolean {
-    if (!isVoteRequest(message) || !isProved(peer, storageId)) return false;
+    if (!isVoteRequest(message) || !matchesStorage(peer, storageId)) {
+      return false;
+    }
     const { lastIndex } = this.#core;
     const lastTerm = this.#core.termAt(lastIndex) ?? 0;
     const { lastLogIndex, lastLogTerm } = message;
@@ -510,15 +512,15 @@ export class Peers {
     { term, type }: Message,
   ): boolean {
     const { leader, term: ownTerm } = this.#core;
-    return isOfLeader(type) && term < ownTerm && leader === null &&
-      isProved(peer, storageId);
+    return isLeaderMessage(type) && term < ownTerm && leader === null &&
+      matchesStorage(peer, storageId);
   }
 
   /**
    * Returns true if the sender belongs to a different group that has the same
    * id as this group.
    */
-  #isOther(clusterId: number): boolean {
+  #isOtherCluster(clusterId: number): boolean {
     return clusterId !== 0 && this.clusterId !== 0 &&
       clusterId !== this.clusterId;
   }
@@ -527,7 +529,7 @@ export class Peers {
    * Returns the current address of a member. It can differ from the address in
    * the configuration.
    */
-  #placeOf(id: MemberId, configured: string, index: LogIndex): string {
+  #resolveAddress(id: MemberId, configured: string, index: LogIndex): string {
     const move = this.#moves.get(id);
     if (move === undefined) return configured;
     const place = move.isUnsure === true ? move.configured : move.address;
@@ -563,7 +565,9 @@ export class Peers {
   ): IgnoredReason | null {
     if (type === "propose" || type === "readIndex") return "unknownSender";
     const { conf, isAlone } = this.#core;
-    if (isOfLeader(type) && isAlone !== false && !conf.removed.includes(from)) {
+    if (
+      isLeaderMessage(type) && isAlone !== false && !conf.removed.includes(from)
+    ) {
       return "otherCluster";
     }
     // Remember the address even if another member has it. After a disk was
@@ -588,12 +592,15 @@ export class Peers {
  * that is registered for the member. If none is registered, any directory is
  * accepted.
  */
-function isProved({ registered }: Peer, storageId: string | null): boolean {
+function matchesStorage(
+  { registered }: Peer,
+  storageId: string | null,
+): boolean {
   return storageId !== null &&
     (registered === null || registered === storageId);
 }
 
-function noteVoteRequest(
+function recordVoteRequest(
   peer: Peer,
   { address }: Sender,
   { term, type }: Message,
@@ -602,7 +609,7 @@ function noteVoteRequest(
 }
 
 /** Returns true if only leaders send messages of this type. */
-function isOfLeader(type: Message["type"]): boolean {
+function isLeaderMessage(type: Message["type"]): boolean {
   return type === "appendEntries" || type === "heartbeat" ||
     type === "installSnapshot" || type === "quiesce";
 }

@@ -50,11 +50,11 @@ export class ReceivedRequests {
    * and their callers would wait until the deadline.
    */
   take(from: MemberId, requestId: number): boolean {
-    const run = this.#runOf(from, requestId);
+    const run = this.#findOrAddRun(from, requestId);
     const { highest, missing } = run;
     if (requestId <= highest) {
       run.missing = missing.flatMap((range) => without(range, requestId));
-      return countOf(run.missing) < countOf(missing);
+      return countIds(run.missing) < countIds(missing);
     }
     const oldest = requestId - MAX_LATE_REQUESTS;
     const first = Math.max(highest + 1, oldest);
@@ -65,8 +65,8 @@ export class ReceivedRequests {
   }
 
   /** Returns the run that has used a request id. Adds it if it is new. */
-  #runOf(from: MemberId, requestId: number): Run {
-    const runs = this.#runsOf(from);
+  #findOrAddRun(from: MemberId, requestId: number): Run {
+    const runs = this.#touchSender(from);
     const known = runs.findLast(({ highest }) =>
       Math.abs(requestId - highest) < MAX_PENDING_REQUESTS
     );
@@ -77,7 +77,7 @@ export class ReceivedRequests {
   }
 
   /** Returns the runs of a member, oldest first. */
-  #runsOf(from: MemberId): Run[] {
+  #touchSender(from: MemberId): Run[] {
     const runs = this.#runs.get(from) ?? [];
     this.#runs.delete(from);
     this.#runs.set(from, runs);
@@ -96,6 +96,6 @@ function without({ first, last }: Range, requestId: number): Range[] {
     .filter((part) => part.first <= part.last);
 }
 
-function countOf(ranges: readonly Range[]): number {
+function countIds(ranges: readonly Range[]): number {
   return ranges.reduce((sum, { first, last }) => sum + last - first + 1, 0);
 }

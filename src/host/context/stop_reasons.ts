@@ -14,7 +14,7 @@ import type { Removal } from "../../core/state/removal.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
 
 /** Returns the stop reason for an error that the member cannot recover from. */
-export function stopReasonOf(error: unknown): StopReason {
+export function toStopReason(error: unknown): StopReason {
   const message = messageOf(error);
   return isRaftError(error)
     ? { code: error.code, message, cause: error.cause, index: error.index }

@@ -20,7 +20,7 @@ import type { Peers } from "./peers.ts";
  * Election timeouts after which a leader gives up handing over to an older
  * voter, and raises the version.
  */
-export const PATIENCE_TIMEOUTS = 20;
+export const HANDOVER_TIMEOUTS = 20;
 
 export interface UpgradesOptions {
   readonly core: RawNode;
@@ -70,17 +70,18 @@ export class Upgrades {
     const { heardAt, ticks } = this.#current;
     const isUnheard = (id: MemberId) => id !== core.id && !heardAt.has(id);
     if (ticks < electionTicks && this.#eligible.some(isUnheard)) return true;
-    const heirs = this.#heirs(versions);
+    const successors = this.#successors(versions);
     // If nobody can take over, a refusal tells callers more than a timeout.
-    if (own < stored) return heirs.length > 0;
-    const isPatient = this.#spentTicks < PATIENCE_TIMEOUTS * electionTicks;
-    if (heirs.length > 0 && isPatient) return true;
+    if (own < stored) return successors.length > 0;
+    const hasTimeLeft = this.#spentTicks < HANDOVER_TIMEOUTS * electionTicks;
+    if (successors.length > 0 && hasTimeLeft) return true;
     // The others may have the same problem, so the handovers must end.
     if (problem !== undefined) return false;
     // A partitioned leader hears from no older voter either, yet its effect
     // could commit once the partition heals.
     const { voters, votersOutgoing } = core.conf;
-    const agrees = (id: MemberId) => this.#responds(id) && !heirs.includes(id);
+    const agrees = (id: MemberId) =>
+      this.#responds(id) && !successors.includes(id);
     return jointVote(voters, votersOutgoing, agrees) !== "won";
   }
 
@@ -124,7 +125,7 @@ export class Upgrades {
     const leadership = this.#current;
     if (this.isHolding) {
       const isWaiting = leadership.target === null &&
-        this.#heirs(versions).length > 0;
+        this.#successors(versions).length > 0;
       if (isWaiting) this.#spentTicks++;
       // Only heartbeats show who is still alive.
       core.wake();
@@ -162,10 +163,10 @@ export class Upgrades {
     // Back off after a failed transfer, because transfers block membership
     // changes, such as the removal of the stuck voter.
     if (ticks < Math.max(...triedAt.values()) + 2 * electionTicks) return;
-    const heirs = this.#heirs(versions);
+    const successors = this.#successors(versions);
     const [target] = progress
       .filter(({ id, matchIndex }) =>
-        heirs.includes(id) && matchIndex === core.lastIndex
+        successors.includes(id) && matchIndex === core.lastIndex
       )
       .map(({ id }) => id)
       .sort((one, other) =>
@@ -179,7 +180,7 @@ export class Upgrades {
   }
 
   /** Returns the live voters that should lead instead of this member. */
-  #heirs(versions: MachineVersions): MemberId[] {
+  #successors(versions: MachineVersions): MemberId[] {
     const rank = isUnfit(versions) ? Infinity : versions.own;
     return this.#eligible.filter((id) =>
       id !== this.#options.core.id && this.#responds(id) &&

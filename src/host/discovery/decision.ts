@@ -6,7 +6,7 @@
  */
 import type { ConfState, MemberId, Term } from "../../core/types.ts";
 import { isSame } from "../../util/is_same.ts";
-import { initialMembersOf, numberedByAddress } from "../initial_members.ts";
+import { numberedByAddress, toInitialMembers } from "../initial_members.ts";
 import type { InitialMember } from "../options.ts";
 import type { Probed } from "./protocol.ts";
 
@@ -111,7 +111,7 @@ export function whyStranded(
   }
   // A vote may have elected a leader, so it rules out other initial members.
   if (term > 0 || members.length === 0) return undefined;
-  const own = numberedByAddress(initialMembersOf(conf));
+  const own = numberedByAddress(toInitialMembers(conf));
   return isSame(own, members) ? undefined : "the initial members have changed";
 }
 

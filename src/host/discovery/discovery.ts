@@ -16,7 +16,7 @@ import { sleep } from "../../util/timers.ts";
 import { whyStranded } from "./decision.ts";
 import { JOIN, JOIN_REQUEST, PROBE, type Probed } from "./protocol.ts";
 import {
-  joinResponse,
+  handleJoin,
   probeResponse,
   type RespondingMember,
 } from "./responses.ts";
@@ -43,7 +43,7 @@ export class Discovery {
     const { engine, memberOf } = options;
     engine.requests.respond(
       PROBE,
-      (data) => this.#probed(parseWith(GROUP_ID, data)),
+      (data) => this.#handleProbe(parseWith(GROUP_ID, data)),
     );
     engine.requests.respond(JOIN, (data, address) => {
       const request = parseWith(JOIN_REQUEST, data);
@@ -51,7 +51,7 @@ export class Discovery {
       const member = memberOf(request.group);
       return member === undefined
         ? { reason: "the leader has stopped" }
-        : joinResponse(member, { ...request, address });
+        : handleJoin(member, { ...request, address });
     });
   }
 
@@ -143,7 +143,7 @@ export class Discovery {
     }
   }
 
-  #probed(group: GroupId): Probed {
+  #handleProbe(group: GroupId): Probed {
     const member = this.#options.memberOf(group);
     if (member !== undefined) return probeResponse(member);
     const members = this.#searches.get(group)?.members;

@@ -8,7 +8,7 @@ import { messageOf } from "../../contracts/errors.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
 import { unusedId } from "../calls/admission.ts";
 import type { MembershipChange } from "../calls/membership_change.ts";
-import { initialMembersOf } from "../initial_members.ts";
+import { toInitialMembers } from "../initial_members.ts";
 import type { Member } from "../member/member.ts";
 import type { JoinRequest, JoinResponse, Probed } from "./protocol.ts";
 
@@ -23,7 +23,7 @@ export function probeResponse(member: RespondingMember): Probed {
   const { commitIndex, conf, lastIndex, role, term } = member.status();
   const { addresses: members, clusterId, removed, version } = conf;
   if (lastIndex === 0) {
-    return { type: "empty", members: initialMembersOf(conf) };
+    return { type: "empty", members: toInitialMembers(conf) };
   }
   const isLeader = role === "leader" && member.phase === "running";
   return {
@@ -39,7 +39,7 @@ export function probeResponse(member: RespondingMember): Probed {
 }
 
 /** Adds a host without data to the group. */
-export async function joinResponse(
+export async function handleJoin(
   member: RespondingMember,
   applicant: Applicant,
 ): Promise<JoinResponse> {
@@ -53,7 +53,7 @@ export async function joinResponse(
     if (status.role !== "leader" || status.conf.version !== version) {
       return { reason: "the group is changing its leader or its members" };
     }
-    const place = placeFor(status, applicant, electionMs);
+    const place = planJoin(status, applicant, electionMs);
     if ("reason" in place) return place;
     const { change, id } = place;
     if (change !== undefined) {
@@ -74,7 +74,7 @@ export async function joinResponse(
  *
  * @param status The status of the leader.
  */
-function placeFor(
+function planJoin(
   status: GroupStatus,
   { address, role: wanted, storageId }: Applicant,
   electionMs: number,

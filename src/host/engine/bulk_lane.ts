@@ -65,13 +65,13 @@ export class BulkLane {
     controller: AbortController,
   ): Promise<void> {
     const { signal } = controller;
-    await this.#room(address, signal);
+    await this.#acquire(address, signal);
     const clock = this.#clock;
     let readAt = clock.now();
     const check = () => {
       const leftMs = readAt + MAX_IDLE_MS - clock.now();
       if (leftMs > 0) timer = clock.setTimer(check, leftMs);
-      else controller.abort(idle(address));
+      else controller.abort(idleError(address));
     };
     let timer = clock.setTimer(check, MAX_IDLE_MS);
     const chunks = async function* (fromOffset?: number) {
@@ -86,11 +86,11 @@ export class BulkLane {
       await this.#transport.sendSnapshot(address, watched, signal);
     } finally {
       clock.clearTimer(timer);
-      this.#free(address);
+      this.#release(address);
     }
   }
 
-  #room(address: string, signal: AbortSignal): Promise<void> {
+  #acquire(address: string, signal: AbortSignal): Promise<void> {
     return new Promise((resolve, reject) => {
       const leave = () => {
         this.#waiting = this.#waiting.filter((other) => other !== waiting);
@@ -108,18 +108,18 @@ export class BulkLane {
     });
   }
 
-  #free(address: string): void {
+  #release(address: string): void {
     this.#running.splice(this.#running.indexOf(address), 1);
     this.#admit();
   }
 
   /** Starts as many of the waiting transfers as the limits allow, in order. */
   #admit(): void {
-    const countOf = (address: string) =>
+    const countRunning = (address: string) =>
       this.#running.filter((other) => other === address).length;
     while (this.#running.length < MAX_SENDING) {
       const next = this.#waiting.find(({ address }) =>
-        countOf(address) < MAX_PER_HOST
+        countRunning(address) < MAX_PER_HOST
       );
       if (next === undefined) return;
       this.#waiting = this.#waiting.filter((other) => other !== next);
@@ -129,7 +129,7 @@ export class BulkLane {
   }
 }
 
-function idle(address: string): RaftError {
+function idleError(address: string): RaftError {
   return new RaftError(
     "unreachable",
     `Cannot send a snapshot to ${address}: the host took no data for ${

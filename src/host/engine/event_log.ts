@@ -20,7 +20,7 @@ import type { Log } from "../../util/log.ts";
  * Grace period before an unreachable host or a waiting group causes a warning.
  * Both are normal while hosts start or stop one by one.
  */
-const PATIENCE_MS = 5_000;
+const GRACE_MS = 5_000;
 /** Time between two warnings about groups that still wait. */
 const REMINDER_MS = 60_000;
 
@@ -55,7 +55,7 @@ export class HostEventLog {
     if (!this.#log.isOn || this.#isClosed) return;
     switch (event.type) {
       case "peer":
-        return this.#peer(event.address, event.state);
+        return this.#logPeerState(event.address, event.state);
       case "refused":
         return this.#warn(
           event.type,
@@ -78,7 +78,7 @@ export class HostEventLog {
       case "damaged":
         return this.#warn(event.type, `found damage: ${event.damage.reason}`);
       case "waiting":
-        this.#waitTimer ??= this.#remindAfter(PATIENCE_MS);
+        this.#waitTimer ??= this.#remindAfter(GRACE_MS);
         return this.#info(event.type, describeWaiting(event));
       case "stopped":
         return logStop(this.#log.ofMember(event.group, event.id), event.reason);
@@ -107,7 +107,7 @@ export class HostEventLog {
     this.#waitTimer = null;
   }
 
-  #peer(address: string, state: PeerState): void {
+  #logPeerState(address: string, state: PeerState): void {
     const known = this.#outages.get(address);
     if (state.type === "connected") {
       this.#outages.delete(address);
@@ -123,8 +123,8 @@ export class HostEventLog {
       reason,
       timer: this.#clock.setTimer(() => {
         outage.timer = null;
-        this.#warn("peer", `${outage.reason} (for ${PATIENCE_MS / 1_000} s)`);
-      }, PATIENCE_MS),
+        this.#warn("peer", `${outage.reason} (for ${GRACE_MS / 1_000} s)`);
+      }, GRACE_MS),
     };
     outage.reason = reason;
     this.#outages.set(address, outage);

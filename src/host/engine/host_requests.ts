@@ -90,7 +90,10 @@ export class HostRequests {
     });
     const fail = (error: unknown) => this.#sent.get(requestId)?.reject(error);
     const abort = () => fail(signal?.reason);
-    const timer = clock.setTimer(() => fail(this.#silence(address)), timeoutMs);
+    const timer = clock.setTimer(
+      () => fail(this.#timeoutError(address)),
+      timeoutMs,
+    );
     if (signal !== undefined) addOnAbort(signal, abort);
     try {
       this.#send(address, group, { kind: "request", requestId, data: bytes });
@@ -173,7 +176,7 @@ export class HostRequests {
     else this.#connections.send(address, [envelope]);
   }
 
-  #silence(address: string): RaftError {
+  #timeoutError(address: string): RaftError {
     const state = this.#connections.states.get(address);
     const isLost = state !== undefined && state.type !== "connected";
     const why = isLost ? `: ${state.reason}` : "";

@@ -8,10 +8,10 @@
  * Tolerated drift between the monotonic and wall clocks per window. It is below
  * a lease's safety margin, which is 40 ms by default.
  */
-const MAX_PARTING_MS = 20;
+const MAX_DRIFT_MS = 20;
 /**
  * Drift is measured per window, which is longer than a default lease, but short
- * enough for clock slewing to stay below `MAX_PARTING_MS`.
+ * enough for clock slewing to stay below `MAX_DRIFT_MS`.
  */
 const WINDOW_MS = 1_000;
 
@@ -36,9 +36,9 @@ export class LeaseGuard {
    * Returns true if both clocks have advanced by about the same time since the
    * start of the window.
    */
-  look(now: number, wall: number): boolean {
+  check(now: number, wall: number): boolean {
     const offset = wall - now;
-    const agree = Math.abs(offset - this.#offset) <= MAX_PARTING_MS;
+    const agree = Math.abs(offset - this.#offset) <= MAX_DRIFT_MS;
     if (!agree || now - this.#since >= WINDOW_MS) {
       this.#since = now;
       this.#offset = offset;

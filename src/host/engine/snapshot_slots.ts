@@ -11,7 +11,7 @@ import type { TimerClock } from "../../util/clock.ts";
  */
 const MAX_TAKING = 3;
 /** How long a slot stays reserved for a woken group, which may be busy. */
-const MAX_CALL_MS = 1_000;
+const RESERVATION_MS = 1_000;
 
 /**
  * A FIFO semaphore for taking snapshots. Each group is identified by its `wake`
@@ -21,7 +21,7 @@ export class SnapshotSlots {
   readonly #clock: TimerClock;
   readonly #running = new Set<() => void>();
   /** Reserved slots, with the timers that expire them. */
-  readonly #called = new Map<() => void, number>();
+  readonly #reserved = new Map<() => void, number>();
   readonly #waiting = new Set<() => void>();
 
   constructor(clock: TimerClock) {
@@ -30,38 +30,38 @@ export class SnapshotSlots {
 
   /** Returns true if a slot is free. Otherwise, queues `wake` until one is. */
   mayBegin(wake: () => void): boolean {
-    if (this.#called.has(wake) || this.#hasRoom) return true;
+    if (this.#reserved.has(wake) || this.#hasRoom) return true;
     this.#waiting.add(wake);
     return false;
   }
 
   begin(wake: () => void): void {
-    this.#forget(wake);
+    this.#cancelReservation(wake);
     this.#running.add(wake);
   }
 
   /** Called when a snapshot has ended, or when a group no longer waits. */
   end(wake: () => void): void {
-    this.#forget(wake);
+    this.#cancelReservation(wake);
     this.#running.delete(wake);
     this.#waiting.delete(wake);
     for (const next of this.#waiting) {
       if (!this.#hasRoom) return;
       this.#waiting.delete(next);
-      const timer = this.#clock.setTimer(() => this.end(next), MAX_CALL_MS);
-      this.#called.set(next, timer);
+      const timer = this.#clock.setTimer(() => this.end(next), RESERVATION_MS);
+      this.#reserved.set(next, timer);
       next();
     }
   }
 
-  #forget(wake: () => void): void {
-    const timer = this.#called.get(wake);
+  #cancelReservation(wake: () => void): void {
+    const timer = this.#reserved.get(wake);
     if (timer === undefined) return;
     this.#clock.clearTimer(timer);
-    this.#called.delete(wake);
+    this.#reserved.delete(wake);
   }
 
   get #hasRoom(): boolean {
-    return this.#running.size + this.#called.size < MAX_TAKING;
+    return this.#running.size + this.#reserved.size < MAX_TAKING;
   }
 }

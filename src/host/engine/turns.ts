@@ -66,14 +66,14 @@ const MAX_TICK_SLICES = 16;
  */
 const MAX_TICK_SPAN = 3;
 /** Milliseconds between two checks for absent members of quiesced groups. */
-const LOOKOUT_MS = 5_000;
+const ABSENCE_CHECK_MS = 5_000;
 /**
  * Groups woken per check for absent members on connected hosts, to avoid a
  * burst of heartbeats.
  */
 const MAX_WOKEN = 100;
 /** Bounds the set that deduplicates `ignored` events. */
-const MAX_COMPLAINTS = 4_096;
+const MAX_REPORTED_CAUSES = 4_096;
 
 type StorageFinding = HostEvent & { readonly type: "repaired" | "damaged" };
 
@@ -264,9 +264,9 @@ export class HostEngine implements TransportHandler {
     });
     this.#absenceTicker = new Ticker({
       clock: options.clock,
-      tickMs: LOOKOUT_MS,
+      tickMs: ABSENCE_CHECK_MS,
       phase: clock.random(),
-      onTick: () => this.#checkForMembers(),
+      onTick: () => this.#probeAbsentMembers(),
     });
   }
 
@@ -311,13 +311,13 @@ export class HostEngine implements TransportHandler {
   }
 
   /** Reports why a group cannot start yet, unless the reason is the same. */
-  noteWaiting(waiting: Waiting): void {
+  reportWaiting(waiting: Waiting): void {
     if (this.waiting.get(waiting.group)?.reason === waiting.reason) return;
     this.waiting.set(waiting.group, waiting);
     this.events.emit({ type: "waiting", ...waiting });
   }
 
-  /** Withdraws the report of {@linkcode noteWaiting}. */
+  /** Withdraws the report of {@linkcode reportWaiting}. */
   endWaiting(group: GroupId): void {
     this.waiting.delete(group);
     if (this.waiting.size === 0) this.#eventLog.cancelReminder();
@@ -350,7 +350,7 @@ export class HostEngine implements TransportHandler {
    */
   clocksAgree(): boolean {
     const { clock } = this;
-    if (this.#leaseGuard.look(clock.now(), clock.wallNow())) return true;
+    if (this.#leaseGuard.check(clock.now(), clock.wallNow())) return true;
     for (const member of this.#members.values()) member.clockJumped();
     return false;
   }
@@ -375,7 +375,7 @@ export class HostEngine implements TransportHandler {
     const what = `${address} ${sender} ${reason}`;
     // Report each cause only once, because it may recur with every message.
     if (this.#reported.has(what)) return;
-    if (this.#reported.size >= MAX_COMPLAINTS) this.#reported.clear();
+    if (this.#reported.size >= MAX_REPORTED_CAUSES) this.#reported.clear();
     this.#reported.add(what);
     this.events.emit({ type: "ignored", address, group, from, reason });
   }
@@ -385,7 +385,7 @@ export class HostEngine implements TransportHandler {
     if (this.#members.get(member.group) !== member) return;
     this.#members.delete(member.group);
     this.#incomplete.delete(member);
-    this.#letQuiesce(member);
+    this.#stopTicking(member);
     const { group, id } = member;
     this.events.emit({ type: "stopped", group, id, reason });
   }
@@ -551,12 +551,12 @@ export class HostEngine implements TransportHandler {
     this.#marked.push(member);
   }
 
-  #letQuiesce(member: Participant): void {
+  #stopTicking(member: Participant): void {
     this.#awake.delete(member);
     if (this.#awake.size === 0) this.#ticker.stop();
   }
 
-  #noteAbsentMembers(member: Participant): void {
+  #trackAbsentMembers(member: Participant): void {
     if (member.absent.length > 0) {
       this.#incomplete.add(member);
       this.#absenceTicker.start();
@@ -572,14 +572,14 @@ export class HostEngine implements TransportHandler {
    * have started after its host connected, and a new member or a learner has to
    * wait for the leader to contact it.
    */
-  #checkForMembers(): void {
+  #probeAbsentMembers(): void {
     const groups = [...this.#incomplete].filter((it) => it.absent.length > 0);
     if (groups.length === 0) this.#absenceTicker.stop();
     const reachable = groups.filter(({ absent, peers }) =>
       absent.some((id) => this.connections.isConnected(peers.addressOf(id)))
     ).slice(0, MAX_WOKEN);
     for (const member of new Set([...groups.slice(0, 1), ...reachable])) {
-      // `#noteAbsentMembers` may add the group again, at the end.
+      // `#trackAbsentMembers` may add the group again, at the end.
       this.#incomplete.delete(member);
       member.checkAbsentMembers();
     }
@@ -593,9 +593,9 @@ export class HostEngine implements TransportHandler {
       this.#options.onWork?.(member.group);
       try {
         member.collect(now);
-        this.#maybeApplyLater(member);
-        this.#noteAbsentMembers(member);
-        if (member.isQuiesced) this.#letQuiesce(member);
+        this.#queueApply(member);
+        this.#trackAbsentMembers(member);
+        if (member.isQuiesced) this.#stopTicking(member);
       } catch (error) {
         member.fail(error);
       }
@@ -620,7 +620,7 @@ export class HostEngine implements TransportHandler {
       const { pendingCount } = member;
       this.#guard(member, () => member.applySlice(now));
       settled += pendingCount - member.pendingCount;
-      this.#maybeApplyLater(member);
+      this.#queueApply(member);
       if (next === this.#applying.length) break;
       if (settled >= maxSettled) break;
       if (this.clock.now() >= endsAt) break;
@@ -629,7 +629,7 @@ export class HostEngine implements TransportHandler {
     if (this.#applying.length > 0) this.#requestTurn();
   }
 
-  #maybeApplyLater(member: Participant): void {
+  #queueApply(member: Participant): void {
     if (member.applying || !member.hasApplies) return;
     member.applying = true;
     this.#applying.push(member);

@@ -40,10 +40,10 @@ export interface WritePipelineOptions {
  * {@linkcode WritePipeline.maxCommands} is lifted once a group has been the
  * only writer for this many batches.
  */
-const SHARED_COUNT = 10_000;
+const SOLE_WRITER_BATCHES = 10_000;
 const MIN_COMMANDS = 48;
 /** Increase of {@linkcode WritePipeline.maxCommands} per punctual tick. */
-const MORE_COMMANDS = 2;
+const COMMANDS_INCREMENT = 2;
 /** A tick later than this indicates that turns are too long. */
 const MAX_LATE_MS = 3;
 /**
@@ -82,7 +82,7 @@ export class WritePipeline {
    * the others on every host. `Infinity` if only one group writes.
    */
   get maxCommands(): number {
-    const isShared = this.#writeCount - this.#changedAt < SHARED_COUNT;
+    const isShared = this.#writeCount - this.#changedAt < SOLE_WRITER_BATCHES;
     return isShared ? this.#maxCommands : Infinity;
   }
 
@@ -93,7 +93,7 @@ export class WritePipeline {
   ticked(lateMs: number): void {
     this.#maxCommands = lateMs > MAX_LATE_MS
       ? Math.max(MIN_COMMANDS, this.#maxCommands / 2)
-      : this.#maxCommands + MORE_COMMANDS;
+      : this.#maxCommands + COMMANDS_INCREMENT;
   }
 
   /**
@@ -146,7 +146,7 @@ export class WritePipeline {
     const { clock, metrics, storage } = this.#options;
     const { barriers, numbers, owners, sync, writes } = batch;
     let next = 0;
-    for (const part of partsOf(writes)) {
+    for (const part of splitBatch(writes)) {
       const startedAt = clock.now();
       await storage.write(part, { sync });
       if (sync) metrics?.wrote(clock.now() - startedAt);
@@ -170,7 +170,7 @@ export class WritePipeline {
 }
 
 /** Divides writes into parts of about `MAX_PART_BYTES`. */
-function partsOf(writes: readonly GroupWrite[]): (readonly GroupWrite[])[] {
+function splitBatch(writes: readonly GroupWrite[]): (readonly GroupWrite[])[] {
   const parts: (readonly GroupWrite[])[] = [];
   let start = 0;
   let bytes = 0;

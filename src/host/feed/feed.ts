@@ -12,11 +12,11 @@ import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { FeedItem } from "../options.ts";
 import { EntryRing } from "./entry_ring.ts";
-import { type FeedPosition, itemsOf } from "./watch.ts";
+import { type FeedPosition, toFeedItems } from "./watch.ts";
 
 /** The subset of `StateChecks` that the feed uses. */
-interface Standing {
-  readonly isWrong: boolean;
+interface StateHealth {
+  readonly hasDiverged: boolean;
   assertConfirmed(): void;
 }
 
@@ -44,7 +44,7 @@ interface Amount {
  */
 export class Feed implements FeedObserver {
   readonly #context: MemberContext;
-  readonly #checks: Standing;
+  readonly #checks: StateHealth;
   readonly #history: EntryRing;
   readonly #readers = new Set<Reader>();
   /** The last entry that the log had when this member started. */
@@ -58,7 +58,7 @@ export class Feed implements FeedObserver {
   /** The largest burst since the history was last within its limits. */
   readonly #excess: Amount = { count: 0, bytes: 0 };
 
-  constructor(context: MemberContext, checks: Standing) {
+  constructor(context: MemberContext, checks: StateHealth) {
     const { core, runner, settings } = context;
     this.#context = context;
     this.#checks = checks;
@@ -155,15 +155,15 @@ export class Feed implements FeedObserver {
   #nextPage(reader: Reader, pageBytes: number): FeedItem<unknown>[] {
     if (this.#context.isStopped) throw this.#context.stopError();
     // The member stops soon, and the reader then learns why.
-    if (this.#checks.isWrong) return [];
+    if (this.#checks.hasDiverged) return [];
     this.#assertReadable(reader);
     const { from } = reader;
     const page: FeedItem<unknown>[] = [];
     for (let bytes = 0; bytes <= pageBytes || page.length === 0;) {
-      const entry = this.#history.after(this.#indexOf(reader));
+      const entry = this.#history.after(this.#position(reader));
       if (entry === undefined) break;
       const { data, index } = entry;
-      const items = itemsOf(index, this.#eventsIn(data, index));
+      const items = toFeedItems(index, this.#eventsIn(data, index));
       const skipped = index === from.index + 1 ? from.eventCount : 0;
       for (const item of items.slice(skipped)) page.push(item);
       reader.index = index;
@@ -193,7 +193,7 @@ export class Feed implements FeedObserver {
     }
     const outdated = outdatedError("watch", runner.versions, { leader });
     if (outdated !== undefined) throw outdated;
-    const index = this.#indexOf(reader);
+    const index = this.#position(reader);
     if (index >= this.#droppedIndex) return;
     throw new RaftError(
       "compacted",
@@ -203,7 +203,7 @@ export class Feed implements FeedObserver {
   }
 
   /** Returns the index up to which a reader needs no events. */
-  #indexOf({ from, index }: Reader): LogIndex {
+  #position({ from, index }: Reader): LogIndex {
     return from.skipsReplay ? Math.max(index, this.#replayedIndex) : index;
   }
 
@@ -211,7 +211,7 @@ export class Feed implements FeedObserver {
   get #readIndex(): LogIndex {
     let lowest = Infinity;
     for (const reader of this.#readers) {
-      const index = this.#indexOf(reader);
+      const index = this.#position(reader);
       if (index >= this.#droppedIndex && index < lowest) lowest = index;
     }
     return lowest;

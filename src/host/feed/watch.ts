@@ -62,7 +62,7 @@ export function watchFeed<E>(
   checkOptions("Cannot watch", options, WATCH_OPTIONS);
   const { after, signal: callerSignal } = options;
   const opened = source.open(
-    after === undefined ? undefined : positionOf(after),
+    after === undefined ? undefined : parsePosition(after),
   );
   // The iteration reports a failure, but it may never begin.
   opened.catch(noop);
@@ -87,7 +87,7 @@ export function watchFeed<E>(
 }
 
 /** Returns the items for the events of the entry at `index`. */
-export function itemsOf<E>(
+export function toFeedItems<E>(
   index: LogIndex,
   events: readonly E[],
 ): FeedItem<E>[] {
@@ -100,7 +100,7 @@ export function itemsOf<E>(
 }
 
 /** @throws {RangeError} If `after` is neither a log index nor a cursor. */
-function positionOf(after: LogIndex | string): FeedPosition {
+function parsePosition(after: LogIndex | string): FeedPosition {
   const isText = typeof after === "string" || typeof after === "number";
   const parts = isText ? CURSOR.exec(`${after}`)?.groups : undefined;
   const eventCount = Number(parts?.count ?? 0);

@@ -365,7 +365,7 @@ function describeConnections(
     if (state?.type === "rejected") {
       return [
         `the connection to member ${id} at "${address}" is refused (${
-          reasonOf(state)
+          describeFailure(state)
         }): both hosts need the same deployment and secret, valid certificates and compatible versions`,
       ];
     }
@@ -373,7 +373,7 @@ function describeConnections(
       const name = follows ? `the leader, member ${id}` : `member ${id}`;
       return [
         `member ${self} cannot connect to ${name} at "${address}": ${
-          reasonOf(state)
+          describeFailure(state)
         }`,
       ];
     }
@@ -391,7 +391,7 @@ function describeConnections(
   });
 }
 
-function reasonOf({ reason }: { readonly reason: string }): string {
+function describeFailure({ reason }: { readonly reason: string }): string {
   return reason.replace("Cannot connect: ", "");
 }
 

@@ -46,7 +46,7 @@ export class ForwardedProposals {
     if (isFull) return this.#refuse(message);
     this.#held.push(message);
     this.#count += message.commands.length;
-    this.#bytes += bytesOf(message);
+    this.#bytes += commandBytes(message);
     this.flush();
   }
 
@@ -69,7 +69,7 @@ export class ForwardedProposals {
       }
       this.#held.shift();
       this.#count -= message.commands.length;
-      this.#bytes -= bytesOf(message);
+      this.#bytes -= commandBytes(message);
     }
   }
 
@@ -93,6 +93,6 @@ export class ForwardedProposals {
   }
 }
 
-function bytesOf({ commands }: Propose): number {
+function commandBytes({ commands }: Propose): number {
   return commands.reduce((sum, { length }) => sum + length, 0);
 }

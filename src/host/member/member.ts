@@ -51,12 +51,12 @@ import { MessageGate } from "./message_gate.ts";
 import { Peers } from "../context/peers.ts";
 import type { ReceivedRequests } from "../context/received_requests.ts";
 import { registerMembers } from "./registration.ts";
-import { GracefulShutdown, windUp } from "./shutdown.ts";
+import { cleanUp, GracefulShutdown } from "./shutdown.ts";
 import { StateChecks } from "./state_checks.ts";
 import { describeMember, isJoining, isReady } from "./status.ts";
-import { removalReason, stopReasonOf } from "../context/stop_reasons.ts";
+import { removalReason, toStopReason } from "../context/stop_reasons.ts";
 import { Timeouts } from "./timeouts.ts";
-import type { VerdictRecord } from "./verdict.ts";
+import type { DivergenceRecord } from "./divergence.ts";
 import { assertNeedsNoMachine, hasCommands } from "./witness.ts";
 
 /** Largest number of Readys per turn. Further Readys wait for the next turn. */
@@ -73,7 +73,7 @@ export interface MemberOptions<C, R, Q, A> {
   /** Addresses of all members, including this one. */
   readonly memberLocations: MemberLocations;
   readonly receivedRequests: ReceivedRequests;
-  readonly verdict: VerdictRecord;
+  readonly divergence: DivergenceRecord;
 }
 
 /**
@@ -116,7 +116,7 @@ export class Member<C, R, Q, A> implements Participant {
   #stopping: Promise<void> | null = null;
   #shutdown: GracefulShutdown | null = null;
   /** Cleanup after the stop. Rejects if the machine cannot be closed. */
-  #windingUp: Promise<void> | undefined;
+  #cleanup: Promise<void> | undefined;
   /** Resolves `ended`. */
   #end: () => void = noop;
 
@@ -154,7 +154,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.checks = runner.checks = new StateChecks(
       context,
       calls,
-      options.verdict,
+      options.divergence,
     );
     this.feed = runner.feed = new Feed(context, this.checks);
     this.snapshots = new Snapshots(context, options.restored);
@@ -171,7 +171,7 @@ export class Member<C, R, Q, A> implements Participant {
   /** Also `stopping` while a diverged member waits to stop. */
   get phase(): "running" | "stopping" | "stopped" {
     if (this.isStopped) return "stopped";
-    const isRunning = this.#stopping === null && !this.checks.isWrong;
+    const isRunning = this.#stopping === null && !this.checks.hasDiverged;
     return isRunning ? "running" : "stopping";
   }
 
@@ -251,7 +251,7 @@ export class Member<C, R, Q, A> implements Participant {
    * @throws {RaftError} `machineFailed` if `close` has failed.
    */
   async machineClosed(): Promise<void> {
-    if (this.runner.mustClose) await this.#windingUp;
+    if (this.runner.mustClose) await this.#cleanup;
   }
 
   /** Asks the machine for its due commands. */
@@ -365,7 +365,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.core.reportUnsent(message);
     if (message.type === "propose" && message.from === this.id) {
       const outcome = { type: "dropped", reason: "noLeader" } as const;
-      this.#responded({ requestId: message.requestId, outcome });
+      this.#handleForwardResponse({ requestId: message.requestId, outcome });
     }
   }
 
@@ -395,7 +395,7 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   fail(error: unknown): void {
-    if (!this.isStopped) this.#finish(stopReasonOf(error));
+    if (!this.isStopped) this.#finish(toStopReason(error));
   }
 
   // The phases of `collect`, in order.
@@ -411,7 +411,7 @@ export class Member<C, R, Q, A> implements Participant {
     if (!this.#hasMachine) assertNeedsNoMachine(this.core);
     this.#handleLeaderChange();
     for (const response of this.core.takeForwardResponses()) {
-      this.#responded(response);
+      this.#handleForwardResponse(response);
     }
     this.meter.recordProgress();
     this.context.upgrades.updateHandover();
@@ -452,7 +452,7 @@ export class Member<C, R, Q, A> implements Participant {
   }
 
   /** Handles the leader's response to a proposal that this member forwarded. */
-  #responded(response: ForwardResponse): void {
+  #handleForwardResponse(response: ForwardResponse): void {
     this.proposals.responded(response);
     this.memberships.responded(response);
   }
@@ -482,10 +482,10 @@ export class Member<C, R, Q, A> implements Participant {
 
   async #restore(meta: SnapshotMeta, idle: Promise<void>): Promise<void> {
     const bytes = await this.snapshots.restore(meta, idle);
-    this.context.inTurn(() => this.#restored(meta, bytes));
+    this.context.inTurn(() => this.#finishRestore(meta, bytes));
   }
 
-  #restored(meta: SnapshotMeta, bytes: number): void {
+  #finishRestore(meta: SnapshotMeta, bytes: number): void {
     const { conf, index, term } = meta;
     this.snapshots.installed(meta, bytes);
     this.core.applied(index);
@@ -514,7 +514,7 @@ export class Member<C, R, Q, A> implements Participant {
     const entries = applier.nextSlice(this.proposals.pendingCount > 0);
     const outcomes = applier.apply(entries);
     if (outcomes instanceof Promise) this.#awaitApply(entries, outcomes);
-    else this.#applied(entries, outcomes);
+    else this.#finishApply(entries, outcomes);
   }
 
   /**
@@ -531,13 +531,13 @@ export class Member<C, R, Q, A> implements Participant {
       (outcomes) =>
         context.inTurn(() => {
           context.applier.finished();
-          this.#applied(entries, outcomes);
+          this.#finishApply(entries, outcomes);
         }),
       (error) => context.inTurn(() => this.fail(error)),
     );
   }
 
-  #applied(
+  #finishApply(
     entries: readonly Entry[],
     outcomes: readonly ApplyOutcome<R>[],
   ): void {
@@ -596,9 +596,9 @@ export class Member<C, R, Q, A> implements Participant {
     this.snapshots.stop();
     this.context.discardWork();
     this.#shutdown?.end();
-    this.#windingUp = windUp(this.context);
+    this.#cleanup = cleanUp(this.context);
     // `stop` reports a failure.
-    this.context.engine.tasks.start(this.#windingUp.then(this.#end), this.#end);
+    this.context.engine.tasks.start(this.#cleanup.then(this.#end), this.#end);
     this.context.engine.stopped(this, reason);
   }
 }

@@ -58,8 +58,8 @@ export class MessageGate {
       (this.#isForSecondProcess(message) ? "secondProcess" : null) ??
       (this.#isAppendable(message) ? null : "unsupported");
     if (ignored === "replacedDisk") this.#replacedAt.set(message.from, now);
-    if (ignored === null) peers.noteVersion(envelope);
-    else this.#ignored(sender, envelope, ignored);
+    if (ignored === null) peers.recordVersion(envelope);
+    else this.#handleIgnored(sender, envelope, ignored);
     return ignored;
   }
 
@@ -91,7 +91,7 @@ export class MessageGate {
       message.commands.every((data) => isForwardable(data, message.from));
   }
 
-  #ignored(
+  #handleIgnored(
     sender: Sender,
     { message, clusterId }: Envelope<Message>,
     reason: IgnoredReason,

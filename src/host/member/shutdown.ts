@@ -87,13 +87,13 @@ export class GracefulShutdown {
  *
  * @throws {RaftError} See {@linkcode closeMachine}.
  */
-export async function windUp(
+export async function cleanUp(
   { clock, engine: { pipeline }, runner, tasks }: MemberContext,
 ): Promise<void> {
   await tasks.idle();
   pipeline.flush();
   await pipeline.barrier();
-  if (runner.pending !== undefined) await limited(runner.pending, clock);
+  if (runner.pending !== undefined) await waitForMachine(runner.pending, clock);
   await closeMachine(runner, clock);
 }
 
@@ -127,7 +127,7 @@ export async function closeMachine(
 }
 
 /** Waits for work of a machine, at most `MACHINE_LIMIT_MS`. */
-export async function limited(
+export async function waitForMachine(
   work: Promise<void>,
   clock: Clock,
 ): Promise<void> {

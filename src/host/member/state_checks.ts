@@ -5,7 +5,7 @@
  * The leader appends a `check` entry, and every member checksums its machine on
  * applying it, so all checksums refer to the same index. The voters append
  * their checksums, and each member compares them with its own (see
- * `opinions.ts`).
+ * `tally.ts`).
  *
  * An outvoted member, or every voter after a tie, refuses all calls, records
  * the divergence and stops. It restarts only with `recovery.recheck`, and
@@ -22,12 +22,12 @@ import { noop } from "../../util/tasks.ts";
 import type { OwnCalls } from "../calls/calls.ts";
 import { DEFAULT_STATE_CHECK_MS } from "../options.ts";
 import type { MemberContext } from "../context/context.ts";
-import { type Report, tally } from "./opinions.ts";
+import { type Report, tally } from "./tally.ts";
 import {
-  type Conviction,
-  describeConviction,
-  type VerdictRecord,
-} from "./verdict.ts";
+  describeDivergence,
+  type DivergenceRecord,
+  type FailedCheck,
+} from "./divergence.ts";
 
 /** Largest number of checks that a member remembers. */
 const MAX_CHECKS = 8;
@@ -47,7 +47,7 @@ interface Check {
 export class StateChecks {
   readonly #context: MemberContext;
   readonly #calls: OwnCalls;
-  readonly #verdict: VerdictRecord;
+  readonly #divergence: DivergenceRecord;
   /** Index of the last entry that the log had when this member started. */
   readonly #replayedIndex: LogIndex;
   /** Checks up to this index are superseded by a recheck. */
@@ -72,20 +72,24 @@ export class StateChecks {
   #isFromDisk: boolean;
   /** False if the machine has no checksum, or had none at the last check. */
   #isComparable: boolean;
-  #standing: "trusted" | "rechecking" | "wrong" = "trusted";
+  #status: "trusted" | "rechecking" | "diverged" = "trusted";
 
-  constructor(context: MemberContext, calls: OwnCalls, verdict: VerdictRecord) {
+  constructor(
+    context: MemberContext,
+    calls: OwnCalls,
+    divergence: DivergenceRecord,
+  ) {
     this.#context = context;
     this.#calls = calls;
-    this.#verdict = verdict;
+    this.#divergence = divergence;
     const { core, runner, settings: { recheck, stateCheckMs } } = context;
-    const { stored } = verdict;
+    const { stored } = divergence;
     this.#replayedIndex = core.lastIndex;
     // A voter that stopped before it learned of a tie has the check in its log,
     // but no record of the divergence.
     const isPending = recheck > stored.index && recheck <= core.lastIndex;
     this.#disregarded = isPending ? recheck : stored.index;
-    if (isPending || stored.message !== null) this.#standing = "rechecking";
+    if (isPending || stored.message !== null) this.#status = "rechecking";
     this.#isComparable = runner.checkableIndex !== undefined;
     this.#isFromDisk = runner.hasStateOnDisk &&
       stateCheckMs > 0;
@@ -93,20 +97,20 @@ export class StateChecks {
   }
 
   /** True if this member's state has diverged, and it is about to stop. */
-  get isWrong(): boolean {
-    return this.#standing === "wrong";
+  get hasDiverged(): boolean {
+    return this.#status === "diverged";
   }
 
   /** True if nothing may depend on the state of this member. */
   get isSuspect(): boolean {
-    return this.#standing !== "trusted";
+    return this.#status !== "trusted";
   }
 
   /** See `stateProblem` of `GroupStatus`. */
   get problem(): string | null {
     const { core: { id }, runner, settings } = this.#context;
     const problems = [];
-    const isRechecking = this.#standing === "rechecking";
+    const isRechecking = this.#status === "rechecking";
     if (isRechecking) problems.push(describeRecheck(id, this.#isComparable));
     const dissenters = this.#currentDissenters;
     if (dissenters.length > 0) {
@@ -137,7 +141,7 @@ export class StateChecks {
    * `diverged` if the state cannot be compared, so that waiting does not help.
    */
   assertConfirmed(outcome?: ProposalOutcome): void {
-    if (this.#standing !== "rechecking") return;
+    if (this.#status !== "rechecking") return;
     const reason = describeRecheck(this.#context.core.id, this.#isComparable);
     const code = this.#isComparable ? "rechecking" : "diverged";
     throw new RaftError(code, `Cannot serve the call: ${reason}`, { outcome });
@@ -181,7 +185,7 @@ export class StateChecks {
   /** Called when this member has applied an entry with a voter's checksum. */
   applyReport(control: ChecksumEntry): void {
     const check = this.#checks.find((one) => one.index === control.index);
-    if (check === undefined || this.isWrong) return;
+    if (check === undefined || this.hasDiverged) return;
     const { index, own } = check;
     check.reports.set(control.member, control);
     if (index >= (this.#dissenters.get(control.member) ?? 0)) {
@@ -195,16 +199,16 @@ export class StateChecks {
     const result = tally(reports, voters.length);
     if (result.type === "open") return;
     if (result.type === "decided" && result.checksum === own) {
-      return this.#confirmed(index);
+      return this.#markConfirmed(index);
     }
     const { id } = this.#context.core;
     // A tie says nothing about a member that took no part, such as one that was
     // added later and now replays the log.
     if (result.type === "tied" && !voters.includes(id)) return;
     // The old reports may be from the machine before its correction.
-    if (this.#standing === "rechecking" && !check.isReported) return;
+    if (this.#status === "rechecking" && !check.isReported) return;
     const from = this.#agreedAt + 1;
-    this.#convict({ from, id, index, own, reports, result });
+    this.#markDiverged({ from, id, index, own, reports, result });
   }
 
   /** Called when a snapshot has replaced the state. */
@@ -221,7 +225,7 @@ export class StateChecks {
   }
 
   /** Replaces the timer by one that runs `work` in a turn. */
-  #later(delayMs: number, work: () => void): void {
+  #setTimer(delayMs: number, work: () => void): void {
     const { clock } = this.#context;
     this.stop();
     this.#timer = clock.setTimer(() => {
@@ -241,14 +245,16 @@ export class StateChecks {
   /** Plans the next check if there is a reason for one. */
   #schedule(): void {
     const { core, runner, settings } = this.#context;
-    if (this.#timer !== undefined || this.#context.isStopped || this.isWrong) {
+    if (
+      this.#timer !== undefined || this.#context.isStopped || this.hasDiverged
+    ) {
       return;
     }
     const delayMs = settings.stateCheckMs ||
-      (this.#standing === "rechecking" ? DEFAULT_STATE_CHECK_MS : 0);
+      (this.#status === "rechecking" ? DEFAULT_STATE_CHECK_MS : 0);
     if (delayMs === 0 || runner.checkableIndex === undefined) return;
     if (!this.#hasUnchecked && !this.#needsDecision) return;
-    this.#later(delayMs, () => {
+    this.#setTimer(delayMs, () => {
       // `scheduleCheck` runs again once there is a leader.
       if (core.liveLeader === null) return;
       const leads = core.role === "leader";
@@ -271,7 +277,7 @@ export class StateChecks {
 
   /** True if this member asks for checks from its start until one confirms it. */
   get #awaitsConfirmation(): boolean {
-    if (this.#standing !== "trusted") return this.#standing === "rechecking";
+    if (this.#status !== "trusted") return this.#status === "rechecking";
     const { conf, id } = this.#context.core;
     return this.#isFromDisk && this.#isComparable &&
       !conf.witnesses.includes(id);
@@ -289,7 +295,7 @@ export class StateChecks {
   }
 
   /** Called when the check at `index` has confirmed this member's state. */
-  #confirmed(index: LogIndex): void {
+  #markConfirmed(index: LogIndex): void {
     const { core, runner } = this.#context;
     this.#agreedAt = index;
     this.#checkedAt = Math.max(this.#checkedAt, index);
@@ -297,8 +303,8 @@ export class StateChecks {
     this.#wantsCheck = false;
     this.#isFromDisk = false;
     runner.computedBy = [core.id];
-    if (this.#standing !== "rechecking") return;
-    this.#standing = "trusted";
+    if (this.#status !== "rechecking") return;
+    this.#status = "trusted";
     // Later starts replay the checks before this one, and must disregard them.
     this.#store(index - 1, null, noop);
   }
@@ -306,18 +312,18 @@ export class StateChecks {
   /**
    * Refuses all calls, and stops the member once the divergence is recorded.
    */
-  #convict(conviction: Conviction): void {
+  #markDiverged(check: FailedCheck): void {
     const { electionMs } = this.#context;
-    const { index, result } = conviction;
-    this.#standing = "wrong";
+    const { index, result } = check;
+    this.#status = "diverged";
     this.#calls.rejectAll();
-    const message = describeConviction(conviction);
+    const message = describeDivergence(check);
     const fail = () =>
       this.#context.fail(new RaftError("diverged", message, { index }));
     this.#store(index, message, () => {
       // After a tie, the group loses its quorum. Before that, all voters must
       // learn that the last report is committed, or they would keep serving.
-      if (result.type === "tied") this.#later(electionMs, fail);
+      if (result.type === "tied") this.#setTimer(electionMs, fail);
       else fail();
     });
   }
@@ -329,7 +335,7 @@ export class StateChecks {
   #store(index: LogIndex, message: string | null, then: () => void): void {
     // The storage may be closed already. The next start replays the check.
     if (this.#context.isStopped) return;
-    const saved = this.#verdict.save({ index, message });
+    const saved = this.#divergence.save({ index, message });
     this.#context.tasks.start(saved.then(() => this.#context.inTurn(then)));
   }
 

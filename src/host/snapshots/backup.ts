@@ -63,7 +63,7 @@ export interface BackupContext {
 }
 
 /** Turns a captured state into a backup. */
-export function backupOf(
+export function createBackup(
   { meta, source }: Capture,
   { deployment, group, clock }: BackupContext,
 ): GroupBackup {

@@ -17,7 +17,7 @@ const SLICE_BYTES = 128 << 10;
 const CHUNK_OVERHEAD_BYTES = 1 << 10;
 
 /** Milliseconds to pause between two slices of background work. */
-const REST_MS = 1;
+const PAUSE_MS = 1;
 
 /** How fast to read chunks. */
 export interface PaceOptions {
@@ -82,7 +82,7 @@ async function yieldTurn(
   { clock, inBackground, signal }: PaceOptions,
 ): Promise<void> {
   if (inBackground !== true) return new Promise((go) => clock.schedule(go));
-  await sleep(REST_MS, { clock, signal });
+  await sleep(PAUSE_MS, { clock, signal });
   signal.throwIfAborted();
 }
 

@@ -17,11 +17,11 @@ import { measured, paced } from "./chunk_streams.ts";
 import type { SnapshotTaker } from "./taker.ts";
 
 /** Returns the reason to ignore a message, or `null` to accept it. */
-export type Admission = (message: InstallSnapshot) => IgnoredReason | null;
+export type AdmitSnapshot = (message: InstallSnapshot) => IgnoredReason | null;
 
 /** A snapshot that is being received. */
 interface Incoming {
-  readonly admit: Admission;
+  readonly admit: AdmitSnapshot;
   readonly message: InstallSnapshot;
   readonly transfer: SnapshotTransfer;
   readonly controller: AbortController;
@@ -77,7 +77,10 @@ export class SnapshotReceiver {
    * received part if this part may still be useful. A later transfer with the
    * same token then sends only the missing data.
    */
-  async receive(transfer: SnapshotTransfer, admit: Admission): Promise<void> {
+  async receive(
+    transfer: SnapshotTransfer,
+    admit: AdmitSnapshot,
+  ): Promise<void> {
     if (this.#stopped !== null) throw this.#stopped;
     const incoming = newIncoming(transfer, admit);
     this.#arriving.add(incoming);
@@ -114,10 +117,10 @@ export class SnapshotReceiver {
   tick(): void {
     const current = this.#current;
     if (current === null || current.state !== "storing") return;
-    const objection = this.#objection(current);
-    if (objection === null) return;
+    const refusal = this.#findRefusal(current);
+    if (refusal === null) return;
     current.isUseful = this.#isNeeded(current.message);
-    current.controller.abort(objection);
+    current.controller.abort(refusal);
   }
 
   /** Cancels all transfers because the member stops. */
@@ -211,14 +214,14 @@ export class SnapshotReceiver {
 
   /** @throws {RaftError} If the snapshot is not acceptable or not needed. */
   async #check(incoming: Incoming): Promise<void> {
-    const objection = await this.#inTurn(incoming, () => {
+    const refusal = await this.#inTurn(incoming, () => {
       const { admit, message } = incoming;
       const reason = admit(message);
       if (reason !== null) {
         incoming.isUseful = false;
         return refused(incoming, reason);
       }
-      const found = this.#objection(incoming);
+      const found = this.#findRefusal(incoming);
       if (found === null) return null;
       incoming.isUseful = this.#isNeeded(message);
       // The core will not install it, but tells the leader which entries this
@@ -226,7 +229,7 @@ export class SnapshotReceiver {
       this.#context.core.step(message);
       return found;
     });
-    if (objection !== null) throw objection;
+    if (refusal !== null) throw refusal;
   }
 
   /**
@@ -240,7 +243,7 @@ export class SnapshotReceiver {
       core.termAt(snapshot.index) !== snapshot.term;
   }
 
-  #objection(incoming: Incoming): RaftError | null {
+  #findRefusal(incoming: Incoming): RaftError | null {
     const { core } = this.#context;
     const { snapshot, term } = incoming.message;
     if (term < core.term) {
@@ -276,7 +279,10 @@ export class SnapshotReceiver {
   }
 }
 
-function newIncoming(transfer: SnapshotTransfer, admit: Admission): Incoming {
+function newIncoming(
+  transfer: SnapshotTransfer,
+  admit: AdmitSnapshot,
+): Incoming {
   const { from, meta: snapshot, term, to } = transfer;
   let end = () => {};
   let install = () => {};

@@ -59,7 +59,7 @@ interface Outgoing {
 }
 
 /** A snapshot that a member may have partially received. */
-interface Begun {
+interface PartialTransfer {
   readonly reader: SnapshotReader;
   /**
    * Number of snapshots that this member has taken since the first transfer of
@@ -89,7 +89,7 @@ export class SnapshotSender {
    * fails, so that the next transfer resumes the same snapshot even if newer
    * ones exist (H66).
    */
-  readonly #begun = new Map<MemberId, Begun>();
+  readonly #partial = new Map<MemberId, PartialTransfer>();
   /** The term in which the transfers began. */
   #term: Term = 0;
   #blockedUntil = -Infinity;
@@ -133,7 +133,7 @@ export class SnapshotSender {
     for (const transfer of this.#transfers.values()) {
       if (transfer.age <= MAX_AGE) index = Math.min(index, transfer.index);
     }
-    for (const { age, reader } of this.#begun.values()) {
+    for (const { age, reader } of this.#partial.values()) {
       if (age <= MAX_AGE) index = Math.min(index, reader.meta.index);
     }
     return index;
@@ -166,8 +166,8 @@ export class SnapshotSender {
   /** Called when this member has taken a snapshot. */
   took(): void {
     for (const transfer of this.#transfers.values()) transfer.age++;
-    for (const [peer, begun] of this.#begun) {
-      begun.age++;
+    for (const [peer, partial] of this.#partial) {
+      partial.age++;
       if (!this.#isSending(peer)) this.#forgetOld(peer);
     }
   }
@@ -179,9 +179,9 @@ export class SnapshotSender {
    */
   tick(through: LogIndex): void {
     this.leaderChanged();
-    if (this.#transfers.size + this.#begun.size === 0) return;
+    if (this.#transfers.size + this.#partial.size === 0) return;
     const { progress } = this.#context.core.status();
-    for (const [peer, { reader }] of this.#begun) {
+    for (const [peer, { reader }] of this.#partial) {
       const known = progress.find(({ id }) => id === peer);
       const hasIt = known === undefined ||
         known.matchIndex >= reader.meta.index;
@@ -213,7 +213,7 @@ export class SnapshotSender {
   /** Cancels all transfers. */
   stop(why: string): void {
     for (const peer of [...this.#transfers.keys()]) this.#cancel(peer, why);
-    for (const peer of [...this.#begun.keys()]) this.#forget(peer);
+    for (const peer of [...this.#partial.keys()]) this.#forget(peer);
     this.#failures.clear();
   }
 
@@ -224,7 +224,7 @@ export class SnapshotSender {
     transfer.state = "sending";
     const run = async () => {
       await this.#run(transfer);
-      this.#context.inTurn(() => this.#taken(transfer));
+      this.#context.inTurn(() => this.#succeeded(transfer));
     };
     tasks.start(
       run(),
@@ -270,16 +270,16 @@ export class SnapshotSender {
   async #begin(transfer: Outgoing): Promise<SnapshotReader> {
     const { engine: { storage }, group } = this.#context;
     const { snapshot, to } = transfer.message;
-    const begun = this.#begun.get(to);
-    if (begun !== undefined) return begun.reader;
+    const partial = this.#partial.get(to);
+    if (partial !== undefined) return partial.reader;
     const reader = await storage.snapshotReader(group).catch((error) => {
-      transfer.problem = problemOf(snapshot, error);
+      transfer.problem = toReadError(snapshot, error);
       throw error;
     });
     const isEnough = reader !== undefined &&
       reader.meta.index >= snapshot.index;
     if (isEnough && this.#transfers.get(to) === transfer) {
-      this.#begun.set(to, { reader, age: 0, offset: 0 });
+      this.#partial.set(to, { reader, age: 0, offset: 0 });
       return reader;
     }
     reader?.release?.();
@@ -298,7 +298,7 @@ export class SnapshotSender {
     fromOffset: number,
   ): AsyncGenerator<Uint8Array, void, undefined> {
     const { clock } = this.#context;
-    this.#reached(transfer.message.to, fromOffset);
+    this.#recordProgress(transfer.message.to, fromOffset);
     const { signal } = transfer.controller;
     try {
       const pace = { clock, signal, inBackground: true };
@@ -311,20 +311,20 @@ export class SnapshotSender {
       // whole snapshot (H65).
       if (end < reader.bytes) throw tooShort(reader, end);
     } catch (error) {
-      if (!signal.aborted) transfer.problem = problemOf(reader.meta, error);
+      if (!signal.aborted) transfer.problem = toReadError(reader.meta, error);
       throw error;
     }
   }
 
   /** Resets the retry delay if a transfer makes progress. */
-  #reached(peer: MemberId, offset: number): void {
-    const begun = this.#begun.get(peer);
-    if (begun === undefined || offset <= begun.offset) return;
-    begun.offset = offset;
+  #recordProgress(peer: MemberId, offset: number): void {
+    const partial = this.#partial.get(peer);
+    if (partial === undefined || offset <= partial.offset) return;
+    partial.offset = offset;
     this.#failures.delete(peer);
   }
 
-  #taken(transfer: Outgoing): void {
+  #succeeded(transfer: Outgoing): void {
     const { to } = transfer.message;
     if (this.#transfers.get(to) !== transfer) return;
     transfer.state = "sent";
@@ -358,7 +358,7 @@ export class SnapshotSender {
    * and the next transfer uses the newest snapshot.
    */
   #unreadable({ snapshot, to }: InstallSnapshot, error: RaftError): void {
-    const meta = this.#begun.get(to)?.reader.meta ?? snapshot;
+    const meta = this.#partial.get(to)?.reader.meta ?? snapshot;
     this.#forget(to);
     // `compacted` means that a newer snapshot already exists.
     if (error.code === "compacted") return;
@@ -375,13 +375,13 @@ export class SnapshotSender {
    * compacted, so that the next transfer sends the newest snapshot.
    */
   #forgetOld(peer: MemberId): void {
-    const begun = this.#begun.get(peer);
-    if (begun !== undefined && begun.age > MAX_AGE) this.#forget(peer);
+    const partial = this.#partial.get(peer);
+    if (partial !== undefined && partial.age > MAX_AGE) this.#forget(peer);
   }
 
   #forget(peer: MemberId): void {
-    this.#begun.get(peer)?.reader.release?.();
-    this.#begun.delete(peer);
+    this.#partial.get(peer)?.reader.release?.();
+    this.#partial.delete(peer);
   }
 
   #cancel(peer: MemberId, why: string): void {
@@ -399,7 +399,7 @@ export class SnapshotSender {
 }
 
 /** A custom storage can throw anything. */
-function problemOf({ index }: SnapshotMeta, cause: unknown): RaftError {
+function toReadError({ index }: SnapshotMeta, cause: unknown): RaftError {
   return isRaftError(cause) ? cause : new RaftError(
     "storageFailed",
     `Cannot read the snapshot at index ${index}: ${messageOf(cause)}`,

@@ -19,7 +19,7 @@ import type { Clock } from "../../util/clock.ts";
 import type { MemberContext } from "../context/context.ts";
 import { measured, paced, type PaceOptions } from "./chunk_streams.ts";
 import { type LogSize, measureLog } from "./log_size.ts";
-import { type Admission, SnapshotReceiver } from "./receiver.ts";
+import { type AdmitSnapshot, SnapshotReceiver } from "./receiver.ts";
 import { SnapshotSender } from "./sender.ts";
 import { SnapshotTaker } from "./taker.ts";
 
@@ -118,7 +118,7 @@ export class Snapshots {
    *
    * @throws {RaftError} If the snapshot was not installed.
    */
-  receive(transfer: SnapshotTransfer, admit: Admission): Promise<void> {
+  receive(transfer: SnapshotTransfer, admit: AdmitSnapshot): Promise<void> {
     const { signal } = this.#stopping;
     if (signal.aborted) return Promise.reject(signal.reason);
     this.#receiver ??= new SnapshotReceiver(this.#context, this.taker);

@@ -71,7 +71,7 @@ interface Run {
   readonly ended: Promise<void>;
   readonly end: () => void;
   /** Time of the last progress, or of the last report of a stall. */
-  movedAt: number;
+  progressAt: number;
   /** Fires when the snapshot may have made no progress for too long. */
   timer: number;
 }
@@ -108,10 +108,10 @@ export class SnapshotTaker {
   readonly #requests = new PendingCalls<Request>();
   /** Backups that wait for a captured state. */
   readonly #captures = new PendingCalls<PendingCall<Capture>>();
-  /** Calls {@linkcode look} in the next turn. */
+  /** Calls `#startDueWork` in the next turn. */
   readonly #wake = (): void =>
     this.#context.inTurn(() => {
-      this.look();
+      this.#startDueWork();
       // The snapshot may have become unnecessary while this group waited.
       const isDone = this.#run === null && !this.#isDue;
       if (isDone) this.#context.engine.bulk.slots.end(this.#wake);
@@ -146,11 +146,11 @@ export class SnapshotTaker {
   applied(entries: readonly Entry[]): void {
     this.#entries += entries.length;
     for (const entry of entries) this.#bytes += entryBytes(entry);
-    this.look();
+    this.#startDueWork();
   }
 
   /** Starts a snapshot if one is due, and serves pending captures. */
-  look(): void {
+  #startDueWork(): void {
     this.#maybeBegin();
     if (this.#captures.count > 0) this.#serveCaptures();
   }
@@ -190,7 +190,7 @@ export class SnapshotTaker {
       bytes: this.#bytes,
       ended,
       end,
-      movedAt: this.#context.clock.now(),
+      progressAt: this.#context.clock.now(),
       timer: 0,
     };
     this.#run = run;
@@ -262,7 +262,7 @@ export class SnapshotTaker {
     this.#entries = 0;
     this.#bytes = 0;
     this.#retakeFrom = null;
-    this.#reached(index);
+    this.#resolveRequests(index);
   }
 
   /** Rejects the calls whose deadline has passed. */
@@ -277,7 +277,7 @@ export class SnapshotTaker {
         "timeout",
         "Cannot capture the state: the machine was still busy at the deadline",
       ));
-    this.look();
+    this.#startDueWork();
   }
 
   /** Rejects all calls because the member stops. */
@@ -333,7 +333,7 @@ export class SnapshotTaker {
     } catch (error) {
       if (this.#context.runner.isFenced) return null;
       if (!isRaftError(error, "machineFailed")) throw error;
-      this.#putOff(this.#context.runner.appliedIndex, error);
+      this.#scheduleRetry(this.#context.runner.appliedIndex, error);
       return null;
     }
   }
@@ -345,17 +345,17 @@ export class SnapshotTaker {
   #watch(run: Run): void {
     const { clock, engine: { bulk } } = this.#context;
     const now = clock.now();
-    if (now - run.movedAt >= MAX_IDLE_MS) {
+    if (now - run.progressAt >= MAX_IDLE_MS) {
       // Other groups no longer wait for this snapshot.
       bulk.slots.end(this.#wake);
       // Repeat the report after another `MAX_IDLE_MS`.
-      run.movedAt = now;
+      run.progressAt = now;
       const { index } = run.capture.meta;
       this.#context.inTurn(() =>
         this.#context.announcer.snapshotFailed(index, stalled(index))
       );
     }
-    const leftMs = run.movedAt + MAX_IDLE_MS - now;
+    const leftMs = run.progressAt + MAX_IDLE_MS - now;
     run.timer = clock.setTimer(() => this.#watch(run), leftMs);
   }
 
@@ -391,7 +391,7 @@ export class SnapshotTaker {
         for await (const chunk of chunks) {
           await writer.write(chunk);
           bytes += chunk.length;
-          run.movedAt = clock.now();
+          run.progressAt = clock.now();
         }
         await writer.commit();
         return bytes;
@@ -422,8 +422,8 @@ export class SnapshotTaker {
     this.#failures = 0;
     this.#lastBytes = bytes;
     this.#onTaken(capture.meta, bytes);
-    this.#reached(index);
-    this.look();
+    this.#resolveRequests(index);
+    this.#startDueWork();
   }
 
   #fail(run: Run, error: unknown): void {
@@ -431,7 +431,7 @@ export class SnapshotTaker {
       this.#run = null;
       this.#entries += run.entries;
       this.#bytes += run.bytes;
-      if (run.controller.signal.aborted) this.look();
+      if (run.controller.signal.aborted) this.#startDueWork();
       else if (isRaftError(error, "unsupported")) {
         this.#unsupported = error;
         this.#requests.stop(() => error);
@@ -439,7 +439,7 @@ export class SnapshotTaker {
         isRaftError(error, "snapshotFailed") ||
         isRaftError(error, "machineFailed")
       ) {
-        this.#putOff(run.capture.meta.index, error);
+        this.#scheduleRetry(run.capture.meta.index, error);
       } else this.#context.fail(error);
     });
   }
@@ -448,13 +448,13 @@ export class SnapshotTaker {
    * Schedules the next attempt. Rejects the waiting calls, so that their
    * callers can decide to retry (H56).
    */
-  #putOff(index: LogIndex, error: RaftError): void {
+  #scheduleRetry(index: LogIndex, error: RaftError): void {
     const { clock, electionMs } = this.#context;
     const delay = Math.min(FIRST_DELAY * 2 ** this.#failures, MAX_DELAY);
     this.#failures++;
     this.#retryTimer = clock.setTimer(() => {
       this.#retryTimer = null;
-      this.#context.inTurn(() => this.look());
+      this.#context.inTurn(() => this.#startDueWork());
     }, delay * electionMs);
     // Only a successful snapshot clears the problem, so retry even if the group
     // is idle.
@@ -469,7 +469,7 @@ export class SnapshotTaker {
     this.#retryTimer = null;
   }
 
-  #reached(index: LogIndex): void {
+  #resolveRequests(index: LogIndex): void {
     this.#index = Math.max(this.#index, index);
     for (const request of this.#requests) {
       if (request.from <= index) this.#requests.resolve(request, index);

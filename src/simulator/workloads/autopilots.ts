@@ -9,9 +9,9 @@ import type { GroupStatus } from "../../contracts/status.ts";
 import type { MemberId } from "../../core/types.ts";
 import { type AutopilotGroup, runAutopilot } from "../../host/autopilot.ts";
 import {
-  changeOf,
   type MembershipChange,
-  stepsOf,
+  toConfChange,
+  toSteps,
 } from "../../host/calls/membership_change.ts";
 import type { Clock } from "../../util/clock.ts";
 import { Violation } from "../base/violation.ts";
@@ -92,7 +92,7 @@ export class Autopilots {
   ): void {
     const { conf, members } = handle.status();
     const { promote = [], remove = [] } = change;
-    const planned = changeOf(stepsOf(change), conf, {});
+    const planned = toConfChange(toSteps(change), conf, {});
     const { length: left } = rolesAfter(conf, planned).voters;
     const hasLostLog = (id: MemberId) =>
       members.some((member) => member.id === id && member.lostLog);

@@ -7,11 +7,11 @@
 import { isRaftError } from "../../contracts/errors.ts";
 import type { MemberId } from "../../core/types.ts";
 import {
-  changeOf,
   type MembershipChange,
   type MembershipOptions,
   type NewMember,
-  stepsOf,
+  toConfChange,
+  toSteps,
 } from "../../host/calls/membership_change.ts";
 import type { MembershipOutcome } from "../../host/calls/memberships.ts";
 import { type CallKind, CHANGE_MARK } from "../base/marks.ts";
@@ -218,7 +218,7 @@ export class Operators {
     const conf = leader.core?.conf;
     if (change === undefined || conf === undefined) return;
     const leave = this.#random.chance(EXPLICIT_RATE) ? "explicit" : "auto";
-    const planned = changeOf(stepsOf(change), conf, { leave });
+    const planned = toConfChange(toSteps(change), conf, { leave });
     if (this.#group.costsQuorum(conf, planned)) return;
     this.#group.marks.hit(CHANGE_MARK[kind]);
     for (const { id } of change.add ?? []) {

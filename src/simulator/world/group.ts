@@ -18,11 +18,11 @@ import {
 } from "../../core/types.ts";
 import {
   type MembershipChange,
-  stepsOf,
+  toSteps,
 } from "../../host/calls/membership_change.ts";
 import type { MembershipOutcome } from "../../host/calls/memberships.ts";
-import { initialMembersOf } from "../../host/initial_members.ts";
-import { tally } from "../../host/member/opinions.ts";
+import { toInitialMembers } from "../../host/initial_members.ts";
+import { tally } from "../../host/member/tally.ts";
 import { decodeEntry } from "../../rsm/command_codec.ts";
 import { TableMachine } from "../../machines/define/machine.ts";
 import type { MarkCounter } from "../base/marks.ts";
@@ -355,7 +355,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     change: MembershipChange,
     request: () => T,
   ): T {
-    const count = this.changes.requested(stepsOf(change));
+    const count = this.changes.requested(toSteps(change));
     const changing = request();
     this.changeCount++;
     this.time.later(CHANGE_MS, { type: "operator" }, () => {
@@ -492,7 +492,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     const addresses = this.world.ensureHost(member.id).isElsewhere
       ? this.conf.voters.map((id) => ({ id, address: this.addressOf(id) }))
       : this.conf.addresses;
-    const initialMembers = initialMembersOf({ ...this.conf, addresses });
+    const initialMembers = toInitialMembers({ ...this.conf, addresses });
     const isInitialMember = this.conf.voters.includes(member.id);
     const handlers = this.#install(member);
     member.config = { ...options.core, ...flags };

@@ -11,7 +11,7 @@ import {
   type World,
   write,
 } from "../support/world.ts";
-import { tell } from "../support/outcomes.ts";
+import { codeAndOutcome } from "../support/outcomes.ts";
 import { NOT_UTF8 } from "../../support/plain_data.ts";
 
 const JOINING = { join: true, members: [] } as const;
@@ -67,7 +67,7 @@ describe("admit()", () => {
       );
       assertEquals(await world.value(joined.read(null)), ["a"]);
       assertEquals(
-        tell(await world.error(leader.admit({ address }))),
+        codeAndOutcome(await world.error(leader.admit({ address }))),
         ["addressInUse", "notAppended"],
       );
     }));
@@ -89,7 +89,7 @@ describe("admit()", () => {
       await world.settle();
       const newcomer = { address: addressOf(5) };
       const short = leader.admit(newcomer, { timeoutMs: 500 });
-      assertEquals(tell(await world.error(short)), [
+      assertEquals(codeAndOutcome(await world.error(short)), [
         "changePending",
         "notAppended",
       ]);
@@ -110,7 +110,7 @@ describe("admit()", () => {
       const newcomer = { address: addressOf(4) };
       const admitting = follower.admit(newcomer, { forward: false });
       const error = await world.error(admitting);
-      assertEquals(tell(error), ["notLeader", "notAppended"]);
+      assertEquals(codeAndOutcome(error), ["notLeader", "notAppended"]);
     }));
 
   it("rejects if its signal aborts or the address is empty", () =>
@@ -121,10 +121,10 @@ describe("admit()", () => {
       const controller = new AbortController();
       const { signal } = controller;
       const admitting = leader.admit({ address: "host-5:1" }, { signal });
-      const fate = watch(admitting);
+      const state = watch(admitting);
       await world.advance(200);
       controller.abort("enough");
-      assertEquals(await world.error(fate), "enough");
+      assertEquals(await world.error(state), "enough");
       for (const address of ["", ...NOT_UTF8]) {
         await assertRejects(() => leader.admit({ address }), TypeError);
       }

@@ -7,7 +7,12 @@ import {
   assertStrictEquals,
 } from "@std/assert";
 import type { FakeFrame } from "../support/fake_network.ts";
-import { fulfilled, isolate, lose, tell } from "../support/outcomes.ts";
+import {
+  codeAndOutcome,
+  fulfilled,
+  isolate,
+  lose,
+} from "../support/outcomes.ts";
 import {
   type TestGroup,
   watch,
@@ -32,11 +37,11 @@ describe("onAppended", () => {
     withGroup(3, async ({ world, leader }) => {
       isolate(world, leader);
       const { appended, result } = proposeWatched(leader, "a");
-      const fate = watch(result);
+      const state = watch(result);
       await world.settle();
       const { commitIndex, lastIndex, term } = leader.status();
       assertEquals(appended, [{ index: lastIndex, term }]);
-      assertEquals([fate().type, commitIndex], ["pending", lastIndex - 1]);
+      assertEquals([state().type, commitIndex], ["pending", lastIndex - 1]);
     }));
 
   it("is called once on a follower, before the call resolves", () =>
@@ -84,7 +89,7 @@ describe("onAppended", () => {
     withWorld(3, async (world) => {
       const member = await world.member(1);
       const { appended, result } = proposeWatched(member, "a", 900);
-      assertEquals(tell(await world.error(result))[1], "notAppended");
+      assertEquals(codeAndOutcome(await world.error(result))[1], "notAppended");
       assertEquals(appended, []);
     }));
 

@@ -8,10 +8,10 @@ import type { Entry, MemberId, Role } from "../../../src/core/types.ts";
 import type { Committed } from "../../../src/host/options.ts";
 import { Proposals } from "../../../src/host/calls/proposals.ts";
 import type { ApplyOutcome } from "../../../src/rsm/machine_runner.ts";
-import { isolate, tell } from "../support/outcomes.ts";
+import { codeAndOutcome, isolate } from "../support/outcomes.ts";
 import {
-  type Fate,
   microtasks,
+  type PromiseState,
   watch,
   withGroup,
   withWorld,
@@ -78,7 +78,7 @@ function countUp(): () => number {
 function addOne(
   proposals: Proposals<string>,
   bytes = 10,
-): () => Fate<Committed<string>> {
+): () => PromiseState<Committed<string>> {
   const data = new Uint8Array(bytes);
   const wait = { deadline: 1_000, forward: true, signal: undefined };
   return watch(proposals.add(data, wait));
@@ -109,7 +109,7 @@ describe("Proposals.flush()", () => {
       let write = 1;
       const core = new FakeLeader();
       const proposals = registry(core, () => write);
-      const fates = Array.from(
+      const states = Array.from(
         { length: 5_000 },
         () => addOne(proposals, bytes),
       );
@@ -126,7 +126,7 @@ describe("Proposals.flush()", () => {
       apply(proposals, 1, [1, 2, 3, 4]);
       await microtasks();
       assertEquals(
-        fates.slice(0, 5).map((fate) => fate().type),
+        states.slice(0, 5).map((state) => state().type),
         ["resolved", "resolved", "resolved", "resolved", "pending"],
       );
     }
@@ -180,7 +180,7 @@ function summarize(
   outcomes: PromiseSettledResult<Committed<number>>[],
 ): unknown[] {
   return outcomes.map((one) =>
-    one.status === "fulfilled" ? one.value.result : tell(one.reason)
+    one.status === "fulfilled" ? one.value.result : codeAndOutcome(one.reason)
   );
 }
 

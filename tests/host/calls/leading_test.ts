@@ -3,7 +3,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { Journal } from "../support/machines.ts";
-import { isolate, tell } from "../support/outcomes.ts";
+import { codeAndOutcome, isolate } from "../support/outcomes.ts";
 import {
   followerOf,
   memberAt,
@@ -26,7 +26,7 @@ function lead(group: TestGroup, log: string[], signal?: AbortSignal) {
   }, { signal }));
 }
 
-async function leaderOf(world: World, members: TestGroup[]) {
+async function waitForLeader(world: World, members: TestGroup[]) {
   const leader = await world.leader(members);
   await world.until("ready", () => leader.status().ready);
   return leader;
@@ -38,7 +38,7 @@ describe("RaftGroup.whileLeading()", () => {
       const members = await world.group();
       const log: string[] = [];
       for (const member of members) lead(member, log);
-      const first = await leaderOf(world, members);
+      const first = await waitForLeader(world, members);
       await world.settle();
       assertEquals(log, [`${first.id} begins`]);
       const next = followerOf(members, first);
@@ -60,7 +60,7 @@ describe("RaftGroup.whileLeading()", () => {
       const log: string[] = [];
       const controller = new AbortController();
       const done = lead(member, log, controller.signal);
-      await leaderOf(world, [member]);
+      await waitForLeader(world, [member]);
       await world.settle();
       controller.abort();
       await world.settle();
@@ -72,7 +72,7 @@ describe("RaftGroup.whileLeading()", () => {
     withWorld(1, async (world) => {
       const member = await world.member(1);
       const done = lead(member, []);
-      await leaderOf(world, [member]);
+      await waitForLeader(world, [member]);
       await world.value(member.stop());
       await world.settle();
       assertEquals(done().type, "resolved");
@@ -84,10 +84,10 @@ describe("RaftGroup.whileLeading()", () => {
       const broken = member.whileLeading(() => {
         throw new Error("Cannot send the mail");
       });
-      const fate = watch(broken);
-      await leaderOf(world, [member]);
+      const state = watch(broken);
+      await waitForLeader(world, [member]);
       await world.settle();
-      assertEquals(fate().type, "rejected");
+      assertEquals(state().type, "rejected");
       await assertRejects(() => broken, Error, "send the mail");
     }));
 });
@@ -102,7 +102,7 @@ describe("RaftGroup.whileLeading() with work that uses a stopped group", () => {
       const error = await world.error(
         member.whileLeading(() => other.propose("a")),
       );
-      assertEquals(tell(error), ["stopped", "notAppended"]);
+      assertEquals(codeAndOutcome(error), ["stopped", "notAppended"]);
       assertEquals(member.status().role, "leader");
     }));
 });
@@ -158,7 +158,7 @@ describe("RaftGroup.transferLeadership()", () => {
       const error = await world.error(
         leader.transferLeadership(follower.id),
       );
-      assertEquals(tell(error)[0], "unreachable");
+      assertEquals(codeAndOutcome(error)[0], "unreachable");
       assertEquals((await world.value(leader.propose("a"))).result, 1);
     }));
 
@@ -187,7 +187,10 @@ describe("RaftGroup.transferLeadership()", () => {
       const written = watch(leader.propose("a"));
       await world.settle();
       assertEquals(written().type, "resolved");
-      assertEquals(tell(await world.error(transfer))[0], "unreachable");
+      assertEquals(
+        codeAndOutcome(await world.error(transfer))[0],
+        "unreachable",
+      );
     }));
 
   it("succeeds if a silent target responds again before an election timeout", () =>
@@ -204,13 +207,13 @@ describe("RaftGroup.transferLeadership()", () => {
   it("rejects with notMember if the target is not a member", () =>
     withGroup(1, async ({ world, leader: member }) => {
       const error = await world.error(member.transferLeadership(9));
-      assertEquals(tell(error)[0], "notMember");
+      assertEquals(codeAndOutcome(error)[0], "notMember");
     }));
 
   it("is forwarded by a follower if the caller names a target, and otherwise rejects with notLeader", () =>
     withGroup(3, async ({ world, members, leader, follower }) => {
       const error = await world.error(follower.transferLeadership());
-      assertEquals(tell(error)[0], "notLeader");
+      assertEquals(codeAndOutcome(error)[0], "notLeader");
       await world.value(follower.transferLeadership(follower.id));
       assertEquals((await world.leader(members)).id, follower.id);
       assert(leader.status().role === "follower");
@@ -284,7 +287,7 @@ describe("RaftGroup.closed", () => {
     withWorld(1, async (world) => {
       const member = await world.member(1);
       const closed = watch(member.closed);
-      await leaderOf(world, [member]);
+      await waitForLeader(world, [member]);
       assertEquals(closed().type, "pending");
       await world.value(member.stop());
       assertEquals((await member.closed).code, "stopped");

@@ -29,11 +29,11 @@ async function isAnsweredAtOnce(
 ): Promise<boolean> {
   await world.settle();
   world.network.drop = () => true;
-  const fate = watch(member.read(null, options));
+  const state = watch(member.read(null, options));
   await world.settle();
   world.network.heal();
-  const answered = fate().type === "resolved";
-  await world.outcome(fate);
+  const answered = state().type === "resolved";
+  await world.outcome(state);
   return answered;
 }
 
@@ -60,11 +60,11 @@ describe("a lease read (thesis §6.4.1)", () => {
         isolate(world, leader);
         const timeoutMs = 4_000;
         await world.advance(9 * TICK_MS);
-        const fate = watch(leader.read(null, { ...LEASE, timeoutMs }));
+        const state = watch(leader.read(null, { ...LEASE, timeoutMs }));
         await world.settle();
-        assertEquals(fate().type, "pending");
+        assertEquals(state().type, "pending");
         await world.until("the read is rejected", () =>
-          fate().type === "rejected");
+          state().type === "rejected");
       })
     ));
 
@@ -76,9 +76,9 @@ describe("a lease read (thesis §6.4.1)", () => {
       isolate(world, leader);
       const others = members.filter((member) => member !== leader);
       const timeoutMs = 15_000;
-      const fates: ReturnType<typeof watch<string[]>>[] = [];
+      const states: ReturnType<typeof watch<string[]>>[] = [];
       for (let step = 0; step < 60; step++) {
-        fates.push(watch(leader.read(null, { ...LEASE, timeoutMs: 100 })));
+        states.push(watch(leader.read(null, { ...LEASE, timeoutMs: 100 })));
         await world.advance(TICK_MS / 2);
         const led = others.some((it) => it.status().role === "leader");
         if (led) break;
@@ -89,7 +89,7 @@ describe("a lease read (thesis §6.4.1)", () => {
       const late = watch(leader.read(null, { ...LEASE, timeoutMs: 2_000 }));
       await world.advance(3_000);
       assertEquals(late().type, "rejected");
-      assert(fates.some((fate) => fate().type === "resolved"));
+      assert(states.some((state) => state().type === "resolved"));
     }));
 
   it("returns everything that the leader has committed (H101)", () =>
@@ -156,13 +156,13 @@ describe("a lease read (thesis §6.4.1)", () => {
       const { leader } = await world.ledGroup({ ...LEASES, machines });
       await world.value(leader.propose("a"));
       await world.advance(2 * TICK_MS);
-      const fate = watch(leader.read(null, LEASE));
+      const state = watch(leader.read(null, LEASE));
       await world.settle();
       isolate(world, leader);
       await world.advance(9 * TICK_MS);
       finish();
       await world.settle();
-      assertEquals(fate().type, "pending");
+      assertEquals(state().type, "pending");
     }));
 
   it("stays safe, because a fast failover waits until the lease has expired", () =>

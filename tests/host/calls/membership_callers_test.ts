@@ -10,7 +10,7 @@ import {
   withWorld,
   type World,
 } from "../support/world.ts";
-import { isolate, tell } from "../support/outcomes.ts";
+import { codeAndOutcome, isolate } from "../support/outcomes.ts";
 
 const JOINING = { join: true, members: [] } as const;
 
@@ -36,11 +36,11 @@ async function bootstrap(world: World, count: number): Promise<Bootstrapped> {
 /** Waits until a call is settled. Returns its error, or "resolved". */
 async function end(
   world: World,
-  fate: ReturnType<typeof watch>,
+  state: ReturnType<typeof watch>,
 ): Promise<unknown> {
-  await world.outcome(fate);
-  const now = fate();
-  return now.type === "rejected" ? tell(now.error) : now.type;
+  await world.outcome(state);
+  const now = state();
+  return now.type === "rejected" ? codeAndOutcome(now.error) : now.type;
 }
 
 function isLearner(member: TestGroup, id: number): boolean {
@@ -53,10 +53,12 @@ describe("membership changes that two members request", () => {
       const { caller, leader } = await bootstrap(world, 3);
       await world.member(4, new Journal(), JOINING);
       const wrong = { add: [{ id: 4, address: "nowhere:1" }] };
-      const fate = watch(caller.changeMembership(wrong, { timeoutMs: 60_000 }));
+      const state = watch(
+        caller.changeMembership(wrong, { timeoutMs: 60_000 }),
+      );
       await world.until("4 is a learner", () => isLearner(leader, 4));
       await world.value(leader.changeMembership({ add: [memberAt(4)] }));
-      assertEquals(await end(world, fate), ["conflict", "unknown"]);
+      assertEquals(await end(world, state), ["conflict", "unknown"]);
       await world.advance(3_000);
       assertEquals(leader.status().conf.addresses[3], memberAt(4));
     }));
@@ -68,24 +70,24 @@ describe("membership changes that two members request", () => {
       assert(one !== undefined && two !== undefined);
       const expect = caller.status().conf.version;
       const change = { add: [memberAt(5)], remove: [one.id] };
-      const fate = watch(
+      const state = watch(
         caller.changeMembership(change, { expect, timeoutMs: 30_000 }),
       );
       await world.until("5 is a learner", () => isLearner(leader, 5));
       await world.value(leader.changeMembership({ remove: [two.id] }));
-      assertEquals(await end(world, fate), ["conflict", "unknown"]);
+      assertEquals(await end(world, state), ["conflict", "unknown"]);
     }));
 
   it("both succeed if they make the same change", () =>
     withWorld(4, async (world) => {
       const { caller, leader, others } = await bootstrap(world, 3);
-      const fates = [leader, caller, ...others].map((member) =>
+      const states = [leader, caller, ...others].map((member) =>
         watch(member.changeMembership({ add: [memberAt(4)] }))
       );
       await world.until("4 is a learner", () => isLearner(leader, 4));
       await world.member(4, new Journal(), JOINING);
-      for (const fate of fates) {
-        assertEquals(await end(world, fate), "resolved");
+      for (const state of states) {
+        assertEquals(await end(world, state), "resolved");
       }
       assertEquals(leader.status().conf.voters, [1, 2, 3, 4]);
     }));
@@ -94,10 +96,10 @@ describe("membership changes that two members request", () => {
     withWorld(4, async (world) => {
       const { caller, leader } = await bootstrap(world, 3);
       const add = { add: [memberAt(4)] };
-      const fate = watch(caller.changeMembership(add, { timeoutMs: 60_000 }));
+      const state = watch(caller.changeMembership(add, { timeoutMs: 60_000 }));
       await world.until("4 is a learner", () => isLearner(caller, 4));
       await world.value(leader.changeMembership({ remove: [4] }));
-      assertEquals(await end(world, fate), ["conflict", "unknown"]);
+      assertEquals(await end(world, state), ["conflict", "unknown"]);
     }));
 
   it("both succeed if one adds a staging member and the other one promotes it", () =>
@@ -105,10 +107,10 @@ describe("membership changes that two members request", () => {
       const { caller, leader } = await bootstrap(world, 3);
       const add = [{ ...memberAt(4), role: "staging" as const }];
       await world.value(leader.changeMembership({ add }));
-      const fate = watch(caller.changeMembership({ promote: [4] }));
+      const state = watch(caller.changeMembership({ promote: [4] }));
       await world.advance(1_000);
       await world.member(4, new Journal(), JOINING);
-      assertEquals(await end(world, fate), "resolved");
+      assertEquals(await end(world, state), "resolved");
       assertEquals(leader.status().conf.voters, [1, 2, 3, 4]);
     }));
 });
@@ -126,8 +128,8 @@ describe("a membership change whose signal aborts", () => {
       controller.abort(reason);
       await world.settle();
       const rejected = { type: "rejected", error: reason } as const;
-      const fates = changing.map((fate) => fate());
-      assertEquals(fates, [rejected, rejected]);
+      const states = changing.map((state) => state());
+      assertEquals(states, [rejected, rejected]);
     }));
 });
 
@@ -139,8 +141,8 @@ describe("a follower that adds a member of another group", () => {
       await world.leader([initial]);
       await world.value(initial.propose("own"));
       const { caller } = await bootstrap(world, 3);
-      const fate = watch(caller.changeMembership({ add: [memberAt(4)] }));
-      assertEquals(await end(world, fate), ["invalidChange", "unknown"]);
+      const state = watch(caller.changeMembership({ add: [memberAt(4)] }));
+      assertEquals(await end(world, state), ["invalidChange", "unknown"]);
       assertEquals(await world.value(initial.read(null)), ["own"]);
     }));
 });
@@ -166,10 +168,10 @@ describe("a deposed leader that does not know its successor yet", () => {
       assert(next !== undefined && id !== undefined);
       await world.value(next.changeMembership({ demote: [id] }));
       await world.value(next.changeMembership({ promote: [id] }));
-      const fate = watch(old.changeMembership({ demote: [id] }));
+      const state = watch(old.changeMembership({ demote: [id] }));
       await world.settle();
       world.network.heal();
-      const result = await end(world, fate);
+      const result = await end(world, state);
       await world.until(
         "all agree",
         () => old.status().conf.version === next.status().conf.version,
@@ -202,16 +204,16 @@ describe("a call that removes members", () => {
       const { caller: last, leader } = await bootstrap(world, 2);
       hideCommit(world, leader);
       const change = { remove: [leader.id] };
-      const fate = watch(leader.changeMembership(change));
+      const state = watch(leader.changeMembership(change));
       await world.until(
         "the leader has applied its removal",
         () => leader.status().conf.removed.includes(leader.id),
       );
       await world.advance(300);
-      assertEquals(fate().type, "pending");
+      assertEquals(state().type, "pending");
       assertEquals(last.status().conf.removed, []);
       world.network.heal();
-      assertEquals(await end(world, fate), "resolved");
+      assertEquals(await end(world, state), "resolved");
       await world.crash(leader.id);
       await world.value(last.propose("alone"));
     }));
@@ -223,7 +225,7 @@ describe("a call that removes members", () => {
       const change = { remove: [caller.id] };
       const first = leader.changeMembership(change, { timeoutMs: 300 });
       const error = await world.error(first);
-      assertEquals(tell(error), ["timeout", "unknown"]);
+      assertEquals(codeAndOutcome(error), ["timeout", "unknown"]);
       assertStringIncludes(`${error}`, "keep the removed members running");
       assertEquals(leader.status().conf.removed, [caller.id]);
       world.network.heal();

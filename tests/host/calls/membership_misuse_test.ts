@@ -24,7 +24,7 @@ import {
   type World,
   write,
 } from "../support/world.ts";
-import { loseResponsesToChange, tell } from "../support/outcomes.ts";
+import { codeAndOutcome, loseResponsesToChange } from "../support/outcomes.ts";
 import type { RawNode } from "../../../src/core/raw_node.ts";
 import { memberContext } from "../support/member_context.ts";
 
@@ -61,11 +61,11 @@ describe("a change without a new learner", () => {
       ];
       for (const change of changes) {
         const options = { forward: false };
-        const fate = watch(follower.changeMembership(change, options));
+        const state = watch(follower.changeMembership(change, options));
         await world.settle();
-        const now = fate();
+        const now = state();
         assert(now.type === "rejected", now.type);
-        assertEquals(tell(now.error), ["notLeader", "notAppended"]);
+        assertEquals(codeAndOutcome(now.error), ["notLeader", "notAppended"]);
         assertInstanceOf(now.error, RaftError);
         assertEquals(now.error.leader, leader.id);
       }
@@ -83,7 +83,7 @@ describe("adding an existing voter", () => {
         const error = await world.error(
           leader.changeMembership({ add: [memberAt(id)] }),
         );
-        assertEquals(tell(error), ["invalidChange", "notAppended"]);
+        assertEquals(codeAndOutcome(error), ["invalidChange", "notAppended"]);
       }
       assertEquals(leader.status().conf.version, version);
       assertEquals(leader.status().role, "leader");
@@ -97,7 +97,7 @@ describe("adding an existing voter", () => {
       for (const { id } of members) {
         const add = [{ ...memberAt(id), role: "learner" }] as const;
         const error = await world.error(leader.changeMembership({ add }));
-        assertEquals(tell(error), ["invalidChange", "notAppended"]);
+        assertEquals(codeAndOutcome(error), ["invalidChange", "notAppended"]);
       }
       assertEquals(leader.status().conf.voters, [1, 2, 3]);
     }));
@@ -111,7 +111,7 @@ describe("promoting an existing voter", () => {
         const error = await world.error(
           member.changeMembership({ promote: [3] }),
         );
-        assertEquals(tell(error), ["invalidChange", "notAppended"]);
+        assertEquals(codeAndOutcome(error), ["invalidChange", "notAppended"]);
         assertStringIncludes(`${error}`, "members 3 are already voters");
       }
     }));
@@ -126,7 +126,7 @@ describe("a leader that is replaced while it adds a learner", () => {
       members: INITIAL_MEMBERS,
     });
     loseResponsesToChange(world, leader);
-    const fate = watch(
+    const state = watch(
       leader.changeMembership(
         { add: [memberAt(4)] },
         { forward, timeoutMs: 60_000 },
@@ -140,22 +140,22 @@ describe("a leader that is replaced while it adds a learner", () => {
         ),
     );
     world.network.heal();
-    return { fate, leader };
+    return { state, leader };
   }
 
   it("completes the change through the new leader", () =>
     withWorld(4, async (world) => {
-      const { fate, leader } = await replaceLeader(world, true);
+      const { state, leader } = await replaceLeader(world, true);
       await world.member(4, new Journal(), JOINING);
-      await world.value(fate);
+      await world.value(state);
       assertEquals(leader.status().conf.voters, [1, 2, 3, 4]);
     }));
 
   it("rejects the change with the outcome `unknown` if `forward` is false", () =>
     withWorld(4, async (world) => {
-      const { fate, leader } = await replaceLeader(world, false);
-      const error = await world.error(fate);
-      assertEquals(tell(error), ["leadershipLost", "unknown"]);
+      const { state, leader } = await replaceLeader(world, false);
+      const error = await world.error(state);
+      assertEquals(codeAndOutcome(error), ["leadershipLost", "unknown"]);
       assertEquals(leader.pendingCount, 0);
     }));
 });
@@ -219,7 +219,7 @@ describe("a change on a stopped member", () => {
       ];
       for (const change of changes) {
         const error = await world.error(change());
-        assertEquals(tell(error), ["stopped", "notAppended"]);
+        assertEquals(codeAndOutcome(error), ["stopped", "notAppended"]);
       }
     }));
 });
@@ -243,7 +243,7 @@ describe("a member that created its own group by mistake", () => {
       const add = { add: [memberAt(4)] };
       const adding = (await world.leader(members)).changeMembership(add);
       const error = await world.error(adding);
-      assertEquals(tell(error), ["invalidChange", "unknown"]);
+      assertEquals(codeAndOutcome(error), ["invalidChange", "unknown"]);
       assertStringIncludes(String(error), "member 4 at");
       // The single member continues with its own data.
       await write(world, initial, ["own 3"]);

@@ -16,7 +16,7 @@ import {
   type World,
   write,
 } from "../support/world.ts";
-import { isolate, tell } from "../support/outcomes.ts";
+import { codeAndOutcome, isolate } from "../support/outcomes.ts";
 
 const JOINING = { join: true, members: [] } as const;
 
@@ -36,7 +36,7 @@ async function refusal(
   change: MembershipChange,
   options: Parameters<TestGroup["changeMembership"]>[1] = {},
 ): Promise<unknown> {
-  return tell(
+  return codeAndOutcome(
     await world.error(member.changeMembership(change, options)),
   );
 }
@@ -131,14 +131,14 @@ describe("changeMembership()", () => {
         const { conf } = await world.value(right);
         assertEquals(conf.voters, [1, 2, 3, 4]);
         assertEquals(conf.addresses[3], memberAt(4));
-        const fate = first();
-        assert(fate.type === "rejected");
-        assertEquals(tell(fate.error), [
+        const state = first();
+        assert(state.type === "rejected");
+        assertEquals(codeAndOutcome(state.error), [
           isOver ? "timeout" : "conflict",
           "unknown",
         ]);
         if (isOver) {
-          assertStringIncludes(`${fate.error}`, 'member 4 at "nowhere:1"');
+          assertStringIncludes(`${state.error}`, 'member 4 at "nowhere:1"');
         }
       }));
   }

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { assertMentions } from "../../support/messages.ts";
-import { isolate, tell } from "../support/outcomes.ts";
+import { codeAndOutcome, isolate } from "../support/outcomes.ts";
 import { watch, withGroup, withWorld, write } from "../support/world.ts";
 
 describe("a read with minIndex", () => {
@@ -55,7 +55,7 @@ describe("a read with minIndex", () => {
       const error = await world.error(
         follower.read(null, { ...options, timeoutMs: 3_000 }),
       );
-      assertEquals(tell(error)[0], "timeout");
+      assertEquals(codeAndOutcome(error)[0], "timeout");
       assertMentions(String(error), "minIndex", "999");
       assertEquals(follower.pendingCount, 0);
     }));

@@ -17,7 +17,12 @@ import {
   withGroup,
   withWorld,
 } from "../support/world.ts";
-import { fulfilled, isolate, lose, tell } from "../support/outcomes.ts";
+import {
+  codeAndOutcome,
+  fulfilled,
+  isolate,
+  lose,
+} from "../support/outcomes.ts";
 
 describe("propose() errors with the outcome notAppended (H104)", () => {
   it("invalidCommand: the machine's schema refuses the command", () =>
@@ -25,7 +30,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
       const member = await world.member(1);
       const wrong: unknown = 7;
       const error = await world.error(member.propose(wrong as string));
-      assertEquals(tell(error), ["invalidCommand", "notAppended"]);
+      assertEquals(codeAndOutcome(error), ["invalidCommand", "notAppended"]);
       assertEquals(member.pendingCount, 0);
     }));
 
@@ -35,7 +40,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
         limits: { maxEntryBytes: 100 },
       });
       const error = await world.error(member.propose("x".repeat(200)));
-      assertEquals(tell(error), ["tooLarge", "notAppended"]);
+      assertEquals(codeAndOutcome(error), ["tooLarge", "notAppended"]);
       assertMatch(
         `${error}`,
         /: the command has 2\d\d bytes, expected at most 100 \(maxEntryBytes\)$/,
@@ -49,7 +54,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
       });
       const taken = ["a", "b", "c"].map((line) => member.propose(line));
       const error = await world.error(member.propose("d"));
-      assertEquals(tell(error), ["overloaded", "notAppended"]);
+      assertEquals(codeAndOutcome(error), ["overloaded", "notAppended"]);
       await world.value(Promise.all(taken));
       assertEquals((await world.value(member.propose("e"))).result, 4);
     }));
@@ -61,7 +66,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
       });
       const taken = member.propose("x".repeat(100));
       const error = await world.error(member.propose("y".repeat(100)));
-      assertEquals(tell(error), ["overloaded", "notAppended"]);
+      assertEquals(codeAndOutcome(error), ["overloaded", "notAppended"]);
       await world.value(taken);
       // The bytes of settled proposals no longer count toward the limit.
       const two = ["x", "y"].map((line) => member.propose(line.repeat(50)));
@@ -75,7 +80,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
       const state = { type: "rejected", reason } as const;
       world.network.peerState(addressOf(1), addressOf(2), state);
       const error = await world.error(member.propose("a", { timeoutMs: 900 }));
-      assertEquals(tell(error), ["noLeader", "notAppended"]);
+      assertEquals(codeAndOutcome(error), ["noLeader", "notAppended"]);
       assertStringIncludes(String(error), `${addressOf(2)}: ${reason}`);
     }));
 
@@ -84,7 +89,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
       const error = await world.error(
         follower.propose("a", { forward: false }),
       );
-      assertEquals(tell(error), ["notLeader", "notAppended"]);
+      assertEquals(codeAndOutcome(error), ["notLeader", "notAppended"]);
       assertInstanceOf(error, RaftError);
       assertEquals(error.leader, leader.id);
     }));
@@ -94,9 +99,9 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
       const member = await world.member(1);
       const proposal = watch(member.propose("a"));
       await world.value(member.stop());
-      const fate = proposal();
-      assert(fate.type === "rejected");
-      assertEquals(tell(fate.error), ["stopped", "notAppended"]);
+      const state = proposal();
+      assert(state.type === "rejected");
+      assertEquals(codeAndOutcome(state.error), ["stopped", "notAppended"]);
     }));
 
   it("stopped: the member has already stopped", () =>
@@ -104,7 +109,7 @@ describe("propose() errors with the outcome notAppended (H104)", () => {
       const member = await world.member(1);
       await world.value(member.stop());
       assertEquals(
-        tell(await world.error(member.propose("a"))),
+        codeAndOutcome(await world.error(member.propose("a"))),
         ["stopped", "notAppended"],
       );
     }));
@@ -144,7 +149,7 @@ describe("propose() errors with the outcome unknown (H104)", () => {
       const error = await world.error(
         leader.propose("maybe", { timeoutMs: 300 }),
       );
-      assertEquals(tell(error), ["timeout", "unknown"]);
+      assertEquals(codeAndOutcome(error), ["timeout", "unknown"]);
       assertEquals(leader.pendingCount, 0);
     }));
 
@@ -167,26 +172,26 @@ describe("propose() errors with the outcome unknown (H104)", () => {
       await world.settle();
       world.network.heal();
       await world.advance(4_000);
-      const fate = proposal();
-      assert(fate.type === "rejected");
-      assertEquals(tell(fate.error), ["timeout", "unknown"]);
+      const state = proposal();
+      assert(state.type === "rejected");
+      assertEquals(codeAndOutcome(state.error), ["timeout", "unknown"]);
       assertEquals(await world.value(leader.read(null)), []);
     }));
 
   it("leadershipLost: the leader's process ends before it responds, and the call ends at the same time", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       isolate(world, leader);
-      const fate = watch(follower.propose("a"));
+      const proposal = watch(follower.propose("a"));
       await world.settle();
-      assertEquals(fate().type, "pending");
+      assertEquals(proposal().type, "pending");
       const [from, to] = [follower.id, leader.id].map(addressOf);
       const reason = "refused";
       const state = { type: "unreachable", reason, refused: true } as const;
       world.network.peerState(from ?? "", to ?? "", state);
       await world.settle();
-      const ended = fate();
+      const ended = proposal();
       assert(ended.type === "rejected");
-      assertEquals(tell(ended.error), ["leadershipLost", "unknown"]);
+      assertEquals(codeAndOutcome(ended.error), ["leadershipLost", "unknown"]);
     }));
 
   it("stopped: the member stops after it has appended the command", () =>
@@ -195,9 +200,9 @@ describe("propose() errors with the outcome unknown (H104)", () => {
       const proposal = watch(leader.propose("a"));
       await world.advance(100);
       await world.value(leader.stop());
-      const fate = proposal();
-      assert(fate.type === "rejected");
-      assertEquals(tell(fate.error), ["stopped", "unknown"]);
+      const state = proposal();
+      assert(state.type === "rejected");
+      assertEquals(codeAndOutcome(state.error), ["stopped", "unknown"]);
     }));
 });
 
@@ -290,7 +295,7 @@ describe("a forwarded proposal", () => {
         // The entry needs 3 bytes for the heads of its array and its text.
         await world.value(member.propose("x".repeat(97)));
         const error = await world.error(member.propose("x".repeat(98)));
-        assertEquals(tell(error), ["tooLarge", "notAppended"]);
+        assertEquals(codeAndOutcome(error), ["tooLarge", "notAppended"]);
       }
     }));
 
@@ -348,9 +353,9 @@ describe("AbortSignal", () => {
       const reason = new Error("changed my mind");
       controller.abort(reason);
       await world.settle();
-      const fate = proposal();
-      assert(fate.type === "rejected");
-      assertStrictEquals(fate.error, reason);
+      const state = proposal();
+      assert(state.type === "rejected");
+      assertStrictEquals(state.error, reason);
       assertEquals(leader.pendingCount, 0);
       world.network.heal();
       await world.advance(1_000);
@@ -393,7 +398,7 @@ describe("AbortSignal", () => {
       const { signal } = controller;
       const count = countListeners(signal);
       const commands = lines("a", 100);
-      const fates = [
+      const states = [
         ...commands.map((line) => watch(member.propose(line, { signal }))),
         watch(
           fulfilled(member.proposeAll(commands, { signal, timeoutMs: 60_000 })),
@@ -405,7 +410,7 @@ describe("AbortSignal", () => {
       const others = [await world.member(2), await world.member(3)];
       await world.leader([member, ...others]);
       await world.value(member.read(null));
-      for (const fate of fates) assertEquals(fate().type, "resolved");
+      for (const state of states) assertEquals(state().type, "resolved");
       assertEquals(count(), { added: 1, removed: 0 });
       await stream.return?.();
       assertEquals(count(), { added: 1, removed: 1 });
@@ -421,7 +426,7 @@ describe("AbortSignal", () => {
       const member = await world.member(1);
       const controller = new AbortController();
       const { signal } = controller;
-      const fates = [
+      const states = [
         watch(member.read(null, { signal })),
         watch(member.transferLeadership(2, { signal })),
       ];
@@ -429,8 +434,8 @@ describe("AbortSignal", () => {
       const reason = new Error("enough");
       controller.abort(reason);
       await world.settle();
-      for (const fate of fates) {
-        assertEquals(fate(), { type: "rejected", error: reason });
+      for (const state of states) {
+        assertEquals(state(), { type: "rejected", error: reason });
       }
       assertEquals(member.pendingCount, 0);
     }));

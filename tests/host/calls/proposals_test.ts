@@ -14,7 +14,7 @@ import type { Committed } from "../../../src/host/options.ts";
 import type { ProposalWait } from "../../../src/host/calls/proposal.ts";
 import { Proposals } from "../../../src/host/calls/proposals.ts";
 import type { ApplyOutcome } from "../../../src/rsm/machine_runner.ts";
-import { type Fate, microtasks, watch } from "../support/world.ts";
+import { microtasks, type PromiseState, watch } from "../support/world.ts";
 import type { RawNode } from "../../../src/core/raw_node.ts";
 import { memberContext } from "../support/member_context.ts";
 
@@ -82,7 +82,7 @@ function add(
   proposals: Proposals<string>,
   data: Uint8Array = BYTES,
   options: Partial<ProposalWait> = {},
-): () => Fate<Committed<string>> {
+): () => PromiseState<Committed<string>> {
   const wait = { deadline: 1_000, forward: true, signal: undefined };
   return watch(proposals.add(data, { ...wait, ...options }));
 }
@@ -106,10 +106,12 @@ function result(text: string): ApplyOutcome<string> {
   return { type: "result", result: text };
 }
 
-function rejection(fate: Fate<unknown>): readonly [string, string | undefined] {
-  assert(fate.type === "rejected");
-  assertInstanceOf(fate.error, RaftError);
-  return [fate.error.code, fate.error.outcome];
+function rejection(
+  state: PromiseState<unknown>,
+): readonly [string, string | undefined] {
+  assert(state.type === "rejected");
+  assertInstanceOf(state.error, RaftError);
+  return [state.error.code, state.error.outcome];
 }
 
 describe("Proposals.applied()", () => {
@@ -153,7 +155,7 @@ describe("Proposals.applied()", () => {
       type: "none",
     }]);
     await microtasks();
-    assertEquals(far.map((fate) => fate().type), [
+    assertEquals(far.map((state) => state().type), [
       "pending",
       "pending",
       "pending",
@@ -182,14 +184,14 @@ describe("Proposals.applied()", () => {
   it("rejects with the reason for which a session command was refused", async () => {
     const core = new FakeCore();
     const proposals = registry(core);
-    const fate = add(proposals);
+    const state = add(proposals);
     proposals.flush();
     const error = new RaftError("sessionExpired", "Too old", {
       outcome: "notAppended",
     });
     proposals.applied([entry(1, 1)], [{ type: "refused", error }]);
     await microtasks();
-    assertEquals(rejection(fate()), ["sessionExpired", "notAppended"]);
+    assertEquals(rejection(state()), ["sessionExpired", "notAppended"]);
   });
 });
 
@@ -197,14 +199,14 @@ describe("a forwarded request", () => {
   function forward(): {
     readonly proposals: Proposals<string>;
     readonly core: FakeCore;
-    readonly fates: (() => Fate<Committed<string>>)[];
+    readonly states: (() => PromiseState<Committed<string>>)[];
   } {
     const core = new FakeCore();
     const proposals = registry(core);
     core.follow(1);
-    const fates = [add(proposals), add(proposals)];
+    const states = [add(proposals), add(proposals)];
     proposals.flush();
-    return { proposals, core, fates };
+    return { proposals, core, states };
   }
 
   function answer(
@@ -224,7 +226,7 @@ describe("a forwarded request", () => {
   ] as const;
 
   it("gets its results from the log if the response is lost", async () => {
-    const { proposals, core, fates } = forward();
+    const { proposals, core, states } = forward();
     const first = requestEntry(1, 2, core.lastRequestId);
     proposals.applied([entry(1, 1), first], [result("other"), result("a")]);
     proposals.applied([entry(1, 3), entry(2, 4)], [
@@ -232,7 +234,7 @@ describe("a forwarded request", () => {
       result("next"),
     ]);
     await microtasks();
-    assertEquals(fates.map((fate) => fate()), [...RESOLVED]);
+    assertEquals(states.map((state) => state()), [...RESOLVED]);
     assertEquals([proposals.forwardedCount, proposals.canFlush], [0, false]);
   });
 
@@ -240,13 +242,13 @@ describe("a forwarded request", () => {
     const core = new FakeCore();
     const proposals = registry(core);
     core.follow(2);
-    const fate = add(proposals);
+    const state = add(proposals);
     proposals.flush();
     const id = core.lastRequestId;
     const others = [requestEntry(1, 1, id), requestEntry(2, 2, id, 3)];
     proposals.applied(others, [result("old"), result("theirs")]);
     await microtasks();
-    assertEquals([fate().type, proposals.canFlush], ["pending", false]);
+    assertEquals([state().type, proposals.canFlush], ["pending", false]);
   });
 
   it("is resent in order if the log reaches a later term without it", () => {
@@ -267,12 +269,12 @@ describe("a forwarded request", () => {
   });
 
   it("resends only the overwritten commands if the next leader kept the first one", async () => {
-    const { proposals, core, fates } = forward();
+    const { proposals, core, states } = forward();
     const first = requestEntry(1, 2, core.lastRequestId);
     proposals.applied([first, entry(2, 3)], [result("a"), result("next")]);
     proposals.flush();
     await microtasks();
-    assertEquals(fates.map((fate) => fate()), [RESOLVED[0], {
+    assertEquals(states.map((state) => state()), [RESOLVED[0], {
       type: "pending",
     }]);
     assertEquals(core.calls, [2, 1]);
@@ -282,14 +284,14 @@ describe("a forwarded request", () => {
     const core = new FakeCore();
     const proposals = registry(core);
     core.follow(2);
-    const fate = add(proposals);
+    const state = add(proposals);
     proposals.flush();
     proposals.applied([entry(1, 1)], [result("other")]);
     answer(core, proposals, { type: "appended", term: 2, index: 1 });
     proposals.applied([entry(3, 2)], [result("next")]);
     proposals.flush();
     await microtasks();
-    assertEquals([fate().type, core.calls], ["pending", [1, 1]]);
+    assertEquals([state().type, core.calls], ["pending", [1, 1]]);
   });
 
   const skips: Readonly<
@@ -303,27 +305,27 @@ describe("a forwarded request", () => {
   };
   for (const [what, skip] of Object.entries(skips)) {
     it(`has an unknown outcome if its entry may have been skipped: ${what} (H71, H102)`, async () => {
-      const { proposals, core, fates } = forward();
+      const { proposals, core, states } = forward();
       skip(proposals);
       proposals.applied([entry(2, 6)], [result("next")]);
       proposals.flush();
       proposals.expire(0);
       proposals.expire(500);
       await microtasks();
-      for (const fate of fates) {
-        assertEquals(rejection(fate()), ["leadershipLost", "unknown"]);
+      for (const state of states) {
+        assertEquals(rejection(state()), ["leadershipLost", "unknown"]);
       }
       assertEquals(core.calls, [2], "no command is sent again");
     });
   }
 
   it("gets the results after a snapshot if the response names later entries", async () => {
-    const { proposals, core, fates } = forward();
+    const { proposals, core, states } = forward();
     proposals.installed({ term: 1, index: 2 });
     answer(core, proposals, { type: "appended", term: 1, index: 2 });
     proposals.applied([entry(1, 3)], [result("b")]);
     await microtasks();
-    const [covered, later] = fates.map((fate) => fate());
+    const [covered, later] = states.map((state) => state());
     assert(covered !== undefined);
     assertEquals(rejection(covered), ["timeout", "unknown"]);
     assertEquals(later, RESOLVED[1]);
@@ -333,37 +335,37 @@ describe("a forwarded request", () => {
     const core = new FakeCore();
     const proposals = registry(core);
     core.follow(2);
-    const fate = add(proposals);
+    const state = add(proposals);
     proposals.flush();
     proposals.installed({ term: 1, index: 5 });
     for (const now of [0, 900]) proposals.expire(now);
     await microtasks();
-    assertEquals(fate().type, "pending");
+    assertEquals(state().type, "pending");
   });
 
   it("rejects with leadershipLost half a second after the connection to the leader was lost", async () => {
-    const { fates, proposals } = forward();
+    const { states, proposals } = forward();
     proposals.peerLost(2, 0, false);
     proposals.expire(499);
     await microtasks();
-    assertEquals(fates.map((fate) => fate().type), ["pending", "pending"]);
+    assertEquals(states.map((state) => state().type), ["pending", "pending"]);
     proposals.expire(500);
     await microtasks();
-    for (const fate of fates) {
-      assertEquals(rejection(fate()), ["leadershipLost", "unknown"]);
+    for (const state of states) {
+      assertEquals(rejection(state()), ["leadershipLost", "unknown"]);
     }
   });
 
   it("rejects with leadershipLost as soon as the leader's process has ended", async () => {
-    const { proposals, core, fates } = forward();
+    const { proposals, core, states } = forward();
     proposals.peerLost(3, 0, true);
     await microtasks();
-    assertEquals(fates.map((fate) => fate().type), ["pending", "pending"]);
+    assertEquals(states.map((state) => state().type), ["pending", "pending"]);
     proposals.peerLost(2, 0, true);
     answer(core, proposals, { type: "appended", term: 1, index: 1 });
     await microtasks();
-    for (const fate of fates) {
-      assertEquals(rejection(fate()), ["leadershipLost", "unknown"]);
+    for (const state of states) {
+      assertEquals(rejection(state()), ["leadershipLost", "unknown"]);
     }
     proposals.flush();
     assertEquals(core.calls, [2], "no command is sent again");
@@ -391,17 +393,17 @@ describe("a forwarded request", () => {
     ] as const
   ) {
     it(`rejects proposals after a permanent refusal: ${reason}`, async () => {
-      const { proposals, core, fates } = forward();
+      const { proposals, core, states } = forward();
       answer(core, proposals, { type: "dropped", reason });
       await microtasks();
-      for (const fate of fates) {
-        assertEquals(rejection(fate()), [code, "notAppended"]);
+      for (const state of states) {
+        assertEquals(rejection(state()), [code, "notAppended"]);
       }
     });
   }
 
   it("is split into single commands if one is too large for the leader", async () => {
-    const { proposals, core, fates } = forward();
+    const { proposals, core, states } = forward();
     answer(core, proposals, { type: "dropped", reason: "tooLarge" });
     assertEquals(core.calls, [2, 1, 1]);
     answer(core, proposals, { type: "dropped", reason: "tooLarge" });
@@ -409,7 +411,7 @@ describe("a forwarded request", () => {
     answer(core, proposals, { type: "appended", term: 1, index: 1 });
     proposals.applied([entry(1, 1)], [result("a")]);
     await microtasks();
-    const [first, second] = fates.map((fate) => fate());
+    const [first, second] = states.map((state) => state());
     assertEquals(first?.type, "resolved");
     assert(second !== undefined);
     assertEquals(rejection(second), ["tooLarge", "notAppended"]);
@@ -450,7 +452,7 @@ describe("a forwarded request", () => {
   });
 
   it("ignores unknown request ids and duplicate responses", async () => {
-    const { proposals, core, fates } = forward();
+    const { proposals, core, states } = forward();
     core.answers.push({
       requestId: 7,
       outcome: { type: "dropped", reason: "tooLarge" },
@@ -460,7 +462,7 @@ describe("a forwarded request", () => {
     answer(core, proposals, { type: "dropped", reason: "tooLarge" });
     proposals.applied([entry(1, 1), entry(1, 2)], [result("a"), result("b")]);
     await microtasks();
-    assertEquals(fates.map((fate) => fate().type), ["resolved", "resolved"]);
+    assertEquals(states.map((state) => state().type), ["resolved", "resolved"]);
   });
 });
 
@@ -523,7 +525,7 @@ describe("Proposals.stop()", () => {
     const core = new FakeCore();
     const proposals = registry(core);
     core.follow(1);
-    const fate = add(proposals);
+    const state = add(proposals);
     proposals.flush();
     proposals.stop((outcome) =>
       new RaftError("stopped", "The member stopped", { outcome })
@@ -537,7 +539,7 @@ describe("Proposals.stop()", () => {
     }
     proposals.applied([entry(1, 1)], [result("late")]);
     await microtasks();
-    assertEquals(rejection(fate()), ["stopped", "unknown"]);
+    assertEquals(rejection(state()), ["stopped", "unknown"]);
     assertEquals(proposals.pendingCount, 0);
   });
 });
@@ -546,16 +548,16 @@ describe("a retryable proposal", () => {
   function forward(): {
     readonly core: FakeCore;
     readonly proposals: Proposals<string>;
-    readonly fate: () => Fate<Committed<string>>;
+    readonly state: () => PromiseState<Committed<string>>;
   } {
     const core = new FakeCore();
     const proposals = registry(core);
     core.follow(1);
     const options = { deadline: 60_000, isRetryable: true };
-    const fate = add(proposals, BYTES, options);
+    const state = add(proposals, BYTES, options);
     proposals.flush();
     proposals.expire(0);
-    return { core, proposals, fate };
+    return { core, proposals, state };
   }
 
   it("is resent with exponential backoff if the leader does not respond", () => {
@@ -578,7 +580,7 @@ describe("a retryable proposal", () => {
   });
 
   it("accepts a late response to its first copy, and ignores the other responses", async () => {
-    const { core, proposals, fate } = forward();
+    const { core, proposals, state } = forward();
     const first = core.lastRequestId;
     proposals.expire(2_000);
     proposals.flush();
@@ -590,7 +592,7 @@ describe("a retryable proposal", () => {
     }
     proposals.applied([entry(1, 4)], [result("a")]);
     await microtasks();
-    assertEquals(fate(), {
+    assertEquals(state(), {
       type: "resolved",
       value: { result: "a", index: 4, term: 1 },
     });
@@ -609,7 +611,7 @@ describe("a retryable proposal", () => {
       proposals.expire(60_000);
     }
     await microtasks();
-    assertEquals(rejection(refused.fate()), ["notMember", "unknown"]);
-    assertEquals(rejection(expired.fate()), ["timeout", "unknown"]);
+    assertEquals(rejection(refused.state()), ["notMember", "unknown"]);
+    assertEquals(rejection(expired.state()), ["timeout", "unknown"]);
   });
 });

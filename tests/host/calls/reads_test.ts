@@ -3,7 +3,12 @@ import { assertEquals, assertInstanceOf } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { Reads } from "../../../src/host/calls/reads.ts";
 import { Journal } from "../support/machines.ts";
-import { isolate, leaderAndFollower, lose, tell } from "../support/outcomes.ts";
+import {
+  codeAndOutcome,
+  isolate,
+  leaderAndFollower,
+  lose,
+} from "../support/outcomes.ts";
 import { watch, withGroup, withWorld } from "../support/world.ts";
 import { memberContext } from "../support/member_context.ts";
 
@@ -12,7 +17,7 @@ describe("read()", () => {
     withWorld(3, async (world) => {
       const member = await world.member(1);
       const error = await world.error(member.read(null, { timeoutMs: 700 }));
-      assertEquals(tell(error), ["noLeader", undefined]);
+      assertEquals(codeAndOutcome(error), ["noLeader", undefined]);
     }));
 
   it("rejects with timeout on a leader that reaches no other member (H94)", () =>
@@ -22,13 +27,13 @@ describe("read()", () => {
       });
       isolate(world, leader);
       const error = await world.error(leader.read(null, { timeoutMs: 300 }));
-      assertEquals(tell(error), ["timeout", undefined]);
+      assertEquals(codeAndOutcome(error), ["timeout", undefined]);
     }));
 
   it("rejects with notLeader on a follower with `forward: false`, and names the leader", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       const error = await world.error(follower.read(null, { forward: false }));
-      assertEquals(tell(error), ["notLeader", undefined]);
+      assertEquals(codeAndOutcome(error), ["notLeader", undefined]);
       assertInstanceOf(error, RaftError);
       assertEquals(error.leader, leader.id);
     }));
@@ -76,7 +81,7 @@ describe("read()", () => {
         const error = await world.error(
           member.read(wrong as null, { consistency }),
         );
-        assertEquals(tell(error)[0], "machineFailed");
+        assertEquals(codeAndOutcome(error)[0], "machineFailed");
       }
       assertEquals(await world.value(member.read(null)), []);
       assertEquals(member.status().stopped, null);
@@ -89,9 +94,12 @@ describe("read()", () => {
       });
       const reads = [member.read(null), member.read(null)].map(watch);
       const error = await world.error(member.read(null));
-      assertEquals(tell(error), ["overloaded", undefined]);
+      assertEquals(codeAndOutcome(error), ["overloaded", undefined]);
       await world.value(member.stop());
-      assertEquals(reads.map((fate) => fate().type), ["rejected", "rejected"]);
+      assertEquals(reads.map((state) => state().type), [
+        "rejected",
+        "rejected",
+      ]);
     }));
 });
 

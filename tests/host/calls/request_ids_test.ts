@@ -6,7 +6,7 @@ import { addressOf, withGroup, type World } from "../support/world.ts";
  * Returns the request numbers that member `id` has used so far: the contexts of
  * its reads and the request ids of its proposals.
  */
-function requestsOf(world: World, id: number): number[] {
+function usedRequestIds(world: World, id: number): number[] {
   return world.network.sent
     .filter(({ from }) => from === addressOf(id))
     .flatMap(({ envelopes }) => envelopes.map(({ message }) => message))
@@ -24,12 +24,12 @@ describe("a restarted member", () => {
       assert(follower !== undefined);
       await world.value(follower.read(null));
       await world.value(follower.propose("first"));
-      const before = requestsOf(world, id);
+      const before = usedRequestIds(world, id);
       const again = await world.restart(id);
       await world.value(again.ready);
       await world.value(again.read(null));
       await world.value(again.propose("second"));
-      const after = requestsOf(world, id).slice(before.length);
+      const after = usedRequestIds(world, id).slice(before.length);
       assert(before.length >= 2 && after.length >= 2);
       assertEquals(after.filter((name) => before.includes(name)), []);
     }));

@@ -19,7 +19,12 @@ import {
   withGroup,
   withWorld,
 } from "../support/world.ts";
-import { isolate, leaderAndFollower, lose, tell } from "../support/outcomes.ts";
+import {
+  codeAndOutcome,
+  isolate,
+  leaderAndFollower,
+  lose,
+} from "../support/outcomes.ts";
 
 describe("Session.propose()", () => {
   it("returns the first result again for a retried sequence number", () =>
@@ -78,7 +83,7 @@ describe("Session.propose()", () => {
       const error = await world.error(
         member.session("client").propose("a", { timeoutMs: 5_000 }),
       );
-      assertEquals(tell(error), ["noLeader", "notAppended"]);
+      assertEquals(codeAndOutcome(error), ["noLeader", "notAppended"]);
       assert(world.clock.now() - before < 6_000);
     }));
 
@@ -92,7 +97,7 @@ describe("Session.propose()", () => {
         }),
       );
       const error = await world.error(proposal);
-      assertEquals(tell(error), ["timeout", "unknown"]);
+      assertEquals(codeAndOutcome(error), ["timeout", "unknown"]);
       assertEquals(leader.status().lastIndex, leader.status().commitIndex + 1);
       const repeat = follower.session("client").propose("a", { sequence: 0 });
       assertEquals((await world.value(repeat)).result, 1);
@@ -105,7 +110,7 @@ describe("Session.propose()", () => {
         const error = await world.error(
           follower.session("client").propose("a", chosen),
         );
-        assertEquals(tell(error), ["notLeader", "notAppended"]);
+        assertEquals(codeAndOutcome(error), ["notLeader", "notAppended"]);
         assertInstanceOf(error, RaftError);
         assertEquals(error.leader, leader.id);
       }
@@ -118,7 +123,7 @@ describe("Session.propose()", () => {
     withWorld(1, async (world) => {
       const member = await world.member(1);
       const error = await world.error(member.session("").propose("a"));
-      assertEquals(tell(error), ["invalidCommand", "notAppended"]);
+      assertEquals(codeAndOutcome(error), ["invalidCommand", "notAppended"]);
     }));
 });
 
@@ -131,8 +136,8 @@ describe("a session", () => {
       const disks = world.places.filter((_, at) => at + 1 !== leader.id)
         .map(({ disk }) => disk);
       for (const disk of disks) disk.hold = true;
-      const fates = sessions.map((session) => watch(session.propose("b")));
-      const types = () => fates.map((fate) => fate().type);
+      const states = sessions.map((session) => watch(session.propose("b")));
+      const types = () => states.map((state) => state().type);
       await world.advance(5_000);
       assertEquals(types(), ["pending", "pending"]);
       for (const disk of disks) disk.release();
@@ -161,9 +166,9 @@ describe("a session", () => {
       );
       await world.until(
         "all calls are settled",
-        () => [lost, ...later].every((fate) => fate().type !== "pending"),
+        () => [lost, ...later].every((state) => state().type !== "pending"),
       );
-      const results = [lost, ...later].map((fate) => fate().type);
+      const results = [lost, ...later].map((state) => state().type);
       assertEquals(new Set(results), new Set(["resolved"]));
       assertEquals((await world.value(leader.read(null))).length, 22);
     }));
@@ -182,7 +187,10 @@ describe("a session", () => {
       const aborted = watch(session.propose("b", { signal }));
       const late = session.propose("c", { timeoutMs: 500 });
       const last = session.propose("d");
-      assertEquals(tell(await world.error(late)), ["timeout", "notAppended"]);
+      assertEquals(codeAndOutcome(await world.error(late)), [
+        "timeout",
+        "notAppended",
+      ]);
       controller.abort("enough");
       await world.settle();
       assertEquals(aborted(), { type: "rejected", error: "enough" });
@@ -205,7 +213,7 @@ describe("a session", () => {
       await world.settle();
       for (const refused of [session.propose("d"), member.propose("d")]) {
         const error = await world.error(refused);
-        assertEquals(tell(error), ["overloaded", "notAppended"]);
+        assertEquals(codeAndOutcome(error), ["overloaded", "notAppended"]);
       }
       disk.release();
       await world.value(Promise.all(accepted));
@@ -231,9 +239,9 @@ describe("a session", () => {
       );
       await world.settle();
       assertEquals(aborted(), { type: "rejected", error: "enough" });
-      const fate = wrong();
-      assert(fate.type === "rejected");
-      assertInstanceOf(fate.error, TypeError);
+      const state = wrong();
+      assert(state.type === "rejected");
+      assertInstanceOf(state.error, TypeError);
       disk.release();
       await world.value(first);
       await world.value(session.propose("d"));
@@ -306,7 +314,7 @@ describe("a reopened session", () => {
       const member = await world.member(1);
       await world.value(member.session("till").propose("a", { sequence: 0 }));
       const reused = member.session("till").propose("b", { sequence: 0 });
-      assertEquals(tell(await world.error(reused)), [
+      assertEquals(codeAndOutcome(await world.error(reused)), [
         "sequenceReused",
         "notAppended",
       ]);
@@ -323,7 +331,7 @@ describe("a reopened session", () => {
       await world.value(member.session("till").propose("b", first));
       const other = await world.value(idle.propose("c"));
       const retry = member.session("till").propose("b", first);
-      assertEquals(tell(await world.error(retry)), [
+      assertEquals(codeAndOutcome(await world.error(retry)), [
         "sessionExpired",
         "unknown",
       ]);
@@ -383,7 +391,7 @@ describe("session limits", () => {
       }
       for (const member of members) {
         const late = member.session("a").propose("a", { sequence: 0 });
-        assertEquals(tell(await world.error(late)), [
+        assertEquals(codeAndOutcome(await world.error(late)), [
           "sessionExpired",
           "unknown",
         ]);
@@ -415,7 +423,7 @@ describe("session limits", () => {
       }
       for (const member of members) {
         const error = await world.error(propose(member, "a"));
-        assertEquals(tell(error), ["sessionExpired", "unknown"]);
+        assertEquals(codeAndOutcome(error), ["sessionExpired", "unknown"]);
         assertEquals((await world.value(propose(member, "b"))).result, 2);
         assertEquals(await world.value(member.read(null)), ["a", "b", "c"]);
       }
@@ -478,7 +486,7 @@ describe("a machine with its own disk", () => {
       machine.onApply = () => {};
       const second = await world.restart(1, machine);
       const again = second.session("till").propose("a", options);
-      assertEquals(tell(await world.error(again)), [
+      assertEquals(codeAndOutcome(await world.error(again)), [
         "sessionExpired",
         "unknown",
       ]);
@@ -519,9 +527,9 @@ describe("clearClient()", () => {
       const { client } = session;
       for (const open of [session, follower.session(client)]) {
         const error = await world.error(open.propose("a"));
-        assertEquals(tell(error)[0], "sessionExpired");
+        assertEquals(codeAndOutcome(error)[0], "sessionExpired");
         const repeated = await world.error(open.propose("a", { sequence: 0 }));
-        assertEquals(tell(repeated), ["sessionExpired", "unknown"]);
+        assertEquals(codeAndOutcome(repeated), ["sessionExpired", "unknown"]);
       }
       await world.value(other.propose("c"));
       await world.value(leader.session().propose("d"));
@@ -532,7 +540,7 @@ describe("clearClient()", () => {
     withWorld(1, async (world) => {
       const member = await world.member(1);
       const error = await world.error(member.clearClient("é"));
-      assertEquals(tell(error), ["invalidCommand", "notAppended"]);
+      assertEquals(codeAndOutcome(error), ["invalidCommand", "notAppended"]);
     }));
 
   it("rejects after the member has stopped", () =>
@@ -540,6 +548,6 @@ describe("clearClient()", () => {
       const member = await world.member(1);
       await world.value(member.stop());
       const error = await world.error(member.clearClient("client"));
-      assertEquals(tell(error), ["stopped", "notAppended"]);
+      assertEquals(codeAndOutcome(error), ["stopped", "notAppended"]);
     }));
 });

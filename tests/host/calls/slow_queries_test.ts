@@ -3,8 +3,8 @@ import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import { Journal } from "../support/machines.ts";
 import {
-  type Fate,
   microtasks,
+  type PromiseState,
   type TestGroup,
   type TestMachine,
   TICK_MS,
@@ -32,10 +32,10 @@ async function stuck(
   return await world.leader([member]);
 }
 
-function codeOf(fate: Fate<unknown>): string {
-  assert(fate.type === "rejected", fate.type);
-  assert(isRaftError(fate.error));
-  return fate.error.code;
+function rejectionCode(state: PromiseState<unknown>): string {
+  assert(state.type === "rejected", state.type);
+  assert(isRaftError(state.error));
+  return state.error.code;
 }
 
 describe("a read with a slow query (H124)", () => {
@@ -43,11 +43,14 @@ describe("a read with a slow query (H124)", () => {
     it(`rejects at its deadline: ${consistency}`, () =>
       withWorld(1, async (world) => {
         const member = await stuck(world);
-        const fate = watch(member.read(null, { consistency, timeoutMs: 500 }));
+        const state = watch(member.read(null, { consistency, timeoutMs: 500 }));
         await world.settle();
-        assertEquals([fate().type, member.pendingCount], ["pending", 1]);
+        assertEquals([state().type, member.pendingCount], ["pending", 1]);
         await world.advance(1_000);
-        assertEquals([codeOf(fate()), member.pendingCount], ["timeout", 0]);
+        assertEquals([rejectionCode(state()), member.pendingCount], [
+          "timeout",
+          0,
+        ]);
       }));
 
     it(`rejects at its deadline in a quiesced group: ${consistency}`, () =>
@@ -55,9 +58,12 @@ describe("a read with a slow query (H124)", () => {
         const member = await stuck(world, { tuning: { quiesceTicks: 20 } });
         await world.advance(100 * TICK_MS);
         assertEquals(world.clock.timerCount, 0);
-        const fate = watch(member.read(null, { consistency, timeoutMs: 500 }));
+        const state = watch(member.read(null, { consistency, timeoutMs: 500 }));
         await world.advance(1_000);
-        assertEquals([codeOf(fate()), member.pendingCount], ["timeout", 0]);
+        assertEquals([rejectionCode(state()), member.pendingCount], [
+          "timeout",
+          0,
+        ]);
         await world.advance(100 * TICK_MS);
         assertEquals(world.clock.timerCount, 0);
       }));
@@ -66,22 +72,25 @@ describe("a read with a slow query (H124)", () => {
       withWorld(1, async (world) => {
         const member = await stuck(world);
         const { abort, signal } = abortable();
-        const fate = watch(member.read(null, { consistency, signal }));
+        const state = watch(member.read(null, { consistency, signal }));
         await world.settle();
         abort();
         await world.settle();
-        assertEquals(fate(), { type: "rejected", error: "enough" });
+        assertEquals(state(), { type: "rejected", error: "enough" });
         assertEquals(member.pendingCount, 0);
       }));
 
     it(`rejects when the member stops: ${consistency}`, () =>
       withWorld(1, async (world) => {
         const member = await stuck(world);
-        const fate = watch(member.read(null, { consistency }));
+        const state = watch(member.read(null, { consistency }));
         await world.settle();
         await world.value(member.stop());
         await world.settle();
-        assertEquals([codeOf(fate()), member.pendingCount], ["stopped", 0]);
+        assertEquals([rejectionCode(state()), member.pendingCount], [
+          "stopped",
+          0,
+        ]);
       }));
   }
 });
@@ -120,7 +129,7 @@ describe("many slow queries", () => {
       await world.settle();
       assert(asked.indexOf(2) < 50, "group 2 waited for all reads of group 1");
       assertEquals(asked.length, 102);
-      assert(reads.every((fate) => fate().type === "resolved"));
+      assert(reads.every((state) => state().type === "resolved"));
     }));
 });
 
@@ -149,7 +158,7 @@ describe("a stale read while the machine applies commands", () => {
       const options = { consistency: "stale", timeoutMs: 500 } as const;
       const late = watch(member.read(null, options));
       await world.advance(1_000);
-      assertEquals(codeOf(late()), "timeout");
+      assertEquals(rejectionCode(late()), "timeout");
       const other = watch(member.read(null, { consistency: "stale" }));
       release();
       await world.settle();

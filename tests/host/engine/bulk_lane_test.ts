@@ -13,10 +13,10 @@ import { ManualClock } from "../support/manual_clock.ts";
 import { microtasks, watch } from "../support/world.ts";
 
 /** A transport whose snapshot transfers end when the test ends them. */
-class FakeLine {
+class FakeTransport {
   readonly begun: string[] = [];
   /** If true, transfers complete on their own once all data is read. */
-  isDrawing = false;
+  autoCompletes = false;
   /** Functions that end the running transfers. */
   readonly open: { readonly pass: () => void; readonly fail: () => void }[] =
     [];
@@ -27,7 +27,7 @@ class FakeLine {
     signal: AbortSignal,
   ): Promise<void> {
     this.begun.push(address);
-    if (this.isDrawing) {
+    if (this.autoCompletes) {
       for await (const _ of transfer.chunks());
       return;
     }
@@ -54,9 +54,9 @@ type Peer = Pick<ProgressStatus, "id" | "state" | "matchIndex">;
 
 describe("BulkLane", () => {
   it("sends at most four snapshots at a time, in the order of the calls (H110)", async () => {
-    const line = new FakeLine();
+    const line = new FakeTransport();
     const lane = new BulkLane(line, new ManualClock());
-    const fates = [1, 2, 3, 4, 5, 6].map((to) =>
+    const states = [1, 2, 3, 4, 5, 6].map((to) =>
       watch(lane.send(`${to}`, transferTo(to), new AbortController()))
     );
     await microtasks();
@@ -68,13 +68,13 @@ describe("BulkLane", () => {
     await microtasks();
     assertEquals(line.begun.at(-1), "6");
     assertEquals(
-      fates.map((fate) => fate().type),
+      states.map((state) => state().type),
       ["resolved", "pending", "rejected", "pending", "pending", "pending"],
     );
   });
 
   it("sends at most two snapshots at a time to one host (H110)", async () => {
-    const line = new FakeLine();
+    const line = new FakeTransport();
     const lane = new BulkLane(line, new ManualClock());
     for (const to of ["1", "1", "1", "1", "2", "3", "4"]) {
       watch(lane.send(to, transferTo(Number(to)), new AbortController()));
@@ -91,10 +91,10 @@ describe("BulkLane", () => {
   });
 
   it("aborts a transfer if the receiver takes no data for a minute", async () => {
-    const line = new FakeLine();
+    const line = new FakeTransport();
     const clock = new ManualClock();
     const lane = new BulkLane(line, clock);
-    const fates = ["1", "1", "2", "2", "3"].map((to) =>
+    const states = ["1", "1", "2", "2", "3"].map((to) =>
       watch(lane.send(to, transferTo(Number(to)), new AbortController()))
     );
     await microtasks();
@@ -107,13 +107,13 @@ describe("BulkLane", () => {
     assertEquals(line.begun.at(-1), "3");
     line.open.at(-1)?.pass();
     await microtasks();
-    const types = fates.map((fate) => fate().type);
+    const types = states.map((state) => state().type);
     assertEquals(types, [...Array(4).fill("rejected"), "resolved"]);
     assertEquals(clock.timerCount, 0);
   });
 
   it("removes an aborted transfer from the queue", async () => {
-    const line = new FakeLine();
+    const line = new FakeTransport();
     const lane = new BulkLane(line, new ManualClock());
     for (const to of [1, 2, 3, 4]) {
       watch(lane.send(`${to}`, transferTo(to), new AbortController()));

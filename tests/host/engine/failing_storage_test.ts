@@ -17,7 +17,7 @@ function code(error: unknown): string {
 }
 
 /** Returns the events of one type that a host has reported. */
-function told<T extends HostEvent["type"]>(
+function reported<T extends HostEvent["type"]>(
   place: Place,
   type: T,
 ): Extract<HostEvent, { type: T }>[] {
@@ -56,15 +56,17 @@ describe("a failing storage", () => {
           leader.status().stopped !== null && other.status().stopped !== null,
       );
       assertEquals(leader.status().stopped?.code, "storageFailed");
-      const fate = proposal();
-      assert(fate.type === "rejected");
-      assertEquals(code(fate.error), "storageFailed");
+      const state = proposal();
+      assert(state.type === "rejected");
+      assertEquals(code(state.error), "storageFailed");
       assert(read().type !== "pending");
       assertEquals(leader.pendingCount + other.pendingCount, 0);
       await world.value(collected.ended);
       assertEquals(collected.events.at(-1)?.type, "stopped");
       assertEquals(
-        told(place, "stopped").map(({ group, reason }) => [group, reason.code]),
+        reported(place, "stopped").map((
+          { group, reason },
+        ) => [group, reason.code]),
         [[1, "storageFailed"], [2, "storageFailed"]],
       );
     }));

@@ -16,7 +16,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { Journal } from "../support/machines.ts";
-import { tell } from "../support/outcomes.ts";
+import { codeAndOutcome } from "../support/outcomes.ts";
 import { memberAt, microtasks, watch, World } from "../support/world.ts";
 
 /** Far more rounds than any of these tests needs. */
@@ -47,14 +47,14 @@ describe("an idle host", () => {
     await world.leader(members);
     await world.until(
       "both are settled",
-      () => [proposal, other].every((fate) => fate().type !== "pending"),
+      () => [proposal, other].every((state) => state().type !== "pending"),
     );
     assertEquals(other().type, "resolved");
-    const fate = proposal();
+    const state = proposal();
     // The proposal succeeds if its member has become the leader. Otherwise it
     // is rejected, and the error names the leader.
-    if (fate.type === "rejected") {
-      assertEquals(tell(fate.error), ["notLeader", "notAppended"]);
+    if (state.type === "rejected") {
+      assertEquals(codeAndOutcome(state.error), ["notLeader", "notAppended"]);
     }
     await world.stop();
   });
@@ -65,7 +65,7 @@ describe("an idle host", () => {
     const member = await world.member(1, machine);
     await world.leader([member]);
     const lines = Array.from({ length: 500 }, (_, i) => `line ${i}`);
-    const fates = ["throw", ...lines].map((line) =>
+    const states = ["throw", ...lines].map((line) =>
       watch(member.propose(line))
     );
     // Each reading of the clock advances it, so that a turn reaches its time
@@ -75,7 +75,7 @@ describe("an idle host", () => {
     assert(await roundsUntilIdle(world) < MAX_ROUNDS);
     assertEquals(member.status().stopped?.code, "machineFailed");
     assert(machine.lines.length < lines.length);
-    assert(fates.every((fate) => fate().type === "rejected"));
+    assert(states.every((state) => state().type === "rejected"));
     await world.stop();
   });
 

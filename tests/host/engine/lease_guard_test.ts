@@ -6,11 +6,11 @@ import { LeaseGuard } from "../../../src/host/engine/lease_guard.ts";
  * Compares the clocks every 50 ms while the wall clock gains `gain` ms each
  * time. Returns the number of the first comparison that fails, or `null`.
  */
-function firstDoubt(gain: number, looks: number): number | null {
+function firstFailure(gain: number, rounds: number): number | null {
   const guard = new LeaseGuard(0, 1_000_000);
-  for (let look = 1; look <= looks; look++) {
-    const now = 50 * look;
-    if (!guard.look(now, 1_000_000 + now + gain * look)) return look;
+  for (let round = 1; round <= rounds; round++) {
+    const now = 50 * round;
+    if (!guard.check(now, 1_000_000 + now + gain * round)) return round;
   }
   return null;
 }
@@ -18,22 +18,22 @@ function firstDoubt(gain: number, looks: number): number | null {
 describe("LeaseGuard", () => {
   it("rejects a clock that was suspended, and accepts it again later (H117)", () => {
     const guard = new LeaseGuard(0, 500);
-    assertEquals(guard.look(50, 550), true);
-    assertEquals(guard.look(60, 660), false);
-    assertEquals(guard.look(110, 710), true);
+    assertEquals(guard.check(50, 550), true);
+    assertEquals(guard.check(60, 660), false);
+    assertEquals(guard.check(110, 710), true);
   });
 
   it("rejects a wall clock that was set back (H118)", () => {
     const guard = new LeaseGuard(0, 500);
-    assertEquals(guard.look(50, 449), false);
+    assertEquals(guard.check(50, 449), false);
   });
 
   it("adds up suspensions that are too short to be detected alone", () => {
-    assertEquals(firstDoubt(15, 100), 2);
-    assertEquals(firstDoubt(3, 100), 7);
+    assertEquals(firstFailure(15, 100), 2);
+    assertEquals(firstFailure(3, 100), 7);
   });
 
   it("tolerates slow corrections of the wall clock", () => {
-    assertEquals(firstDoubt(0.5, 2_000), null);
+    assertEquals(firstFailure(0.5, 2_000), null);
   });
 });

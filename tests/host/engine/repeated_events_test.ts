@@ -5,7 +5,7 @@ import type { PeerState } from "../../../src/contracts/transport.ts";
 import { addressOf, type Place, withWorld } from "../support/world.ts";
 
 /** Returns the events of one type that a host has reported. */
-function told<T extends HostEvent["type"]>(
+function reported<T extends HostEvent["type"]>(
   place: Place,
   type: T,
 ): Extract<HostEvent, { type: T }>[] {
@@ -39,7 +39,7 @@ describe("a host", () => {
       await world.value(stopped.stop());
       await world.advance(10_000);
       const place = world.place(stopped.id);
-      const senders = told(place, "ignored").map(({ from }) => from);
+      const senders = reported(place, "ignored").map(({ from }) => from);
       assertEquals(new Set(senders).size, senders.length, `${senders}`);
       assert(place.host.status().ignoredCount > 20);
     }));
@@ -62,13 +62,13 @@ describe("a host", () => {
         await lose("no route to host");
         await lose("timed out");
       }
-      assertEquals(told(place, "peer").length, 1);
+      assertEquals(reported(place, "peer").length, 1);
       assertEquals(place.host.status().turnCount, turnCount);
       await lose("refused", true);
-      assertEquals(told(place, "peer").length, 2);
+      assertEquals(reported(place, "peer").length, 2);
       await lose("timed out");
       await lose("refused", true);
-      assertEquals(told(place, "peer").length, 2);
+      assertEquals(reported(place, "peer").length, 2);
     }));
 
   it("reports refused connections at most once a minute per server and code, even if the reasons differ", () =>
@@ -77,7 +77,8 @@ describe("a host", () => {
       const place = world.place(1);
       const refuse = (machine: string, reason: string) =>
         world.network.refuse(place.address, machine, reason);
-      const remotes = () => told(place, "refused").map(({ remote }) => remote);
+      const remotes = () =>
+        reported(place, "refused").map(({ remote }) => remote);
       for (let port = 1; port <= 5_000; port++) {
         refuse(`10.0.0.1:${port}`, `it belongs to deployment ${port}`);
       }
@@ -101,7 +102,8 @@ describe("a host", () => {
       const place = world.place(1);
       const refuse = (machine: string, address: string) =>
         world.network.refuse(place.address, machine, address, address);
-      const reasons = () => told(place, "refused").map(({ reason }) => reason);
+      const reasons = () =>
+        reported(place, "refused").map(({ reason }) => reason);
       for (let count = 0; count < 3; count++) {
         refuse("10.0.0.1:1", "a:1");
         refuse("10.0.0.1:2", "b:1");

@@ -45,7 +45,7 @@ describe("the event handling of a host", () => {
       const framesBefore = world.network.sent.length;
       const proposals = leaders.map((leader) => watch(leader.propose("a")));
       await world.settle();
-      for (const fate of proposals) assertEquals(fate().type, "resolved");
+      for (const state of proposals) assertEquals(state().type, "resolved");
       const writes = world.places.map(({ disk }, position) =>
         disk.writes.length - (before[position] ?? 0)
       );
@@ -101,9 +101,9 @@ describe("the event handling of a host", () => {
       await world.advance(500);
       const before = disk.writes.length;
       disk.hold = true;
-      const fates = [];
+      const states = [];
       for (let count = 0; count < 10; count++) {
-        fates.push(watch(member.propose(`${count}`)));
+        states.push(watch(member.propose(`${count}`)));
         await world.settle();
       }
       assertEquals(disk.writes.length - before, 1);
@@ -111,8 +111,8 @@ describe("the event handling of a host", () => {
       await world.settle();
       assertEquals(disk.writes.length - before, 2);
       assertEquals(
-        fates.map((fate) => fate().type),
-        fates.map(() => "resolved"),
+        states.map((state) => state().type),
+        states.map(() => "resolved"),
       );
     }));
 
@@ -163,7 +163,7 @@ describe("the event handling of a host", () => {
       const before = world.network.sent.length;
       const reads = Array.from({ length: 50 }, () => watch(leader.read(null)));
       await world.settle();
-      for (const fate of reads) assertEquals(fate().type, "resolved");
+      for (const state of reads) assertEquals(state().type, "resolved");
       const rounds = world.network.sent.slice(before)
         .flatMap(({ envelopes }) => envelopes)
         .filter(({ message }) => message.type === "heartbeat");

@@ -7,7 +7,7 @@ import type { GroupOf } from "../../../src/host/raft_group.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { FeedReader } from "../support/feeds.ts";
 import { Journal } from "../support/machines.ts";
-import { fulfilled, isolate, tell } from "../support/outcomes.ts";
+import { codeAndOutcome, fulfilled, isolate } from "../support/outcomes.ts";
 import {
   type GroupSetup,
   type LedGroup,
@@ -264,7 +264,10 @@ describe("the history of the change feed", () => {
           await write(world, leader, [line]);
         }
         assertEquals((await first).value.event, "line0");
-        assertEquals(tell(await world.error(slow.next()))[0], "compacted");
+        assertEquals(
+          codeAndOutcome(await world.error(slow.next()))[0],
+          "compacted",
+        );
       }));
   }
 
@@ -279,7 +282,7 @@ describe("the history of the change feed", () => {
         assertEquals(reader.events, written);
         const late = leader.watch({ after: (last?.index ?? 0) - 50 });
         const next = late[Symbol.asyncIterator]().next();
-        assertEquals(tell(await world.error(next))[0], "compacted");
+        assertEquals(codeAndOutcome(await world.error(next))[0], "compacted");
       }));
   }
 

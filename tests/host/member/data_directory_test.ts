@@ -22,7 +22,7 @@ async function registered(world: World): Promise<{
   readonly follower: TestGroup;
   readonly members: readonly TestGroup[];
 }> {
-  world.network.tellsStorageIds = true;
+  world.network.sendsStorageIds = true;
   const members = await world.group();
   const [leader, follower] = await leaderAndFollower(world, members);
   await world.until(
@@ -91,7 +91,7 @@ describe("the data directory of a member", () => {
 
   it("is recognised as lost even if the options allow the member to create the group again (H80)", () =>
     withWorld(3, async (world) => {
-      world.network.tellsStorageIds = true;
+      world.network.sendsStorageIds = true;
       const alone = { members: [memberAt(1)] };
       const initial = await world.member(1, new Journal(), alone);
       await world.leader([initial]);
@@ -177,7 +177,7 @@ describe("the data directory of a member", () => {
 
   it("is not considered lost if the member has only voted so far (H80)", () =>
     withWorld(3, async (world) => {
-      world.network.tellsStorageIds = true;
+      world.network.sendsStorageIds = true;
       const { leader } = await world.ledGroup({ count: 2 });
       await write(world, leader, lines("a", 10));
       // Member 3 returns without entries after the leader has crashed. Its

@@ -7,11 +7,11 @@ import {
 } from "@std/assert";
 import { hashText } from "../../../src/codec/hash.ts";
 import { isRaftError } from "../../../src/contracts/errors.ts";
-import { type Report, tally } from "../../../src/host/member/opinions.ts";
-import { describeConviction } from "../../../src/host/member/verdict.ts";
+import { type Report, tally } from "../../../src/host/member/tally.ts";
+import { describeDivergence } from "../../../src/host/member/divergence.ts";
 import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
-import { tell } from "../support/outcomes.ts";
+import { codeAndOutcome } from "../support/outcomes.ts";
 import {
   type TestGroup,
   type TestOptions,
@@ -244,9 +244,9 @@ describe("a follower whose machine has its own disk", () => {
     }));
 });
 
-describe("describeConviction()", () => {
+describe("describeDivergence()", () => {
   it("names the members in the same order, whichever has reported first", () => {
-    const message = describeConviction({
+    const message = describeDivergence({
       id: 2,
       from: 1,
       index: 4,
@@ -256,7 +256,7 @@ describe("describeConviction()", () => {
         checksum: 7,
         copiedFrom: [],
       })),
-      result: { type: "decided", checksum: 7, opinions: 2 },
+      result: { type: "decided", checksum: 7, votes: 2 },
     });
     assertStringIncludes(message, "the state of member 1 and 3,");
   });
@@ -269,7 +269,7 @@ describe("tally()", () => {
     ...copiedFrom: number[]
   ): Report => ({ member, checksum, copiedFrom });
   const cases: [string, Report[], number, string][] = [
-    ["waits for a third opinion", [report(1, 7), report(2, 7, 1)], 3, "open"],
+    ["waits for a third vote", [report(1, 7), report(2, 7, 1)], 3, "open"],
     [
       "accepts copies that nobody contradicts",
       [report(1, 7), report(2, 7, 1)],
@@ -283,7 +283,7 @@ describe("tally()", () => {
       "tied",
     ],
     [
-      "lets two opinions outvote one, however many copies it has",
+      "lets two votes outvote one, however many copies it has",
       [
         report(1, 7),
         report(2, 7),
@@ -379,10 +379,10 @@ describe("members that have stopped with different states", () => {
         );
         const read = member.read(null, { consistency: "stale" });
         const error = await world.error(read);
-        assertEquals(tell(error), ["rechecking", undefined]);
+        assertEquals(codeAndOutcome(error), ["rechecking", undefined]);
         assert(isRaftError(error) && error.retryable);
         const write = member.propose("b");
-        assertEquals(tell(await world.error(write)), [
+        assertEquals(codeAndOutcome(await world.error(write)), [
           "rechecking",
           "notAppended",
         ]);
@@ -416,7 +416,7 @@ describe("members that have stopped with different states", () => {
           assertEquals(serving, false);
           assertStringIncludes(reasons.join(), "cannot compare its state");
           const error = await world.error(member.read(null));
-          assertEquals(tell(error), ["diverged", undefined]);
+          assertEquals(codeAndOutcome(error), ["diverged", undefined]);
         }
       }));
   }

@@ -56,7 +56,7 @@ function withTrio(
   });
 }
 
-async function failureOf(
+async function expectFailure(
   world: World,
   call: Promise<unknown>,
 ): Promise<RaftError> {
@@ -103,7 +103,7 @@ describe("a machine with the method fork", () => {
       await world.value(leader.propose("a"));
       const cleared = leader.clearClient("client");
       const late = leader.session("client").propose("b", { sequence: 1 });
-      assertEquals((await failureOf(world, late)).code, "sessionExpired");
+      assertEquals((await expectFailure(world, late)).code, "sessionExpired");
       await world.value(Promise.all([cleared, leader.propose("c")]));
       assertEquals(await world.value(leader.read(null)), ["1:a", "2:c"]);
     }));
@@ -113,7 +113,7 @@ describe("a machine with the method fork", () => {
       const send = () =>
         follower.session("client").propose("new", { sequence: 1 });
       for (const machine of machines) machine.unknown = ["new"];
-      const { code, message, outcome } = await failureOf(world, send());
+      const { code, message, outcome } = await expectFailure(world, send());
       assertEquals(
         [code, outcome, message],
         ["unsupported", "notAppended", "Unknown command new"],
@@ -160,7 +160,7 @@ describe("a machine with the method fork", () => {
           const before = follower.propose("a");
           const failed = follower.propose(request);
           const after = follower.propose("b");
-          const error = await failureOf(world, failed);
+          const error = await expectFailure(world, failed);
           assertEquals([error.code, error.outcome], [code, "notAppended"]);
           await world.value(Promise.all([before, after]));
           assertEquals(await world.value(follower.read(null)), ["1:a", "2:b"]);
@@ -217,7 +217,10 @@ describe("a machine with the method fork", () => {
         assert(third !== undefined);
         const held = watch(fulfilled(leader.proposeAll(["a", "b"])));
         await world.settle();
-        const { code, outcome } = await failureOf(world, third.propose("c"));
+        const { code, outcome } = await expectFailure(
+          world,
+          third.propose("c"),
+        );
         assertEquals([code, outcome], ["overloaded", "notAppended"]);
         world.network.drop = () => false;
         await world.value(held);

@@ -8,7 +8,7 @@ import {
 } from "@std/assert";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { Journal } from "../support/machines.ts";
-import { fulfilled, tell } from "../support/outcomes.ts";
+import { codeAndOutcome, fulfilled } from "../support/outcomes.ts";
 import {
   collectEvents,
   watch,
@@ -37,16 +37,16 @@ describe("a machine that throws", () => {
       const other = await world.member(1, new Journal(), { group: 2 });
       await world.leader([member]);
       await world.leader([other]);
-      const fates = ["a", "throw", "b"].map((line) =>
+      const states = ["a", "throw", "b"].map((line) =>
         watch(member.propose(line))
       );
       await world.settle();
       assertEquals(member.status().stopped?.code, "machineFailed");
       assertEquals(member.pendingCount, 0);
-      for (const fate of fates) {
-        const known = fate();
+      for (const state of states) {
+        const known = state();
         assert(known.type === "rejected");
-        assertEquals(tell(known.error)[0], "machineFailed");
+        assertEquals(codeAndOutcome(known.error)[0], "machineFailed");
       }
       assertEquals((await world.value(other.propose("on"))).result, 1);
       const told = world.place(1).events.filter(({ type }) =>

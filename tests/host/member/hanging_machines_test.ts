@@ -6,7 +6,7 @@ import type {
   SnapshotSource,
 } from "../../../src/contracts/state_machine.ts";
 import { Journal } from "../support/machines.ts";
-import { tell } from "../support/outcomes.ts";
+import { codeAndOutcome } from "../support/outcomes.ts";
 import {
   type GroupSetup,
   type LedGroup,
@@ -136,7 +136,7 @@ describe("a leader whose apply() never returns (H20)", () => {
         leader.snapshot(wait),
       ].map(watch<unknown>);
       for (const call of calls) {
-        assertEquals(tell(await world.error(call))[0], "timeout");
+        assertEquals(codeAndOutcome(await world.error(call))[0], "timeout");
       }
       assertEquals(leader.explain().serving, false);
       assertMatch(
@@ -171,7 +171,7 @@ describe("a leader whose apply() never returns (H20)", () => {
       const { leader, machineOf, world } = scene;
       const next = await hangLeader(scene);
       const refusal = await world.error(next.transferLeadership(leader.id));
-      assertEquals(tell(refusal)[0], "unreachable");
+      assertEquals(codeAndOutcome(refusal)[0], "unreachable");
       machineOf(leader).hanging = null;
       machineOf(leader).recover();
       await world.advance(100);
@@ -208,7 +208,7 @@ describe("a group whose apply() hangs on all members", () => {
         for (const consistency of ["linearizable", "stale"] as const) {
           const read = member.read(null, { ...wait, consistency });
           const error = await world.error(read);
-          assertEquals(tell(error)[0], "timeout");
+          assertEquals(codeAndOutcome(error)[0], "timeout");
           assertMatch(String(error), hang);
         }
       }
@@ -264,7 +264,7 @@ describe("a machine that hangs in another method", () => {
     withMachines(3, async ({ leader, machineOf, world }) => {
       machineOf(leader).hanging = "query";
       const error = await world.error(leader.read(null, { timeoutMs: 500 }));
-      assertEquals(tell(error)[0], "timeout");
+      assertEquals(codeAndOutcome(error)[0], "timeout");
       await write(world, leader, ["a"]);
       await world.value(world.place(leader.id).host.stop());
     }));
@@ -273,7 +273,7 @@ describe("a machine that hangs in another method", () => {
     withMachines(3, async ({ leader, machineOf, world }) => {
       machineOf(leader).hanging = "snapshot";
       const error = await world.error(leader.snapshot({ timeoutMs: 500 }));
-      assertEquals(tell(error)[0], "timeout");
+      assertEquals(codeAndOutcome(error)[0], "timeout");
       await write(world, leader, ["a"]);
       await world.value(world.place(leader.id).host.stop());
     }));

@@ -7,7 +7,7 @@ import { HostView } from "../../../src/admin/host_view.ts";
 import { adminApp } from "../../../src/admin/mod.ts";
 import { call, TOKEN } from "../../admin/cluster.ts";
 import { Journal } from "../support/machines.ts";
-import { tell } from "../support/outcomes.ts";
+import { codeAndOutcome } from "../support/outcomes.ts";
 import {
   addressOf,
   followerOf,
@@ -88,7 +88,7 @@ describe("A group whose transport has `idleMs` (H107)", () => {
             // From now on, each election timeout is the longest possible.
             world.clock.random = () => 0.99;
             world.network.sent.length = 0;
-            const fate = watch(survivor.propose("b"));
+            const state = watch(survivor.propose("b"));
             await world.advance(2 * TICK_MS);
             if (dial !== "hangs") {
               reportLoss(world, survivor.id, id, {
@@ -100,7 +100,7 @@ describe("A group whose transport has `idleMs` (H107)", () => {
               await world.restart(3, undefined, WITNESS);
             }
             await world.advance(23 * TICK_MS);
-            assertEquals(fate().type, "resolved");
+            assertEquals(state().type, "resolved");
           }));
       }
     }
@@ -132,7 +132,7 @@ describe("A group whose transport has `idleMs` (H107)", () => {
       const error = await world.error(
         follower.propose("b", { timeoutMs: 3_000 }),
       );
-      assertEquals(tell(error)[1], "notAppended");
+      assertEquals(codeAndOutcome(error)[1], "notAppended");
     }));
 
   it("keeps the servers connected while whileLeading() waits, but not the witness", () =>

@@ -43,7 +43,7 @@ describe("a member that has lost acknowledged entries", () => {
       const [leader, follower] = await leaderAndFollower(world, members);
       await write(world, leader, lines("a", 10));
       const id = follower.id;
-      world.network.tellsStorageIds = true;
+      world.network.sendsStorageIds = true;
       const again = await world.replaceDisk(id);
       await world.until(
         "the member has a leader",
@@ -59,14 +59,14 @@ describe("a member that has lost acknowledged entries", () => {
     withWorld(3, async (world) => {
       const { members, leader, follower } = await world.ledGroup();
       world.network.isolate(world.place(leader.id).address);
-      const fates = lines("lost", 5).map((line) =>
+      const states = lines("lost", 5).map((line) =>
         leader.propose(line).catch(() => null)
       );
       const others = members.filter((member) => member !== leader);
       await write(world, await world.leader(others), lines("kept", 5));
       world.network.heal();
       await world.leader(members);
-      await world.value(Promise.all(fates));
+      await world.value(Promise.all(states));
       await world.advance(3_000);
       for (const member of members) {
         assertEquals(member.status().stopped, null);

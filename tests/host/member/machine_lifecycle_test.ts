@@ -8,7 +8,7 @@ import type {
 } from "../../../src/contracts/state_machine.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { Journal } from "../support/machines.ts";
-import { tell } from "../support/outcomes.ts";
+import { codeAndOutcome } from "../support/outcomes.ts";
 import { watch, withWorld, write } from "../support/world.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
@@ -133,7 +133,10 @@ describe("a start that fails", () => {
       const { address, host } = world.place(1);
       const members = [{ id: 1, address }];
       const start = host.startGroup({ group: 1, id: 1, members, machine });
-      assertEquals(tell(await world.error(start))[0], "machineFailed");
+      assertEquals(
+        codeAndOutcome(await world.error(start))[0],
+        "machineFailed",
+      );
       assertEquals([machine.calls, host.groups()], [[], []]);
     }));
 
@@ -145,7 +148,10 @@ describe("a start that fails", () => {
       const { address, host } = world.place(1);
       const members = [{ id: 1, address }];
       const start = host.startGroup({ group: 1, id: 1, members, machine });
-      assertEquals(tell(await world.error(start))[0], "identityMismatch");
+      assertEquals(
+        codeAndOutcome(await world.error(start))[0],
+        "identityMismatch",
+      );
       assertEquals(machine.calls, ["open", "close"]);
     }));
 
@@ -181,7 +187,10 @@ describe("a stop", () => {
         const place = world.place(1);
         const stop = watch(place.host.stop());
         await world.advance(10_000);
-        assertEquals(tell(await world.error(stop))[0], "machineFailed");
+        assertEquals(
+          codeAndOutcome(await world.error(stop))[0],
+          "machineFailed",
+        );
         place.host = await world.startHost(place.address, place.disk, []);
         await world.leader([await world.member(1)]);
       });

@@ -7,7 +7,7 @@ import { addressOf, type Place, watch, withWorld } from "../support/world.ts";
 import { Journal } from "../support/machines.ts";
 
 /** Returns the events of one type that a host has reported. */
-function told<T extends HostEvent["type"]>(
+function reported<T extends HostEvent["type"]>(
   place: Place,
   type: T,
 ): Extract<HostEvent, { type: T }>[] {
@@ -89,7 +89,9 @@ describe("messages that a member must not accept (H131)", () => {
         assertEquals(member.status().term, 0);
         const place = world.place(1);
         assertEquals(
-          told(place, "ignored").map((event) => [event.address, event.reason]),
+          reported(place, "ignored").map((
+            event,
+          ) => [event.address, event.reason]),
           [[address, reason]],
         );
         assertEquals(place.host.status().ignoredCount, 1);

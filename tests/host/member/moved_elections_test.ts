@@ -57,7 +57,7 @@ function newAddress(id: MemberId): string {
  * Returns the log of the group: two entries, then the new addresses of the
  * moved members, then one more entry.
  */
-function logOf(moved: readonly MemberId[]): Entry[] {
+function buildLog(moved: readonly MemberId[]): Entry[] {
   const moves = moved.map((id, at): Entry => ({
     type: "confChange",
     term: 2,
@@ -93,7 +93,7 @@ async function store(
     ? [1, 2, 3, 4, 5, 6].map((index) =>
       ({ type: "noop", term: 1, index }) as const
     )
-    : logOf(moved).slice(0, last);
+    : buildLog(moved).slice(0, last);
   const disk = world.disk(id);
   const storage = disk.storage();
   await storage.open({ deployment: "tests" });
@@ -125,7 +125,7 @@ async function start(
 /** Runs a test in a world with three hosts that are down. */
 function withDisks(test: (world: World) => Promise<void>): Promise<void> {
   return withWorld(3, async (world) => {
-    world.network.tellsStorageIds = true;
+    world.network.sendsStorageIds = true;
     for (const id of [1, 2, 3]) await world.crash(id);
     await test(world);
   });
@@ -150,7 +150,7 @@ function elect(situation: Situation): Promise<void> {
  * index on the disk either includes all committed entries in the log, or ends
  * before the first new address.
  */
-function statesOf(moved: readonly MemberId[], term: Term): Stored[] {
+function diskStates(moved: readonly MemberId[], term: Term): Stored[] {
   const states: Stored[] = [{ last: "outdated", commit: 1, term }];
   const before = FIRST_MOVE - 1;
   const committed = before + moved.length;
@@ -176,8 +176,8 @@ function situations(
   terms: readonly [Term, Term],
 ): Situation[] {
   const committed = FIRST_MOVE + moved.length - 1;
-  return statesOf(moved, terms[0]).flatMap((one) =>
-    statesOf(moved, terms[1]).flatMap((two) => {
+  return diskStates(moved, terms[0]).flatMap((one) =>
+    diskStates(moved, terms[1]).flatMap((two) => {
       const longest = Math.max(sharedBy(one), sharedBy(two));
       const mayLead = witness !== 1 && sharedBy(one) === longest ||
         sharedBy(two) === longest;

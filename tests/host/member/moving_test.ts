@@ -22,7 +22,7 @@ function newAddress(id: number): string {
   return `new-${id}:1`;
 }
 
-function placesOf(
+function toMembers(
   ids: readonly number[],
   address: (id: number) => string,
 ): MemberAddress[] {
@@ -37,8 +37,8 @@ async function bootstrap(
   world: World,
   ids: readonly number[] = [1, 2, 3],
 ): Promise<TestGroup[]> {
-  world.network.tellsStorageIds = true;
-  const members = placesOf(ids, addressOf);
+  world.network.sendsStorageIds = true;
+  const members = toMembers(ids, addressOf);
   const groups: TestGroup[] = [];
   for (const id of ids) {
     groups.push(await world.member(id, new Journal(), { members }));
@@ -81,7 +81,7 @@ async function untilAllKnow(
 }
 
 describe("a cluster that is stopped and gets new addresses for all members", () => {
-  const moved = placesOf([1, 2, 3], newAddress);
+  const moved = toMembers([1, 2, 3], newAddress);
   const addresses = moved.map(({ address }) => address);
 
   it("continues with its data if every member is started with `moved` (H88)", () =>
@@ -103,7 +103,7 @@ describe("a cluster that is stopped and gets new addresses for all members", () 
       // Now each member knows its new address and does not need `moved`.
       for (const id of [1, 2, 3]) await world.crash(id);
       const again: TestGroup[] = [];
-      const group = { members: placesOf([1, 2, 3], addressOf) };
+      const group = { members: toMembers([1, 2, 3], addressOf) };
       for (const id of [1, 2, 3]) {
         // Without `moved`, the host ignores `address` and uses the stored one.
         const address = id === 1 ? undefined : addressOf(id);
@@ -152,7 +152,7 @@ describe("a cluster that is stopped and gets new addresses for all members", () 
       const one = await startAt(world, 1, newAddress(1), options);
       const two = await startAt(world, 2, "newer-2:1", {
         host: MOVED,
-        group: { members: placesOf([1, 2, 3], (id) => newest[id - 1] ?? "") },
+        group: { members: toMembers([1, 2, 3], (id) => newest[id - 1] ?? "") },
       });
       await write(world, await world.leader([one, two]), ["c"]);
       await untilAllKnow(world, [one, two], newest);
@@ -163,7 +163,7 @@ describe("a cluster that is stopped and gets new addresses for all members", () 
       await bootstrap(world, [1, 2]);
       for (const id of [1, 2]) await world.crash(id);
       const places = [addressOf(1), newAddress(2)];
-      const given = placesOf([1, 2], (id) => places[id - 1] ?? "");
+      const given = toMembers([1, 2], (id) => places[id - 1] ?? "");
       const options = { host: MOVED, group: { members: given } };
       const one = await startAt(world, 1, addressOf(1), options);
       const two = await startAt(world, 2, newAddress(2), options);
@@ -178,7 +178,7 @@ describe("a cluster that is stopped and gets new addresses for all members", () 
       await bootstrap(world);
       for (const id of [1, 2, 3]) await world.crash(id);
       const next = (id: number) => addressOf(id % 3 + 1);
-      const swapped = placesOf([1, 2, 3], next);
+      const swapped = toMembers([1, 2, 3], next);
       const members: TestGroup[] = [];
       for (const id of [1, 2, 3]) {
         const options = { host: MOVED, group: { members: swapped } };
@@ -195,7 +195,7 @@ describe("a moved host with several groups", () => {
       const first = await world.member(1);
       await world.member(1, new Journal(), { group: 2 });
       await world.leader([first]);
-      const update = placesOf([1], newAddress);
+      const update = toMembers([1], newAddress);
       await world.value(first.changeMembership({ update }));
       await world.crash(1);
       const again = await startAt(world, 1, newAddress(1));
@@ -213,7 +213,7 @@ describe("a moved host with several groups", () => {
 describe("a move that mixes up the data directories of two clusters", () => {
   it("does not combine members of both clusters into one (H87)", () =>
     withWorld(6, async (world) => {
-      world.network.tellsStorageIds = true;
+      world.network.sendsStorageIds = true;
       /** Creates a cluster with the members 1 to 3 on three hosts. */
       const found = async (hosts: readonly number[], text: string) => {
         const members = hosts.map((host, at) => ({
@@ -267,7 +267,7 @@ describe("a member that has moved", () => {
     members: readonly TestGroup[],
   ): Promise<TestGroup> {
     const leader = await world.leader(members);
-    const update = placesOf([1], newAddress);
+    const update = toMembers([1], newAddress);
     await world.value(leader.changeMembership({ update }));
     await world.until(
       "all members know the new address",
@@ -329,7 +329,7 @@ describe("a member that has moved", () => {
         envelopes.some(({ message }) =>
           "commitIndex" in message && message.commitIndex > lastIndex
         );
-      const update = placesOf([3], newAddress);
+      const update = toMembers([3], newAddress);
       await world.value(one.changeMembership({ update }));
       // Without member 3, member 2 cannot become leader while member 1 stops.
       await world.crash(3);
@@ -394,7 +394,7 @@ describe("a member that has moved", () => {
       const one = await move(world, await bootstrap(world));
       const group = { join: true, members: [] };
       const joined = await world.member(4, new Journal(), group);
-      const add = placesOf([4], addressOf);
+      const add = toMembers([4], addressOf);
       await world.value(one.changeMembership({ add }));
       await world.until("the new member is ready", () => joined.status().ready);
       assertEquals(addressesIn(joined)[0], newAddress(1));
@@ -405,7 +405,7 @@ describe("a member that has moved", () => {
       const members = await bootstrap(world);
       const leader = await world.leader(members);
       const { id } = leader;
-      const update = placesOf([id], newAddress);
+      const update = toMembers([id], newAddress);
       await world.value(leader.changeMembership({ update }));
       await write(world, leader, ["b"]);
       assertEquals(leader.status().role, "leader");
@@ -421,7 +421,7 @@ describe("a member that has moved", () => {
       const members = await bootstrap(world);
       const one = await world.leader(members);
       const { id } = one;
-      const update = placesOf([id], newAddress);
+      const update = toMembers([id], newAddress);
       await world.value(one.changeMembership({ update }));
       await write(world, one, ["b"]);
       await world.value(one.transferLeadership(id % 3 + 1));
@@ -547,7 +547,7 @@ describe("a new member at the address of a removed one", () => {
     withWorld(4, async (world) => {
       const nine = await replaceFirst(world, await bootstrap(world));
       const joined = await world.member(4, new Journal(), joining);
-      const add = placesOf([4], addressOf);
+      const add = toMembers([4], addressOf);
       await world.value(nine.changeMembership({ add }));
       await world.until("the new member is ready", () => joined.status().ready);
     }));

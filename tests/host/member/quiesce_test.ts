@@ -48,7 +48,7 @@ async function assertSilent(world: World): Promise<void> {
 }
 
 /** Tells the member `to` that no process listens at the address of `gone`. */
-function tellGone(world: World, gone: TestGroup, to: TestGroup): void {
+function reportGone(world: World, gone: TestGroup, to: TestGroup): void {
   const [at, address] = [addressOf(to.id), addressOf(gone.id)];
   world.network.peerState(at, address, GONE);
 }
@@ -115,7 +115,7 @@ describe("a quiesced group", () => {
       const { leader, members } = await quiescedGroup(world);
       await world.value(world.place(leader.id).host.stop());
       const others = members.filter((member) => member !== leader);
-      for (const other of others) tellGone(world, leader, other);
+      for (const other of others) reportGone(world, leader, other);
       await world.leader(others);
     }));
 
@@ -315,7 +315,7 @@ describe("a leader whose process is reported as ended", () => {
     withGroup(3, async ({ world, members, leader }) => {
       const others = members.filter((member) => member !== leader);
       world.network.isolate(addressOf(leader.id));
-      for (const other of others) tellGone(world, leader, other);
+      for (const other of others) reportGone(world, leader, other);
       await world.advance(2 * TICK_MS);
       const roles = others.map((member) => member.status().role);
       assert(roles.includes("leader"));
@@ -325,7 +325,7 @@ describe("a leader whose process is reported as ended", () => {
     withGroup(3, async ({ world, leader, follower }) => {
       const { term } = leader.status();
       for (let times = 0; times < 5; times++) {
-        tellGone(world, leader, follower);
+        reportGone(world, leader, follower);
         await world.advance(3 * TICK_MS);
       }
       assertEquals(leader.status().role, "leader");

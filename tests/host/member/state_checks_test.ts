@@ -7,7 +7,7 @@ import {
 } from "@std/assert";
 import { StateChecks } from "../../../src/host/member/state_checks.ts";
 import { Journal } from "../support/machines.ts";
-import { leaderAndFollower, tell } from "../support/outcomes.ts";
+import { codeAndOutcome, leaderAndFollower } from "../support/outcomes.ts";
 import { type TestGroup, withWorld, type World } from "../support/world.ts";
 import { Calls } from "../../../src/host/calls/calls.ts";
 import { memberContext } from "../support/member_context.ts";
@@ -110,10 +110,19 @@ describe("members that compare their states", () => {
         leader.read(null, { consistency: "stale", timeoutMs: 60_000 });
       // The query hangs, so the first read is still pending when the check
       // fails.
-      assertEquals(tell(await world.error(read())), ["stopped", undefined]);
-      assertEquals(tell(await world.error(read())), ["stopped", undefined]);
+      assertEquals(codeAndOutcome(await world.error(read())), [
+        "stopped",
+        undefined,
+      ]);
+      assertEquals(codeAndOutcome(await world.error(read())), [
+        "stopped",
+        undefined,
+      ]);
       const write = leader.propose("b");
-      assertEquals(tell(await world.error(write)), ["stopped", "notAppended"]);
+      assertEquals(codeAndOutcome(await world.error(write)), [
+        "stopped",
+        "notAppended",
+      ]);
       assertEquals(leader.status().stopped, null);
     }));
 

@@ -12,7 +12,7 @@ import type {
   MachineVersions,
 } from "../../../src/contracts/state_machine.ts";
 import type { Message } from "../../../src/core/message.ts";
-import { PATIENCE_TIMEOUTS } from "../../../src/host/context/upgrades.ts";
+import { HANDOVER_TIMEOUTS } from "../../../src/host/context/upgrades.ts";
 import { FOUND, LOST } from "../support/fake_network.ts";
 import { Journal } from "../support/machines.ts";
 import { isolate } from "../support/outcomes.ts";
@@ -243,9 +243,9 @@ describe("a leader whose release is newer than the state", () => {
     withFleet([1, 2, 2], async (fleet, world) => {
       fleet.drop(({ to, type }) => to === 1 && type === "timeoutNow");
       await fleet.handTo(2);
-      await world.advance(PATIENCE_TIMEOUTS / 2 * ELECTION_MS);
+      await world.advance(HANDOVER_TIMEOUTS / 2 * ELECTION_MS);
       await world.value(fleet.at(3).stop());
-      await world.advance(PATIENCE_TIMEOUTS * ELECTION_MS);
+      await world.advance(HANDOVER_TIMEOUTS * ELECTION_MS);
       assertEquals(fleet.stored, [1, 1]);
       await fleet.run(3, 2);
       await fleet.raisedTo(2);
@@ -253,7 +253,7 @@ describe("a leader whose release is newer than the state", () => {
 
   it("keeps handing over, however often it is made leader", () =>
     withFleet([1, 2, 2], async (fleet, world) => {
-      for (let count = 0; count <= PATIENCE_TIMEOUTS; count++) {
+      for (let count = 0; count <= HANDOVER_TIMEOUTS; count++) {
         await fleet.handTo(2);
         await fleet.ledBy(1);
         await world.leader(fleet.members);

@@ -13,7 +13,7 @@ import {
   type World,
   write,
 } from "../support/world.ts";
-import { tell } from "../support/outcomes.ts";
+import { codeAndOutcome } from "../support/outcomes.ts";
 
 /** A journal that counts its commands, restores and snapshots. */
 class Watched extends Journal {
@@ -112,7 +112,7 @@ describe("a witness (thesis §11.7.2)", () => {
     withWorld(3, async (world) => {
       const { leader, witness } = await withWitness(world);
       assertEquals(
-        tell(await world.error(leader.transferLeadership(3)))[0],
+        codeAndOutcome(await world.error(leader.transferLeadership(3)))[0],
         "notMember",
       );
       await world.crash(1);
@@ -130,10 +130,10 @@ describe("a witness (thesis §11.7.2)", () => {
       );
       for (const consistency of ["linearizable", "lease", "stale"] as const) {
         const error = await world.error(witness.read(null, { consistency }));
-        assertEquals(tell(error), ["unsupported", undefined]);
+        assertEquals(codeAndOutcome(error), ["unsupported", undefined]);
       }
       assertEquals(
-        tell(await world.error(witness.propose("x"))),
+        codeAndOutcome(await world.error(witness.propose("x"))),
         ["unsupported", "notAppended"],
       );
     }));
@@ -163,7 +163,7 @@ describe("a witness (thesis §11.7.2)", () => {
       const error = await world.error(
         witness.read(null, { consistency: "stale" }),
       );
-      assertEquals(tell(error), ["unsupported", undefined]);
+      assertEquals(codeAndOutcome(error), ["unsupported", undefined]);
       await world.value(witness.snapshot());
       assertEquals(machine.given, 0);
       world.network.drop = () => false;
@@ -215,7 +215,7 @@ describe("a witness (thesis §11.7.2)", () => {
       const role = "witness" as const;
       const add = [{ id: 4, address: addressOf(4), role }];
       assertEquals(
-        tell(
+        codeAndOutcome(
           await world.error(
             leader.changeMembership({
               add,

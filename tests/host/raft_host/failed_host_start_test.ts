@@ -41,9 +41,9 @@ describe("RaftHost.start()", () => {
       clock: new ManualClock(),
     }));
     await runUntil(new ManualClock(), () => starting().type !== "pending");
-    const fate = starting();
-    assert(fate.type === "rejected");
-    assertEquals(code(fate.error), "unreachable");
+    const state = starting();
+    assert(state.type === "rejected");
+    assertEquals(code(state.error), "unreachable");
     assertEquals(disk.closed, true);
   });
 });

@@ -21,7 +21,7 @@ async function alone(world: World, id = 1): Promise<TestGroup> {
   return await world.member(1, new Journal(), { id, members });
 }
 
-async function codeOf(
+async function rejectionCode(
   world: World,
   promise: Promise<unknown>,
 ): Promise<string> {
@@ -203,8 +203,11 @@ describe("a stopped group", () => {
       await world.value(member.stop());
       await world.error(proposal);
       const { host } = world.place(1);
-      assertEquals(await codeOf(world, alone(world)), "unsupported");
-      assertEquals(await codeOf(world, host.destroyGroup(1)), "unsupported");
+      assertEquals(await rejectionCode(world, alone(world)), "unsupported");
+      assertEquals(
+        await rejectionCode(world, host.destroyGroup(1)),
+        "unsupported",
+      );
       machine.pass();
       await world.settle();
       const again = await alone(world);
@@ -215,7 +218,7 @@ describe("a stopped group", () => {
   it("cannot be started twice without a stop in between", () =>
     withWorld(1, async (world) => {
       await alone(world);
-      assertEquals(await codeOf(world, alone(world)), "unsupported");
+      assertEquals(await rejectionCode(world, alone(world)), "unsupported");
     }));
 });
 
@@ -242,7 +245,7 @@ describe("RaftHost.stop()", () => {
         await restore(chunks);
         events.push("ends");
       };
-      const starting = codeOf(
+      const starting = rejectionCode(
         world,
         world.member(1, machine, { members: [memberAt(1)] }),
       );
@@ -260,7 +263,7 @@ describe("RaftHost.stop()", () => {
     withWorld(1, async (world) => {
       const place = world.place(1);
       place.disk.hold = true;
-      const starting = codeOf(world, alone(world));
+      const starting = rejectionCode(world, alone(world));
       await world.settle();
       const stopped = place.host.stop();
       place.disk.release();
@@ -293,10 +296,13 @@ describe("RaftHost.destroyGroup()", () => {
       const place = world.place(id);
       await world.value(members[id - 1]?.stop() ?? Promise.reject());
       await world.value(place.host.destroyGroup(1));
-      assertEquals(await codeOf(world, world.member(id)), "removedMember");
+      assertEquals(
+        await rejectionCode(world, world.member(id)),
+        "removedMember",
+      );
       // The member cannot start after a restart of the process either.
       const again = world.restart(id);
-      assertEquals(await codeOf(world, again), "removedMember");
+      assertEquals(await rejectionCode(world, again), "removedMember");
       // The same host can run a new member with another id.
       await world.value(leader.changeMembership({ remove: [id] }));
       const other = await world.member(id, new Journal(), {
@@ -326,7 +332,7 @@ describe("RaftHost.destroyGroup()", () => {
       place.disk.keepsGroups = false;
       await world.restartHost(1);
       assertEquals(await groups(), [TOMBSTONE_GROUP]);
-      assertEquals(await codeOf(world, alone(world)), "removedMember");
+      assertEquals(await rejectionCode(world, alone(world)), "removedMember");
       await world.value(place.host.destroyGroup(1, { wholeGroup: true }));
       await alone(world);
     }));
@@ -335,7 +341,10 @@ describe("RaftHost.destroyGroup()", () => {
     withWorld(1, async (world) => {
       const { host } = world.place(1);
       const group = await alone(world);
-      assertEquals(await codeOf(world, host.destroyGroup(1)), "unsupported");
+      assertEquals(
+        await rejectionCode(world, host.destroyGroup(1)),
+        "unsupported",
+      );
       await world.leader([group]);
       await world.value(group.propose("a"));
       for (const number of [0, 1.5, TOMBSTONE_GROUP]) {

@@ -13,11 +13,11 @@ import {
   type World,
   write,
 } from "../support/world.ts";
-import { isolate, lose, tell } from "../support/outcomes.ts";
+import { codeAndOutcome, isolate, lose } from "../support/outcomes.ts";
 import type { GroupBackup } from "../../../src/host/snapshots/backup.ts";
 
 /** Returns the lines of the journal in a backup. */
-async function linesOf(backup: GroupBackup): Promise<readonly string[]> {
+async function readLines(backup: GroupBackup): Promise<readonly string[]> {
   const reader = await BackupReader.open(backup.chunks());
   assertEquals(reader.manifest, backup.manifest);
   const frames = new SnapshotFrameReader(reader.chunks());
@@ -31,7 +31,7 @@ async function linesOf(backup: GroupBackup): Promise<readonly string[]> {
 
 /** Reads a backup while the clock runs. */
 function read(world: World, backup: GroupBackup): Promise<readonly string[]> {
-  return world.value(linesOf(backup));
+  return world.value(readLines(backup));
 }
 
 /** A journal that counts how often its snapshots are released. */
@@ -58,7 +58,7 @@ describe("group.backup()", () => {
       });
       for (const consistency of ["linearizable", "stale"] as const) {
         const error = await world.error(joining.backup({ consistency }));
-        assertEquals(tell(error)[0], "notMember");
+        assertEquals(codeAndOutcome(error)[0], "notMember");
       }
     }));
 
@@ -124,7 +124,7 @@ describe("group.backup()", () => {
       isolate(world, leader);
       await world.advance(3_000);
       const error = await world.error(leader.backup({ timeoutMs: 500 }));
-      assertEquals(tell(error), ["noLeader", undefined]);
+      assertEquals(codeAndOutcome(error), ["noLeader", undefined]);
       const backup = await world.value(leader.backup({ consistency: "stale" }));
       assertEquals(await read(world, backup), ["a"]);
     }));
@@ -143,7 +143,7 @@ describe("group.backup()", () => {
       const late = await world.error(
         member.backup({ ...stale, timeoutMs: 200 }),
       );
-      assertEquals(tell(late), ["timeout", undefined]);
+      assertEquals(codeAndOutcome(late), ["timeout", undefined]);
       const orphan = watch(member.backup(stale));
       await world.settle();
       const stopping = watch(member.stop());
@@ -153,7 +153,7 @@ describe("group.backup()", () => {
       await world.outcome(proposal);
       assertEquals(member.pendingCount, 0);
       const after = await world.error(member.backup());
-      assertEquals(tell(after), ["stopped", undefined]);
+      assertEquals(codeAndOutcome(after), ["stopped", undefined]);
     }));
 
   it("releases the captured state exactly once, whether the caller reads all of it, a part or nothing", () =>

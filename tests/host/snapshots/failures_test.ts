@@ -12,7 +12,7 @@ import {
 import { RaftError } from "../../../src/contracts/errors.ts";
 import type { SnapshotSource } from "../../../src/contracts/state_machine.ts";
 import type { GroupEvent } from "../../../src/contracts/status.ts";
-import { caughtUp, Mortal } from "../support/behind.ts";
+import { caughtUp, DelayedJournal } from "../support/behind.ts";
 import { Journal } from "../support/machines.ts";
 import {
   collectEvents,
@@ -22,7 +22,7 @@ import {
   withWorld,
   write,
 } from "../support/world.ts";
-import { isolate, tell } from "../support/outcomes.ts";
+import { codeAndOutcome, isolate } from "../support/outcomes.ts";
 import { assertMentions } from "../../support/messages.ts";
 
 type Step = "snapshot" | "chunks" | "restore";
@@ -217,7 +217,7 @@ for (const step of ["snapshot", "chunks"] as const) {
         const backup = await world.value(member.backup());
         machine.failsAt = step;
         assertEquals(
-          tell(await world.error(member.snapshot()))[0],
+          codeAndOutcome(await world.error(member.snapshot()))[0],
           "machineFailed",
         );
         machine.failsAt = null;
@@ -350,7 +350,7 @@ describe("a snapshot that hangs", () => {
 describe("a machine whose restore() never ends", () => {
   it("does not prevent its host from stopping", () =>
     withWorld(3, async (world) => {
-      const machines = [1, 2, 3].map(() => new Mortal());
+      const machines = [1, 2, 3].map(() => new DelayedJournal());
       const { leader, follower } = await world.ledGroup({
         ...NOTHING_TRAILS,
         machines,

@@ -13,7 +13,7 @@ import {
   type World,
   write,
 } from "../support/world.ts";
-import { isolate, tell } from "../support/outcomes.ts";
+import { codeAndOutcome, isolate } from "../support/outcomes.ts";
 
 const FOURTH = { id: 4, address: "host-4:1" };
 
@@ -177,7 +177,7 @@ describe("a follower that is behind the leader's log", () => {
     withWorld(3, async (world) => {
       const { members, leader: old } = await world.ledGroup(NOTHING_TRAILS);
       isolate(world, old);
-      const fates = lines("lost", 3).map((line) => watch(old.propose(line)));
+      const states = lines("lost", 3).map((line) => watch(old.propose(line)));
       await world.settle();
       const others = members.filter((member) => member !== old);
       const leader = await world.leader(others);
@@ -185,10 +185,10 @@ describe("a follower that is behind the leader's log", () => {
       await world.value(leader.snapshot());
       world.network.heal();
       await caughtUp(world, leader, old);
-      for (const fate of fates) {
-        const settled = fate();
+      for (const state of states) {
+        const settled = state();
         assert(settled.type === "rejected");
-        assertEquals(tell(settled.error)[1], "unknown");
+        assertEquals(codeAndOutcome(settled.error)[1], "unknown");
       }
       assertEquals(old.pendingCount, 0);
       assertEquals(await held(world, old), lines("a", 20));
@@ -205,7 +205,7 @@ describe("a snapshot transfer", () => {
         chunkCount > 1 && bulk.transfers.length < 3;
       world.network.heal();
       await caughtUp(world, leader, follower);
-      assertEquals(bulk.transfers.map(({ fate }) => fate), [
+      assertEquals(bulk.transfers.map(({ state }) => state), [
         "failed",
         "failed",
         "taken",
@@ -286,12 +286,12 @@ describe("a snapshot transfer", () => {
         "the next leader is sending its snapshot",
         () => bulk.running.some(({ from }) => from.includes(`${other.id}`)),
       );
-      assertEquals(bulk.transfers[0]?.fate, "failed");
+      assertEquals(bulk.transfers[0]?.state, "failed");
       bulk.release();
       await write(world, other, ["b"]);
       await caughtUp(world, other, follower);
       assertEquals(await held(world, follower), [...written, "b"]);
-      assertEquals(bulk.transfers.at(-1)?.fate, "taken");
+      assertEquals(bulk.transfers.at(-1)?.state, "taken");
     }));
 
   it("does not prevent its sender from stopping", () =>

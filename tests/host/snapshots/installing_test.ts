@@ -3,8 +3,8 @@ import { assert, assertEquals } from "@std/assert";
 import {
   behind,
   caughtUp,
+  DelayedJournal,
   holdAt,
-  Mortal,
   type Scene,
   storedIndex,
   transfers,
@@ -41,7 +41,7 @@ describe("a member that receives a snapshot", () => {
 
   it("restores it only once, even if the leader times out meanwhile", () =>
     withWorld(3, async (world) => {
-      const machines = [1, 2, 3].map(() => new Mortal());
+      const machines = [1, 2, 3].map(() => new DelayedJournal());
       const { follower, leader, written } = await behind(world, machines);
       const machine = machines[follower.id - 1];
       assert(machine !== undefined);
@@ -69,7 +69,9 @@ describe("a member that receives a snapshot", () => {
       const slow = new SlowJournal();
       const members: TestGroup[] = [];
       for (const id of [1, 2]) {
-        members.push(await world.member(id, new Mortal(), NOTHING_TRAILS));
+        members.push(
+          await world.member(id, new DelayedJournal(), NOTHING_TRAILS),
+        );
       }
       const follower = await world.member(3, slow, NOTHING_TRAILS);
       const leader = await world.leader(members);
@@ -87,7 +89,7 @@ describe("a member that receives a snapshot", () => {
       world.network.heal();
       const [transfer] = await transfers(world);
       await world.advance(500);
-      assertEquals([transfer?.fate, slow.lines], ["running", []]);
+      assertEquals([transfer?.state, slow.lines], ["running", []]);
       slow.pass();
       await world.until(
         "the snapshot is restored",
@@ -109,7 +111,7 @@ describe("a member that receives a snapshot", () => {
       const scene = await behind(world);
       const { leader, follower } = scene;
       const index = leader.status().snapshotIndex;
-      const slow = new Mortal();
+      const slow = new DelayedJournal();
       let pass = () => {};
       let isRestoring = false;
       slow.onRestore = () => {
@@ -175,7 +177,7 @@ describe("a member that crashes while it receives a snapshot", () => {
         await world.crash(follower.id);
         assertEquals(await storedIndex(world, follower), 0);
         world.network.bulk.release();
-        const machine = new Mortal();
+        const machine = new DelayedJournal();
         const again = await world.restart(
           follower.id,
           machine,
@@ -184,7 +186,7 @@ describe("a member that crashes while it receives a snapshot", () => {
         assertEquals(again.status().snapshotIndex, 0);
         await caughtUp(world, leader, again);
         assertEquals(machine.lines, written);
-        assertEquals(world.network.bulk.transfers.at(-1)?.fate, "taken");
+        assertEquals(world.network.bulk.transfers.at(-1)?.state, "taken");
       }));
   }
 
@@ -192,7 +194,7 @@ describe("a member that crashes while it receives a snapshot", () => {
     withWorld(3, async (world) => {
       const { leader, follower, written } = await behind(world);
       const index = leader.status().snapshotIndex;
-      const slow = new Mortal();
+      const slow = new DelayedJournal();
       let isRestoring = false;
       let pass = () => {};
       slow.onRestore = () => {
@@ -209,7 +211,7 @@ describe("a member that crashes while it receives a snapshot", () => {
       pass();
       await died;
       assertEquals(await storedIndex(world, follower), index);
-      const machine = new Mortal();
+      const machine = new DelayedJournal();
       const again = await world.restart(follower.id, machine, NOTHING_TRAILS);
       assertEquals(again.status().snapshotIndex, index);
       assertEquals(again.status().appliedIndex, index);

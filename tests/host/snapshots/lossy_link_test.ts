@@ -28,7 +28,7 @@ function portOf(address: string): { host: string; port: number } {
 /**
  * Forwards connections to another address, and breaks them after some bytes.
  */
-class BadLine {
+class FlakyProxy {
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   cuts = 0;
@@ -105,7 +105,7 @@ describe("a large snapshot over a connection that breaks", () => {
     );
     assert(first && second && third && behind);
     const addresses = [first, second, third];
-    const line = new BadLine(behind);
+    const line = new FlakyProxy(behind);
     await line.open(third);
     // A broken connection loses the data in its socket buffers. Their size
     // depends on the speed of the disk, so count only what the member receives.

@@ -13,7 +13,11 @@ import {
   type World,
   write,
 } from "../support/world.ts";
-import { isolate, loseResponsesToChange, tell } from "../support/outcomes.ts";
+import {
+  codeAndOutcome,
+  isolate,
+  loseResponsesToChange,
+} from "../support/outcomes.ts";
 
 const FOURTH = memberAt(4);
 const JOINING = { join: true, members: [], ...NOTHING_TRAILS } as const;
@@ -146,13 +150,16 @@ describe("a snapshot of a group whose membership changes", () => {
         await caughtUp(world, leader, old);
         await write(world, leader, ["b"]);
         await world.advance(200);
-        const fate = change();
+        const state = change();
         if (isUndone) {
-          assert(fate.type === "rejected", fate.type);
-          assertEquals(tell(fate.error), ["leadershipLost", "unknown"]);
+          assert(state.type === "rejected", state.type);
+          assertEquals(codeAndOutcome(state.error), [
+            "leadershipLost",
+            "unknown",
+          ]);
         } else {
           const { conf } = leader.status();
-          assertEquals(fate, { type: "resolved", value: { conf, index } });
+          assertEquals(state, { type: "resolved", value: { conf, index } });
         }
       }));
   }

@@ -82,7 +82,7 @@ describe("snapshotProgress", () => {
       world.network.heal();
       const [transfer] = await transfers(world);
       assert(transfer !== undefined);
-      while (transfer.fate === "running") {
+      while (transfer.state === "running") {
         await world.advance(400);
         bulk.step();
       }
@@ -117,7 +117,10 @@ describe("snapshotProgress", () => {
         chunkCount === 2 && bulk.transfers.length === 1;
       world.network.heal();
       await caughtUp(world, leader, follower);
-      assertEquals(bulk.transfers.map(({ fate }) => fate), ["failed", "taken"]);
+      assertEquals(bulk.transfers.map(({ state }) => state), [
+        "failed",
+        "taken",
+      ]);
       assert((bulk.transfers[1]?.fromOffset ?? 0) > 0);
       const { snapshotBytes } = leader.status();
       for (const { events } of [sent, received]) {

@@ -9,9 +9,9 @@ import type { SnapshotTransfer } from "../../../src/contracts/transport.ts";
 import {
   behind,
   caughtUp,
+  createTransfer,
   holdAt,
   inject,
-  transferOf,
 } from "../support/behind.ts";
 import { lines, watch, withWorld, write } from "../support/world.ts";
 import { isolate } from "../support/outcomes.ts";
@@ -21,7 +21,7 @@ describe("a received snapshot", () => {
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { leader, follower, written } = scene;
-      const old = await transferOf(world, scene);
+      const old = await createTransfer(world, scene);
       world.network.heal();
       await caughtUp(world, leader, follower);
       await write(world, leader, ["b"]);
@@ -63,7 +63,7 @@ describe("a received snapshot", () => {
         [{ term: 0 }, "", "is lower than"],
       ];
       for (const [changes, from, why] of refusals) {
-        const transfer = await transferOf(world, scene, changes);
+        const transfer = await createTransfer(world, scene, changes);
         const attempt = inject(world, scene, transfer, from || undefined);
         await assertRejects(() => world.value(attempt), Error, why);
       }
@@ -78,7 +78,7 @@ describe("a received snapshot", () => {
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { follower } = scene;
-      const good = await transferOf(world, scene);
+      const good = await createTransfer(world, scene);
       const conf = { ...good.meta.conf, voters: [1, 2, 2] };
       const changes: Partial<SnapshotTransfer>[] = [
         { meta: { ...good.meta, conf } },
@@ -101,7 +101,7 @@ describe("a received snapshot", () => {
       const { follower, leader, members } = scene;
       const other = members.find((it) => it !== leader && it !== follower);
       assert(other !== undefined);
-      const transfer = await transferOf(world, scene, { from: other.id });
+      const transfer = await createTransfer(world, scene, { from: other.id });
       const { address } = world.place(other.id);
       await assertRejects(
         () => world.value(inject(world, scene, transfer, address)),
@@ -116,11 +116,11 @@ describe("a received snapshot", () => {
       const scene = await behind(world);
       const { follower, leader } = scene;
       const term = leader.status().term + 1;
-      const transfer = await transferOf(world, scene, { term });
+      const transfer = await createTransfer(world, scene, { term });
       const { commitIndex: index } = follower.status();
       const meta = { ...transfer.meta, index, term };
-      const fate = watch(inject(world, scene, { ...transfer, meta }));
-      await world.until("the transfer ends", () => fate().type !== "pending");
+      const state = watch(inject(world, scene, { ...transfer, meta }));
+      await world.until("the transfer ends", () => state().type !== "pending");
       const { commitIndex, stopped, term: ownTerm } = follower.status();
       assertEquals([commitIndex, ownTerm, stopped], [index, term - 1, null]);
     }));
@@ -131,11 +131,13 @@ describe("a received snapshot", () => {
       const { leader, follower, written } = scene;
       const disk = world.disk(follower.id);
       disk.holdsChunks = true;
-      const first = watch(inject(world, scene, await transferOf(world, scene)));
+      const first = watch(
+        inject(world, scene, await createTransfer(world, scene)),
+      );
       await world.settle();
       await write(world, leader, ["b"]);
       await world.value(leader.snapshot());
-      const transfer = await transferOf(world, scene);
+      const transfer = await createTransfer(world, scene);
       const second = watch(inject(world, scene, transfer));
       await world.settle();
       disk.releaseChunks();
@@ -156,12 +158,12 @@ describe("a received snapshot", () => {
     withWorld(3, async (world) => {
       const scene = await behind(world);
       const { leader, follower } = scene;
-      const older = await transferOf(world, scene);
+      const older = await createTransfer(world, scene);
       await write(world, leader, ["b"]);
       await world.value(leader.snapshot());
       const disk = world.disk(follower.id);
       disk.holdsChunks = true;
-      const newer = await transferOf(world, scene);
+      const newer = await createTransfer(world, scene);
       const first = watch(inject(world, scene, newer));
       await world.settle();
       await assertRejects(
@@ -180,14 +182,16 @@ describe("a received snapshot", () => {
       const { leader, follower, written } = scene;
       const disk = world.disk(follower.id);
       holdAt(disk, "committed");
-      const first = watch(inject(world, scene, await transferOf(world, scene)));
+      const first = watch(
+        inject(world, scene, await createTransfer(world, scene)),
+      );
       await world.until(
         "the first snapshot is being installed",
         () => disk.hold,
       );
       await write(world, leader, ["b"]);
       await world.value(leader.snapshot());
-      const transfer = await transferOf(world, scene);
+      const transfer = await createTransfer(world, scene);
       const second = watch(inject(world, scene, transfer));
       await world.advance(200);
       assertEquals([first().type, second().type], ["pending", "pending"]);
@@ -206,7 +210,7 @@ describe("a received snapshot", () => {
       const { bulk } = world.network;
       bulk.isHeld = true;
       const coming = watch(
-        inject(world, scene, await transferOf(world, scene)),
+        inject(world, scene, await createTransfer(world, scene)),
       );
       await world.settle();
       const other = [1, 2, 3].find((id) =>
@@ -238,7 +242,7 @@ describe("a received snapshot", () => {
       const { bulk } = world.network;
       bulk.breaks = () => true;
       const coming = watch(
-        inject(world, scene, await transferOf(world, scene)),
+        inject(world, scene, await createTransfer(world, scene)),
       );
       await world.settle();
       disk.releaseChunks();
@@ -263,7 +267,7 @@ describe("a received snapshot", () => {
       disk.holdsChunks = true;
       const own = watch(follower.snapshot());
       await world.settle();
-      const transfer = await transferOf(world, scene);
+      const transfer = await createTransfer(world, scene);
       const coming = watch(inject(world, scene, transfer));
       await world.settle();
       disk.releaseChunks();
@@ -280,7 +284,7 @@ describe("a received snapshot", () => {
       const { follower } = scene;
       world.network.bulk.isHeld = true;
       const coming = watch(
-        inject(world, scene, await transferOf(world, scene)),
+        inject(world, scene, await createTransfer(world, scene)),
       );
       await world.settle();
       await world.value(follower.stop());

@@ -7,7 +7,12 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import type { GroupEvent } from "../../../src/contracts/status.ts";
-import { behind, caughtUp, Mortal, type Scene } from "../support/behind.ts";
+import {
+  behind,
+  caughtUp,
+  DelayedJournal,
+  type Scene,
+} from "../support/behind.ts";
 import {
   addressOf,
   collectEvents,
@@ -22,12 +27,12 @@ import {
 import { isolate } from "../support/outcomes.ts";
 
 /** Number of chunks after which a connection breaks. */
-const CHUNKS_PER_LINE = 2;
+const CHUNKS_PER_CONNECTION = 2;
 
 /** Makes every connection break after some chunks, until `heal` is called. */
-function breakLines(world: World): { heal: () => void } {
+function breakConnections(world: World): { heal: () => void } {
   const { bulk } = world.network;
-  bulk.breaks = ({ chunkCount }) => chunkCount >= CHUNKS_PER_LINE;
+  bulk.breaks = ({ chunkCount }) => chunkCount >= CHUNKS_PER_CONNECTION;
   return { heal: () => void (bulk.breaks = () => false) };
 }
 
@@ -37,7 +42,7 @@ async function failures(world: World, count: number): Promise<void> {
   await world.until(
     `${count} transfers failed`,
     () =>
-      bulk.transfers.filter(({ fate }) => fate === "failed").length >= count,
+      bulk.transfers.filter(({ state }) => state === "failed").length >= count,
   );
 }
 
@@ -73,8 +78,8 @@ describe("a snapshot whose connection breaks repeatedly", () => {
       const { leader, follower, written } = scene;
       const { bulk } = world.network;
       const total = await chunkCount(world, scene);
-      assert(total > 3 * CHUNKS_PER_LINE);
-      breakLines(world);
+      assert(total > 3 * CHUNKS_PER_CONNECTION);
+      breakConnections(world);
       world.network.heal();
       await caughtUp(world, leader, follower);
       await assertHolds(world, follower, written);
@@ -90,23 +95,26 @@ describe("a snapshot whose connection breaks repeatedly", () => {
       const { leader, follower, written } = scene;
       const { bulk } = world.network;
       const total = await chunkCount(world, scene);
-      const line = breakLines(world);
+      const line = breakConnections(world);
       world.network.heal();
       await failures(world, 2);
       await world.crash(follower.id);
       line.heal();
       const again = await world.restart(
         follower.id,
-        new Mortal(),
+        new DelayedJournal(),
         NOTHING_TRAILS,
       );
       world.network.heal();
       await caughtUp(world, leader, again);
       await assertHolds(world, again, written);
-      const last = bulk.transfers.find(({ fate }) => fate === "taken");
+      const last = bulk.transfers.find(({ state }) => state === "taken");
       assert(last !== undefined && last.fromOffset > 0, "it did not resume");
       const sent = bulk.transfers.reduce((sum, it) => sum + it.chunkCount, 0);
-      assert(sent <= total + CHUNKS_PER_LINE, `${sent} of ${total} chunks`);
+      assert(
+        sent <= total + CHUNKS_PER_CONNECTION,
+        `${sent} of ${total} chunks`,
+      );
     }));
 
   it("is sent completely, even if the leader takes a newer snapshot (H66)", () =>
@@ -114,7 +122,7 @@ describe("a snapshot whose connection breaks repeatedly", () => {
       const scene = await behind(world);
       const { leader, follower, written } = scene;
       const { bulk } = world.network;
-      const line = breakLines(world);
+      const line = breakConnections(world);
       world.network.heal();
       await failures(world, 1);
       const begun = bulk.transfers[0]?.transfer.meta.index ?? 0;
@@ -147,7 +155,7 @@ describe("a snapshot whose connection breaks repeatedly", () => {
       bulk.breaks = () => false;
       await caughtUp(world, leader, follower);
       await assertHolds(world, follower, [...written, ...more]);
-      const last = bulk.transfers.find(({ fate }) => fate === "taken");
+      const last = bulk.transfers.find(({ state }) => state === "taken");
       assert(last !== undefined && last.transfer.meta.index > begun);
       assertEquals(last.fromOffset, 0);
       assertEquals(world.disk(leader.id).readerCount, 0);
@@ -207,12 +215,20 @@ describe("a snapshot that the leader cannot send, although the quorum needs its 
 describe("a member that starts from its snapshot", () => {
   it("releases the snapshot afterwards, so that it can be replaced", () =>
     withWorld(1, async (world) => {
-      const member = await world.member(1, new Mortal(), NOTHING_TRAILS);
+      const member = await world.member(
+        1,
+        new DelayedJournal(),
+        NOTHING_TRAILS,
+      );
       await world.leader([member]);
       await write(world, member, ["a"]);
       await world.value(member.snapshot());
       await world.crash(1);
-      const again = await world.restart(1, new Mortal(), NOTHING_TRAILS);
+      const again = await world.restart(
+        1,
+        new DelayedJournal(),
+        NOTHING_TRAILS,
+      );
       await world.leader([again]);
       await assertHolds(world, again, ["a"]);
       assertEquals(world.disk(1).readerCount, 0);
@@ -248,7 +264,7 @@ describe("a member without disk space for a snapshot", () => {
   it("continues, reports the problem, and takes a snapshot when there is space again (H56)", () =>
     withWorld(1, async (world) => {
       const options = { snapshots: { entries: 5, trailing: 0 } };
-      const member = await world.member(1, new Mortal(), options);
+      const member = await world.member(1, new DelayedJournal(), options);
       await world.leader([member]);
       const disk = world.disk(1);
       const { events, stop, ended } = collectEvents(member);
@@ -276,7 +292,11 @@ describe("a member without disk space for a snapshot", () => {
 
   it("rejects a snapshot() call, and tries again immediately at the next call", () =>
     withWorld(1, async (world) => {
-      const member = await world.member(1, new Mortal(), NOTHING_TRAILS);
+      const member = await world.member(
+        1,
+        new DelayedJournal(),
+        NOTHING_TRAILS,
+      );
       await world.leader([member]);
       const disk = world.disk(1);
       await write(world, member, ["a"]);

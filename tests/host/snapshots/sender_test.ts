@@ -21,10 +21,10 @@ import type { RawNode } from "../../../src/core/raw_node.ts";
 import { memberContext } from "../support/member_context.ts";
 
 /** A transport whose snapshot transfers end when the test ends them. */
-class FakeLine {
+class FakeTransport {
   readonly begun: string[] = [];
   /** If true, transfers complete on their own once all data is read. */
-  isDrawing = false;
+  autoCompletes = false;
   /** Functions that end the running transfers. */
   readonly open: { readonly pass: () => void; readonly fail: () => void }[] =
     [];
@@ -35,7 +35,7 @@ class FakeLine {
     signal: AbortSignal,
   ): Promise<void> {
     this.begun.push(address);
-    if (this.isDrawing) {
+    if (this.autoCompletes) {
       for await (const _ of transfer.chunks());
       return;
     }
@@ -71,7 +71,7 @@ const NEW_PEER = {
 /** A leader's snapshot sender with fake dependencies. */
 class Bench {
   readonly clock = new ManualClock();
-  readonly line = new FakeLine();
+  readonly line = new FakeTransport();
   readonly reports: (readonly [MemberId, boolean])[] = [];
   readonly core: {
     role: Role;
@@ -308,7 +308,7 @@ describe("a stored snapshot", () => {
   for (const [fault, open, code] of faults) {
     it(`is reported as unreadable if it ${fault}`, async () => {
       const bench = new Bench();
-      bench.line.isDrawing = true;
+      bench.line.autoCompletes = true;
       bench.open = open;
       await bench.send(2);
       for (let round = 0; round < 5; round++) await microtasks();
@@ -321,7 +321,7 @@ describe("a stored snapshot", () => {
   for (const [bytes, reports] of [[0, [[2, true]]], [1, [[2, false]]]]) {
     it(`is reported as sent only if no bytes are missing: ${bytes} missing (H65)`, async () => {
       const bench = new Bench();
-      bench.line.isDrawing = true;
+      bench.line.autoCompletes = true;
       bench.bytes = Number(bytes);
       await bench.send(2);
       for (let round = 0; round < 5; round++) await microtasks();

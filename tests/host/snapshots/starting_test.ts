@@ -9,12 +9,12 @@ import type { Storage } from "../../../src/contracts/storage.ts";
 import { systemClock } from "../../../src/util/clock.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { Journal } from "../support/machines.ts";
-import { tell } from "../support/outcomes.ts";
+import { codeAndOutcome } from "../support/outcomes.ts";
 import { type TestGroup, withWorld, type World } from "../support/world.ts";
 
 const HOME = "home:1";
 
-function confOf(address: string, removed: readonly MemberId[] = []): ConfState {
+function confAt(address: string, removed: readonly MemberId[] = []): ConfState {
   return {
     ...EMPTY_CONF,
     voters: [1],
@@ -39,7 +39,7 @@ async function prepare(
   }));
   await runner.apply(entries);
   await storage.open({ deployment: "tests" });
-  const snapshot = { index: 0, term: 0, conf: confOf(HOME) };
+  const snapshot = { index: 0, term: 0, conf: confAt(HOME) };
   await storage.write([{
     group: 1,
     create: { id: 1, snapshot },
@@ -91,8 +91,8 @@ describe("a member with a stored snapshot", () => {
   it("restores the snapshot and uses the snapshot's configuration instead of an older one (H69)", () =>
     withWorld(1, async (world) => {
       const storage = new MemoryStorage();
-      const old = { index: 3, conf: confOf("elsewhere:1") };
-      const conf = confOf(HOME, [7]);
+      const old = { index: 3, conf: confAt("elsewhere:1") };
+      const conf = confAt(HOME, [7]);
       await prepare(storage, conf, old);
       const member = await start(world, storage.attach());
       const { appliedIndex, snapshotIndex } = member.status();
@@ -106,7 +106,7 @@ describe("a member with a stored snapshot", () => {
   it("starts at the address in its configuration (H88)", () =>
     withWorld(1, async (world) => {
       const storage = new MemoryStorage();
-      await prepare(storage, confOf("elsewhere:1"));
+      await prepare(storage, confAt("elsewhere:1"));
       await start(world, storage.attach());
       assertEquals(world.places.at(-1)?.host.address, "elsewhere:1");
     }));
@@ -115,7 +115,7 @@ describe("a member with a stored snapshot", () => {
     withWorld(1, async (world) => {
       for (const index of [undefined, 9]) {
         const storage = new MemoryStorage();
-        await prepare(storage, confOf(HOME));
+        await prepare(storage, confAt(HOME));
         const broken = storage.attach();
         const read = broken.snapshotReader.bind(broken);
         broken.snapshotReader = async (group) => {
@@ -125,7 +125,7 @@ describe("a member with a stored snapshot", () => {
           return { ...reader, meta };
         };
         const error = await world.error(start(world, broken));
-        assertEquals(tell(error)[0], "corrupt");
+        assertEquals(codeAndOutcome(error)[0], "corrupt");
       }
     }));
 });
@@ -133,7 +133,7 @@ describe("a member with a stored snapshot", () => {
 describe("restoreGroup()", () => {
   it("lets other work run while it restores a large snapshot", async () => {
     const storage = new MemoryStorage();
-    await prepare(storage, confOf(HOME), undefined, "x".repeat(50_000));
+    await prepare(storage, confAt(HOME), undefined, "x".repeat(50_000));
     const [stored] = (await storage.open({ deployment: "tests" })).groups;
     assert(stored !== undefined);
     const clock = systemClock();

@@ -14,16 +14,16 @@ import { ManualClock } from "../support/manual_clock.ts";
 import type { MemoryDisk } from "../support/memory_disk.ts";
 import {
   collectEvents,
-  type Fate,
   lines,
   NOTHING_TRAILS,
+  type PromiseState,
   type TestGroup,
   watch,
   withWorld,
   type World,
   write,
 } from "../support/world.ts";
-import { tell } from "../support/outcomes.ts";
+import { codeAndOutcome } from "../support/outcomes.ts";
 
 /** A journal whose snapshots contain only the last line. */
 class SmallJournal extends Journal {
@@ -196,7 +196,7 @@ describe("group.snapshot()", () => {
       await write(world, member, lines("a", 30));
       await world.advance(500);
       const error = await world.error(member.snapshot());
-      assertEquals(tell(error)[0], "unsupported");
+      assertEquals(codeAndOutcome(error)[0], "unsupported");
       assertEquals(openCount(disk), 1);
       assertEquals(member.status().stopped, null);
     }));
@@ -211,13 +211,13 @@ describe("group.snapshot()", () => {
       const late = world.error(member.snapshot({ timeoutMs: 300 }));
       const aborted = watch(member.snapshot({ signal }));
       const stopped = watch(member.snapshot());
-      assertEquals(tell(await late)[0], "timeout");
+      assertEquals(codeAndOutcome(await late)[0], "timeout");
       controller.abort(new Error("enough"));
       await world.settle();
-      const fate = aborted();
-      assert(fate.type === "rejected");
-      assertInstanceOf(fate.error, Error);
-      assertEquals(fate.error.message, "enough");
+      const state = aborted();
+      assert(state.type === "rejected");
+      assertInstanceOf(state.error, Error);
+      assertEquals(state.error.message, "enough");
       assertEquals(member.pendingCount, 1);
       const stopping = member.stop();
       await world.error(stopped);
@@ -395,7 +395,7 @@ describe("automatic snapshots", () => {
 describe("the snapshots of many groups", () => {
   /** Starts groups on one host and requests a snapshot of each one. */
   async function requested(world: World, count: number) {
-    const snapshots: (() => Fate<number>)[] = [];
+    const snapshots: (() => PromiseState<number>)[] = [];
     const members: TestGroup[] = [];
     for (let group = 1; group <= count; group++) {
       const member = await world.member(1, new Journal(), { group });
@@ -410,8 +410,8 @@ describe("the snapshots of many groups", () => {
     return { members, snapshots };
   }
 
-  const typesOf = (fates: readonly (() => Fate<number>)[]) =>
-    fates.map((fate) => fate().type);
+  const typesOf = (states: readonly (() => PromiseState<number>)[]) =>
+    states.map((state) => state().type);
 
   it("are taken three at a time, also after a member has stopped (H110)", () =>
     withWorld(1, async (world) => {

@@ -18,7 +18,7 @@ import {
 import { isolate } from "./outcomes.ts";
 
 /** A journal that can delay its restore. */
-export class Mortal extends Journal {
+export class DelayedJournal extends Journal {
   onRestore: () => Promise<void> = () => Promise.resolve();
 
   override async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
@@ -41,7 +41,9 @@ export interface Scene {
  */
 export async function behind(
   world: World,
-  machines: readonly Mortal[] = [1, 2, 3].map(() => new Mortal()),
+  machines: readonly DelayedJournal[] = [1, 2, 3].map(() =>
+    new DelayedJournal()
+  ),
 ): Promise<Scene> {
   const { leader, follower, members } = await world.ledGroup({
     ...NOTHING_TRAILS,
@@ -57,7 +59,7 @@ export async function behind(
 }
 
 /** Creates a transfer of the leader's newest snapshot to the follower. */
-export async function transferOf(
+export async function createTransfer(
   world: World,
   { leader, follower }: Scene,
   changes: Partial<SnapshotTransfer> = {},

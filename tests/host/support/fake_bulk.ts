@@ -18,7 +18,7 @@ export interface FakeTransfer {
   chunkCount: number;
   /** The offset that the receiver has requested. */
   fromOffset: number;
-  fate: "running" | "taken" | "failed";
+  state: "running" | "taken" | "failed";
   /** Why the transfer failed. */
   error: unknown;
 }
@@ -46,7 +46,7 @@ export class FakeBulk {
 
   /** The running transfers. */
   get running(): FakeTransfer[] {
-    return this.transfers.filter(({ fate }) => fate === "running");
+    return this.transfers.filter(({ state }) => state === "running");
   }
 
   /** Transfers a snapshot to a host. */
@@ -62,7 +62,7 @@ export class FakeBulk {
       transfer,
       chunkCount: 0,
       fromOffset: 0,
-      fate: "running",
+      state: "running",
       error: undefined,
     };
     this.transfers.push(record);
@@ -79,9 +79,9 @@ export class FakeBulk {
       );
       await unlessAborted(taken ?? Promise.resolve(), signal);
       if (!progress.isWhole) throw new Error("Some chunks were not read");
-      record.fate = "taken";
+      record.state = "taken";
     } catch (error) {
-      record.fate = "failed";
+      record.state = "failed";
       record.error = error;
       throw error;
     }

@@ -33,7 +33,7 @@ export class FakeNetwork {
   /** Addresses of crashed processes that were not restarted. */
   readonly #dead = new Set<string>();
   /** True if hosts send the id of their data directory at the handshake. */
-  tellsStorageIds = false;
+  sendsStorageIds = false;
   readonly #storageIds = new Map<string, string>();
   /** All frames so far. */
   readonly sent: FakeFrame[] = [];
@@ -184,7 +184,7 @@ export class FakeNetwork {
       this.#handlers.get(frame.to)?.receive(
         frame.from,
         frame.envelopes,
-        this.tellsStorageIds
+        this.sendsStorageIds
           ? frame.storageId ?? this.#storageIds.get(frame.from) ?? null
           : null,
       );

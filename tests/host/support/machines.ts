@@ -38,7 +38,7 @@ export class Journal implements StateMachine<string, number, null, string[]> {
 
   snapshot(): SnapshotSource {
     const lines = [...this.lines];
-    return { chunks: () => chunksOf(lines) };
+    return { chunks: () => toChunks(lines) };
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
@@ -101,7 +101,7 @@ export class Echo {
 }
 
 /** Yields one chunk per line. */
-async function* chunksOf(lines: readonly string[]): AsyncIterable<Uint8Array> {
+async function* toChunks(lines: readonly string[]): AsyncIterable<Uint8Array> {
   const encoder = new TextEncoder();
   for (const line of lines) yield encoder.encode(`${line}\n`);
 }

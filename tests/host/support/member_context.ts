@@ -139,7 +139,7 @@ function newMember(clock: ManualClock): Member<string, number, null, string[]> {
     },
     memberLocations: { index: 0, members: [] },
     receivedRequests: new ReceivedRequests(),
-    verdict: {
+    divergence: {
       stored: { index: 0, message: null },
       save: () => Promise.resolve(),
     },

@@ -115,7 +115,7 @@ export class MemoryDisk {
     for (const pass of this.#heldChunks.splice(0)) pass();
   }
 
-  #note(event: SnapshotEvent): void {
+  #record(event: SnapshotEvent): void {
     this.snapshotEvents.push(event);
     this.onSnapshot(event);
   }
@@ -145,11 +145,11 @@ export class MemoryDisk {
       },
       readGroup: (group) => storage.readGroup(group),
       compact: (group, through) => {
-        this.#note("compact");
+        this.#record("compact");
         return storage.compact(group, through);
       },
       snapshotWriter: async (group, meta, options) => {
-        this.#note("open");
+        this.#record("open");
         if (this.refusesSnapshots) {
           throw new RaftError("unsupported", "No snapshots here");
         }
@@ -202,7 +202,7 @@ export class MemoryDisk {
         if (this.holdsChunks) {
           await new Promise<void>((pass) => this.#heldChunks.push(pass));
         }
-        this.#note("chunk");
+        this.#record("chunk");
         if (this.isFull) {
           await writer.abort();
           throw new RaftError("snapshotFailed", "The disk is full");
@@ -210,16 +210,16 @@ export class MemoryDisk {
         return await writer.write(chunk, at);
       },
       commit: async () => {
-        this.#note("commit");
+        this.#record("commit");
         await writer.commit();
-        this.#note("committed");
+        this.#record("committed");
       },
       suspend: async () => {
-        this.#note("suspend");
+        this.#record("suspend");
         await writer.suspend();
       },
       abort: async () => {
-        this.#note("abort");
+        this.#record("abort");
         await writer.abort();
       },
     };

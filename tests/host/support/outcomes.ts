@@ -9,7 +9,9 @@ import type { Message } from "../../../src/core/message.ts";
 import { followerOf, type TestGroup, type World } from "./world.ts";
 
 /** Returns the code and the outcome of an error. */
-export function tell(error: unknown): readonly [string, string | undefined] {
+export function codeAndOutcome(
+  error: unknown,
+): readonly [string, string | undefined] {
   assertInstanceOf(error, RaftError);
   return [error.code, error.outcome];
 }

@@ -63,17 +63,17 @@ export interface BusyMember {
   readonly member: TestGroup;
   readonly machine: SlowJournal;
   /** The state of the proposal of "a". */
-  readonly proposal: () => Fate<Committed<number>>;
+  readonly proposal: () => PromiseState<Committed<number>>;
 }
 
 /** The state of a promise. */
-export type Fate<T> =
+export type PromiseState<T> =
   | { readonly type: "pending" }
   | { readonly type: "resolved"; readonly value: T }
   | { readonly type: "rejected"; readonly error: unknown };
 
 /** A promise, or the result of {@linkcode watch}. */
-export type Work<T> = Promise<T> | (() => Fate<T>);
+export type Work<T> = Promise<T> | (() => PromiseState<T>);
 
 export class World {
   readonly clock: ManualClock = new ManualClock();
@@ -292,26 +292,26 @@ export class World {
    * Waits until a promise settles. Advances the clock by at most 10 s. Instead of
    * the promise, a test can pass the result of {@linkcode watch}.
    */
-  async outcome<T>(work: Work<T>): Promise<Fate<T>> {
-    const fate = work instanceof Promise ? watch(work) : work;
+  async outcome<T>(work: Work<T>): Promise<PromiseState<T>> {
+    const state = work instanceof Promise ? watch(work) : work;
     await this.until(
       "the promise is settled",
-      () => fate().type !== "pending",
+      () => state().type !== "pending",
     );
-    return fate();
+    return state();
   }
 
   /** Runs the clock until the promise settles, and returns its value. */
   async value<T>(promise: Work<T>): Promise<T> {
-    const fate = await this.outcome(promise);
-    if (fate.type === "resolved") return fate.value;
-    throw fate.type === "rejected" ? fate.error : new Error("Still pending");
+    const state = await this.outcome(promise);
+    if (state.type === "resolved") return state.value;
+    throw state.type === "rejected" ? state.error : new Error("Still pending");
   }
 
   /** Runs the clock until the promise rejects, and returns the error. */
   async error(promise: Work<unknown>): Promise<unknown> {
-    const fate = await this.outcome(promise);
-    if (fate.type === "rejected") return fate.error;
+    const state = await this.outcome(promise);
+    if (state.type === "rejected") return state.error;
     throw new Error("The promise did not reject");
   }
 
@@ -417,17 +417,17 @@ export function followerOf(
 }
 
 /** Lets a test inspect the state of a promise synchronously. */
-export function watch<T>(promise: Promise<T>): () => Fate<T> {
-  let fate: Fate<T> = { type: "pending" };
+export function watch<T>(promise: Promise<T>): () => PromiseState<T> {
+  let state: PromiseState<T> = { type: "pending" };
   promise.then(
     (value) => {
-      fate = { type: "resolved", value };
+      state = { type: "resolved", value };
     },
     (error) => {
-      fate = { type: "rejected", error };
+      state = { type: "rejected", error };
     },
   );
-  return () => fate;
+  return () => state;
 }
 
 export async function recordEvents(

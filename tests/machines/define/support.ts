@@ -11,7 +11,7 @@ import type {
   ExtendedMachine,
   MachineFork,
 } from "../../../src/contracts/state_machine.ts";
-import { valueOf } from "../../../src/host/calls/named_calls.ts";
+import { unwrapReply } from "../../../src/host/calls/named_calls.ts";
 import type { GroupOptions } from "../../../src/host/options.ts";
 import { TableMachine } from "../../../src/machines/define/machine.ts";
 import { copyValue } from "../../../src/machines/define/values.ts";
@@ -97,12 +97,12 @@ export class Leader {
   /** Executes and applies a command. Returns or throws like `member.commands`. */
   call(name: string, input?: unknown): unknown {
     this.execute({ name, input });
-    return valueOf(present(this.apply().at(-1)));
+    return unwrapReply(present(this.apply().at(-1)));
   }
 
   /** Returns or throws like `member.queries`. */
   ask(name: string, input?: unknown): unknown {
-    return valueOf(this.#machine.query({ name, input }));
+    return unwrapReply(this.#machine.query({ name, input }));
   }
 
   /** Runs the commands that are due now, and returns their number. */

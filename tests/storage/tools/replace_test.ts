@@ -331,13 +331,17 @@ describe("Replacing a directory", () => {
       const directory = await madeLog(site);
       const settings = { group: 1, recheck: 0 };
       await withRecords(directory, async (log) => {
-        const { save } = await log.verdictOn(settings, false);
+        const { save } = await log.loadDivergence(settings, false);
         await save({ index: 2, message: "the state was wrong" });
       });
       for (const replace of toolsFor(directory)) {
         await replace();
         await assertRejects(
-          () => withRecords(directory, (log) => log.verdictOn(settings, false)),
+          () =>
+            withRecords(
+              directory,
+              (log) => log.loadDivergence(settings, false),
+            ),
           RaftError,
           "the state was wrong",
         );

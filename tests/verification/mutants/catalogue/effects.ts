@@ -182,7 +182,7 @@ export class Proposals`,
     tests: upgradeTests,
     patches: [{
       file: UPGRADES,
-      find: `if (heirs.length > 0 && isPatient) return true;`,
+      find: `if (successors.length > 0 && hasTimeLeft) return true;`,
       replace: ``,
     }],
   },

@@ -160,7 +160,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/host/calls/outcomes_test.ts"],
     patches: [{
       file: "src/host/context/received_requests.ts",
-      find: `return countOf(run.missing) < countOf(missing);`,
+      find: `return countIds(run.missing) < countIds(missing);`,
       replace: `return true;`,
     }],
   },
@@ -202,7 +202,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
     patches: [{
       file: PEERS,
       find: `) return "replacedDisk";`,
-      replace: `) peer.proved = null;`,
+      replace: `) peer.ackedStorageId = null;`,
     }],
   },
   {
@@ -212,7 +212,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
     tests: ["tests/host/bootstrap_mistakes_test.ts"],
     patches: [{
       file: PEERS,
-      find: `if (this.#isOther(clusterId)) return "otherGroup";`,
+      find: `if (this.#isOtherCluster(clusterId)) return "otherGroup";`,
       replace: ``,
     }],
   },
@@ -275,7 +275,7 @@ const APPLY_MUTANTS: readonly Mutant[] = [
     id: "batch-applied-from-its-middle",
     hazard: "H37",
     what: "a member skips the first entries of a batch",
-    tests: ["tests/host/member/applying_test.ts"],
+    tests: ["tests/host/context/applier_test.ts"],
     patches: [{
       file: APPLIER,
       find: `this.#batches.shift();
@@ -457,9 +457,9 @@ const START_MUTANTS: readonly Mutant[] = [
 ];
 
 /** Comparisons of the members' states. */
-const VERDICT_MUTANTS: readonly Mutant[] = [
+const DIVERGENCE_MUTANTS: readonly Mutant[] = [
   {
-    id: "copy-is-a-second-opinion",
+    id: "copied-state-gets-a-vote",
     hazard: "H127",
     what:
       "a state from another member's snapshot votes like an independent one",
@@ -471,7 +471,7 @@ const VERDICT_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
-    id: "verdict-forgotten-at-restart",
+    id: "divergence-forgotten-at-restart",
     hazard: "H127",
     what: "a new process starts a member that has stopped with a wrong state",
     tests: ["tests/host/member/diverged_test.ts"],
@@ -479,7 +479,7 @@ const VERDICT_MUTANTS: readonly Mutant[] = [
       file: TOMBSTONES,
       find: `if (record === undefined) throw unreadable(entry.index);`,
       replace: `if (record === undefined) throw unreadable(entry.index);
-        if ("verdict" in record) continue;`,
+        if ("divergence" in record) continue;`,
     }],
   },
 ];
@@ -491,5 +491,5 @@ export const HOSTS: readonly Mutant[] = [
   ...APPLY_MUTANTS,
   ...TRANSFER_OF_STATE_MUTANTS,
   ...START_MUTANTS,
-  ...VERDICT_MUTANTS,
+  ...DIVERGENCE_MUTANTS,
 ];

@@ -22,7 +22,7 @@ export type Tally =
     readonly type: "decided";
     readonly checksum: number;
     /** Number of independent votes for `checksum`. */
-    readonly opinions: number;
+    readonly votes: number;
   };
 
 /**
@@ -34,26 +34,29 @@ export type Tally =
  */
 export function tally(reports: readonly Report[], voterCount: number): Tally {
   const missing = voterCount - reports.length;
-  const camps = [...campsOf(reports)]
-    .map(([checksum, camp]) => ({ checksum, opinions: countOpinions(camp) }));
-  const total = camps.reduce((sum, { opinions }) => sum + opinions, missing);
-  const winner = camps.find(({ opinions }) => 2 * opinions > total);
+  const groups = [...groupByChecksum(reports)]
+    .map(([checksum, group]) => ({
+      checksum,
+      votes: countIndependentVotes(group),
+    }));
+  const total = groups.reduce((sum, { votes }) => sum + votes, missing);
+  const winner = groups.find(({ votes }) => 2 * votes > total);
   if (winner !== undefined) return { type: "decided", ...winner };
-  return missing === 0 && camps.length > 0
+  return missing === 0 && groups.length > 0
     ? { type: "tied" }
     : { type: "open" };
 }
 
-function campsOf(reports: readonly Report[]): Map<number, Report[]> {
-  const camps = new Map<number, Report[]>();
+function groupByChecksum(reports: readonly Report[]): Map<number, Report[]> {
+  const groups = new Map<number, Report[]>();
   for (const report of reports) {
-    camps.set(report.checksum, [...camps.get(report.checksum) ?? [], report]);
+    groups.set(report.checksum, [...groups.get(report.checksum) ?? [], report]);
   }
-  return camps;
+  return groups;
 }
 
 /** Counts the states that were computed by disjoint sets of members. */
-function countOpinions(reports: readonly Report[]): number {
+function countIndependentVotes(reports: readonly Report[]): number {
   const heard = new Set<MemberId>();
   let count = 0;
   const originalsFirst = reports.toSorted((left, right) =>
@@ -69,13 +72,13 @@ function countOpinions(reports: readonly Report[]): number {
 }
 
 /** Says who has which state, for example `member 1 and 3 against member 2`. */
-export function describeCamps(reports: readonly Report[]): string {
+export function describeSplit(reports: readonly Report[]): string {
   const sorted = reports.toSorted((left, right) => left.member - right.member);
   const name = ({ copiedFrom, member }: Report) =>
     copiedFrom.length === 0
       ? `${member}`
       : `${member} (copied from ${copiedFrom.join(", ")})`;
-  return [...campsOf(sorted).values()]
-    .map((camp) => `member ${camp.map(name).join(" and ")}`)
+  return [...groupByChecksum(sorted).values()]
+    .map((group) => `member ${group.map(name).join(" and ")}`)
     .join(" against ");
 }

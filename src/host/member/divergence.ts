@@ -8,13 +8,13 @@ import type { Divergence } from "../../codec/host_records.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
 import type { GroupSettings } from "../options.ts";
-import { describeCamps, type Report, type Tally } from "./opinions.ts";
+import { describeSplit, type Report, type Tally } from "./tally.ts";
 
-export interface VerdictRecord {
+export interface DivergenceRecord {
   /** The record at startup. */
   readonly stored: Divergence;
   /** Resolves once the new record is durable. */
-  readonly save: (verdict: Divergence) => Promise<void>;
+  readonly save: (divergence: Divergence) => Promise<void>;
 }
 
 /**
@@ -34,7 +34,7 @@ export function refuseDiverged(
 }
 
 /** A comparison after which a member must not serve. */
-export interface Conviction {
+export interface FailedCheck {
   readonly id: MemberId;
   /** First entry that may have caused the difference. */
   readonly from: LogIndex;
@@ -47,8 +47,8 @@ export interface Conviction {
 }
 
 /** Explains a divergence, and what the operator can do about it. */
-export function describeConviction(
-  { from, id, index, own, reports, result }: Conviction,
+export function describeDivergence(
+  { from, id, index, own, reports, result }: FailedCheck,
 ): string {
   const others = reports.filter(({ checksum }) => checksum !== own)
     .map(({ member }) => member).sort((a, b) => a - b);
@@ -60,10 +60,10 @@ export function describeConviction(
     return `The state of member ${id} differs from its state before a restart, ${cause} Check whether the new release changes the initial state or the effect of a command. ${recheck}`;
   }
   // A single independent vote is worth no more than this member's.
-  const advice = result.type === "decided" && result.opinions > 1
+  const advice = result.type === "decided" && result.votes > 1
     ? "To repair a member, replace it by one with an empty disk"
     : `No majority decides which state is right (${
-      describeCamps(reports)
+      describeSplit(reports)
     }), so keep the data of all members`;
   return `The state of member ${id} differs from the state of member ${
     others.join(" and ")
