@@ -134,10 +134,9 @@ export function hostAddress(
       `Cannot start a member: \`members\` has no address for member ${first.id}, and the storage contains no address yet. \`members\` lists: ${ids}`,
     );
   }
-  if (
-    !moved && first !== undefined && !first.join &&
-    first.members === undefined && first.seeds === undefined
-  ) {
+  const lacksMembers = first !== undefined && !first.join &&
+    first.members === undefined && first.seeds === undefined;
+  if (!moved && lacksMembers) {
     throw new RangeError(
       "Cannot start a member: the option `members` is missing, and the storage contains no address yet. Set `address`, and list the addresses of all members",
     );

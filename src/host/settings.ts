@@ -13,6 +13,7 @@ import {
 import { ENTRY_OVERHEAD_BYTES, type GroupId } from "../core/types.ts";
 import { majority } from "../core/tracker.ts";
 import { MAX_MEMBERS } from "../core/validate_change.ts";
+import { isObject } from "../util/is_object.ts";
 import type { Clock } from "../util/clock.ts";
 import type { Logger } from "../util/log.ts";
 import type { HostMetrics } from "../contracts/host_metrics.ts";
@@ -248,9 +249,7 @@ export const MACHINE: z.ZodMiniType<AnyMachine, AnyMachine> = z.pipe(
   withMethods<AnyMachine>("apply", "query", "snapshot", "restore"),
 )
   .check(({ value: { command }, issues }) => {
-    const { parse, "~standard": standard }: Partial<Record<string, unknown>> =
-      Object(command);
-    if (typeof parse === "function" || typeof standard === "object") return;
+    if (isSchema(command)) return;
     issues.push({
       code: "custom",
       path: ["command"],
@@ -260,6 +259,12 @@ export const MACHINE: z.ZodMiniType<AnyMachine, AnyMachine> = z.pipe(
       params: { isTypeError: true },
     });
   });
+
+function isSchema(value: unknown): boolean {
+  if (!isObject(value)) return false;
+  const { parse, "~standard": standard } = value;
+  return typeof parse === "function" || typeof standard === "object";
+}
 
 const HOST = z.strictObject(HOST_OPTIONS);
 const GROUP = z.strictObject({

@@ -87,13 +87,16 @@ export class Transfers {
   successors(): Successor[] {
     const { core } = this.#context;
     if (core.role !== "leader") return [];
+    const canTransfer = core.committedInTerm && this.#calls.count === 0;
     return core.status().progress.flatMap(({ id }) => {
       const address = this.#context.peers.addressOf(id);
       if (id === core.id || !this.#mayLead(id) || address === undefined) {
         return [];
       }
-      const isReady = core.committedInTerm && this.#calls.count === 0 &&
-        (core.quiesced ? !core.absent.includes(id) : core.isCaughtUp(id)) &&
+      const isCaughtUp = core.quiesced
+        ? !core.absent.includes(id)
+        : core.isCaughtUp(id);
+      const isReady = canTransfer && isCaughtUp &&
         !this.#context.upgrades.wouldHandOver(id);
       return [{ id, address, isReady }];
     });

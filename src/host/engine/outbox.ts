@@ -22,10 +22,7 @@ interface OutboundFrame {
 }
 
 /** Called with the messages of a frame that could not be sent. */
-type FrameDropped = (
-  address: string,
-  envelopes: readonly Envelope[],
-) => void;
+type FrameDropped = (envelopes: readonly Envelope[]) => void;
 
 /** Collects the messages that a turn sends to other hosts. */
 export class Outbox {
@@ -69,7 +66,7 @@ export class Outbox {
     for (const { address, envelopes } of frames) {
       this.#frameCount++;
       if (this.#transport.send(address, envelopes)) continue;
-      this.#onDropped(address, envelopes);
+      this.#onDropped(envelopes);
     }
   }
 }

@@ -248,7 +248,7 @@ export class HostEngine implements TransportHandler {
     this.requests = new HostRequests(options.address, clock, this.connections);
     this.outbox = new Outbox(
       this.connections,
-      (_, envelopes) => this.#undelivered(envelopes),
+      (envelopes) => this.#undelivered(envelopes),
     );
     this.bulk = new BulkLane(options.transport, clock);
     this.#ticker = new Ticker({

@@ -109,17 +109,18 @@ export class MessageGate {
     }
     // A member that tries to bootstrap gets no other messages, so it needs a
     // response to know what is wrong.
-    const isMismatch = reason === "otherGroup" ||
-      isVoteRequest(message) && message.lastLogIndex === 0 &&
+    const isBootstrapping = isVoteRequest(message) &&
+      message.lastLogIndex === 0;
+    const isMismatch = reason === "otherGroup" || isBootstrapping &&
         (reason === "otherMembers" || reason === "wrongReceiver");
     if (isMismatch && notice === undefined) {
       const hasData = this.#context.core.lastIndex > 0;
       const own = hasData ? "otherGroup" : "otherMembers";
       this.#reject(from, sender.address, { reason: own, clusterId });
     }
-    const isMissed = reason === "otherCluster" ||
+    const isListedElsewhere = reason === "otherCluster" ||
       reason === "otherGroup" && notice === "replacedDisk";
-    if (isMissed && this.#context.core.isAlone === true) {
+    if (isListedElsewhere && this.#context.core.isAlone === true) {
       this.#context.fail(otherClusterError(this.#context.group, from, sender));
     }
   }

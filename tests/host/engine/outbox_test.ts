@@ -31,7 +31,7 @@ describe("Outbox", () => {
     const dropped: number[] = [];
     const outbox = new Outbox(
       network.transport(),
-      (_address, envelopes) => dropped.push(envelopes.length),
+      (envelopes) => dropped.push(envelopes.length),
     );
     const all = [1, 2, 3, 4, 5].map((round) => append(1_500_000, round));
     for (const envelope of all) outbox.add("a:1", envelope);

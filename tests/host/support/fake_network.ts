@@ -119,11 +119,6 @@ export class FakeNetwork {
     this.peerState(from, to, { type: "unreachable", reason, refused: false });
   }
 
-  /** Undoes `breakLink` for one direction of a link. */
-  mendLink(from: string, to: string): void {
-    this.#broken.delete(`${from} ${to}`);
-  }
-
   /** Simulates a crashed process, which sends and receives nothing more. */
   unplug(address: string): void {
     this.#handlers.delete(address);

@@ -87,7 +87,7 @@ export function memberContext(fakes: ContextFakes = {}): TestContext {
 }
 
 /** Returns a proxy that prefers the properties of `fake` to those of `real`. */
-export function overlay<T extends object>(real: T, fake: Partial<T> = {}): T {
+function overlay<T extends object>(real: T, fake: Partial<T> = {}): T {
   return new Proxy(real, {
     get(_, name) {
       const owner = name in fake ? fake : real;
