@@ -48,6 +48,8 @@ export class Timeouts {
   /** The time at which `#timer` fires. */
   #timerAt = Infinity;
   #leadership: Leadership | undefined;
+  /** The last term that the machine was told about. */
+  #term: Term = 0;
   /** The applied index at the last tick. */
   #appliedIndex: LogIndex = 0;
   /** When the current stall began. `undefined` if the group makes progress. */
@@ -77,6 +79,12 @@ export class Timeouts {
     // Withhold the new term until the election is over. The machine restarts
     // its timeouts on seeing it, and a slow election would eat into them.
     if (core.leader === null) return;
+    if (core.term !== this.#term) {
+      // A new term restarts the timeouts, which makes up for the stall so far.
+      this.#term = core.term;
+      this.#stalledSince = undefined;
+      this.#recoveredAt = 0;
+    }
     const now = clock.now();
     const stalledMs = this.#earlierStallsMs + this.#stallMs;
     const due = runner.dueCommands(now, core.term, stalledMs);

@@ -4,7 +4,9 @@ import type {
   CommittedCommand,
   DueCommands,
 } from "../../../src/contracts/state_machine.ts";
+import { Timeouts } from "../../../src/host/member/timeouts.ts";
 import { Journal } from "../support/machines.ts";
+import { memberContext } from "../support/member_context.ts";
 import { isolate } from "../support/outcomes.ts";
 import {
   addressOf,
@@ -307,4 +309,28 @@ describe("MachineHooks.dueCommands", () => {
       assert(next !== undefined);
       await applied(world, next.machine, "ring b");
     }));
+});
+
+describe("A stall that spans an election", () => {
+  it("counts anew from the new term, which has restarted the timeouts", () => {
+    const core = { appliedIndex: 0, lastIndex: 1, leader: 2, term: 1 };
+    const reported: number[] = [];
+    const context = memberContext({
+      core,
+      runner: { dueCommands: (_now, _term, ms) => void reported.push(ms) },
+    });
+    const timeouts = new Timeouts(context, { add: () => Promise.reject() });
+    const stall = (from: number, until: number) => {
+      timeouts.check();
+      timeouts.tick(from);
+      timeouts.tick(until);
+      timeouts.check();
+      core.term++;
+      return reported.at(-1);
+    };
+    assertEquals(stall(0, 900), 0);
+    assertEquals(stall(900, 1_100), 0);
+    assertEquals(stall(1_100, 6_100), 5_000);
+    assertEquals(stall(6_100, 8_100), 7_000);
+  });
 });
