@@ -66,9 +66,18 @@ describe("The simulated bank", () => {
   it("handles concurrent `member.commands` calls with timeouts, aborts and retries", async () => {
     const overrides = {
       ...busyBank(1),
-      clients: { ...busyBank(1).clients, abortRate: 0.1 },
+      clients: {
+        ...busyBank(1).clients,
+        abortRate: 0.1,
+        leaderRate: 0,
+        timeoutMs: 5_000,
+      },
       sessions: { clientRate: 0 },
-    };
+      // A delayed proposal reaches the same leader as its retry.
+      network: { slowRate: 0.1, slowSpreadMs: 4_000 },
+      faults: { kinds: ["partition"], gapMs: 3_000 },
+      protocol: { kinds: [] },
+    } as const;
     await reachMarks(
       8,
       [

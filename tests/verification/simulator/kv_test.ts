@@ -141,7 +141,7 @@ describe("simulateKv()", () => {
           return due.call(this, now * 2, term);
         },
     );
-    assertMatch(message, /^Lease \d+ of \d+ ms ended after \d+ ms/);
+    assertMatch(message, /^Lease -?\d+ of \d+ ms ended after \d+ ms/);
   });
 
   it("detects leases that end late", async () => {
@@ -152,7 +152,7 @@ describe("simulateKv()", () => {
           return due.call(this, now / 3, term);
         },
     );
-    assertMatch(message, /^Lease \d+ of \d+ ms still exists/);
+    assertMatch(message, /^Lease -?\d+ of \d+ ms still exists/);
   });
 
   it("detects watches that miss a change after reconnecting", async () => {

@@ -19,9 +19,9 @@ import { runBuiltin } from "./run_builtin.ts";
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "3ee6211feb2395e3"],
-  [11, "762afb2f41324449"],
-  [23, "1f13401f3923c3cc"],
+  [5, "d887fb6234f3cecb"],
+  [11, "2d2afa6db51e9246"],
+  [23, "1e7778461f3b927a"],
 ];
 
 function run(seed: number, realParts = true): Promise<SimResult> {

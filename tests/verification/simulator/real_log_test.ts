@@ -196,9 +196,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "6a39154d8ee6235f",
-      "6a39154d8ee6235f",
-      "b49a6ab7752acdc5",
+      "37a6e67ae52fd126",
+      "37a6e67ae52fd126",
+      "a0a69f684b9b1740",
     ]);
   });
 });

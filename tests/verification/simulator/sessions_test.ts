@@ -295,9 +295,9 @@ function marksOf(
     ticks: 500,
     members: 3,
     groups: 1,
-    ...more,
     clients: { count: 4, thinkMs: 200 },
     protocol: { snapshots: SNAPSHOTS },
+    ...more,
     sessions: { ...OPTIONS, ...sessions },
   };
   return reachMarks(12, wanted, (seed) => runBuiltin({ seed, overrides }));
@@ -382,7 +382,9 @@ describe("Simulated clients with sessions", () => {
 
   it("keep their sessions when a restarted member replays the log (H57)", async () => {
     const wanted = ["sessionReplayed", "sessionResultNotKept"] as const;
-    await marksOf(AMPLE, wanted, {
+    await marksOf({ ...AMPLE, forgetRate: 0.7 }, wanted, {
+      // Snapshots would leave little to replay.
+      protocol: { kinds: [], snapshots: { everyCount: 1_000 } },
       host: { durableMachine: true },
       faults: { kinds: ["bounce"], gapMs: 1_000 },
     });

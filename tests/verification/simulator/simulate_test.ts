@@ -13,10 +13,10 @@ const TICKS = 200;
  * change and then copy the new hashes from the failure.
  */
 const RECORDED: [seed: number, hash: string][] = [
-  [2, "6dc3f3979f4f3923"],
-  [4, "7deb7a699f48f99e"],
-  [5, "5ecec5a73e31a74f"],
-  [124, "c33b9fa97d9f3ed9"], // The bank, with a migration.
+  [2, "d1dc8c9a9712989a"],
+  [4, "63f01e0d3db58f8f"],
+  [5, "1faf5267450ca752"],
+  [124, "d4a9a7472651e85b"], // The bank, with a migration.
 ];
 
 async function run(
