@@ -20,7 +20,7 @@ import {
   closestTo,
   describeFound,
   describeValue,
-} from "../util/option_checks.ts";
+} from "../util/describe_value.ts";
 import { isUtf8Text, UTF8_TEXT } from "../util/utf8_text.ts";
 import { inEnglish } from "./parse.ts";
 

@@ -7,7 +7,7 @@
 import { hasToken } from "../../transports/websocket/token.ts";
 import type { AnyGroup, RaftGroup } from "../host/raft_group.ts";
 import { systemClock } from "../util/clock.ts";
-import { describeFound } from "../util/option_checks.ts";
+import { describeFound } from "../util/describe_value.ts";
 import { type DurableClient, FailoverClient } from "./client.ts";
 import { MemberObject } from "./member_object.ts";
 import type { DurableGroupOptions, DurableWitnessOptions } from "./options.ts";

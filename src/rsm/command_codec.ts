@@ -28,7 +28,7 @@ import {
 import { decodeCbor, decodeOwnCbor, encodeCborBriefly } from "../codec/cbor.ts";
 import type { MemberId } from "../core/types.ts";
 import { RaftError } from "../contracts/errors.ts";
-import { describeFound } from "../util/option_checks.ts";
+import { describeFound } from "../util/describe_value.ts";
 import {
   readRequestHeader,
   withoutRequestHeader,

@@ -5,7 +5,7 @@
  * @module
  */
 import type { LogIndex } from "../core/types.ts";
-import { describeFound } from "../util/option_checks.ts";
+import { describeFound } from "../util/describe_value.ts";
 import { frameChunks } from "../codec/snapshot_frames.ts";
 import type { SnapshotSource } from "../contracts/state_machine.ts";
 import { isObject } from "../util/is_object.ts";

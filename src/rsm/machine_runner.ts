@@ -17,7 +17,7 @@ import {
 import type { ControlEntry, SessionControlEntry } from "./control_entries.ts";
 import type { SessionRef } from "./session_ref.ts";
 import { digestValue } from "../codec/value_hash.ts";
-import { describeFound } from "../util/option_checks.ts";
+import { describeFound } from "../util/describe_value.ts";
 import {
   parseLimits,
   type SessionLimitOptions,

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { describeFound } from "../util/option_checks.ts";
+import { describeFound } from "../util/describe_value.ts";
 import { decodeCbor, encodeCborBriefly } from "../codec/cbor.ts";
 import { copyBytes } from "../util/bytes.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";

@@ -8,7 +8,7 @@ import type {
   ExtendedMachine,
   MachineVersions,
 } from "../contracts/state_machine.ts";
-import { describeFound } from "../util/option_checks.ts";
+import { describeFound } from "../util/describe_value.ts";
 
 /**
  * Returns a copy of the machine's versions, or `null` if it has none.

@@ -4,7 +4,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import { describeFound } from "../util/option_checks.ts";
+import { describeFound } from "../util/describe_value.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { MachineWarning } from "../machines/define/types.ts";

@@ -4,7 +4,7 @@
  * @module
  */
 import { messageOf } from "../contracts/errors.ts";
-import { describeFound } from "../util/option_checks.ts";
+import { describeFound } from "../util/describe_value.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import { dropsTable, normalize, parseScript } from "./statements.ts";
 import type { ExecOptions, Transaction } from "./types.ts";

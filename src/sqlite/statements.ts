@@ -7,7 +7,7 @@
  */
 import { copyBytes } from "../util/bytes.ts";
 import { isObject } from "../util/is_object.ts";
-import { describeFound } from "../util/option_checks.ts";
+import { describeFound } from "../util/describe_value.ts";
 import type { SqlValue, SqlValues } from "./types.ts";
 
 /** One statement with all its values. Integers are bigints. */

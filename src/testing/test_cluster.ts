@@ -21,7 +21,7 @@ import {
   startCustomMember,
 } from "../service/start_member.ts";
 import { SystemClock } from "../util/clock.ts";
-import { describeFound } from "../util/option_checks.ts";
+import { describeFound } from "../util/describe_value.ts";
 import { getRealTime } from "./real_time.ts";
 import { withVirtualGlobals } from "./virtual_globals.ts";
 

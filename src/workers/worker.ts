@@ -17,7 +17,7 @@ import {
   type HostSettings,
 } from "../host/settings.ts";
 import { callback, type OptionShape, parseOptions } from "../codec/options.ts";
-import { describeFound } from "../util/option_checks.ts";
+import { describeFound } from "../util/describe_value.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { GroupEvent } from "../contracts/status.ts";
 import type { Storage } from "../contracts/storage.ts";

@@ -58,7 +58,7 @@ interface Waiter<T> {
  *
  * @param remote Address of the peer, for log messages.
  */
-export function channelOfStream(
+export function streamToChannel(
   stream: DuplexLike & { destroy(): unknown },
   remote: string,
 ): ByteChannel {

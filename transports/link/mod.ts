@@ -7,7 +7,7 @@
  * ```ts
  * import { once } from "node:events";
  * import { connect, createServer } from "node:net";
- * import { channelOfStream, createTransport } from "@balsa/raft/transports/link";
+ * import { streamToChannel, createTransport } from "@balsa/raft/transports/link";
  *
  * const secret = crypto.randomUUID(); // the same on all hosts
  * const transport = createTransport({
@@ -17,10 +17,10 @@
  *   async dial(path, signal) {
  *     const socket = connect({ path, signal });
  *     await once(socket, "connect");
- *     return channelOfStream(socket, path);
+ *     return streamToChannel(socket, path);
  *   },
  *   async listen(path, { accept }) {
- *     const server = createServer((peer) => accept(channelOfStream(peer, path)));
+ *     const server = createServer((peer) => accept(streamToChannel(peer, path)));
  *     await once(server.listen(path), "listening");
  *     return { close: async () => void await once(server.close(), "close") };
  *   },
@@ -55,7 +55,7 @@ export {
   type SocketCredentials,
   type SocketFactory,
 } from "./channel.ts";
-export { channelOfStream } from "./duplex_channel.ts";
+export { streamToChannel } from "./duplex_channel.ts";
 export type { LinkOptions } from "./options.ts";
 
 /** Options of {@linkcode createTransport}. It needs `secret` or `insecure`. */

@@ -10,7 +10,7 @@ import {
   parseAddress,
   type SocketFactory,
 } from "../link/channel.ts";
-import { channelOfStream } from "../link/duplex_channel.ts";
+import { streamToChannel } from "../link/duplex_channel.ts";
 import { connectOptions } from "../node/names.ts";
 import { connected, listenOn } from "../node/sockets.ts";
 import type { ListenEvents, Listening } from "../link/channel.ts";
@@ -38,7 +38,7 @@ export function toChannel(socket: Socket): ByteChannel {
   const { remoteAddress = "unknown", remotePort = 0 } = socket;
   // Nagle's algorithm would delay small frames.
   socket.setNoDelay(true);
-  return channelOfStream(
+  return streamToChannel(
     socket,
     formatAddress({ host: remoteAddress, port: remotePort }),
   );

@@ -4,7 +4,7 @@
  * @module
  */
 import { checkOptions } from "../../codec/options.ts";
-import { describeFound } from "../../util/option_checks.ts";
+import { describeFound } from "../../util/describe_value.ts";
 import type { ProposeOptions } from "../options.ts";
 import { PROPOSE_OPTIONS } from "./pending_call.ts";
 

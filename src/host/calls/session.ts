@@ -10,7 +10,7 @@ import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import { noop } from "../../util/tasks.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import { describeFound } from "../../util/option_checks.ts";
+import { describeFound } from "../../util/describe_value.ts";
 import {
   type ControlEntry,
   encodeControlEntry,

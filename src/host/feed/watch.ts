@@ -13,7 +13,7 @@ import {
 import { isRaftError } from "../../contracts/errors.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { interruptible, unlessAborted } from "../../util/aborts.ts";
-import { describeFound } from "../../util/option_checks.ts";
+import { describeFound } from "../../util/describe_value.ts";
 import { noop } from "../../util/tasks.ts";
 import type { FeedItem, WatchOptions } from "../options.ts";
 

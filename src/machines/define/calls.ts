@@ -7,7 +7,7 @@ import { messageOf, RaftError } from "../../contracts/errors.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import { describeRefusal } from "../../contracts/state_machine.ts";
 import { isObject } from "../../util/is_object.ts";
-import { describeFound } from "../../util/option_checks.ts";
+import { describeFound } from "../../util/describe_value.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./release.ts";
 import type { Write } from "./store.ts";
 

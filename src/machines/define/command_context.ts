@@ -6,7 +6,7 @@
 import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { describeRefusal } from "../../contracts/state_machine.ts";
 import type { EntryId } from "../../core/types.ts";
-import { describeFound } from "../../util/option_checks.ts";
+import { describeFound } from "../../util/describe_value.ts";
 import type { Release } from "./release.ts";
 import type { Timers } from "./timers.ts";
 import type { CommandContext } from "./types.ts";

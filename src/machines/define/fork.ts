@@ -12,7 +12,7 @@ import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { MachineFork } from "../../contracts/state_machine.ts";
 import type { LogIndex } from "../../core/types.ts";
-import { describeFound } from "../../util/option_checks.ts";
+import { describeFound } from "../../util/describe_value.ts";
 import {
   type Effect,
   FIRE,

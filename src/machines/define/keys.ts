@@ -17,7 +17,7 @@ import {
   checkOptions,
   numberWhere,
 } from "../../codec/options.ts";
-import { describeFound } from "../../util/option_checks.ts";
+import { describeFound } from "../../util/describe_value.ts";
 
 /**
  * The key of a row: a number, a string, or a tuple of these, such as

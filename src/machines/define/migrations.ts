@@ -9,7 +9,7 @@
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import { isObject } from "../../util/is_object.ts";
-import { describeFound } from "../../util/option_checks.ts";
+import { describeFound } from "../../util/describe_value.ts";
 import { ALL, decodeKey, encodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";

@@ -9,7 +9,7 @@ import { type Schema, toParser } from "../../contracts/state_machine.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { copyBytes } from "../../util/bytes.ts";
 import { isObject } from "../../util/is_object.ts";
-import { describeFound } from "../../util/option_checks.ts";
+import { describeFound } from "../../util/describe_value.ts";
 import { withoutPromise } from "./state_view.ts";
 import { FIELDS } from "./store.ts";
 import { Table } from "./table.ts";
