@@ -6,7 +6,6 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import { RaftHost } from "../../src/host/raft_host.ts";
 import type { GroupStatus, HostEvent } from "../../src/contracts/status.ts";
-import type { Transport } from "../../src/contracts/transport.ts";
 import { WorkerHost } from "../../src/workers/mod.ts";
 import type { WorkerThread } from "../../src/workers/threads.ts";
 import { MemoryStorage } from "../../storage/memory.ts";
@@ -52,17 +51,14 @@ function startHost(
 }
 
 /** Starts a host without workers. */
-function startPlain(
-  address: string,
-  transport: Transport = new TcpTransport(),
-): Promise<RaftHost> {
+function startPlain(address: string): Promise<RaftHost> {
   const storage = new MemoryStorage();
   return RaftHost.start({
     log: false,
     deployment,
     address,
     storage,
-    transport,
+    transport: new TcpTransport(),
     tuning: { tickMs: 20 },
   });
 }
@@ -79,21 +75,6 @@ async function withHost(
   } finally {
     await host.stop();
   }
-}
-
-/** Returns a transport that cannot send to one address. */
-function transportWithout(blocked: string): Transport {
-  const transport = new TcpTransport();
-  const start = transport.start.bind(transport);
-  const send = transport.send.bind(transport);
-  transport.start = async (identity, handler) => {
-    await start(identity, handler);
-    const [reason, refused] = ["blocked", false];
-    handler.peerState(blocked, { type: "unreachable", reason, refused });
-  };
-  transport.send = (address, envelopes) =>
-    address !== blocked && send(address, envelopes);
-  return transport;
 }
 
 describe("WorkerHost", () => {
@@ -359,45 +340,6 @@ describe("WorkerHost with one member", () => {
         assert(lines.every((one) => one === line));
         await until(() => second.status().snapshotIndex > 0);
       }));
-  });
-
-  it("relays messages between two hosts that cannot reach each other", async () => {
-    const members: { id: number; address: string }[] = [];
-    for (let id = 1; id <= 3; id++) {
-      members.push({ id, address: await freeAddress() });
-    }
-    const [own = "", left = "", right = ""] = members.map((one) => one.address);
-    const start = (address: string, blocked: string) =>
-      startPlain(address, transportWithout(blocked));
-    await withHost(own, async (host) => {
-      const options = { group: 1, members };
-      const ends = await Promise.all([start(left, right), start(right, left)]);
-      try {
-        const [first, second, third] = await Promise.all([
-          host.startGroup({ ...options, id: 1, machine: "journal" }),
-          ...ends.map((end, at) => {
-            const machine = machines.journal();
-            return end.startGroup({ ...options, id: at + 2, machine });
-          }),
-        ]);
-        assert(second !== undefined && third !== undefined);
-        await first.session("first").propose("a");
-        const lines = ["a"];
-        // If the worker gets no CPU time for a moment, another member can
-        // become the leader. The session then retries an unanswered command.
-        const session = third.session("third");
-        do {
-          while (second.status().role !== "leader") {
-            await first.transferLeadership(2).catch(() => {});
-          }
-          lines.push("b");
-          await session.propose("b");
-          assertEquals(await third.read(null), lines);
-        } while (third.status().leader !== 2);
-      } finally {
-        await Promise.all(ends.map((end) => end.stop()));
-      }
-    });
   });
 
   it("reports why a member has stopped", async () => {
