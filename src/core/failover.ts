@@ -96,7 +96,7 @@ export function settleTie(raft: Raft, message: RequestPreVote): boolean {
   if (role !== "preCandidate" || !profile.fastFailover) return true;
   if (message.term !== term + 1) return true;
   if (!isVoter(tracker.conf, message.from)) return true;
-  // Witnesses never campaign. They only ask whether they were removed.
+  // A witness is no rival: it requests pre-votes only to learn of its removal.
   if (isWitness(tracker.conf, message.from)) return true;
   const lastId = { term: message.lastLogTerm, index: message.lastLogIndex };
   if (!log.isUpToDate(lastId)) return true;

@@ -77,9 +77,8 @@ function dialError(
 /**
  * Starts listening. Rejects if the port is not available.
  *
- * @param at The address. Deno accepts all connections in the backlog together,
- *   even if the process has too few file descriptors. A short `backlog` avoids
- *   this.
+ * @param at The address. Keep `backlog` short if file descriptors are scarce,
+ *   because Deno accepts all waiting connections at once.
  */
 export function listenOn(
   server: Server,

@@ -50,7 +50,7 @@ export class StateChecks {
   readonly #divergence: DivergenceRecord;
   /** Index of the last entry that the log had when this member started. */
   readonly #replayedIndex: LogIndex;
-  /** Checks up to this index are superseded by a recheck. */
+  /** Checks up to this index are ignored because of `recovery.recheck`. */
   readonly #disregarded: LogIndex;
   #timer: number | undefined;
   /** The last confirmed check and all later ones, oldest first. */

@@ -328,7 +328,7 @@ function formatClient({ afterIndex, client, nonce }: SessionRef): string {
 }
 
 /** A unique name of a session command. */
-export function formatCommand(ref: SessionRef): string {
+function formatCommand(ref: SessionRef): string {
   return `${formatClient(ref)}/${ref.sequence}`;
 }
 

@@ -2,7 +2,7 @@
  * Symptom: none. The bug was found by reading the code. If a leader loses the
  * commit index of a membership change in a crash, the group can end up without
  * a leader, so this commit index must be flushed (see
- * unflushed_commit_of_change_test.ts).
+ * unflushed_commit_test.ts).
  *
  * Cause: the flush happened only for changes that were appended since the last
  * start. It was missing for changes that the member found in its log at the

@@ -144,7 +144,7 @@ export const NETWORK_FAULTS: readonly Fault<NetworkStage>[] = [
   },
 ];
 
-/** A slow network. Only possible if {@linkcode Network.canDelay}. */
+/** A slow network. Call {@linkcode Network.prepareDelay} first. */
 export const DELAY_FAULT: Fault<NetworkStage> = {
   name: `all packets are delayed by about ${DELAY_MS} ms`,
   holdMs: HOLD_MS,

@@ -174,7 +174,7 @@ describe("the dashboard of a cluster", () => {
   });
 
   it(
-    "shows the progress of snapshots, and everything else as text",
+    "shows the progress of snapshots, and escapes HTML from members",
     NEEDS_BROWSER,
     async () => {
       const { head, state } = await firstState(cluster.url(1));

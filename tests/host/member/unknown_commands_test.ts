@@ -33,7 +33,7 @@ function withUpgraded(
   });
 }
 
-describe("a command that the schema of another release refuses", () => {
+describe("a command that is invalid in another release", () => {
   it("stops an old member before it is applied, and the new release continues", () =>
     withUpgraded(async ({ leader: old, world }, upgraded) => {
       await world.value(old.transferLeadership(upgraded.id));

@@ -27,7 +27,7 @@ import {
 } from "./steps.ts";
 
 describe("WalStorage after a crash between two segments", () => {
-  it("deletes obsolete segments, even after it was opened and closed again", async () => {
+  it("still deletes obsolete segments after a second restart", async () => {
     const before = new FakeFileSystem();
     const killed: FakeFileSystem[] = [];
     before.onOperation = ({ type, path }) => {

@@ -30,7 +30,7 @@ const LEASE_TICKS_LESS = 2;
  * Returns the settings of the core. Features that the etcd library does not
  * have are off.
  */
-export function toCoreConfig(config: KitConfig): ConfigOverrides {
+function toCoreConfig(config: KitConfig): ConfigOverrides {
   const { electionTicks, heartbeatTicks, readOnly } = config;
   const leaseMs = Math.max(electionTicks - LEASE_TICKS_LESS, 1);
   return {

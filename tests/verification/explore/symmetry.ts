@@ -17,7 +17,7 @@ export type Renaming = ReadonlyMap<MemberId, MemberId>;
  * Returns all renamings that do not change the scenario, starting with the
  * identity. They permute the voters that are not part of the membership change.
  */
-export function listRenamings(scenario: Scenario): readonly Renaming[] {
+function listRenamings(scenario: Scenario): readonly Renaming[] {
   const named = new Set(scenario.change?.steps.map(({ id }) => id));
   const free = scenario.conf.voters.filter((id) => !named.has(id));
   return permutations(free).map((images) =>
@@ -42,13 +42,13 @@ export function inverse(renaming: Renaming): Renaming {
 }
 
 /** Renames the members in an input. */
-export function renameInput(input: Input, renaming: Renaming): Input {
+function renameInput(input: Input, renaming: Renaming): Input {
   if (input.type !== "deliver") return input;
   return { ...input, message: renameMessage(input.message, renaming) };
 }
 
 /** Renames the members in a message. */
-export function renameMessage(message: Message, renaming: Renaming): Message {
+function renameMessage(message: Message, renaming: Renaming): Message {
   const header = {
     from: rename(message.from, renaming),
     to: rename(message.to, renaming),
