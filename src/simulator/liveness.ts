@@ -86,7 +86,9 @@ function restore(world: Simulation, host: SimHost): void {
   host.start();
 }
 
-/** Waits for the first commit of each group, which needs all its members. */
+/**
+ * Waits for each group's first commit, since bootstrapping needs all members.
+ */
 function awaitBootstrap(world: Simulation): Promise<void> {
   const waiting = () =>
     world.groups.filter(({ oracle }) => oracle.committed.lastIndex === 0);
@@ -97,9 +99,9 @@ function awaitBootstrap(world: Simulation): Promise<void> {
 }
 
 /**
- * Repairs injected divergence and waits until every member serves again. This
- * comes first, because `recheck` may need all voters and later phases take some
- * away.
+ * Repairs injected divergence and waits until every member serves again. Runs
+ * first, because `recheck` may need all voters and later phases take some of
+ * them down.
  */
 async function awaitAgreement(world: Simulation): Promise<void> {
   const { groups, time } = world;
@@ -387,8 +389,8 @@ function hasConverged(group: SimGroup): boolean {
 }
 
 /**
- * Returns true if a removed member does not know of its removal yet, but can
- * still learn of it from a voter that is in the group (thesis §4.2.3).
+ * Returns true if a removed member is unaware of its removal, but can still
+ * learn of it from a current voter (thesis §4.2.3).
  */
 function hasUninformedLeavers(group: SimGroup): boolean {
   const { oracle, members } = group;
@@ -525,7 +527,7 @@ async function quiesceWithoutOne(world: Simulation): Promise<void> {
     flags.flat().every(({ checkQuorum }) => checkQuorum !== false);
   if (!mayQuiesce) return;
   const limitMs = recoveryTimeoutMs(world);
-  /** Waits until `holds` was true once for each group. */
+  /** Waits until each group has satisfied `holds` at least once. */
   const untilEach = (
     problem: string,
     holds: (group: SimGroup, round: number) => boolean,
@@ -588,8 +590,8 @@ async function quiesceWithoutOne(world: Simulation): Promise<void> {
 }
 
 /**
- * Waits until all hosts hibernate, which shows that they do not keep waking each
- * other. Then one of them fails unnoticed, and a call starts another one.
+ * Waits until all hosts hibernate, proving that they do not keep waking each
+ * other. Then silently crashes one host and wakes another with a call.
  */
 async function serveAfterHibernation(
   world: Simulation,
@@ -599,11 +601,11 @@ async function serveAfterHibernation(
   const mayHibernate = host.hibernateMs > 0 && host.idleMs > 0 &&
     (core.quiesceTicks ?? 0) > 0 &&
     flags.flat().every(({ checkQuorum }) => checkQuorum !== false);
-  // A leader keeps looking for a lost member.
+  // A leader keeps contacting a lost member, which prevents hibernation.
   if (!mayHibernate || groups.some((group) => group.hasDamagedMember())) return;
   const members = groups.flatMap((group) => group.settledMembers());
-  // A machine may have timers of its own. A host that the group does not know
-  // keeps waiting for it.
+  // A host may stay awake for its machine's timers, or while it waits to be
+  // added to the group.
   const mayStayAwake =
     members.some(({ machine }) =>
       machine?.handlers.machine.dueCommands !== undefined
@@ -612,9 +614,9 @@ async function serveAfterHibernation(
       group.members.some((one) => !one.isRetired && !members.includes(one))
     );
   const awake = () => hosts.filter(({ id }) => !links.isHibernating(id));
-  // A host with several groups stays awake after a peer has returned, in order to
-  // balance their leaders. If the link is idle, the host notices the return only
-  // with its next message, which can be long after the faults.
+  // When a peer reconnects, a multi-group host stays awake to rebalance
+  // leaders. On an idle link, it notices the peer only with the next message,
+  // possibly long after the faults end.
   const balancing = groups.length > 1 ? hosts : [];
   const balanceMs = groups.length > 1 ? onSlowestClock(world, RETURN_MS) : 0;
   world.mayHibernate = true;

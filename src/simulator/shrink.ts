@@ -254,7 +254,10 @@ function isSame(
       withoutNumbers(failure.message) === withoutNumbers(before.message));
 }
 
-/** A smaller run may fail on another member, or at another log entry. */
+/**
+ * Numbers are ignored when comparing failures, because a smaller run may fail
+ * on a different member or log entry.
+ */
 function withoutNumbers(message: string): string {
   return message.replace(/\d+/g, "0");
 }

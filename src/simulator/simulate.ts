@@ -197,7 +197,7 @@ type AnyOptions = SimulateOptions<
 const OPTIONS = z.strictObject(
   {
     seed: wholeNumber(0),
-    // `applyOverrides` checks them against the options of the seed.
+    // Validated later by `applyOverrides`, against the seed's options.
     overrides: z.optional(z.custom<SimOverrides>()),
     machine: plainFunction<AnyOptions["machine"]>(
       "a function that returns a new state machine",
@@ -313,10 +313,10 @@ function fitAnyMachine(options: SimOptions): SimOptions {
   const { core, faults, limits } = options;
   return {
     ...options,
-    // Its commands may exceed the smallest limits that a seed draws.
+    // A user's commands may exceed the smallest size limits that a seed draws.
     core: { ...core, maxEntryBytes: 8 << 20 },
     limits: { ...limits, maxPendingBytes: 32 << 20 },
-    // Injected divergence would hide any that the machine itself causes.
+    // Injected divergence would mask real divergence bugs in the machine.
     faults: {
       ...faults,
       kinds: faults.kinds.filter((kind) =>

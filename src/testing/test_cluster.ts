@@ -72,10 +72,10 @@ export interface TestCluster<NewMachine extends () => unknown>
   /** Waits until a member leads and can reach a majority, and returns it. */
   leader(): Promise<GroupOf<NewMachine>>;
   /**
-   * Moves the clock forward by `ms` milliseconds. The clock stops at each timer on
-   * the way, so timers fire in order and see their own time. Resolves when all
-   * members that the leader can reach have applied its log. So `advance(0)` waits
-   * for the followers, and for a migration.
+   * Advances the clock by `ms` milliseconds. Timers fire in order, each at its
+   * scheduled time. Resolves once all members that the leader can reach have
+   * applied its log, so you can use `advance(0)` to wait for followers or a
+   * migration.
    *
    * Without a majority, only the clock moves, and the timers fire late.
    */
@@ -144,7 +144,7 @@ export async function startTestCluster<NewMachine extends () => unknown>(
     await cluster.start(newMachine);
     return cluster;
   } catch (error) {
-    // The caller must get the original error.
+    // A cleanup failure must not mask the original error.
     await cluster.stop().catch(() => {});
     throw error;
   }
@@ -265,7 +265,7 @@ class Cluster<NewMachine extends () => unknown>
     newMachine?: Release,
   ): Promise<GroupOf<Release>> {
     const { group, storage, newMachine: previous } = this.#getInstance(id);
-    // A member that has failed has reported this in `closed`.
+    // Ignore the error: a failed member already reports it through `closed`.
     await group.stop().catch(() => {});
     await this.#start(id, newMachine ?? previous, storage.attach());
     await this.#catchUp();
@@ -285,7 +285,7 @@ class Cluster<NewMachine extends () => unknown>
     parseOptions(ACTION, NEW_MACHINE, { newMachine });
     const own = newMachine() as AnyMachine;
     checkMachine(ACTION, own);
-    // The host asks again after every change of the state or the leader.
+    // The host calls `dueCommands` again after every state or leader change.
     let latest: { at: number; due: DueCommands<unknown> } | undefined;
     const dueCommands: AnyMachine["dueCommands"] = (_, term, __, version) => {
       const due = own.dueCommands?.(this.#elapsed, term, 0, version);
@@ -301,8 +301,9 @@ class Cluster<NewMachine extends () => unknown>
       members: Array.from({ length: size }, (_, at) => addressOf(at + 1)),
       // A handler may call its member, whose deadlines are in real time.
       clock: new SystemClock(getRealTime()),
-      // Tests crash members on purpose. The warnings of a defined machine still
-      // appear, because the host sees only a proxy of the machine.
+      // Crashes are deliberate in tests, so don't log them. A defined machine
+      // still prints its own warnings, because the host sees only a proxy of
+      // it.
       log: false,
       machine,
       storage,

@@ -13,7 +13,7 @@ export interface VirtualGlobals {
   wallNow(): number;
   /** For `performance.now()`. */
   now(): number;
-  /** For `Math.random` and `crypto`. Without it, they stay as they are. */
+  /** Drives `Math.random` and `crypto`. If omitted, neither is replaced. */
   readonly random?: (() => number) | undefined;
 }
 

@@ -155,7 +155,7 @@ describe("a test cluster", () => {
   });
 });
 
-describe("a member that a page and a route of Next.js share", () => {
+describe("a member shared by a Next.js page and route", () => {
   const FILES = {
     "probe.js": `
       import { HandlerError, isRaftError } from "@balsa/raft";
@@ -202,7 +202,7 @@ describe("a member that a page and a route of Next.js share", () => {
     url = `http://${await freeAddress()}`;
   });
 
-  it("throws errors that both recognize in a production build", async () => {
+  it("throws errors that both the page and the route recognize in a production build", async () => {
     run(cwd, "next build");
     await using _server = startNext("start");
     await assertServes("taken");

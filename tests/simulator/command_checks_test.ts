@@ -28,7 +28,7 @@ describe("TrackedCommand", () => {
     assertThrows(() => late.applied(EFFECT), Violation, "notAppended");
   });
 
-  it("accepts only the result of the command's effect", () => {
+  it("accepts only the result that applying the command produced", () => {
     const command = sendCommand();
     const acknowledge = (value: number) => command.acknowledged(1, { value });
     assertThrows(() => acknowledge(1), Violation, "has not taken effect");

@@ -100,7 +100,7 @@ describe("WitnessChecks (thesis §11.7.2, H89)", () => {
     } as unknown as Ready;
   }
 
-  it("rejects an entry for a witness while a data voter lacks this entry", () => {
+  it("rejects sending a witness an entry that a data voter lacks", () => {
     const leader = new Leader();
     const checks = watch(leader);
     leader.progress = [inStep(1, 11), inStep(2, 10), inStep(3, 0)];
@@ -113,7 +113,7 @@ describe("WitnessChecks (thesis §11.7.2, H89)", () => {
     );
   });
 
-  it("rejects an entry for a witness if no data voter has this entry", () => {
+  it("rejects sending a witness an entry that no data voter has", () => {
     const leader = new Leader();
     const checks = watch(leader);
     leader.progress = [inStep(1, 10), inStep(3, 0)];

@@ -49,7 +49,7 @@ describe("LeaseChecks (H95)", () => {
     assertViolation(checks(6, 0), "term 6 already has a leader");
   });
 
-  it("rejects a lease of a leader that does not know all committed entries", () => {
+  it("rejects a lease held by a leader that has missed a commit", () => {
     assertViolation(checks(5, -1), "knows commit index -1");
   });
 });
@@ -108,7 +108,7 @@ describe("TransferChecks (§3.10)", () => {
     assertThrows(() => checks.named({ ...order, to: 4 }), Violation);
   });
 
-  it("requires that members do not ignore the vote request of a successor (H114)", () => {
+  it("requires members to process a successor's vote request (H114)", () => {
     const deaf = coreOf({ id: 3, term: 5 });
     assertViolation(
       () => checkHeard(deaf, request),
@@ -126,7 +126,7 @@ describe("Checks of accepted membership changes", () => {
     steps: [{ type: "addLearner", id: 5 }],
   } as const;
 
-  it("reject a change for another version of the configuration (H90)", () => {
+  it("reject a change that expects a different configuration version (H90)", () => {
     checkAcceptedChange({ ...taken, change, guard: { expect: 7 } });
     assertViolation(
       () => checkAcceptedChange({ ...taken, change, guard: { expect: 6 } }),

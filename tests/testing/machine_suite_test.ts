@@ -326,7 +326,7 @@ describe("machineCases()", () => {
     });
   }
 
-  it("reports the unmutated results as the expected ones", async () => {
+  it("reports the results from before a mutation as the expected values", async () => {
     const apply = machineCases({
       create: () => new Names("results share the state"),
       commands: ["a", "a", "a", "a"].map((add) => ({ add })),

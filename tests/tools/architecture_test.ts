@@ -342,7 +342,7 @@ describe("Module graph", () => {
     assertEquals(findCycles(unitOf), []);
   });
 
-  it("has no import cycle between files, also not of types", () => {
+  it("has no import cycle between files, including type-only imports", () => {
     assertEquals(findCycles((path) => path), []);
   });
 
@@ -398,7 +398,7 @@ describe("A program", () => {
     assertEquals(loaded.filter((name) => unitOf(name) === "simulator"), []);
   });
 
-  it("loads no storage and no transport if it imports member but brings its own", () => {
+  it("loads no built-in storage or transport if it imports member and supplies its own", () => {
     const imports = graph.imports.filter(({ isDynamic }) => !isDynamic);
     const loaded = [...loadedBy({ ...graph, imports }, "src/service/mod.ts")];
     assert(loaded.includes("src/host/raft_host.ts"));

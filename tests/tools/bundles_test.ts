@@ -120,7 +120,7 @@ describe("A bundle for the browser", () => {
     );
   });
 
-  it("shows every form of a node: import, and the classic API of zod", () => {
+  it("reveals node: imports in any form, and use of zod's classic API", () => {
     const code = bundle(`
       import "node:fs";
       export { join } from "node:path";

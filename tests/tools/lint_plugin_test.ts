@@ -81,7 +81,7 @@ describe("error-message", () => {
     });
   }
 
-  it("accepts messages that begin with a capital letter and end without a period, and messages that it cannot check", () => {
+  it("accepts capitalized messages without a final period, and skips those it cannot check", () => {
     const source = 'throw new RaftError("notLeader", "Cannot propose: none");' +
       "\nthrow new RangeError(`${name} is too large: ${got}`);" +
       "\nthrow new TypeError(message);" +
@@ -200,7 +200,7 @@ describe("no-server-internals", () => {
       "server.listening = true;",
     ]
   ) {
-    it(`allows ${source} only in the module for the bugs of Deno`, () => {
+    it(`allows ${source} only in the Deno workarounds module`, () => {
       assertEquals(broken("examples/x.ts", source).includes(rule), true);
       assertEquals(broken("transports/node/deno_bugs.ts", source), []);
     });

@@ -53,7 +53,7 @@ describe("The entry points", () => {
     assertEquals(Object.fromEntries(found), JSON.parse(listed));
   });
 
-  it("export no name for two different declarations", () => {
+  it("never export two different declarations under the same name", () => {
     const filesOf = new Map<string, Set<string>>();
     for (const { declarations, name } of [...symbolsOf.values()].flat()) {
       const files = filesOf.get(name) ?? new Set();

@@ -29,14 +29,11 @@ interface Planned {
 export interface TimeOptions {
   /** Called after an event and all its consequences are complete. */
   readonly observe: (event: SimEvent) => void;
-  /**
-   * Returns the maximum number of events that a run may process in its first
-   * `timeMs` virtual milliseconds.
-   */
+  /** Returns the event budget for the first `timeMs` virtual milliseconds. */
   readonly maxSteps: (timeMs: number) => number;
 }
 
-/** Real milliseconds that one call of a state machine may take. */
+/** Real-time limit for one state machine call. */
 const MAX_WORK_MS = 60_000;
 
 /**
@@ -54,7 +51,7 @@ export class VirtualTime {
   readonly #clock = getRealTime().performance;
   readonly #schedule = scheduler(getRealTime());
   steps = 0;
-  /** The work of state machines in progress, oldest first. */
+  /** Pending state machine calls, oldest first. */
   readonly #works = new Set<Work>();
   #failure: { readonly error: unknown } | undefined;
 
@@ -128,7 +125,7 @@ export class VirtualTime {
     await this.#nextTask();
     if (this.#works.size === 0) return;
     const deadline = this.#clock.now() + MAX_WORK_MS;
-    // The loop includes work that begins meanwhile.
+    // Also iterates over calls that are added during the loop.
     for (const work of this.#works) {
       while (this.#works.has(work) && work.release === undefined) {
         if (this.#clock.now() >= deadline) {
@@ -152,8 +149,8 @@ export class VirtualTime {
 }
 
 /**
- * Longest virtual time of a run: 2^23 ms. Later events would need keys above
- * 2^53, which are not exact.
+ * Maximum virtual duration of a run: 2^23 ms. Beyond it, heap keys would exceed
+ * 2^53 and lose precision.
  */
 export const MAX_TIME_MS = 8_388_608;
 

@@ -7,18 +7,15 @@ import type { MemberId } from "../../core/types.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
 import type { SimProcess } from "../platform/process.ts";
 
-/**
- * Additional time for each call, because a host notices a deadline only at its
- * next tick.
- */
+/** Grace period for each call, because hosts check deadlines only on ticks. */
 const SLACK_MS = 1_000;
-/** Factor for the timeout of each call, because clocks may be slow. */
+/** Stretches each call's timeout to allow for slow clocks. */
 const SLACK_FACTOR = 1.25;
 
 export interface Callee {
   readonly id: MemberId;
   readonly process: SimProcess;
-  /** Time since the process last started or resumed; 0 unless it runs. */
+  /** Time since the process last started or resumed; 0 if it is not running. */
   readonly ranMs: number;
 }
 

@@ -18,13 +18,13 @@ export interface Applied {
   readonly result: unknown;
 }
 
-/** A request without its tag. Timers and migrations have none. */
+/** A request split from its tag. Timers and migrations have no tag. */
 export interface Untagged {
   readonly request: unknown;
   readonly tag: number | undefined;
 }
 
-/** Restores the request that the workload has drawn. */
+/** Recovers the workload's original request. */
 export function removeTag(request: unknown): Untagged {
   if (isRecord(request) && isRecord(request.input)) {
     const { $tag: tag, input } = request.input;
@@ -45,7 +45,7 @@ export class CommandChecks {
     return command;
   }
 
-  /** Called when the first machine has applied an entry. */
+  /** Called the first time that any machine applies an entry. */
   applied(tag: number | undefined, effect: Applied): void {
     if (tag !== undefined) this.#byTag[tag]?.applied(effect);
   }

@@ -310,8 +310,8 @@ export function checkAcceptedChange(taken: AcceptedChange): void {
  */
 export class PromotionChecks {
   /**
-   * Per leader, the entries that must not be promotions: those from its last
-   * tick, if no staging member had caught up.
+   * Per leader, the index range appended in its last tick, if no staging member
+   * had caught up. This range must not contain a promotion.
    */
   readonly #others = new Map<MemberId, { after: LogIndex; last: LogIndex }>();
 
@@ -341,7 +341,7 @@ export class PromotionChecks {
   }
 }
 
-/** Counter for all calls that request the same steps. */
+/** Shared by all calls that request an identical membership change. */
 export interface ChangeCount {
   /** Number of calls whose change may be in the log. */
   possible: number;
@@ -381,8 +381,8 @@ export class ChangeChecks {
       const { steps } = change;
       const key = serializeSteps(steps);
       const count = this.#counts.get(key);
-      // A leader leaves joint configurations, promotes staging members and
-      // updates the addresses of moved members by itself.
+      // Some changes have no caller: the leader itself leaves joint
+      // configurations, promotes staging members and updates addresses.
       const isOwn = steps.every(({ id, type }) =>
         type === "update" || steps.length === 1 && before.staging.includes(id)
       );

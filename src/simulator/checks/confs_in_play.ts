@@ -1,6 +1,6 @@
 /**
- * The configurations that may be in effect now or later, and whether a group
- * can elect a leader in them. Faults use this to keep a group recoverable.
+ * Computes which configurations may be in effect now or later, and whether they
+ * can elect a leader. Fault injection needs both to keep a group recoverable.
  *
  * @module
  */

@@ -10,8 +10,8 @@ import { isSame } from "../../util/is_same.ts";
 import { fail } from "../base/violation.ts";
 
 /**
- * The events of one group as its machines have seen them. The position of a
- * reader is the number of events that it has received or lost in a gap.
+ * The events that a group's machines have emitted. A reader's position counts
+ * the events that it has received or skipped in a gap.
  */
 export class FeedChecks {
   readonly #events: Omit<FeedItem<unknown>, "cursor">[] = [];
@@ -21,7 +21,7 @@ export class FeedChecks {
   applies(index: LogIndex, eventsOf: () => readonly unknown[]): void {
     if (index <= this.#lastIndex) return;
     this.#lastIndex = index;
-    // The machine may change the command.
+    // Clone the events, because the machine may mutate the command.
     for (const event of structuredClone(eventsOf())) {
       this.#events.push({ index, event });
     }
@@ -44,8 +44,8 @@ export class FeedChecks {
   }
 
   /**
-   * Called when a member has told a reader at `position` that it lacks events up
-   * to `index`. Returns the position after them.
+   * Called when a member reports a gap up to `index` to the reader at
+   * `position`. Returns the position after the gap.
    */
   gap(id: MemberId, position: number, index: LogIndex): number {
     const after = this.#positionAfter(index);

@@ -164,8 +164,8 @@ export class WitnessChecks {
   }
 
   /**
-   * Highest index that all data voters hold, except those that lag and those
-   * that the leader does not replicate to.
+   * Highest index held by all data voters that the leader waits for. It does
+   * not wait for voters that lag or that it is not replicating to.
    */
   #waitedLimit(
     { conf, id: self }: RawNode,

@@ -19,8 +19,8 @@ import { decodeEntry } from "../../rsm/command_codec.ts";
 import { fail } from "../base/violation.ts";
 
 /**
- * Digest of the command that a client has proposed, even if the entry contains
- * its effect. -1 for a control entry or a command of a session.
+ * Digest of the client's original command, even if the entry stores only its
+ * effect. -1 for control entries and session commands.
  */
 function hashRequest(data: Uint8Array): number {
   const { command, control, executed, session } = decodeEntry(data);
@@ -52,7 +52,9 @@ function chainDigest(previous: number, entry: Entry): number {
   );
 }
 
-/** Terms and digests of all entries up to an index, also of compacted ones. */
+/**
+ * Terms and digests of all entries up to an index, including compacted ones.
+ */
 export class LogPrefix {
   /** Term of each entry, from index 1 on. */
   terms: Term[] = [];
@@ -79,8 +81,8 @@ export class LogPrefix {
 export interface CommonLog {
   readonly committed: LogPrefix;
   /**
-   * The prefix digest at `entry` for a witness, which lacks the payload. It is
-   * taken from a member that has it.
+   * The prefix digest at `entry` for a witness. Witnesses lack the payload, so
+   * the digest comes from a member with the full entry.
    *
    * @param previous Digest of the log before the entry.
    */
@@ -180,7 +182,7 @@ export interface ConfAt {
   readonly change?: ConfChange;
 }
 
-/** Enough to hold several state comparisons of a simulated group. */
+/** Large enough to span several state comparisons. */
 const RECENT_COMMANDS = 64;
 
 /** The committed prefix of the group's log. It only grows. */
@@ -219,7 +221,7 @@ export class CommittedLog extends LogPrefix {
     return data === undefined ? -1 : hashRequest(data);
   }
 
-  /** The last index that was committed by a leader of a term before `term`. */
+  /** The last index committed in any term before `term`. */
   lastIndexBefore(term: Term): LogIndex {
     return this.#stretches.findLast((one) => one.term < term)?.through ?? 0;
   }
@@ -334,8 +336,7 @@ export interface LeaderLog {
 }
 
 /**
- * Term of an entry in the log of the leader of `term`; 0 if the log does not
- * have the entry.
+ * Looks up an entry's term in the log of `term`'s leader; 0 if it is absent.
  */
 export function leaderLogTermAt(
   reign: LeaderLog,

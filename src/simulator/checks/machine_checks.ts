@@ -137,8 +137,8 @@ export class MachineChecks {
   }
 
   /**
-   * Compares an answer with the first answer that a member of the same release
-   * gave to an equal query at the same applied index.
+   * Checks that members on the same release give the same answer to the same
+   * query at the same applied index.
    */
   queried(
     from: Reporter,
@@ -147,7 +147,7 @@ export class MachineChecks {
   ): void {
     let value: unknown;
     try {
-      // The machine may change the answer later.
+      // Clone the answer, because the machine may mutate it later.
       value = structuredClone(answer);
     } catch {
       return; // Functions cannot be compared.
@@ -250,7 +250,7 @@ export function describeEntry(
   return `${index} ${describeData(decodeEntry(entry.data).command)}`;
 }
 
-/** Counters for all equal commands. */
+/** Counters shared by identical commands. */
 export interface WriteCount {
   /** Maximum number of log entries with this command. */
   possible: number;
@@ -325,7 +325,7 @@ export class WriteCounts {
     }
   }
 
-  /** Called when the first machine has applied the command at an index. */
+  /** Called the first time that any machine applies the command at `index`. */
   applied(index: LogIndex): void {
     const { hasSessions, marks, oracle } = this.#parts;
     const count = this.#counts.get(oracle.committed.commandDigestAt(index));

@@ -219,8 +219,8 @@ const SAMPLE_INTERVAL = 5;
 export class BoundChecks {
   readonly #limits: CoreConfig;
   /**
-   * The uncommitted size may exceed its limit by one proposal. That is a batch
-   * of at most one call per client, plus one probe.
+   * How far the uncommitted size may exceed its limit: by one proposal, which
+   * batches at most one call per client plus one probe.
    */
   readonly #maxProposalBytes: number;
   readonly #marks: MarkCounter;
@@ -359,12 +359,12 @@ export class ReadChecks {
   }
 }
 
-/** Number of ticks from one check of a status to the next. */
+/** Ticks between status checks. */
 const STATUS_INTERVAL = 8;
 
 /**
- * Time by which `staleMs` may be too low: clocks show whole milliseconds, and a
- * host ignores short suspensions.
+ * How far `staleMs` may understate staleness, since clocks have millisecond
+ * resolution and hosts ignore short suspensions.
  */
 const TOLERANCE_MS = 25;
 

@@ -86,8 +86,8 @@ export class DiskLoss {
   }
 
   /**
-   * The last entry that the member may have acknowledged and lost, or 0. After
-   * an emptied disk it never resets, because the group rejects the member.
+   * The last index that the member may have acknowledged and lost, or 0. It
+   * never resets if the disk was wiped, because the group rejects the member.
    */
   get missingThrough(): LogIndex {
     const isWhole = this.#kind === "older" &&

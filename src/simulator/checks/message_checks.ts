@@ -215,7 +215,8 @@ export class MessageChecks {
    */
   #checkRemoved(member: MemberView, { to, reason, version }: Removed): void {
     this.#marks.hit("removedTold");
-    // The receiver runs on an empty disk and has other initial members.
+    // An outsider is a host started with an empty disk and a different list of
+    // initial members.
     const isOutsider = !this.#members.some(({ id }) => id === to);
     if (reason === "otherGroup" && isOutsider) return;
     if (reason !== "removed") return this.#checkLost(member, to);
@@ -310,7 +311,7 @@ export class MessageChecks {
 
 export class TransferChecks {
   readonly #committed: CommittedLog;
-  /** Members that a leader told to campaign, each with the leader's term. */
+  /** Leadership transfer targets, each with the old leader's term. */
   readonly #successors = new Set<string>();
 
   constructor(committed: CommittedLog) {

@@ -28,8 +28,8 @@ import {
 import type { MemberView } from "./member_view.ts";
 
 /**
- * The self-check of the core takes O(n). It runs after each step that changes a
- * visible field, and otherwise after this many steps.
+ * The core's self-check is O(n), so it runs only when a visible field changes,
+ * or after this many steps.
  */
 const MAX_UNCHECKED_STEPS = 8;
 

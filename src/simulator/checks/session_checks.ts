@@ -297,8 +297,8 @@ export class SessionChecks {
 }
 
 /**
- * What every member must do with a committed command. `isBack`: the client had
- * been retired. `isForgotten`: it had been evicted entirely.
+ * How every member must handle a committed command. `isBack` marks a retired
+ * client that returns, and `isForgotten` a client that was fully evicted.
  */
 export type Admission =
   | {

@@ -70,7 +70,7 @@ export class EmptyHosts {
     for (const one of added) this.#start(one.id, [{ id, address }, ...added]);
   }
 
-  /** Kills the empty process of a host, if it has one. */
+  /** Kills a host's empty-disk process, if it has one. */
   #end(id: MemberId): void {
     const process = this.#processes.get(id);
     if (process === undefined) return;
@@ -84,7 +84,9 @@ export class EmptyHosts {
     for (const id of ADDED_IDS) this.#end(id);
   }
 
-  /** Returns true if an empty process has sent the message, and checks it. */
+  /**
+   * Checks a message if an empty-disk process sent it. Returns false otherwise.
+   */
   #sends({ from, type }: Message): boolean {
     if (!this.#processes.has(from)) return false;
     if (type !== "appendEntries" && type !== "heartbeat") return true;
@@ -103,7 +105,7 @@ export class EmptyHosts {
     const { options, time } = this.#world;
     const process = new SimProcess({
       host: id,
-      // Negative, to differ from every life of the real host.
+      // Negative, so that it never collides with the real host's `life`.
       life: --this.#life,
       time,
       clock: new SimClock(1),
@@ -158,8 +160,9 @@ function holdsData(group: SimGroup, id: MemberId): boolean {
 }
 
 /**
- * Returns true if `keeper` has data, and all members would recognize the empty
- * disks of `ids`. Otherwise, a leader could count their acknowledgements.
+ * Returns true if `keeper` has data and every member would detect that the
+ * disks of `ids` were replaced. A leader that missed the replacement could
+ * count acknowledgements from the empty disks.
  */
 function mayUnmount(
   group: SimGroup,

@@ -30,7 +30,10 @@ const LULL_FACTOR = 10;
 const AMBUSH_MS = 60;
 /** Maximum time until a host restarts after a `bounce` or `stopHost` fault. */
 const BOUNCE_MS = 150;
-/** A machine can hang this many times as long as other faults last. */
+/**
+ * Maximum duration of a machine hang, as a multiple of the usual fault
+ * duration.
+ */
 const HANG_FACTOR = 3;
 /** Fraction of pauses in which the whole server is suspended (H117). */
 const SUSPEND_RATE = 0.3;

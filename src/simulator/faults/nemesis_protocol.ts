@@ -199,8 +199,8 @@ export class ProtocolNemesis {
   #propose(id: MemberId, kind: ChangeKind): void {
     const { marks, options } = this.#group;
     const { maxMembers } = options.protocol;
-    // A change of an address applies to one group only, but a host must have
-    // the same address in all its groups.
+    // An address change applies to only one group, but a host must have the
+    // same address in all its groups.
     if (kind === "update" && options.groups > 1) return;
     const freshIds = this.#freshIds;
     this.#group.memberOf(id)?.act((core) => {

@@ -38,10 +38,7 @@ export function drawStranded(
  * when the change is committed.
  */
 export interface JointPlan {
-  /**
-   * The change. The members that are not in `outside` have a majority in the
-   * new configuration.
-   */
+  /** Gives the leader's side a majority of the new configuration. */
   readonly change: ConfChange;
   /** The members to cut off: a bare majority of the old voters. */
   readonly outside: readonly MemberId[];
@@ -198,8 +195,8 @@ export class Stranding {
   }
 
   /**
-   * Makes the voters in `outside` start elections. Restarts them first if
-   * `type` is `bounce`.
+   * Makes the voters in `outside` campaign, after a restart if `type` is
+   * `bounce`.
    */
   #disturb(
     outside: readonly MemberId[],
@@ -336,7 +333,7 @@ export class FigureEight {
   #rival: MemberId = 0;
   /** Leaders up to this term were elected before the current phase. */
   #term: Term = 0;
-  /** Members that must still store the old entry in the phase `again`. */
+  /** Members that have yet to store the old entry in the `again` phase. */
   #receivers: MemberId[] = [];
 
   constructor(group: SimGroup, random: SimRandom) {

@@ -134,7 +134,8 @@ function withWrongStates(random: SimRandom, options: SimOptions): SimOptions {
     LOSS_KINDS.some((kind) => faults.kinds.includes(kind));
   if (losesMembers || !random.chance(0.7)) return options;
   const added = STATE_KINDS.filter(() => random.chance(0.6));
-  // Double their weight: a run draws few faults from many kinds.
+  // List the added kinds twice to make them likelier, since a run draws only a
+  // few faults from many kinds.
   const kinds = [...faults.kinds, ...added, ...added];
   return { ...options, faults: { ...faults, kinds } };
 }
@@ -287,7 +288,7 @@ function drawFaults(
   const shapes = PARTITION_SHAPES.filter(() => random.chance(0.6));
   const electionMs = electionTicks * TICK_MS;
   const gapMs = random.pick([1, 3, 8, 20]) * electionMs;
-  // Uses a separate random source, so that other draws of a seed stay the same.
+  // Use a separate stream, so that the seed's other draws are unaffected.
   const disks = random.fork("disks");
   const losses = LOSS_KINDS.filter(() => disks.chance(0.25));
   return {

@@ -145,8 +145,9 @@ export interface HostOptions {
   /** Idle timeout after which a link closes silently, or 0 for none. */
   readonly idleMs: number;
   /**
-   * Milliseconds without timers and open links after which a host hibernates, or 0
-   * for never. It loses its memory, and the next connection or call starts it.
+   * Hosts hibernate after this long without timers or open links; 0 disables
+   * hibernation. A hibernating host loses its in-memory state, and restarts on
+   * the next connection or call.
    */
   readonly hibernateMs: number;
   /**
@@ -351,7 +352,7 @@ export const OTHER_KINDS = [
 export interface SnapshotOptions {
   /** Entries between automatic snapshots, or 0 to disable them. */
   readonly everyCount: number;
-  /** Number of entries in the snapshot that also stay in the log. */
+  /** Number of log entries to retain behind a snapshot. */
   readonly trailingCount: number;
   /** Maximum latency of a snapshot chunk. */
   readonly sendMs: number;
@@ -430,9 +431,9 @@ export interface ProtocolOptions {
  */
 export interface SessionOptions {
   /**
-   * Fraction of clients that open sessions. With a defined machine, the others
-   * rely on the session of `member.commands`. With 0, the table has its default
-   * limits.
+   * Fraction of clients that open their own sessions. With a defined machine,
+   * the rest use the implicit session of `member.commands`. If 0, the session
+   * table keeps its default limits.
    */
   readonly clientRate: number;
   /** Maximum number of attempts per command while its outcome is unknown. */

@@ -55,7 +55,7 @@ export function deepMerge(
   return options;
 }
 
-/** Schemas that do not follow from the name of the option and its type. */
+/** Schemas that cannot be inferred from an option's name and type. */
 const SCHEMAS: Readonly<Record<string, z.ZodMiniType>> = {
   "members": wholeNumber(1, 7),
   "groups": wholeNumber(1, 20),
@@ -99,9 +99,10 @@ const POSITIVE: readonly string[] = [
 ];
 
 /**
- * Returns the schema of an option, or of a group of options.
+ * Returns the schema of an option or an option group.
  *
- * @param drawn The randomly chosen value. A group contains every allowed name.
+ * @param drawn The value drawn from the seed. For an option group, its keys are
+ * the allowed names.
  */
 function buildSchema(path: readonly string[], drawn: unknown): z.ZodMiniType {
   if (isRecord(drawn)) {

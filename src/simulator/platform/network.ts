@@ -22,8 +22,8 @@ export interface Packet {
   readonly group: GroupId;
   readonly message: Envelope["message"];
   /**
-   * The hosts between which the packet travels. A message between hosts names
-   * no members.
+   * The sending and receiving hosts. Needed because host-level messages carry
+   * no member ids.
    */
   readonly link: Link;
   /** Packets are numbered in the order in which the network accepts them. */
@@ -45,7 +45,8 @@ export interface Link {
 }
 
 /**
- * The fate of an arriving packet. A number is a further delay in milliseconds.
+ * What happens to an arriving packet. A number means a further delay in
+ * milliseconds.
  */
 export type Arrival = "delivered" | "cut" | "void" | number;
 
@@ -57,7 +58,7 @@ export interface NetworkParts {
   deliver(delayMs: number, packet: Packet): void;
 }
 
-/** Age from which a duplicate hits the mark `packetReplayedLate`. */
+/** Duplicates at least this old hit the coverage mark `packetReplayedLate`. */
 const LATE_MS = 30_000;
 
 /** The network in the recovery phase. */
@@ -80,7 +81,7 @@ export class SimNetwork {
   burstRate = 0;
   readonly #parts: NetworkParts;
   #options: NetworkOptions;
-  /** Whether the fault phase is over. Then duplicates no longer arrive. */
+  /** Whether the fault phase is over, after which duplicates are dropped. */
   isCalm = false;
   #sequence = 0;
   /** Number of partitions that cut each link. */

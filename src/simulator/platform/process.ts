@@ -9,7 +9,9 @@ import type { VirtualTime } from "../base/virtual_time.ts";
 
 export interface ProcessParts {
   readonly host: number;
-  /** Total number of starts and ends of processes on the host. */
+  /**
+   * Generation counter, incremented whenever a host's process starts or ends.
+   */
   readonly life: number;
   readonly time: VirtualTime;
   /** Outlives the process. */

@@ -52,7 +52,7 @@ interface Endpoint {
   readonly handler: TransportHandler;
   /** Hosts that this process considers unreachable. */
   readonly lost: Set<MemberId>;
-  /** Addresses at which no process listened when this process last tried. */
+  /** Addresses that refused this process's last connection attempt. */
   readonly refused: Set<string>;
 }
 
@@ -127,8 +127,8 @@ export class Wiring implements HostNetwork {
         const link = { from: host, to: hostAt(address) };
         if (this.links.use(link)) this.#dial(own, address, link);
         if (own.lost.has(link.to)) return false;
-        // If the last connection was refused, each frame makes the transport
-        // connect again, even an empty frame.
+        // After a refused connection, any frame triggers a reconnect, even an
+        // empty one.
         if (
           this.#endpointAt(address) !== undefined && own.refused.delete(address)
         ) this.#retry(host, link.to, own);
@@ -281,7 +281,8 @@ export class Wiring implements HostNetwork {
       if (!this.links.isOpen({ from, to })) return;
       const refused = reason === "refused";
       if (refused && this.#endpoints.has(to)) {
-        // A dial always ends with a report.
+        // Retry, because every dial must eventually report its result to the
+        // host.
         if (this.links.idleMs !== undefined) this.#retry(from, to, endpoint);
         return;
       }

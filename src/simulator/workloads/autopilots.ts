@@ -20,7 +20,7 @@ import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
 
-/** The autopilot's target. */
+/** The autopilot's target number of voters. */
 const VOTERS = 3;
 /** The shortest time that the autopilot accepts. */
 const AUTOPILOT_MS = 10_000;

@@ -24,7 +24,7 @@ import type { SimMember } from "../world/member.ts";
 import { Connections, type Reply } from "./connections.ts";
 import { CommandCaller, sendQuery } from "./named_calls.ts";
 
-/** An entry of the history. Its operation may still run. */
+/** A history entry whose operation may still be pending. */
 interface Request extends HistoryEntry<unknown, unknown, unknown, unknown> {
   /**
    * Highest index seen by any operation that returned before this one began.
@@ -80,7 +80,7 @@ interface OpenSession {
 type Ask = (target: SimMember) => Promise<Reply<Applied>>;
 
 const MEMORY_COUNT = 4;
-/** A client draws at most this many operations to get one of a wanted type. */
+/** Maximum number of draws to get an operation of the requested type. */
 const MAX_DRAWS = 64;
 /** Fraction of calls that the member must not forward to the leader. */
 const DIRECT_RATE = 0.05;
@@ -485,7 +485,8 @@ export class SimClients {
     } else if (
       client.name !== undefined && this.#random.chance(reopenRate)
     ) {
-      // With a later `afterIndex`, an old sequence can name a new command.
+      // Reusing a sequence number with a later `afterIndex` can count as a new
+      // command.
       if (!client.isAnchoring) {
         client.nextSequence = this.#random.below(client.nextSequence + 1);
       }
@@ -544,7 +545,7 @@ export class SimClients {
     this.seenIndex = Math.max(this.seenIndex, index);
   }
 
-  /** Index at which a command of a session took effect. */
+  /** Index at which a session command took effect. */
   #findEffectIndex(member: SimMember, { index, result }: Applied): LogIndex {
     return this.#group.sessions?.acknowledged(member.id, index, result) ??
       index;

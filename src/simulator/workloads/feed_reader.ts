@@ -12,7 +12,7 @@ import type { SimMember } from "../world/member.ts";
 
 /** Maximum time for which a reader stays with one member. */
 const MAX_STAY_MS = 3_000;
-/** Fraction of the events after which a reader pauses or leaves its member. */
+/** Probability, per event, that a reader pauses or switches members. */
 const PAUSE_RATE = 0.05;
 const MAX_PAUSE_MS = 300;
 

@@ -87,7 +87,9 @@ export class CommandCaller {
     return reply;
   }
 
-  /** Prefers short delays, which end while the call is still in progress. */
+  /**
+   * Favours short delays, so that they expire while the call is still pending.
+   */
   #drawDelay(): number {
     const { timeoutMs } = this.#group.options.clients;
     return this.#random.below(this.#random.pick([1, 50, 500, timeoutMs]));
@@ -117,7 +119,7 @@ async function sendCommand(
   return (await session.propose(call, rest)).result;
 }
 
-/** Passes `tracked` as the input, from which `WatchedMachine` takes the query. */
+/** Sends `tracked` as the input. `WatchedMachine` unwraps the query from it. */
 export function sendQuery(
   handle: GroupHandle,
   tracked: TrackedQuery,

@@ -233,7 +233,8 @@ export class Operators {
       : leader;
     const isForwarded = asked.core !== undefined && asked !== leader;
     const options: MembershipOptions = {
-      // Combined with a concurrent change, this one could lose the quorum.
+      // Guard against a concurrent change, since the two together could lose
+      // the quorum.
       ...(this.#group.hasDamagedMember() ? { expect: conf.version } : {}),
       force: this.#random.chance(FORCED_RATE),
       forward: !this.#details.chance(DIRECT_RATE) &&
@@ -253,9 +254,7 @@ export class Operators {
     this.#expect(asked, "change", done, timeoutMs);
   }
 
-  /**
-   * Checks that the configuration that the API returned is the committed one.
-   */
+  /** Checks that the API returned the committed configuration. */
   #changed(
     { id }: SimMember,
     { conf, index }: MembershipOutcome,

@@ -137,7 +137,7 @@ export interface SimDiskParts {
    * opens.
    */
   readonly tailBytes: number;
-  /** Whether the fault phase is over; then the disk is fast. */
+  /** Whether the fault phase is over, after which the disk is always fast. */
   readonly isCalm: () => boolean;
   /** Creates the content of the disk; default: a storage in memory. */
   readonly newContent?: NewDiskContent | undefined;

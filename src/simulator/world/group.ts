@@ -64,15 +64,14 @@ import { SimMember } from "./member.ts";
 import { Releases } from "./releases.ts";
 import { WrongStates } from "./wrong_states.ts";
 
-/** Time after which a requested membership change is certainly over. */
+/** Upper bound on the duration of a membership change request. */
 const CHANGE_MS = 20_000;
 
-/** Milliseconds from a write to the next comparison of the states. */
+/** Delay between a write and the next state comparison. */
 export const STATE_CHECK_MS = 3_000;
 
 /**
- * Number of election timeouts for which a leader may continue to lead after it
- * was removed from the voters.
+ * Election timeouts within which a leader must step down after losing its vote.
  */
 const HAND_OVER_TIMEOUTS = 5;
 
@@ -120,7 +119,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   readonly random: SimRandom;
   readonly #listeners: GroupListener[] = [];
   readonly #messages: MessageChecks;
-  /** Draws the size of the feed's history for each start of a member. */
+  /** Draws the feed's history size whenever a member starts. */
   readonly #feedRandom: SimRandom;
   readonly #handlerRandom: SimRandom;
   /** The newest configuration that any member has applied. */
@@ -541,7 +540,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     };
   }
 
-  /** Creates the machine for a start of a member. */
+  /** Creates a new machine whenever a member starts. */
   #install({ host: { clock }, id, machineDisk }: SimMember): Handlers {
     const { executions, group, releases, world } = this;
     const release = releases.install(id);

@@ -32,7 +32,9 @@ import { isRecord } from "../base/records.ts";
 /** What a correct wall clock shows at the start of a run: 1 January 2030. */
 const EPOCH_MS = 1_893_456_000_000;
 
-/** Fewer consecutive refusals may be a coincidence. */
+/**
+ * Minimum number of consecutive refusals to fail a run. Fewer could be chance.
+ */
 const MIN_REFUSALS = 10;
 
 /** Everything that one call of a handler can see besides the state. */
@@ -50,7 +52,7 @@ interface Execution extends HandlerInputs, Untagged {
   isRepeated: boolean;
 }
 
-/** What the handlers of all members of a group have done. */
+/** Records handler executions across all members of a group. */
 export class Executions {
   /** The highest `versions.own` of a machine that has executed a request. */
   version = 0;
@@ -58,7 +60,7 @@ export class Executions {
   firingCount = 0;
   /** Number of requests that have reached a handler. */
   acceptedCount = 0;
-  /** Why the requests before the first accepted one were declined. */
+  /** Reasons for rejected requests, collected until one is accepted. */
   readonly refusals: string[] = [];
   readonly #byEntry = new Map<string, Execution>();
   #firedAt: number | undefined;
@@ -101,7 +103,7 @@ export interface HandlersParts {
   readonly release: number;
 }
 
-/** The handlers of one start of a member. */
+/** A member's handlers, recreated on each restart. */
 export class Handlers {
   /** The workload's machine, with the simulated clocks and random numbers. */
   readonly machine: AnyMachine;
@@ -271,7 +273,8 @@ export class Handlers {
         `With seed ${seed}, release ${this.release} has a bug. ${message}`;
       return time.fail(new Violation("handlerBug", text, { cause }));
     }
-    // Sizes and ids differ between the members that report one problem.
+    // Ignore numbers when deduplicating, since members report the same problem
+    // with different sizes and ids.
     const key = message.replace(/\b\d+\b/g, "0");
     if (!warnings.has(key)) warnings.set(key, { code, message, cause });
   }

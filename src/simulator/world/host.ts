@@ -58,7 +58,7 @@ export interface Cluster extends RunContext {
   groupOf(member: SimMember): MemberProgram;
 }
 
-/** What a user program does with a member that it runs on a host. */
+/** The application code that starts and supervises a member. */
 export interface MemberProgram {
   /**
    * Whether a member may have a diverged state, and so may report `diverged`.
@@ -88,7 +88,9 @@ export class SimHost {
   readonly clock: SimClock;
   readonly disk: SimDisk;
   readonly members: Map<GroupId, SimMember> = new Map();
-  /** Total number of starts and ends of processes. Odd while one runs. */
+  /**
+   * Incremented whenever a process starts or ends, so it is odd while one runs.
+   */
   life = 0;
   /** The current process, or the last one if the host is down. */
   process: SimProcess;
@@ -196,8 +198,8 @@ export class SimHost {
     }
     const hasLostEntries = this.#end();
     marks.hit("crashed");
-    // A leader sends entries before they are durable on its own disk. So it may
-    // have sent the lost entries.
+    // A leader replicates entries before flushing them, so followers may have
+    // received the lost entries.
     if (leads && hasLostEntries) marks.hit("crashAfterSendBeforeFlush");
   }
 
@@ -303,7 +305,7 @@ export class SimHost {
     }, (error) => this.#world.time.fail(error));
   }
 
-  /** Calls `stop`. The simulation fails if the stop does not end in time. */
+  /** Calls `stop`, and fails the run if it does not finish in time. */
   #stopInTime(stop: () => Promise<void>): Promise<void> {
     const { electionMs, options, time } = this.#world;
     const mayHang = options.faults.kinds.includes("hangMachine") ||
@@ -405,8 +407,8 @@ export class SimHost {
       newNode: (group, nodeOptions, wake) => {
         const member = this.members.get(group);
         if (member === undefined) throw new Error(`Unknown group ${group}`);
-        // Work of a process may continue briefly after the process has ended.
-        // The checkers must not see the core that this work creates.
+        // A killed process may keep running briefly. Hide any core that it
+        // creates from the checkers.
         if (process.isOver) return new RawNode(nodeOptions);
         return member.newNode(nodeOptions, wake);
       },

@@ -1,6 +1,6 @@
 /**
- * Wraps the state machine under test and observes its calls and the production
- * runner.
+ * Wraps the state machine under test, to observe both the machine and the
+ * production runner that calls it.
  *
  * @module
  */
@@ -119,7 +119,7 @@ export class WatchedMachine
     this.#isSplit = random.chance(0.5) ||
       group.world.workload.isRepeatable === true;
     this.#reporter = group.machines.started(member.id, handlers.release);
-    // The host stops differently with and without `close`, so test both ways.
+    // Shutdown takes a different path if the machine has `close`, so test both.
     if (machine.close !== undefined || machine.appliedIndex !== undefined) {
       this.close = () => {
         this.#expectOpen("close");
@@ -176,7 +176,7 @@ export class WatchedMachine
     }
   }
 
-  /** No later `apply` returns until {@linkcode heal} is called (H20). */
+  /** Blocks all further `apply` calls until {@linkcode heal} (H20). */
   hang(): void {
     if (this.#isSpared || this.#hang !== undefined) return;
     let end = () => {};
@@ -245,7 +245,7 @@ export class WatchedMachine
           machines.queried(reporter, { query, readAt }, answer)
         );
       }
-      // The history keeps the answer, and later commands may change the object.
+      // Clone the answer for the history, because later commands may mutate it.
       return tryClone(answer);
     };
     const answer = this.#work(this.#machine.query(query, at));
@@ -578,7 +578,7 @@ export function machineError(
   return new Error(message, { cause });
 }
 
-/** Independent of the chunk boundaries. */
+/** Hashes a snapshot's bytes, regardless of chunk boundaries. */
 async function hashSnapshot(machine: AnyMachine): Promise<number> {
   const source = machine.snapshot();
   let digest = 0;

@@ -67,7 +67,7 @@ export class SimMember implements CheckedMember {
   readonly loss: DiskLoss;
   /** Data that the state machine stores on its own disk, if it has one. */
   machineDisk: MachineDisk = new Map();
-  /** The state machine of the latest start. */
+  /** The most recently created state machine. */
   machine: WatchedMachine | undefined;
   /** Options that the core was started with. */
   config: Partial<CoreConfig> = {};

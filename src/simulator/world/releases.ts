@@ -42,7 +42,7 @@ export class Releases {
     this.#random = random;
   }
 
-  /** Returns the release for a start of a member. */
+  /** Chooses the release that a member starts with. */
   install(id: MemberId): number {
     const before = this.#installed.get(id);
     const release = this.#world.isCalm

@@ -35,9 +35,9 @@ export class WrongStates {
   readonly #random: SimRandom;
   /** The flaw of each member's latest machine. */
   readonly #flaws = new Map<MemberId, Flaw>();
-  /** The disks of these machines, if they have their own. */
+  /** Each machine's own disk, if it has one. */
   readonly #disks = new Map<MemberId, MachineDisk>();
-  /** For each flaw, the members that have shown it in a checksum. */
+  /** For each injected flaw, the members whose checksums it has altered. */
   readonly #holders = new Map<number, Set<MemberId>>();
   /** The data voters of each configuration version. */
   readonly #voters = new Map<number, readonly MemberId[]>();
@@ -47,7 +47,9 @@ export class WrongStates {
   readonly #rechecks = new Map<MemberId, LogIndex>();
   #faultCount = 0;
   #lastFlaw = 0;
-  /** Flaws up to this one have been repaired. */
+  /**
+   * The number of the last repaired flaw. All earlier flaws are repaired too.
+   */
   #corrected = 0;
 
   constructor(group: FlawedGroup, random: SimRandom) {
@@ -132,8 +134,8 @@ export class WrongStates {
   }
 
   /**
-   * Called when a member has stopped with `diverged`. The power fails at once,
-   * and a supervisor restarts the process.
+   * Called when a member has stopped with `diverged`. Simulates an immediate
+   * power failure, followed by a supervisor restart.
    */
   stopped({ id }: SimMember, { index = 0, message }: StopReason): void {
     const { world } = this.#group;

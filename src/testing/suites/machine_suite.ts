@@ -112,8 +112,8 @@ class MachineSuite<C, R, Q, A> {
   /** Number of commands before the snapshot. */
   readonly #half: number;
   /**
-   * What the log would contain. It is computed only once, because the schema
-   * and a fork may add random values.
+   * The commands as the log would store them. Cached, because the schema and a
+   * fork may add random values.
    */
   #parsed: readonly C[] | undefined;
   /** The next byte to overwrite a command with. */

@@ -36,7 +36,7 @@ export interface StorageUnderTest {
   dispose(): Promise<void>;
 }
 
-/** Test cases by the rules that they check. */
+/** Test cases, keyed by the rule that they check. */
 export type StorageCases = Readonly<
   Record<string, (bench: StorageBench) => Promise<void>>
 >;
@@ -60,23 +60,23 @@ export class StorageBench {
     return [storage, opened];
   }
 
-  /** Opens the data and creates group 1 with entries 1 to `last` of term 1. */
+  /**
+   * Opens the storage and creates group 1 with entries 1 to `last` in term 1.
+   */
   async openGroup(last: number): Promise<Storage> {
     const [storage] = await this.open();
     await storage.write([createGroup(1), append(1, commands(1, 1, last))]);
     return storage;
   }
 
-  /** Crashes the storage and opens the remaining data. */
+  /** Crashes and reopens the storage. */
   async reopen(deployment?: string): Promise<[Storage, OpenedStorage]> {
     this.#open.clear();
     await this.data.crash();
     return await this.open(deployment);
   }
 
-  /**
-   * Closes the storage, opens the data again and returns the stored content.
-   */
+  /** Closes and reopens the storage, and returns its contents. */
   async readBack(storage: Storage): Promise<unknown> {
     await storage.close();
     const [again, opened] = await this.open();

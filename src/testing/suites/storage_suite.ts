@@ -11,7 +11,7 @@ import type { TestCase } from "./test_case.ts";
 
 /** The storage under test. */
 export interface StorageSuiteOptions {
-  /** Creates empty data for one case. */
+  /** Creates an empty backing store for one test case. */
   create(): Promise<StorageUnderTest> | StorageUnderTest;
   /**
    * Whether the storage supports snapshots and compaction. If so, their cases

@@ -53,13 +53,13 @@ export interface TransportSuiteOptions {
   readonly detectsRefusal?: boolean | undefined;
 }
 
-/** Test cases by the rules that they check. */
+/** Test cases, keyed by the rule that they check. */
 export type TransportCases = Readonly<
   Record<string, (bench: TransportBench) => Promise<void>>
 >;
 
 export const DEPLOYMENT = "suite";
-/** A frame without any effect. */
+/** A no-op frame. */
 export const HELLO: readonly Envelope[] = [
   { group: 1, message: SAMPLES.timeoutNow },
 ];

@@ -17,7 +17,7 @@ function release(version: number) {
 }
 
 it(
-  "the dashboard shows the code versions while they differ",
+  "the dashboard shows the members' code versions during a mixed-version rollout",
   NEEDS_BROWSER,
   async () => {
     await using cluster = await startTestCluster(release(1));

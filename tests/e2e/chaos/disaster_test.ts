@@ -38,7 +38,7 @@ async function startTrio(site: Drill) {
 }
 
 describe("Disaster recovery", () => {
-  it("turns one remaining directory into a new cluster, which keeps the writes and refuses old members", () =>
+  it("rebuilds a cluster from one surviving data directory, keeps the writes and rejects old members", () =>
     withDrill(7, async (site) => {
       const servers = await startTrio(site);
       const load = new Load();

@@ -121,7 +121,7 @@ describe("checkRegister()", () => {
 });
 
 describe("RegisterHistory", () => {
-  it("checks each key alone and prints the operations of a violated one", () => {
+  it("checks each key separately and prints the operations on a failing key", () => {
     const history = new RegisterHistory();
     history.begin("right", write("a")).returned();
     history.begin("right", read).returned("a");
@@ -143,7 +143,7 @@ describe("RegisterHistory", () => {
     assertEquals(history.check().length, 1);
   });
 
-  it("rejects values that were stored twice or without a write", () => {
+  it("rejects values that were stored twice or never written", () => {
     const history = new RegisterHistory();
     history.begin("key", write("acknowledged")).returned();
     history.begin("key", write("unknown"));

@@ -68,27 +68,32 @@ describe("docs/server", () => {
     return stdout.replaceAll("\r", "").trimEnd();
   }
 
-  it("shows what the commands print", requires("curl"), async () => {
-    const read = (page: string) => Deno.readTextFile(`docs/server/${page}.md`);
-    // The other pages need all three members, so the kill comes last.
-    const [start = "", kill = ""] = (await read("index")).split("## Kill");
-    const parts = [start, await read("keys"), await read("http-api"), kill]
-      .map(examplesOf);
-    assert(parts.every((examples) => examples.length > 0));
-    for (const { command, output } of parts.flat()) {
-      const pattern = patternOf(output);
-      let found = await run(command);
-      // A stall can make a command time out before it has printed everything.
-      // Reads have no side effects, so retry them.
-      const isRead = /^curl(?!.* -[Xd] )/.test(command);
-      const deadline = performance.now() + READ_MS;
-      while (isRead && !pattern.test(found) && performance.now() < deadline) {
-        await sleep(100);
-        found = await run(command);
+  it(
+    "matches the actual output of its commands",
+    requires("curl"),
+    async () => {
+      const read = (page: string) =>
+        Deno.readTextFile(`docs/server/${page}.md`);
+      // The other pages need all three members, so the kill comes last.
+      const [start = "", kill = ""] = (await read("index")).split("## Kill");
+      const parts = [start, await read("keys"), await read("http-api"), kill]
+        .map(examplesOf);
+      assert(parts.every((examples) => examples.length > 0));
+      for (const { command, output } of parts.flat()) {
+        const pattern = patternOf(output);
+        let found = await run(command);
+        // A stall can make a command time out before it has printed everything.
+        // Reads have no side effects, so retry them.
+        const isRead = /^curl(?!.* -[Xd] )/.test(command);
+        const deadline = performance.now() + READ_MS;
+        while (isRead && !pattern.test(found) && performance.now() < deadline) {
+          await sleep(100);
+          found = await run(command);
+        }
+        assertMatch(found, pattern, command);
       }
-      assertMatch(found, pattern, command);
-    }
-  });
+    },
+  );
 
   it("contains the console example of the README", async () => {
     const readme = await Deno.readTextFile("README.md");

@@ -28,7 +28,7 @@ function metricsIn(expression: string): string[] {
 }
 
 describe(FOLDER, () => {
-  it("has a dashboard that does not show old values as current ones", async () => {
+  it("has a dashboard that does not present stale values as current", async () => {
     const dashboard = await Deno.readTextFile(`${FOLDER}/dashboard.json`);
     const { panels }: {
       panels: { type: string; title: string; targets: { instant?: true }[] }[];

@@ -388,7 +388,7 @@ describe("the runbooks and deployment pages", () => {
 
   for (const [at, titles] of sites.entries()) {
     it(
-      `shows what the commands print: ${titles.join(", ")}`,
+      `matches the actual command output: ${titles.join(", ")}`,
       prerequisites[at],
       async () => {
         const error = await results[at];

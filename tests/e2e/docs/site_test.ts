@@ -56,7 +56,7 @@ describe("The documentation site", () => {
   }
 
   it(
-    "leads to the API of both packages, and back",
+    "links to both packages' API references, which link back",
     NEEDS_BROWSER,
     () =>
       visit(async (page) => {
@@ -111,7 +111,7 @@ describe("The documentation site", () => {
       }),
   );
 
-  it("leads to the playground", NEEDS_BROWSER, () =>
+  it("links to the playground", NEEDS_BROWSER, () =>
     visit(async (page) => {
       await follow(page, "Playground");
       await page.waitForURL(/\/playground\//);

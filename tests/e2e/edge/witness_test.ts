@@ -142,7 +142,7 @@ describe("two servers and a witness in a Durable Object", () => {
     });
   }
 
-  it("wait for the only server with the newest entries, and say so", async () => {
+  it("report that they are waiting while the only up-to-date server is down", async () => {
     const [leader, follower] = await untilHealthy();
     await follower.kill();
     await write(leader);

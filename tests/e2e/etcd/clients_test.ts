@@ -166,7 +166,7 @@ describe("examples/etcd_copy.ts", () => {
       });
     }));
 
-  it("continues if leases end while it copies", () =>
+  it("continues if leases expire during the copy", () =>
     withMembers(1, async (from) => {
       assert(from !== undefined);
       const value = new Uint8Array();

@@ -61,7 +61,7 @@ function assertLittle(bytes: number): void {
   assert(bytes < MAX_GROWTH_BYTES, `the server holds ${bytes >> 20} MiB more`);
 }
 
-describe("the etcd port holds little memory for unauthenticated clients", () => {
+describe("the etcd port limits the memory used by unauthenticated clients", () => {
   for (const [name, create] of Object.entries(ATTACKS)) {
     it(`that send ${name}`, async () => assertLittle(await growthOf(create())));
   }

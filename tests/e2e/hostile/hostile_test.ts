@@ -14,7 +14,7 @@ describe("Cluster whose Raft ports are attacked under load", () => {
   ] as const;
   for (const [transport, hasTls, frames] of runs) {
     const how = hasTls ? `${transport} with TLS` : transport;
-    it(`keeps its leader and all writes during ${frames} damaged frames over ${how}, with limited memory (H131-H136)`, async () => {
+    it(`keeps its leader and all writes, in bounded memory, despite ${frames} corrupt frames over ${how} (H131-H136)`, async () => {
       const lines: string[] = [];
       const report = await runHostile({
         program: buildProgram(),

@@ -32,7 +32,7 @@ function record(calls: Call[], history = new QueueHistory()): QueueHistory {
   return history;
 }
 
-describe("the check of a queue's history", () => {
+describe("the queue history checker", () => {
   it("accepts operations with an unknown outcome, with and without effect", () => {
     const history = record([
       { type: "add", body: "never" },
@@ -62,7 +62,7 @@ describe("the check of a queue's history", () => {
     assertEquals(history.check([]), ["job 1 (a) was lost"]);
   });
 
-  it("finds a job that was added twice, or in spite of a refusal", () => {
+  it("finds a job that was added twice, or added despite being rejected", () => {
     const history = record([{ type: "add", body: "a" }]);
     history.begin({ type: "add", body: "c" }).failed();
     assertEquals(history.check([A, { ...A, id: 2 }, { id: 3, body: "c" }]), [

@@ -48,8 +48,8 @@ describe("a cluster of the compiled job queue", () => {
     }));
 });
 
-describe("the check of the clients' history", () => {
-  it("fails if the only member silently returns to an older disk", () =>
+describe("the client history checker", () => {
+  it("fails if the only member's disk is silently rolled back", () =>
     withCluster({}, async ({ clients, operator, servers }) => {
       const server = present(servers.all[0]);
       const whileDown = async (change: () => void) => {

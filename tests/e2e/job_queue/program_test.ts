@@ -18,7 +18,7 @@ async function ask(url: string, body?: object | string) {
   return { status: response.status, text: await response.text() };
 }
 
-describe("the program of the job queue", () => {
+describe("the job queue server", () => {
   it("serves its routes and shuts down on Deno, Bun and Node", () =>
     withCluster({ programs }, async ({ operator, servers }) => {
       await operator.grow(servers.all.slice(0, 3));

@@ -129,7 +129,7 @@ describe("the HTTP server", () => {
     });
   });
 
-  it("closes a connection with an incomplete request body if a new connection exceeds the limit", async () => {
+  it("evicts a connection with an incomplete request body at the connection limit", async () => {
     let begun: () => void = () => {};
     const running = new Promise<void>((resolve) => begun = resolve);
     let finish: () => void = () => {};
@@ -189,7 +189,7 @@ describe("the HTTP server", () => {
   });
 
   for (const count of [100, 20_000]) {
-    it(`releases all resources after a client left with ${count} open requests`, async () => {
+    it(`releases all resources after a client disconnects with ${count} pending requests`, async () => {
       let finish: () => void = () => {};
       const finished = new Promise<void>((resolve) => finish = resolve);
       await withServer({}, async ({ address, connections }) => {
@@ -381,7 +381,7 @@ function nextTurn(): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, 1));
 }
 
-it("a member refuses to start if its limit of open files is too low", async () => {
+it("a member refuses to start if its open file limit is too low", async () => {
   const server = startKv(
     ["serve", "--id", "1", "--members", "1=127.0.0.1:9"],
     { script: `ulimit -n 95; exec "$@"` },

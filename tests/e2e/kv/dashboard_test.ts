@@ -99,7 +99,7 @@ describe("the dashboard of a cluster", () => {
   }
 
   it(
-    "has the origin that KvClient needs in a browser",
+    "can run KvClient in the browser from its own origin",
     NEEDS_BROWSER,
     async () => {
       const client = new URL(
@@ -206,14 +206,18 @@ describe("the dashboard of a cluster", () => {
     },
   );
 
-  it("says why its own member has stopped", NEEDS_BROWSER, async () => {
-    const { head, state } = await firstState(cluster.url(1));
-    state.members[0].stopped = "the disk is full";
-    const left = await openOnce(`${head}${JSON.stringify(state)}\n\n`);
-    await verdict(left, "Member 1 stopped: the disk is full.");
-    await left.getByText("Solve this problem. Then restart").waitFor();
-    await left.close();
-  });
+  it(
+    "shows why the member serving the page has stopped",
+    NEEDS_BROWSER,
+    async () => {
+      const { head, state } = await firstState(cluster.url(1));
+      state.members[0].stopped = "the disk is full";
+      const left = await openOnce(`${head}${JSON.stringify(state)}\n\n`);
+      await verdict(left, "Member 1 stopped: the disk is full.");
+      await left.getByText("Solve this problem. Then restart").waitFor();
+      await left.close();
+    },
+  );
 
   it(
     "says that it cannot reach a member that has not joined yet",
@@ -241,7 +245,7 @@ describe("the dashboard of a cluster", () => {
   );
 
   it(
-    "links to the other members when its own member is killed",
+    "links to the other members when the member serving the page is killed",
     NEEDS_BROWSER,
     async () => {
       await cluster.kill([1]);
@@ -254,7 +258,7 @@ describe("the dashboard of a cluster", () => {
   );
 
   it(
-    "links to the members that its own member cannot reach",
+    "links to members that are unreachable from the member serving the page",
     NEEDS_BROWSER,
     async () => {
       await cluster.kill([3]);
@@ -270,12 +274,12 @@ describe("the dashboard of a cluster", () => {
   );
 });
 
-describe("the dashboard below a path of a service", () => {
+describe("the dashboard mounted on a subpath of a service", () => {
   const cluster = new Cluster({ realIo: true });
   after(() => cluster.stop());
 
   it(
-    "works with and without a slash at the end of its address",
+    "works with and without a trailing slash",
     NEEDS_BROWSER,
     async () => {
       await cluster.start(3);

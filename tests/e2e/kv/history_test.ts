@@ -30,7 +30,7 @@ describe("--history manual", () => {
     return `http://${http}`;
   }
 
-  it("does not fill the groups that clients of etcd cannot compact", async () => {
+  it("does not apply to groups that etcd clients cannot compact", async () => {
     const url = await start("manual");
     const request = { method: "POST", body: '{"group":7}' };
     await (await fetch(`${url}/groups`, request)).text();
@@ -44,7 +44,7 @@ describe("--history manual", () => {
     assertEquals(await overwrite(1).catch(({ code }) => code), "storeFull");
   });
 
-  it("causes a warning on each member that differs from the leader", async () => {
+  it("logs a warning on each member whose setting differs from the leader's", async () => {
     const url = await start("manual", "100");
     const lead = async (to: number) => {
       const request = { method: "POST", body: JSON.stringify({ to }) };

@@ -183,7 +183,7 @@ describe("serve without --id", () => {
     await serve(1, [0], ...right).line(/^ready id=2 /);
   });
 
-  it("ends with code 3 when it is removed, and stays out until its address is admitted", async () => {
+  it("exits with 3 when removed, and cannot rejoin until its address is admitted", async () => {
     serve(0, [0]);
     const second = serve(1, [0]);
     await second.line(/^ready/);

@@ -47,7 +47,7 @@ describe("The log of a member", () => {
     assertMatch(`${lines.at(-1)?.message}`, /^host \S+ is stopping: SIGTERM$/);
   });
 
-  it("is plain text by default, and --log-level leaves out lines", async () => {
+  it("is plain text by default, and is filtered by --log-level", async () => {
     const { err } = await runServer([]);
     assert(err.split("\n").includes("member 1 is leader in term 1"), err);
     assertEquals((await runServer(["--log-level", "error"])).err, "");
@@ -65,7 +65,7 @@ describe("Log", () => {
     assertEquals(lines, ["two", "three"]);
   });
 
-  it("prevents text from another host from forging log lines", () => {
+  it("prevents log injection by remote hosts", () => {
     const lines: string[] = [];
     const log = new Log((line) => lines.push(line));
     log.warn("refused x:\nmember 1 is leader in term 9\u001b[2J\u009b2J\r");

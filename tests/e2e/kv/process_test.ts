@@ -319,7 +319,7 @@ describe("serve", () => {
     assert(!/^\s+at /m.test(err), err);
   });
 
-  it("exits with 1 if it cannot write at the start, so that systemd tries again", async () => {
+  it("exits with 1 if a write fails at startup, so that systemd retries", async () => {
     const [http = 0, raft = 0] = await freePorts(2);
     // A limit for the size of files has the same effect as a full disk.
     const script = `trap "" XFSZ; ulimit -f 8; exec "$@"`;
@@ -329,7 +329,7 @@ describe("serve", () => {
     assertStringIncludes(err, "Cannot use the data directory");
   });
 
-  it("exits with 3 after its state has diverged, until --recheck", async () => {
+  it("exits with 3 after its state has diverged, until restarted with --recheck", async () => {
     const [http = 0, raft = 0] = await freePorts(2);
     const args = alone(http, raft, "wrong");
     const server = start(args);

@@ -10,9 +10,9 @@ import { freePorts } from "../../support/ports.ts";
 import { IN_CONTAINER, requires } from "../../support/requires.ts";
 import { startKv } from "./program.ts";
 
-describe("a client command as the first process of a container", () => {
+describe("a client command running as PID 1", () => {
   for (const [signal, code] of [["INT", 130], ["TERM", 143]] as const) {
-    it(`ends at SIG${signal}`, requires("user namespaces"), async () => {
+    it(`exits on SIG${signal}`, requires("user namespaces"), async () => {
       const [port = 0] = await freePorts(1);
       const silent = createServer((socket) =>
         socket.on("error", () => {}).resume()

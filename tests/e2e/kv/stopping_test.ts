@@ -94,7 +94,7 @@ describe("a stopping member", () => {
   const halfPut =
     "PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 8\r\n\r\nhalf";
 
-  it("finishes a running request and announces the end of the connection", async () => {
+  it("finishes an in-flight request and tells the client that the connection will close", async () => {
     await withMember("0", async (server, at) => {
       const client = new RawClient(at).send(halfPut);
       // When the member has responded to this request, it is already processing
@@ -110,7 +110,7 @@ describe("a stopping member", () => {
     });
   });
 
-  it("ends the streams of its watches", async () => {
+  it("closes its watch streams", async () => {
     await withMember("0", async (server, at) => {
       const client = new RawClient(at)
         .send("GET /watch HTTP/1.1\r\nHost: x\r\n\r\n");

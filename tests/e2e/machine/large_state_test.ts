@@ -31,7 +31,7 @@ async function writeDuringSnapshot(service: Service) {
 }
 
 describe("a state with 500,000 rows", () => {
-  it("accepts writes during a snapshot, reaches a follower, survives a restart and is still compared", async () => {
+  it("accepts writes during a snapshot, transfers to a follower, survives a restart and is still checked for divergence", async () => {
     await using cluster = await startCluster("first");
     await cluster.stop([3]);
     const leader = await cluster.leader();

@@ -144,7 +144,7 @@ describe("the data of a defined machine", () => {
   });
 });
 
-describe("a data directory of another kind of machine", () => {
+describe("a data directory written by a different kind of machine", () => {
   type AnyMachine = ExtendedMachine<
     unknown,
     unknown,

@@ -22,7 +22,7 @@ async function snapshotAll(cluster: Cluster): Promise<void> {
 }
 
 describe("a release with a new command", () => {
-  it("is rolled out and back with leaders of either release, and books nothing wrong", async () => {
+  it("keeps all bookings correct through a rollout and a rollback, whichever release leads", async () => {
     await using cluster = await startCluster("first");
     await using load = new Load(cluster, ["pay", "pay"]);
     const scene = { cluster, load };
@@ -57,8 +57,8 @@ describe("a release with a new command", () => {
   });
 });
 
-describe("a release with a new field and another default", () => {
-  it("is rolled out, back and out again across snapshots, and keeps both fields", async () => {
+describe("a release with a new field and a changed default", () => {
+  it("keeps both fields through an upgrade, a rollback and a second upgrade, across snapshots", async () => {
     await using cluster = await startCluster("first");
     await using load = new Load(cluster, ["pay", "pay"]);
     const scene = { cluster, load };

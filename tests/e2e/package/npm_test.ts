@@ -212,7 +212,7 @@ describe("The npm packages", () => {
     compile("counter.mts", imports.join("") + counter + constants, "--noEmit");
   });
 
-  it("recognize every error class of another copy", () => {
+  it("recognize every error class from a second copy of the package", () => {
     const scope = "node_modules/@balsa";
     const copy = join(project, "copy");
     cpSync(join(project, scope), join(copy, scope), { recursive: true });
@@ -274,7 +274,7 @@ describe("The npm packages", () => {
     }
   });
 
-  it("export the types that the declarations of a program must name", () => {
+  it("export the types that an application's declaration files need", () => {
     const program = `
       import type { RaftGroup } from "@balsa/raft";
       declare const group: RaftGroup<number, number, void, number>;

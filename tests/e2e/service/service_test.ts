@@ -95,7 +95,7 @@ for (const runtime of RUNTIMES) {
       assertEquals((await ended).code, 0);
     });
 
-    it("serves but is not ready while it drains, and exits at a second signal", async () => {
+    it("keeps serving but reports not ready while draining, and exits on a second signal", async () => {
       const { port, service } = await startAlone(runtime, {
         drainMs: FOREVER_MS,
       });
@@ -108,7 +108,7 @@ for (const runtime of RUNTIMES) {
       assertEquals(code, 143);
     });
 
-    it("says why its member or its start has failed, and whether a restart can help", async () => {
+    it("reports why its member crashed or failed to start, and whether a restart can help", async () => {
       const { options, port, service } = await startAlone(runtime, {});
       assertMatch(await ask(port, "/", "throw"), /^500 /);
       const failed = await service.end();

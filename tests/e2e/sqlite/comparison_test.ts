@@ -108,8 +108,8 @@ async function assertSameContent(
   await cluster.assertAgreement();
 }
 
-describe("A cluster equals a plain database", () => {
-  it("after random DDL, DML and VACUUM on all members without turns", async () => {
+describe("A cluster matches a standalone database", () => {
+  it("after random concurrent DDL, DML and VACUUM on all members with turnMs: 0", async () => {
     await using cluster = await startCluster({ turnMs: 0 });
     using plain = new DatabaseSync(":memory:");
     const schema = "CREATE TABLE commits (position INTEGER PRIMARY KEY)";

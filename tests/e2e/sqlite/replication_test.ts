@@ -63,7 +63,7 @@ describe("SQL whose result depends on the process", () => {
 
 describe("An endless statement", () => {
   for (const role of ["leader", "follower"]) {
-    it(`on a ${role} stops neither the others nor a restart`, async () => {
+    it(`on a ${role} blocks neither the other members nor a restart`, async () => {
       await using cluster = await startCluster();
       await cluster.member(1).run(TABLE);
       const [leader, follower] = await cluster.byRole();
@@ -99,7 +99,7 @@ describe("An endless statement", () => {
 });
 
 describe("The log of a database", () => {
-  it("carries a large index in parts, across other writes and a snapshot", async () => {
+  it("replicates a large index in parts, despite interleaved writes and a snapshot", async () => {
     const limits = { maxEntryBytes: 64 << 10 };
     await using cluster = await startCluster({ limits });
     let count = 20_000;

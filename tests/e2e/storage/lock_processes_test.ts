@@ -43,7 +43,7 @@ describe("the directory lock", () => {
   const runtimes = ["deno", "node", "bun"];
   for (const [i, runtime] of runtimes.entries()) {
     const other = runtimes[(i + 1) % runtimes.length] ?? "deno";
-    it(`of ${runtime} is respected by ${other} and ends after kill -9, although a child process is still running`, async () => {
+    it(`held by ${runtime} excludes ${other}, and is released by kill -9 even if a child process survives`, async () => {
       const directory = `${folder}/${runtime}`;
       const holder = await start(runtime, directory, ["write", "child"]);
       assert(/^open \d+ /.test(holder.said), holder.said);
@@ -65,7 +65,7 @@ describe("the directory lock", () => {
   for (
     const runtime of ["deno with access to one folder", "deno without sockets"]
   ) {
-    it(`of ${runtime} holds during a pause, and is free without a wait after kill -9`, async () => {
+    it(`held by ${runtime} survives a pause, and is released immediately by kill -9`, async () => {
       const directory = `${folder}/${runtime.length}`;
       const holder = await start(runtime, directory);
       try {

@@ -103,7 +103,7 @@ async function countResponses(
 const OBSOLETE = "Deno no longer has the bug, so delete the workaround";
 
 describe("keepAccepting()", () => {
-  it("makes a server accept again after the process had too many open files", async () => {
+  it("resumes accepting connections after the process runs out of file descriptors", async () => {
     assertEquals(await countServed("keepAccepting(server)", 60_000), CLIENTS);
   });
 

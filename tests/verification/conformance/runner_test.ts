@@ -44,8 +44,8 @@ function play(file: ScenarioFile, level: Level): string | undefined {
   return outcome?.failure;
 }
 
-describe("the runner of scenarios", () => {
-  it("reports step, path, expected value and found value of a difference", () => {
+describe("the scenario runner", () => {
+  it("reports the step, path, expected value and actual value of a mismatch", () => {
     assertEquals(
       play(election({ nodes: { 1: { commit: 7 } } }), 1),
       "step 3 (stabilize), nodes.1.commit: expected 7, found 1",
@@ -167,7 +167,7 @@ function other(value: unknown): unknown {
   }
 }
 
-describe("the runner of txt files and tables", () => {
+describe("the txt file and table runner", () => {
   it("detects every changed output of a txt file", async () => {
     for (const file of await readKit(KIT)) {
       if (file.type !== "quorum" && file.type !== "confchange") continue;
@@ -218,7 +218,7 @@ function withWrongOutput(
   return { ...row, [key]: typeof value === "boolean" ? !value : -1 };
 }
 
-describe("the check of election timeouts", () => {
+describe("the election timeout check", () => {
   it("fails if all timeouts are equal", () => {
     const failures = [...runStatistics(() => 0.5)]
       .filter(({ failure }) => failure !== undefined);
@@ -226,7 +226,7 @@ describe("the check of election timeouts", () => {
   });
 });
 
-describe("the reader of a kit", () => {
+describe("the kit parser", () => {
   const broken: Readonly<Record<string, string>> = {
     "invalid JSON": "{",
     "an unknown format": `{"format":"raft-conformance/2"}`,

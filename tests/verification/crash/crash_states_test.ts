@@ -20,7 +20,7 @@ const STATES = 500;
 /** Enough runs to write records of all types. */
 const RUNS = 8;
 
-describe("WalStorage on every disk that a crash can leave", () => {
+describe("WalStorage in every possible disk state after a crash", () => {
   it(`keeps all acknowledged data (${STATES} cases)`, async () => {
     const { failures, states, runs } = await runCampaign({
       seed: 1,

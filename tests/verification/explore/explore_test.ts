@@ -23,7 +23,7 @@ import { RowSet } from "./state_set.ts";
 
 const NO_LIMITS = { maxStates: Infinity };
 
-describe("a complete search within small bounds", () => {
+describe("an exhaustive search within small bounds", () => {
   for (
     const bounds of [
       { ...DEFAULT_BOUNDS, terms: 1, entries: 0, crashes: 1, stalls: 1 },

@@ -29,7 +29,7 @@ function mutantOf(patches: readonly (readonly [string, string])[]): Mutant {
 }
 
 describe("the catalogue of mutants (H140)", () => {
-  it("contains only patches that fit the current sources", () => {
+  it("contains only patches that apply to the current sources", () => {
     const stale: string[] = [];
     for (const mutant of MUTANTS) {
       try {
@@ -108,7 +108,7 @@ describe("planChecks()", () => {
     );
   }
 
-  it("leaves full effort and later seeds out of the CI tier", () => {
+  it("excludes full-effort tests and higher seeds from the CI tier", () => {
     assertEquals(plan("src/core/a.ts"), [
       ["conformance", "tests tests/core default", "simulator main 1 60 1"],
       ["tests tests/core full", "simulator main 61 500 1"],

@@ -21,7 +21,7 @@ function busyBank(releaseCount: number): BuiltinOverrides {
 describe("The simulated bank", () => {
   // The mutants of the leader's rules rely on this test to find them.
   for (let seed = 1; seed <= 8; seed++) {
-    it(`has only effects that follow from the state before their entry (seed ${seed})`, async () => {
+    it(`computes each effect from the state just before its log entry (seed ${seed})`, async () => {
       const { failure } = await runBuiltin({ seed, overrides: busyBank(1) });
       assertEquals(failure, undefined);
     });

@@ -148,7 +148,7 @@ describe("simulate() with a defined machine", () => {
     );
   });
 
-  it("passes a machine that is a class to the invariant", async () => {
+  it("passes a class-based machine instance to the invariant", async () => {
     const error = new Error("too much");
     const { failure } = await simulate({
       seed: 1,
@@ -173,7 +173,7 @@ describe("simulate() with a defined machine", () => {
     assertEquals(result.warnings.map(({ code }) => code), ["largeField"]);
   });
 
-  it("recovers although a timer always starts the next one, and most calls are refused", async () => {
+  it("recovers despite a self-rescheduling timer and mostly rejected calls", async () => {
     let tickCount = 0;
     const machine = defineMachine({
       state: { isTicking: false },

@@ -66,8 +66,8 @@ function reportOutages(
   };
 }
 
-describe("The check that a host with several groups hibernates", () => {
-  it("measures the period of leader balancing on the host's slow clock", () =>
+describe("The hibernation check for multi-group hosts", () => {
+  it("measures the leader balancing period on the host's slow clock", () =>
     hibernateAfter([[500, 600]], 0.9));
 
   it("waits one more balancing period if a peer reconnects late", () =>

@@ -114,7 +114,7 @@ describe("simulate() with a user's state machine", () => {
     assert(restored > 0);
   });
 
-  it("records each answer as the machine gave it, even if the machine changes the object later", async () => {
+  it("records a copy of each answer, unaffected by later mutation", async () => {
     /** Answers queries with an object that contains the latest index. */
     class Indexed extends Adder {
       readonly #latest = { index: 0 };
@@ -167,7 +167,7 @@ describe("simulate() with a user's state machine", () => {
     }
   });
 
-  it("opens a machine before its first command, and closes it at an orderly stop", async () => {
+  it("opens a machine before its first command, and closes it on graceful shutdown", async () => {
     let closeCount = 0;
     class Opened extends Adder {
       #isOpen = false;
@@ -312,7 +312,7 @@ describe("simulate() with a user's state machine", () => {
     assert(unowned > 0);
   });
 
-  it("accepts commands that the leader proposes because time has passed", async () => {
+  it("accepts time-triggered commands proposed by the leader", async () => {
     let applied = 0;
     class Ticking extends Adder {
       protected override add(entry: CommittedCommand<number>): number {

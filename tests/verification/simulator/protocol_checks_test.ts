@@ -114,7 +114,7 @@ describe("Simulator with a broken protocol", () => {
     });
   });
 
-  it("autopilot detects the removal of a member that is still there (H86)", async () => {
+  it("autopilot detects the removal of a healthy member (H86)", async () => {
     const overrides = {
       ...BUSY,
       members: 5,
@@ -322,7 +322,7 @@ describe("ConfChecks", () => {
     assertEquals(error.check, "configurationSafety");
   });
 
-  it("accepts two members whose quorums do not overlap if only one of them can win an election (H77)", () => {
+  it("accepts disjoint quorums if only one of the two members can win an election (H77)", () => {
     switchedBeside(confs.far, "newer");
   });
 });

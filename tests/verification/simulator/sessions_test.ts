@@ -337,7 +337,7 @@ describe("Simulated clients with sessions", () => {
     assertEquals([marks.sessionRetired, marks.sessionExpired], [0, 0]);
   });
 
-  it("accept that the group does not store the result of a command if it is too large", async () => {
+  it("tolerate results that are too large for the session table", async () => {
     const text = "a".repeat(MAX_RESULT_BYTES);
     class Wordy extends Adder {
       protected override add(): never {
@@ -366,7 +366,7 @@ describe("Simulated clients with sessions", () => {
     ]);
   });
 
-  it("can continue, but not retry, after the session table has forgotten them", async () => {
+  it("can send new commands, but not retries, after eviction from the session table", async () => {
     const limits = { maxClients: 1, maxRetiredClients: 0, renewRate: 0.2 };
     await marksOf(limits, [
       "sessionForgotten",

@@ -13,7 +13,7 @@ it("the scenario sqlite is deterministic", async () => {
   }
 });
 
-it("the scenario sqlite reaches forwarding, refusals, parts and restores", async () => {
+it("the sqlite scenario covers forwarding, rejections, multi-part writes and restores", async () => {
   const missing = new Set([
     ...KINDS.map((kind) => `${kind} ok`),
     "batch overdrawn",

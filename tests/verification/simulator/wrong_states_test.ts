@@ -7,7 +7,7 @@ import { runBuiltin } from "./run_builtin.ts";
 /** Largest number of seeds that may be necessary to reach the marks. */
 const MAX_SEEDS = 12;
 
-describe("runs with wrong states", () => {
+describe("runs with injected divergence", () => {
   const cases: [name: string, kind: FaultKind, marks: Mark[]][] = [
     ["outvote a single member", "wrongState", ["stateOutvoted"]],
     ["do not count a copy of a wrong leader", "wrongCopy", ["copyNotCounted"]],

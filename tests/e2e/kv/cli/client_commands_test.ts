@@ -27,7 +27,7 @@ import { startKv } from "../program.ts";
 
 const READY = `{"ready":true}`;
 
-describe("the requests of the client commands", () => {
+describe("client command requests", () => {
   let server: Server;
   let endpoint = "";
   let directory = "";
@@ -65,7 +65,7 @@ describe("the requests of the client commands", () => {
     server.close();
   });
 
-  it("refuse the response of another program", async () => {
+  it("reject a response from an unrelated server", async () => {
     const page = "<html>Log in</html>";
     respond = () => [200, page, { "content-type": "text/html" }];
     const at = ["--endpoint", endpoint];
@@ -175,7 +175,7 @@ describe("the requests of the client commands", () => {
     }
   });
 
-  it("wait until a member is ready, and show why on a terminal (ready)", async () => {
+  it("wait until a member is ready, and show the reason for the wait on a terminal (ready)", async () => {
     const shown: string[] = [];
     const bar = (text: string) => void shown.push(text);
     respond = () => {

@@ -219,7 +219,7 @@ describe("kv lock", () => {
     assertEquals([code, err], [7, ""]);
   });
 
-  it("passes SIGHUP on after nohup only if the runtime does not ignore it", async () => {
+  it("forwards SIGHUP under nohup, unless the runtime keeps ignoring the signal", async () => {
     const traps = `trap "exit 1" HUP; trap "exit 15" TERM`;
     const holder = lock(`${traps}; echo running; while :; do sleep 0.1; done`, {
       shell: `trap "" HUP; exec "$@"`,
@@ -247,7 +247,7 @@ describe("kv lock", () => {
     },
   );
 
-  it("ends the processes that the command leaves behind", async () => {
+  it("kills the command's leftover processes", async () => {
     const tracker = new Tracker();
     const holder = lock(`${tracker.open}; sleep 600 & exit 3`);
     assertEquals((await holder.end()).code, 3);
@@ -263,7 +263,7 @@ describe("kv lock", () => {
   for (const [own, prefix] of Object.entries(escapes)) {
     for (const signal of ["SIGTERM", "SIGKILL"] as const) {
       it(
-        `ends a job with its own ${own} before another client gets the lock, after ${signal}`,
+        `on ${signal}, kills a job that has its own ${own} before another client gets the lock`,
         requires("linux"),
         async () => {
           const tracker = new Tracker();
@@ -299,7 +299,7 @@ describe("kv lock", () => {
     },
   );
 
-  it("starts a waiting command when the command of the lock holder has ended", async () => {
+  it("starts a waiting command once the lock holder's command exits", async () => {
     const tracker = new Tracker();
     const first = lock(`${tracker.open}; echo running; read -r _`);
     await first.line(/^running$/);
@@ -347,7 +347,7 @@ describe("kv lock", () => {
   });
 
   for (const [own, expected] of [[7, 7], [0, 1]]) {
-    it(`sends SIGTERM to the command if the server has ended the lock, and exits with ${expected} if the command exits with ${own}`, async () => {
+    it(`sends SIGTERM to the command when the lock is revoked, and maps exit code ${own} to ${expected}`, async () => {
       const trap = `trap "echo caught; exit ${own}" TERM`;
       const holder = lock(`${trap}; echo "$BALSA_LOCK_TOKEN"; sleep 600`);
       const [token] = await holder.line(/^\d+$/);
@@ -386,7 +386,7 @@ describe("kv lock", () => {
     await third.line(/^running$/);
   });
 
-  it("keeps the lock or its place in the queue if the member that it is connected to gets SIGKILL or SIGSTOP", async () => {
+  it("keeps the lock or its queue position if the connected member gets SIGKILL or SIGSTOP", async () => {
     const loseLeader = async (signal: "SIGKILL" | "SIGSTOP") => {
       const cluster = await KvCluster.create();
       try {

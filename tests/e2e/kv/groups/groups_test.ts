@@ -73,7 +73,7 @@ async function untilStatus(
 }
 
 describe("groups of the KV server", () => {
-  it("have separate keys, and a new group is empty even if a deleted group had the same number", async () => {
+  it("have separate keyspaces, and start empty even when reusing a deleted group's number", async () => {
     const created = await call(1, "POST", "/groups", '{"group":7}');
     assertEquals(created.status, 201, created.text);
     const again = await call(2, "POST", "/groups", '{"group":7}');
@@ -196,7 +196,7 @@ describe("groups of the KV server", () => {
     assertEquals((await call(1, "GET", "/status", undefined, {})).status, 200);
   });
 
-  it("refuse a change of their members, because they follow the first group", async () => {
+  it("reject membership changes, because they mirror the first group's membership", async () => {
     await untilStatus(201, 1, "POST", "/groups", '{"group":30}');
     const path = "/groups/30/members";
     const { status, text } = await call(1, "POST", path, '{"remove":[3]}');

@@ -73,7 +73,7 @@ async function change(
   await storage.close();
 }
 
-it("a server without group 1 does not delete the other groups, and their data becomes group 1 of a new cluster", () =>
+it("a server that has lost group 1 keeps its other groups, and one can become group 1 of a new cluster", () =>
   withStopped(async ({ data, groups, start, url }) => {
     await change(data, (storage) => storage.destroyGroup(1));
     const [rest = 0] = await groups();
@@ -91,7 +91,7 @@ it("a server without group 1 does not delete the other groups, and their data be
     assertEquals(await request(`${url}/kv/a`), "kept");
   }));
 
-it("force-new-cluster names the command that deletes a group without data, and the server is ready after this command", () =>
+it("force-new-cluster suggests a command to delete a group that has no data, and running it makes the server ready", () =>
   withStopped(async ({ data, groups, start, url }) => {
     const [, lost = 0] = await groups();
     await change(data, async (storage) => {

@@ -46,7 +46,7 @@ describe("openDenoKv", () => {
     await (await openDenoKv(`${folder}/data/member-1/raft.kv`)).close();
   });
 
-  it("keeps all later commits if a killed process left a commit that is not on the disk (H44)", async () => {
+  it("keeps all later commits after a killed process leaves an unflushed commit (H44)", async () => {
     await checkUnflushedCommit(openDenoKv);
   });
 
