@@ -180,7 +180,12 @@ export function checkOptions(
   if (typeof options !== "object" || options === null) {
     parseOptions(action, z.strictObject(shape), options);
   }
-  for (const name of Object.keys(options)) {
+  const names = Object.keys(options);
+  // Callers also read inherited options, such as the getters of a class.
+  if (Object.getPrototypeOf(options) !== Object.prototype) {
+    names.push(...Object.keys(shape));
+  }
+  for (const name of names) {
     const value: unknown = Reflect.get(options, name);
     const schema = Object.hasOwn(shape, name) ? shape[name] : undefined;
     if (value === undefined || schema?.safeParse(value).success) continue;

@@ -7,6 +7,7 @@
 import { describe, it } from "node:test";
 import {
   assert,
+  assertEquals,
   assertInstanceOf,
   assertMatch,
   assertStringIncludes,
@@ -29,7 +30,12 @@ import { HttpTransport } from "../../transports/http/mod.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
 import { TcpTransport } from "../../transports/tcp/mod.ts";
 import { Journal } from "./support/machines.ts";
-import { type TestGroup, withGroup, type World } from "./support/world.ts";
+import {
+  type TestGroup,
+  withGroup,
+  withWorld,
+  type World,
+} from "./support/world.ts";
 import { adding } from "../verification/simulator/adder.ts";
 
 /**
@@ -324,3 +330,15 @@ describe("options", () => {
     }
   }
 });
+
+it("an invalid inherited option is refused before the command is queued", () =>
+  withWorld(1, async (world) => {
+    const { leader } = await world.ledGroup();
+    for (const name of ["signal", "onAppended", "timeoutMs"]) {
+      // Like the getter of a class, this property is not enumerable.
+      const defaults = Object.defineProperty({}, name, { get: () => "5" });
+      const call = leader.propose("a", Object.create(defaults));
+      assertInstanceOf(await world.error(call), TypeError);
+    }
+    assertEquals(await world.value(leader.read(null)), []);
+  }));
