@@ -514,7 +514,8 @@ export class SimGroup implements GroupContext, MemberProgram {
       group: this.group,
       id: member.id,
       ...(isInitialMember ? { members: initialMembers } : { join: true }),
-      machine: member.machine,
+      // It has the same extensions as the machine that it wraps.
+      machine: member.machine as MemberOptions["machine"],
       limits: {
         timeoutMs: options.clients.timeoutMs,
         maxEntryBytes,

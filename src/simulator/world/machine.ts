@@ -57,6 +57,7 @@ export class WatchedMachine
   implements StateMachine<unknown, unknown, TrackedQuery, unknown> {
   /** The clients and `dueCommands` have already parsed the commands. */
   readonly command: Schema<unknown> = { parse: (parsed) => parsed };
+  readonly commandVersion: number | undefined;
   readonly copiesBytes: boolean | undefined;
   readonly names: CallNames | undefined;
   readonly skipRevisions?: (
@@ -110,6 +111,7 @@ export class WatchedMachine
     const { machine } = handlers;
     this.handlers = handlers;
     this.#machine = machine;
+    this.commandVersion = machine.commandVersion;
     this.copiesBytes = machine.copiesBytes;
     this.names = machine.names;
     this.#group = group;

@@ -604,6 +604,21 @@ describe("simulate() with a user's state machine", () => {
     assertEquals(failure?.message, "Cannot explain the sum");
   });
 
+  it("activates the machine's command version", async () => {
+    let active = 0;
+    class Upgraded extends Adder {
+      readonly commandVersion = 2;
+
+      dueCommands(_now: number, _term: number, _ms: number, version: number) {
+        active = Math.max(active, version);
+        return undefined;
+      }
+    }
+    const run = { ...adding(() => new Upgraded()), overrides: BUSY };
+    const { failure } = await simulate({ ...run, seed: 1 });
+    assertEquals([failure?.message, active], [undefined, 2]);
+  });
+
   it("waits for an asynchronous history check", async () => {
     const { failure } = await simulate({
       ...adding(),
