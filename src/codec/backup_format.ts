@@ -53,7 +53,7 @@ export interface BackupManifest {
   readonly term: Term;
   /** The configuration in force at `index`. */
   readonly conf: ConfState;
-  /** Time of the backup in milliseconds of the wall clock. */
+  /** Wall-clock time of the backup, in milliseconds. */
   readonly takenAtMs: number;
 }
 

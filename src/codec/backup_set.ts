@@ -1,6 +1,7 @@
 /**
- * A backup of several groups. It wraps one backup of `backup_format.ts` for each
- * group, so that a file that lacks a group is recognized as damaged.
+ * A backup of several groups. It wraps one single-group backup (see
+ * `backup_format.ts`) per group, so that a missing group is detected as
+ * corruption.
  *
  * ```text
  *  0   8  magic "BALSASET"
@@ -49,7 +50,7 @@ export interface BackupContents {
   readonly digest: string;
 }
 
-/** Yields the bytes of a set. Reads its backups one after the other. */
+/** Yields the bytes of a backup set, reading one group's backup at a time. */
 export async function* setChunks(
   backups: readonly { chunks(): AsyncIterable<Uint8Array> }[],
 ): AsyncGenerator<Uint8Array, void, undefined> {

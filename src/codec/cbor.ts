@@ -272,7 +272,7 @@ export function confStateToArray(conf: ConfState): unknown[] {
   ];
 }
 
-/** Leaves out the fields at the end that most configurations lack. */
+/** Returns the rarely used trailing fields, omitting those that are unset. */
 function optionalFields(
   { clusterId, removedAddresses, restoredThrough = 0 }: ConfState,
 ): unknown[] {

@@ -20,8 +20,7 @@ export interface CborLimits {
    */
   readonly objects?: boolean | undefined;
   /**
-   * If `true`, all numbers, bigints of 64 bits and text that is not
-   * well-formed are accepted too.
+   * Whether to also accept any number, 64-bit bigints and ill-formed strings.
    *
    * @default {false}
    */
@@ -97,7 +96,7 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
     if (major <= 1) continue;
     if (major === 6) {
       if (!isScalarTag(value, bytes[at] ?? 0)) fail("an unsupported tag", at);
-      // The content of the tag is the item.
+      // A tag and its content count as a single item.
       remaining++;
       items--;
       continue;

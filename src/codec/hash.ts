@@ -89,10 +89,9 @@ export function hashInteger64(value: number | bigint, seed = 0): number {
 }
 
 /**
- * Two hashes of the same data with different seeds. Each method adds data to
- * both hashes. The result equals a call of `hashInteger`, `hashText` or
- * `hashBytes` with the current hash as the seed. Computing both hashes in one
- * pass takes little more time than computing one.
+ * Computes two differently seeded hashes in one pass, at little more than the
+ * cost of one. Each method updates both, as `hashInteger`, `hashText` or
+ * `hashBytes` would with the current hash as the seed.
  */
 export class HashPair {
   /** The first hash, as a signed 32-bit integer. */

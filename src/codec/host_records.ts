@@ -26,7 +26,7 @@ export function tombstoneEntry(
 
 /** Whether a member's state has been found to diverge from its peers'. */
 export interface Divergence {
-  /** On startup, comparisons up to this index are ignored. */
+  /** On startup, state comparisons up to this log index are ignored. */
   readonly index: LogIndex;
   /** Why the member must not serve, or `null` if it may. */
   readonly message: string | null;
@@ -48,8 +48,8 @@ export function divergenceEntry(
 /** The storages of a host with several workers. */
 export interface StorageSet {
   /**
-   * Id of this storage: its storage id when it joined the set. A repair changes
-   * the storage id, but not this id.
+   * The storage id that this storage had when it joined the set. It stays the
+   * same even if a repair assigns a new storage id.
    */
   readonly own: string;
   /** Ids of all storages, by the number of their worker. */

@@ -8,13 +8,13 @@
 const MAX_SPARE_BYTES = 1_024;
 
 /**
- * At most one unused array of each length. Allocating a buffer costs more than
- * decoding a small command, and a view of a shared one would mislead code that
- * reads its `buffer`.
+ * A pool with at most one array per length. Allocating a buffer costs more than
+ * decoding a small command, and views into a shared buffer would mislead code
+ * that reads `.buffer`.
  */
 const spares = new Array<Uint8Array | undefined>(MAX_SPARE_BYTES + 1);
 
-/** Lends `use` a deep copy, whose byte arrays are reused when `use` returns. */
+/** Calls `use` with a deep copy, whose byte arrays are recycled afterwards. */
 export function lendCopy(value: unknown, use: (copy: unknown) => void): void {
   const lent: Uint8Array[] = [];
   use(deepCopy(value, (bytes) => lendBytes(bytes, lent)));

@@ -25,8 +25,8 @@ import { isUtf8Text, UTF8_TEXT } from "../util/utf8_text.ts";
 import { inEnglish } from "./parse.ts";
 
 /**
- * The schemas of the options `T`. With `satisfies`, the compiler reports an
- * option that only one side has, or whose type or optionality differs.
+ * A schema for each option in `T`. Use it with `satisfies`, so that the
+ * compiler reports any mismatch between `T` and the schemas.
  *
  * @typeParam Parsed What the schemas return
  */
@@ -47,7 +47,7 @@ export type WithDefaults<T> = {
   readonly [Name in keyof T]-?: Exclude<T[Name], undefined>;
 };
 
-/** Options of another function, which callers may pass to the wrong one. */
+/** Options that belong to another function and are easily passed by mistake. */
 export interface ForeignOptions {
   /** Name of that function. */
   readonly owner: string;
@@ -155,7 +155,7 @@ export function parseOptions<Schema extends z.ZodMiniType>(
   });
   if (parsed.success) return parsed.data;
   const issues = parsed.error.issues.flatMap(withinUnion);
-  // A misspelled name comes first, because it explains a missing option.
+  // Report unknown options first: a typo often explains a missing option.
   const unknown = issues.find((issue) => issue.code === "unrecognized_keys");
   if (unknown !== undefined) {
     throw new TypeError(
@@ -235,7 +235,7 @@ function isTypeError(issue: z.core.$ZodIssue): boolean {
   if (issue.input === undefined || issue.code === "invalid_union") return true;
   if (issue.code === "custom") return issue.params?.isTypeError === true;
   if (issue.code !== "invalid_type") return false;
-  // For zod, 1.5 and NaN have the wrong type.
+  // zod reports 1.5 and NaN as type errors, although they are numbers.
   const expectsNumber = issue.expected === "int" || issue.expected === "number";
   return !(expectsNumber && typeof issue.input === "number");
 }
@@ -261,7 +261,7 @@ function describeInput(issue: z.core.$ZodIssue, verb: string): string {
     if (Array.isArray(input)) return `has ${input.length} items`;
   }
   if (code === "invalid_type" && issue.expected === "object") {
-    // Hide the text, because `tcp: secret` is an easy mistake to make.
+    // Hide the value: it may be a misplaced secret, as in `tcp: secret`.
     if (typeof input === "string") return `${verb}a string`;
   }
   const isPlain = typeof input === "string" && !isTypeError(issue);
@@ -291,12 +291,13 @@ function describeUnknown(
   const meant = misplaced ??
     closest(siblings, nameOf) ??
     closest(all, nameOf) ??
-    // `snapshotEntries` for `snapshots.entries`
+    // Match flattened paths, such as `snapshotEntries` for `snapshots.entries`.
     closest(all, (option) => option.join(""));
   if (meant !== undefined) {
     return `${found}, did you mean "${meant.join(".")}"?`;
   }
-  // The name may be another word for a required option, as `state` is for `machine`.
+  // The caller may have used a synonym for a required option, such as `state`
+  // for `machine`.
   const missing = issues.find((issue) =>
     issue.input === undefined && issue.path.length === path.length + 1 &&
     path.every((key, at) => key === issue.path[at])

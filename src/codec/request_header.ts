@@ -17,7 +17,9 @@
 import type { REQUEST_HEADER_BYTES } from "../core/message.ts";
 import type { MemberId } from "../core/types.ts";
 
-/** The type makes sure that the core leaves exactly this much room. */
+/**
+ * The type annotation keeps this in sync with the space that the core reserves.
+ */
 const HEADER_BYTES: typeof REQUEST_HEADER_BYTES = 17;
 const MARKER = 0x50;
 const MEMBER_AT = 1;
@@ -60,7 +62,7 @@ function hasHeader(data: Uint8Array): boolean {
   return data[0] === MARKER && data.length >= HEADER_BYTES;
 }
 
-// A `DataView` would move each small array to a buffer outside the heap.
+// Avoids `DataView`, which would force an off-heap buffer for each small array.
 
 function writeInteger(bytes: Uint8Array, at: number, value: number): void {
   let rest = value;

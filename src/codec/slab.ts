@@ -19,7 +19,7 @@ export interface SlabSizes {
 /** Size of the first slab in bytes, unless the first array in it is longer. */
 const FIRST_BYTES = 128;
 
-/** The slab before the first use. All groups share it, to save memory. */
+/** An empty placeholder until the first allocation, shared to save memory. */
 const NO_SLAB = new Uint8Array(0);
 
 /**

@@ -19,19 +19,22 @@ const MIN_GAP_BYTES = 8;
 export type Patch = [block: number, ranges: [number, Uint8Array][]];
 
 /**
- * Records that calls of a member have run. `results` is empty if the member ran
- * them itself.
+ * Records that a member's batch of calls was executed. `results` is empty if
+ * that member executed the batch itself.
  */
 export type Receipt = [member: number, batch: number, results: Uint8Array];
 
-/** A log entry: one piece of the changes that a round of calls has made. */
+/**
+ * A log entry with part of the changes from one round (calls executed
+ * together).
+ */
 export interface Part {
   readonly member: number;
   /** Random id of the round. */
   readonly round: number;
   /** The version of the database on which the calls ran. */
   readonly base: number;
-  /** Number of earlier parts of the round. */
+  /** Zero-based position of this part in its round. */
   readonly position: number;
   readonly patches: Patch[];
   /** Only in the last part. */
@@ -56,7 +59,10 @@ export interface Summary {
   stagedRound: number;
 }
 
-/** A frame of a snapshot. The bytes of all `blocks` are a plain SQLite file. */
+/**
+ * A snapshot frame. Concatenating all `blocks` frames gives a plain SQLite
+ * file.
+ */
 export type SnapshotItem =
   | readonly ["blocks" | "staged", Uint8Array]
   | readonly ["summary", Summary];

@@ -305,7 +305,10 @@ const LAYOUTS: {
   }],
 };
 
-/** Entries or commands may retain a buffer of this many times their size. */
+/**
+ * A buffer may be at most this many times larger than the entries or commands
+ * that keep it alive.
+ */
 const MAX_OVERHEAD = 4;
 /** A single entry or command may keep a buffer of this size in memory. */
 export const SMALL_BUFFER_BYTES = 4_096;

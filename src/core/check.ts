@@ -19,9 +19,8 @@ import type { HardState } from "./types.ts";
 export function checkRaft(raft: Raft): void {
   raft.log.check();
   assertRole(raft);
-  // In production, only a new leader asserts this, because callers may
-  // bootstrap the core as in etcd: with a snapshot of term 1 and no stored
-  // term.
+  // In production, this is asserted only on becoming leader, because callers
+  // may bootstrap as in etcd: with a snapshot of term 1 and no stored term.
   assertOrder(
     raft.log.runs.lastTerm,
     raft.term,

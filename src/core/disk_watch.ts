@@ -7,8 +7,8 @@
 /** Measures how long this member has been waiting for a flush. */
 export class DiskWatch {
   /**
-   * Whether a term is on disk, as it is after the first flush. Without one, a
-   * restarted member counts as new.
+   * Whether a term has been flushed to disk. Until then, a restart would make
+   * this member look new.
    */
   holdsTerm: boolean;
   /**

@@ -140,14 +140,16 @@ export function handleVoteRequest(
   message: RequestVote | RequestPreVote,
 ): void {
   const pre = message.type === "requestPreVote";
-  // A first leader that has lost its disk looks like a new initial member. If it
-  // got the same votes again, it would lead twice in one term (H80).
+  // If the first leader loses its disk, it looks like a new initial member.
+  // Voting for it again would let it lead the same term twice (H80).
   const mayRepeat = raft.vote === message.from && !needsAllVotes(raft);
   const isUndecided = raft.vote === null && raft.leader === null;
-  // A pre-vote for a later term promises nothing in this one.
+  // A pre-vote for a later term cannot conflict with a vote in the current
+  // term.
   const isForLaterTerm = pre && message.term > raft.term;
   const canVote = mayRepeat || isUndecided || isForLaterTerm;
-  // A member that may have lost its log cannot judge a non-empty one (H80).
+  // A member that may have lost its log cannot tell whether a candidate's
+  // non-empty log is up to date (H80).
   const canCompareLogs = !raft.mayHaveLostLog || message.lastLogIndex === 0;
   const lastId = { term: message.lastLogTerm, index: message.lastLogIndex };
   const grant = canVote && canCompareLogs && raft.log.isUpToDate(lastId);

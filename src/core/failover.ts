@@ -96,7 +96,8 @@ export function settleTie(raft: Raft, message: RequestPreVote): boolean {
   if (role !== "preCandidate" || !profile.fastFailover) return true;
   if (message.term !== term + 1) return true;
   if (!isVoter(tracker.conf, message.from)) return true;
-  // A witness is no rival: it requests pre-votes only to learn of its removal.
+  // A witness cannot split the vote. It sends pre-vote requests only to find
+  // out whether it has been removed.
   if (isWitness(tracker.conf, message.from)) return true;
   const lastId = { term: message.lastLogTerm, index: message.lastLogIndex };
   if (!log.isUpToDate(lastId)) return true;

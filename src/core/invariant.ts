@@ -13,7 +13,7 @@
  * trusted, so the member must stop. The host process continues.
  */
 export class InvariantError extends Error {
-  // Repeats `util/brand.ts`, because the core has no imports.
+  // Duplicates `util/brand.ts`, because the core imports nothing from outside.
   static {
     const brand = Symbol.for("@balsa/raft/InvariantError");
     Object.defineProperty(this.prototype, brand, { value: true });

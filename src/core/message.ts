@@ -129,8 +129,9 @@ export interface AppendEntries extends MessageHeader {
    */
   readonly bootstrapConf?: ConfState | undefined;
   /**
-   * Present if the receiver has acknowledged `prevLogIndex` in this term, but
-   * seems to have lost it. If it rejects this append, it has lost its log.
+   * Marks an append that tests for log loss: the receiver acknowledged
+   * `prevLogIndex` in this term, but later rejected it. Rejecting this append
+   * too confirms the loss.
    */
   readonly recheck?: true | undefined;
 }
@@ -378,8 +379,8 @@ export interface Removed extends MessageHeader {
   /** Version of the sender's configuration. */
   readonly version: number;
   /**
-   * With `replacedDisk` and term 0: the data directory that the sender rejects.
-   * The notice may reach another process at the same address.
+   * For `replacedDisk` with term 0: the rejected data directory. It is named
+   * because another process may since have taken over the address.
    */
   readonly storageId?: string | undefined;
 }

@@ -75,7 +75,10 @@ export class Progress {
    * - `proven`: the member has also rejected the recheck.
    */
   loss: "none" | "suspected" | "proven" = "none";
-  /** Last index of the leader's log at the last denial; see `maybeDeny`. */
+  /**
+   * The leader's last index when the member last rejected an entry that it had
+   * acknowledged. After a log loss, only acknowledgements above it count.
+   */
   newestAtDenial: LogIndex = 0;
   /**
    * Commit index that was last sent to the member. Lowered when `nextIndex`
@@ -92,8 +95,8 @@ export class Progress {
    */
   grantedUntilMs: number = -Infinity;
   /**
-   * Sending time of the newest heartbeat that the member has responded to, on
-   * the leader's clock; `-Infinity` before the first response.
+   * When the latest acknowledged heartbeat was sent, on the leader's clock;
+   * `-Infinity` before the first response.
    */
   respondedAt: number = -Infinity;
   /**
@@ -159,7 +162,9 @@ export class Progress {
     return true;
   }
 
-  /** Whether the next append is a recheck; see `AppendEntries.recheck`. */
+  /**
+   * Whether the next append tests for log loss; see `AppendEntries.recheck`.
+   */
   get needsRecheck(): boolean {
     return this.loss !== "none" && this.nextIndex === this.matchIndex + 1;
   }
@@ -220,7 +225,7 @@ export class Progress {
     );
     this.sentCommit = Math.min(this.sentCommit, this.nextIndex - 1);
     this.flowPaused = false;
-    // The rejected append has arrived, and nothing else was sent.
+    // Nothing is in transit: the rejected append was the only one sent.
     this.delivery.forget();
     return true;
   }

@@ -42,8 +42,8 @@ export function maybeQuiesce(raft: Raft): boolean {
   quiescence.idleTicks = isIdle ? quiescence.idleTicks + 1 : 0;
   if (quiescence.idleTicks < quiesceTicks) return false;
   for (const [to, { countedIndex }] of raft.tracker.progress) {
-    // The receiver commits its whole log, which is safe only if it has
-    // acknowledged the leader's: it might have other entries at these indexes.
+    // A follower commits its whole log on `quiesce`, so skip those that have
+    // not acknowledged every entry: their logs might diverge from the leader's.
     if (to === raft.id || countedIndex < log.lastIndex) continue;
     raft.send({
       type: "quiesce",
@@ -124,9 +124,9 @@ export function wake(raft: Raft, cause: MemberId | null): void {
   const { quiescence, leader } = raft;
   if (!quiescence.isQuiesced) return;
   quiescence.end();
-  // An idle group quiesces again after two election timeouts, enough for the
-  // leader to learn who responds. It skips the rest of `quiesceTicks` because
-  // it wakes often while a member is absent.
+  // If still idle, quiesce again after two election timeouts, which is enough
+  // to learn who responds. Waiting the full `quiesceTicks` would be wasteful,
+  // since the leader wakes often while a member is absent.
   const { electionTicks, quiesceTicks } = raft.config;
   quiescence.idleTicks = Math.max(0, quiesceTicks - 2 * electionTicks);
   if (raft.role === "leader") {

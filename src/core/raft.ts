@@ -126,10 +126,10 @@ export class Raft {
    * also the limits of its own lease.
    */
   readonly lease: LeaderLease;
-  /** The report that the leader's process has ended, if there is one. */
+  /** Tracks whether the leader's process is suspected to have exited. */
   readonly failureDetector: FailureDetector = new FailureDetector();
   readonly disk: DiskWatch;
-  /** Whether the host cannot do a leader's work, as of the last tick. */
+  /** Whether the host was stalled, and so unfit to lead, at the last tick. */
   isHostStalled = false;
   /** Whether this leader has tried a transfer since it became stalled. */
   hasHandedOver = false;

@@ -90,8 +90,8 @@ export class RaftLog {
   /** Index of the newest known membership change; 0 for none. */
   lastConfIndex: LogIndex = 0;
   /**
-   * Index of the newest known empty entry that is not the first one of its term;
-   * 0 for none. Leaders append such entries after removals, see `removal.ts`.
+   * Index of the latest known mid-term no-op entry; 0 for none. Leaders append
+   * one to prove that a quorum knows of a removal (see `removal.ts`).
    */
   lastProofIndex: LogIndex = 0;
   /** Known membership changes above `appliedIndex`; ascending. */

@@ -569,9 +569,10 @@ export class RawNode {
   }
 
   /**
-   * The commit index normally needs no flush. It does if it commits a
-   * membership change, or before a removal notice: the notified member never
-   * votes again, so this one must not forget the removal in a crash (H78).
+   * Returns true if the commit index must be flushed: when it covers a new
+   * membership change, or before a removal notice is sent. The notified member
+   * never votes again, so the sender must not forget the removal in a crash
+   * (H78).
    */
   #mustSyncCommit(): boolean {
     const raft = this.#raft;

@@ -61,9 +61,9 @@ export function rejectRemoved(raft: Raft, message: Message): boolean {
 }
 
 /**
- * Asks the leader for a new proof of the latest removals (see `isProven`). After
- * a restart, this follower may no longer have the earlier proof in memory. It
- * asks with a pre-vote request, which changes no state.
+ * Asks the leader to prove again that a quorum knows of the latest removals
+ * (see `isProven`), since a restart may have dropped the earlier proof from
+ * memory. The request is sent as a pre-vote, which changes no state.
  */
 function askForProof(raft: Raft): void {
   if (raft.leader !== null) requestPreVote(raft, raft.leader);
@@ -241,7 +241,8 @@ function isCredible(
   { from, reason, term: noticeTerm }: Removed,
 ): boolean {
   if (noticeTerm !== 0) return noticeTerm === term && from === leader;
-  // Without check-quorum, a replaced leader can send heartbeats for ever.
+  // Without check-quorum, heartbeats prove nothing: a deposed leader can send
+  // them forever.
   return reason !== "removed" || role !== "follower" || !config.checkQuorum ||
     liveLeader === null || liveLeader === from;
 }

@@ -328,7 +328,7 @@ export function sendHeld(raft: Raft): void {
   }
 }
 
-/** Called when the limit for witnesses may have risen (see `witnessLimit`). */
+/** Sends witnesses the entries that `witnessLimit` no longer holds back. */
 export function sendToWitnesses(raft: Raft): void {
   for (const id of raft.tracker.conf.witnesses) {
     if (id !== raft.id) sendWhilePossible(raft, id);
@@ -432,8 +432,8 @@ function sendMissing(
   const { log, term, transferTarget } = raft;
   const hasAll = index === log.lastIndex && index === log.commitIndex;
   if (hasAll && transferTarget === null) {
-    // Give the member something to acknowledge without waiting for the next
-    // write. Not during a transfer, though: voters that have this entry would
+    // Append a no-op, so that the member has a new entry to acknowledge even in
+    // an idle group. Skip this during a transfer: voters with the entry would
     // reject a target that lacks it.
     log.append({ type: "noop", term, index: index + 1 });
   }

@@ -485,7 +485,8 @@ export function submit(raft: Raft, proposal: Proposal): ProposeOutcome {
 /** Appends or refuses a proposal that another member forwarded to this leader. */
 function handleForwarded(raft: Raft, message: Propose): StepResult {
   const { change, commands, leaderTerm = raft.term, requestId } = message;
-  // On seeing an entry of this term, the sender may already have retried.
+  // Refuse proposals meant for another term. The sender may already have
+  // retried them, so they could be applied twice.
   if (leaderTerm !== raft.term) {
     return respondToProposal(raft, message, "notLeader");
   }

@@ -66,7 +66,8 @@ function tickLeader(raft: Raft): void {
     if (raft.role !== "leader") return;
     // Abort a transfer that has timed out (H113).
     raft.transferTarget = null;
-    // A removal that was applied during the transfer may lack its proof.
+    // A transfer blocks the no-op entry that confirms a removal, so retry it
+    // now.
     notifyRemoved(raft);
   }
   tickStall(raft);
@@ -113,8 +114,8 @@ function tickMembers(raft: Raft): void {
     delivery.tick();
     catchUp.tick(matchIndex, log.lastIndex, config.electionTicks);
   }
-  // Witnesses wait for the data voters that keep up, so a voter that has just
-  // fallen behind may unblock them.
+  // Witnesses get an entry only after all up-to-date data voters have it, so
+  // they may be unblocked when a voter is marked as lagging.
   const { witnesses } = tracker.conf;
   if (witnesses.length > 0 && log.commitIndex < log.lastIndex) {
     if (raft.maybeCommit()) afterCommit(raft);

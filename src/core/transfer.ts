@@ -54,9 +54,9 @@ export function handleTransferRequest(
   const progress = raft.tracker.progress.get(target);
   if (progress === undefined) return;
   const { matchIndex, catchUp: { lagTicks, silentTicks } } = progress;
-  // `silentTicks` is `Infinity` until the target first responds, so fall back
-  // on how long it has lacked entries. If it lacks none, it has moved and has
-  // yet to respond from its new address.
+  // `silentTicks` is `Infinity` until the target first responds, so use
+  // `lagTicks` instead. The exception is a target with a complete log: it must
+  // have changed address, and counts as silent until it responds again.
   const isNew = silentTicks === Infinity && matchIndex < raft.log.lastIndex;
   const waitTicks = isNew ? lagTicks : silentTicks;
   const isOther = target !== from && target !== raft.id;

@@ -35,7 +35,7 @@ export function isValidMessage(raft: Raft, message: Message): boolean {
     case "readIndex":
     case "readIndexResponse":
     case "transferLeadership":
-      // A request of this member may be forwarded back to it.
+      // This member's own request may be forwarded back to it.
       return true;
     default:
       return !isOwn;
@@ -61,7 +61,10 @@ export function isValidSnapshot({ snapshot, term }: InstallSnapshot): boolean {
     isValidConf(snapshot.conf);
 }
 
-/** Such a snapshot must be neither installed nor acknowledged (H64). */
+/**
+ * A snapshot that contradicts a committed entry must be neither installed nor
+ * acknowledged (H64).
+ */
 function contradictsCommit({ log }: Raft, { index, term }: EntryId): boolean {
   return index <= log.commitIndex && (log.runs.termAt(index) ?? term) !== term;
 }

@@ -53,7 +53,7 @@ export interface JoinedSignal {
 }
 
 /**
- * Returns a signal that aborts with the first of several signals.
+ * Returns a signal that aborts as soon as any of the given signals does.
  *
  * Use this instead of `AbortSignal.any` for callers' signals, which may live as
  * long as the process: on Node 20, each call of `any` leaks memory into them.

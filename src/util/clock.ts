@@ -52,18 +52,18 @@ export interface Clock {
 }
 
 /**
- * The next time at which a state machine has work. It replaces the previous one.
+ * When a state machine next has work due. Supersedes any earlier wake-up.
  *
  * @internal
  */
 export interface WakeUp {
-  /** Milliseconds from now. `Infinity` if the machine waits for nothing. */
+  /** Milliseconds from now. `Infinity` if no work is scheduled. */
   readonly delayMs: number;
   /** See `isPersistent` of `DueCommands`. */
   readonly isPersistent: boolean;
-  /** True if the log has unapplied entries, which may bring earlier work. */
+  /** True if unapplied log entries may still move the wake-up earlier. */
   readonly isProvisional: boolean;
-  /** Asks the machine again, which leads to a new plan. */
+  /** Polls the machine for due work and reschedules the wake-up. */
   readonly check: () => void;
 }
 

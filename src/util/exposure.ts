@@ -25,8 +25,9 @@ export async function isExposed(
       ip !== "::1" && !ip.startsWith("127.")
     );
   } catch (error) {
-    // An unknown name cannot be listened on. But Deno's permissions may deny
-    // the lookup of a name while allowing a listener on it.
+    // If the name does not resolve, listening will fail anyway. But Deno may
+    // deny the lookup and still allow the listener, so treat that case as
+    // exposed.
     return error instanceof Error && "code" in error && error.code === "EPERM";
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Writes to the standard streams without blocking the event loop. A member that
- * waited for the reader of its log would miss its heartbeats.
+ * Writes to the standard streams without blocking the event loop. Otherwise a
+ * slow log consumer could make a member miss its heartbeats.
  *
  * @module
  */
@@ -58,7 +58,7 @@ export class LineWriter {
     return this.#dropped;
   }
 
-  /** The first error of a write, unless the reader has closed the pipe. */
+  /** The first write error, not counting a closed pipe. */
   get failure(): unknown {
     return isClosedPipe(this.#failure) ? undefined : this.#failure;
   }

@@ -89,7 +89,9 @@ export class Log {
     return this.#sink !== undefined;
   }
 
-  /** Returns the log of a member. All members of a host share their limits. */
+  /**
+   * Returns a member's log, which shares its rate limits with the whole host.
+   */
   ofMember(group: number, member: number): Log {
     const name = this.groupNames.get(group) ?? group;
     const suffix = group === 1 ? "" : ` of group ${name}`;

@@ -1,5 +1,5 @@
 /**
- * Random numbers that a seed can reproduce.
+ * Seedable random number generators.
  *
  * @module
  */
@@ -57,8 +57,8 @@ export function uniqueInteger(random: () => number): number {
 }
 
 /**
- * Returns the first request number of a member. The numbers of different runs
- * hardly ever overlap, so a response to an earlier run matches no request (H96).
+ * Returns a random starting point for a member's request numbers, so that a
+ * response from before a restart is very unlikely to match a new request (H96).
  */
 export function requestNumberBase(
   source: { readonly random: () => number },

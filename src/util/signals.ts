@@ -1,5 +1,5 @@
 /**
- * The signals with which supervisors and people stop a process.
+ * Handles the shutdown signals SIGINT and SIGTERM.
  *
  * @module
  */

@@ -12,9 +12,8 @@ const MAX_LINES = 20;
 const WINDOW_MS = 10_000;
 
 /**
- * Caps the number of lines per window, so that anyone who can reach a port
- * cannot use it to fill the disk. The next window starts with a count of the
- * omitted lines.
+ * Caps the number of lines per time window, so that remote clients cannot fill
+ * the disk with logs. The next window starts with a count of the omitted lines.
  */
 export class Throttle {
   readonly #write: (line: string, fields?: Fields) => void;

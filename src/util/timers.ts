@@ -89,8 +89,8 @@ export class Ticker {
   }
 
   #wait(delayMs: number): void {
-    // A clock that rounds down would never get past the last fraction of a
-    // millisecond: it would fire timers of 0 ms forever (H119).
+    // Round up. A clock that rounds down would turn a sub-millisecond remainder
+    // into an endless series of 0 ms timers (H119).
     const wholeMs = Math.ceil(delayMs);
     this.#timer = this.#options.clock.setTimer(() => this.#fire(), wholeMs);
   }

@@ -9,12 +9,15 @@
 export const UTF8_TEXT =
   "well-formed text without a byte order mark at the start";
 
-/** Decoders remove a byte order mark from the start of a text. */
+/**
+ * Whether text survives a UTF-8 round trip, which strips a leading byte order
+ * mark.
+ */
 export function isUtf8Text(text: string): boolean {
   return text.charCodeAt(0) !== 0xfeff && text.isWellFormed();
 }
 
-/** Shortens a message, and replaces or removes what UTF-8 would not keep. */
+/** Truncates a message and makes it safe for a UTF-8 round trip. */
 export function toUtf8Text(message: string, maxLength: number): string {
   return message.replace(/^\ufeff+/, "").slice(0, maxLength).toWellFormed();
 }

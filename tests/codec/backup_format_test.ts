@@ -93,7 +93,7 @@ describe("Backup format", () => {
     }
   });
 
-  it("rejects truncated backups and additional bytes", async () => {
+  it("rejects truncated backups and trailing bytes", async () => {
     const bytes = await sample();
     for (let length = 0; length < bytes.length; length++) {
       const error = await assertRejects(() =>

@@ -166,7 +166,7 @@ describe("encodeCborBriefly()", () => {
 });
 
 describe("decodeStrictCbor()", () => {
-  it("accepts all numbers and texts on request, but no other tags", () => {
+  it("accepts any number or string with allScalars, but still rejects other tags", () => {
     const limits = { ...LIMITS, allScalars: true };
     for (const value of [-1, -(2 ** 40), 2n ** 63n, -(2n ** 63n), "e\udcff"]) {
       const bytes = encodeCbor([value]);
@@ -215,15 +215,15 @@ describe("decodeStrictCbor()", () => {
     assertThrows(() => decodeStrictCbor(above, LIMITS), Error, "integer");
   });
 
-  it("rejects empty, truncated and extended input", () => {
+  it("rejects empty input, truncated input and trailing bytes", () => {
     for (const bytes of [[], [0x82, 1], [0x18], [1, 1], [0x41]]) {
       assertThrows(() => decodeStrictCbor(new Uint8Array(bytes), LIMITS));
     }
   });
 });
 
-describe("The library cbor-x", () => {
-  it("is unaffected for its other users in the process", () => {
+describe("cbor-x", () => {
+  it("behaves as usual for other code in the same process", () => {
     const value = {
       at: new Date(0),
       bytes: new Uint8Array([1, 2]),

@@ -56,7 +56,7 @@ describe("parseOptions", () => {
     assertThrows(() => parse(undefined), TypeError, "options are missing");
   });
 
-  it("names the function to which a foreign option belongs", () => {
+  it("names the right function when an option is passed to the wrong one", () => {
     const foreign = { owner: "stop()", names: ["force"] };
     const go = () => parseOptions("Cannot go", OPTIONS, { force: 1 }, foreign);
     assertThrows(go, TypeError, "it belongs to stop()");

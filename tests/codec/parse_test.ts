@@ -6,7 +6,7 @@ import { object, strictObject } from "../../src/codec/compiled_object.ts";
 import { parseWith } from "../../src/codec/parse.ts";
 import { parseKvCommand } from "../../src/machines/kv/schema.ts";
 
-describe("An issue of a zod/mini schema", () => {
+describe("A zod/mini validation error", () => {
   it("says what was expected and what was found", () => {
     const mismatch = "expected number, received string";
     assertThrows(() => parseWith(z.number(), "1"), Error, mismatch);

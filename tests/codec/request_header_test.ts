@@ -23,7 +23,7 @@ describe("the request header", () => {
     assertEquals(withoutRequestHeader(entry), COMMAND);
   });
 
-  it("is not found in other entries", () => {
+  it("is not detected in entries that lack it", () => {
     for (const data of [COMMAND, new Uint8Array(0), new Uint8Array([0x50])]) {
       assertEquals(readRequestHeader(data), undefined);
       assertStrictEquals(withoutRequestHeader(data), data);

@@ -57,7 +57,7 @@ describe("digestValue()", () => {
     assertEquals(new Set(commands.map(digestValue)).size, commands.length);
   });
 
-  it("ignores the order of fields, and fields without a value", () => {
+  it("ignores field order and undefined fields", () => {
     const digest = digestValue({ a: 1, b: [{ c: 2, d: 3 }] });
     assertEquals(
       digestValue({ b: [{ d: 3, c: 2 }], a: 1, e: undefined }),

@@ -97,7 +97,7 @@ describe("Wire format", () => {
     assertEquals(decodeFrame(unhex(golden)), [{ group: 1, message }]);
   });
 
-  it("encodes the flag of a recheck as the last item of the append and of its rejection", () => {
+  it("encodes the `recheck` flag last, in both appends and rejections", () => {
     for (
       const plain of [SAMPLES.appendEntries, SAMPLES.appendEntriesResponse]
     ) {
@@ -201,7 +201,7 @@ describe("Wire format", () => {
     assertEquals(decodeControl(body, parseOwnAddress), "a:1");
   });
 
-  it("ignores additional items of later versions in hello and accept", () => {
+  it("ignores extra items that later versions add to hello and accept frames", () => {
     const longer = [...helloToArray(HELLO), "new", [1]];
     assertEquals(decodeControl(encodeCbor(longer), parseHello), HELLO);
     assertEquals(

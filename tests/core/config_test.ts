@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assert, assertThrows } from "@std/assert";
 import { resolveConfig } from "../../src/core/config.ts";
 
-describe("configuration of the core", () => {
+describe("core configuration", () => {
   it("rejects values out of range and contradictory limits", () => {
     for (
       const bad of [

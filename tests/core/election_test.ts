@@ -43,7 +43,7 @@ describe("elections", () => {
     assertEquals(cluster.node(3).leader, 1);
   });
 
-  it("a damaged or forged message cannot use up all terms", () => {
+  it("a corrupt or forged message cannot exhaust the range of terms", () => {
     const cluster = new Cluster(3);
     cluster.elect(1);
     const term = Number.MAX_SAFE_INTEGER;

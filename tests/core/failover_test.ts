@@ -39,7 +39,7 @@ function at(ids: readonly MemberId[], place: number): MemberId {
 }
 
 describe("fast failover", () => {
-  it("elects a new leader without a tick as soon as a majority knows that the old one is gone", () => {
+  it("elects a new leader as soon as a majority knows the old one is gone, without waiting for a tick", () => {
     for (const size of [3, 5]) {
       const { cluster, heirs } = orphans(size);
       for (const id of heirs) cluster.node(id).suspectLeader(1);
@@ -164,7 +164,7 @@ describe("fast failover", () => {
     assertEquals(leaders(cluster), [1, at(heirs, 0)]);
   });
 
-  it("delays a member's responses to pre-votes until the member's own lease grant has ended", () => {
+  it("holds back a member's pre-vote responses until the lease it granted expires", () => {
     const { cluster, time, heirs } = orphans(3, { config: { leaseMs: 360 } });
     const [first, second] = [at(heirs, 0), at(heirs, 1)];
     cluster.node(first).suspectLeader(1);
@@ -193,7 +193,7 @@ describe("fast failover", () => {
     }
   });
 
-  it("elects a leader in the next term if a member campaigns while its disk delays its response to another candidate (H16)", () => {
+  it("avoids a split vote if a member campaigns while a slow disk delays its response to a rival (H16)", () => {
     const { cluster } = orphans(3);
     cluster.node(3).forgetLeader();
     cluster.member(3).slowDisk = true;
@@ -209,7 +209,7 @@ describe("fast failover", () => {
     assertEquals(cluster.node(2).term, 2);
   });
 
-  it("elects the only member that can lead, even if a witness asks at the same time whether it was removed (H78, H89)", () => {
+  it("elects the only eligible member despite a concurrent pre-vote request from a witness (H78, H89)", () => {
     const { cluster } = orphans(3, { conf: { witnesses: [2] } });
     cluster.tick(2, 30);
     assert(cluster.network.some((m) => m.type === "requestPreVote"));
@@ -218,7 +218,7 @@ describe("fast failover", () => {
     assertEquals(leaders(cluster), [1, 3]);
   });
 
-  it("repeats a pre-vote request for a member that heard from the leader a moment later (§4.2.3)", () => {
+  it("retries a pre-vote request that a voter ignored because it had just heard from the leader (§4.2.3)", () => {
     const { cluster, time } = orphans(3);
     time.pass(8, [2, 3]);
     time.until(() => cluster.node(2).role === "preCandidate", 20, [2]);

@@ -22,7 +22,7 @@ const INVALID_CONFS: readonly Partial<ConfState>[] = [
   { voters: [1, 2], witnesses: [1, 2] },
 ];
 
-describe("a message of a faulty member", () => {
+describe("a message from a faulty member", () => {
   it("cannot give a member an invalid configuration in a snapshot", () => {
     for (const invalid of INVALID_CONFS) {
       const cluster = new Cluster(3);
@@ -35,7 +35,7 @@ describe("a message of a faulty member", () => {
     }
   });
 
-  it("cannot give a member a log that is newer than its term", () => {
+  it("cannot give a member entries from a term above its own", () => {
     const cluster = new Cluster(3);
     const conf = { ...EMPTY_CONF, voters: [1, 2, 3] };
     const snapshot = { index: 7, term: 2, conf };
@@ -92,7 +92,7 @@ describe("a message of a faulty member", () => {
     assertEquals([node.lastIndex, node.commitIndex], [2, 1]);
   });
 
-  it("does not stop a member that hears from its leader", () => {
+  it("cannot shut down a member that is in contact with its leader", () => {
     const cluster = new Cluster(3);
     cluster.elect(1);
     const node = cluster.node(2);

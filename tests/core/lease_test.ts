@@ -163,7 +163,7 @@ describe("a lease (§6.4.1)", () => {
     assertEquals(off.node(1).leaseUntil, -Infinity);
   });
 
-  it("ends when a transfer starts, and does not return in this term if timeoutNow was sent (H99, H115)", () => {
+  it("ends when a transfer starts, and cannot be renewed in that term once timeoutNow is sent (H99, H115)", () => {
     const [cluster, time] = led(3);
     time.pass(1);
     cluster.drop = (m) => m.type === "timeoutNow";
@@ -186,7 +186,7 @@ describe("a lease (§6.4.1)", () => {
     assertEquals(cluster.node(1).leaseUntil, time.now + LEASE_MS);
   });
 
-  it("needs new heartbeats after it was dropped because of a clock jump (H117)", () => {
+  it("is renewed only by fresh heartbeats after a clock jump (H117)", () => {
     const [cluster, time] = led(3);
     time.pass(1);
     cluster.node(1).tick(time.now += TICK_MS);
@@ -239,7 +239,7 @@ describe("a lease grant", () => {
     assertEquals(response?.type, "requestVoteResponse");
   });
 
-  it("prevents a campaign of the member that granted it", () => {
+  it("keeps the granting member from campaigning", () => {
     const [cluster, time] = led(3);
     time.pass(1);
     cluster.node(2).forgetLeader();
@@ -299,7 +299,7 @@ describe("a lease grant", () => {
   });
 });
 
-describe("a leader that receives a timestamp in a response to a heartbeat (H95)", () => {
+describe("a leader that receives a timestamp in a heartbeat response (H95)", () => {
   it("echoes it only after a quorum has responded to a later heartbeat", () => {
     const [cluster, time] = led(3);
     time.pass(5);

@@ -85,7 +85,7 @@ describe("a new member", () => {
 });
 
 describe("the highest possible term", () => {
-  it("is never followed by another term", () => {
+  it("is never incremented", () => {
     for (const preVote of [true, false]) {
       const term = Number.MAX_SAFE_INTEGER;
       const node = member(1, { conf: VOTERS, preVote, term });

@@ -148,7 +148,7 @@ describe("pre-vote and check-quorum", () => {
     }
   });
 
-  it("count the vote of a new voter that still considers itself a learner (H11)", () => {
+  it("count the vote of a promoted learner that is unaware of its promotion (H11)", () => {
     const cluster = new Cluster(3);
     cluster.elect(1);
     const change = (type: "addLearner" | "addVoter") => {

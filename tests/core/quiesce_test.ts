@@ -75,7 +75,7 @@ describe("an idle group", () => {
     assertEquals(cluster.node(3).quiesced, true);
   });
 
-  it("stays awake while work is left", () => {
+  it("stays awake while work is pending", () => {
     const busy: Record<string, (cluster: Cluster) => void> = {
       "a member lacks entries": (cluster) => {
         cluster.drop = (m) => m.type === "appendEntries" && m.to === 3;
@@ -246,7 +246,7 @@ describe("a quiesced group (H107)", () => {
     ]);
   });
 
-  it("elects a new leader when the leader's process is reported as ended", () => {
+  it("elects a new leader when told that the leader's process has exited", () => {
     const [cluster] = quiescedGroup();
     cluster.drop = (m) => m.from === 1 || m.to === 1;
     cluster.node(2).suspectLeader(1);

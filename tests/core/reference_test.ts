@@ -3,7 +3,7 @@ import { assertEquals } from "@std/assert";
 import { Cluster } from "./cluster.ts";
 import { PROFILE } from "../../src/core/profile.ts";
 
-describe("differences from the etcd library, found by random tests", () => {
+describe("differences from etcd's Raft library, found by randomized tests", () => {
   it("a leader that names itself as target cancels its transfer (§3.10)", () => {
     const cluster = new Cluster(3);
     cluster.elect(1);

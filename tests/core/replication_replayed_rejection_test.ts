@@ -52,7 +52,7 @@ function watched() {
 }
 
 describe("a rejection that the network duplicates (H26, H142)", () => {
-  it("does not prove that a healthy member has lost its log", () => {
+  it("is not taken as proof that a healthy member has lost its log", () => {
     const { cluster, leader, record, replay, third, time } = watched();
     cluster.drop = ({ to }) => to === 3;
     leader.propose([bytes("a")]);
@@ -64,7 +64,7 @@ describe("a rejection that the network duplicates (H26, H142)", () => {
     time.until(() => third().state === "replicate", 4);
   });
 
-  it("does not prove a second loss after the lost disk was brought back", () => {
+  it("is not taken for a second log loss after the member's disk is reattached", () => {
     const { cluster, leader, record, replay, third, time } = watched();
     const member = cluster.member(3);
     const disk = { ...member.disk };

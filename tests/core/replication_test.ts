@@ -206,7 +206,7 @@ describe("replication", () => {
     assertEquals(commands(cluster.member(2).applied), ["a", "b", "c", "d"]);
   });
 
-  it("accepts one proposal above the uncommitted limit if all entries are committed", () => {
+  it("accepts one proposal larger than maxUncommittedBytes if nothing is uncommitted", () => {
     const cluster = new Cluster(3, { config: { maxUncommittedBytes: 10 } });
     cluster.elect(1);
     const command = bytes("more than ten bytes");
@@ -238,7 +238,7 @@ describe("replication", () => {
     assert(sent.every((m) => m.type !== "appendEntries" || m.to !== 3));
   });
 
-  it("sends the snapshot if an entry that it contains cannot be read for a follower (H42)", () => {
+  it("falls back to the snapshot if an entry that a follower needs is unreadable (H42)", () => {
     const cluster = new Cluster(3, { config: { maxTailBytes: 0 } });
     cluster.elect(1);
     cluster.drop = ({ to }) => to === 3;

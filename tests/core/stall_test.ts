@@ -93,7 +93,7 @@ describe("a member whose disk hangs (H20)", () => {
     assertEquals(leaders(cluster), []);
   });
 
-  it("does not become leader by a transfer (H113)", () => {
+  it("cannot gain leadership through a transfer (H113)", () => {
     const cluster = new Cluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);

@@ -42,7 +42,7 @@ function readBack(maxTailBytes: number, commit: number): unknown {
 }
 
 describe("the log tail in memory after a restart (H36)", () => {
-  it("keeps its size limit, even if storage returns more entries", () => {
+  it("stays within its size limit, even if storage returns more entries", () => {
     assertEquals(readBack(1 << 20, 4), []);
     assertEquals(readBack(0, 4), [[1, 4]]);
     assertEquals(readBack(2 * 132, 4), [[1, 2]]);

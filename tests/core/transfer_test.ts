@@ -97,7 +97,7 @@ describe("leadership transfer (§3.10)", () => {
     assertEquals(leaders(cluster), [3]);
   });
 
-  it("is refused without any effect if the target must not lead (H12)", () => {
+  it("is refused, with no side effects, if the target is ineligible (H12)", () => {
     const [cluster] = led();
     cluster.node(1).proposeConfChange({
       transition: "auto",
@@ -323,7 +323,7 @@ describe("leadership transfer (§3.10)", () => {
     assertEquals(cluster.node(2).role, "leader");
   });
 
-  it("fails if the target needs too long to apply a membership change (H113)", () => {
+  it("fails if the target takes too long to apply a membership change (H113)", () => {
     const [cluster, target] = transferToSlowMember();
     for (let tick = 0; tick < 10; tick++) {
       for (const id of [1, 2, 3]) cluster.tick(id, 1);
@@ -334,7 +334,7 @@ describe("leadership transfer (§3.10)", () => {
     assertEquals(leaders(cluster), [1]);
   });
 
-  it("needs no election timeout", () => {
+  it("completes without waiting for an election timeout", () => {
     const [cluster] = led(5);
     // No member ticks, so messages alone complete the transfer.
     for (const target of [2, 3, 4, 5, 1]) {

@@ -94,7 +94,7 @@ describe("validateChange()", () => {
     assertEquals(verdict(steps, { expect: 5 }), null);
   });
 
-  it("refuses all changes of a joint configuration, except the one that leaves it", () => {
+  it("refuses any change during a joint configuration, except leaving it", () => {
     const joint: ConfState = { ...CONF, votersOutgoing: [1, 2, 3] };
     const step: ConfChangeStep = { type: "addLearner", id: 5 };
     assertEquals(verdict([step], { conf: joint }), "changePending");
@@ -136,7 +136,7 @@ describe("validateChange()", () => {
     );
   });
 
-  it("refuses text that could be appended but not decoded", () => {
+  it("refuses strings that would not decode once they are in the log", () => {
     for (const text of NOT_UTF8) {
       const steps: readonly ConfChangeStep[] = [
         { type: "update", id: 2, address: text },
@@ -146,7 +146,7 @@ describe("validateChange()", () => {
     }
   });
 
-  it("refuses a change without any effect", () => {
+  it("refuses a change that has no effect", () => {
     const idle: readonly ConfChangeStep[] = [
       { type: "addVoter", id: 2 },
       { type: "addLearner", id: 4 },
@@ -170,7 +170,7 @@ describe("validateChange()", () => {
     assertEquals(verdict([{ type: "addStaging", id: 3 }]), "invalidChange");
   });
 
-  it("refuses one address for two members (H88)", () => {
+  it("refuses to give two members the same address (H88)", () => {
     assertEquals(
       verdict([{ type: "addLearner", id: 5, address: "a:1" }]),
       "invalidChange",

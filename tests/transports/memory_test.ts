@@ -174,7 +174,7 @@ describe("MemoryNetwork", () => {
     }
   }
 
-  it("uses the random numbers to decide which frames to lose or duplicate", async () => {
+  it("uses `random` to decide which frames to drop or duplicate", async () => {
     const draws = [0.1, 0.9, 0.9, 0.9, 0.1];
     const random = () => draws.shift() ?? 1;
     const { network, a, b, deliver } = await manual({ random });
@@ -193,7 +193,7 @@ describe("MemoryNetwork", () => {
     assert(a.send("b", beat(4)));
   });
 
-  it("delivers a frame beyond the queue limit if nothing else waits", async () => {
+  it("delivers a frame larger than the queue limit if the queue is empty", async () => {
     const { a, b, deliver } = await manual({ maxQueueBytes: 1 });
     assertEquals([1, 2].map((round) => a.send("b", beat(round))), [
       true,

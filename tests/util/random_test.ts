@@ -46,7 +46,7 @@ describe("entropicRandom()", () => {
 });
 
 describe("requestNumberBase()", () => {
-  it("returns numbers that are far apart for different runs of a member (H96, H122)", () => {
+  it("returns widely spaced numbers across restarts of a member (H96, H122)", () => {
     const draws = [0, 0.3, 0.3 + 2 ** -27, 1 - 2 ** -32];
     const bases = draws.map((value) =>
       requestNumberBase({ random: () => value })

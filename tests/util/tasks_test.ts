@@ -3,7 +3,7 @@ import { assertEquals } from "@std/assert";
 import { noop, Tasks } from "../../src/util/tasks.ts";
 
 describe("Tasks", () => {
-  it("passes the failure of a task without a handler to the default handler", async () => {
+  it("uses the default error handler for a task that has none", async () => {
     const seen: unknown[] = [];
     const tasks = new Tasks((error) => seen.push(error));
     tasks.start(Promise.reject("own"), noop);

@@ -4,7 +4,7 @@ import { sleep, Ticker } from "../../src/util/timers.ts";
 import { ManualClock } from "../host/support/manual_clock.ts";
 
 describe("sleep()", () => {
-  it("resolves after its time", async () => {
+  it("resolves after the given delay", async () => {
     const clock = new ManualClock();
     const slept = sleep(30, { clock });
     assertEquals([clock.fireNext(29), clock.fireNext(30)], [false, true]);
@@ -47,7 +47,7 @@ describe("Ticker", () => {
     assertEquals(clock.timerCount, 1);
   });
 
-  it("replaces all missed ticks with a single one, after the host has read the network (H116)", () => {
+  it("coalesces missed ticks into one, which runs after pending network I/O (H116)", () => {
     const clock = new ManualClock();
     const { ticks } = ticking(clock);
     clock.fireNext(25);
@@ -63,7 +63,7 @@ describe("Ticker", () => {
     assertEquals(ticks, [25, 10_026, 10_075]);
   });
 
-  it("waits a whole interval after a late tick if it has no phase", () => {
+  it("waits a full interval after a late tick unless `phase` is set", () => {
     const clock = new ManualClock();
     const ticks: number[] = [];
     const onTick = () => ticks.push(clock.now());

@@ -30,7 +30,7 @@ import {
 } from "./streams.ts";
 
 const LIMITS = {
-  // The host does not accept calls from a server.
+  // Servers may not open streams to a client.
   maxCalls: 0,
   window: WINDOW_BYTES,
   maxReceived: 8 * WINDOW_BYTES,

@@ -41,7 +41,7 @@ export interface Http2ServerOptions extends HandshakeLimits {
   ) => Response | Promise<Response>;
 }
 
-/** Limits of a connection. A frame stream gets more after its handshake. */
+/** Initial limits of a connection, raised after a successful handshake. */
 const LIMITS = {
   // One call carries the frames of a host. A proxy may carry several hosts.
   maxCalls: 8,
@@ -95,7 +95,7 @@ interface Connection extends Omit<Sender, "openStream"> {
   readonly socket: Socket;
   /** The open frame streams. Some proxies use one connection for several hosts. */
   readonly frameStreams: Set<Http2Call>;
-  /** True if the peer has sent the hello of a host. */
+  /** True once the peer has identified itself as a host with a hello. */
   isHost: boolean;
   /**
    * Calls since the last accepted hello. If `isHost` is true, the count also
@@ -175,8 +175,8 @@ class ServerConnections {
     connection: Connection,
   ): CallHandler {
     const now = performance.now();
-    // A proxy may use the connection for several hosts, some of which are
-    // refused again and again.
+    // Reset the count every second: behind a proxy, one host that keeps being
+    // refused must not close the connection that it shares with others.
     if (connection.isHost && now - connection.countedSinceMs >= 1_000) {
       connection.unknownCalls = 0;
       connection.countedSinceMs = now;

@@ -51,9 +51,8 @@ export function statusToError(status: number): DialError | RejectedError {
 export const INADEQUATE_SECURITY = 0xc;
 
 /**
- * Encodes the start of a session that the server ends immediately: an empty
- * SETTINGS frame and a GOAWAY frame with a message. The server does not read
- * anything from a peer that it refuses in this way.
+ * Encodes an immediate refusal: an empty SETTINGS frame, then GOAWAY with a
+ * message. It can be sent without reading anything from the peer.
  */
 export function encodeGoaway(message: string): Uint8Array {
   const text = new TextEncoder().encode(message);

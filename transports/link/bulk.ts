@@ -65,8 +65,8 @@ class Watchdog {
     this.#isWaiting = true;
     try {
       for (;;) {
-        // Time out on silence, not per frame: a slow network can take longer
-        // than the limit to deliver one.
+        // Time out on silence, not per frame: on a slow network, a single frame
+        // may take longer than the timeout.
         this.#silentTicks = 0;
         const frame = reader.poll();
         if (frame !== undefined) return frame;

@@ -20,8 +20,8 @@ export interface HostPort {
 /** The host and port to dial. */
 export interface DialTarget extends HostPort {
   /**
-   * True if the dialler does not know the name of the host yet. The certificate
-   * must still be trusted, but its name is left to `checkPeer` of the channel.
+   * True if the host's name is not known yet. Its certificate must still be
+   * trusted, but the name is verified later, by the channel's `checkPeer`.
    */
   readonly isUnnamed?: boolean | undefined;
 }

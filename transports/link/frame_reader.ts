@@ -54,7 +54,7 @@ export class ByteBudget {
  */
 const FIRST_PART_BYTES = 64 << 10;
 
-/** A frame's grace period, in calls of `isSlow`. */
+/** Number of `isSlow` calls before a frame's transfer rate starts to count. */
 const UNCOUNTED_CHECKS = 3;
 
 /** The first two bytes of a TLS connection. */

@@ -54,8 +54,8 @@ const MAX_SILENT_SWEEPS = 2;
  */
 const HOST_SHARE = 1 / 4;
 /**
- * Connections that a host may always have. A flapping network leaves dead ones
- * open for a while.
+ * Lower bound on the per-host connection limit. It leaves room for the dead
+ * connections that linger on a flapping network.
  */
 const MIN_PER_HOST = 16;
 
@@ -280,8 +280,8 @@ export class Inbound {
       if (refusal !== null || hello === undefined) return undefined;
       this.#halfOpen.delete(connection);
       reader.maxBytes = config.maxFrameBytes;
-      // Address queries arrive every second, and must not keep aborting a slow
-      // dial.
+      // `contact` restarts a slow outbound dial. Skip it for address queries,
+      // which arrive every second and would keep that dial from ever finishing.
       if (hello.purpose !== "address") contact(hello.address);
       return hello;
     } finally {
@@ -294,8 +294,8 @@ export class Inbound {
     connection: Connection,
   ): Promise<{ hello?: Hello; result: HandshakeResult | undefined }> {
     const { identity, config } = this.#context;
-    // `#nextHello` may replace the channel by a channel that cannot check
-    // certificates.
+    // Keep the original channel: `#nextHello` may wrap it in one that cannot
+    // check certificates.
     const { channel } = connection;
     try {
       const frame = await this.#nextHello(connection);
@@ -417,9 +417,9 @@ export class Inbound {
   }
 
   /**
-   * Called when data has arrived. On a slow network, a ping can wait behind
-   * large frames for minutes. Without a sign of progress, the dialler would
-   * close the connection, and the frames would never arrive.
+   * Tells the dialler that its data is still arriving. On a slow network, a
+   * ping can queue behind large frames for minutes, and the dialler would
+   * otherwise close the connection as dead.
    */
   #confirm(connection: Connection): void {
     const { clock, keepaliveMs } = this.#context.config;

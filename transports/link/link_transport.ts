@@ -236,8 +236,8 @@ export class LinkTransport implements Transport {
       budget,
       tasks,
       contact: (address) => this.#links.get(address)?.contact(),
-      // Review certificates even while idle: once they have expired, no peer
-      // can connect and trigger a review.
+      // Reload certificates even while idle: once they expire, no peer can
+      // connect and trigger a reload.
       needsReview: () => credentials !== undefined || this.#links.size > 0,
       closeOutdated: (secrets) => {
         if (credentials !== undefined) tasks.start(credentials.review());

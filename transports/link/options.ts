@@ -224,7 +224,8 @@ export function resolveLinkOptions(
 }
 
 /**
- * For transports that cannot tell who can reach them.
+ * Enforces authentication for transports that cannot tell whether they are
+ * publicly reachable.
  *
  * @throws {RangeError} If there is neither a secret nor `insecure`.
  */
@@ -235,7 +236,10 @@ export function requireSecret(config: LinkConfig, insecure = false): void {
   );
 }
 
-/** Checked early, because `start` would report a retryable `unreachable`. */
+/**
+ * Validates `listen` up front, because `start` would misreport a malformed
+ * address as a retryable `unreachable` error.
+ */
 function checkListenAddress(listen: string): void {
   try {
     parseAddress(listen);

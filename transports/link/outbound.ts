@@ -55,7 +55,7 @@ const FIRST_BUFFER_BYTES = 16 << 10;
  * them for seconds, which would trigger elections.
  */
 const STALLED_MS = 100;
-/** Maximum size of a frame with data that overtakes a stalled connection. */
+/** Largest data frame that may bypass a stalled connection. */
 const MAX_OVERTAKING_BYTES = 16 << 10;
 /** Maximum size of the queue of the second connection. */
 const MAX_OVERTAKING_QUEUE_BYTES = 1 << 20;
@@ -102,8 +102,8 @@ export class OutboundLink {
   /** Aborts the current dial. */
   #attempt = new AbortController();
   /**
-   * Time from which the current attempt counts as hanging. `Infinity` if the
-   * peer has responded, or if no attempt is in progress.
+   * When the current dial will be considered hung. `Infinity` if the peer has
+   * responded or no dial is in progress.
    */
   #hangsFromMs = Infinity;
   /**
@@ -213,8 +213,8 @@ export class OutboundLink {
     const waiting = before + this.#inFlightBytes;
     if (waiting >= this.#maxQueueBytes) return false;
     if (!writeFrames(this.#out, envelopes, this.#context.config)) return false;
-    // If nothing else waits, accept any size. Otherwise, envelopes that need more
-    // than `maxQueueBytes` could never be sent.
+    // An empty queue accepts any size. Otherwise envelopes larger than
+    // `maxQueueBytes` could never be sent.
     const queued = this.#out.length + this.#inFlightBytes;
     if (waiting > 0 && queued > this.#maxQueueBytes) {
       this.#out.truncate(before);
@@ -232,9 +232,8 @@ export class OutboundLink {
    */
   contact(): void {
     this.#second?.contact();
-    // Do not end an attempt to which the peer has responded. Otherwise, two
-    // hosts that connect at the same time could end each other's attempts
-    // forever.
+    // Never abort a dial that the peer has answered, or two hosts dialling each
+    // other could keep aborting each other's attempts.
     if (this.#now() >= this.#hangsFromMs) this.#attempt.abort();
     if (this.#wasReached) return;
     this.#backoff.reset();
@@ -264,8 +263,8 @@ export class OutboundLink {
   }
 
   /**
-   * Sends messages while the connection is stalled. Urgent messages never wait,
-   * whatever their number.
+   * Sends messages while the main connection is stalled. Urgent ones always
+   * take the second connection.
    *
    * @returns Whether the non-urgent messages, if any, were queued. Counting the
    * urgent ones could report an ordered message as dropped although it arrives.
@@ -318,8 +317,7 @@ export class OutboundLink {
       this.#waitingBytes + bytes > this.#maxQueueBytes;
     // Frames for a peer that is known to be down may be dropped unnoticed.
     if (this.#isUntried ? isFull : hasOrdered(envelopes)) return false;
-    // An empty frame only asks for a connection, so it must not replace another
-    // frame.
+    // An empty frame only triggers a dial, so it must not evict a queued frame.
     if (envelopes.length > 0 || this.#waiting.length === 0) {
       this.#waiting.push(envelopes);
       this.#waitingBytes += bytes;
@@ -393,7 +391,8 @@ export class OutboundLink {
 
   /** Returns true if `send` was called recently. */
   #isWanted(): boolean {
-    // The host must learn what became of the frames that the link has accepted.
+    // Keep dialling until the first outcome is reported, so that the host
+    // learns whether its queued frames were lost.
     if (this.#isUntried) return true;
     return !this.#isIdle() && this.#now() - this.#lastSendMs < FORGET_AFTER_MS;
   }
@@ -433,8 +432,8 @@ export class OutboundLink {
       const reason = messageOf(error);
       const isRejected = error instanceof RejectedError || isRaftError(error);
       const refused = error instanceof DialError && error.refused;
-      // The host now gives up on the messages that it has sent so far. If they
-      // arrived much later, they could overwrite newer data.
+      // Drop the queued messages, because the host now considers them lost.
+      // Delivered much later, they could overwrite newer data.
       if (this.#isUntried) this.#dropWaiting();
       this.#reportState(
         isRejected
@@ -531,8 +530,9 @@ export class OutboundLink {
    * lost, the operating system keeps accepting data for many minutes.
    */
   #ping(): void {
-    // With `idleMs`, both connections close together. Workers limit the number of
-    // new sockets, and a Durable Object stalls whenever its storage is slow.
+    // With `idleMs`, keep the second connection until the main one closes. A
+    // Durable Object stalls whenever its storage is slow, and reconnecting each
+    // time would hit the Workers limit on new sockets.
     const keepsSecond = this.#context.config.idleMs !== undefined;
     if (!keepsSecond && this.#now() - this.#overtakenAtMs > FORGET_AFTER_MS) {
       this.#closeSecond();

@@ -1,7 +1,7 @@
 /**
- * Finds the hosts behind a DNS name. DNS returns IP addresses, but hosts know
- * each other by addresses that stay the same when an IP address changes, so
- * each IP address is asked in a handshake which host it is.
+ * Finds the hosts behind a DNS name. Hosts know each other by stable advertised
+ * addresses, so each IP address that DNS returns is dialled and asked for its
+ * advertised address.
  *
  * @module
  */
@@ -25,8 +25,8 @@ import { withDeadline } from "./timing.ts";
 export type FindIps = (host: string) => Promise<readonly string[]>;
 
 /**
- * Time limit for the lookup, in milliseconds. If a name server does not respond,
- * the operating system asks the next one after 5 s, and it knows up to three.
+ * Timeout of a DNS lookup. The operating system tries up to three name servers,
+ * moving on to the next after 5 s.
  */
 const LOOKUP_MS = 12_000;
 /**
@@ -82,8 +82,8 @@ export async function resolveHosts(
     }
   }));
   signal.throwIfAborted();
-  // Callers report each new message, so it must not depend on the order of the
-  // responses.
+  // Sort to keep the error message stable: callers report it whenever it
+  // changes.
   const reasons = failures.sort().slice(0, MAX_REASONS);
   const rest = failures.length - reasons.length;
   if (rest > 0) reasons.push(`and ${rest} more`);

@@ -64,8 +64,8 @@ const RECORD_OVERHEAD_BYTES = FRAME_HEADER_BYTES + TAG_BYTES;
  */
 const MAX_PAYLOAD_BYTES = 32 << 10;
 /**
- * Maximum payload of one write to the channel below. It limits the memory for
- * the copy in records.
+ * Maximum payload per write to the underlying channel. Bounds the memory used
+ * to copy the data into records.
  */
 const MAX_WRITE_BYTES = 512 << 10;
 const NOTHING = new Uint8Array(0);

@@ -63,8 +63,8 @@ export interface TlsCheckOptions {
   /** The host names and IP addresses at which peers reach the host. */
   readonly hosts: readonly string[];
   /**
-   * Whether the certificate also identifies the host when it connects to
-   * others, as in the transports. Use `false` for a server of clients.
+   * Whether the certificate is also used as a client certificate, as in the
+   * transports. Use `false` if it only identifies a server.
    *
    * @default {true}
    */
@@ -81,18 +81,21 @@ export interface TlsProblem {
 
 /** The result of {@linkcode checkTlsCredentials}. */
 export interface TlsCheck {
-  /** Empty if peers with the same authorities accept the certificate. */
+  /** Empty if peers that trust the same CAs would accept the certificate. */
   readonly problems: readonly TlsProblem[];
   /**
-   * When the first certificate in the chain to the authority expires, in
-   * milliseconds since 1970. 0 if the credentials cannot be read.
+   * The earliest expiry time in the certificate chain, in milliseconds since
+   * 1970. 0 if the credentials cannot be read.
    */
   readonly expiresAt: number;
 }
 
 /** Time limit of a handshake in memory, which takes a few milliseconds. */
 const HANDSHAKE_MS = 10_000;
-/** Start of the extension for extended key usages in DER, with its length. */
+/**
+ * Matches the DER header of the extended key usage extension, capturing its
+ * length.
+ */
 const USAGE_EXTENSION = /^(?:..)*?0603551d25(?:0101ff)?04(?:81)?(..)/;
 /** Object identifiers of extended key usages, in DER. */
 const USAGES = {
@@ -134,9 +137,9 @@ export async function checkTlsCredentials(
 }
 
 /**
- * Returns credentials in a form that all runtimes treat alike. It lacks expired
- * authorities and intermediates, because Node and Bun may prefer them to their
- * renewed copies.
+ * Normalizes credentials so that all runtimes treat them alike. Drops expired
+ * CA and intermediate certificates, which Node and Bun may otherwise prefer to
+ * their renewed copies.
  *
  * @throws {TlsCredentialsError} If the texts are damaged, or the key does not
  *   belong to the certificate.
@@ -162,7 +165,9 @@ export function normalize({ ca, cert, key }: TlsCredentials): TlsCredentials {
   }
 }
 
-/** If none is valid, returns all, so that the check can name them. */
+/**
+ * Drops expired certificates, unless none would remain for an error to name.
+ */
 function withoutExpired(
   all: readonly X509Certificate[],
 ): readonly X509Certificate[] {
@@ -229,8 +234,9 @@ function* findProblems(
 }
 
 /**
- * Returns the extended key usages as hexadecimal DER, or `undefined` if the
- * certificate allows all. On Deno, `keyUsage` contains another extension.
+ * Returns the extended key usages as hexadecimal DER, or `undefined` if
+ * unrestricted. Parsed by hand, because Deno's `keyUsage` reports a different
+ * extension.
  */
 function usagesOf({ raw }: X509Certificate): string | undefined {
   const hex = raw.toString("hex");

@@ -7,7 +7,9 @@
  */
 import type { Server } from "node:net";
 
-/** Other versions have other internals, so the workarounds could harm them. */
+/**
+ * The workarounds rely on Deno 2.9 internals and could break other versions.
+ */
 const IS_AFFECTED = /^2\.9\./.test(
   Reflect.get(globalThis, "Deno")?.version.deno ?? "",
 );

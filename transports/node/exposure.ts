@@ -23,7 +23,7 @@ export interface ExposureOptions {
 export const PROTECTION_ADVICE =
   "Protect it with the option `secret` or `tls` of the transport (for startMember, `secret` or `tcp.tls`). In a network that you trust, use `insecure: true`";
 
-/** Returns true if only this server may connect to a transport. */
+/** Returns true if a transport must be restricted to loopback connections. */
 export function isLocalOnly(
   { insecure, secret, tls }:
     & ExposureOptions

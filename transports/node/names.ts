@@ -55,7 +55,9 @@ export class Names {
     return addresses;
   }
 
-  /** Like `find`, but does not reuse the result of a lookup that has ended. */
+  /**
+   * Like `find`, but ignores cached results. Still shares a lookup in progress.
+   */
   findAgain(name: string): Promise<LookupAddress[]> {
     if (this.#lookups.get(name)?.endsAt !== Infinity) {
       this.#lookups.delete(name);

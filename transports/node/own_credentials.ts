@@ -1,5 +1,5 @@
 /**
- * Decides which TLS credentials a host uses while its files change.
+ * Reloads a host's TLS credentials, and adopts them only if they are valid.
  *
  * @module
  */
@@ -18,7 +18,7 @@ const KEEPS_OLD =
   "the host keeps its old TLS credentials, because it cannot use the new ones";
 const HAS_NONE = "the host has no TLS credentials that its peers accept";
 
-/** The newest credentials of a host that its peers accept. */
+/** Holds the latest credentials that passed validation. */
 export class OwnCredentials {
   readonly #read: () => TlsCredentials;
   #inUse: TlsCredentials;
@@ -38,7 +38,7 @@ export class OwnCredentials {
     this.#inUse = normalize(this.#seen);
   }
 
-  /** Describes the credentials in use, and why newer ones are not. */
+  /** Describes the credentials in use, and why any newer ones were rejected. */
   get status(): CredentialStatus {
     return this.#status;
   }
@@ -96,8 +96,8 @@ export class OwnCredentials {
       this.#status = { ...this.#status, problem: null };
       return;
     }
-    // A wrong certificate must not delay the removal of an authority, and wrong
-    // authorities must not delay the renewal of a certificate.
+    // Try the certificate and the CA list separately, so that a mistake in one
+    // does not block an update of the other.
     const old = this.#inUse;
     const mixed = [{ ...old, ca: next.ca }, { ...next, ca: old.ca }, old];
     for (const other of mixed) {
@@ -115,7 +115,7 @@ export class OwnCredentials {
     try {
       credentials = normalize(given);
     } catch {
-      // The check finds the same damage.
+      // Validation reports the same error.
     }
     const { expiresAt, problems: [problem] } = await checkTlsCredentials(
       credentials,

@@ -10,8 +10,8 @@ import { includesAll, isWronglyTrusted } from "./certificates.ts";
 /** Checks peers, and remembers the valid certificates for resumed sessions. */
 export class PeerTrust {
   /**
-   * The authorities with which each valid certificate was last checked, and when
-   * the certificate expires. The key is its fingerprint.
+   * Valid certificates by fingerprint, each with its expiry time and the CAs
+   * that it was last verified against.
    */
   readonly #checked = new Map<string, { ca: string; end: number }>();
 

@@ -78,7 +78,7 @@ function dialError(
  * Starts listening. Rejects if the port is not available.
  *
  * @param at The address. Keep `backlog` short if file descriptors are scarce,
- *   because Deno accepts all waiting connections at once.
+ *   because Deno accepts the whole backlog at once and could run out of them.
  */
 export function listenOn(
   server: Server,
@@ -107,8 +107,8 @@ export interface HandshakeLimits {
 }
 
 /**
- * Limits the number and the duration of handshakes. Otherwise silent
- * connections could block correct peers.
+ * Limits the number and duration of handshakes, so that silent connections
+ * cannot lock out legitimate peers.
  */
 export class Handshakes<T> {
   readonly #limits: HandshakeLimits;

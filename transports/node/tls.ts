@@ -190,8 +190,8 @@ export async function dialTls(
         throw new RejectedError(`Cannot connect: ${distrust}`);
       }
       if (!at.isUnnamed) return open(socket);
-      // When the name is known, the peer may have closed the socket, which then
-      // has no certificate.
+      // Read the certificate now: by the time the peer's name is known, the
+      // socket may be closed and no longer provide it.
       const certificate = socket.getPeerCertificate(true);
       const checkPeer = (address: string) => checkName(certificate, address);
       return Object.assign(open(socket), { checkPeer });
@@ -245,11 +245,14 @@ class TlsListener {
   readonly #events: TlsListenEvents;
   readonly #handshakes: Handshakes<Socket>;
   /**
-   * The address of each peer, until this host reports the refusal of the peer.
-   * A closed socket may no longer have an address.
+   * Peer addresses, saved for reporting refusals, because a closed socket may
+   * no longer provide its address.
    */
   readonly #remotes = new WeakMap<Socket, string>();
-  /** Takes over sockets. It does not listen itself. */
+  /**
+   * A TLS server that never listens: it is handed sockets that are already
+   * accepted.
+   */
   readonly #server: Server;
   /** The credentials that the server uses. */
   #credentials: TlsCredentials;

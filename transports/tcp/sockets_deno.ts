@@ -20,8 +20,8 @@ import { mayUseAddresses, names } from "../node/names.ts";
 import { sleep } from "../../src/util/timers.ts";
 
 /**
- * Size of the first read buffer. It holds every handshake, so a peer that has
- * not completed one costs little memory.
+ * Initial size of the read buffer. It fits any handshake, yet keeps
+ * unauthenticated connections cheap.
  */
 const FIRST_READ_BYTES = 8 << 10;
 /** Size of the read buffer for connections with more data. */
@@ -59,8 +59,9 @@ async function dial(
 async function resolve(host: string, signal: AbortSignal): Promise<string> {
   if (isIP(host) !== 0 || !mayUseAddresses()) return host;
   const [first, ...more] = await unlessAborted(names.find(host), signal);
-  // Given the name, Deno races all addresses. With only one, pass it directly
-  // to avoid a second lookup, which can hang on a dead name server.
+  // Given a name, Deno tries all its addresses in parallel. If there is only
+  // one, pass it directly to avoid a second lookup, which can hang on a dead
+  // name server.
   return first === undefined || more.length > 0 ? host : first.address;
 }
 

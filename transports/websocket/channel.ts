@@ -20,17 +20,18 @@ import { withoutToken } from "./token.ts";
 
 const HEADER_BYTES = 4;
 const MAX_DATA_BYTES = 64 << 10;
-/** Limits the number of small messages in a window. */
+/**
+ * Flow-control overhead charged per message, to bound the number of tiny ones.
+ */
 const MESSAGE_COST = 256;
-/** Enough for a handshake, and for all that an acceptor sends afterwards. */
+/** The initial window. It fits a handshake and an acceptor's later replies. */
 const FIRST_WINDOW = 16 << 10;
 /** Allows 20 MB/s with a round trip of 100 ms. */
 const FULL_WINDOW = 2 << 20;
 const QUICK_ACK = 2 ** 31;
 /**
- * Deno's client delays a message of more than about 1 KiB even if no other one
- * is in flight, so each write starts with a smaller message, which the peer
- * gets and acknowledges at once.
+ * Deno's client delays messages above about 1 KiB even on an idle connection.
+ * Each write therefore starts with a smaller message, which goes out at once.
  */
 const UNDELAYED_BYTES = 1_000;
 
@@ -192,7 +193,8 @@ export class WebSocketChannel implements ByteChannel {
     try {
       this.#socket.send(message);
     } catch {
-      // Some sockets throw between the end of the connection and its event.
+      // Some sockets throw if the connection has ended but "close" has not
+      // fired yet.
       this.#end();
     }
   }
@@ -268,9 +270,9 @@ function toBytes(content: unknown): Uint8Array | undefined {
 }
 
 /**
- * Only a refusal by the operating system counts as `refused`. Bun and the
- * package `ws` show it, but Deno and Workers do not. A status such as 502 does
- * not count, because a proxy also sends it if the peer is alive.
+ * Sets `refused` only for a TCP-level refusal, which Bun and `ws` expose but
+ * Deno and Workers do not. A 502 does not count, because a proxy may send it
+ * while the peer is alive.
  */
 function toDialError(event: object): Error {
   const { error, message } = event as { error?: unknown; message?: unknown };

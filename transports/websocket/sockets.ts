@@ -48,7 +48,7 @@ export class WebSockets implements SocketFactory {
   }
 
   async dial(address: string, signal: AbortSignal): Promise<WebSocketChannel> {
-    // The address may come from the hello of a peer.
+    // The address is untrusted: it may come from a peer's hello.
     this.checkAddress(address);
     const connecting = Promise.resolve(this.#connect(address, signal))
       .then((socket) => new WebSocketChannel(socket, address));

@@ -15,7 +15,7 @@ export class FailureDetector {
   /** The last pre-vote request that was ignored because there was a leader. */
   held: RequestPreVote | null = null;
 
-  /** Discards the report, for example because the leader sent a message. */
+  /** Clears the suspicion, for example because the leader sent a message. */
   clear(): void {
     this.suspect = null;
     this.waitTicks = 0;

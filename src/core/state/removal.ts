@@ -15,8 +15,8 @@ export interface Removal {
 }
 
 /**
- * The reported removal of this member, and the removals that this leader must
- * report to others.
+ * Tracks this member's own removal and, on a leader, the removal notices still
+ * to be sent.
  */
 export class RemovalState {
   /** Set when another member reports this member's removal; never cleared. */

@@ -174,7 +174,7 @@ describe("a membership change", () => {
 });
 
 describe("a restart after an applied membership change", () => {
-  it("needs the configuration after this change", () => {
+  it("fails unless the resulting configuration is restored too", () => {
     const { cluster } = led(3);
     const before = cluster.node(1).conf;
     propose(cluster, 1, [{ type: "remove", id: 3 }]);

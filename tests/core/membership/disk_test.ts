@@ -44,7 +44,7 @@ function statusOf(cluster: Cluster, id: MemberId) {
   return found;
 }
 
-describe("a member whose log ends before its configuration (H80)", () => {
+describe("a member that lost its log but kept a newer configuration (H80)", () => {
   it("does not count as recovered after a heartbeat that was sent before the loss", () => {
     const conf = { ...EMPTY_CONF, voters: [1, 2, 3] };
     const disk = {
@@ -100,7 +100,7 @@ describe("an initial member whose disk was replaced by an empty one (H80)", () =
     assertEquals([leaders(cluster), cluster.node(1).term], [[1], 2]);
   });
 
-  it("does not campaign while it has only a part of the committed entries", () => {
+  it("does not campaign until it has all committed entries", () => {
     const { cluster, time } = behind();
     cluster.member(3).wipe();
     cluster.node(3).step({
@@ -350,7 +350,7 @@ describe("a follower that lost acknowledged entries (H80, H27)", () => {
     assert(sent.every((m) => m.type !== "heartbeat" || m.commitIndex === 0));
   });
 
-  it("counts again for new entries when its disk is brought back", () => {
+  it("counts towards new commits once its disk is reattached", () => {
     const { cluster, time } = behind();
     const member = cluster.member(3);
     const disk = { ...member.disk };
@@ -368,7 +368,7 @@ describe("a follower that lost acknowledged entries (H80, H27)", () => {
     assert(!statusOf(cluster, 3).lostLog);
   });
 
-  it("gets all missing entries when its disk is brought back, and counts again without a write", () => {
+  it("catches up and rejoins the quorum once its disk is reattached, even if the group is idle", () => {
     const { cluster, time } = behind({ config: { maxAppendBytes: 0 } });
     const member = cluster.member(3);
     const disk = { ...member.disk };

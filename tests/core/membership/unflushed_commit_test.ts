@@ -91,7 +91,7 @@ function sentTo2({ messages }: Ready): Entry[] {
   );
 }
 
-describe("a leader whose disk lacks the commit index of a membership change", () => {
+describe("a leader that has not yet persisted the commit of a membership change", () => {
   it("sends later entries only after they are durable on its own disk", () => {
     const node = leader();
     const outcome = node.proposeConfChange(DEMOTION, { force: true });

@@ -56,7 +56,7 @@ function passWithoutLeader(cluster: Cluster): void {
 }
 
 describe("a removal whose commit is known only to the leader and the removed member", () => {
-  it("does not block an election after the loss of the leader (H77, H79)", () => {
+  it("does not block an election after the leader fails (H77, H79)", () => {
     const cluster = withRemoval();
     passWithoutLeader(cluster);
     assert([2, 3].some((id) => cluster.node(id).role === "leader"));

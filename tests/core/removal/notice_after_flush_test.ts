@@ -54,7 +54,7 @@ function remaining(): RawNode {
   return node;
 }
 
-describe("the notice of a removal", () => {
+describe("a removal notice", () => {
   it("waits until the commit index of the removal is flushed (H78)", () => {
     const node = remaining();
     node.step({

@@ -37,7 +37,7 @@ describe("a removed member (§4.2.3)", () => {
     assertEquals(cluster.node(3).removal, { reason: "removed", version: 1 });
   });
 
-  it("is notified only after a quorum has stored that the removal is committed (H79)", () => {
+  it("is notified only after a quorum has persisted the commit of its removal (H79)", () => {
     const late = new Cluster(3);
     late.elect(1);
     new Timeline(late).pass(2);
@@ -199,7 +199,7 @@ describe("a removed member (§4.2.3)", () => {
     assertEquals(leaders(cluster), [1]);
   });
 
-  it("is not notified if the empty entry was appended before the removal was committed (H79)", () => {
+  it("is not notified on the strength of a no-op entry that predates the commit of its removal (H79)", () => {
     // A leader responds to a pre-vote request with an empty entry only if a
     // member was removed earlier.
     const cluster = new Cluster(6, { conf: { removed: [7] } });
@@ -255,7 +255,7 @@ describe("a removed member (§4.2.3)", () => {
     assertEquals(leaders(cluster), [1]);
   });
 
-  it("is needed until a quorum knows of the removal, and a follower can ask for a proof (H78)", () => {
+  it("is needed until a quorum knows of its removal, which a follower can confirm with the leader (H78)", () => {
     const { cluster, time } = without(3, { tailEntries: 1 });
     const confirms = (id: MemberId) => cluster.node(id).confirmRemovals();
     cluster.process(1);
@@ -445,7 +445,7 @@ describe("a message about a removal", () => {
 });
 
 describe("votes (H11, H12)", () => {
-  it("count even if the voter does not know yet that it has a vote", () => {
+  it("count even if the voter is not yet aware of its promotion", () => {
     const cluster = new Cluster(3);
     const time = new Timeline(cluster);
     cluster.elect(1);

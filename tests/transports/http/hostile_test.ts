@@ -218,7 +218,7 @@ describe("the HTTP port", () => {
   });
 });
 
-describe("the time limit of the HTTP port", () => {
+describe("the HTTP port's timeout", () => {
   // Only these tests use such a short limit, because a short pause of the
   // machine can exceed it.
   startHosts({ handshakeTimeoutMs: 500 });
@@ -355,7 +355,7 @@ describe("a peer of the HTTP transport", () => {
     }
   });
 
-  it("gets the state `rejected` if it is another kind of server", async () => {
+  it("is reported as `rejected` if it is not a Balsa server", async () => {
     const other = await serve(
       (stream) => {
         stream.respond({ ":status": 404, "content-type": "text/html" });

@@ -95,7 +95,7 @@ describe("a snapshot transfer", () => {
     assertEquals(host.kept, A);
   });
 
-  it("can only resume at the end of the kept data", async () => {
+  it("can resume only where the retained data ends", async () => {
     const host = receiver();
     await feed(host, [chunkFrame(0, A, crc32(A))]);
     assertEquals(host.kept, A);

@@ -110,7 +110,7 @@ describe("a peer", () => {
     assertEquals(from.states(to.address).at(-1)?.type, "connected");
   });
 
-  it("whose connections break after each handshake is dialled only after pauses", async () => {
+  it("whose connections break after each handshake is redialled with backoff", async () => {
     const { network, from, to } = await pair();
     for (const host of [from, to]) {
       host.receive = () => {
@@ -125,7 +125,7 @@ describe("a peer", () => {
     assert(network.dials.length <= 90, `${network.dials.length} attempts`);
   });
 
-  it("that reads nothing fills only its own queue, and others get their messages at once", async () => {
+  it("that stops reading fills only its own queue and does not delay other peers", async () => {
     const { network, from, to } = await pair();
     const other = await network.host("c:1");
     from.transport.send(to.address, BEAT);
@@ -151,7 +151,7 @@ describe("a peer", () => {
     assertEquals(other.received.length, 1 + sent);
   });
 
-  it("gets messages that need more than `maxQueueBytes` if nothing else waits", async () => {
+  it("gets messages larger than `maxQueueBytes` if its queue is empty", async () => {
     const { network, from, to } = await pair();
     from.transport.send(to.address, BEAT);
     await network.run(10);
@@ -178,7 +178,7 @@ describe("a peer", () => {
     assertEquals(responses.length, requestId);
   });
 
-  it("gets no ordered message on the second connection", async () => {
+  it("never gets order-sensitive messages over the second connection", async () => {
     const { network, from, to } = await pair();
     await network.run(200, () => from.transport.send(to.address, BEAT));
     for (const end of network.dials) end.condition = "lost";
@@ -190,7 +190,7 @@ describe("a peer", () => {
     assertEquals(to.received.at(-1)?.envelopes, [unordered]);
   });
 
-  it("does not get the messages that waited for a failed first attempt to connect", async () => {
+  it("never gets the messages that were queued during a failed first dial", async () => {
     const network = new Network();
     const from = await network.host("a:1");
     assert(from.transport.send("b:1", entryOf(1)));
@@ -256,7 +256,7 @@ describe("a peer", () => {
     assertEquals(from.states(to.address).at(-1)?.type, "rejected");
   });
 
-  it("that learns of a new secret a second later than others reconnects only once", async () => {
+  it("reconnects only once if it gets a new secret one second late", async () => {
     const network = new Network();
     const secrets = { from: [OLD, NEW], to: [NEW, OLD] };
     const from = await network.host("a:1", { secret: () => secrets.from });

@@ -58,7 +58,7 @@ describe("With idleMs, a link", () => {
     assertEquals(new Set(statesOf(from)), new Set(["connected"]));
   });
 
-  it("reports the peer if it cannot confirm the last frame", async () => {
+  it("reports a peer that fails to acknowledge the last frame", async () => {
     const { network, from, send } = await pair({ idleMs: 100 });
     await network.run(50, send);
     for (const end of network.dials) end.condition = "lost";
@@ -76,7 +76,7 @@ describe("With idleMs, a link", () => {
     assertEquals(network.clock.timerCount, 0);
   });
 
-  it("keeps its first frames when it replaces a hanging attempt", async () => {
+  it("keeps its queued frames when it restarts a hung dial", async () => {
     const { network, from, to, send } = await pair({ idleMs: 100 });
     network.condition = "lost";
     send();
@@ -87,7 +87,7 @@ describe("With idleMs, a link", () => {
     assertEquals(to.received.length, 1);
   });
 
-  it("reuses one second connection across stalls, and closes it too", async () => {
+  it("reuses its second connection across stalls, and closes it when idle", async () => {
     const { network, send } = await pair({ idleMs: 500 });
     for (const condition of ["clear", "distant", "clear", "distant"] as const) {
       const [main] = network.dials;
@@ -98,7 +98,7 @@ describe("With idleMs, a link", () => {
     assertEquals([network.dials.length, network.clock.timerCount], [2, 0]);
   });
 
-  it("waits for the frames of its second connection", async () => {
+  it("stays open until the frames on its second connection are delivered", async () => {
     const { network, from, to, send } = await pair({
       idleMs: 150,
       keepaliveMs: 100,
@@ -117,7 +117,7 @@ describe("With idleMs, a link", () => {
     assertEquals(network.clock.timerCount, 0);
   });
 
-  it("still loses its connection if its secret is removed after a pause", async () => {
+  it("is disconnected when its secret is revoked, even after an idle period", async () => {
     let secret = "an old secret with 32 bytes or more";
     const network = new Network();
     const from = await network.host("a:1", { idleMs: 500, secret });

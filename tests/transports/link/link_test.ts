@@ -46,7 +46,7 @@ function channelWith(chunks: Uint8Array[]): ByteChannel {
 describe("Backoff", () => {
   const range = { minMs: 50, maxMs: 250 };
 
-  it("doubles the pause from the minimum to the maximum", () => {
+  it("doubles the delay from the minimum to the maximum", () => {
     const backoff = new Backoff(range, () => 1);
     const pauses = [1, 2, 3, 4, 5].map(() => backoff.next());
     assertEquals(pauses, [50, 100, 200, 250, 250]);
@@ -59,7 +59,7 @@ describe("Backoff", () => {
     assertEquals(backoff.next(), 50);
   });
 
-  it("selects a random pause from the upper half of its range", () => {
+  it("picks a random delay from the upper half of its range", () => {
     const low = new Backoff(range, () => 0);
     assertEquals([low.next(), low.next()], [25, 50]);
   });
@@ -179,7 +179,7 @@ describe("LinkTransport", () => {
     assert(dialCount >= 40, `${dialCount}`);
   });
 
-  it("refuses frames instead of dropping them, until it has reported that it cannot connect", async () => {
+  it("refuses excess frames during the first dial, and evicts old ones only after that dial fails", async () => {
     const message = { type: "timeoutNow", from: 1, to: 2, term: 1 } as const;
     const frame: readonly Envelope[] = [{ group: 1, message }];
     const countAccepted = () =>
@@ -206,7 +206,7 @@ describe("LinkTransport", () => {
     assertEquals(dialCount, 1);
   });
 
-  it("abandons a hanging connection attempt when the peer connects, unless the attempt has only just started", async () => {
+  it("restarts a hung dial when the peer connects, unless the dial has only just begun", async () => {
     dial = (_, signal) =>
       new Promise((_, reject) => {
         signal.addEventListener("abort", () => reject(signal.reason));
@@ -305,7 +305,7 @@ describe("LinkTransport.start()", () => {
     await transport.close();
   }
 
-  it("waits for an address that is in use for a moment", async () => {
+  it("retries an address that is briefly in use", async () => {
     await start(100);
   });
 
@@ -315,7 +315,7 @@ describe("LinkTransport.start()", () => {
 });
 
 describe("openChannel()", () => {
-  it("returns the memory of an incomplete response to the budget", async () => {
+  it("releases the memory reserved for an incomplete response", async () => {
     const hello = encodeControlFrame(FRAME_KIND.accept, ["x".repeat(1_000)]);
     const sockets: SocketFactory = {
       dial: () => {

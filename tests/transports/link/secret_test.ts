@@ -117,7 +117,7 @@ function recordsOn(
 }
 
 describe("The handshake with a shared secret", () => {
-  it("has the golden bytes, which were calculated with another HMAC library", async () => {
+  it("matches golden bytes computed with an independent HMAC library", async () => {
     const secret = "é23456789abcdef0123456789abcdef!";
     const dialler = Uint8Array.from({ length: 32 }, (_, at) => at);
     const acceptor = Uint8Array.from({ length: 32 }, (_, at) => 32 + at);
@@ -281,7 +281,7 @@ describe("A host with a shared secret", () => {
     await listener.close();
   });
 
-  it("closes a connection whose peer proves the secret and sends no hello", async () => {
+  it("disconnects a peer that authenticates but sends no hello", async () => {
     const target = await host({ handshakeTimeoutMs: 1_000 });
     let attempts = 1;
     // If the machine pauses, the exchange of proofs can exceed its time limit.
@@ -298,7 +298,7 @@ describe("A host with a shared secret", () => {
     await close(target);
   });
 
-  it("limits the number of peers that prove the secret and send no hello", async () => {
+  it("limits the number of peers that authenticate but send no hello", async () => {
     const target = await host({ maxHalfOpen: 2 });
     const peers = [];
     for (let i = 0; i < 5; i++) {
@@ -356,7 +356,7 @@ describe("The option `secret`", () => {
     }
   });
 
-  it("is read before the start, so that a missing file prevents the start", () => {
+  it("is read up front, so that a missing file prevents startup", () => {
     const secret = () => {
       throw new Error("Cannot read the file of the secret");
     };

@@ -46,7 +46,7 @@ describe("Names", () => {
     assertEquals(lookups.length, 3);
   });
 
-  it("repeats a finished lookup on request, but joins one in progress", async () => {
+  it("bypasses a cached result on request, but shares a lookup in progress", async () => {
     const { lookups, names } = slowNames();
     const running = [names.findAgain("a"), names.findAgain("a")];
     assertEquals(lookups.length, 1);
@@ -67,7 +67,7 @@ describe("Names", () => {
   });
 });
 
-describe("A connection to a name", () => {
+describe("A connection to a host name", () => {
   const { transfer } = sampleSnapshot();
   const address = { address: "127.0.0.1", family: 4 };
 

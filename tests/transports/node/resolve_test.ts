@@ -165,7 +165,7 @@ for (const [kind, create] of Object.entries({ tcp, http })) {
       });
     }
 
-    it("leaves no connection behind, and does not disturb the regular one", async () => {
+    it("closes its own connections, and leaves the message connection alone", async () => {
       // A host may have 16 connections. On a busy host, pongs can be late.
       const options = { secret: SECRET, maxInbound: 16, keepaliveMs: 2_000 };
       const a = await start(create, "127.0.0.2", options);
@@ -180,7 +180,7 @@ for (const [kind, create] of Object.entries({ tcp, http })) {
       assertEquals([b.refusals, b.states(a.address)], [[], []]);
     });
 
-    it("leaves out hosts that refuse, and gives their reasons", async () => {
+    it("omits hosts that refuse the handshake, and reports why", async () => {
       const secret = SECRET;
       const host = await start(create, "127.0.0.2", { secret });
       await start(create, "127.0.0.3", { secret: `not ${secret}` });
@@ -244,7 +244,7 @@ for (const [kind, create] of Object.entries({ tcp, http })) {
       assertEquals([a.refusals, b.refusals], [[], []]);
     });
 
-    it("neither trusts nor responds to a host of another authority", async () => {
+    it("neither trusts nor responds to a host certified by another CA", async () => {
       const host = await start(create, "127.0.0.2", own);
       const tls = { ...HOSTS.untrusted, ca: CA + OTHER_CA };
       const stranger = await start(create, "127.0.0.3", { ...own, tls });
@@ -256,7 +256,7 @@ for (const [kind, create] of Object.entries({ tcp, http })) {
       await assertFails(resolve(stranger, "127.0.0.2"), "unreachable");
     });
 
-    it("refuses an address that the certificate of the host does not contain", async () => {
+    it("refuses an address that the host's certificate does not cover", async () => {
       const host = await start(create, "127.0.0.2", own);
       const liar = await start(create, "127.0.0.3", own);
       // A host checks its own certificate when it starts.
@@ -273,7 +273,7 @@ for (const [kind, create] of Object.entries({ tcp, http })) {
 describe("resolve() with hostile responses", () => {
   useNetwork();
 
-  it("accepts no address from a host that does not prove that it knows the secret", async () => {
+  it("ignores the address of a host that fails to authenticate", async () => {
     await startHostile("127.0.0.3", claim("evil.invalid:1"));
     const open = await start(tcp, "127.0.0.4");
     assertEquals(await resolve(open, "127.0.0.3"), ["evil.invalid:1"]);
@@ -309,7 +309,7 @@ describe("resolve() with hostile responses", () => {
     assertEquals(await resolve(host, "127.0.0.2", ...hostile), [host.address]);
   });
 
-  it("gives up on a lookup that does not end", async () => {
+  it("gives up on a hung DNS lookup", async () => {
     const clock = new ManualClock();
     const transport = new LinkTransport(
       nodeSockets,
@@ -322,7 +322,7 @@ describe("resolve() with hostile responses", () => {
     await failing;
   });
 
-  it("asks up to 128 IP addresses, and refuses a name with more", async () => {
+  it("queries up to 128 IP addresses, and refuses a name that has more", async () => {
     const host = await start(tcp, "127.0.0.2");
     const many = Array.from({ length: 129 }, (_, at) => `127.0.0.${at + 2}`);
     assertEquals(await resolve(host, ...many.slice(0, 128)), [host.address]);

@@ -205,7 +205,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
         }
       }));
 
-    it("refuses a host that claims an address outside its certificate", () =>
+    it("refuses a host that claims an address not covered by its certificate", () =>
       network.withTarget({}, async (target) => {
         const transport = new Transport({
           tls: HOSTS.elsewhere,
@@ -303,7 +303,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       await dialler.transport.close();
     });
 
-    it("accepts host names and certificates of intermediate authorities", async () => {
+    it("accepts host names, and certificates issued by intermediate CAs", async () => {
       const a = await network.host({ tls: HOSTS.chained }, "localhost");
       const b = await network.host({ tls: HOSTS.host }, "localhost");
       await a.connect(b);
@@ -320,7 +320,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       await Promise.all([a.transport.close(), b.transport.close()]);
     });
 
-    it("ignores expired copies of authorities in `cert` and `ca`", async () => {
+    it("ignores expired copies of CA certificates in `cert` and `ca`", async () => {
       const { cert, key } = HOSTS.chained;
       const tls = {
         cert: cert.replace(INTERMEDIATE, EXPIRED_INTERMEDIATE + INTERMEDIATE),
@@ -344,7 +344,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       await Promise.all([a.transport.close(), b.transport.close()]);
     });
 
-    it("uses new credentials for new connections, and keeps the open ones", async () => {
+    it("uses new credentials for new connections, without closing existing ones", async () => {
       let tls = HOSTS.host;
       const options = { tls: () => tls, senders: 2 };
       await network.withTarget(options, async (target) => {
@@ -395,7 +395,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       }
     });
 
-    it("keeps its old credentials and reports it if its peers would refuse the new ones", async () => {
+    it("keeps its old credentials and reports an error if peers would refuse the new ones", async () => {
       let read = () => HOSTS.host;
       const host = await network.host({ tls: () => read() });
       const peer = await network.host({ tls: HOSTS.host });
@@ -420,7 +420,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       await Promise.all([host.transport.close(), peer.transport.close()]);
     });
 
-    it("reports wrong credentials without a new connection, and still removes an authority", async () => {
+    it("reports invalid new credentials while idle, yet still stops trusting a removed CA", async () => {
       let tls = { ...HOSTS.host, ca: CA + OTHER_CA };
       const options = { keepaliveMs: 20, maxMissedPings: 10 };
       const host = await network.host({ ...options, tls: () => tls });
@@ -432,7 +432,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       await host.transport.close();
     });
 
-    it("connects at every step of a change to another authority", async () => {
+    it("connects at every step of a CA rotation", async () => {
       const own = [HOSTS.host, HOSTS.host];
       const hosts = await Promise.all(
         own.map((first, at) => network.host({ tls: () => own[at] ?? first })),
@@ -546,7 +546,7 @@ describe("Signature algorithms of certificates", () => {
       }
     });
 
-    it(`refuses a changed certificate that was signed with ${name}`, async () => {
+    it(`refuses a tampered certificate signed with ${name}`, async () => {
       const der = Buffer.from(new X509Certificate(tls.cert).raw);
       der.write("x", der.indexOf("localhost"));
       const lines = der.toString("base64").match(/.{1,64}/g)?.join("\n");
@@ -556,7 +556,7 @@ describe("Signature algorithms of certificates", () => {
     });
   }
 
-  it("says so if the runtime does not support the algorithm", async () => {
+  it("reports an algorithm that the runtime does not support", async () => {
     const problems = await problemsOf(SIGNED_WITH.pssWithLongSalt);
     const isNode = !("Deno" in globalThis || "Bun" in globalThis);
     if (isNode) assertEquals(problems, "");

@@ -75,7 +75,7 @@ it("Hono refuses a peer with another secret before the upgrade", async () => {
   }
 });
 
-it("the status 502 of a proxy does not count as a refused connection", async () => {
+it("a 502 from a proxy does not count as a refused connection", async () => {
   const url = await freeUrl();
   const proxy = createServer((_, response) =>
     response.writeHead(502, { connection: "close" }).end()

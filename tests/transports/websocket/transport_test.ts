@@ -71,7 +71,7 @@ describe("WebSocketChannel", () => {
     await writing;
   });
 
-  it("returns the credit for a small message only if the peer asks for that", async () => {
+  it("returns flow-control credit for a small message only on request", async () => {
     const socket = new Socket();
     const channel = new WebSocketChannel(socket, "a");
     for (const [header, sentBytes] of [[0, 0], [2 ** 31, 4]] as const) {
@@ -126,7 +126,7 @@ describe("WebSocketChannel", () => {
     assertEquals(socket.sentBytes, 0);
   });
 
-  it("responds to the peer's close, fails a waiting write, and keeps the unread data", async () => {
+  it("handles a close by the peer: replies, fails the pending write and keeps unread data", async () => {
     const socket = new Socket();
     const channel = new WebSocketChannel(socket, "a");
     const writing = channel.write(new Uint8Array(1 << 20));
@@ -145,7 +145,7 @@ describe("WebSocketTransport", () => {
   const hostAt = (address: string, transport: WebSocketTransport) =>
     new Host(transport, { deployment: "tests", address });
 
-  it("serves a socket that it got before its start", async () => {
+  it("serves a socket accepted before `start`", async () => {
     const [near, far] = pair();
     const late = new WebSocketTransport({ secret, connect });
     const early = new WebSocketTransport({
@@ -214,7 +214,7 @@ describe("WebSocketTransport", () => {
     assertEquals(transport.resolve, undefined);
   });
 
-  it("needs a secret, or `insecure` and the origin of each socket", () => {
+  it("requires either a secret, or `insecure` plus each socket's origin", () => {
     assertThrows(
       () => new WebSocketTransport({ connect }),
       RangeError,
@@ -224,7 +224,7 @@ describe("WebSocketTransport", () => {
     assertThrows(() => transport.accept(new Socket()), TypeError, "origin");
   });
 
-  it("asks for `connect` if the runtime has no WebSocket", () => {
+  it("requires the `connect` option if the runtime has no WebSocket", () => {
     const { WebSocket } = globalThis;
     Object.assign(globalThis, { WebSocket: undefined });
     try {

@@ -34,7 +34,7 @@ const SETTING = {
   maxCalls: 3,
   initialWindow: 4,
 } as const;
-/** Begins a block of headers, and sets the size of the header table to 0. */
+/** Header block prefix that sets the size of the HPACK dynamic table to 0. */
 const NO_TABLE = 0x20;
 /**
  * Delay between consecutive PING acknowledgements. To estimate the bandwidth,
@@ -163,8 +163,8 @@ export class Http2Call {
   }
 
   /**
-   * Ends the call immediately. Returns true if the connection has no other open
-   * calls. Clients of gRPC report the code 8 if `code` is `ERROR.calm`.
+   * Cancels the call. Returns true if the connection has no other open calls.
+   * gRPC clients report `ERROR.calm` as RESOURCE_EXHAUSTED.
    */
   cancel(code: number = ERROR.cancel): boolean {
     return this.#connection.cancel(this, code);
@@ -189,7 +189,7 @@ export class Http2Connection {
   readonly #held: HeldData;
   readonly #decoder: HeaderDecoder;
   readonly #calls = new Map<number, Http2Call>();
-  /** Calls with data that the peer or the socket does not accept yet. */
+  /** Calls blocked by flow control or a full socket. */
   readonly #blocked = new Set<Http2Call>();
   /**
    * True if some blocked calls wait for the socket or for the window of the
@@ -199,7 +199,7 @@ export class Http2Connection {
   #window = DEFAULT_WINDOW;
   /** The initial window of the calls. */
   #callWindow = DEFAULT_WINDOW;
-  /** The last id of a call. Clients use odd ids. */
+  /** The latest stream id. Clients use odd ids. */
   #lastId = -1;
   /** Memory for the received content of all open calls. */
   #received = 0;
@@ -211,7 +211,7 @@ export class Http2Connection {
   #hasNewTableSize = false;
   /** Runs for `PING_INTERVAL_MS` after the response to a ping. */
   #pingTimer: ReturnType<typeof setTimeout> | undefined;
-  /** The content of the ping that waits for this timer. */
+  /** Payload of the ping to acknowledge when `#pingTimer` fires. */
   #ping: Uint8Array | undefined;
 
   /** Takes over a connected socket. The caller handles its errors. */

@@ -49,9 +49,9 @@ const FRAME_HEAD_BYTES = 9;
 export const MAX_FRAME_BYTES: number = 16_384;
 const MAX_HEADER_BLOCK = 65_536;
 /**
- * High-water mark of the socket. A write completes only once all of it is sent,
- * so the mark is low enough for a slow client to finish each write within the
- * time limit of `HeldData`.
+ * High-water mark of the socket. Progress is visible only when a whole write
+ * completes, so writes must be small enough for a slow client to receive within
+ * the `HeldData` timeout.
  */
 const MAX_UNSENT_BYTES = 256 * 1024;
 /** If the peer leaves more than this many bytes unread, the connection ends. */
@@ -60,7 +60,7 @@ const MAX_UNREAD_BYTES = 16 * MAX_UNSENT_BYTES;
 const MAX_WORK = 500;
 /** The cost of a HEADERS frame. Other frames cost 1. */
 const HEADERS_WORK = 10;
-/** Time for the peer to read why the connection ends. */
+/** Grace period for the peer to read GOAWAY before the socket is destroyed. */
 const LINGER_MS = 1_000;
 /** Short writes of a connection share buffers, because a new one is expensive. */
 const SLAB_SIZES = { maxBytes: 8_192, maxShared: 2_048 } as const;

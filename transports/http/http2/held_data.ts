@@ -21,9 +21,9 @@ export class HeldData {
   readonly #maxBytes: number;
   readonly #maxMs: number;
   #bytes = 0;
-  /** The calls whose data waits. The first call has waited longest. */
+  /** Calls with buffered data, longest-waiting first. */
   readonly #holders = new Map<object, Holder>();
-  /** One timer for all calls. It continues when a call is removed. */
+  /** A single timer for all calls. Removing a call does not cancel it. */
   #timer: ReturnType<typeof setTimeout> | undefined;
 
   /** @param maxMs How long a call may wait. Default: without limit. */
@@ -38,8 +38,8 @@ export class HeldData {
   }
 
   /**
-   * Adds data of a call. If the server holds too much, ends the calls that have
-   * waited longest, but not this one.
+   * Charges buffered data to a call. If the total exceeds the limit, ends other
+   * calls, longest-waiting first.
    *
    * @param end Ends the call.
    */

@@ -169,7 +169,7 @@ describe("An HTTP/2 connection", () => {
     assertEquals((await clientFailed).code, 3);
   });
 
-  it("ends if the client sends so many small frames that they need too much memory", async () => {
+  it("closes if a flood of small frames exceeds the memory limit", async () => {
     const slow = { ...IGNORED, data: () => new Promise<void>(() => {}) };
     const { client, serverFailed, wires } = pair(() => slow);
     client.request(HEADERS).handler = IGNORED;
@@ -186,7 +186,7 @@ describe("An HTTP/2 connection", () => {
     assertEquals((await clientFailed).message, "The peer does not use HTTP/2");
   });
 
-  it("ends the call that has waited longest if the clients leave too many responses unread", async () => {
+  it("cancels the longest-stalled call if clients leave too many responses unread", async () => {
     const held = new HeldData(150_000);
     const ended: string[] = [];
     const open = (call: Http2Call, headers: Headers): CallHandler => ({
@@ -244,7 +244,7 @@ describe("An HTTP/2 connection", () => {
     assertEquals(second, HEADERS);
   });
 
-  it("answers all pings in order, but delays one that follows a response", async () => {
+  it("answers pings in order, but throttles consecutive ones", async () => {
     const [client, server] = wirePair();
     const { connection } = connect(server, { open: () => IGNORED });
     const chunks: Uint8Array[] = [];
