@@ -305,7 +305,7 @@ export interface Waiting {
 /** An event of a host. */
 export type HostEvent =
   | Waiting & {
-    /** A group has a new reason to wait. */
+    /** The reason why a group cannot start yet has changed. */
     readonly type: "waiting";
   }
   | {

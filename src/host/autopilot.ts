@@ -28,7 +28,7 @@ import { sleep } from "../util/timers.ts";
 const MIN_VOTERS = 3;
 /** Minimum number of checks before a member counts as gone. */
 const MIN_CHECKS = 10;
-/** Maximum time between two of these checks, in milliseconds. */
+/** Maximum interval between health checks, in milliseconds. */
 const MAX_CHECK_INTERVAL_MS = 10_000;
 /**
  * A learner is a standby if it was up to date at this many consecutive checks.
@@ -283,8 +283,7 @@ class Autopilot {
       (this.#health.get(id)?.silentMs ?? 0) >= goneMs
     );
     const goneVoters = gone.filter((id) => conf.voters.includes(id));
-    // A surplus voter needs no replacement, so save the standby for one that
-    // does.
+    // Surplus voters are removed without using up a standby.
     const isSurplus = (id: MemberId) =>
       count > wanted && keepsDataQuorums(conf, id);
     const voter = goneVoters.find((id) => !isSurplus(id));

@@ -57,7 +57,7 @@ export function isSuperseded(
 ): boolean {
   const isComplete = join || members.some(({ id }) => id === member);
   if (!isBlank(stored) || !isComplete) return false;
-  // `firstState` refuses this contradiction, as it does at a first start.
+  // Let `firstState` reject the combination of `join` and `members`.
   if (join && members.length > 0) return true;
   const given = sortedById(members);
   return stored.id !== member ||

@@ -27,7 +27,7 @@ interface Start extends HostName {
 
 /** Differs each time this module is evaluated. */
 const LOAD = Symbol("load");
-/** Key of the starts in `globalThis`, which survives a reload. */
+/** Key of the host registry in `globalThis`, which survives a reload. */
 const STARTS = Symbol.for("@balsa/raft/hot-starts");
 
 /**
@@ -68,7 +68,8 @@ function isBunHot(): boolean {
 
 function isNextDev(): boolean {
   const process = Reflect.get(globalThis, "process");
-  // The title comes first, because Deno needs a permission to read the environment.
+  // Check the process title first, because Deno needs permission to read the
+  // environment.
   return /^next-server/.test(process?.title) &&
     process.env["NODE_ENV"] === "development";
 }

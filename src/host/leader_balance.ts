@@ -15,7 +15,7 @@ const STEP_MS = 5_000;
 /** Largest share of its groups that a host hands over in one step. */
 const MAX_SHARE = 1 / 8;
 /**
- * How long a returned host keeps being offered groups. It may be unable to lead
+ * How long a reconnected host is offered leaderships. It may be unable to lead
  * at first, for example while it restores snapshots.
  */
 export const RETURN_MS = 600_000;
@@ -127,8 +127,8 @@ export class LeaderBalance implements HostObserver {
     const others = groups.filter(({ leaderAddress }) => leaderAddress === to);
     for (const group of others) host.led.add(group);
     if (this.#options.clock.now() < host.retryAt) return;
-    // A host that has lost most of these groups is probably stopping, or being
-    // drained by an operator.
+    // A host that has given up most of its leaderships is probably stopping or
+    // being drained.
     if (others.length < host.led.size / 2) return;
     // Count only shared groups, so that both hosts agree on who leads more.
     const own = groups.flatMap((group) => {

@@ -297,7 +297,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     options: { readonly signal?: AbortSignal | undefined } = {},
   ): Promise<void> {
     checkOptions("Cannot call whileLeading()", options, EVENT_OPTIONS);
-    // The work needs a leader even if no call wakes the group.
+    // Keep connections open, so that even an idle group replaces a dead leader.
     await this.#member.context.idleLinks.keepOpenDuring(() =>
       whileLeading(this, work, options.signal)
     );
@@ -429,7 +429,8 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       });
       this.#assertRunning("notAppended");
     } else {
-      // A quiesced follower would name a failed leader forever.
+      // Wake up, or a quiesced follower would keep redirecting to a dead
+      // leader.
       member.context.inTurn(() => member.core.wake());
     }
     return await change({ ...wait, forward });

@@ -523,7 +523,7 @@ export interface InitialMember extends MemberAddress {
   readonly role?: "witness" | undefined;
 }
 
-/** Who a member is, and how it gets its first configuration. */
+/** A member's identity and the source of its initial configuration. */
 export interface FirstOptions {
   readonly id: MemberId;
   readonly members: readonly InitialMember[] | undefined;

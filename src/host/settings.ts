@@ -427,7 +427,7 @@ export function checkWitness(
   { id, join, members, seeds }: StartSettings,
   address: string | undefined,
 ): void {
-  // Such a member has no list. It learns its role from the leader.
+  // A joining member with an id learns its role from the leader.
   if (join && id !== undefined) return;
   const isListed = witnessesIn(members ?? seeds).some((it) =>
     id === undefined ? it.address === (address ?? it.address) : it.id === id

@@ -137,7 +137,8 @@ export class CommandCodec<C> {
         cause,
       );
     }
-    // In the log, this command would stop every member.
+    // Refuse a command that would fail validation on apply and stop every
+    // member.
     const refusal = this.#findEncodedRefusal(data);
     if (refusal !== undefined) {
       throw invalidCommand(
@@ -335,7 +336,8 @@ const LEADER_ONLY: ReadonlySet<ControlEntry["type"]> = new Set(
  * of a correct sender may accept more than the schema of the leader.
  */
 export function isForwardable(data: Uint8Array, from: MemberId): boolean {
-  // The member in the header would mistake the entry for its own request.
+  // A forged header would make another member mistake the entry for its own
+  // request.
   if ((readRequestHeader(data)?.member ?? from) !== from) return false;
   try {
     const { control, executed } = decodeEntry(data);

@@ -544,7 +544,7 @@ export class MachineRunner<C, R, Q, A> {
       const decoded = this.#codec.decode(entry.data);
       const { control, session } = decoded;
       if (this.isFenced && control?.type !== "fence") {
-        // This may be the retry of a command that came before the fence.
+        // The command may be a retry of one that was applied before the fence.
         return { type: "refused", error: fenced("propose", "unknown") };
       }
       if (control !== undefined) {
@@ -557,9 +557,9 @@ export class MachineRunner<C, R, Q, A> {
       if (step.type !== "apply") return step;
       this.#changedIndex = entry.index;
       if (!held) this.#assertAccepted(decoded.command);
-      // The schema has checked the command, at least before the proposal.
+      // The cast is safe: the command was validated when it was proposed.
       const command = decoded.command as C;
-      // This comes before `apply`, which may change the command.
+      // Look for events before `apply`, which may mutate the command.
       if (this.#hasEvents(command)) batch.withEvents.push(entry);
       if (held) {
         const dropped = step.admitted?.dropped ?? [];
@@ -690,7 +690,8 @@ export class MachineRunner<C, R, Q, A> {
       const restored = await readSessions(reader);
       this.#assertOpen();
       this.#assertSupported(restored.commandVersion);
-      // The reverse is allowed, so that a class can gain `fork` through a backup.
+      // A snapshot written with `fork` requires `fork`. The reverse is allowed,
+      // so that a machine can adopt `fork` by restoring a backup.
       if (restored.hasEffects && !this.canFork) {
         throw otherKindOfMachine("Cannot restore the snapshot", "effects");
       }
@@ -809,7 +810,8 @@ export class MachineRunner<C, R, Q, A> {
 
   #assertSupported(commandVersion: number): void {
     const own = this.#versions?.own ?? 1;
-    // A class may have gained `fork` through a backup. It then replays no commands.
+    // A machine that adopted `fork` by restoring a backup replays no commands,
+    // so their version is irrelevant.
     if (commandVersion <= own || this.canFork) return;
     throw new RaftError(
       "unsupportedFormat",

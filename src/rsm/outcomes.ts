@@ -243,7 +243,7 @@ function store(
   result: unknown,
 ): void {
   stored.drop(dropped);
-  // The command itself is dropped if its client has too many higher sequences.
+  // A command far behind its client's latest sequence is evicted at once.
   const bytes = dropped.includes(index) ? null : encodeResult(result);
   if (bytes !== null) stored.add(index, bytes);
 }

@@ -99,7 +99,7 @@ export class Sessions {
   #retiredAnchored = new FifoMap<string, ClientRecord>();
   /** Total length of all `commands`. */
   #commandCount = 0;
-  /** Marks the records that no fork shares. */
+  /** Copy-on-write token: marks the records that this table may mutate. */
   #owner = Symbol();
   /**
    * The key that was last moved to the end of `#active`, or added there. Most
@@ -240,7 +240,7 @@ export class Sessions {
    */
   checksum(): number {
     let hash = 0;
-    // Some of the numbers are -1.
+    // Add 1, because the low-water marks can be -1.
     const add = (value: number) => hash = hashInteger(value + 1, hash);
     limitsToArray(this.#limits).forEach(add);
     add(this.#forgotten.index);
@@ -266,9 +266,9 @@ export class Sessions {
     { lowWaterMark }: ClientRecord,
   ): Admission | undefined {
     if (this.#retiredPlain.get(client)?.isCleared) return { type: "cleared" };
-    // A record proves nothing, because the client may have been forgotten
-    // before the record was created. An `afterIndex` at or beyond this entry
-    // comes from another log, such as the one before a restore.
+    // Check even a known client, which may have been evicted and re-added. An
+    // `afterIndex` at or beyond this entry comes from another log, such as the
+    // one before a restore.
     if (
       afterIndex !== null &&
       (afterIndex < this.#forgotten.index || afterIndex >= index)

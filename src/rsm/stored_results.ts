@@ -21,7 +21,7 @@ interface Box {
 
 const EMPTY = new Uint8Array(0);
 
-/** The slabs are tiny, because the result of an idle client may outlast the others. */
+/** Slabs are tiny, because one long-lived result keeps its whole slab alive. */
 const RESULT_SLABS: SlabSizes = { maxBytes: 512, maxShared: 128 };
 
 /** Encoded results by the index of their command, with a limited total size. */

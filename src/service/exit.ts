@@ -56,7 +56,7 @@ export function exitCodeOf(error: unknown): ExitCode {
   const { code, name } = isObject(error) ? error : {};
   if (code === "stopped") return 0;
   if (FINAL_CODES.has(code)) return 3;
-  // A `ToolError` refuses the option `restore` or `forceNewCluster`.
+  // A `ToolError` means that `restore` or `forceNewCluster` was refused.
   const isUsage = error instanceof TypeError || error instanceof RangeError ||
     name === "ToolError";
   return isUsage ? 2 : 1;

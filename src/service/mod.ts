@@ -153,7 +153,7 @@ const OPTIONS = z.strictObject(
     )),
     admin: z.optional(z.custom<AdminServerOptions>(
       (admin) => typeof admin === "object" && admin !== null,
-      // The value may be the token.
+      // The value may be the admin token, so the message must not show it.
       {
         error: "an object",
         params: { isTypeError: true, found: "is not an object" },

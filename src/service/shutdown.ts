@@ -89,7 +89,7 @@ const LAST_RESPONSES_MS = 1_000;
 const REMOVAL_MS = 60_000;
 /** Interval for closing idle `node:http` connections. */
 const IDLE_MS = 100;
-/** Longer timers fire immediately. */
+/** The maximum timer delay. Longer ones overflow and fire immediately. */
 const MAX_MS = 2 ** 31 - 1;
 
 const ACTION = "Cannot prepare the shutdown";
@@ -229,7 +229,7 @@ class Shutdown {
     const reason = await catalog.member.closed;
     if (reason.code === "stopped") return;
     if (reason.code === "removed") {
-      // Set first, because a signal may cut the wait short.
+      // Set the exit code first, because a signal may cut the wait short.
       this.#code = 3;
       await this.#untilRemoved(catalog);
     }

@@ -193,7 +193,7 @@ describe("runAutopilot() when a voter is gone", () => {
       assertEquals(version, conf.version + 2);
     }));
 
-  it("removes it if there are more voters than wanted", () =>
+  it("removes the voter if the group has more voters than its target", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world, [1, 2, 3, 4]);
       const { id } = await trial.follower();
@@ -236,7 +236,7 @@ describe("runAutopilot() when a voter is gone", () => {
       assertEquals(await trial.voters(), rest);
     }));
 
-  it("keeps it if the witnesses alone would be a quorum of the others, and there is no standby", () =>
+  it("keeps the voter if there is no standby and the witnesses would become a quorum", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world, [1, 2], {}, [3, 4]);
       const { id } = await trial.follower();
@@ -253,7 +253,7 @@ describe("runAutopilot() when a voter is gone", () => {
       );
     }));
 
-  it("keeps it if there is no standby, and reports the problem only once", () =>
+  it("keeps the voter if there is no standby, and reports the problem only once", () =>
     withWorld(3, async (world) => {
       const trial = await Trial.start(world);
       const { id } = await trial.follower();
@@ -408,7 +408,7 @@ describe("runAutopilot() with standbys", () => {
     }));
 });
 
-describe("runAutopilot() when it cannot know how long a member is gone", () => {
+describe("runAutopilot() when a member's downtime is unknown", () => {
   it("restarts the measurement on a new leader", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world);

@@ -58,7 +58,7 @@ describe("an initial member that starts late", () => {
     }));
 });
 
-describe("an initial member with a wrong address of another member", () => {
+describe("an initial member with a wrong peer address", () => {
   it("takes the address from the leader", () =>
     withWorld(3, async (world) => {
       world.network.sendsStorageIds = true;

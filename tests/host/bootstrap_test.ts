@@ -173,7 +173,7 @@ describe("two of three members with empty disks", () => {
       );
     }));
 
-  it("elect nobody, even if the third does not know their former disks", () =>
+  it("elect no leader, even if the third never registered their old disks", () =>
     withWorld(3, async (world) => {
       await write(world, (await world.ledGroup()).leader, ["100"]);
       for (const id of [1, 2, 3]) await world.crash(id);

@@ -127,7 +127,7 @@ describe("Hosts without data and without ids", () => {
       await assertWaits(world, 3, `"${addressOf(1)}" has other`);
     }));
 
-  it("adopt the numbering of a host that has the `id` option", () =>
+  it("adopt the member ids of a host that sets `id`", () =>
     withWorld(3, async (world) => {
       const starts = [
         start(world, 1),
@@ -139,7 +139,7 @@ describe("Hosts without data and without ids", () => {
       await world.leader(members);
     }));
 
-  it("find their id in a list that states the ids", () =>
+  it("take their ids from `members` if it lists them", () =>
     withWorld(1, async (world) => {
       const members = [{ id: 7, address: addressOf(1) }];
       assertEquals((await world.value(start(world, 1, { members }))).id, 7);
@@ -151,7 +151,7 @@ describe("Hosts without data and without ids", () => {
       await assertWaits(world, 1, "no host in `members` has a group");
     }));
 
-  it("need `join` to join if they are not listed", () =>
+  it("require `join` if they are not listed in `members`", () =>
     withWorld(2, async (world) => {
       const members = toAddresses(1);
       await world.leader([await world.value(start(world, 1, { members }))]);
@@ -181,7 +181,7 @@ describe("Hosts without data and without ids", () => {
       }
     }));
 
-  it("find a leader that their list lacks", () =>
+  it("find a leader that is not listed in `members`", () =>
     withWorld(4, async (world) => {
       const { leader } = await cluster(world);
       const members = toAddresses(leader.id % 3 + 1, 4);
@@ -241,7 +241,7 @@ describe("Hosts without data and without ids", () => {
 });
 
 describe("A host without an id", () => {
-  it("restarts with its stored id, without asking anybody", () =>
+  it("restarts with its stored id, without contacting other hosts", () =>
     withWorld(3, async (world) => {
       await cluster(world);
       await world.restartHost(2);
@@ -278,7 +278,7 @@ describe("A host without an id", () => {
       assertEquals(member.status().conf.removedAddresses, undefined);
     }));
 
-  it("stays unready after losing its disk until the group can spare another voter", () =>
+  it("stays unready after a disk loss until another voter can safely stop", () =>
     withWorld(3, async (world) => {
       await cluster(world);
       for (const host of [1, 2, 3, 1]) {
@@ -366,7 +366,7 @@ describe("A host without an id", () => {
       assertEquals(leader.status().conf.staging, [4]);
     }));
 
-  it("asks the newest of several leaders", () => {
+  it("requests its id from the leader with the highest term", () => {
     const leaderInTerm = (term: number): FoundMember => ({
       address: addressOf(term),
       clusterId: 1,
@@ -518,7 +518,7 @@ describe("Hosts behind a DNS name", () => {
       await world.leader(await started(world, ...starts));
     }));
 
-  it("give up their initial members if the name changes before their vote", () =>
+  it("discard their initial members if DNS changes before they vote", () =>
     withWorld(4, async (world) => {
       const startOn = (...hosts: number[]) =>
         started(
@@ -548,7 +548,7 @@ describe("Hosts behind a DNS name", () => {
       assertEquals((await startOn(1)).map(({ id }) => id), [4]);
     }));
 
-  it("join a running group in any number", () =>
+  it("join a running group regardless of the expected count", () =>
     withWorld(4, async (world) => {
       world.network.names.set(DNS.dns, toAddresses(1, 2, 3));
       const { leader } = await cluster(world, { members: DNS });

@@ -164,7 +164,7 @@ describe("A witness in `members`", () => {
       assertEquals(await world.value(again.read(null)), ["a"]);
     }));
 
-  it("explains the wait for the only server with the newest entries", () =>
+  it("explains that it is waiting for the only up-to-date server", () =>
     withWorld(3, async (world) => {
       const { follower, last, leader } = await cluster(world);
       world.network.isolate(addressOf(follower.id));
@@ -219,7 +219,7 @@ describe("A member without a machine", () => {
       }
     }));
 
-  it("takes neither the data nor the place of a voter", () =>
+  it("cannot start from a voter's data or replace a voter", () =>
     withWorld(3, async (world) => {
       await cluster(world, () => ({ ...ALL_VOTERS, machine: new Journal() }));
       await world.restartHost(3);

@@ -158,7 +158,7 @@ describe("LeaderBalance", () => {
     }
   }
 
-  it("hands over further groups after groups of the returned host were deleted", async () => {
+  it("rebalances again after a restarted host's groups are deleted", async () => {
     let requests = 0;
     const rig = new Rig(32, () => {
       requests++;

@@ -185,7 +185,7 @@ describe("MachineRunner snapshots", () => {
     assertCode(error, "corrupt");
   });
 
-  it("are refused if the commands of a client are not above its low-water mark and in order", async () => {
+  it("are refused if a client's sequences are unordered or not above its low-water mark", async () => {
     for (const sequences of [[5], [7, 6], [6, 6]]) {
       const limits = parseLimits({});
       const commands = sequences.map((sequence) => ({
@@ -397,7 +397,7 @@ describe("MachineRunner with a machine that has its own disk (H57)", () => {
     assertEquals(disk.lines, ["1:a", "2:b"]);
   });
 
-  it("is the only kind of runner that stores command results in the log", () => {
+  it("logs command results, unlike a runner with an in-memory machine", () => {
     const runner = start();
     applyNow(runner, ["a", "c/1"]);
     assertEquals(runner.resultEntry(refOf("c/1")), undefined);

@@ -75,7 +75,7 @@ describe("Sessions.admit()", () => {
     assertEquals(keysOf(table)[0].length, 4);
   });
 
-  it("retires the client that the log shows as least recently used (H106)", () => {
+  it("retires the least recently used client, in log order (H106)", () => {
     const table = new Sessions(small);
     admit(table, "a", 1);
     admit(table, "b", 1);
@@ -123,10 +123,10 @@ describe("Sessions.admit()", () => {
   });
 });
 
-describe("Sessions that forget their clients", () => {
+describe("Sessions after evicting clients", () => {
   const tiny = { ...small, maxClients: 1, maxRetiredClients: 0 };
 
-  it("accept an unknown name only above all forgotten sequence numbers (H102)", () => {
+  it("accept an unknown client only if its sequence exceeds all evicted ones (H102)", () => {
     const table = new Sessions(tiny);
     admit(table, "a", 3);
     admit(table, "b", 9, 2);
@@ -138,7 +138,7 @@ describe("Sessions that forget their clients", () => {
     assertEquals(admit(table, "b", 11, 9), ["apply", "expired"]);
   });
 
-  it("accept an anchored command only if they remember all commands since its index (H102)", () => {
+  it("accept a command with afterIndex only if no later command was evicted (H102)", () => {
     const table = new Sessions(tiny);
     offer(table, "a/0/0", 5);
     offer(table, "b/0/0", 6);
@@ -149,7 +149,7 @@ describe("Sessions that forget their clients", () => {
     assertEquals(offer(table, "a/0/0", 10), "unanchored");
   });
 
-  it("never lower the index up to which they have forgotten commands", () => {
+  it("never lower the highest evicted index", () => {
     const table = new Sessions({ ...tiny, maxClients: 2 });
     offer(table, "a/0/0", 1);
     offer(table, "b/0/1", 2);
@@ -159,13 +159,13 @@ describe("Sessions that forget their clients", () => {
     assertEquals(offer(table, "b/0/1", 6), "unanchored");
   });
 
-  it("refuse an afterIndex that the log has not passed", () => {
+  it("refuse an afterIndex at or beyond the command's own index", () => {
     const table = new Sessions(small);
     assertEquals(offer(table, "a/0/5", 5), "unanchored");
     assertEquals(offer(table, "a/0/5", 6), "apply");
   });
 
-  it("accept any number of anchored clients without evicting a plain one", () => {
+  it("never evict a client without afterIndex to make room for clients that use it", () => {
     const table = new Sessions(small);
     admit(table, "till", 17);
     for (let index = 10; index < 5_000; index++) {

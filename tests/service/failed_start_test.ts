@@ -120,7 +120,7 @@ describe("startCustomMember() with a missing or wrong option", () => {
 });
 
 describe("a failed start", () => {
-  it("caused by a port in use leaves the next start free to use other options", () =>
+  it("can be retried with other options if the port was in use", () =>
     inFolder(async (directory) => {
       const listener = await RawListener.open();
       try {
@@ -139,7 +139,7 @@ describe("a failed start", () => {
       });
     }));
 
-  it("caused by an error in clock.random() creates no group", () =>
+  it("creates no group if clock.random() threw", () =>
     inFolder(async (directory) => {
       const address = await freeAddress();
       const { deployment, storage, transport, ...own } = optionsFor(

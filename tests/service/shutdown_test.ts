@@ -61,7 +61,7 @@ describe("shutDownOnSignal()", () => {
     );
   });
 
-  it("ends a removed host when no group of its catalog needs it", async () => {
+  it("shuts down a removed host once no group needs it", async () => {
     for (const kind of ["catalog", "host", "member"] as const) {
       await withHosts(1, async (hosts) => {
         const old = await hosts.start(1);
@@ -89,7 +89,7 @@ describe("shutDownOnSignal()", () => {
     }
   });
 
-  it("ends a host when a catalog that was started later fails", async () => {
+  it("shuts down the host if its catalog fails, even one started after the call", async () => {
     const [address, machine] = ["a:1", new KvMachine()];
     const host = await RaftHost.start({
       ...{ address, deployment: "tests", log: false, tuning: { tickMs: 10 } },

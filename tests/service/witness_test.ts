@@ -62,7 +62,7 @@ describe("A witness without a machine", () => {
     assertEquals(witness.status().stopped, null);
   });
 
-  it("counts in the restart plan while it runs, even without an admin app", async () => {
+  it("is included in the restart plan while running, even without an admin app", async () => {
     const [first, second, witness] = await startAll();
     const app = adminApp(first, { token: TOKEN, timeoutMs: 500 });
     adminApp(second, { token: TOKEN });

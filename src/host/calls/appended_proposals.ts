@@ -7,9 +7,8 @@ import type { LogIndex } from "../../core/types.ts";
 import type { Proposal } from "./proposal.ts";
 
 /**
- * The proposals of stage `appended`, by index. Usually one proposal waits at an
- * index. If leaders of several terms used the same index, several proposals wait
- * there, linked by `nextWaiter` (H105).
+ * Appended proposals by log index. If leaders of different terms reused an
+ * index, its proposals are chained through `nextWaiter` (H105).
  */
 export class AppendedProposals<R> {
   readonly #waiters = new Map<LogIndex, Proposal<R>>();

@@ -44,7 +44,7 @@ export class Calls<R, Q, A> {
   /** Fire and forget: the entry may be lost. */
   proposeControlEntry(entry: ControlEntry): void {
     const { clock, isStopped, settings } = this.#context;
-    // A turn runs to its end even if the member stops halfway.
+    // The member may have stopped earlier in this turn.
     if (isStopped) return;
     const deadline = clock.now() + settings.timeoutMs;
     const wait = { deadline, forward: true, signal: undefined };

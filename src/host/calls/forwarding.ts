@@ -28,17 +28,19 @@ interface Sent {
   readonly to: MemberId;
   /** The only term in which the leader may append the request. */
   readonly term: Term;
-  /** The entries of the request have higher indexes. */
+  /** The commit index at send time. The request is appended after it. */
   readonly commitIndex: LogIndex;
 }
 
 /** Proposals that were sent to the leader in one message. */
 interface Request<R> extends Sent {
-  /** Check each one's stage: it may have been settled or resent since. */
+  /**
+   * Some may have been settled or resent since, so check `stage` before use.
+   */
   readonly proposals: readonly Proposal<R>[];
   /** Time of the first tick after the request was sent. */
   sentAt: number | null;
-  /** Time at which the member stops waiting. `null` while all is well. */
+  /** When to stop waiting for a response. `null` unless it may be lost. */
   giveUpAt: number | null;
   /**
    * True if the member skipped entries that may carry the request id, in which
@@ -85,8 +87,8 @@ export class ForwardedRequests<R> {
     const request = this.#requests.get(requestId);
     // An entry of another term can only be from an earlier run of this member.
     if (request?.term !== first.term) return [];
-    // The entry that was applied at this index lacked the request id, so it has
-    // replaced the request. `takeSuperseded` will return the request.
+    // A different entry was applied at this index, so the request was
+    // overwritten. `takeSuperseded` will return it.
     if (first.index <= appliedIndex && !request.mayBeSkipped) return [];
     this.#requests.delete(requestId);
     return request.proposals;

@@ -528,9 +528,8 @@ export class Memberships {
 }
 
 /**
- * A change replaces the running one if it names every new voter that is still
- * awaited. This lets a caller correct a wrong address, at which the voter would
- * never catch up.
+ * A new change supersedes the running one if it covers all voters that are
+ * still catching up. This lets a caller correct a wrong address.
  */
 function replacesRunning(
   { isCatchingUp, plan: { newVoters } }: PendingChange,

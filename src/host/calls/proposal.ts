@@ -7,7 +7,7 @@ import type { EntryId, LogIndex, Term } from "../../core/types.ts";
 import type { Committed, ProposeOptions } from "../options.ts";
 import { type ForwardableWait, PendingCall } from "./pending_call.ts";
 
-/** Replaces the data of settled proposals. */
+/** Shared empty buffer, so that settled proposals release their data. */
 export const NO_BYTES: Uint8Array<ArrayBuffer> = new Uint8Array(0);
 
 /** The deadline, the abort signal and the observers of a proposal. */
@@ -45,7 +45,7 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
   readonly forward: boolean;
   /** The current resend delay; `Infinity` if resending is unsafe. */
   resendMs: number;
-  /** Increases in the order of the calls. */
+  /** Sequence number that preserves call order. */
   number = 0;
   /** True if the command was sent before and may be in a log. */
   hasCopies = false;

@@ -72,10 +72,7 @@ export function notLeader(leader: MemberId | null): RaftError {
   );
 }
 
-/**
- * For a forwarded proposal whose outcome neither a response nor the log has
- * revealed.
- */
+/** Returns the error for a forwarded proposal with an unknown outcome. */
 export function noResponse(): RaftError {
   return new RaftError(
     "leadershipLost",

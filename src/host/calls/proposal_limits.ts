@@ -42,7 +42,7 @@ export function fitsChunk(
     bytes + COMMAND_HEAD_BYTES * (count - 1) <= maxMessageBytes;
 }
 
-/** How much of `MAX_WRITE_BYTES` a chunk uses up. */
+/** Returns a chunk's cost toward `MAX_WRITE_BYTES`. */
 export function writeCost(entries: readonly Uint8Array[]): number {
   let cost = entries.length * COMMAND_COST_BYTES;
   for (const { length } of entries) cost += length;

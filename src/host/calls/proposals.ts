@@ -63,7 +63,7 @@ export class Proposals<R> {
   readonly #calls: PendingCalls<Proposal<R>>;
   /** Commands that {@linkcode hold} has reserved room for. */
   #heldCount = 0;
-  /** Total bytes of these commands and of all unsettled proposals. */
+  /** Total bytes of held commands and unsettled proposals. */
   #bytes = 0;
   #totalCount = 0;
   /** Proposals of stage `queued`, oldest first. Some may be settled already. */
@@ -72,7 +72,7 @@ export class Proposals<R> {
   #blocked = false;
   /** The latest storage write that contains proposals of this member. */
   #write = 0;
-  /** The cost of the commands in that write. */
+  /** Cost of this member's commands in `#write`. */
   #writeBytes = 0;
   /** Proposals of stage `forwarded`. */
   readonly #forwarded: ForwardedRequests<R> = new ForwardedRequests();
@@ -316,7 +316,7 @@ export class Proposals<R> {
   /** Refers the caller to the leader, or blocks the queue until one is known. */
   #redirect(proposal: Proposal<R>): void {
     const { core, idleLinks: { isLeaderInDoubt } } = this.#context;
-    // A quiesced follower would name a failed leader forever.
+    // Wake up, or a quiesced follower would keep redirecting to a dead leader.
     core.wake();
     if (core.leader === null || isLeaderInDoubt) this.#blocked = true;
     else this.#refuse(proposal, notLeader(core.leader));
@@ -330,7 +330,8 @@ export class Proposals<R> {
     const requestId = this.newRequestId();
     const commands = chunk.map((proposal) => proposal.data);
     const [first] = commands;
-    // The leader appends a chunk in one piece, so one header locates all of it.
+    // A chunk is appended contiguously, so only its first entry needs a request
+    // header.
     if (core.role !== "leader" && first !== undefined) {
       commands[0] = withRequestHeader(first, { member: core.id, requestId });
     }
@@ -488,8 +489,8 @@ export class Proposals<R> {
   }
 
   /**
-   * Retries the proposals of earlier terms. Terms never decrease along a log,
-   * so once an entry of `term` is applied, theirs cannot commit.
+   * Retries the proposals of earlier terms, which can no longer commit once an
+   * entry of `term` is applied.
    */
   #enterTerm(term: Term): void {
     this.#appliedTerm = term;

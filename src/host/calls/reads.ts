@@ -299,8 +299,8 @@ export class Reads<Q, A> {
   }
 
   /**
-   * A lease or a single voter confirms reads without any message passing the
-   * ownership gate, so the read itself has to pass it.
+   * Confirms storage ownership before a read. Incoming messages normally do
+   * that, but lease reads and single-voter reads involve none.
    */
   #whenOwner(work: () => void): void {
     let isLate = false;
@@ -354,7 +354,8 @@ export class Reads<Q, A> {
     if (role === "leader" || leader === null) return;
     for (const read of this.#queue) {
       if (read.isSettled || read.forward) continue;
-      // A quiesced follower would name a failed leader forever.
+      // Wake up, or a quiesced follower would keep redirecting to a dead
+      // leader.
       core.wake();
       const message =
         `Cannot read: member ${leader} is the leader, and forward is false`;

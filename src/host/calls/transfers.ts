@@ -31,8 +31,8 @@ class Transfer extends PendingCall<void> {
    */
   to: MemberId | null = null;
   /**
-   * When a follower stops waiting for the transfer, or a leader for a silent
-   * target. `null` until the next tick.
+   * Deadline for the transfer (on a follower) or for the target to respond (on
+   * a leader). `null` until the next tick.
    */
   giveUpAt: number | null = null;
 
@@ -156,7 +156,7 @@ export class Transfers {
         if (core.role === "leader") this.#retryBegin(transfer, now);
         continue;
       }
-      // The target has won in this turn, and `leaderChanged` is still to come.
+      // The target has just won, and `leaderChanged` will settle the call.
       if (transfer.to === core.leader) continue;
       // The leader gives up after one election timeout. It does not notify the
       // follower that sent the request, so a follower waits twice as long.
@@ -186,7 +186,8 @@ export class Transfers {
     if (transfer.isSettled || core.leader === null) return;
     const target = transfer.target ?? this.successor();
     if (target === undefined) {
-      // A quiesced follower would name a failed leader forever.
+      // Wake up, or a quiesced follower would keep redirecting to a dead
+      // leader.
       if (core.role !== "leader") core.wake();
       const error = core.role === "leader"
         ? refused("unreachable", "no other voter is reachable", null)
@@ -202,8 +203,8 @@ export class Transfers {
       const why = `member ${target} is not a voter that can lead`;
       this.#refuse(transfer, "notMember", why);
     } else if (core.role === "leader" && !this.#context.isAlive(target)) {
-      // A transfer blocks writes, so leave it to `tick` to start one when the
-      // target responds. That takes heartbeats, so wake a quiesced leader.
+      // A transfer blocks writes, so `tick` starts it only once the target
+      // responds. Wake the leader so that it sends the target heartbeats.
       core.wake();
     } else {
       transfer.to = target;

@@ -49,8 +49,9 @@ export async function whileLeading(
     try {
       await work(lost, term);
     } catch (error) {
-      // A stopping member's calls can fail before `lost` aborts, but `stopped`
-      // may also come from another group.
+      // Ignore errors caused by this member's shutdown, which can precede the
+      // abort of `lost`. The code `stopped` alone is not enough to tell, since
+      // it may come from another group.
       if (lost.aborted || end.signal.aborted) return;
       if (isRaftError(error, "stopped") && await group.isStopping()) return;
       errors = [error];

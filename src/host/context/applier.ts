@@ -18,7 +18,7 @@ const SLICE_BUDGET_MS = 2;
  * Bounds memory: a slice's results, each possibly megabytes, are held at once.
  */
 const MAX_SLICE_COUNT = 256;
-/** Starts small after a pause, when earlier timings predict little. */
+/** Slice size after an idle period, when earlier timings are unreliable. */
 const FIRST_SLICE_COUNT = 64;
 /**
  * Effects are also limited by size, because one entry can hold thousands of

@@ -82,7 +82,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     this.upgrades = new Upgrades({
       core,
       peers,
-      // Without `fork`, a newer leader writes nothing that others cannot read.
+      // Without `fork`, older members can read whatever a newer leader writes.
       runner: runner.canFork ? runner : { versions: null },
       electionTicks,
       isAlive: (id) => this.isAlive(id),

@@ -121,7 +121,7 @@ export class Executor {
     const isComplete = chunk.entries.length === requests.length;
     this.#paused = isComplete ? undefined : chunk;
     if (isComplete) this.#append(chunk, append);
-    // The leader's own requests have waited, so they come before the next chunk.
+    // Let the leader's own waiting requests run before the next chunk.
     if (wasPaused) this.#isSliceOver = true;
     return isComplete;
   }

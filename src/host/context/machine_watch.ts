@@ -9,13 +9,13 @@ import type { GroupSettings } from "../options.ts";
 import type { Applier } from "./applier.ts";
 
 /**
- * Minimum stall limit of `apply`, in multiples of `stallTicks`. It gets longer
- * than a disk flush, because it runs user code for many commands.
+ * Minimum stall limit of `apply`, in multiples of `stallTicks`. It exceeds the
+ * disk's limit, because `apply` runs user code for many commands.
  */
 const MIN_STALL_FACTOR = 5;
 /** Maximum stall limit, however slow earlier calls were. */
 export const MAX_STALL_FACTOR = 60;
-/** A call may take this many times as long as earlier calls suggest. */
+/** A call is stalled after this multiple of its expected duration. */
 const MARGIN = 3;
 /** Decay of the recorded durations, per tick with progress. */
 const DECAY = 0.9;

@@ -213,8 +213,8 @@ export class Peers {
       case "requestVote":
         return [...new Set([known, ...this.#unconfirmedAddresses(to)])];
       case "requestVoteResponse": {
-        // Another process with the same id may have sent a message since then
-        // (H58). Only the process that asked may get the vote.
+        // Send the vote to the process that requested it, even if another
+        // process with the same id has been in contact since (H58).
         const asked = this.#peers.get(to)?.voteRequest ?? null;
         if (message.reject || asked === null) return [known];
         return asked.term === message.term ? [asked.address] : [];
@@ -241,8 +241,8 @@ export class Peers {
   }
 
   /**
-   * Falls back to the configured address if the lost one was merely observed in
-   * messages, since the peer may have moved there by now.
+   * Reverts to the configured address when an address learned from messages
+   * becomes unreachable, since the peer may have moved.
    */
   unreachable(id: MemberId): void {
     const peer = this.#peers.get(id);

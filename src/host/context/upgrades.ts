@@ -71,14 +71,14 @@ export class Upgrades {
     const isUnheard = (id: MemberId) => id !== core.id && !heardAt.has(id);
     if (ticks < electionTicks && this.#eligible.some(isUnheard)) return true;
     const successors = this.#successors(versions);
-    // If nobody can take over, a refusal tells callers more than a timeout.
+    // If no voter can take over, refuse requests rather than let them time out.
     if (own < stored) return successors.length > 0;
     const hasTimeLeft = this.#spentTicks < HANDOVER_TIMEOUTS * electionTicks;
     if (successors.length > 0 && hasTimeLeft) return true;
-    // The others may have the same problem, so the handovers must end.
+    // Limit the handovers, since every voter may have the same problem.
     if (problem !== undefined) return false;
-    // A partitioned leader hears from no older voter either, yet its effect
-    // could commit once the partition heals.
+    // Require contact with a quorum: a partition may hide the older voters, and
+    // the version bump could still commit after it heals.
     const { voters, votersOutgoing } = core.conf;
     const agrees = (id: MemberId) =>
       this.#responds(id) && !successors.includes(id);
@@ -127,7 +127,7 @@ export class Upgrades {
       const isWaiting = leadership.target === null &&
         this.#successors(versions).length > 0;
       if (isWaiting) this.#spentTicks++;
-      // Only heartbeats show who is still alive.
+      // Resume heartbeats to find out which members are alive.
       core.wake();
     }
     if (!core.quiesced) leadership.ticks++;

@@ -32,7 +32,7 @@ export interface DiscoveryOptions
   readonly memberOf: (group: GroupId) => RespondingMember | undefined;
 }
 
-/** The searches of one host, and its responses to those of other hosts. */
+/** Discovers groups for this host, and answers other hosts' probes. */
 export class Discovery {
   readonly #options: DiscoveryOptions;
   readonly #searches = new Map<GroupId, Search>();
@@ -127,7 +127,9 @@ export class Discovery {
     );
   }
 
-  /** Runs `work` with a search that ends with `until` or with the host. */
+  /**
+   * Runs `work` with a search that is aborted by `until` or by host shutdown.
+   */
   async #withSearch<T>(
     { core, group, join, seeds = [] }: StartSettings,
     until: AbortSignal | undefined,

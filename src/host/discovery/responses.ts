@@ -57,7 +57,7 @@ export async function handleJoin(
     if ("reason" in place) return place;
     const { change, id } = place;
     if (change !== undefined) {
-      // The registration keeps the id from being given to a second storage.
+      // Register the storage id, so that no other storage gets this member id.
       await member.memberships.request(change, { expect: version }, wait, [
         { type: "register", id, storageId },
       ]);
@@ -108,7 +108,8 @@ function planJoin(
         `\`members\` lists this host as a witness, but member ${old.id} at "${address}" keeps data. Correct the list, or remove that member`,
     };
   }
-  // This is a retry. A voter cannot prove that it has forgotten no vote.
+  // A retry keeps its id, unless it comes from a voter, which may have
+  // forgotten its votes.
   if (owner === storageId && !conf.voters.includes(old.id)) {
     return { id: old.id };
   }

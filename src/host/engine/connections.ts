@@ -123,8 +123,8 @@ export class Connections {
     let frame = envelopes;
     if (this.#lost.has(address)) {
       this.#lost.set(address, clock.now());
-      // The transport may silently drop what waits for a lost host. The outcome
-      // of a proposal would then be unknown, so report it as dropped right away.
+      // The transport may silently discard frames queued for an unreachable
+      // host. Drop proposals now, so that their outcome is known.
       frame = envelopes.filter(({ isOrdered }) => !isOrdered);
     }
     try {

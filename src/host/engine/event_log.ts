@@ -83,7 +83,7 @@ export class HostEventLog {
       case "stopped":
         return logStop(this.#log.ofMember(event.group, event.id), event.reason);
       case "dropped":
-        // Only subscribers miss events.
+        // Events are dropped only for subscribers, never for the log.
         return;
       default: {
         const unreachable: never = event;
@@ -128,7 +128,7 @@ export class HostEventLog {
     };
     outage.reason = reason;
     this.#outages.set(address, outage);
-    // A wrong secret or deployment does not go away by itself.
+    // Rejections, such as for a wrong secret, are not transient.
     if (state.type === "rejected") this.#warn("peer", reason);
     else this.#info("peer", reason);
   }
@@ -181,7 +181,7 @@ export function memberEventLog(log: Log): (event: GroupEvent) => void {
 /** Logs why a member has stopped, unless the program has stopped it. */
 export function logStop(log: Log, { cause, code, message }: StopReason): void {
   if (code === "stopped") return;
-  // In these cases, the stack helps to find a fault in a program.
+  // These errors suggest a bug, so include the stack.
   const isFault = code === "machineFailed" || code === "invariantBroken";
   log.write("error", "stopped", `${log.subject} failed: ${code}: ${message}`, {
     fields: { code },

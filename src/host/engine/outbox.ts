@@ -8,8 +8,8 @@ import { envelopeBytes } from "../../contracts/envelopes.ts";
 import type { Envelope, Transport } from "../../contracts/transport.ts";
 
 /**
- * A congested transport drops whole frames, so keep one group's data from
- * taking every other group's heartbeats with it (H110).
+ * A congested transport drops whole frames. The limit keeps other groups'
+ * heartbeats from being dropped along with one group's bulk data (H110).
  */
 const MAX_FRAME_BYTES = 4 << 20;
 
@@ -52,7 +52,8 @@ export class Outbox {
       this.#open.set(address, frame);
       this.#frames.push(frame);
     }
-    // Raft tolerates the loss and reordering of all other messages.
+    // Only proposals need ordering. Raft tolerates the loss and reordering of
+    // other messages.
     const isOrdered = envelope.message.type === "propose";
     frame.envelopes.push(isOrdered ? { ...envelope, isOrdered } : envelope);
     frame.bytes += bytes;

@@ -64,8 +64,8 @@ export class OwnershipGate {
       phase: host.clock.random(),
       onTick: () => this.#check(),
     });
-    // A host that closes idle links must leave no timer. If it has been replaced,
-    // it stops at its next message or read.
+    // Skip the periodic check on a host that may hibernate. It detects a
+    // takeover at its next message or read.
     if (idleMs === undefined) this.#ticker.start();
     return {
       receive: (address, envelopes, storageId) => {
@@ -73,7 +73,8 @@ export class OwnershipGate {
         this.#waitingBytes += envelopesBytes(envelopes);
         this.pass(() => host.receive(address, envelopes, storageId));
       },
-      // A snapshot has no effect before it is written.
+      // Snapshots need no ownership check, since they take effect only through
+      // a write.
       snapshot: (...transfer) => host.snapshot(...transfer),
       peerState: (...state) => host.peerState(...state),
       refused: (...problem) => host.refused(...problem),

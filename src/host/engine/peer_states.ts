@@ -39,7 +39,7 @@ export class PeerStates {
     if (state.type === "rejected") {
       const reportedAt = this.#reportedAt.get(address) ?? -Infinity;
       const isPaused = now - reportedAt < REPORT_PAUSE_MS;
-      // The other side chooses the reason, and could change it at each attempt.
+      // Rate-limit rejections, since the peer could vary the reason each time.
       if (before?.type === "rejected" && isPaused) return "unchanged";
       this.#reportedAt.set(address, now);
     }

@@ -514,7 +514,7 @@ export class HostEngine implements TransportHandler {
   #tick(now: number): void {
     if (this.#tickDue && this.#unticked.length === 0) this.#beginTick(now);
     if (this.#unticked.length === 0) return;
-    // For the members of a later slice, the tick happens only now (H95).
+    // Schedule from now, because the last slice was ticked late (H95).
     this.#nextTickAt = Math.max(this.#nextTickAt, now + this.tickMs);
     this.clocksAgree();
     const isOverdue = now - this.#tickBeganAt >= MAX_TICK_SPAN * this.tickMs;
@@ -532,9 +532,8 @@ export class HostEngine implements TransportHandler {
 
   #beginTick(now: number): void {
     this.#tickDue = false;
-    // After a pause of the process, two ticks can follow each other immediately.
-    // Skip a third one. Otherwise, a follower would break its promise to ignore
-    // candidates (H95).
+    // Allow at most two back-to-back ticks after a process pause. More could
+    // let a follower vote before the leader's lease has expired (H95).
     if (now < this.#nextTickAt - this.tickMs) return;
     this.#nextTickAt = Math.max(this.#nextTickAt, now) + this.tickMs;
     this.#tickBeganAt = now;
@@ -661,7 +660,7 @@ export class HostEngine implements TransportHandler {
       });
     this.storageFailure = failure;
     for (const member of [...this.#members.values()]) member.fail(failure);
-    // Otherwise, the other hosts would wait for the members of quiesced groups.
+    // Disconnect, or peers in quiesced groups would not notice the failure.
     void this.#options.transport.close().catch(() => {});
   }
 }

@@ -21,7 +21,7 @@ export class EntryRing {
   /** Where each entry ends in the stream of all bytes that were ever added. */
   readonly #ends: number[] = [];
   #head = 0;
-  /** Where the oldest entry starts in that stream. */
+  /** Offset of the oldest entry, on the same scale as `#ends`. */
   #start = 0;
   #end = 0;
 

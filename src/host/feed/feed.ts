@@ -49,9 +49,9 @@ export class Feed implements FeedObserver {
   readonly #readers = new Set<Reader>();
   /** The last entry that the log had when this member started. */
   readonly #lastStored: EntryId;
-  /** Index of the last entry of that log which the member has applied. */
+  /** Index of the last entry replayed from the stored log. */
   #replayedIndex: LogIndex = 0;
-  /** Index of the newest entry with events that the history lacks. */
+  /** Index of the newest event that is missing from the history. */
   #droppedIndex: LogIndex;
   /** The entries that were added since readers could last run. */
   #burst: Amount | undefined;
@@ -103,7 +103,8 @@ export class Feed implements FeedObserver {
           yield page;
           continue;
         }
-        // An idle group has no next entry that would free the excess.
+        // Trim the history now, since an idle group applies no entry that would
+        // trigger it.
         if (this.#isOverLimits(0, 0)) this.#trim();
         await new Promise<void>((resolve) => reader.wake = resolve);
       }
@@ -202,7 +203,7 @@ export class Feed implements FeedObserver {
     );
   }
 
-  /** Returns the index up to which a reader needs no events. */
+  /** Returns the index after which a reader needs events. */
   #position({ from, index }: Reader): LogIndex {
     return from.skipsReplay ? Math.max(index, this.#replayedIndex) : index;
   }

@@ -21,7 +21,7 @@ import type { FeedItem, WatchOptions } from "../options.ts";
 export interface FeedPosition {
   /** All events up to this log index are before the position. */
   readonly index: LogIndex;
-  /** The first `eventCount` events of entry `index + 1` precede it too. */
+  /** Number of events of entry `index + 1` that precede the position. */
   readonly eventCount: number;
   /** True if entries replayed at startup are skipped. */
   readonly skipsReplay: boolean;
@@ -64,7 +64,7 @@ export function watchFeed<E>(
   const opened = source.open(
     after === undefined ? undefined : parsePosition(after),
   );
-  // The iteration reports a failure, but it may never begin.
+  // Avoid an unhandled rejection if the caller never iterates.
   opened.catch(noop);
   async function* items(signal: AbortSignal): AsyncIterable<FeedItem<E>> {
     let from: FeedPosition | undefined;

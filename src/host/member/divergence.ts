@@ -59,7 +59,8 @@ export function describeDivergence(
   if (others.includes(id)) {
     return `The state of member ${id} differs from its state before a restart, ${cause} Check whether the new release changes the initial state or the effect of a command. ${recheck}`;
   }
-  // A single independent vote is worth no more than this member's.
+  // With only one independent vote against it, this member may be the correct
+  // one.
   const advice = result.type === "decided" && result.votes > 1
     ? "To repair a member, replace it by one with an empty disk"
     : `No majority decides which state is right (${

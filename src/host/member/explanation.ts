@@ -83,7 +83,7 @@ export function explain(
   const isElecting = leader === null && silenceMs(silent) < SILENT_MS;
   const missingEntries = describeMissingEntries(status, observations);
   if (leader === null && isMachineStalled) {
-    // This member asks nobody for a vote, so their silence means nothing.
+    // This member is not campaigning, so silence from its peers is expected.
     reasons.push(
       `no leader is known, and member ${self} does not campaign while its state machine hangs: check the other members too`,
     );
@@ -378,7 +378,7 @@ function describeConnections(
       ];
     }
     if (follows) return [];
-    // Without a leader, only voters get messages that they must respond to.
+    // Without a leader, only voters are contacted, so learners may be silent.
     const mustRespond = leader === self ||
       conf.voters.includes(id) && !isMachineStalled;
     const isSilent = !isAlive(id) && (lastContactMs ?? Infinity) >= SILENT_MS;

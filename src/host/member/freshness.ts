@@ -40,7 +40,7 @@ export class Freshness {
    * latest leader returns a stamp.
    */
   #earlierCommit: LogIndex = 0;
-  /** Future values of T, each valid once its log index is applied. */
+  /** Pending values of `#currentAt`, each valid once its index is applied. */
   #proofs = new Milestones();
   /**
    * The sender and the term of the last heartbeat with a stamp. `null` if this
@@ -49,7 +49,9 @@ export class Freshness {
   #leader: Pick<Message, "from" | "term"> | null = null;
   /** Time of the start or of the last clock jump. Earlier times are ignored. */
   #lowWaterMark: number;
-  /** The time T (see {@linkcode Freshness}), or `null` if it is unknown. */
+  /**
+   * All writes acknowledged before this time are applied. `null` if unknown.
+   */
   #currentAt: number | null = null;
 
   constructor({ now, firstStamp }: FreshnessOptions) {

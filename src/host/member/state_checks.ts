@@ -50,7 +50,7 @@ export class StateChecks {
   readonly #divergence: DivergenceRecord;
   /** Index of the last entry that the log had when this member started. */
   readonly #replayedIndex: LogIndex;
-  /** Checks up to this index are ignored because of `recovery.recheck`. */
+  /** State comparisons up to this index are ignored (`recovery.recheck`). */
   readonly #disregarded: LogIndex;
   #timer: number | undefined;
   /** The last confirmed check and all later ones, oldest first. */
@@ -165,7 +165,8 @@ export class StateChecks {
     this.#isComparable = Number.isInteger(checksum);
     if (index <= this.#disregarded) return;
     const isOld = this.#isOld(entry);
-    // Nobody reports for an old check. It counts only if the log has reports.
+    // Replayed checks get no new reports, so they count only if the log already
+    // has some.
     if (!isOld) this.#checkedAt = index;
     if (!this.#isComparable) return;
     const own = Number(checksum) >>> 0;
@@ -205,7 +206,7 @@ export class StateChecks {
     // A tie says nothing about a member that took no part, such as one that was
     // added later and now replays the log.
     if (result.type === "tied" && !voters.includes(id)) return;
-    // The old reports may be from the machine before its correction.
+    // Old checksums may predate the fix to the machine.
     if (this.#status === "rechecking" && !check.isReported) return;
     const from = this.#agreedAt + 1;
     this.#markDiverged({ from, id, index, own, reports, result });
@@ -234,11 +235,12 @@ export class StateChecks {
     }, delayMs);
   }
 
-  /** Adds this member to those that have computed the current state. */
+  /** Adds this member to the state's `computedBy` list. */
   #adopt(): void {
     const { core, runner } = this.#context;
     runner.computedBy = [...this.#copiedFrom, core.id];
-    // Until a check confirms the copy, the group is one independent vote short.
+    // A state copied from a snapshot has no vote of its own until a comparison
+    // confirms it.
     this.#wantsCheck = runner.computedBy.length > 1;
   }
 
@@ -261,7 +263,7 @@ export class StateChecks {
       if (!this.#needsDecision && !(leads && this.#hasUnchecked)) return;
       this.#wantsCheck = false;
       this.#calls.proposeControlEntry({ type: "check" });
-      // The proposal may be lost.
+      // Schedule a retry in case the proposal is lost.
       this.#schedule();
     });
   }
@@ -275,7 +277,7 @@ export class StateChecks {
     return this.#wantsCheck || this.#awaitsConfirmation || this.#isDisputed;
   }
 
-  /** True if this member asks for checks from its start until one confirms it. */
+  /** True if the state found at startup has yet to be confirmed. */
   get #awaitsConfirmation(): boolean {
     if (this.#status !== "trusted") return this.#status === "rechecking";
     const { conf, id } = this.#context.core;
@@ -305,7 +307,7 @@ export class StateChecks {
     runner.computedBy = [core.id];
     if (this.#status !== "rechecking") return;
     this.#status = "trusted";
-    // Later starts replay the checks before this one, and must disregard them.
+    // Make later restarts ignore the earlier checks when they replay the log.
     this.#store(index - 1, null, noop);
   }
 
@@ -321,8 +323,8 @@ export class StateChecks {
     const fail = () =>
       this.#context.fail(new RaftError("diverged", message, { index }));
     this.#store(index, message, () => {
-      // After a tie, the group loses its quorum. Before that, all voters must
-      // learn that the last report is committed, or they would keep serving.
+      // A tie stops every voter. Wait until they all know that the last report
+      // is committed, or some would keep serving.
       if (result.type === "tied") this.#setTimer(electionMs, fail);
       else fail();
     });

@@ -14,7 +14,7 @@ export type Report = Pick<ChecksumEntry, "checksum" | "copiedFrom" | "member">;
 
 /** The result of a comparison. */
 export type Tally =
-  /** The missing reports may still decide. */
+  /** Undecided until more voters report. */
   | { readonly type: "open" }
   /** All voters have reported, but no checksum has a majority. */
   | { readonly type: "tied" }

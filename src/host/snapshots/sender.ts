@@ -31,8 +31,8 @@ const MAX_AGE = 4;
 const FIRST_DELAY = 1;
 const MAX_DELAY = 16;
 /**
- * Election timeouts for which a blocked leader stays out of elections. It
- * usually has the longest log, so it would often win again.
+ * Election timeouts for which a leader does not campaign after failing to send
+ * a snapshot. With the longest log, it would often be re-elected.
  */
 const BLOCKED_TIMEOUTS = 4;
 

@@ -315,7 +315,7 @@ export class SnapshotTaker {
     const isSettled = runner.appliedIndex === index && !applier.isBusy &&
       !runner.isReplaying;
     if (!isSettled || term === undefined) return null;
-    // Keep the log, from which a corrected machine can compute the state again.
+    // Keep the log, so that a fixed machine can rebuild a diverged state.
     if (runner.checks?.isSuspect === true) return null;
     const { conf } = core;
     const isWitness = runner.lacksCommands ||
@@ -346,7 +346,7 @@ export class SnapshotTaker {
     const { clock, engine: { bulk } } = this.#context;
     const now = clock.now();
     if (now - run.progressAt >= MAX_IDLE_MS) {
-      // Other groups no longer wait for this snapshot.
+      // Release the slot, so that a stalled snapshot does not block others.
       bulk.slots.end(this.#wake);
       // Repeat the report after another `MAX_IDLE_MS`.
       run.progressAt = now;

@@ -76,7 +76,7 @@ describe("the reported age of stale reads", () => {
     assertEquals(freshness.staleMs(2_100), 100);
   });
 
-  it("stays low while new entries arrive before the previous ones are applied", () => {
+  it("stays low when new entries keep arriving before earlier ones are applied", () => {
     const freshness = started();
     for (let now = 1_100; now <= 3_000; now += 100) {
       const stamp = freshness.stamp(now - 100);
@@ -105,7 +105,7 @@ describe("the reported age of stale reads", () => {
     assertEquals(freshness.staleMs(1_310), 110);
   });
 
-  it("decreases again under the next leader after a leader has sent a wrong commit index", () => {
+  it("recovers from a wrong commit index once a new leader is elected", () => {
     const freshness = started();
     const wrong = { leaderCommit: Number.MAX_SAFE_INTEGER };
     const [first, second] = [freshness.stamp(1_100), freshness.stamp(1_200)];
@@ -127,7 +127,7 @@ describe("the reported age of stale reads", () => {
     assertEquals(freshness.staleMs(1_210), 10);
   });
 
-  it("is unknown unless a heartbeat contains a stamp from the member's current run (H96)", () => {
+  it("is unknown until a heartbeat echoes a timestamp sent since the restart (H96)", () => {
     const freshness = started();
     for (const stamp of [undefined, 0, FIRST_STAMP - 1, FIRST_STAMP + 600]) {
       freshness.heard(
@@ -139,7 +139,7 @@ describe("the reported age of stale reads", () => {
     }
   });
 
-  it("is unknown after a clock jump, until the leader returns a stamp that was created after the jump (H117)", () => {
+  it("is unknown after a clock jump, until the leader echoes a new timestamp (H117)", () => {
     const freshness = started();
     const [before, after] = [freshness.stamp(1_200), freshness.stamp(1_310)];
     freshness.heard(

@@ -162,7 +162,7 @@ describe("RaftGroup.transferLeadership()", () => {
       assertEquals((await world.value(leader.propose("a"))).result, 1);
     }));
 
-  it("resolves on the target if it wins the election in a turn with a tick", async () => {
+  it("resolves on the target even if its election win coincides with a tick", async () => {
     for (let ticksAt = 0; ticksAt < 10; ticksAt++) {
       await withGroup(3, async ({ world, follower }) => {
         const { clock, network } = world;

@@ -64,7 +64,7 @@ describe("MemberSession.propose()", () => {
     assertEquals(timeouts, [1_000, 600, 200]);
   });
 
-  it("sends its first command without a read, and anchors each one at the commit index", async () => {
+  it("needs no initial read, and uses the commit index as afterIndex", async () => {
     let commitIndex = 4;
     const sent: unknown[] = [];
     const context = contextWith({

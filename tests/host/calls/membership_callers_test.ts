@@ -47,7 +47,7 @@ function isLearner(member: TestGroup, id: number): boolean {
   return member.status().conf.learners.includes(id);
 }
 
-describe("membership changes that two members request", () => {
+describe("concurrent membership changes from two members", () => {
   it("end in a conflict if one adds a member with a wrong address and the other one corrects the address", () =>
     withWorld(4, async (world) => {
       const { caller, leader } = await bootstrap(world, 3);

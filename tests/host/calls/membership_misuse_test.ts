@@ -44,7 +44,7 @@ async function learner(
   return joined;
 }
 
-describe("a change without a new learner", () => {
+describe("a change that adds no learner", () => {
   it("is refused immediately by a follower if `forward` is false, and the error names the leader", () =>
     withWorld(4, async (world) => {
       const { leader, follower } = await world.ledGroup({
@@ -89,7 +89,7 @@ describe("adding an existing voter", () => {
       assertEquals(leader.status().role, "leader");
     }));
 
-  it("as a learner is refused, because this would demote it", () =>
+  it("is refused with the role learner, which would demote the voter", () =>
     withWorld(3, async (world) => {
       const { leader, members } = await world.ledGroup({
         members: INITIAL_MEMBERS,

@@ -351,7 +351,7 @@ describe("changeMembership() on a follower", () => {
       assertEquals(conf.learners, other.slice(0, 1));
     }));
 
-  it("succeeds again if a removal is retried, but never adds the removed id", () =>
+  it("treats a repeated removal as a success, but never re-adds the removed id", () =>
     withWorld(3, async (world) => {
       const { follower, leader } = await world.ledGroup();
       const { id } = follower;

@@ -18,7 +18,7 @@ describe("a read with minIndex", () => {
     }));
 
   for (const consistency of ["linearizable", "lease", "stale"] as const) {
-    it(`is answered at its own index with the consistency ${consistency}`, () =>
+    it(`is answered once that index is applied, with consistency ${consistency}`, () =>
       withWorld(3, async (world) => {
         const { leader } = await world.ledGroup({
           tuning: { leaseReads: true },
@@ -40,7 +40,7 @@ describe("a read with minIndex", () => {
       }));
   }
 
-  it("ends at its deadline or its abort, also in an idle group", () =>
+  it("rejects on timeout or abort, even in an idle group", () =>
     withWorld(3, async (world) => {
       const { follower } = await world.ledGroup({
         tuning: { quiesceTicks: 20 },

@@ -178,7 +178,7 @@ describe("propose() errors with the outcome unknown (H104)", () => {
       assertEquals(await world.value(leader.read(null)), []);
     }));
 
-  it("leadershipLost: the leader's process ends before it responds, and the call ends at the same time", () =>
+  it("leadershipLost: reported as soon as the leader exits without responding", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       isolate(world, leader);
       const proposal = watch(follower.propose("a"));

@@ -319,7 +319,7 @@ describe("a forwarded request", () => {
     });
   }
 
-  it("gets the results after a snapshot if the response names later entries", async () => {
+  it("still gets its results if it was appended after an installed snapshot", async () => {
     const { proposals, core, states } = forward();
     proposals.installed({ term: 1, index: 2 });
     answer(core, proposals, { type: "appended", term: 1, index: 2 });
@@ -598,7 +598,7 @@ describe("a retryable proposal", () => {
     });
   });
 
-  it("has an unknown outcome if only its last copy is known not to be appended (H104)", async () => {
+  it("has an unknown outcome if an earlier attempt may have been appended (H104)", async () => {
     const refused = forward();
     const expired = forward();
     for (const { core, proposals } of [refused, expired]) {

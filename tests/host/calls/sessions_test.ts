@@ -38,7 +38,7 @@ describe("Session.propose()", () => {
       assertEquals(await world.value(leader.read(null)), ["a"]);
     }));
 
-  it("finds out the outcome of a command whose leader has failed (H102)", () =>
+  it("resolves a command's outcome after the leader fails (H102)", () =>
     withGroup(3, async ({ world, leader, follower }) => {
       lose(world, leader, "proposeResponse");
       const proposal = watch(follower.session("client").propose("a"));
@@ -321,7 +321,7 @@ describe("a reopened session", () => {
       assertEquals(await world.value(member.read(null)), ["a"]);
     }));
 
-  it("continues after the group has forgotten it, but applies no retry", () =>
+  it("accepts new commands but refuses retries after its eviction", () =>
     withWorld(1, async (world) => {
       const sessions = { maxClients: 1, maxRetiredClients: 0 };
       const member = await world.member(1, new Journal(), { sessions });
@@ -355,7 +355,7 @@ describe("an anonymous session", () => {
 });
 
 describe("an anonymous session on a lagging member", () => {
-  it("is not mistaken for the session of a forgotten client", () =>
+  it("is not mistaken for an evicted client", () =>
     withWorld(3, async (world) => {
       const sessions = { maxClients: 1, maxRetiredClients: 0 };
       const options = { sessions };

@@ -42,7 +42,7 @@ describe("a clock that rounds delays down to whole milliseconds", () => {
       assert(timerCount() <= 200, `${timerCount()} timers`);
     }));
 
-  it("reaches a `nextAt` that has a fraction", () =>
+  it("still fires at a fractional `nextAt`", () =>
     withWorld(1, async (world) => {
       const timerCount = roundDelaysDown(world);
       const machine = new Alarm();

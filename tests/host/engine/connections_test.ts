@@ -19,7 +19,7 @@ describe("Connections", () => {
     return { clock, connections };
   }
 
-  it("drops proposals for a late or lost peer, but reports only the loss", () => {
+  it("drops proposals to slow and unreachable peers, but reports only unreachable ones", () => {
     const sent: string[] = [];
     const { connections } = newConnections((_, envelopes) => {
       sent.push(...envelopes.map(({ message }) => message.type));

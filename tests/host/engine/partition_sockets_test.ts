@@ -76,8 +76,8 @@ async function start(
   return { ...member, address, filter };
 }
 
-describe("A member whose packets to the leader vanish", () => {
-  it("is unready until they arrive again, and the leader stays", async () => {
+describe("A member whose packets to the leader are dropped", () => {
+  it("is unready until the link recovers, and does not disrupt the leader", async () => {
     const addresses = [];
     for (let id = 1; id <= 3; id++) addresses.push(await freeAddress());
     const members: Member[] = [];

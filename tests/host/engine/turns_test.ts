@@ -153,7 +153,7 @@ describe("HostEngine with many groups", () => {
     });
   }
 
-  it("finishes a tick at once if slow work runs between its slices", () => {
+  it("ticks all remaining groups at once if slow work delays the tick", () => {
     const clock = new ManualClock();
     clock.random = () => 0;
     const engine = newEngine(clock);
@@ -166,7 +166,7 @@ describe("HostEngine with many groups", () => {
     engine.close();
   });
 
-  it("does not tick a member that has stopped before its slice", () => {
+  it("skips a member that stops partway through a tick", () => {
     const clock = new ManualClock();
     clock.random = () => 0;
     const engine = newEngine(clock);
@@ -225,7 +225,7 @@ describe("HostEngine with many groups", () => {
     engine.close();
   });
 
-  it("writes a small batch of one group together with a part of another group's large batch", () =>
+  it("lets a small batch share a write with part of another group's large batch", () =>
     withWorld(1, async (world) => {
       const members = [memberAt(1)];
       const open = async (group: number) =>

@@ -205,7 +205,7 @@ describe("watch() after a restart", () => {
       assertEquals(reader.events, ["new"]);
     }));
 
-  it("includes replayed events that a machine with its own disk skips", () =>
+  it("includes replayed events that a disk-backed machine skips", () =>
     withWorld(1, async (world) => {
       class OnDisk extends Journal {
         appliedIndex = 0;

@@ -80,7 +80,7 @@ describe("an applied membership change", () => {
       collected.stop();
     }));
 
-  it("is not needed to follow a leader that the member's configuration lacks (thesis §4.1)", () =>
+  it("is not required before following a newly added leader (thesis §4.1)", () =>
     withWorld(3, async (world) => {
       const member = await world.member(1);
       const type = "heartbeat";

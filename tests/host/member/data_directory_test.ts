@@ -47,7 +47,7 @@ describe("the data directory of a member", () => {
       assertEquals(conf.votersOutgoing, []);
     }));
 
-  it("cannot be replaced by an empty one, because the member then stops (H80)", () =>
+  it("stops the member if replaced by an empty one (H80)", () =>
     withWorld(3, async (world) => {
       const { leader, follower } = await registered(world);
       await write(world, leader, lines("a", 10));
@@ -65,7 +65,7 @@ describe("the data directory of a member", () => {
       assert(ignored.some(({ reason }) => reason === "replacedDisk"));
     }));
 
-  it("is reported as lost by the leader, also after the member has stopped, until the old one returns (H80)", () =>
+  it("is reported as lost by the leader until it is restored, even if the member has stopped (H80)", () =>
     withWorld(3, async (world) => {
       const { leader, follower } = await registered(world);
       const id = follower.id;

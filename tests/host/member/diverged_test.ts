@@ -87,8 +87,8 @@ function assertTied(members: readonly TestGroup[]): void {
   }
 }
 
-describe("two members that disagree while the third one is away", () => {
-  it("report this at once", () =>
+describe("two members with different checksums while the third is down", () => {
+  it("report the mismatch immediately", () =>
     withWorld(3, async (world) => {
       const { first, second } = await disagree(world);
       for (const [member, other] of [[first, 2], [second, 1]] as const) {
@@ -101,7 +101,7 @@ describe("two members that disagree while the third one is away", () => {
       }
     }));
 
-  it("let the third one decide from its own log, without another write", () =>
+  it("let the third break the tie on its return, without another write", () =>
     withWorld(3, async (world) => {
       const { first, second } = await disagree(world);
       // The third member does not report for a check of an earlier term.
@@ -135,7 +135,7 @@ describe("two members that disagree while the third one is away", () => {
 });
 
 describe("a state that was copied through a snapshot", () => {
-  it("stays a copy in later snapshots, after a restart and on further members", () =>
+  it("remains marked as copied across snapshots, restarts and transfers", () =>
     withWorld(5, async (world) => {
       // No check takes place until the members restart with `OPTIONS`.
       const quiet = { ...OPTIONS, tuning: { stateCheckMs: 0 } };
@@ -164,7 +164,7 @@ describe("a state that was copied through a snapshot", () => {
       );
     }));
 
-  it("has its own vote after a comparison has confirmed it", () =>
+  it("counts as an independent vote once a comparison confirms it", () =>
     withWorld(3, async (world) => {
       const machine = new Flawed();
       const { first, second } = await start(world, [
@@ -350,7 +350,7 @@ describe("members that have stopped with different states", () => {
       }
     }));
 
-  it("serve with `recheck` and a corrected machine, and later without the option", () =>
+  it("recover with `recheck` and a fixed machine, and then restart without the option", () =>
     withWorld(3, async (world) => {
       const recheck = await diverge(world);
       for (const options of [{ recovery: { recheck } }, {}]) {

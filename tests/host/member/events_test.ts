@@ -77,7 +77,7 @@ describe("RaftHost.events()", () => {
       assertEquals(types, ["dropped", "damaged", "stopped"]);
     }));
 
-  it("yields one event for all messages of a host to groups that do not run", () =>
+  it("reports messages to unknown groups only once per sending host", () =>
     withWorld(2, async (world) => {
       const { address, events } = world.place(1);
       const message = { type: "timeoutNow", from: 2, to: 1, term: 1 } as const;
@@ -281,7 +281,7 @@ describe("EventStream", () => {
     assertEquals((await iterator.next()).value, follower(9));
   });
 
-  it("never drops the events that it must keep, and delivers all events in order", async () => {
+  it("never drops essential events, and delivers all events in order", async () => {
     const events = new EventStream<GroupEvent>(
       () => [],
       ({ type }) => type === "leading",

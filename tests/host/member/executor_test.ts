@@ -65,7 +65,7 @@ async function expectFailure(
   return error;
 }
 
-describe("a machine with the method fork", () => {
+describe("a machine that implements fork()", () => {
   it("executes each request once on the leader, and applies its effect on all members", () =>
     withTrio({}, async ({ follower, leader, machines, members, world }) => {
       await world.value(Promise.all([
@@ -228,7 +228,7 @@ describe("a machine with the method fork", () => {
       },
     ));
 
-  it("stops a member whose machine lacks the method, instead of applying an effect as a command", () =>
+  it("stops a member without fork() instead of applying an effect as a command", () =>
     withTrio({}, async ({ follower, leader, world }) => {
       await world.value(leader.propose("a"));
       const plain = await world.restart(follower.id, new Journal());
@@ -237,7 +237,7 @@ describe("a machine with the method fork", () => {
       assertStringIncludes(message, "came from defineMachine()");
     }));
 
-  it("refuses a log with commands of a machine without the method", () =>
+  it("refuses a log written by a machine without fork()", () =>
     withWorld(1, async (world) => {
       const { leader } = await world.ledGroup();
       await world.value(leader.propose("a"));

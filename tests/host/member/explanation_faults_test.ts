@@ -122,7 +122,7 @@ describe("explain()", () => {
       await world.value(adding);
     }));
 
-  it("names the connection that the host of a new member refuses", () =>
+  it("reports that a new member's host refuses connections", () =>
     withWorld(2, async (world) => {
       const options = { join: true, members: [] };
       const comer = await world.member(2, new Journal(), options);

@@ -77,7 +77,7 @@ describe("explain() without a leader", () => {
 });
 
 describe("explain() on a leader", () => {
-  it("names a member to which the leader cannot connect, although messages of this member arrive", () =>
+  it("names a member that can reach the leader but is itself unreachable", () =>
     withGroup(3, async ({ world, leader }) => {
       const other = 1 + leader.id % 3;
       const [from, to] = [addressOf(leader.id), addressOf(other)];

@@ -109,7 +109,7 @@ function reasonsOf(member: TestGroup): string {
 }
 
 describe("a leader whose apply() never returns (H20)", () => {
-  it("hands over, so that the timeouts of the machine fire", () =>
+  it("transfers leadership, so that the machine's timeouts still fire", () =>
     withMachines(3, async (scene) => {
       const next = await hangLeader(scene, "arm");
       await scene.world.until(

@@ -82,7 +82,7 @@ describe("DiskMachine.open() and close()", () => {
     assertEquals(second.calls, []);
   });
 
-  it("surround all other calls, and stop() waits for close()", () =>
+  it("are the first and last calls, and stop() waits for close()", () =>
     withWorld(1, async (world) => {
       const { leader } = await world.ledGroup();
       await write(world, leader, ["a"]);

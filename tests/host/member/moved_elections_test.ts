@@ -232,7 +232,7 @@ describe("a running quorum with moved members", () => {
       await write(world, await world.leader([one, two]), ["a"]);
     }));
 
-  it("commits without check-quorum through a moved follower that starts late and lacks the leader's address", () =>
+  it("commits without check-quorum when a moved follower starts late with an outdated leader address", () =>
     withDisks(async (world) => {
       const moved = [1, 2];
       const options = { tuning: { checkQuorum: false } };

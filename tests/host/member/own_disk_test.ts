@@ -43,7 +43,7 @@ async function snapshotAfterElection(
   return member;
 }
 
-describe("a snapshot that ends with an entry that is not a command", () => {
+describe("a snapshot whose last entry is not a command", () => {
   it("is not restored to a machine whose own disk has all commands", () =>
     withWorld(1, async (world) => {
       const machine = new OnDisk();

@@ -87,7 +87,7 @@ describe("A follower in a partial partition", () => {
     for (const failure of FAILURES) {
       for (const quiesced of [false, true]) {
         const state = quiesced ? "quiesced" : "awake";
-        it(`is unready and disturbs nobody while the link ${direction} the leader is down (${failure.reason}, ${state})`, () =>
+        it(`is unready but not disruptive while the link ${direction} the leader is down (${failure.reason}, ${state})`, () =>
           withWorld(
             3,
             (world) => checkPartition(world, { direction, failure, quiesced }),

@@ -202,7 +202,7 @@ describe("quiesced groups with a missing member (H107)", () => {
       }
     }));
 
-  it("find a new member on a connected host before the members of a lost host", () =>
+  it("probe new members on connected hosts before members on unreachable ones", () =>
     withWorld(4, async (world) => {
       const members = [1, 2, 3].map(memberAt);
       const groups: TestGroup[] = [];
@@ -310,7 +310,7 @@ describe("quiesced groups with a missing member (H107)", () => {
     }));
 });
 
-describe("a leader whose process is reported as ended", () => {
+describe("a leader that is reported dead", () => {
   it("is replaced immediately, long before the election timeout", () =>
     withGroup(3, async ({ world, members, leader }) => {
       const others = members.filter((member) => member !== leader);

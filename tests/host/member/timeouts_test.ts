@@ -312,7 +312,7 @@ describe("MachineHooks.dueCommands", () => {
 });
 
 describe("A stall that spans an election", () => {
-  it("counts anew from the new term, which has restarted the timeouts", () => {
+  it("is measured from the new term, which restarts the timeouts", () => {
     const core = { appliedIndex: 0, lastIndex: 1, leader: 2, term: 1 };
     const reported: number[] = [];
     const context = memberContext({

@@ -176,7 +176,7 @@ describe("a leader whose release is newer than the state", () => {
       }, { tuning: { quiesceTicks } }));
   }
 
-  it("leaves local and forwarded requests to the older voter", () =>
+  it("lets the older voter execute local and forwarded requests", () =>
     withFleet([1, 2, 2], async (fleet, world) => {
       fleet.drop(({ from, type }) => from === 2 && type === "timeoutNow");
       await fleet.handTo(2);
@@ -213,7 +213,7 @@ describe("a leader whose release is newer than the state", () => {
       assert(world.clock.now() - before < ELECTION_MS);
     }));
 
-  it("waits for a silent voter, although that voter was new in an earlier term", () =>
+  it("waits for a silent voter, even if it ran the new release in an earlier term", () =>
     withFleet([1, 2, 2], async (fleet, world) => {
       await fleet.handTo(2);
       await fleet.ledBy(1);
@@ -261,7 +261,7 @@ describe("a leader whose release is newer than the state", () => {
       assertEquals(fleet.stored, [1, 1, 1]);
     }));
 
-  it("completes a version raise that it has executed, even if an older voter returns", () =>
+  it("completes a version bump in progress, even if an older voter returns", () =>
     withFleet([1, 2, 2], async (fleet, world) => {
       await world.value(fleet.at(1).stop());
       const leader = await world.leader(fleet.running);
@@ -302,7 +302,7 @@ describe("a leader whose release is newer than the state", () => {
       await fleet.raisedTo(2);
     }));
 
-  it("leaves the first write of an empty state to an older voter", () =>
+  it("lets an older voter make the first write to an empty state", () =>
     withWorld(3, async (world) => {
       const fleet = new Fleet(world, {});
       for (const id of [1, 2, 3]) await fleet.run(id, id === 3 ? 1 : 2);
@@ -347,7 +347,7 @@ describe("a voter whose release is newer than that of its leader", () => {
       }));
   }
 
-  it("appears in the status and the explanation of a group that serves", () =>
+  it("is reported by status() and explain() while the group is serving", () =>
     withFleet([1, 2, 1], async (fleet, world) => {
       await world.advance(ELECTION_MS);
       const { members, versions } = fleet.at(1).status();

@@ -80,12 +80,12 @@ describe("SnapshotReceiver", () => {
     return events;
   }
 
-  it("keeps the partial data if only the leader was replaced, because the old leader may lead again (H66)", async () => {
+  it("keeps partial data after a leader change, in case the old leader is re-elected (H66)", async () => {
     const events = await givenUp((core) => core.term = 9);
     assertEquals(events, ["begin these bytes", "suspend", "abort"]);
   });
 
-  it("deletes a partial snapshot if the member already knows that all its entries are committed", async () => {
+  it("deletes a partial snapshot once the commit index covers it", async () => {
     const events = await givenUp((core) => core.commitIndex = 1000);
     assertEquals(events, ["begin these bytes", "abort"]);
   });

@@ -162,7 +162,7 @@ describe("a snapshot whose connection breaks repeatedly", () => {
     }));
 });
 
-describe("a snapshot that the leader cannot send, although the quorum needs its receiver", () => {
+describe("a snapshot that the leader cannot deliver to a voter needed for quorum", () => {
   it("comes from another voter, which becomes leader", () =>
     withWorld(5, async (world) => {
       const { leader: first, members } = await world.ledGroup(NOTHING_TRAILS);

@@ -14,7 +14,7 @@ const transports: Readonly<Record<string, () => Transport>> = {
   HTTP: () => new HttpTransport(),
 };
 
-describe("a member that was away", () => {
+describe("a member that was offline", () => {
   for (const [name, transport] of Object.entries(transports)) {
     it(`gets a snapshot over ${name} and continues from there`, async () => {
       const addresses: string[] = [];
