@@ -18,6 +18,7 @@ import {
 } from "../../contracts/state_machine.ts";
 import type { Entry, LogIndex, MemberId, Term } from "../../core/types.ts";
 import { SLICE_MS } from "../../host/context/executor.ts";
+import { CommandCodec } from "../../rsm/command_codec.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import { isOutdated } from "../../rsm/versions.ts";
 import type { SimRandom } from "../base/prng.ts";
@@ -76,6 +77,8 @@ export class WatchedMachine
   ) => DueCommands<unknown> | undefined;
   readonly handlers: Handlers;
   readonly #machine: AnyMachine;
+  /** Set if the log can contain the commands of another release. */
+  readonly #codec: CommandCodec<unknown> | undefined;
   readonly #group: GroupContext;
   readonly #member: MemberView;
   readonly #process: SimProcess;
@@ -112,6 +115,9 @@ export class WatchedMachine
     this.handlers = handlers;
     this.#machine = machine;
     this.commandVersion = machine.commandVersion;
+    if (group.world.workload.releaseCount === 2 && machine.fork === undefined) {
+      this.#codec = new CommandCodec(machine);
+    }
     this.copiesBytes = machine.copiesBytes;
     this.names = machine.names;
     this.#group = group;
@@ -203,6 +209,7 @@ export class WatchedMachine
   ): unknown[] | Promise<unknown[]> {
     this.#expectOpen("apply");
     for (const { command, index } of entries) {
+      this.#expectAccepted(command, index);
       this.#ran.add(index);
       const eventsOf = () => this.eventsOf?.(command) ?? [command];
       this.#group.feed.applies(index, eventsOf);
@@ -336,6 +343,17 @@ export class WatchedMachine
         return fork.execute(request, entry);
       },
     };
+  }
+
+  #expectAccepted(command: unknown, index: LogIndex): void {
+    const refusal = this.#codec?.findRefusal(command);
+    if (refusal === undefined) return;
+    this.#check(() =>
+      fail(
+        "stateMachineSafety",
+        `Member ${this.#member.id} would stop at entry ${index}: the schema of its release refuses the command (${refusal}). Simulated clients do not wait for \`commandVersion\`, so \`next\` must draw only commands that both releases accept`,
+      )
+    );
   }
 
   #expectOpen(method: string): void {
