@@ -72,9 +72,9 @@ export function createApp(
   addDashboard(app, parts, { member, findRemote });
   addDocument(app, parts);
   refuseOtherMethods(app);
-  // Mounted at "/admin", the route "/" does not match "/admin/". The empty path
-  // does, but `app.get` would normalize it to "/".
-  app.routes.push({ basePath: "/", method: "GET", path: "", handler: page });
+  // Mounted at "/admin", the route "/" does not match "/admin/". An optional,
+  // empty parameter matches the mount path with and without the slash.
+  app.get("/:empty{.{0}}?", page);
   app.notFound((c) => {
     const message = `Cannot find ${c.req.path}: there is no such route`;
     return respondToError(new Problem(404, "unknownRoute", message), c);

@@ -54,6 +54,22 @@ describe("adminApp()", () => {
     assertRefused(await change({ remove: [7] }), 409, "unknownMember");
   });
 
+  it("serves the dashboard in a nested app, and below a trailing slash", async () => {
+    const { member } = (await cluster.start(1)).at(1);
+    const app = adminApp(member, { token: TOKEN });
+    const app4 = adminApp<Hono4>(member, { token: TOKEN });
+    const services = [
+      new Hono().route("/a", new Hono().route("/", app)).route("/b/", app),
+      new Hono4().route("/a", new Hono4().route("/", app4)).route("/b/", app4),
+    ];
+    for (const service of services) {
+      for (const path of ["/a", "/a/", "/b", "/b/"]) {
+        assertMatch((await call(service, `GET ${path}`)).text, /^<!DOCTYPE/);
+      }
+      assertEquals((await call(service, "GET /a/other")).status, 404);
+    }
+  });
+
   it("describes its routes in an OpenAPI document", async () => {
     const { app } = (await cluster.start(1)).at(1);
     const { paths } = (await call(app, "GET /openapi.json")).json;
