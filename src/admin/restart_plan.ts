@@ -31,7 +31,7 @@ const ADVICE = "add a voter first";
 
 const readinessSchema = z.object({
   ready: z.boolean(),
-  version: z.int().optional(),
+  version: z.int(),
   groups: z.array(z.object({
     group: z.int(),
     voters: z.array(z.union([z.int(), z.string()])).readonly(),
@@ -52,7 +52,7 @@ export function restartPlanner(
     output: readinessSchema,
     run(first) {
       const ready = view.unready().length === 0;
-      const version = first.status().versions?.own;
+      const version = first.status().versions?.own ?? 1;
       return { ready, version, groups: ready ? sampleGroups(view, first) : [] };
     },
   });
@@ -71,7 +71,7 @@ export function restartPlanner(
             null,
           );
           for (const one of found.groups) groups.set(JSON.stringify(one), one);
-          if (role === "voter" && found.ready && found.version !== undefined) {
+          if (role === "voter" && found.ready) {
             versions.set(id, found.version);
           }
           return { id, role, leader, ready: found.ready };
@@ -97,7 +97,7 @@ export function restartPlanner(
 }
 
 /**
- * Returns a note if only this member keeps a newer release from leading.
+ * Returns a note if only this member keeps the group on the old version.
  *
  * @param versions The machine versions of the ready voters, by their ids.
  */
@@ -110,7 +110,7 @@ function noteUpgrade(
   return [...versions].every(([other, version]) =>
       other === id || version > own
     )
-    ? `member ${id} is the last ready voter on version ${own}; stopping it makes the upgrade irreversible`
+    ? `member ${id} is the last ready voter on version ${own}; upgrading it (with a defined machine, even stopping it) makes the upgrade irreversible`
     : undefined;
 }
 

@@ -136,6 +136,24 @@ describe("GET /restart-plan", () => {
     await untilPlanned(...Array(3).fill("group 8 still has voters 2, 3"));
   });
 
+  it("warns about the last member without a `commandVersion`", async () => {
+    const members = [1, 2, 3].map((id) => ({ id, address: `host-${id}:1` }));
+    const started = await Promise.all(members.map(async ({ id }) => {
+      const host = await cluster.startHost(id);
+      const machine = new Journal();
+      if (id < 3) Object.assign(machine, { commandVersion: 2 });
+      const member = await host.startGroup({ group: 1, id, members, machine });
+      return { app: adminApp(host), member };
+    }));
+    await until(() => started.every(({ member }) => member.status().ready));
+    for (const { app } of started) {
+      const plan: PlannedMember[] =
+        (await call(app, "GET /restart-plan")).json.members;
+      const noted = plan.filter(({ note }) => note?.includes("irreversible"));
+      assertEquals(noted.map(({ id }) => id), [3]);
+    }
+  });
+
   it("says that waiting does not help with two voters", async () => {
     const { app } = (await cluster.start(2)).at(1);
     const { json } = await call(app, "GET /restart-plan");
