@@ -45,11 +45,12 @@ export function readVersions(
     if (Number.isSafeInteger(value) && value >= min && value <= max) {
       return value;
     }
+    const label = isDeclared ? "`commandVersion`" : name;
     const range = max === Infinity
       ? `of at least ${min}`
       : `from ${min} to ${max}`;
     throw new TypeError(
-      `Cannot use the machine's versions: ${name} is ${
+      `Cannot use the machine's versions: ${label} is ${
         describeFound(versions?.[name])
       }, expected a whole number ${range}`,
     );

@@ -91,6 +91,15 @@ async function requestBackup(
   } catch (cause) {
     throw unreachable(`Cannot reach ${url}`, cause);
   }
+  if (
+    response.ok && response.headers.get("content-type")?.startsWith("text/html")
+  ) {
+    response.body?.cancel().catch(() => {});
+    throw new RaftError(
+      "unreachable",
+      `Cannot get a backup from ${url}: the server responded with a web page. The admin app serves backups at its route /backup`,
+    );
+  }
   if (response.ok && response.body !== null) return response.body;
   const problem =
     `Cannot get a backup from ${url}: the server responded with ${response.status}`;

@@ -669,7 +669,11 @@ function locked(name: string, holder: Uint8Array): KvError {
 }
 
 function toBytes(value: KvValue): Uint8Array {
-  return typeof value === "string" ? encoder.encode(value) : value;
+  if (typeof value === "string") return encoder.encode(value);
+  if (value instanceof Uint8Array) return value;
+  throw new TypeError(
+    `Cannot use a value of type ${typeof value}: expected a string or a Uint8Array`,
+  );
 }
 
 function toHolder(owner: Uint8Array, token: number): KvHolder {

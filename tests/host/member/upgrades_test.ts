@@ -448,7 +448,8 @@ describe("the versions of a machine", () => {
   for (
     const [parts, message] of [
       [{ versions: valid }, "lacks the method fork"],
-      [{ commandVersion: 1.5 }, "own is 1.5"],
+      [{ commandVersion: 1.5 }, "`commandVersion` is 1.5"],
+      [{ commandVersion: 0 }, "`commandVersion` is 0"],
       [{ fork, versions: { ...valid, own: 0 } }, "own is 0"],
       [{ fork, versions: { ...valid, stored: 1.5 } }, "stored is 1.5"],
       [{ fork, versions: { ...valid, oldest: -1 } }, "oldest is -1"],

@@ -66,6 +66,18 @@ describe("fetchBackup", () => {
       });
     }));
 
+  it("does not mistake the dashboard for a corrupt backup", () =>
+    withSite((site) =>
+      serving((response) => {
+        response.writeHead(200, { "content-type": "text/html; charset=utf-8" });
+        response.end("<!doctype html>");
+      }, async (url) => {
+        const error = await failure(site, url);
+        assert(isRaftError(error, "unreachable"));
+        assertMatch(error.message, /a web page.*\/backup/);
+      })
+    ));
+
   it("leaves no file if the connection breaks", () =>
     withSite((site) =>
       serving(async (response) => {

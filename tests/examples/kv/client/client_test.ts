@@ -246,6 +246,18 @@ describe("KvClient", () => {
     }
   });
 
+  it("rejects only the call whose value has the wrong type", async () => {
+    const kv = connect();
+    await Promise.all([
+      kv.put("typed", "5"),
+      assertRejects(
+        () => kv.put("n", JSON.parse("5")),
+        TypeError,
+        "expected a string or a Uint8Array",
+      ),
+    ]);
+  });
+
   it("applies each write once if responses are lost", async () => {
     let count = 0;
     const kv = connect(async (url, request) => {
