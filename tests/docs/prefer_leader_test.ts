@@ -2,11 +2,13 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import type { Message } from "../../src/core/message.ts";
 import { tutorialFile } from "../e2e/docs/tutorial.ts";
+import { Journal } from "../host/support/machines.ts";
 import {
   type TestGroup,
   TICK_MS,
   watch,
   withGroup,
+  withWorld,
   type World,
 } from "../host/support/world.ts";
 
@@ -100,6 +102,25 @@ describe("preferLeader() in docs/guides/leader-jobs.md", () => {
       assertEquals(await countStalls(world, first), 0);
       world.network.drop = () => false;
       await world.until("it leads", () => first.status().leader === PREFERRED);
+    }));
+
+  it("waits until the member runs the leader's version", () =>
+    withWorld(3, async (world) => {
+      const start = (id: number, commandVersion: number) =>
+        world.member(id, Object.assign(new Journal(), { commandVersion }));
+      const first = await start(1, 2);
+      const old = await start(PREFERRED, 1);
+      const members = [first, await start(2, 2), old];
+      await world.value((await world.leader(members)).transferLeadership(1));
+      const leader = await world.leader(members);
+      const job = (await loadRecipe(world))(leader, PREFERRED);
+      await world.advance(10_000);
+      assertEquals(old.status().leader, leader.id);
+      await world.value(old.stop());
+      await start(PREFERRED, 2);
+      await world.until("it leads", () => first.status().leader === PREFERRED);
+      await world.stop();
+      await job;
     }));
 
   it("retries a failed transfer once a minute", () =>
