@@ -547,6 +547,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     const release = releases.install(id);
     const machine = world.workload.machine(machineDisk, { group, id, release });
     if (release === 1) releases.firstVersion = machine.versions?.own ?? 0;
+    releases.commandVersions.add(machine.commandVersion ?? 1);
     const random = this.#handlerRandom;
     return new Handlers(machine, { world, executions, clock, random, release });
   }

@@ -26,6 +26,8 @@ const RETURN_RATE = 0.4;
 export class Releases {
   /** `versions.own` of the first release; 0 if it has no versions. */
   firstVersion = 0;
+  /** The `commandVersion` of every release that has been started. */
+  readonly commandVersions: Set<number> = new Set();
   readonly #world: Pick<RunContext, "isCalm" | "marks" | "workload">;
   readonly #executions: Pick<Executions, "version">;
   readonly #random: SimRandom;
@@ -45,7 +47,7 @@ export class Releases {
   /** Chooses the release that a member starts with. */
   install(id: MemberId): number {
     const before = this.#installed.get(id);
-    const release = this.#world.isCalm
+    const release = this.#world.isCalm || this.#isOneWay
       ? this.#final
       : before === undefined
       ? 1
@@ -61,6 +63,7 @@ export class Releases {
 
   /** The release that all members run after the faults. */
   get #final(): number {
+    if (this.#isOneWay) return this.#last;
     if (this.#chosen !== undefined) return this.#chosen;
     // An effect that is not committed yet may still raise the version.
     const isRolledBack = this.#executions.version <= this.firstVersion &&
@@ -68,6 +71,11 @@ export class Releases {
       this.#random.chance(RETURN_RATE);
     if (isRolledBack) this.#world.marks.hit("rolledBack");
     return this.#chosen = isRolledBack ? 1 : this.#last;
+  }
+
+  /** A new `commandVersion` may become active, which stops an old release. */
+  get #isOneWay(): boolean {
+    return this.commandVersions.size > 1;
   }
 
   get #last(): number {

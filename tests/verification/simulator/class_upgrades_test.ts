@@ -5,7 +5,11 @@ import { simulate } from "@balsa/raft/simulator";
 import { Journal } from "../../host/support/machines.ts";
 
 function release(...commands: string[]): () => Journal {
-  return () => Object.assign(new Journal(), { command: z.enum(commands) });
+  return () =>
+    Object.assign(new Journal(), {
+      command: z.enum(commands),
+      commandVersion: commands.length,
+    });
 }
 
 describe("a simulated upgrade of a machine class", () => {
