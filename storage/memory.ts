@@ -92,7 +92,7 @@ export interface CrashOptions {
   readonly keepUnflushed?: number | undefined;
 }
 
-/** A number that is not negative. Unlike `z.number`, it accepts `Infinity`. */
+/** A non-negative number. Unlike `z.number`, it accepts `Infinity`. */
 const AMOUNT = z.custom<number>(
   (value) => typeof value === "number" && value >= 0,
   {

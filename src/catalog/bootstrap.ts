@@ -46,7 +46,7 @@ export function nextStep(
     entry.members.every(({ id, address }) =>
       reachable.some((one) => one.id === id && one.address === address)
     );
-  // Like the catalog itself, a new group stores its data on a majority.
+  // Require a majority, so that a new group is as durable as the catalog.
   const isMajority = reachable.length > voters.length / 2;
   return !canSucceed && isMajority ? attempt(entry, reachable) : undefined;
 }

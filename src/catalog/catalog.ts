@@ -114,7 +114,7 @@ export async function startCatalog<
   return new LocalCatalog({ ...program, host, catalog, machine }, timeoutMs);
 }
 
-/** The limits of one call. */
+/** The deadline, abort signal and error context of one call. */
 interface Wait {
   /** Prefix of the call's error messages. */
   readonly action: string;
@@ -183,7 +183,8 @@ class LocalCatalog<C, R, Q, A, E, M>
   ): Promise<RaftGroup<C, R, Q, A, E>> {
     const wait = this.#beginCall("create", name, options, CREATE_OPTIONS);
     if (name === "." || name === "..") {
-      // Operators could not reach the group, because URLs drop these segments.
+      // URLs drop "." and ".." segments, so the admin API could not address the
+      // group.
       throw new RangeError(
         `${wait.action}: expected a name other than "." and ".."`,
       );
@@ -257,7 +258,8 @@ class LocalCatalog<C, R, Q, A, E, M>
     await this.#until(
       { action, outcome, ...this.#resolveLimits(options) },
       () => {
-        // `find` would stop at the first group and serialize the confirmations.
+        // Check all groups at once: `find` would stop at the first one, so
+        // removals would be confirmed one by one.
         const name = isRemoved(this.member.status())
           ? this.#groups.findDependent()
           : this.#entries().filter((entry) => this.#needsRemoved(entry))[0]
@@ -318,8 +320,8 @@ class LocalCatalog<C, R, Q, A, E, M>
   }
 
   /**
-   * Waits until the group that was requested at the revision `created` runs
-   * here. Returns `undefined` if it is deleted.
+   * Waits until the group requested at revision `created` runs on this host.
+   * Returns `undefined` if the group is deleted first.
    */
   async #untilRunning(
     name: string,
@@ -439,7 +441,7 @@ class LocalCatalog<C, R, Q, A, E, M>
     }
   }
 
-  /** Returns true unless the group is known not to depend on a removed host. */
+  /** Returns true if the group may still depend on a removed host. */
   #needsRemoved(entry: Entry): boolean {
     const catalog = this.member.status();
     const hasRemoved = (members: readonly { readonly id: number }[]) =>

@@ -57,9 +57,11 @@ const STAGE: z.ZodMiniType<Stage> = z.discriminatedUnion("stage", [
 
 /** The stages of a name that is being deleted. */
 type Ending =
-  /** The group runs until it has committed a fence. */
+  /**
+   * The group keeps running until it commits a fence, which blocks all writes.
+   */
   | { readonly stage: "deleting"; readonly group: GroupId }
-  /** The hosts delete the group without a fence, and all have to confirm it. */
+  /** Forced deletion: the group is not fenced, so every host must confirm. */
   | { readonly stage: "abandoned" }
   /**
    * The group was never active in this deployment, so the name can be freed.
@@ -71,7 +73,9 @@ const DELETION = z.object({ deployment: z.string(), isForced: z.boolean() });
 /** A name in the catalog. */
 export type Entry = (Stage | Ending) & {
   readonly name: string;
-  /** The revision of the request, which tells reuses of a name apart. */
+  /**
+   * The revision of the create request. Distinguishes groups that reuse a name.
+   */
   readonly created: number;
   /** The revision of the last change. */
   readonly revision: number;
@@ -156,13 +160,15 @@ export function groupOf(entry: Entry | undefined): GroupId | undefined {
   return entry !== undefined && "group" in entry ? entry.group : undefined;
 }
 
-/** Returns true if a name is deleted, but not free yet. */
+/** Returns true while a name's deletion is in progress. */
 export function isEnding(entry: Entry | undefined): entry is Entry & Ending {
   const stage = entry?.stage;
   return stage === "deleting" || stage === "abandoned" || stage === "deleted";
 }
 
-/** Returns true if programs on some host may use the group of an entry. */
+/**
+ * Returns true if an application on any host may be using the entry's group.
+ */
 export function isInUse(
   entry: Entry,
 ): entry is Entry & { readonly stage: "active" | "deleting" } {

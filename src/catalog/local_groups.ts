@@ -58,7 +58,10 @@ export interface LocalGroupsOptions<C, R, Q, A, E, M> extends
   /** This host's member of the catalog's group, and its machine. */
   readonly catalog: Catalog<unknown>["member"];
   readonly machine: KvMachine;
-  /** After a move, the addresses that the groups need to elect their leaders. */
+  /**
+   * The hosts' new addresses after a move. The groups need them to elect
+   * leaders.
+   */
   readonly moved: readonly MemberAddress[] | undefined;
 }
 
@@ -85,9 +88,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
   #waking = new AbortController();
   /** True if the list is at least as new as it was before the restart. */
   #isCurrent = false;
-  /** True while a deletion has failed once, and is about to be retried. */
+  /** True if a deletion has failed once and is about to be retried. */
   #isDeleting = false;
-  /** When to compare the members of all groups with those of the catalog. */
+  /** When to next reconcile each group's membership with the catalog's. */
   #membersAt = 0;
   /** Known peers, which this host asks for an overview after its removal. */
   readonly #peers = new Set<string>();
@@ -146,9 +149,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
     for (const [group, { member, name }] of this.#running) {
       const { lastIndex, stopped } = member.status();
       const isListed = this.#overview?.groups.some((it) => it.group === group);
-      // A member that was only shut down returns with its host.
+      // A member that was merely shut down votes again when its host restarts.
       const canVote = stopped === null || stopped.code === "stopped";
-      // The group cannot have made a member without data a voter.
+      // A member with an empty log cannot have been promoted to voter.
       if (canVote && lastIndex > 0 && isListed !== false) return name;
     }
     if (this.#overview !== undefined) return this.#unresumed()[0]?.name;
@@ -223,8 +226,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
   }
 
   /**
-   * Resolves when the list changes. Writes to the application's own keys only
-   * call `skip`: they are too frequent to justify a new timer each.
+   * Resolves when the list changes. Writes to the application's own keys call
+   * `skip` instead of resolving, to avoid creating a timer per write.
    */
   async #listChanged(
     signal: AbortSignal,
@@ -372,7 +375,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     }
   }
 
-  /** Starts a member. Only a group that bootstraps has `members`. */
+  /** Starts a member. `members` is set only when the group is bootstrapping. */
   async #start({ group, members, name }: {
     readonly name: string;
     readonly group: GroupId;
@@ -450,7 +453,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
     const isGone = isRemoved(this.#options.catalog.status());
     if (!isCurrent && !isGone) return CHECK_MS;
     if (this.#now >= this.#membersAt) {
-      // A removed host does not learn that a group has become active.
+      // A removed host never learns that a group became active, so it
+      // reconciles unannounced groups too.
       const results = [...this.#running.values()]
         .filter(({ announced }) => announced !== undefined || isGone)
         .map((running) => this.#members.reconcile(running));

@@ -80,8 +80,8 @@ export class GroupMembers {
   }
 
   #knowsMembers({ conf, id, members, ready }: GroupStatus): boolean {
-    // A removed host never catches up, but a group that it still leads cannot
-    // have a membership newer than the one at its removal.
+    // A removed host's catalog is stale, but safe to follow: a group that this
+    // host still leads cannot have a newer membership.
     if (conf.removed.includes(id)) return true;
     // After all hosts have moved, a group can record the new addresses before
     // the catalog does. A lagging host may also have a stale membership.
@@ -101,7 +101,8 @@ export class GroupMembers {
         onError(name, error);
         return false;
       });
-    // Unlike this host, the next leader can learn the current membership.
+    // This removed host may have a stale membership, so hand over to a leader
+    // that can learn the current one.
     if (!isDone && isRemoved(catalog())) {
       await member.transferLeadership().catch(noop);
     }

@@ -10,7 +10,8 @@ import type { RaftHost } from "../host/raft_host.ts";
 import type { Catalog } from "./types.ts";
 
 /**
- * The operator's view of a catalog, which has members even before it is ready.
+ * The operator's view of a catalog. It exposes members even before the catalog
+ * is ready.
  */
 export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;

@@ -48,7 +48,7 @@ export function toOverview(
   return { groups, members: own, removed: conf.removed };
 }
 
-/** Returns the overview of any host that knows of the removal of member `id`. */
+/** Fetches an overview from any host that knows member `id` was removed. */
 export async function askForOverview(
   host: Pick<GroupHost, "request">,
   id: number,

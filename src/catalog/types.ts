@@ -63,8 +63,7 @@ export interface CatalogOptions<C, R, Q, A, E = C, M = unknown> extends
   readonly onProblem?: ((problem: CatalogProblem) => void) | undefined;
   /**
    * The machine of the catalog's own group. Pass it if your program stores its
-   * own keys there. Those of the catalog are reserved, so the two never
-   * collide.
+   * own keys there. The catalog uses reserved keys, so the two never collide.
    *
    * @default {new KvMachine()}
    */
@@ -83,7 +82,7 @@ export interface StartedGroup<Member, Machine> {
   readonly signal: AbortSignal;
 }
 
-/** A step of the catalog that has failed on this host. */
+/** A catalog operation that failed on this host. */
 export interface CatalogProblem {
   /** The name of the group, or `null` if the catalog no longer knows it. */
   readonly name: string | null;
@@ -150,9 +149,9 @@ export interface Catalog<Member> {
   readonly member: RaftGroup<KvCommand, KvResult, KvQuery, KvAnswer>;
 
   /**
-   * Resolves when a quorum has confirmed this host's list for the first time
-   * since its start, and the host has acted on it. Rejects if the catalog stops
-   * first.
+   * Resolves once this host has caught up with the list of groups after
+   * startup, as confirmed by a quorum, and has acted on it. Rejects if the
+   * catalog stops first.
    */
   readonly ready: Promise<void>;
 

@@ -24,7 +24,7 @@ export class Alarm {
   readonly #clock: Clock;
   /** The wall-clock time of the stored alarm, or `Infinity`. */
   #at: number;
-  /** The latest plan of the member. */
+  /** The member's latest wake-up request. */
   #wakeUp: WakeUp | undefined;
   #staysAwake = false;
 
@@ -50,8 +50,8 @@ export class Alarm {
   }
 
   /**
-   * Called when the alarm fires. It fires again unless the member makes a new
-   * plan, which it cannot do without a leader.
+   * Called when the alarm fires. Re-arms it as a fallback, because a member
+   * without a leader cannot schedule its next wake-up.
    */
   ring(): void {
     this.#set(this.#clock.wallNow() + WATCHDOG_MS);
@@ -64,7 +64,7 @@ export class Alarm {
     this.ring();
   }
 
-  /** For a member that will never run again. */
+  /** Clears the alarm of a member that will never run again. */
   cancel(): void {
     this.#set(Infinity);
   }

@@ -91,7 +91,7 @@ async function recentCommitIndex(
   timeoutMs: number,
 ): Promise<LogIndex> {
   const { quiesced, ready } = member.status();
-  // A quiesced member does not notice that the group has continued without it.
+  // A quiesced member may have fallen behind the group without noticing.
   if (quiesced || !ready) await member.barrier({ timeoutMs });
   return member.status().commitIndex;
 }

@@ -100,7 +100,8 @@ const RESPONSE_MS = 500;
 /** Initial backoff after all members fail. It doubles, to save subrequests. */
 const FIRST_PAUSE_MS = 100;
 /**
- * Maximum anchor age: the group must still remember all commands since then.
+ * Maximum age of the commit index used as `afterIndex`. To deduplicate, the
+ * group must still remember every command since that index.
  */
 const ANCHOR_MS = 5_000;
 
@@ -216,8 +217,8 @@ export class FailoverClient<C, R, Q, A> implements DurableClient<C, R, Q, A> {
     if (client !== undefined && sequence !== undefined) {
       return { client, options: { sequence } };
     }
-    // `undefined` usually comes from a missing header, and a retry of that
-    // request would be applied twice.
+    // Don't ignore an explicit `undefined`: it usually comes from a missing
+    // header, and a retry of that request would be applied twice.
     if ("client" in options || "sequence" in options) {
       throw new TypeError(
         "Cannot propose: client or sequence is missing, expected both or neither",

@@ -49,11 +49,11 @@ const RETRY_MS = 1_000;
 interface Run {
   readonly transport: WebSocketTransport;
   readonly member: Promise<AnyGroup>;
-  /** The time from which the next run may replace this one. */
+  /** The earliest time at which the member may be restarted. */
   expiresAt: number;
 }
 
-/** The base of the class `Member` of groups and witnesses. */
+/** Base class of `Member`, for both groups and witnesses. */
 export class MemberObject<Group> {
   readonly #state: ObjectState;
   readonly #settings: Settings;
@@ -175,8 +175,8 @@ export class MemberObject<Group> {
       });
     const stored = await registeredAddress(this.#state);
     if (stored !== undefined && stored !== address) {
-      // The object is no longer listed, or `url` has changed. It remains a
-      // member.
+      // The object is no longer listed, or `url` has changed, but it is still a
+      // member under its stored address.
       return await start({ address: stored, members: undefined });
     }
     if (address === undefined) {

@@ -158,7 +158,8 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
   const prefix = `${url ?? PRIVATE_URL}/`;
   const addressOf = (entry: string) =>
     SOCKET_URL.test(entry) ? entry : prefix + entry;
-  // Objects are often on different continents, and each message is billed.
+  // Use slower timing: objects are often on different continents, and each
+  // message is billed.
   const tuning = {
     electionTicks: 14,
     heartbeatTicks: 2,
@@ -176,7 +177,8 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
     whileLeading,
     objectAt(address) {
       if (members.includes(address)) return undefined;
-      // Only the name counts, because older members may have an earlier `url`.
+      // Match by name only, because older members may have joined under a
+      // different `url`.
       const name = address.slice(address.lastIndexOf("/") + 1);
       const hint = OBJECT_NAME.exec(name)?.[1];
       return hint === undefined

@@ -19,7 +19,9 @@ import {
 } from "./platform.ts";
 import { groupSettings, type Settings, witnessSettings } from "./settings.ts";
 
-/** A Durable Object with one member. Its alarm belongs to the member. */
+/**
+ * A Durable Object that runs one member. The member owns the object's alarm.
+ */
 export interface DurableMember<Env, Group> {
   /** Type-only brand that `wrangler types` requires of a bound class. */
   readonly __DURABLE_OBJECT_BRAND: never;

@@ -28,7 +28,8 @@ export interface Rules {
   /** If false, foreign keys do not cascade, and are checked only at commit. */
   readonly foreignKeys?: boolean | undefined;
   /**
-   * True for a call forwarded by another member, which may not be recursive.
+   * True for a call forwarded by another member. Such calls must not use
+   * recursive queries.
    */
   readonly isForwarded?: boolean;
 }
@@ -76,7 +77,7 @@ const PLAIN_ACTIONS: ReadonlySet<number> = new Set([
   AUTH.UPDATE,
   AUTH.DELETE,
 ]);
-/** These only inspect the database, or change nothing but its file. */
+/** Allowed PRAGMAs: those that leave no state on the connection. */
 const PRAGMAS =
   /^(?:\w+_(?:list|x?info|check|count)|user_version|application_id|optimize|incremental_vacuum|defer_foreign_keys)$/i;
 const COUNTERS = /^(?:last_insert_rowid|(?:total_)?changes)$/i;
@@ -165,7 +166,8 @@ export class Connection {
     const table = this.#execute(statement);
     this.#hasWritten ||= !/^select\b/i.test(statement[0]);
     const [after, changes, rowid] = this.control(counters);
-    // If this statement changed nothing, `changes` may be an earlier caller's.
+    // If this statement changed nothing, `changes` may be left over from an
+    // earlier one.
     const count = after === before ? 0 : Number(changes);
     return [...table, count, narrow(rowid as bigint)];
   }

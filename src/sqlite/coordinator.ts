@@ -26,8 +26,9 @@ export interface Batch {
   readonly member: number;
   readonly id: number;
   /**
-   * The sender's version. Any later receipt of the sender fences the batch, so
-   * it runs at most once, and never after the sender has run the calls itself.
+   * The database version at the sender. The batch is void once a later round
+   * records a receipt for the sender, so it runs at most once, and never after
+   * the sender has run the calls itself.
    */
   readonly after: number;
   readonly calls: readonly (readonly Statement[])[];
@@ -61,7 +62,10 @@ export class Coordinator {
   /** Wakes the writer, which waits for one thing at a time. */
   #wake = noop;
 
-  /** @param take Resolves when a round has run the batch, or none will. */
+  /**
+   * @param take Queues a batch. Resolves once the batch has run or been
+   * dropped.
+   */
   constructor(
     group: SqliteGroup,
     machine: SqliteMachine,

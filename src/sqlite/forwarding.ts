@@ -80,7 +80,7 @@ export function runBatch(
   return encodeCbor(replies);
 }
 
-/** Decodes what {@linkcode runBatch} has returned. */
+/** Decodes the result of {@linkcode runBatch}. */
 export function decodeOutcomes(results: Uint8Array): Outcome[] {
   return (decodeOwnCbor(results) as Reply[]).map((reply) =>
     "errcode" in reply

@@ -26,7 +26,7 @@ export function guardFunctions(
   database: DatabaseSync,
   onError: (error: unknown) => void,
 ): SqlFunctions {
-  /** @param first The arguments before this position are not from SQL. */
+  /** @param first Index of the first argument that comes from SQL. */
   const guard = (callback: unknown, options: Options, first: number) => {
     if (typeof callback !== "function") return callback;
     const convert = (value: unknown, at: number) =>

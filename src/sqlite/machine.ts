@@ -59,7 +59,9 @@ interface Staged {
   readonly parts: (() => Uint8Array)[];
 }
 
-/** The result of a part is true if it was accepted. */
+/**
+ * Each command is one part of a round. Its result is true if it was accepted.
+ */
 export class SqliteMachine
   implements
     StateMachine<Part, boolean, Statement, Outcome>,
@@ -76,7 +78,7 @@ export class SqliteMachine
   };
   /** True while the file is between two versions. */
   isApplying = false;
-  /** Called after each part, and without a part after a restore. */
+  /** Called after each applied part, and with no arguments after a restore. */
   onApplied: ((part?: Part, isAccepted?: boolean) => void) | undefined;
   readonly #directory: CacheDirectory;
   readonly #setup: MachineOptions["setup"];

@@ -9,7 +9,10 @@ import { SqlError, SQLITE } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { Caller } from "./writer.ts";
 
-/** Transactions share one connection, which an ended scope must never use. */
+/**
+ * A transaction or savepoint. All scopes share one connection, so a scope must
+ * not use it after it has ended.
+ */
 export class Scope {
   readonly #connection: Connection;
   readonly #caller: Caller;
@@ -110,7 +113,8 @@ export class Scope {
       return step();
     });
     this.#queue = result.then(noop, noop);
-    // A new promise, so that the runtime still reports an unhandled rejection.
+    // Return a derived promise, so that the runtime still reports unhandled
+    // rejections.
     return result.then();
   }
 

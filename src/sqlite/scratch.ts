@@ -47,7 +47,10 @@ export class Scratch {
   /** Blocks below this number match the state, except those in `#stale`. */
   #copiedCount = 0;
   readonly #stale = new Set<number>();
-  /** SQLite draws new salts when it writes the first frame after a checkpoint. */
+  /**
+   * The WAL's salts, which SQLite regenerates on the first write after a
+   * checkpoint.
+   */
   #salts: bigint | undefined;
 
   constructor(
@@ -73,7 +76,7 @@ export class Scratch {
     this.#copiedCount = Math.min(this.#copiedCount, block);
   }
 
-  /** Called when the state is exactly the result of this copy's last round. */
+  /** Marks the copy as up to date after its last round was accepted. */
   confirm(): void {
     this.#stale.clear();
     this.#copiedCount = this.#source.state.blockCount;
@@ -153,7 +156,8 @@ export class Scratch {
     return Array.from(blocks, (block): Patch => {
       const content = this.#file.read(block * BLOCK_BYTES, BLOCK_BYTES);
       if (block === 0) {
-        // In rollback mode, a reader drops its cache when the counter changes.
+        // Bump the file change counter, which tells readers in rollback mode to
+        // drop their caches.
         const header = viewOf(content);
         header.setUint16(HEADER.journalMode, JOURNAL_MODE.rollback);
         header.setUint32(HEADER.changeCounter, version);

@@ -1,6 +1,6 @@
 /**
  * The queue of members waiting to write. The leader keeps it in memory, and it
- * only avoids conflicts: safety rests on the machine's base check alone.
+ * only avoids conflicts: safety rests on the machine's version check alone.
  *
  * @module
  */

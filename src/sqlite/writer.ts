@@ -78,7 +78,7 @@ export class Writer {
    * The forwarded batch. The leader may run it until we get our next receipt.
    */
   #forwarded: { readonly id: number; readonly calls: Call[] } | undefined;
-  /** The batches of followers, with the functions that respond to them. */
+  /** Batches forwarded by followers, each with its response callback. */
   readonly #batches = new Map<Batch, () => void>();
   /** While calls run: the time at which this member's turn expires. */
   #turnEndsAt = Infinity;
@@ -122,7 +122,8 @@ export class Writer {
       else resolve(outcome.value);
     };
     const check = () => {
-      // No timer fires while SQLite runs.
+      // Check the deadline directly, because timers cannot fire while SQLite
+      // runs.
       if (clock.now() > deadline) expire();
       if (!this.#calls.has(call)) throw this.#timeoutError();
     };
@@ -300,8 +301,8 @@ export class Writer {
   }
 
   /**
-   * Sends the changes in parts. The state may change while they are computed,
-   * but then so does its version, and the machine refuses them.
+   * Proposes the changes in parts. A concurrent state change is harmless: it
+   * bumps the version, so the machine rejects them.
    */
   async #propose(
     base: number,

@@ -169,7 +169,8 @@ export class GroupThread {
       this.rpc.call("runGroup", [number, options], { onNotice })
         .catch((error) => {
           reject(error);
-          // If the group was running, the thread has ended.
+          // Once the group has started, this call fails only if the thread has
+          // died.
           if (group === undefined || group.status().stopped !== null) return;
           const reason = group.lost(error);
           const { id } = group;

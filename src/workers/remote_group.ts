@@ -154,7 +154,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   update(view: GroupView): void {
     this.#view = view;
     const { lastEvents, status: { stopped } } = view;
-    // The worker sends the last events when the machine is closed.
+    // `lastEvents` arrives only after the worker has closed the machine.
     if (stopped !== null && lastEvents.length > 0) this.#onClosed(stopped);
   }
 
@@ -385,7 +385,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     const { maxPendingBytes, maxPendingCount } = this.#options;
     const waiting = this.#pendingBytes;
     return this.#pendingCount >= maxPendingCount ||
-      // Reads have no size. A single command may be larger than the limit.
+      // The byte limit exempts reads, and a command that is alone in the queue.
       bytes > 0 && waiting > 0 && waiting + bytes > maxPendingBytes;
   }
 

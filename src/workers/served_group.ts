@@ -40,7 +40,7 @@ export interface GroupView {
   readonly explanation: Explanation;
   /** The methods of `commands` and `queries`. */
   readonly names: CallNames;
-  /** When the state was captured: a lower bound on the other thread's clock. */
+  /** A lower bound on the capture time, by the main thread's clock. */
   readonly at: number;
   /** The events for late subscribers. Empty until the member has stopped. */
   readonly lastEvents: readonly GroupEvent[];

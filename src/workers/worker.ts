@@ -140,7 +140,7 @@ class GroupRunner<D> {
   readonly #changed = new Set<number>();
   /** True while a report is scheduled or in flight. */
   #isReporting = false;
-  /** Lower bound on the main thread's clock minus this thread's, in ms. */
+  /** Lower bound on how far the main thread's clock is ahead of ours, in ms. */
   #clockOffset = -Infinity;
   #host: Promise<LocalHost> | undefined;
   /** Handles the messages from other hosts. */
@@ -306,7 +306,7 @@ class GroupRunner<D> {
     try {
       return await start(shared.recovery);
     } catch (error) {
-      // This worker has no groups, so `moved` applies only to the others.
+      // `moved` is rejected if this worker has no groups, so retry without it.
       if (!moved || !isRaftError(error, "identityMismatch")) throw error;
       return await start({ moved: false });
     }

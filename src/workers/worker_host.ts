@@ -154,7 +154,7 @@ export class WorkerHost<M extends Machines = Machines>
   /** The members that have not closed yet. */
   readonly #members = new Map<GroupId, AnyGroup>();
   readonly #clock = systemClock();
-  /** Messages on behalf of leaders that have failed. */
+  /** Sends wake-up messages to the followers of failed leaders. */
   readonly #outbox: Outbox;
   #stopping: Promise<void> | undefined;
 

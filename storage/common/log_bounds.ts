@@ -15,7 +15,7 @@ import type {
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { GroupWrite, ReadRange } from "../../src/contracts/storage.ts";
 
-/** The data of a group against which the next write is checked. */
+/** The group state used to validate the next write. */
 export interface LogBounds {
   readonly id: MemberId;
   readonly firstIndex: LogIndex;

@@ -6,7 +6,10 @@
 import type { LogIndex } from "../../src/core/types.ts";
 import type { LogBounds } from "./log_bounds.ts";
 
-/** Values for consecutive entries. The last one belongs to the end of the log. */
+/**
+ * One value per entry, for a contiguous range that ends at the log's last
+ * entry.
+ */
 export class LogSuffix<Value> {
   #values: Value[] = [];
   #firstIndex: LogIndex = 1;

@@ -156,7 +156,7 @@ class DenoKv implements OrderedKv {
   readonly limits: KvLimits = {
     keyBytes: 1024,
     valueBytes: VALUE_BYTES,
-    // Deno KV counts every key twice.
+    // Deno KV counts every key twice toward its commit size limit.
     batchBytes: BATCH_BYTES - 2 * BATCH_KEYS * ENCODED_KEY_BYTES,
     // One of the keys is reserved for the guard.
     batchOps: BATCH_KEYS - 1,
@@ -164,7 +164,7 @@ class DenoKv implements OrderedKv {
   readonly isExclusive = true;
   readonly #kv: DenoKvInstance;
   readonly #lock: FileLock;
-  /** The last {@linkcode KvGuard} that held, and the version of its row. */
+  /** The last {@linkcode KvGuard} that passed, and its row's version. */
   #known:
     | { readonly guard: KvGuard; readonly versionstamp: string }
     | undefined;

@@ -8,8 +8,7 @@ import { RaftError } from "../../src/contracts/errors.ts";
 import { toHex } from "../../src/util/bytes.ts";
 
 /**
- * Returns the name of a row for error messages: the name of the data and the
- * key in hexadecimal.
+ * Names a row in error messages: the database name and the key in hexadecimal.
  */
 export function nameRow(name: string, key: Uint8Array): string {
   return `${name}#${toHex(key)}`;
@@ -42,7 +41,7 @@ export function isFull(error: unknown): boolean {
   return "code" in error && error.code === "ENOSPC" || isFull(error.cause);
 }
 
-/** Creates the error for data that is open elsewhere. */
+/** Creates the error for a database that is open elsewhere. */
 export function lockedError(name: string, what: string): RaftError {
   return new RaftError("locked", `Cannot use "${name}": ${what}`, {
     file: name,

@@ -116,7 +116,7 @@ export class Flusher {
       try {
         await commitInBatches(this.#target, garbage);
       } catch (error) {
-        // Even a removal needs some space. A later sweep removes the rows.
+        // Even deleting needs disk space, so leave the rows to a later sweep.
         if (isFull(error)) return;
         throw error;
       }

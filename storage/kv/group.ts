@@ -132,8 +132,9 @@ export class Group {
     const { codec } = entryRows;
     const key = stateKey(this.group);
     if (stored === NO_ROOT) {
-      // A crash between commits could leave orphaned rows, which count as
-      // corruption, so the first commit marks the group as destroyed.
+      // If the first write spans several commits, mark the group as destroyed
+      // until the last one. Otherwise a crash would leave orphaned rows, which
+      // count as corruption.
       change.prelude.push(codec.set(key, DESTROYED_STATE));
     }
     const state = encodeState({ bounds, hardState, data, links });

@@ -110,8 +110,8 @@ export class KvGroupTable {
   destroy(group: GroupId): void {
     if (!this.#groups.delete(group)) return;
     this.#partials.delete(group);
-    // Pending rows would be orphaned if the group was never stored, which
-    // counts as corruption.
+    // Drop pending chunks. If the group was never stored, they would become
+    // orphaned rows, which count as corruption.
     this.#dropChunks(group);
     this.#switch = this.#switch.filter(({ key }) =>
       parseGroupId(key) !== group

@@ -87,7 +87,8 @@ export async function takeOwnership(
     epoch: number + 1,
   });
   if (isForeign) {
-    // The previous owner could have created a group until it was fenced off.
+    // Check again: the previous owner may have created a group before it was
+    // fenced off.
     await requireUnused(kv, deployment, claim);
     const identity = identityRow(kv, storageId, claim);
     await kv.commit([identity], ownership.guard);

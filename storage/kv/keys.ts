@@ -50,7 +50,7 @@ export const FIRST_KEY: Uint8Array = new Uint8Array([0]);
 export const LAST_KEY: Uint8Array = new Uint8Array([JOURNAL + 1]);
 /** Key of the identity. */
 export const IDENTITY_KEY: Uint8Array = new Uint8Array([0, 0x49]);
-/** Key of the epoch, which identifies the last opening. */
+/** Key of the epoch, which is incremented on every open. */
 export const EPOCH_KEY: Uint8Array = new Uint8Array([0, 0x45]);
 /** Key of the marker that declares the journal complete. */
 export const MARKER_KEY: Uint8Array = new Uint8Array([0, 0x4a]);

@@ -62,7 +62,7 @@ export class RowCodec {
     this.#seed = seed;
   }
 
-  /** Name of the data, for error messages. */
+  /** Name of the database, for error messages. */
   get name(): string {
     return this.#name;
   }

@@ -66,7 +66,7 @@ const MAX_PAUSE_MS = 100;
 export interface LockTiming {
   /** Interval of the holder's renewals. */
   readonly renewMs: number;
-  /** How long the holder relies on its last renewal. */
+  /** How long the holder assumes that it still has the lock after a renewal. */
   readonly trustMs: number;
   /**
    * How long a starting process waits for the renewal of an existing lock.
@@ -161,7 +161,7 @@ export async function lockHolder(folder: string): Promise<number | undefined> {
 interface StaleLocks {
   /** Time of the last renewal, by path. */
   readonly times: ReadonlyMap<string, number | undefined>;
-  /** True if the holder of one of the locks may be paused instead of dead. */
+  /** True if any holder may be paused rather than dead. */
   readonly mayBePaused: boolean;
 }
 
@@ -263,7 +263,9 @@ async function probeLock(file: LockFile): Promise<LockState> {
   }
 }
 
-/** Asks this kernel whether a lock file has a holder. Rejects if it cannot. */
+/**
+ * Asks the kernel whether a lock file has a holder. Rejects if it cannot tell.
+ */
 async function hasHolder(path: string): Promise<boolean> {
   if (fs.statSync(path).isFile()) {
     if (!("Deno" in globalThis)) {
@@ -330,8 +332,8 @@ class HeldDirectoryLock implements DirectoryLock {
         return new HeldDirectoryLock(path, close, timing);
       }
     }
-    // Fall back to a plain file. This fails too if the cause was anything but a
-    // missing feature.
+    // Fall back to a plain file. A real I/O error will recur there and be
+    // thrown.
     const plain = pathFor(NO_BOOT_ID);
     fs.closeSync(fs.openSync(plain, "wx", 0o600));
     return new HeldDirectoryLock(plain, undefined, timing);
@@ -402,8 +404,8 @@ class HeldDirectoryLock implements DirectoryLock {
 }
 
 /**
- * Returns an id of the running kernel and a mounted file system. A process can
- * detect every living process whose lock file has the same id.
+ * Returns an id for this kernel and mount. Processes with the same id can
+ * reliably detect whether each other is alive.
  *
  * @param device Device number of the data directory. If a file system is
  * mounted twice and the mounts do not share their sockets, the numbers differ.
@@ -424,20 +426,20 @@ function kernelId(folder: string): string {
     if (process.platform !== "linux") return os.hostname();
     linuxBootId ??= readBootId();
     if (linuxBootId !== undefined) return linuxBootId;
-    // No other kernel uses a local file system. The host name tells virtual
-    // machines apart, whose shared folders can report the type of the real disk.
+    // Only one kernel can use a local file system. Include the host name
+    // anyway, because a folder shared between VMs can report itself as local.
     if (LOCAL_FILE_SYSTEMS.has(fs.statfsSync(folder).type >>> 0)) {
       return `local ${os.hostname()}`;
     }
   } catch (error) {
     if (isShortage(error)) throw error;
   }
-  // With a random id, all other locks count as those of another kernel, so this
-  // process waits before it deletes one.
+  // A random id makes every other lock look remote, so this process waits
+  // before it breaks one.
   return crypto.randomUUID();
 }
 
-/** Deno opens the boot id only for processes that have all permissions. */
+/** On Deno, reading the boot id requires all permissions. */
 function readBootId(): string | undefined {
   try {
     return isGranted("read")

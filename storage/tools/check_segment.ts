@@ -61,7 +61,7 @@ export interface GroupTrace {
   readonly conf?: AppliedConf | undefined;
 }
 
-/** The traces of all groups. `null` for a group that was destroyed. */
+/** What is known about each group, or `null` if the group was destroyed. */
 export type GroupTraces = Map<GroupId, GroupTrace | null>;
 
 /** The segment to check and the values that it must contain. */
@@ -73,7 +73,7 @@ export interface SegmentPlace {
   readonly recordSeed: number;
   /** The last frame of the previous segment. `undefined` if it is unknown. */
   readonly before: FrameHead | undefined;
-  /** Receives the traces in the intact records. */
+  /** Collects what the intact records reveal about each group. */
   readonly traces: GroupTraces;
   /** Receives the intact records, if set. */
   readonly replay?: LogReplay | undefined;
@@ -99,8 +99,8 @@ export async function checkSegment(
     const start = new Uint8Array(MAX_HEADER_BYTES);
     const length = await readFully(fileSystem, file, start, 0);
     const found = decodeHeader(start.subarray(0, length));
-    // A damaged header can be rebuilt from known values. It seeds the frame
-    // checksums, which therefore validate the result.
+    // Rebuild a damaged header from known values. The frame checksums are
+    // seeded from the header, so they verify the rebuilt one.
     const { identity, sequence } = place;
     const capacity = fileSystem.size(file);
     const header = found.type === "damaged"
@@ -265,7 +265,8 @@ class Walk {
         }
       }
       if (head.type !== FRAME.checkpoint) return;
-      // A checkpoint lists all groups, so the others were destroyed.
+      // A checkpoint lists all live groups, so any unlisted group was
+      // destroyed.
       const listed = new Set(records.map(({ group }) => group));
       for (const group of traces.keys()) {
         if (!listed.has(group)) traces.set(group, null);
@@ -281,7 +282,8 @@ class Walk {
     const { replay } = this.#place;
     if (replay === undefined || from >= to) return;
     const body = await this.#read(from, to - from);
-    // Without the header, nothing shows that this frame follows the last one.
+    // Assume a gap: without its header, the frame cannot be linked to the
+    // previous one.
     replay.gap();
     if (body) this.#rescue(body, from, (this.#previous?.sequence ?? 0) + 1);
   }

@@ -54,7 +54,8 @@ export async function exportSqlite(options: ExportOptions): Promise<Exported> {
     if (
       !isRaftError(error, "corrupt") && !isRaftError(error, "unsupportedFormat")
     ) throw error;
-    // The snapshot of another machine can look like a damaged one.
+    // Another machine type's snapshot can look corrupt, so rule out real damage
+    // first.
     await verifyBackup(backup, () => signal.throwIfAborted());
     throw new ToolError(
       `Cannot export "${backup}": the backup is intact, but it is not from openDatabase(), or it needs a newer release`,

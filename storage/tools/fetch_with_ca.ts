@@ -115,8 +115,8 @@ export async function fetchWithCa(
 }
 
 /**
- * Returns the option that refuses servers which Deno trusts by mistake. Bun would
- * not reuse connections with this option.
+ * Returns a TLS option that rejects certificates that Deno wrongly trusts. It
+ * is set only on Deno, because it would disable connection reuse on Bun.
  */
 function serverCheck(ca: string): ConnectionOptions {
   if (!("Deno" in globalThis)) return {};

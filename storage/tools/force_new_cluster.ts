@@ -362,7 +362,9 @@ async function planFor(
   };
 }
 
-/** @throws {RangeError} If not exactly one group gets a new id. */
+/**
+ * @throws {RangeError} Unless exactly one group is given, and its id changes.
+ */
 function requireRenamed(
   asGroup: GroupId,
   groups: readonly ForcedGroup[],

@@ -124,7 +124,7 @@ async function refuseHeld(path: string): Promise<void> {
 /** A group that the repair keeps, and its newest known configuration. */
 interface KeptGroup {
   readonly source: GroupSource;
-  /** May belong to an entry that is lost. */
+  /** This configuration may come from a lost entry. */
   readonly newest: AppliedConf;
   readonly saved: SavedGroup;
 }
@@ -247,11 +247,12 @@ async function copyAll(
 ): Promise<void> {
   for (const { newest, saved, source } of kept) {
     const { group, lastIndex, id: memberId } = source.stored;
-    // A group without an election is in term 0, which no entry can have.
+    // A group that never held an election is in term 0, but entries need a term
+    // of at least 1.
     const term = Math.max(1, source.stored.hardState.term);
     const hardState = { ...source.stored.hardState, term };
-    // Without peers that may hold the dropped entries, they are lost for good,
-    // and their revisions must not be reused.
+    // If no peer can hold the dropped entries, they are lost for good, and
+    // their revisions must not be reused.
     const isAlone = saved.others.length === 0 &&
       newest.conf.voters.includes(memberId);
     const last = { index: lastIndex, term };

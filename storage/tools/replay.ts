@@ -64,7 +64,7 @@ interface IntactRun extends TermRange {
 export class LogReplay {
   readonly #groups = new Map<GroupId, GroupReplay>();
 
-  /** The groups that the records have not destroyed, ascending. */
+  /** The groups that were not destroyed, in ascending order. */
   get groups(): readonly GroupReplay[] {
     return [...this.#groups.values()].sort((a, b) => a.group - b.group);
   }
@@ -88,7 +88,7 @@ export class LogReplay {
 /** What the intact records say about one group. */
 class GroupReplay {
   readonly group: GroupId;
-  /** `undefined` if all records with the id of the member are lost. */
+  /** `undefined` if every record containing the member id is lost. */
   id: MemberId | undefined;
   /** The initial configuration, as a snapshot at index 0. */
   #initial: SnapshotMeta | undefined;
@@ -101,7 +101,7 @@ class GroupReplay {
   #intact: IntactRun[] = [];
   /** The newest commit index that certainly refers to the entries in `#spans`. */
   #commit: LogIndex = 0;
-  /** True from a gap until a record shows again where the log ends. */
+  /** True after a gap, until a record re-establishes the end of the log. */
   #isAfterGap = false;
   /** The members of all configurations so far. */
   readonly #members = new Set<MemberId>();
@@ -193,7 +193,7 @@ class GroupReplay {
     return state;
   }
 
-  /** Returns each intact record of entries as a log of its own, in order. */
+  /** Returns each intact entries record as a separate log, in order. */
   fragments(): GroupState[] {
     const incarnation = { group: this.group, id: 0, born: 0 };
     return this.#intact.toSorted((a, b) => a.first - b.first).map((run) => {
@@ -215,7 +215,8 @@ class GroupReplay {
     for (const span of this.#spans) {
       if (span.last <= index) continue;
       if (span.first > index + 1 || span.term < term) return;
-      // Committed entries follow every committed snapshot.
+      // Committed entries cannot conflict with a snapshot, which is also
+      // committed.
       const isCommitted = index === snapshot.index &&
         index < this.#hardState.commit;
       const follows = span.term === term || isAlone || isCommitted ||

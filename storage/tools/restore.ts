@@ -209,8 +209,9 @@ async function restoreGroup(
   progress: ProgressListener,
 ): Promise<void> {
   const { index, term } = reader.manifest;
-  // Derive the term from the skip. Members restored with different skips have
-  // different entries at this index, and Raft detects a conflict only by term.
+  // Derive the term from `skipRevisions`. Members restored with different
+  // values have different entries at this index, and Raft detects conflicts
+  // only by term.
   const skip = skipEntry({ index, term: term + steps }, steps * SKIP_STEP);
   // All members start at the highest term that a skip entry can have, so that
   // no skip entry can overwrite a later entry.

@@ -148,7 +148,9 @@ export function findMemberId(
     registered.find((member) => member.storageId === storageId)?.id;
 }
 
-/** Reads a log that opens, so that only the data of entries can be damaged. */
+/**
+ * Salvages a log that still opens, in which only entry payloads can be damaged.
+ */
 async function open(
   directory: string,
   view: FrozenFileSystem,

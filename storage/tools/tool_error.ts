@@ -14,7 +14,7 @@ export class ToolError extends Error {
     brandClass(this, "ToolError");
   }
 
-  /** Creates the error. `message` is for people. */
+  /** Creates the error with a human-readable message. */
   constructor(message: string) {
     super(message);
     this.name = "ToolError";

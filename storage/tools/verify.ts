@@ -159,7 +159,7 @@ export interface VerifyOnceOptions {
   readonly heldBy?: number | null | undefined;
   /** Receives the number of bytes that were read. */
   readonly progress?: ProgressListener | undefined;
-  /** Receives the traces of all groups in the intact data. */
+  /** Collects what the intact data reveals about each group. */
   readonly traces?: GroupTraces | undefined;
   /** Receives the intact records. */
   readonly replay?: LogReplay | undefined;
@@ -300,8 +300,8 @@ async function* verifySegments(
 }
 
 /**
- * Adds the members in the index files to the traces, because their records in
- * the segments may be damaged or missing.
+ * Takes member ids from the index files, because the segment records that hold
+ * them may be damaged or missing.
  */
 function addMembers(
   traces: GroupTraces,

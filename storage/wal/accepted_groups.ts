@@ -112,7 +112,7 @@ export class AcceptedGroups {
   }
 
   /**
-   * Drops the entries of a group up to `through`, and encodes that.
+   * Drops a group's entries up to `through`, and encodes the compact record.
    *
    * @throws {RangeError} If `through` is after the group's current snapshot.
    */
@@ -268,7 +268,7 @@ export class AcceptedGroups {
   }
 
   /**
-   * Removes the files that are neither the current snapshot nor the waiting one.
+   * Removes snapshot files that are neither current nor awaiting installation.
    * Older snapshots are left to `prune`.
    */
   async #removeUnused(group: GroupId, incarnation: Incarnation): Promise<void> {

@@ -52,9 +52,9 @@ export interface CompactorOptions extends Pick<RelocationOptions, "compact"> {
   /** Number of obsolete segments to keep. */
   readonly retainSegments: number;
   /**
-   * Called if entries that can be neither read nor dropped pin a segment, and
-   * with it all newer ones, so that the log keeps growing. Called once per
-   * affected group, and again whenever a segment is sealed.
+   * Called if unreadable live entries block the deletion of a segment and all
+   * newer ones, so that the log keeps growing. Called once per affected group,
+   * and again whenever a segment is sealed.
    */
   readonly onDamage: (damage: StorageDamage) => void;
 }
@@ -195,7 +195,7 @@ export class Compactor implements LogObserver {
         ...{ compact, onDamage },
       });
     } catch {
-      // For example, no file handle is free.
+      // The error may be transient, such as running out of file handles.
       this.#unreadable = sequence;
       return false;
     }

@@ -29,8 +29,8 @@ export interface RecordPlace {
   readonly offset: number;
   readonly bytes: number;
   /**
-   * Checksum of the record, with which a read detects a different but valid
-   * record at the same position.
+   * The record's checksum. Lets a read detect that another valid record has
+   * taken its place.
    */
   readonly checksum: number;
 }

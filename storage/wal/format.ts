@@ -128,8 +128,8 @@ export const FORMAT_VERSION = 1;
 /** Where a header stores the length of the deployment id. */
 const LENGTH_AT = 48;
 /**
- * Size of two header fields: the length before the deployment id and the
- * checksum after it.
+ * Combined size of the length field before the deployment id and the checksum
+ * after it.
  */
 const FRAMING_BYTES = 8;
 const CAPACITY_AT = 40;

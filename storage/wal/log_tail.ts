@@ -226,7 +226,7 @@ export class LogTail {
       this.#options.assertReliable();
       await this.#putMark(FRAME.sealed);
     } catch (error) {
-      // The supply closes the file when the log is closed.
+      // Return the unused segment, so that its file is closed with the log.
       this.#supply.giveBack(next);
       throw error;
     }

@@ -111,8 +111,8 @@ function planRuns(
     const last = Math.min(through, end - 1);
     const place = index.placeOf(row);
     runs.push({ group, from, through: last, place });
-    // This usually underestimates what the entries count towards `maxBytes`,
-    // which only means that a few extra records are planned.
+    // An estimate of the entries' size. It is usually low, which only costs a
+    // few extra planned records.
     const share = (last + 1 - from) / (end - index.firstOf(row));
     bytes += share * (place.bytes - RUN_RECORD_HEAD_BYTES);
     from = last + 1;

@@ -238,8 +238,8 @@ async function scanWithOrWithoutIndex(
 }
 
 /**
- * Checks that the entries of deleted segments, which the first checkpoint
- * lists, were all relocated or dropped by later records.
+ * Checks that no live entry was in a deleted segment: each one in the first
+ * checkpoint must have been relocated or dropped since.
  */
 function requireEntries(place: LogPlace, groups: GroupTable): void {
   if (groups.live.recordsIn(GONE) === 0) return;

@@ -47,7 +47,9 @@ export interface RelocationOptions {
    * if the group's current snapshot does not contain them.
    */
   readonly compact: (group: GroupId, through: LogIndex) => Promise<void>;
-  /** Called for damaged entries that are in no snapshot. The log keeps them. */
+  /**
+   * Called for damaged entries that no snapshot covers, which stay in the log.
+   */
   readonly onDamage: (damage: StorageDamage) => void;
 }
 

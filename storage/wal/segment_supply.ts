@@ -37,7 +37,7 @@ export class SegmentSupply {
   #error: unknown;
   /** Number of frames in the active segment. */
   #frames = 0;
-  /** Their total size. */
+  /** Total size of the frames in the active segment. */
   #bytes = 0;
 
   /** Starts with the spare segment that recovery found. */
@@ -48,8 +48,8 @@ export class SegmentSupply {
   }
 
   /**
-   * Counts a written frame. The average size decides how to create the next
-   * segment.
+   * Records a frame's size. The average decides whether the next segment is
+   * zero-filled.
    */
   wrote(bytes: number): void {
     this.#frames++;

@@ -30,7 +30,7 @@ const OVERHEAD_BYTES = 400;
 
 /** The newest entries of all groups. */
 export interface Tails {
-  /** Groups without such entries, and groups with damaged ones, are absent. */
+  /** Entries by group. Omits groups whose tail is empty or damaged. */
   readonly entries: ReadonlyMap<GroupId, readonly Entry[]>;
   /** The first error of each group with damaged or unreadable entries. */
   readonly damages: ReadonlyMap<GroupId, RaftError>;

@@ -14,7 +14,7 @@ import { sleep, until } from "../support/waiting.ts";
 import { addressOf, has, put, untilMembers, withHosts } from "./hosts.ts";
 
 describe("a catalog", () => {
-  it("runs a new group on all hosts, and starts a reused name empty", () =>
+  it("runs a new group on all hosts, and gives a reused name an empty group", () =>
     withHosts(3, async (hosts) => {
       const signals: AbortSignal[] = [];
       const all = await hosts.startAll(() => ({
@@ -63,7 +63,7 @@ describe("a catalog", () => {
       await assertRejects(() => catalog.create("a", once(1)), Error, "deleted");
     }));
 
-  it("refuses wrong names and options", () =>
+  it("rejects invalid names and options", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
       await assertRejects(() => catalog.create(""), RangeError, "name");
@@ -87,7 +87,7 @@ describe("a catalog", () => {
       await assertRejects(() => start(1_000_001), RangeError, "the catalog");
     }));
 
-  it("creates a group without a host that fails meanwhile, and adds it later", () =>
+  it("creates a group despite a host failure, and adds that host later", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }] = await hosts.startAll();
       await catalog.ready;
@@ -101,7 +101,7 @@ describe("a catalog", () => {
       await untilMembers(group, [1, 2, 3]);
     }));
 
-  it("stops its groups together with its own member", () =>
+  it("stops its groups when its own member stops", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
       const group = await catalog.create("a");
@@ -160,7 +160,7 @@ function heldMachine(stage: string) {
 
 describe("a host that restarts", () => {
   for (const stage of ["bootstrapping", "active"]) {
-    it(`starts no deleted group while it replays a list in which it is ${stage}`, () =>
+    it(`does not start a deleted group that log replay briefly shows as ${stage}`, () =>
       withHosts(1, async (hosts) => {
         const old = await hosts.start(1);
         await old.catalog.create("a");
@@ -205,7 +205,7 @@ describe("a host that restarts", () => {
       assertEquals(host.groups(), [1]);
     }));
 
-  it("keeps the data of a group whose entry the catalog has lost", () =>
+  it("keeps a group's data if its catalog entry is lost", () =>
     withHosts(1, async (hosts) => {
       const old = await hosts.start(1);
       const { group } = await old.catalog.create("a");

@@ -41,7 +41,7 @@ async function cutOffGroup(hosts: Hosts) {
 }
 
 describe("a deletion", () => {
-  it("holds the name while the group's quorum is partitioned, then completes", () =>
+  it("keeps the name reserved during a partition, and completes afterwards", () =>
     withHosts(1, async (hosts) => {
       const { catalog, old } = await cutOffGroup(hosts);
       await assertRejects(
@@ -61,7 +61,7 @@ describe("a deletion", () => {
       await assertRejects(() => put(old, "late"), RaftError);
     }));
 
-  it("with force waits for every host that is not removed", () =>
+  it("waits for all current hosts when forced", () =>
     withHosts(1, async (hosts) => {
       const { catalog, host } = await cutOffGroup(hosts);
       const force = true;
@@ -87,7 +87,7 @@ describe("a deletion", () => {
       assertEquals(await has(await catalog.create("a"), "old"), false);
     }));
 
-  it("needs no fence if it has begun before a restore", () =>
+  it("skips fencing the group if the cluster was restored midway", () =>
     withHosts(1, async (hosts) => {
       const machine = new KvMachine();
       const { catalog } = await hosts.start(1, { machine });

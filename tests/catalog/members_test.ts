@@ -23,7 +23,7 @@ describe("the groups of a catalog", () => {
       await untilMembers(group, [1, 2, 4]);
     }));
 
-  it("follow a host without an id that returns with an empty disk", () =>
+  it("readmit a host that returns with an empty disk and no configured id", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }, , third] = await hosts.startAll(() => ({
         id: undefined,
@@ -38,7 +38,7 @@ describe("the groups of a catalog", () => {
       assertEquals(await has(await returned.catalog.open("a"), "kept"), true);
     }));
 
-  it("do not get witnesses", () =>
+  it("exclude witnesses that join later", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }] = await hosts.startAll();
       const group = await catalog.create("a");
@@ -52,7 +52,7 @@ describe("the groups of a catalog", () => {
       assertEquals(witness.host.groups(), [1]);
     }));
 
-  it("do not get an initial witness", () =>
+  it("exclude the catalog's initial witness", () =>
     withHosts(3, async (hosts) => {
       const members = ["host-1:1", "host-2:1", {
         address: "host-3:1",
@@ -66,7 +66,7 @@ describe("the groups of a catalog", () => {
       assertEquals(witness?.host.groups(), [1]);
     }));
 
-  it("follow other changes although a new host never starts", () =>
+  it("keep following membership changes even if a new host never starts", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }] = await hosts.startAll();
       const group = await catalog.create("a");
@@ -79,7 +79,7 @@ describe("the groups of a catalog", () => {
       }
     }));
 
-  it("are created although other groups wait for a new voter", () =>
+  it("can be created while other groups wait for a new voter", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
       const names = Array.from({ length: 20 }, (_, at) => `old ${at}`);
@@ -98,7 +98,7 @@ describe("the groups of a catalog", () => {
       for (const group of old) await untilMembers(group, [1, 4]);
     }));
 
-  it("keep their quorum if removed hosts delay stopping until every group has removed them", () =>
+  it("keep their quorum if removed hosts keep running until they have left every group", () =>
     withHosts(3, async (hosts) => {
       const all = await hosts.startAll();
       const [{ catalog }] = all;
@@ -153,7 +153,7 @@ describe("the groups of a catalog", () => {
       await catalog.untilRemoved();
     }));
 
-  it("move away from their only voter, although it restarts after its removal", () =>
+  it("migrate off their only voter, even if it restarts after its removal", () =>
     withHosts(1, async (hosts) => {
       const old = await hosts.start(1);
       const group = await old.catalog.create("a");
@@ -176,7 +176,7 @@ describe("the groups of a catalog", () => {
       assertEquals(await has(await catalog.open("a"), "kept"), true);
     }));
 
-  it("do not delay a removal after they were deleted", () =>
+  it("no longer delay a host's removal once deleted", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
       await (await catalog.create("a")).stop();
@@ -234,7 +234,7 @@ describe("the leader of a group", () => {
       assertEquals(turns.slice(0, 40), groups.map(({ name }) => name));
     }));
 
-  it("acts only if its host knows the current membership, or else defers to another leader", () =>
+  it("changes members only if its host knows the catalog's membership, and otherwise defers to another leader", () =>
     withStatuses(async (own, wanted) => {
       const behind = { ...wanted, ready: false };
       const stopped = { code: "removed", message: "It was removed" } as const;

@@ -215,7 +215,7 @@ async function simulate(seed: number): Promise<(string | undefined)[]> {
 }
 
 describe("simulated Durable Objects", () => {
-  it("report true outcomes, fire every timer without a call, and end without an alarm", async () => {
+  it("report accurate outcomes, fire all timers without incoming calls, and leave no alarm set", async () => {
     const seen = new Set<string | undefined>();
     for (let seed = 1; seed <= scaled(20); seed++) {
       for (const outcome of await simulate(seed)) seen.add(outcome);

@@ -54,7 +54,7 @@ describe("durableGroup", () => {
     });
   }
 
-  it("refuses client or sequence on its own, and input that is not plain data", async () => {
+  it("rejects non-plain input, and requires client and sequence together", async () => {
     const { commands } = durableGroup(GROUP).connect(env);
     await assertRejects(() => commands.add(1, { sequence: 1 }), TypeError);
     await assertRejects(() => commands.add(1, { client: "c" }), TypeError);
@@ -85,7 +85,7 @@ describe("durableGroup", () => {
     assertEquals([code, outcome], ["tooLarge", "unknown"]);
   });
 
-  it("forwards only the sockets of peers with the secret", async () => {
+  it("forwards a peer's socket only if the peer has the secret", async () => {
     const { fetch } = durableGroup({
       ...GROUP,
       members: ["weur-2", ...SERVERS],
@@ -127,7 +127,7 @@ describe("durableWitness", () => {
     durableWitness({ secret, members: [...SERVERS, WITNESS], ...options })
       .fetch(upgrade("https://w.example/raft"), env);
 
-  it("needs a secret and its entry in members", async () => {
+  it("requires a secret, and must be listed in members", async () => {
     await assertRejects(() => open({ secret: undefined }), TypeError, "secret");
     await assertRejects(() => open({ members: SERVERS }), RangeError, "role");
   });

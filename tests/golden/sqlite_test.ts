@@ -20,7 +20,7 @@ it("has a sample for every folder of golden files", () => {
   }
 });
 
-it("finds the rows of a Durable Object where 0.1.0 stored them", async () => {
+it("reads a Durable Object's rows from their 0.1.0 location", async () => {
   using db = new DatabaseSync(":memory:");
   db.exec(`
     CREATE TABLE balsa_rows (k BLOB PRIMARY KEY, v BLOB NOT NULL) WITHOUT ROWID;
@@ -37,7 +37,7 @@ it("finds the rows of a Durable Object where 0.1.0 stored them", async () => {
   assertEquals(await engine.get(Uint8Array.of(1)), Uint8Array.of(2));
 });
 
-it("runs the statements that a follower of 0.1.0 forwards", () =>
+it("runs statements forwarded by a 0.1.0 follower", () =>
   withPeer(async (host, ask) => {
     const send = (request: unknown) =>
       ask("sqlite-1", Buffer.from(encodeCbor(request)).toString("base64"));

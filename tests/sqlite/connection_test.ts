@@ -26,7 +26,7 @@ describe("The shared connections of a database", () => {
   });
   after(() => db.close());
 
-  it("pass large integers to functions, and refuse larger results", async () => {
+  it("pass large integers to functions, and reject out-of-range results", async () => {
     assertEquals(
       await db.get("SELECT kind(1) a, kind(?1) b, kinds(?1) c", [2n ** 60n]),
       { a: "number", b: "bigint", c: "bigint," },
@@ -48,7 +48,7 @@ describe("The shared connections of a database", () => {
     await assertRejects(() => db.exec(script), SqlError, "FOREIGN KEY");
   });
 
-  it("keep the children of a table that a script rebuilds", async () => {
+  it("keep child rows when a script rebuilds their parent table", async () => {
     await db.exec(`CREATE TABLE a (id INTEGER PRIMARY KEY);
       CREATE TABLE b (id REFERENCES a ON DELETE CASCADE);
       INSERT INTO a VALUES (1); INSERT INTO b VALUES (1)`);
@@ -69,7 +69,7 @@ describe("The shared connections of a database", () => {
     );
   });
 
-  it("find a full-text index intact after it has changed", async () => {
+  it("report a modified full-text index as intact", async () => {
     await db.run("CREATE VIRTUAL TABLE words USING fts5 (body)");
     for (const word of ["one", "two", "three"]) {
       await db.run("INSERT INTO words VALUES (?)", [word]);

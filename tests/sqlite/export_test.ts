@@ -65,7 +65,7 @@ describe("The backup of a database", () => {
     );
   });
 
-  it("is restored by the option recovery", async () => {
+  it("can be restored with the recovery option", async () => {
     const recovery = { restore: { file: backup } };
     await using db = await openDatabase({
       ...alone(),
@@ -100,7 +100,7 @@ describe("The backup of a database", () => {
     }
   });
 
-  it("leaves no file if it is damaged, even only in its digest", async () => {
+  it("exports no file if it is damaged, even if only the digest is", async () => {
     for (const fromEnd of [1, 100_000]) {
       const bytes = await readFile(backup);
       const at = bytes.length - fromEnd;
@@ -110,7 +110,7 @@ describe("The backup of a database", () => {
     }
   });
 
-  it("leaves no file for another machine or a missing group", async () => {
+  it("exports no file if the machine type is wrong or the group is missing", async () => {
     await assertRefused(`${backup}.set`, 3, "not from openDatabase()");
     await assertRefused(backup, 2, "group 7", "--group=7");
   });

@@ -10,14 +10,14 @@ import { present } from "../support/present.ts";
 import { until } from "../support/waiting.ts";
 import { assertValues, openThree } from "./members.ts";
 
-describe("Late copies of a displaced round", () => {
+describe("Late duplicates of a write that lost a conflict", () => {
   for (
     const [when, options] of Object.entries({
       "remembers": {},
       "has dropped": { sessions: { maxResultsPerClient: 1 } },
     })
   ) {
-    it(`stay refused if the session ${when} their results`, async () => {
+    it(`are still rejected if the session ${when} their results`, async () => {
       const limits = { maxEntryBytes: 16 << 10, timeoutMs: 60_000 };
       await using three = await openThree({ limits, ...options });
       const { follower, leader, transports } = three;

@@ -118,7 +118,7 @@ describe("SqliteMachine", () => {
     assert(sizes.size >= blockCount / RUN_BLOCKS);
   });
 
-  it("lets the event loop run between the staged parts of a round", async () => {
+  it("yields to the event loop while applying a multi-part write", async () => {
     const clock = systemClock();
     const sizes: number[] = [];
     await using machine = create({

@@ -17,7 +17,7 @@ describe("migrate", () => {
     await assertValues(three.follower, [1]);
   });
 
-  it("accepts a shorter list and new comments, but no edit", async () => {
+  it("accepts a shorter list and new comments, but rejects an edited script", async () => {
     await using db = await openDatabase(alone());
     await db.migrate([TABLE, ROW]);
     await db.migrate([`-- A comment\r\n${TABLE};`]);
@@ -41,7 +41,7 @@ describe("migrate", () => {
     await assertValues(db, [1]);
   });
 
-  it("keeps the children of a rebuilt table, and checks their keys", async () => {
+  it("keeps a rebuilt table's child rows, and checks their foreign keys", async () => {
     await using db = await openDatabase(alone());
     const rebuild = (condition: string) =>
       db.migrate([

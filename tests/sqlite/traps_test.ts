@@ -110,7 +110,7 @@ describe("A statement", () => {
     await three.leader.exec(TABLE);
   });
 
-  it("binds values alike on the leader and when it is forwarded", async () => {
+  it("binds values identically whether it runs locally or is forwarded", async () => {
     await using three = await openThree();
     for (const db of three.all) {
       for (
@@ -183,7 +183,7 @@ describe("A statement", () => {
     await assertValues(db, [1, 2, 3, 4]);
   });
 
-  it("fails only on a table that needs a function this member lacks", async () => {
+  it("fails for a missing function only on tables that use it", async () => {
     const directory = temporaryDirectory();
     {
       await using db = await open({
@@ -211,7 +211,7 @@ describe("A statement", () => {
     await assertValues(db, ["'; END; ?", "x"]);
   });
 
-  it("finds with FTS5 what other members have written", async () => {
+  it("finds other members' writes with FTS5", async () => {
     await using three = await openThree();
     await three.leader.exec("CREATE VIRTUAL TABLE t USING fts5 (a)");
     const count = "SELECT count(*) FROM t('raft')";
@@ -224,7 +224,7 @@ describe("A statement", () => {
 });
 
 describe("A transaction", () => {
-  it("cannot continue after an automatic rollback, which leaves the rest of its round intact", async () => {
+  it("cannot continue after an automatic rollback, which spares the writes batched with it", async () => {
     await using db = await open();
     await Promise.all([
       db.run(INSERT, [1]),
@@ -282,7 +282,7 @@ describe("A transaction", () => {
     await assertValues(db, [3]);
   });
 
-  it("never rolls back a statement that was sent to the database", async () => {
+  it("never rolls back a statement issued on db instead of tx", async () => {
     await using db = await open();
     const ended = Promise.withResolvers<void>();
     const later = Promise.withResolvers();
@@ -324,7 +324,7 @@ describe("A transaction", () => {
     await assertValues(db, [2]);
   });
 
-  it("holds up the other members only for its turn", async () => {
+  it("blocks other members' writes only until its turn expires", async () => {
     await using three = await openThree();
     const { leader, follower } = three;
     await leader.exec("CREATE TABLE t (a)");

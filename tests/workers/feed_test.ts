@@ -50,7 +50,7 @@ describe("watch() of a group in a worker", () => {
       assertEquals(rest.items, all.items.slice(1));
     }));
 
-  it("sends nothing to an idle reader, which later gets a gap", () =>
+  it("sends nothing to an idle reader, and later reports a gap", () =>
     withWorker(async ({ group, machine }) => {
       const slow = group.watch()[Symbol.asyncIterator]();
       await group.propose("a");
@@ -80,7 +80,7 @@ describe("watch() of a group in a worker", () => {
       assertEquals([reader.state, reader.items.length], ["open", 101]);
     }));
 
-  it("ends at an abort or a return while the worker is blocked", () =>
+  it("ends on abort or return() even while the worker is blocked", () =>
     withWorker(async (scene) => {
       const { group, machine, thread } = scene;
       const controller = new AbortController();

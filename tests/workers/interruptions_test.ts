@@ -171,7 +171,7 @@ describe("WorkerHost with interrupted workers", () => {
     await next.stop();
   });
 
-  it("stops and closes its transport if a thread ends meanwhile", async () => {
+  it("still closes its transport if a thread dies during shutdown", async () => {
     const rig = new Rig();
     const host = await rig.start();
     const list = await host.startGroup(group);
@@ -348,7 +348,7 @@ describe("WorkerHost with interrupted workers", () => {
     await next.stop();
   });
 
-  it("refuses a wrong address and a move without groups", async () => {
+  it("rejects a wrong address, and recovery.moved without groups", async () => {
     const rig = new Rig();
     const refused = await catchError(rig.start({ recovery: { moved: true } }));
     assert(isRaftError(refused, "identityMismatch"));
@@ -371,7 +371,7 @@ describe("WorkerHost with interrupted workers", () => {
 });
 
 describe("RaftGroup in a worker", () => {
-  it("proposes a command as it was at the time of the call", async () => {
+  it("ignores mutations of a command after propose()", async () => {
     const host = await new Rig().start();
     const list = await host.startGroup(group);
     const command = ["a"];
@@ -429,7 +429,7 @@ describe("RaftGroup in a worker", () => {
     await host.stop();
   });
 
-  it("counts aborted calls until the worker has received them", async () => {
+  it("counts aborted calls toward the limit until the worker receives them", async () => {
     const rig = new Rig();
     const host = await rig.start();
     const list = await host.startGroup({
@@ -477,7 +477,7 @@ describe("RaftGroup in a worker", () => {
     await host.stop();
   });
 
-  it("reports errors of the machine that cannot be copied or changed", async () => {
+  it("reports machine errors even if they are uncloneable or immutable", async () => {
     for (const command of ["throw", "abort"]) {
       const host = await new Rig().start();
       const list = await host.startGroup(group);
@@ -494,7 +494,7 @@ describe("RaftGroup in a worker", () => {
     }
   });
 
-  it("does not know the age of its state after a suspension", () => {
+  it("reports its staleness as unknown after a system suspend", () => {
     let [now, wall] = [100, 1_000];
     const clock = new ViewClock({ now: () => now, wallNow: () => wall });
     now += 50;

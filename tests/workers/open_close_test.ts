@@ -55,7 +55,7 @@ describe("a machine with open() and close() in a worker", () => {
     assertEquals(calls, ["open", "close"]);
   });
 
-  it("is closed before `closed` of a failed member resolves", async () => {
+  it("is closed before a failed member's `closed` promise resolves", async () => {
     const { calls, group, host } = await start();
     try {
       await assertRejects(() => group.propose("throw"), RaftError);
@@ -66,7 +66,7 @@ describe("a machine with open() and close() in a worker", () => {
     }
   });
 
-  it("lets stop() reject if close() fails", async () => {
+  it("makes stop() reject if close() fails", async () => {
     const { group, host } = await start(new Error("the file is broken"));
     try {
       await assertRejects(() => group.stop(), RaftError, "the file is broken");

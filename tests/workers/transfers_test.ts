@@ -122,7 +122,7 @@ describe("WorkerHost", () => {
     await Promise.all([host.stop(), plain.stop()]);
   });
 
-  it("releases the state of a backup that is not read to its end", async () => {
+  it("releases a partially read backup", async () => {
     const address = await freeAddress();
     const used = new Set<object>();
     const journal = countingJournal(used);

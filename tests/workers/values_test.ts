@@ -14,7 +14,7 @@ describe("commands for a group in a worker", () => {
       assertSameData(committed.map(({ result }) => result), values);
     }));
 
-  it("keep the bytes that a map or a set had at the time of the call", () =>
+  it("are unaffected by later mutations of bytes in a Map or Set", () =>
     withWorkerGroup(new Echo(), {}, async ({ group }) => {
       const bytes = new Uint8Array(new SharedArrayBuffer(1));
       const wrap = (part: Uint8Array) => new Map([[1, new Set([part])]]);
@@ -23,7 +23,7 @@ describe("commands for a group in a worker", () => {
       assertSameData((await proposed).result, wrap(new Uint8Array(1)));
     }));
 
-  it("count with the content of their maps and sets while they wait", () =>
+  it("count their Map and Set contents toward the queue limit", () =>
     withWorkerGroup(
       new Echo(),
       { maxPendingBytes: 1_000 },

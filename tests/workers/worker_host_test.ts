@@ -151,7 +151,7 @@ describe("WorkerHost", () => {
     assertEquals(terms, [...new Set(terms)]);
   });
 
-  it("rejects wrong calls like a host without workers", async () => {
+  it("rejects invalid calls just as RaftHost does", async () => {
     const { first } = await startGroup(12);
     const options = { group: 13, id: 1, members } as const;
     await assertRejects(
@@ -229,7 +229,7 @@ describe("WorkerHost on virtual time", () => {
     await Promise.all(hosts.map((host) => host.stop())).finally(stopTime);
   });
 
-  it("offers all calls of a group", async () => {
+  it("supports every group method", async () => {
     const [first, second] = await Promise.all(
       hosts.map((host, at) =>
         host.startGroup({ group: 1, id: at + 1, members, machine: "journal" })
@@ -361,7 +361,7 @@ describe("WorkerHost with one member", () => {
     });
   });
 
-  it("continues without the workers that have ended", async () => {
+  it("keeps running after some workers have exited", async () => {
     const address = await freeAddress();
     const members = [{ id: 1, address }];
     const host = await startHost(address, newWorker, 3);
@@ -459,7 +459,7 @@ describe("WorkerHost with one member", () => {
     });
   }
 
-  it("uses the options as they were at the call of start()", async () => {
+  it("ignores mutations of its options after start()", async () => {
     const names: string[] = [];
     const newWorker = () =>
       new LocalThread<{ name: string }>({

@@ -28,8 +28,8 @@ export class CallContext {
     timers: Timers,
     { index, maxBytes, term }: EntryId & { readonly maxBytes: number },
   ) {
-    // The effect that postpones a failed timer contains its input, and must
-    // fit.
+    // Leave headroom: rescheduling a failed timer rewrites its input, and that
+    // effect must fit in an entry.
     this.#maxInputBytes = Math.floor(maxBytes / 2);
     this.#release = release;
     this.#timers = timers;
@@ -44,8 +44,8 @@ export class CallContext {
   }
 
   /**
-   * Called when the handler returns, so that later calls throw rather than
-   * vanish.
+   * Called when the handler returns, so that later uses of `ctx` throw instead
+   * of being silently lost.
    */
   end(): void {
     this.#isOver = true;

@@ -51,7 +51,7 @@ type Place = Parameters<MachineFork<unknown>["execute"]>[1];
 const NO_VALUE: Reply = { value: undefined };
 
 /**
- * Each write can unshare a page between the fork and the store. After about
+ * Each write can copy a page that the fork shared with the store. After about
  * this many writes, the fork is rebased onto the store to free the copies.
  */
 const REBASE_WRITES = 1_024;

@@ -56,7 +56,10 @@ export class TableMachine
   readonly copiesBytes = true;
   readonly names: CallNames;
   readonly #own: { -readonly [Name in keyof ForkSource]: ForkSource[Name] };
-  /** What queries read while the group still has an older version. */
+  /**
+   * A locally upgraded copy, which queries read until the group itself
+   * upgrades.
+   */
   #upgraded: Store | undefined;
   /**
    * The tables that have passed a trial upgrade since the last failure. Trials
@@ -205,7 +208,8 @@ export class TableMachine
         store.names.every((name) => this.#triedTables.has(name));
       if (isTried) return undefined;
       this.#readableStore();
-      // Discard the trial, so that a query migrates with a current clock.
+      // Discard the trial upgrade, so that a query reruns the migrations with
+      // the current time.
       this.#upgraded = undefined;
       return undefined;
     } catch (error) {
@@ -217,7 +221,8 @@ export class TableMachine
     const { migrations, version } = this.#own.release;
     const options = { migrations, version, isReadOnly: true };
     const store = this.#readableStore();
-    // The leader checks too, but is usually the last member to be upgraded.
+    // Warn about undeclared data on queries too, because the leader is usually
+    // the last member to be upgraded.
     if (!this.#hasCheckedDeclared) this.#own.warnings.checkDeclared(store);
     this.#hasCheckedDeclared = store.versions[0] > 0;
     return new Transaction(store, options);

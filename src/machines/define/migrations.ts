@@ -25,7 +25,9 @@ const REWRITE_BYTES = 128 << 10;
 /** Cuts a slow step short, so that the leader does not lose leadership. */
 const REWRITE_MS = 20;
 
-/** A store in the version of a release, and the writes that led to it. */
+/**
+ * A store upgraded to the release's version, and the writes that upgraded it.
+ */
 export interface Upgraded {
   readonly store: Store;
   readonly writes: readonly Write[];
@@ -81,9 +83,9 @@ export function upgrade(
 }
 
 /**
- * Refuses a migration that fails at both ends of its table, because it is then
- * probably wrong for every row. One bad row among others must not stop the
- * group.
+ * Rejects a migration that fails on both the first and the last row, because it
+ * is then probably wrong for every row. One bad row among others must not stop
+ * the group.
  */
 function tryRowMigrations(store: Store, release: Release): void {
   const { migrations, version } = release;
@@ -148,7 +150,7 @@ export function rewriteSome(
 ): void {
   const { migrations, version } = release;
   if (store.versions[1] === version) return;
-  // Convert read-only first: only then do we know whether a row still fits.
+  // Convert without writing first, to learn whether the row fits in the effect.
   const reader = new Transaction(store, {
     migrations,
     version,
@@ -244,7 +246,8 @@ function findMistake(
     return `did not return ${name}, which this release still declares. Pass on the other fields, as in ({ a, ...rest }) => ({ ...rest, b: a })`;
   }
   for (const [name, value] of fields) {
-    // `undefined` and `NaN` suggest a missing field, unless they were stored.
+    // `undefined` or `NaN` suggests that the migration read a missing field,
+    // unless the old state already held that value.
     const isMissing = (value === undefined || Number.isNaN(value)) &&
       ![...old.values()].includes(value);
     if (isMissing) {

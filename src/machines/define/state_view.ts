@@ -56,8 +56,8 @@ export class StateView {
       get: () => {
         const fields = this.#current("read", name).rows(FIELDS);
         const value = fields.get(key);
-        // Only a query finds a field missing: a leader stores the defaults
-        // first.
+        // A field can be missing only in a query, because the leader stores the
+        // defaults before it runs a command.
         return value !== undefined || fields.has(key)
           ? value
           : decodeOwnCbor(initial);
@@ -101,7 +101,8 @@ export class StateView {
 /** @throws {TypeError} If a user's function has returned a promise. */
 export function withoutPromise<T>(result: T): T {
   if (!(result instanceof Promise)) return result;
-  // It rejects if it touches the state later, which must not crash the process.
+  // The promise rejects if the function later touches the state. Don't let that
+  // crash the process.
   result.catch(() => {});
   throw new TypeError(
     "Cannot use a promise: handlers and migrations must be synchronous. Do I/O before the call, or on an event",

@@ -68,7 +68,7 @@ export class Store {
       : decodeCbor(record.value) as [number, number];
   }
 
-  /** Depends on all records. O(tables). */
+  /** A checksum over all records. O(tables). */
   get checksum(): number {
     let sum = 0;
     for (const [name, { hash }] of this.#tables) {

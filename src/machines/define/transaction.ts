@@ -31,7 +31,8 @@ export interface RowMigration {
 interface Copy {
   readonly value: unknown;
   /**
-   * The stored bytes, for change detection. Without them, the row is written.
+   * The stored bytes, for change detection. If absent, the row is always
+   * written.
    */
   readonly bytes?: Uint8Array | undefined;
 }
@@ -208,7 +209,8 @@ export class Rows {
     steps: readonly RowMigration[],
   ): unknown {
     try {
-      // A migration may put the same object, such as a default, into every row.
+      // Copy the result, because a migration may put the same object, such as a
+      // default, into every row.
       return steps.reduce(
         (row, { migrate }) =>
           copyValue(migrate(row, decodeKey(key)), "the new row"),

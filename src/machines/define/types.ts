@@ -86,10 +86,10 @@ export interface MachineDefinition<
   /** The schema of the events that commands emit. Without it, there are none. */
   readonly event?: EventSchema;
   /**
-   * The version of the shapes in the state. Raise it only together with a
-   * migration: new commands, changed handlers, new tables and new fields need
-   * none. The group moves to the new version when no live voter runs an older
-   * one, and cannot be rolled back after that.
+   * The schema version of the state. Raise it only together with a migration:
+   * new commands, changed handlers, new tables and new fields need none. The
+   * group moves to the new version when no live voter runs an older one, and
+   * cannot be rolled back after that.
    *
    * @default {1}
    */

@@ -17,7 +17,7 @@ const LARGE_FIELD_BYTES = 8 << 10;
  */
 const MAX_BUGS = 5;
 
-/** The errors that the runtime throws. */
+/** Built-in error types, which usually indicate a bug. */
 const BUGS = [RangeError, ReferenceError, SyntaxError, TypeError, URIError];
 
 /** Returns true for an error that looks like a bug rather than a refusal. */
@@ -26,8 +26,8 @@ export function isBug(error: unknown): error is Error {
 }
 
 /**
- * Reports each problem once. Subjects are identifiers, so their number is
- * bounded.
+ * Reports each problem once. Problems are keyed by identifier, which bounds
+ * memory use.
  */
 export class Warnings {
   /** Without a listener, warnings go to the member's log. */
@@ -35,7 +35,7 @@ export class Warnings {
   readonly #release: Release;
   readonly #machine: object;
   readonly #reported = new Set<string>();
-  /** By the name of the handler. */
+  /** Number of reported bugs per handler name. */
   readonly #bugCounts = new Map<string, number>();
 
   constructor(release: Release, machine: object) {

@@ -76,7 +76,8 @@ export function* toRevisions(
       ? undefined
       : before.revision < revision
       ? toItem(key, before, isShared)
-      // The same transaction has written the key before.
+      // This transaction already wrote the key, so reuse that write's
+      // `previous`.
       : found.changes.find((one) => one.type === "put" && one.item.key === key)
         ?.previous;
     const old = item === undefined ? {} : { previous: item };

@@ -134,7 +134,7 @@ export class Reading {
     /** The sizes of the values that earlier operations wrote, by sort key. */
     const written = new Map<string, number>();
     const { store } = this.content;
-    /** Earlier operations have changed at most this many keys. */
+    /** Upper bound on the number of keys changed by earlier operations. */
     let changes = 0;
     for (const step of steps) {
       if (this.isTooLarge) return;
@@ -162,7 +162,8 @@ export class Reading {
     const { keysOnly = false, limit = Infinity, revision } = query;
     const { store } = this.content;
     const range = toSortRange(query);
-    // After a write, even the newest revision is in the past.
+    // Once the transaction has written, reading even the latest revision is a
+    // historical read.
     const isPast = revision !== undefined &&
       (revision !== store.revision || changes > 0);
     if (isPast) this.visits += store.changesAfter(revision).length + changes;
@@ -287,7 +288,7 @@ function areEqual(left: Uint8Array, right: Uint8Array): boolean {
   return true;
 }
 
-/** Returns the error for a command of a later release. */
+/** Returns the error for a command type from a newer release. */
 export function unknownType(
   what: string,
   value: { readonly type: unknown },

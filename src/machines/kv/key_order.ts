@@ -21,7 +21,8 @@ import { KV_LIMITS } from "./limits.ts";
 
 const ESCAPE = 0xdc00;
 /**
- * Free for use as a mark, because byte 0 is valid UTF-8 and is never escaped.
+ * Prefix of reserved keys. It would escape byte 0, which is valid UTF-8, so it
+ * never occurs in ordinary keys.
  */
 const RESERVED = "\udc00";
 const RESERVED_SORT_KEY = "\u0100";
@@ -174,7 +175,7 @@ export function isReserved(key: string): boolean {
   return key.startsWith(RESERVED);
 }
 
-/** Returns a key without its mark, if it is reserved. */
+/** Strips the reserved-key prefix, if present. */
 export function withoutMark(key: string): string {
   return isReserved(key) ? key.slice(1) : key;
 }
@@ -235,7 +236,7 @@ export function toSortRange({ end, key }: KvRange): SortRange {
 /** Returns the range of the keys with a prefix. */
 export function prefixRange(prefix: string): SortRange {
   const from = toSortKey(prefix);
-  // The mark sorts after every byte that can follow the prefix.
+  // `RESERVED` sorts after every byte that can follow the prefix.
   return { from, to: from + RESERVED_SORT_KEY };
 }
 

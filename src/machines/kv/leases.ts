@@ -10,8 +10,8 @@ import { hashInteger, hashInteger64, hashText } from "../../codec/hash.ts";
 import { KV_LIMITS, type KvLeaseId } from "./types.ts";
 
 /**
- * Added to every TTL, because a client may count from the response to its
- * renewal, by which time the lease is already running.
+ * Added to every TTL, because a client may start counting when it receives the
+ * renewal response, later than the leader does.
  */
 const GRACE_MS = 500;
 
@@ -97,9 +97,9 @@ export class Leases {
    * When the second-to-last scan ran. Only leases expired by then are revoked.
    */
   #cutoff = -Infinity;
-  /** The leases of the current step that have neither ended nor been renewed. */
+  /** Leases in the current expiry batch that are not yet revoked or renewed. */
   readonly #ending = new Set<Lease>();
-  /** True if more leases have expired than the current step contains. */
+  /** True if more leases have expired than fit in the current batch. */
   #hasBacklog = false;
   /** The value of `stalledMs` in the last call of {@linkcode expired}. */
   #stalledMs = 0;
@@ -287,7 +287,7 @@ export class Leases {
     return { expired: [...this.#ending], nextAt };
   }
 
-  /** Chooses the leases of the next step. */
+  /** Selects the next batch of leases to revoke. */
   #search(): void {
     this.#ending.clear();
     this.#hasBacklog = false;

@@ -56,7 +56,10 @@ import type {
 
 const DEFAULT_LIST_LIMIT = 100;
 const DEFAULT_LIST_BYTES = 1024 * 1024;
-/** The commands that a full store refuses. Transactions check their writes. */
+/**
+ * Commands that a full store rejects. Transactions are checked per write
+ * instead.
+ */
 const ADDING: ReadonlySet<string> = new Set(["put", "grant", "lock"]);
 
 /** Options of {@linkcode KvMachine}. */
@@ -115,7 +118,10 @@ const OPTIONS = z.strictObject(
   } satisfies OptionShape<KvOptions>,
 );
 
-/** Written to consume revision 1, which would count as compacted if skipped. */
+/**
+ * A dummy key, written to consume revision 1. Skipping that revision would make
+ * it appear compacted.
+ */
 const FIRST_KEY = toSortKey(reservedKey("first"));
 
 const encoder = new TextEncoder();
@@ -146,7 +152,10 @@ export class KvMachine
   readonly #shareValues: boolean;
   /** The size at which the store is full, in bytes; `Infinity` for no limit. */
   readonly maxBytes: number;
-  /** The open watches. The machine keeps the changes that they need next. */
+  /**
+   * The open watches. The machine retains the changes that they have yet to
+   * read.
+   */
   readonly watchers: Set<KvWatcher> = new Set();
   #content: Content = new Content();
 
@@ -193,8 +202,8 @@ export class KvMachine
   }
 
   /**
-   * True if the store keeps all changes until a client compacts. The option
-   * `history` of the leader decides this.
+   * True if the store keeps all changes until a client compacts. Determined by
+   * the leader's `history` option.
    */
   get hasManualHistory(): boolean {
     return this.#store.limits.changes === Infinity;

@@ -98,8 +98,8 @@ const keyCondition = strictObject({
 );
 
 /**
- * A prefix or the bound of a range. It can be empty, or longer than any key by
- * one character.
+ * A prefix or a range bound. May be empty, or one character longer than the
+ * maximum key.
  */
 const bound = z.string().check(
   z.refine(

@@ -46,7 +46,7 @@ const KIND = {
   lock: 4,
   end: 5,
 } as const;
-/** Later versions use higher numbers for new frames. */
+/** The highest known frame kind. Anything higher comes from a newer release. */
 const LAST_KIND = Math.max(...Object.values(KIND));
 
 /** Approximate number of bytes that a row takes besides its key and value. */

@@ -67,8 +67,8 @@ export class Change {
 }
 
 /**
- * How much history a store keeps. The limits are replicated state, because a
- * transaction that reads the past succeeds only if the history reaches it.
+ * How much history a store keeps. The limits are replicated state, because they
+ * determine whether a transaction's historical read succeeds.
  */
 export interface HistoryLimits {
   /**
@@ -329,7 +329,8 @@ export class Store {
   compact(revision: number): void {
     if (revision <= this.#oldest) return;
     const changes = this.#changes;
-    // Captures use the old array, so do not change it.
+    // Replace the array instead of mutating it, because snapshots may still
+    // read it.
     this.#changes = this.changesAfter(revision);
     const removed = changes.slice(0, changes.length - this.#changes.length);
     this.#removed = this.#removed.concat(removed);
@@ -430,8 +431,7 @@ function* undo(
   changes: readonly Change[],
   { from, revision }: { readonly from: string; readonly revision: number },
 ): Generator<KeyEntry, void, undefined> {
-  // Only a key's first change after `revision` replaced the value that the key
-  // had at `revision`.
+  // A key's value at `revision` is the one replaced by its first later change.
   const earlier: KeyEntry[] = [];
   for (const { before, sortKey } of changes) {
     const isEarlier = before !== undefined && before.revision <= revision;

@@ -246,8 +246,8 @@ export interface KvCompact {
 }
 
 /**
- * Sets the number after which the revisions and lease ids of a new store begin,
- * for example to continue those of a deleted store. Has no effect unless the
+ * Sets the starting point for a new store's revisions and lease ids, for
+ * example to continue those of a deleted store. Has no effect unless the
  * revision of the store is 0, so it is safe to retry.
  *
  * @internal

@@ -8,7 +8,10 @@ import type { KvLeaseId } from "./queries.ts";
 /** A key as a sort key (see `key_order.ts`), or the id of a lease. */
 type Subject = string | KvLeaseId;
 
-/** Stands for the whole store. No key is empty. */
+/**
+ * The subject for any change to the store. Keys are never empty, so it cannot
+ * collide.
+ */
 const STORE = "";
 
 /** Waiting callers, indexed by subject. */

@@ -162,7 +162,10 @@ class HeldLock {
     this.#options = options;
   }
 
-  /** Waits for the lock. Returns its token, and a signal for its loss. */
+  /**
+   * Waits for the lock. Returns its token and a signal that aborts if it is
+   * lost.
+   */
   async take(): Promise<{ token: number; lost: AbortSignal }> {
     const { signal } = this.#options;
     for (let failures = 1;; failures++) {
@@ -270,7 +273,9 @@ function now(): Instant {
   return { monotonicMs: performance.now(), wallMs: Date.now() };
 }
 
-/** Returns the time since an instant on the clock that has advanced further. */
+/**
+ * Returns the elapsed time by whichever of the two clocks has advanced further.
+ */
 function msSince({ monotonicMs, wallMs }: Instant): number {
   const current = now();
   return Math.max(current.monotonicMs - monotonicMs, current.wallMs - wallMs);
@@ -433,7 +438,8 @@ async function retryIfLeaderFails<T>(
     try {
       return await propose();
     } catch (error) {
-      // The reason of the signal may have the code `leadershipLost` too.
+      // Check for an abort first, because its reason may itself be a
+      // `leadershipLost` error.
       signal?.throwIfAborted();
       if (!isRaftError(error, "leadershipLost")) throw error;
       deadline ??= performance.now() + REPEAT_MS;

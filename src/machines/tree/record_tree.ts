@@ -35,9 +35,8 @@ const MIN_REWRITTEN_BYTES = 512;
 /** Initial buffer size of a page that is being filled with ascending keys. */
 const SHORT_BUFFER_BYTES = 2 << 10;
 /**
- * The size to which a page of ascending keys grows, or with which it starts if
- * its predecessor did so. This buffer never has to grow, so most records are
- * written only once.
+ * Full buffer size for a page of ascending keys. Once one page reaches it, the
+ * next starts at this size, so most records are never copied.
  */
 const LONG_BUFFER_BYTES = MAX_PAGE_BYTES + MAX_FREE_BYTES;
 const MAX_CHILDREN = 256;

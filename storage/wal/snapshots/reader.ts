@@ -81,7 +81,8 @@ export class SnapshotFileReader implements SnapshotReader {
       return this.#fileSystem.open(path, "read");
     } catch (error) {
       if (errorCode(error) !== "ENOENT") throw failed(`read "${path}"`, error);
-      // The store keeps the file until `release`, so something else deleted it.
+      // The store keeps the file until `release`, so if it vanishes earlier, it
+      // was deleted externally.
       throw this.#onRelease === undefined
         ? gone(path)
         : corruption({ file: path, offset: 0 }, "the file is missing");

@@ -133,7 +133,7 @@ describe("a handler that fails", () => {
     );
   });
 
-  it("cannot select rows with a wrong range", () => {
+  it("cannot select rows with an invalid range", () => {
     const machine = new Scripted();
     const misspelled = { form: 1, to: 5 };
     machine.assertFails(
@@ -154,7 +154,7 @@ describe("a handler that fails", () => {
     }
   });
 
-  it("may not return a promise, whose continuation cannot reach the state", async () => {
+  it("must not return a promise, and cannot access the state after an await", async () => {
     const machine = new Scripted();
     machine.assertFails(
       (state) => Promise.resolve().then(() => state.count++),
@@ -178,7 +178,7 @@ describe("a table", () => {
     assertEquals(pages, [[3, 4], [4, 3]]);
   });
 
-  it("refuses an assignment, and names an iterator in a result", () => {
+  it("rejects property assignment, and reports an iterator returned as a result", () => {
     const machine = new Scripted();
     const failure = (script: Script) =>
       assertThrows(() => machine.command(script));
@@ -222,8 +222,8 @@ describe("the effect of a handler", () => {
   });
 });
 
-describe("a reference that a handler keeps", () => {
-  it("to the state, a table, an iterator or ctx throws after the handler", () => {
+describe("a reference retained by a handler", () => {
+  it("throws after the handler returns, whether it is the state, a table, an iterator or ctx", () => {
     const machine = new Scripted();
     let uses: (() => unknown)[] = [];
     machine.command((state, ctx) => {
@@ -245,14 +245,14 @@ describe("a reference that a handler keeps", () => {
     assertEquals(machine.all, [[[1, { tags: [] }]], [], 0]);
   });
 
-  it("to ctx throws in a later handler", () => {
+  it("cannot be used to call ctx from a later handler", () => {
     const machine = new Scripted();
     let emit: (event: unknown) => void;
     machine.command((_, ctx) => void ({ emit } = ctx));
     machine.assertFails(() => emit("late"), "TypeError", "already returned");
   });
 
-  it("to a row, a field, an event or a result is only a copy", () => {
+  it("is only a copy of the row, field, event or result", () => {
     const machine = new Scripted();
     const kept: unknown[][] = [];
     const keep = (list: unknown[]) => (kept.push(list), list);
@@ -275,7 +275,7 @@ describe("a reference that a handler keeps", () => {
     assertEquals(machine.all, [[[1, { tags: [] }]], [], 0]);
   });
 
-  it("to stored bytes does not alias the store", () => {
+  it("does not alias the stored bytes", () => {
     const machine = new Scripted();
     const bytesIn = ({ rows }: State) => rows.get(1)?.tags as Uint8Array[];
     for (const length of [4, 4_000]) {
@@ -293,7 +293,7 @@ describe("a reference that a handler keeps", () => {
     }
   });
 
-  it("to a constant that it stores twice gives two independent rows", () => {
+  it("yields two independent rows if it is stored twice", () => {
     const machine = new Scripted();
     const empty = { tags: [] };
     machine.command(({ rows }) => [rows.set(1, empty), rows.set(2, empty)]);
@@ -305,7 +305,7 @@ describe("a reference that a handler keeps", () => {
     assertEquals(empty, { tags: [] });
   });
 
-  it("to the definition's state affects no machine", () => {
+  it("cannot affect a machine through the definition's initial state", () => {
     const machine = new Scripted();
     machine.declared.list.push("spoiled");
     machine.assertFails(
@@ -380,7 +380,7 @@ describe("the input of a handler", () => {
     assertEquals(leader.events, [4, 20]);
   });
 
-  it("is refused with invalidCommand, without an effect", () => {
+  it("is rejected with invalidCommand if invalid, and has no effect", () => {
     const leader = new Leader(newMachine);
     for (
       const [call, fact] of [
@@ -393,7 +393,7 @@ describe("the input of a handler", () => {
     assertEquals(leader.log, []);
   });
 
-  it("fails its call if it leads to an event that the schema refuses", () => {
+  it("fails the call if it produces an invalid event", () => {
     const error = assertThrows(() => new Leader(newMachine).call("half"));
     assertCode(error, "TypeError", "Cannot emit");
   });
@@ -426,7 +426,7 @@ describe("a warning", () => {
     assertInstanceOf(machine.warnings.all[0]?.cause, TypeError);
   });
 
-  it("names the first five different bugs of a handler", () => {
+  it("is raised for the first five distinct bugs in a handler", () => {
     const machine = new Scripted();
     for (const bug of "aabcdefg") {
       assertThrows(() =>

@@ -35,7 +35,7 @@ function release(version = 1) {
 }
 
 describe("a defined machine", () => {
-  it("replicates and migrates the deepest values that it accepts", async () => {
+  it("replicates and migrates values at the maximum nesting depth", async () => {
     const leader = new Leader(release());
     for (const name of ["answer", "emit", "store"]) {
       leader.call(name, 199);

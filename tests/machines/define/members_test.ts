@@ -85,7 +85,7 @@ describe("member.commands", () => {
       await trio.assertEqualStates();
     }));
 
-  it("repeats the first result or error for a session's sequence, also after a failover", () =>
+  it("returns the original result or error for a session retry, even after a failover", () =>
     withTrio(newLedger, async ({ follower, leader, trio, world }) => {
       const outcomesOn = async (member: typeof leader) => {
         const { book, refuse } = member.commands;
@@ -105,7 +105,7 @@ describe("member.commands", () => {
       assertEquals(await world.value(follower.queries.count()), 1);
     }));
 
-  it("follows the options of a call", () =>
+  it("honours per-call options", () =>
     withTrio(newLedger, async ({ follower, world }) => {
       const { commands: { book }, queries: { count } } = follower;
       assertCode(await world.error(book(1, { forward: false })), "notLeader");
@@ -123,7 +123,7 @@ describe("member.commands", () => {
       assertEquals(await world.value(stale), 0);
     }));
 
-  it("refuses wrong options before it proposes anything", () =>
+  it("rejects invalid options before proposing", () =>
     withTrio(newLedger, async ({ follower, leader, world }) => {
       const session = leader.session("ada");
       const mistakes: [options: unknown, fact: string][] = [
@@ -147,7 +147,7 @@ describe("member.commands", () => {
       assertEquals(await world.value(leader.queries.count()), 0);
     }));
 
-  it("rejects excess calls only with overloaded, and stores exactly the successful ones", () => {
+  it("sheds excess calls with overloaded, and stores only the successful ones", () => {
     const isFull = STRIDE === 1;
     return withTrio(newLedger, async ({ follower, leader, trio, world }) => {
       const booked: [number, number | undefined][] = [];
@@ -206,7 +206,7 @@ describe("the values of a defined machine", () => {
     onWarning: () => {},
   });
 
-  it("reach the followers after changes inside a Date, bytes, a Map and a Set", () =>
+  it("replicate in-place changes to a Date, a byte array, a Map and a Set", () =>
     withTrio(newBoxes, async ({ follower, trio, world }) => {
       await world.value(follower.commands.put(newBox()));
       const result = await world.value(follower.commands.change());
@@ -302,7 +302,7 @@ describe("a group with two releases", () => {
   const newOld = defineMachine(release("old", { add }));
   const newNext = defineMachine(release("next", { add, bump: add }));
 
-  it("refuses a new command on an old leader, and keeps its sequence free", () =>
+  it("rejects a new command on an old leader without consuming its sequence number", () =>
     withTrio(newOld, async ({ follower, leader, trio, world }) => {
       const upgraded = await trio.restart(follower.id, newNext);
       const options = { session: upgraded.session("ada"), sequence: 1 };
@@ -314,7 +314,7 @@ describe("a group with two releases", () => {
       await trio.assertEqualStates();
     }));
 
-  it("answers each query with the code of the member that was asked", () =>
+  it("answers each query with the queried member's own code", () =>
     withTrio(newOld, async ({ follower, leader, trio, world }) => {
       const upgraded = await trio.restart(follower.id, newNext);
       assertEquals(await world.value(upgraded.queries.label()), "next");

@@ -87,7 +87,7 @@ function versionsOf({ machine }: Leader): number[] {
 }
 
 describe("a release with the same version", () => {
-  it("reads a new field as its default, which its first command stores", async () => {
+  it("reads a new field's default, and stores it with the first command", async () => {
     const leader = leaderWith(0, { a: 1 });
     await leader.restart(release({ fields: { a: 2, b: 2 } }));
     assertEquals(leader.ask("fields"), { a: 1, b: 2 });
@@ -123,7 +123,7 @@ describe("a release with the same version", () => {
     assertEquals(leader.ask("jobs"), [{ body: 0 }]);
   });
 
-  it("keeps a property that it does not know when it changes a row in place", async () => {
+  it("preserves unknown properties when it mutates a row", async () => {
     const leader = leaderWith(1);
     leader.call("change", [0, { priority: 7 }]);
     await leader.restart(defineMachine({
@@ -144,7 +144,7 @@ describe("a migration of rows", () => {
     assertEquals([versionsOf(leader), leader.runDue()], [[3, 3], 0]);
   });
 
-  it("runs for queries before the version is raised, which leaves a rollback possible", async () => {
+  it("runs for queries without raising the version, so a rollback stays possible", async () => {
     const leader = leaderWith(2);
     await leader.restart(third);
     assertEquals(leader.ask("jobs"), jobsOf3(2));
@@ -175,7 +175,7 @@ describe("a migration of rows", () => {
     assertEquals(leader.runDue(), 0);
   });
 
-  it("can be deleted after the rewrite, which continues across tables and restarts", () =>
+  it("can be deleted once all rows are rewritten, even across tables and restarts", () =>
     withWallClock(async () => {
       const leader = leaderWith(700);
       leader.call("fill", ["old", 700]);
@@ -218,7 +218,7 @@ describe("a migration of rows", () => {
     assertEquals(leader.ask("jobs"), jobsOf3(700));
   });
 
-  it("stays within the size of an entry, however much the rows grow", async () => {
+  it("respects the entry size limit, however much the rows grow", async () => {
     const leader = leaderWith(40);
     const textOf = (id: number) => "x".repeat(id % 7 === 0 ? 9_000 : 1_000);
     const jobs = (_: unknown, id: number) => ({ text: textOf(id) });
@@ -238,7 +238,7 @@ describe("a migration of rows", () => {
     assertEquals(leader.ask("job", 1), { tags: [], body: 1 });
   });
 
-  it("runs before the command of a timer from the previous release", async () => {
+  it("runs before a timer from the previous release fires", async () => {
     const leader = leaderWith(1);
     leader.call("later", { isDone: true });
     await leader.restart(second);
@@ -246,7 +246,7 @@ describe("a migration of rows", () => {
     assertEquals(leader.ask("job", 0), { text: "0/0", isDone: true });
   });
 
-  it("deletes a table with null, whose name can then be used again", async () => {
+  it("drops a table if it is null, which frees the table's name", async () => {
     const leader = leaderWith(3);
     const migrations = { 2: TO_2, 3: { jobs: null } };
     await leader.restart(release({ version: 3, migrations }));
@@ -335,7 +335,7 @@ describe("a migration of fields", () => {
     }
   });
 
-  it("gets a field of the previous release, even if no command has run", async () => {
+  it("receives the previous release's fields, even if no command has run", async () => {
     const leader = leaderWith(0);
     await leader.restart(release({ fields: { fee: 5 } }));
     leader.runAllDue();
@@ -357,7 +357,7 @@ describe("a migration of fields", () => {
     assertEquals(leader.ask("fields"), { owner: undefined });
   });
 
-  it("follows the effects of an old leader until the upgrade", () => {
+  it("reflects an old leader's writes until the upgrade", () => {
     const leader = leaderWith(0, { done: 1 });
     const upgraded = new Leader(release({
       fields: { total: 0 },
@@ -372,7 +372,7 @@ describe("a migration of fields", () => {
     }
   });
 
-  it("moves a field into a table, whose rows only later migrations convert", async () => {
+  it("moves a field into a table, and applies only later migrations to those rows", async () => {
     const leader = leaderWith(1, { queue: ["1/1"] });
     await leader.restart(release({
       version: 3,
@@ -482,7 +482,7 @@ describe("a migration that fails", () => {
 
   const badRows = { "throws": fail, "returns nothing": () => {} };
   for (const [name, bad] of Object.entries(badRows)) {
-    it(`names the row for which it ${name}, and a corrected release finishes the rewrite`, async () => {
+    it(`names the offending row if it ${name}, and completes under a fixed release`, async () => {
       const leader = leaderWith(3);
       const warnings = new WarningLog();
       const jobs = (job: Fields, id: number) =>

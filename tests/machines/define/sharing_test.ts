@@ -66,7 +66,7 @@ describe("The memory of a defined machine", () => {
     assertEquals(request, before);
   });
 
-  it("is shared with the fork again once all its effects are applied", async () => {
+  it("is shared with the leader's fork again once all effects are applied", async () => {
     const runner: Runner = new MachineRunner(newMachine());
     const fill = (from: number, to: number) =>
       runner.encode({ name: "fill", input: { from, to } });

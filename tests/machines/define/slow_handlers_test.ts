@@ -114,7 +114,7 @@ describe("a leader with slow handlers", () => {
       assertEquals(await world.value(own), [10]);
     }));
 
-  it("re-executes forwarded calls that a membership change has displaced", () =>
+  it("re-executes forwarded calls whose log index was taken by a membership change", () =>
     withSlowTrio(async ({ follower, leader, runs, world }) => {
       const change = runs.inNext(() =>
         leader.changeMembership({ add: [{ ...memberAt(4), role: "learner" }] })

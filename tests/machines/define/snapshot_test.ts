@@ -100,7 +100,7 @@ describe("the snapshot of a defined machine", () => {
     assertEquals(leader.ask("files"), files);
   });
 
-  it("holds more bytes of keys than fit into a frame", async () => {
+  it("supports keys whose total size exceeds a frame", async () => {
     const files = Array.from(
       { length: 400 },
       (_, at): [string, string] => [`${100 + at}`.padEnd(2_000, "€"), ""],

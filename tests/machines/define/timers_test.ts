@@ -183,7 +183,7 @@ describe("a timer whose command fails", () => {
       await assertNoTimerRows(leader);
     }));
 
-  it("can be postponed with the largest input that a timer accepts", () =>
+  it("can be rescheduled even with a maximum-size input", () =>
     withWallClock(() => {
       const leader = new Leader(defineMachine({
         state: {},

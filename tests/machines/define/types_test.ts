@@ -105,7 +105,7 @@ const newQueue = defineMachine({
 });
 
 describe("the calls of a defined machine", () => {
-  it("have their own types of input and result", () =>
+  it("have individually typed inputs and results", () =>
     withTrio(newQueue, async ({ follower, world }) => {
       const { commands, queries } = follower;
       const results = await world.value((async () =>

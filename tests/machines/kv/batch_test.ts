@@ -61,7 +61,7 @@ describe("KvMachine batch", () => {
     assertEquals(runBatch(machine, repeat(compareAll, 10)).length, 4);
   });
 
-  it("has the effects and results of separate commands", () => {
+  it("behaves like its commands applied separately", () => {
     const commands: KvSingleCommand[] = [
       { type: "put", key: "a", value: utf8("1") },
       { type: "put", key: "a", value: utf8("2"), expect: { type: "absent" } },
@@ -109,7 +109,7 @@ describe("KvMachine batch", () => {
     assert(length > 50 && length < 100, `${length} transactions`);
   });
 
-  it("counts the keys and owners in the results of leases and locks", () => {
+  it("counts the keys and owners in lease and lock results toward its size limit", () => {
     const machine = new KvMachine();
     run(machine, { type: "grant", ttlMs: 1_000 });
     const long = "x".repeat(1_000);

@@ -79,7 +79,7 @@ describe("toSortKey()", () => {
     }
   });
 
-  it("converts the longest keys, even if a character crosses a multiple of 4,096", () => {
+  it("converts maximum-length keys, even if a character straddles a 4,096 boundary", () => {
     for (const part of ["\udcff", "é", "鍵", "\u{1f600}", "\udce0\udc80"]) {
       const count = Math.floor(32_767 / keyToBytes(part).length);
       const key = `a${part.repeat(count)}`;

@@ -271,7 +271,7 @@ describe("A lease", () => {
       assert(leader.hasLease(renewed));
     }));
 
-  it("is extended again by a stall after the group has recovered from an earlier one", () =>
+  it("is also extended by a second stall after the group has recovered", () =>
     withWorld(3, async (world) => {
       const [leader, ...followers] = await start(world);
       const disks = followers.map(({ id }) => world.place(id).disk);
@@ -344,7 +344,7 @@ describe("Many leases that expire together", () => {
       [3, 1_100, "k".repeat(1_000)],
     ] as const
   ) {
-    it(`end in small steps without pauses: ${leases} leases with ${keys} keys`, () => {
+    it(`are revoked in small, back-to-back batches: ${leases} leases with ${keys} keys`, () => {
       const machine = machineWith(leases, keys, key);
       while (machine.size > 0) {
         const { size } = machine;
@@ -362,7 +362,7 @@ describe("Many leases that expire together", () => {
     });
   }
 
-  it("spare a lease that is renewed before its step is applied", () => {
+  it("exclude a lease that is renewed before its revocation is applied", () => {
     const machine = machineWith(12_000, 1);
     const renew = (lease: number) => ({ type: "renew", lease } as const);
     const { commands = [] } = machine.dueCommands(1_600, 1) ?? {};
@@ -374,7 +374,7 @@ describe("Many leases that expire together", () => {
     assertEquals(answer, { type: "leaseIds", leases: [2, 11_000] });
   });
 
-  it("have their TTLs reset if the leader changes between two steps", () => {
+  it("have their TTLs reset if the leader changes between two batches", () => {
     const machine = machineWith(12_000, 1);
     apply(machine, machine.dueCommands(1_600, 1)?.commands ?? []);
     assert(machine.size > 0);

@@ -53,7 +53,7 @@ describe("withLock()", () => {
     performance.now = now;
   });
 
-  it("rejects with `storeFull` if the store is full, and so does a new lease", async () => {
+  it("rejects with `storeFull` if the store is full, as does granting a lease", async () => {
     apply({ type: "setFull", isFull: true });
     const group = groupWith();
     for (
@@ -77,7 +77,7 @@ describe("withLock()", () => {
     assertEquals(error.code, "leadershipLost");
   });
 
-  it("gives up and releases the lock if every renewal takes longer than the lock lasts", async () => {
+  it("gives up and releases the lock if every renewal takes longer than the TTL", async () => {
     const error = await catchFailure(groupWith(() => skippedMs += LOCK.ttlMs));
     assertEquals(error.code, "leadershipLost");
     const answer = machine.query({ type: "lock", name: LOCK.name });

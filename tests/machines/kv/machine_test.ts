@@ -100,7 +100,7 @@ describe("KvMachine with the option history", () => {
 describe("the command identify", () => {
   const identify = (id: number) => ({ type: "identify", id } as const);
 
-  it("keeps the first id until a restore, and takes no revision", () => {
+  it("keeps the first id until a restore, and consumes no revision", () => {
     const machine = new KvMachine();
     run(machine, put("a", "1"));
     assertEquals(run(machine, identify(7), identify(8)), [
@@ -285,7 +285,7 @@ describe("KvMachine get", () => {
     assertEquals(past.item?.value, utf8("value"));
   });
 
-  it("returns the stored bytes without a copy if it shares its values", () => {
+  it("returns the stored bytes without copying if shareValues is set", () => {
     const machine = new KvMachine({ shareValues: true });
     const value = utf8("value");
     const command = { type: "put", key: "a", value } as const;
@@ -536,7 +536,7 @@ describe("KvMachine schemas", () => {
 });
 
 describe("KvMachine under a MachineRunner", () => {
-  it("fails at a command of a later release", () => {
+  it("fails on a command from a newer release", () => {
     for (
       const command of [
         { type: "increment", key: "a" },

@@ -90,7 +90,7 @@ describe("ranges of KvMachine", () => {
     assertEquals(holds({ ...value, key: "x", is: "notEqual" }), false);
   });
 
-  it("can be removed, but do not reach the keys of locks", () => {
+  it("can be deleted without affecting lock keys", () => {
     const store = new Store();
     const keys = ["/locks/1", "a", "\u{10ffff}", "\udcff\udcff"];
     store.put(...keys);
@@ -114,7 +114,7 @@ describe("ranges of KvMachine", () => {
 });
 
 describe("nested transactions of KvMachine", () => {
-  it("check all conditions first, and have the same revision", () => {
+  it("check all conditions first, and share one revision", () => {
     const store = new Store();
     const value = utf8("x");
     const result = store.txn({ type: "put", key: "a", value }, {
@@ -220,7 +220,7 @@ describe("nested transactions of KvMachine", () => {
     assertEquals([run(3), run(4)], ["txn", "tooLarge"]);
   });
 
-  it("count a long key as several visits", () => {
+  it("charge extra for long keys against the limit on visited keys", () => {
     const store = new Store();
     for (const letter of "abcdefghijklm") {
       store.run({
@@ -235,7 +235,7 @@ describe("nested transactions of KvMachine", () => {
     assertEquals([run(120), run(121)], ["txn", "tooLarge"]);
   });
 
-  it("count their own deletions that a historical read must undo", () => {
+  it("charge a historical read for undoing their own deletions", () => {
     const store = new Store();
     for (let at = 0; at < 2_000; at++) {
       store.run({ type: "put", key: `k${at}`, value: new Uint8Array() });

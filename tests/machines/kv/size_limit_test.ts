@@ -92,7 +92,7 @@ describe("KvMachine with maxBytes", () => {
     assertEquals(run(put("f"), unlimited, leader, small)?.type, "put");
   });
 
-  it("counts the same size after a restore, and stays full", async () => {
+  it("reports the same size after a restore, and stays full", async () => {
     const machine = new KvMachine({ maxBytes: 2_000 });
     const empty = machine.bytes;
     run(put("a", 10), machine);
@@ -110,7 +110,7 @@ describe("KvMachine with maxBytes", () => {
     assertEquals(run(put("d"), restored), { type: "full" });
   });
 
-  it("refuses a limit that is not above 0", () => {
+  it("rejects a non-positive limit", () => {
     for (const maxBytes of [0, -1, NaN]) {
       assertThrows(() => new KvMachine({ maxBytes }), RangeError, "maxBytes");
     }

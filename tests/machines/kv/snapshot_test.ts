@@ -68,7 +68,7 @@ async function assertRefused(
 }
 
 describe("KvMachine.snapshot()", () => {
-  it("contains a lock for which thousands of clients wait", async () => {
+  it("supports a lock with thousands of waiters", async () => {
     const machine = new KvMachine();
     const owner = "o".repeat(1_000);
     const wait: KvCommand = {
@@ -283,7 +283,7 @@ describe("KvMachine.restore()", () => {
     }
   });
 
-  it("rejects the new frames of a later release with unsupportedFormat", async () => {
+  it("rejects frame types from a newer release with unsupportedFormat", async () => {
     const error = await assertRefused(
       framed([["balsa.kv", 1, 5, 0, false, 10, 1_000, 0], [7, "and more"]]),
       "unsupportedFormat",

@@ -78,7 +78,7 @@ describe("a transaction", () => {
     assertEquals(store.read("a", "b"), [[utf8("hi"), 1], null]);
   });
 
-  it("keeps the revision if it writes nothing", () => {
+  it("does not advance the revision if it writes nothing", () => {
     const store = new Store();
     const result = store.txn({ then: [remove("b"), get("a"), get("b")] });
     assertEquals(result.revision, 1);

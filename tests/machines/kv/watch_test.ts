@@ -58,7 +58,7 @@ describe("KvMachine.watch()", () => {
     assertEquals(await idle, { done: true, value: undefined });
   });
 
-  it("reports all changes that are applied together, even if one command has more changes than the history", async () => {
+  it("misses no changes, even if a single command overflows the history", async () => {
     const machine = machineWith({ history: 2 });
     const keys = ["a1", "a2", "a3", "a4", "a5"];
     run(machine, { type: "txn", then: keys.map(put) });
@@ -73,7 +73,7 @@ describe("KvMachine.watch()", () => {
     await watch.return();
   });
 
-  it("begins when it is called", async () => {
+  it("starts at the time of the call", async () => {
     const machine = new KvMachine();
     const watch = machine.watch();
     run(machine, put("a"));
@@ -107,7 +107,7 @@ describe("KvMachine.watch()", () => {
 });
 
 describe("the history", () => {
-  it("keeps between N and 2 N changes, but never a part of a transaction", () => {
+  it("keeps between N and 2N changes, and never splits a transaction", () => {
     const history = 10;
     const machine = machineWith({ history });
     const lengthAt = (revision: number) => 1 + revision % 4;

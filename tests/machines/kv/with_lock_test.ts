@@ -158,7 +158,7 @@ describe("KeptLease", () => {
       assertMentions(await reasonAfter(revoked, ttlMs), "not renewed", "clock");
     }));
 
-  it("is renewed within a second after the computer has slept, and again if that fails", () =>
+  it("is renewed within a second of a system resume, with retries", () =>
     withSleep(async (sleep) => {
       const ttlMs = 3_600_000;
       const result = { type: "lease", lease: 1, ttlMs } as const;
@@ -259,7 +259,7 @@ describe("withLock()", () => {
     assertEquals(error.code, "leadershipLost");
   });
 
-  it("rejects if the computer slept too long and the work ended before the next timer", async () => {
+  it("rejects if the lock expired during a system suspend, even before a timer notices", async () => {
     const { now } = Date;
     const propose: LockGroup["propose"] = ({ type }) =>
       Promise.resolve({
@@ -299,7 +299,7 @@ describe("withLock()", () => {
     assertEquals(added.mock.callCount(), removed.mock.callCount());
   });
 
-  it("takes and releases the lock although the leader fails", async () => {
+  it("acquires and releases the lock across a leader failure", async () => {
     const failed = new Set<string>();
     const propose: typeof group.propose = async (command, options) => {
       if (failed.has(command.type)) {
@@ -362,7 +362,7 @@ describe("withLock()", () => {
     });
   });
 
-  it("stops waiting if the signal aborts because a leadership was lost", async () => {
+  it("stops waiting even if the abort reason is a leadershipLost error", async () => {
     const controller = new AbortController();
     const { signal } = controller;
     const waiting: LockMachine = {

@@ -208,7 +208,7 @@ describe("RecordTree", () => {
     assertEquals(tree.size, 0);
   });
 
-  it("fills the pages of keys that several clients write in ascending order", () => {
+  it("packs pages densely when several clients write ascending keys", () => {
     const tree = new RecordTree();
     const value = new Uint8Array(250);
     for (let at = 0; at < 10_000; at++) {
@@ -223,7 +223,7 @@ describe("RecordTree", () => {
     assertLess(sum, 1.2 * 10_000 * value.length);
   });
 
-  it("leaves little free space behind ascending keys that arrive out of order", () => {
+  it("wastes little space when ascending keys arrive slightly out of order", () => {
     const random = seededRandom(1);
     const tree = new RecordTree();
     const item = plain(1, new Uint8Array(250));

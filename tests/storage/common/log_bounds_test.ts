@@ -132,7 +132,7 @@ describe("compactBounds()", () => {
 });
 
 describe("termAt()", () => {
-  it("returns the terms of all entries and of the entry before the log, and throws otherwise", () => {
+  it("returns terms from firstIndex - 1 to lastIndex, and throws outside that range", () => {
     for (const log of ascending(5)) {
       const bounds = makeBounds(log, 11, 1);
       const terms = [1, ...log];

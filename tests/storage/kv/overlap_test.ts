@@ -60,7 +60,7 @@ async function firstByte(storage: Storage): Promise<number | undefined> {
 const ALL = { group: 1, from: 1, through: 1000, maxBytes: 1 << 20 };
 
 describe("KvStorage.read", () => {
-  it("returns the log as it was either before or after a concurrent truncation (H53)", async () => {
+  it("returns a consistent log during a concurrent truncation (H53)", async () => {
     const storage = await withTen(new MemoryKv());
     const reading = storage.read(ALL);
     const writing = storage.write([append(1, commands(2, 5, 10))]);

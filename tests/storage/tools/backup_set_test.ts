@@ -63,7 +63,7 @@ describe("a backup of several groups", () => {
     }
   });
 
-  it("is restored as a whole, even with a group that has applied nothing", () =>
+  it("is fully restored, even if a group has applied no entries", () =>
     withSite(async (site) => {
       const file = site.path("backup");
       const backups = [makeBackup(1), makeBackup(4, 0), makeBackup(9, 7)];

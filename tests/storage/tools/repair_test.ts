@@ -370,7 +370,7 @@ describe("repair", () => {
       assert(result.type === "put" && result.revision > 10 ** 12);
     }));
 
-  it("does not create a single-member cluster if the entry that added the peers is lost (H80)", () =>
+  it("does not create a single-member cluster after losing the entry that added the peers (H80)", () =>
     withSite(async (site) => {
       const first = await site.start("1", "orders", {
         id: 1,
@@ -406,7 +406,7 @@ describe("repair", () => {
       assert(size > 0 && size < 10, `there are ${size} keys`);
     }));
 
-  it("does not let the only voter start if learners may have its lost entries (H80)", () =>
+  it("does not start the sole voter if learners may hold entries that it lost (H80)", () =>
     withSite(async (site) => {
       const voter = await site.start("1", "orders", {
         id: 1,

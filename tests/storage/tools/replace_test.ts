@@ -152,7 +152,7 @@ describe("Replacing a directory", () => {
       ]);
     }));
 
-  it("can be retried after a crash between its two renames, and other commands report the interruption", () =>
+  it("can be retried after a crash between its two renames, which other commands report", () =>
     withSite(async (site) => {
       const kept = await killedBetween(site);
       const directory = site.path("log");

@@ -199,7 +199,7 @@ describe("repair of a log with intact entries after the damage", () => {
       assertEquals((await verify(directory)).problems, []);
     }));
 
-  it("keeps the entries after a snapshot that contains the lost ones", () =>
+  it("keeps later entries if a snapshot covers the lost ones", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       const storage = await alternate(directory);
@@ -214,7 +214,7 @@ describe("repair of a log with intact entries after the damage", () => {
       await (await openLog(directory)).close();
     }));
 
-  it("drops the entries after the damage if the damaged part may have replaced earlier entries", () =>
+  it("drops later entries if the damaged records may have truncated the log", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       const storage = await openLog(directory);
@@ -374,7 +374,7 @@ describe("repair of a frame with the records of several groups", () => {
 });
 
 describe("repair of a log with groups that were created after the damage", () => {
-  it("keeps them, or reports them as lost if only a trace of them exists", () =>
+  it("keeps them, or reports them as lost if too little survives", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       const storage = await makeLog(directory);
@@ -411,7 +411,7 @@ describe("repair of a log with groups that were created after the damage", () =>
     }));
 });
 
-describe("repair of a log without the record that created a group", () => {
+describe("repair of a log that has lost a group's create record", () => {
   /**
    * Creates group 3, writes to it and damages the record that created it.
    * Returns the path of the segment with this record.
@@ -432,7 +432,7 @@ describe("repair of a log without the record that created a group", () => {
     return segment;
   }
 
-  it("finds the member in the index file of the segment", () =>
+  it("recovers the member id from the segment's index file", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       const segment = await spoilCreation(
@@ -448,7 +448,7 @@ describe("repair of a log without the record that created a group", () => {
       await assertRefused(site, "log", 3);
     }));
 
-  it("finds the member that the configuration binds to the directory", () =>
+  it("recovers the member id from the storage id in the configuration", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       await spoilCreation(directory, async (storage) => {
@@ -462,7 +462,7 @@ describe("repair of a log without the record that created a group", () => {
       await assertRefused(site, "log", 3);
     }));
 
-  it("reports that the host cannot refuse the member if its id is unknown", () =>
+  it("warns that a member with an unknown id cannot be kept from restarting", () =>
     withSite(async (site) => {
       const directory = site.path("log");
       await spoilCreation(directory, () => Promise.resolve());
@@ -567,7 +567,7 @@ describe("A block that the disk cannot read", () => {
     }));
 });
 
-describe("A damaged entry that the snapshot contains", () => {
+describe("A damaged entry covered by a snapshot", () => {
   it("does not prevent opening, because no repair would help", () =>
     withSite(async (site) => {
       const directory = site.path("log");

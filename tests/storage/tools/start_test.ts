@@ -204,7 +204,7 @@ describe("startMember() with restore", () => {
       }
     }));
 
-  it("does not let two members that restore the backup again form a second group", () =>
+  it("prevents two members from forming a second group by restoring the backup again", () =>
     withSite(async (site) => {
       const options = await makeBackup(site);
       const members = [4, 5, 6].map((id) => ({ id, address: addressOf(id) }));
@@ -242,7 +242,7 @@ describe("startMember() with restore", () => {
       assertEquals(dataNames(site), ["data", "data.part-mine"]);
     }));
 
-  it("never creates an empty group in a directory without data of the group", () =>
+  it("never creates an empty group if the directory lacks the group's data", () =>
     withSite(async (site) => {
       const options = await makeBackup(site);
       const other = await start(site, { group: 2 });

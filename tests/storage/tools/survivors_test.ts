@@ -286,7 +286,7 @@ describe("force-new-cluster", () => {
       assertMatch(message, /group 1 appears twice/);
     }));
 
-  it("leaves out groups that the survivor had not finished joining", () =>
+  it("omits groups that the survivor was still joining", () =>
     withSite(async (site) => {
       const log = { id: 3, entries: noops(3), joining: [2, 7] };
       await write(site, "3", log);
@@ -297,7 +297,7 @@ describe("force-new-cluster", () => {
       assertEquals(await lives(site, "3"), [900]);
     }));
 
-  it("accepts a group with more removed members than fit into one change", () =>
+  it("accepts a group with too many removed members for one membership change", () =>
     withSite(async (site) => {
       const removed = Array.from({ length: 500 }, (_, i) => 10 + i);
       const conf = { ...FIVE, removed };

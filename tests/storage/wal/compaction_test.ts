@@ -280,7 +280,7 @@ describe("WalStorage with a group that pins old segments", () => {
     await waitForIdle();
   }
 
-  it("keeps a segment with unreadable entries, and reports it once for each new segment", async () => {
+  it("keeps a segment with unreadable entries, and reports it at each rotation", async () => {
     const log = await newLog({ groups: 2, entries: 2 });
     const { disk, storage } = log;
     const reports: StorageDamage[] = [];
@@ -353,7 +353,7 @@ describe("WalStorage with a group that pins old segments", () => {
     await storage.close();
   });
 
-  it("drops unreadable entries that a snapshot contains, so that the log stays small", async () => {
+  it("drops unreadable entries covered by a snapshot, so that the log stays small", async () => {
     const log = await newLog({ groups: 2, entries: 2 });
     const { disk, storage } = log;
     await takeSnapshot(storage, 1, metaAt(2, 1));

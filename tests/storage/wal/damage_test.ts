@@ -123,7 +123,7 @@ describe("WalStorage with a truncated last segment", () => {
     await run.storage.close();
   });
 
-  it("appends after the cut without reviving old frames (H47, H53, H61)", async () => {
+  it("appends at the truncation point without reviving old frames (H47, H53, H61)", async () => {
     const run = await recordRun(new FakeFileSystem(), recordedBatches());
     const path = activeSegment(run.fileSystem);
     const content = run.fileSystem.get(path);
@@ -233,7 +233,7 @@ describe("WalStorage with one flipped bit", () => {
     await run.storage.close();
   });
 
-  it("loses nothing if the bit is in the zeros after the last frame", async () => {
+  it("loses nothing if the bit is in the zero padding after the last frame", async () => {
     const run = await recordRun(new FakeFileSystem(), shortRun());
     const disk = run.fileSystem;
     const path = activeSegment(disk);

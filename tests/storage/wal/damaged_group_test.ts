@@ -76,8 +76,8 @@ async function damagedDisk(...groups: readonly number[]) {
   throw new Error("No file contains the command");
 }
 
-describe("A host whose log contains a damaged entry of one group", () => {
-  it("starts all other groups, and refuses to start this group until it is destroyed", async () => {
+describe("A host with a damaged entry in one group's log", () => {
+  it("starts the other groups, and refuses the damaged one until it is destroyed", async () => {
     const { at, disk, path } = await damagedDisk(1, 7);
     const host = await RaftHost.start(hostOptions(disk));
     for (let attempt = 0; attempt < 2; attempt++) {
@@ -150,7 +150,7 @@ describe("A host whose log contains a damaged entry of one group", () => {
 });
 
 describe("WalStorage with damaged data of one group", () => {
-  it("opens if the only usable snapshot of a group is damaged, and keeps all files of this group (H54)", async () => {
+  it("opens despite damage to a group's only usable snapshot, and keeps that group's files (H54)", async () => {
     const { disk, storage } = await newLog({ groups: 2, entries: 20 });
     await dropThrough(storage, 1, 12);
     // This snapshot was received, but never installed.

@@ -235,7 +235,7 @@ describe("WalStorage after its process was killed", () => {
 });
 
 describe("WalStorage on a full disk", () => {
-  it("continues until it needs the segment that could not be created (H56)", async () => {
+  it("accepts writes until it needs a new segment (H56)", async () => {
     const { disk, storage } = await newLog();
     disk.capacity = 1200;
     await storage.write([append(1, [command(1, 1, 500)])]);
@@ -324,7 +324,7 @@ describe("WalStorage with several segments", () => {
     await storage.close();
   });
 
-  it("keeps batches of every size", async () => {
+  it("stores batches of any size", async () => {
     const { disk, storage } = await newLog({ segmentBytes: 256 });
     const log = Array.from(
       { length: 60 },

@@ -333,7 +333,7 @@ describe("Lock of a data directory", () => {
       })
     ));
 
-  it("changes nothing when it closes after another process has taken the lock", () =>
+  it("keeps close() from writing after another process has taken over", () =>
     inFolder(async (directory) => {
       const storage = await openWatchful(directory);
       fs.rmSync(lockFile(directory));

@@ -56,7 +56,7 @@ describe("WalStorage in a process with too many open files", () => {
     };
   }
 
-  it("continues until it needs a new file, and loses nothing", async () => {
+  it("accepts writes until it needs a new file, and loses nothing", async () => {
     const { disk, storage } = await newLog();
     exhaust(disk, (path) => path.endsWith(".wal.tmp"));
     // The segment is more than half full, but the next one cannot be created.

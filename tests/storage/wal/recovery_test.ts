@@ -129,7 +129,7 @@ describe("An empty log of another deployment", () => {
     assert(stepCount > 10, `${stepCount} steps`);
   });
 
-  it("is not confused with a log that has lost its frames", async () => {
+  it("is distinguished from a log that has lost its frames", async () => {
     const { disk, storage } = await newLog();
     await storage.close();
     disk.get(segmentFile(1)).fill(0, HEADER_BYTES);

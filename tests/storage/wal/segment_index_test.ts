@@ -54,7 +54,7 @@ async function look(
 }
 
 describe("WalStorage index files", () => {
-  it("exist for each full segment, but not for other segments", async () => {
+  it("exist only for full segments", async () => {
     const { disk } = await closedLog();
     const active = activeSegment(disk);
     const full = disk.paths().filter((path) =>

@@ -92,7 +92,7 @@ describe("SnapshotStore with a flipped byte in a snapshot file", () => {
     }
   });
 
-  it("reports damage only to a reader that needs the damaged chunk", async () => {
+  it("reports damage only to readers of the damaged chunk", async () => {
     const { disk, file, bytes } = await recorded();
     const isBefore = bytes.length - 20 - 308;
     for (let at = isBefore; at < bytes.length; at++) {
@@ -113,7 +113,7 @@ describe("SnapshotStore with a flipped byte in a snapshot file", () => {
 });
 
 describe("SnapshotStore with a snapshot file of the wrong length", () => {
-  it("reports the file as damaged at every length", async () => {
+  it("reports damage for every wrong length", async () => {
     const { disk, file, bytes } = await recorded();
     for (let length = 0; length < bytes.length; length++) {
       const cut = bytes.subarray(0, length);

@@ -196,7 +196,7 @@ describe("SnapshotStore on a failing disk", () => {
     }
   });
 
-  it("makes every directory durable, even if the next one cannot be created (H51)", async () => {
+  it("syncs each new directory, even if creating its subdirectory fails (H51)", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk);
     disk.onOperation = ({ type, path }) => {

@@ -292,7 +292,7 @@ function keepSnapshots(disk: FakeFileSystem): void {
 }
 
 describe("A destroyed group whose files cannot be removed", () => {
-  it("cannot be recreated until its files are removed, because it could use old snapshots (H54)", async () => {
+  it("cannot be recreated while its old snapshots remain (H54)", async () => {
     const disk = new FakeFileSystem();
     const storage = await openOn(disk);
     const first = [append(1, commands(1, 1, 10)), createGroup(2)];

@@ -36,7 +36,7 @@ describe("SnapshotStore", () => {
     }
   });
 
-  it("writes the same file for all chunk sizes", async () => {
+  it("writes the same file however the input is chunked", async () => {
     const data = makeData(2, 70_000);
     const files = await Promise.all([1, 999, 70_000].map(async (size) => {
       const disk = new FakeFileSystem();
@@ -174,7 +174,7 @@ describe("SnapshotStore.prune", () => {
     assertEquals((await late).code, "compacted");
   });
 
-  it("keeps a new file with the same name when the reader of the old file is released", async () => {
+  it("does not delete a replacement file when the old file's reader is released", async () => {
     const disk = new FakeFileSystem();
     const store = storeOn(disk, { retain: 1 });
     const old = await storeSnapshot(store, 1, richMeta(5), [makeData(1, 10)]);
