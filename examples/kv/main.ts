@@ -25,9 +25,9 @@ import { prepareSignals } from "./util/signals.ts";
 /** How long to wait for output to be flushed before exiting. */
 const LAST_LINES_MS = 1_000;
 
-// If the stream of a response fails, `@hono/node-server` calls `console.error`,
-// and has no option for another logger. On Deno, the console would block the
-// member until the line is read.
+// Redirect `console.error`, which `@hono/node-server` always calls when a
+// response stream fails. On Deno, the console would block the member until the
+// line is read.
 console.error = (...parts: readonly unknown[]) =>
   processIo.log.error(format(...parts));
 

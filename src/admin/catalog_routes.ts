@@ -15,13 +15,15 @@ import { json, NO_PARAMETERS, returns, route } from "./middleware.ts";
 import { Problem } from "./problem.ts";
 import { writeHeaders } from "./schemas.ts";
 
-/** The OpenAPI generator cannot describe a schema of `zod/mini`. */
+/**
+ * Rebuilt with full Zod, because the OpenAPI generator cannot read `zod/mini`.
+ */
 const NAME = z.string().clone(HOST_NAME.def);
 
 /** The calls behind the routes. A program can wrap them to add its own steps. */
 export type GroupChanges = Pick<Catalog<AnyGroup>, "create" | "delete">;
 
-/** Paths contain at most 15 digits. */
+/** Limited to 15 digits, like the group numbers in paths. */
 export const groupNumber = z.int().min(1).max(999_999_999_999_999);
 
 const named = z.object({ name: z.string() });

@@ -57,7 +57,8 @@ export function refuseUnknownHost(
   names: ReadonlySet<string>,
 ): void {
   const host = readHost(header);
-  // Every browser sends the header, so allow requests without it.
+  // Browsers always send `Host`, so a request without it is not from a web
+  // page.
   if (host === "" || isKnown(host, names)) return;
   throw new Problem(
     403,

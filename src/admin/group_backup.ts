@@ -67,7 +67,10 @@ async function capture(
   }
 }
 
-/** The first group may contain the list, so both must be from the same moment. */
+/**
+ * Captures the first group together with the list of groups. They must match,
+ * because the first group may store that list.
+ */
 async function captureList(
   view: HostView,
   options: Options,

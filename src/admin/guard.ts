@@ -53,8 +53,8 @@ export class Guard {
     const header = (name: string) => request.header(name);
     const role = access === "read" || access === "watch" ? "client" : "admin";
     if (access !== "read") {
-      // This includes reads: a foreign page cannot see a backup, but it would
-      // still cost the member memory and disk reads.
+      // Check reads too: a cross-origin page cannot see a backup, but
+      // requesting one would still cost memory and disk reads.
       const names = needsToken(this.#tokens, role) ? null : this.#names;
       refuseForeignPage(header, names);
       if (names !== null && request.method !== "POST") {

@@ -18,7 +18,7 @@ export const NUMBER: RegExp = /^(0|[1-9]\d{0,14})$/;
 export interface ListedGroup {
   readonly group: number;
   readonly raftGroup: number;
-  /** The name in the catalog, unless it serves as the number `group`. */
+  /** The catalog name. Omitted if names are used as group numbers. */
   readonly name?: string;
   /** `undefined` until the member has started. */
   readonly member: AnyGroup | undefined;
@@ -106,8 +106,9 @@ export class HostView {
    */
   unjoined(): number | undefined {
     const first = this.catalog?.member;
-    // Skip a single-voter cluster: no host may stop anyway, and after recovery
-    // from one host, the groups that it had lost cannot be joined.
+    // Skip the check with a single voter. No host may stop anyway, and a
+    // cluster recovered from one host can never rejoin the groups that host had
+    // lost.
     if (this.#hasJoined || !first || first.status().conf.voters.length < 2) {
       return undefined;
     }
@@ -171,7 +172,7 @@ export class HostView {
   /** Sleeps, waking early if the host stops. */
   pause(ms: number): Promise<void> {
     const { signal } = this.#closing;
-    // After the stop, a loop that polls must not spin.
+    // Once the host has stopped, sleep in full, or polling loops would spin.
     return sleep(Math.max(0, ms), signal.aborted ? {} : { signal });
   }
 

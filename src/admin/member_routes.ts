@@ -55,7 +55,9 @@ export interface Parts {
  */
 export const GROUP_PARAMETER = "groupNumber";
 
-/** Creates the routes. Without the parameter, they serve the first group. */
+/**
+ * Creates the routes. Without a group in the path, they serve the first group.
+ */
 export function memberRoutes(parts: Parts): OpenAPIHono {
   const app = new OpenAPIHono({ defaultHook: refuseInvalid });
   addStatusRoutes(app, parts);

@@ -208,7 +208,9 @@ async function checkSuccessor(
   throw new Problem(409, "notVoter", message);
 }
 
-/** The term keeps a late copy of the request from causing a second transfer. */
+/**
+ * Checks the term, so that a delayed duplicate cannot cause a second transfer.
+ */
 async function stepDown(
   member: AnyGroup,
   term: number,

@@ -64,7 +64,7 @@ export function shareOperation<Input, Output>(
       (data, from) => handle(view, definition, data, from),
     );
   } catch (error) {
-    // Another admin app of this host already responds.
+    // Another admin app on this host has already registered the handler.
     if (!(error instanceof RangeError)) throw error;
   }
   const responseSchema = z.union([

@@ -18,8 +18,8 @@ export type MemberState = Omit<PlannedMember, "permanent" | "reason">;
 export interface GroupState {
   readonly group: number;
   /**
-   * The voters except witnesses, with the ids that their hosts have in the first
-   * group. A host without such an id appears as a text with its address.
+   * The non-witness voters, identified by their host's id in the first group,
+   * or by address if the host has no such id.
    */
   readonly voters: readonly (number | string)[];
 }
@@ -115,8 +115,8 @@ function noteUpgrade(
 }
 
 /**
- * Returns true if a host has a running member of the first group with a log. That
- * is all a witness needs, and its host responds even without an admin app.
+ * Returns true if a host runs the first group and has a log for it. This is the
+ * readiness check for witnesses, and works even if their host has no admin app.
  */
 async function runsMember(
   view: HostView,

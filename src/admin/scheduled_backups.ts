@@ -52,9 +52,9 @@ export interface BackupStore {
 /** Options of {@linkcode scheduleBackups}. */
 export interface BackupScheduleOptions {
   /**
-   * The destination: the path of a directory, a {@linkcode BackupStore}, or only
-   * its function `write`. With only a function, nothing is deleted, and each new
-   * leader takes a backup, because it cannot see those of the others.
+   * The destination: a directory path, a {@linkcode BackupStore}, or just a
+   * `write` function. With a function, nothing is deleted, and each new leader
+   * takes a backup, because it cannot list the existing ones.
    */
   readonly to: string | BackupStore | BackupStore["write"];
   /**
@@ -169,7 +169,8 @@ function createSourceFinder(
   target: AnyGroup | GroupHost,
 ): () => BackupSource | undefined {
   if (!("groups" in target)) {
-    // Without its groups, the backup of a catalog would contain only their names.
+    // Back up the whole host, because the catalog itself stores only the
+    // groups' names.
     if (findCatalog(target) !== undefined) {
       return createSourceFinder(target.host);
     }
@@ -250,8 +251,8 @@ class Schedule {
   }
 
   /**
-   * Continues if the member loses its leadership. Otherwise, a backup whose load
-   * causes elections would never be completed.
+   * Takes a backup, and continues even if leadership is lost. Otherwise, a
+   * backup heavy enough to trigger an election would never finish.
    */
   async #attempt(source: BackupSource, stopped: AbortSignal): Promise<void> {
     const { clock, everyMs, keep = DEFAULT_KEEP, to } = this.#settings;
@@ -316,7 +317,7 @@ async function openStore(to: Settings["to"]): Promise<BackupStore> {
     return { write: to, list: nothing, delete: nothing };
   }
   if (typeof to !== "string") return to;
-  // Edge runtimes have no file system.
+  // Imported lazily, because edge runtimes have no file system.
   const { BackupDirectory } = await import(
     "../../storage/tools/backup_directory.ts"
   );
@@ -348,7 +349,7 @@ async function upload(
       const { done, value } = await chunks.next();
       // The store must not mistake a truncated backup for a complete one.
       if (isOver || signal.aborted) throw new Error("The backup was aborted");
-      // A machine may reuse the memory of its chunks.
+      // Copy the chunk, because the machine may reuse its buffer.
       if (done !== true) return controller.enqueue(new Uint8Array(value));
       isComplete = true;
       controller.close();

@@ -99,7 +99,7 @@ export interface ExplanationBody {
 export interface GroupsBody {
   readonly groups: readonly {
     readonly group: number;
-    /** The name in the catalog, unless it serves as the number `group`. */
+    /** The catalog name. Omitted if names are used as group numbers. */
     readonly name?: string | undefined;
     readonly leader: number | null;
     readonly members: readonly number[];

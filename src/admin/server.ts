@@ -24,7 +24,7 @@ const LISTEN = /^(?:\[([\da-f:.]+)\]|([\w.-]+)):([1-9]\d{0,4})$/i;
 const LOOPBACK = /^(127(\.\d+){3}|::1|\[::1\]|localhost)$/i;
 /** Headers with which proxies describe their clients or themselves. */
 const PROXY_HEADER = /^(via|forwarded|x-forwarded-.*|x-envoy-.*|.*-ip)$/;
-/** An open dashboard or a backup must not delay the stop for longer. */
+/** How long an open dashboard or a running backup may delay shutdown. */
 const GRACE_MS = 1_000;
 /**
  * Clients must not exhaust the file descriptors that the log and peers need.

@@ -51,9 +51,9 @@ export interface Command {
   /** More text for the help. */
   readonly notes?: string | undefined;
   /**
-   * True for a command that runs until a signal. It checks the values of its
-   * flags itself, because they can come from other sources too, and it does not
-   * depend on a reader of its output.
+   * True for a command that runs until a signal. It validates its own flags,
+   * since settings also come from other sources, and keeps running if its
+   * output is closed.
    */
   readonly isServer?: boolean | undefined;
   /** Runs the command and returns the exit code. */
@@ -210,7 +210,7 @@ export class Call {
     return value === undefined ? undefined : parseTime(value);
   }
 
-  /** Prints the lines, or with `--json` the result that they describe. */
+  /** Prints `lines`, or `result` as JSON if `--json` is set. */
   print(result: unknown, lines: Iterable<string>): void {
     if (this.form === "json") this.io.out(JSON.stringify(result));
     else for (const line of lines) this.io.out(line);
@@ -226,9 +226,8 @@ export class Call {
   }
 
   /**
-   * Prints a response, or its error to standard error. A response that
-   * `isExpected` refuses is an error, because it comes from another program, for
-   * example from a proxy that asks for a login.
+   * Prints a response, or its error to standard error. A response that fails
+   * `isExpected`, such as a proxy's login page, counts as an error.
    */
   async show(
     response: Response,

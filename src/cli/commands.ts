@@ -1,6 +1,6 @@
 /**
- * The table of the commands of `balsa`. The help, the checks of the arguments,
- * the completion in shells and `docs/reference/cli.md` come from this table.
+ * The command table of `balsa`. It drives the help, argument validation, shell
+ * completion and `docs/reference/cli.md`.
  *
  * The storage tools are imported lazily, because loading them takes longer than
  * most commands take to run.

@@ -10,7 +10,8 @@ import { parseChoices } from "./forms.ts";
 
 export function completionScript(name: string, shell: string): string {
   return printedBy(() => new RootCommand().setup(name, name, shell)).join("\n")
-    // Let bash fall back to paths, and load more than one such script.
+    // Let bash fall back to paths. Drop `readonly`, so that several completion
+    // scripts can be loaded.
     .replace(/^complete -F/m, "complete -o default -F")
     .replace(/^readonly /gm, "");
 }
@@ -25,7 +26,7 @@ export function completions(
 ): string {
   const root = new RootCommand();
   for (const [name, command] of Object.entries(commands)) {
-    // The library finds `lease grant` only if it knows `lease`.
+    // The library completes `lease grant` only if `lease` is registered too.
     const [family = ""] = name.split(" ");
     if (!root.commands.has(family)) root.command(family, "");
     const completed = root.command(name, command.help);

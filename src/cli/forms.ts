@@ -12,7 +12,9 @@ type Form = readonly [has: (text: string) => boolean, expected: string];
 
 const ID: Form = [isId, "a whole number of at least 1"];
 const COUNT: Form = [(text) => /^\d{1,15}$/.test(text), "a whole number"];
-/** An empty path would mean the working directory. */
+/**
+ * Must be non-empty, because an empty path would mean the working directory.
+ */
 const TEXT: Form = [() => true, "some text"];
 
 /** Any other placeholder accepts any string, even an empty one. */

@@ -215,8 +215,8 @@ function createParser(
 }
 
 /**
- * Lets the root parse the flags of all commands, so that their position does not
- * matter. The commands only list them in their help.
+ * Registers all flags on the root command, so that their position does not
+ * matter. Subcommands only list them in their help.
  *
  * @returns A list that the root fills while it parses.
  */
@@ -282,7 +282,10 @@ function namesBelow(program: Program, name: string): string[] {
   );
 }
 
-/** Checks that the flags belong to the command, and the form of all values. */
+/**
+ * Checks that the command supports each flag, and that all values are
+ * well-formed.
+ */
 function checkCommand(
   { args, command, given, name }: ParsedCommand,
   words: readonly string[],

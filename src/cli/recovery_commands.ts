@@ -30,7 +30,8 @@ const FORGOTTEN_MEMBERS =
 /** `repair DIR` */
 export async function runRepair(call: Call): Promise<ExitCode> {
   const { args: [directory = ""], flags, form, io } = call;
-  // The plan needs the old directory, which an interrupted repair has renamed.
+  // Undo an interrupted repair first, because planning needs the original
+  // directory.
   if (flags.has("yes")) await undoReplacement(directory);
   const plan = await planRepair(directory);
   if (!plan.isNeeded) {

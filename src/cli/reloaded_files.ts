@@ -69,7 +69,7 @@ export class ReloadedFiles<T> {
     const { log, parse, paths, verb = "uses" } = this.#options;
     try {
       const texts = paths.map((path, index) =>
-        // A pipe can be read only once.
+        // Reread only regular files, because a pipe can be read only once.
         statSync(path).isFile()
           ? readFileSync(path, "utf8")
           : this.#texts[index] ?? ""

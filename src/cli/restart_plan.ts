@@ -30,8 +30,8 @@ interface RestartDecision {
  * Prints all members in the order in which to restart them. With a member, first
  * waits until this member may stop.
  *
- * @returns 0 if the member may stop, or without a member, if any member may stop.
- *   Otherwise 1.
+ * @returns 0 if the named member (or any member, if none is named) may stop.
+ * Otherwise 1.
  * @throws {ExitError} Code 1, if the cluster does not have the member or refuses
  *   the request.
  */

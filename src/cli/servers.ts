@@ -265,7 +265,7 @@ async function sendRequest(
   const tools = (ca ?? cert) === undefined
     ? undefined
     : await import("../../storage/tools/fetch_with_ca.ts");
-  // The time to load the module does not count.
+  // Start the timeout only after the module has loaded.
   const signal = options.signal ?? AbortSignal.timeout(timeoutMs);
   return tools === undefined
     ? await fetch(url, { body, headers, method, signal })

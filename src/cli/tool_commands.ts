@@ -47,7 +47,7 @@ export async function runTool(name: ToolName, call: Call): Promise<ExitCode> {
     return await TOOLS[name](call);
   } catch (error) {
     if (error instanceof ExitError) throw error;
-    // System errors name only the file.
+    // Add context to system errors, which name only the file.
     const isOurs = error instanceof Error &&
       error.message.startsWith("Cannot ");
     const message = isOurs

@@ -92,13 +92,13 @@ describe("The admin app", () => {
     }
   });
 
-  it("says how to allow changes if it has no token", async () => {
+  it("explains how to enable changes if no token is configured", async () => {
     const answer = await call(appWith({}), "POST /snapshot");
     assertRefused(answer, 403, "forbidden");
     assertMentions(answer.text, "no token", "option `token`");
   });
 
-  it("refuses foreign web pages, even with the token", async () => {
+  it("refuses cross-origin requests, even with the token", async () => {
     const authorization = `Bearer ${TOKEN}`;
     const host = "service.example";
     const own = { authorization, host, origin: `https://${host}` };
@@ -129,7 +129,7 @@ describe("The admin app", () => {
     assertEquals(await acceptedBy({ ...options, hostNames }, page), ALL);
   });
 
-  it("refuses a token that is missing or short, and does not show it", () => {
+  it("refuses a missing or short token without revealing it", () => {
     for (const name of ["token", "readToken"]) {
       assertThrows(
         () => appWith({ [name]: undefined }),

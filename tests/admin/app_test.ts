@@ -91,7 +91,7 @@ describe("adminApp()", () => {
     assertMatch(text, /^process_resident_memory_bytes [1-9]/m);
   });
 
-  it("serves all groups of a host, but only the group of a member", async () => {
+  it("serves all groups when given a host, and one group when given a member", async () => {
     const { app, host, member } = (await cluster.start(1)).at(1);
     const members = [1, 2].map((id) => ({ id, address: `host-${id}:1` }));
     await host.startGroup({ group: 7, id: 1, members, machine: new Journal() });

@@ -20,7 +20,7 @@ function follower() {
 describe("POST /snapshot", () => {
   afterEach(() => cluster.stop());
 
-  it("takes the snapshot on this member, or on the one that the query names", async () => {
+  it("snapshots the local member, or the member named in the query", async () => {
     const { app, member } = (await cluster.start(3)).at(1);
     await member.propose("x".repeat(50_000));
     for (const [id, query] of [[1, ""], [3, "?member=3"]] as const) {
@@ -81,7 +81,7 @@ describe("The routes that need the leader", () => {
     });
   });
 
-  it("let the leader choose its successor through a follower", async () => {
+  it("forward a step-down from a follower, and let the leader choose its successor", async () => {
     await cluster.start(3);
     const { app, member } = follower();
     const { term } = member.status();

@@ -75,11 +75,11 @@ describe("planRestart() with a witness", () => {
     return planRestart(membersOf(text), groups).map(({ reason }) => reason);
   };
 
-  it("allows each member if there is only one group", () => {
+  it("lets any member stop if there is only one group", () => {
     assertEquals(reasonsOf("V L W", 1), [null, null, null]);
   });
 
-  it("allows only the witness if the other groups have two voters", () => {
+  it("lets only the witness stop if the other groups have two voters", () => {
     const [voter, witness, leader] = reasonsOf("V L W", 2);
     assertEquals(witness, null);
     for (const reason of [voter, leader]) {
@@ -117,7 +117,7 @@ describe("GET /restart-plan", () => {
     assertEquals(permanent, false);
   });
 
-  it("compares the voters of the groups by their hosts, and not by their ids", async () => {
+  it("compares voters across groups by host rather than by id", async () => {
     await cluster.start(3);
     const start = (group: number, hosts: readonly number[]) => {
       const members = hosts.map((n, at) => ({

@@ -41,7 +41,7 @@ class Bucket implements BackupStore {
 }
 
 describe("scheduleBackups()", () => {
-  it("takes one backup per period, although the leader restarts more often", () =>
+  it("takes one backup per period despite frequent leader restarts", () =>
     withLoggedWorld(3, async (world) => {
       const to = new Bucket();
       const schedule = (member: TestGroup) =>
@@ -105,7 +105,7 @@ describe("scheduleBackups()", () => {
       assertEquals([to.writeCount, to.names.size], [2, 1]);
     }));
 
-  it("reports a function that ignores the stream or hangs, and ends with the member", () =>
+  it("reports a write function that hangs or ignores the stream, and stops with the member", () =>
     withLoggedWorld(1, async (world, logger) => {
       const { leader } = await world.ledGroup({ tuning: { quiesceTicks: 10 } });
       const signals: AbortSignal[] = [];
@@ -158,7 +158,7 @@ describe("scheduleBackups()", () => {
       }
     }, { realIo: true }));
 
-  it("refuses `keep` for a function, and a missing destination", () =>
+  it("refuses a missing destination, and `keep` if the destination is a function", () =>
     withLoggedWorld(1, async (world) => {
       const { leader } = await world.ledGroup();
       const to = () => Promise.resolve();
@@ -170,7 +170,7 @@ describe("scheduleBackups()", () => {
 });
 
 describe("BackupDirectory", () => {
-  it("leaves no file of a damaged backup, and removes only abandoned temporary files", async () => {
+  it("discards a damaged backup, and removes temporary files only if abandoned", async () => {
     const path = temporaryDirectory();
     const temporary = () => `.balsa-${crypto.randomUUID()}.part`;
     const [abandoned, active] = [temporary(), temporary()];

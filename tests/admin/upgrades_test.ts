@@ -17,7 +17,7 @@ function release(version: number) {
   });
 }
 
-it("the admin app reports unusable releases and the point of no return", async () => {
+it("the admin app reports incompatible releases, and when an upgrade becomes irreversible", async () => {
   const cluster = await startTestCluster(release(1));
   const deploy = async (id: number, version: number) =>
     adminApp(await cluster.restart(id, release(version)), { token: TOKEN });

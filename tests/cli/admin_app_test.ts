@@ -59,7 +59,7 @@ describe("balsa with the admin app", () => {
       }
     }));
 
-  it("removes a member by its address, and lets the address return with a new id", () =>
+  it("removes a member by address, and lets it rejoin with a new id", () =>
     withCluster(async (operate, cluster) => {
       assertMatch(await operate("remove host-3:1"), /^voters +1, 2$/m);
       await cluster.at(3).host.stop();

@@ -147,7 +147,7 @@ describe("The commands of balsa", () => {
     assertEquals([code, requests], [0, ["GET /readyz", "GET /status"]]);
   });
 
-  it("point to the path of the endpoint if the admin app is not there", async () => {
+  it("suggest checking the endpoint's path if the admin app is not found", async () => {
     const { code, err } = await run("status", READY, "@");
     assertEquals(code, 1);
     assertMentions(err, 404, "--endpoint and its path");

@@ -203,7 +203,7 @@ describe("Progress bar", () => {
 });
 
 describe("balsa dump", () => {
-  it("prints commands as JSON, and their bytes as text if they are text", () =>
+  it("prints commands as JSON, and decodes bytes that contain text", () =>
     withSite(async (site) => {
       const options = { id: 1, members: initialMembers(1) };
       const member = await site.start("member", "orders", options);

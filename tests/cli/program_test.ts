@@ -46,7 +46,7 @@ describe("Wrong arguments", () => {
     ["status --endpoint http://h:1/a?b", "status", "URL"],
   ];
   for (const [words, help, ...facts] of wrong) {
-    it(`in "${words}" end with code 2 and a message that says what to do`, async () => {
+    it(`in "${words}" cause exit code 2 and an actionable message`, async () => {
       const { code, err, out } = await balsa(...words.split(" "));
       assertEquals([code, out], [2, ""]);
       const hint = new RegExp(
@@ -77,7 +77,7 @@ describe("The arguments of a command", () => {
     assertEquals(parse("put - -5"), ["put", ["-", "-5"], {}]);
   });
 
-  it("belong to the default command if they name none", () => {
+  it("go to the default command if no command is given", () => {
     assertEquals(parse("-- --data d"), ["cluster", [], { data: "d" }]);
   });
 
@@ -135,7 +135,7 @@ for (const [program, folder] of [[BALSA, "."], [KV, "examples/kv"]] as const) {
       }
     });
 
-    it("has no flag that takes a value in only some commands", () => {
+    it("is consistent across commands about which flags take a value", () => {
       const flags = commands.flatMap(([, { flags }]) => flags);
       const mixed = flags.filter(({ name, value }) =>
         value === undefined && flags.some((it) => it.name === name && it.value)

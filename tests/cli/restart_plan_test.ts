@@ -41,7 +41,7 @@ describe("balsa restart-plan", () => {
     assertEquals([code, err], [1, "no member may stop now: no leader"]);
   });
 
-  it("prints a note without refusing the stop", async () => {
+  it("prints an advisory note, but still allows the member to stop", async () => {
     const member = { id: 1, role: "voter", leader: true, ready: true };
     const members = [{
       ...member,
@@ -59,7 +59,7 @@ describe("balsa restart-plan", () => {
     assertMentions(err, "mount path", "--endpoint");
   });
 
-  it("waits until there is a plan that lets the member stop, and prints each reason once", async () => {
+  it("waits until the member is safe to stop, and prints each blocking reason once", async () => {
     const error = { code: "notReady", message: "not joined" };
     const late = planWith("member 3 is not ready");
     const replies = [[503, { error }], late, late, planWith(null)] as const;
@@ -68,7 +68,7 @@ describe("balsa restart-plan", () => {
     assertEquals(err, "waiting: not joined\nwaiting: member 3 is not ready");
   });
 
-  it("exits with 1 and prints JSON if the member must not stop in time", async () => {
+  it("exits with 1 and prints JSON if the member is still unsafe to stop after the wait", async () => {
     const line = "restart-plan 1 --wait 0 --json";
     const { code, err, out } = await run(line, planWith(null));
     assertEquals([code, err], [1, "member 1 must not stop now: it leads"]);

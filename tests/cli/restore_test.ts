@@ -32,7 +32,7 @@ function restore(site: Site, name: string, flags: string): Promise<Ran> {
 }
 
 describe("balsa restore", () => {
-  it("creates directories with which members start without ids", () =>
+  it("creates data directories from which members start without explicit ids", () =>
     withSite(async (site) => {
       await backUp(site);
       const sorted = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
@@ -81,7 +81,7 @@ describe("balsa restore", () => {
       }
     }));
 
-  it("creates nothing if the flags do not name one member of the list", () =>
+  it("creates nothing unless the flags identify exactly one listed member", () =>
     withSite(async (site) => {
       await backUp(site);
       const cases = [

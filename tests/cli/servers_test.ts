@@ -4,7 +4,7 @@ import { ExitError } from "../../src/cli/exit.ts";
 import { Servers } from "../../src/cli/servers.ts";
 import { withServer } from "./run.ts";
 
-describe("The requests of the commands", () => {
+describe("CLI requests", () => {
   for (const method of ["POST", "DELETE"]) {
     it(`send a ${method} only once if its connection breaks`, async () => {
       let changes = 0;

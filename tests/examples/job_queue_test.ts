@@ -50,7 +50,7 @@ async function openFeed(queue: Queue, lastId?: string) {
 describe("the job queue", () => {
   afterEach(() => running.pop()?.stop());
 
-  it("hands out the oldest job, and accepts only its token, once", async () => {
+  it("hands out the oldest job with a single-use token", async () => {
     const { one, two } = await startService();
     const id = await one.commands.add({ body: "first" });
     await one.commands.add({ body: "second" });
@@ -77,7 +77,7 @@ describe("the job queue", () => {
     assertEquals(bodies.sort(), ["a", "b", "c"]);
   });
 
-  it("retries a job after its timeout, and then makes it a dead letter", async () => {
+  it("retries a timed-out job, and eventually dead-letters it", async () => {
     const { cluster, one, two } = await startService();
     const start = String((await one.queries.stats()).index);
     await one.commands.add({ body: "hard", maxAttempts: 2 });
@@ -128,7 +128,7 @@ describe("the job queue", () => {
     assertEquals([first?.data.id, second?.data.id], [a, b]);
   });
 
-  it("sends the current numbers after a gap or a wrong cursor", async () => {
+  it("sends fresh stats after a gap in the feed or an invalid cursor", async () => {
     const { one } = await startService({ limits: { maxFeedEntries: 1 } });
     for (const body of ["a", "b"]) await one.commands.add({ body });
 

@@ -16,7 +16,7 @@ import {
   type KvReadOptions,
 } from "../client/mod.ts";
 
-/** A command that needs a client. Without a result, the exit code is 0. */
+/** A command that needs a client. Returning nothing means exit code 0. */
 export type ClientCommand = (
   kv: KvClient,
   call: Call,
@@ -74,7 +74,7 @@ function explain(
   { servers }: Call,
 ): ExitError {
   if (code === "unreachable") return unreachable(servers.endpoints, cause);
-  // The operator's commands have another name for this error.
+  // The admin commands use a different code for this error.
   if (code === "badResponse") code = "foreignResponse";
   const hasDetails = typeof cause === "object" && !(cause instanceof Error);
   const details = hasDetails ? cause : undefined;

@@ -1,6 +1,6 @@
 /**
- * Finds and kills all processes of a command. It is written in shell, because
- * the guard must do the same after this process has been killed.
+ * Finds and kills all processes of a command. The logic is a shell script, so
+ * that the guard process can still run it after this process has been killed.
  *
  * @module
  */
@@ -104,8 +104,8 @@ sweep() {
 `;
 
 /**
- * Identifies the processes of a command: the ID of its first process, which
- * leads a session, and the name of an environment variable that only they have.
+ * Identifies a command's processes by the PID of their session leader and by a
+ * marker variable in their environment.
  */
 export type Family = readonly [leader: string, marker: string];
 
@@ -122,7 +122,9 @@ export function killAll(family: Family): Promise<void> {
   return run("sweep", family);
 }
 
-/** Repeats a script until it succeeds: the system may be out of processes. */
+/**
+ * Retries a script until it succeeds, because spawning can fail temporarily.
+ */
 async function run(script: string, family: Family): Promise<void> {
   for (;;) {
     const code = await new Promise((resolve, reject) => {

@@ -22,7 +22,7 @@ export function escapeValue(value: Uint8Array): string {
   );
 }
 
-/** Like {@linkcode escapeValue}, for the bytes that a key stands for. */
+/** Like {@linkcode escapeValue}, but for a key. */
 export function escapeKey(key: string): string {
   return escapeValue(keyToBytes(key));
 }

@@ -94,7 +94,7 @@ export class GuardedProcess {
   /** Starts a command, unless the deadline has passed. */
   constructor(command: readonly string[], options: GuardedProcessOptions) {
     const { deadline, env, graceMs } = options;
-    // The name is unique, so that a nested `kv lock` does not replace it.
+    // The marker is unique, so that a nested `kv lock` does not overwrite it.
     const marker = `BALSA_LOCK_RUN_${crypto.randomUUID().replaceAll("-", "")}`;
     this.#command = spawn("sh", ["-c", GATE, "sh", ...command], {
       detached: true,
@@ -149,7 +149,7 @@ export class GuardedProcess {
     this.#guard.stdin?.write(`${formatSeconds(ms)}\n`);
   }
 
-  /** Ends the processes that the command has left behind, and the guard. */
+  /** Kills the guard and any processes that outlived the command. */
   async #end(): Promise<void> {
     this.#hasEnded = true;
     if (this.#command.pid !== undefined) await killAll(this.#family);

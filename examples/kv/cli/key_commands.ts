@@ -92,8 +92,9 @@ export async function deleteKey(kv: KvClient, call: Call): Promise<void> {
 }
 
 /**
- * Returns the number of deleted keys. Lists afresh for each transaction,
- * because the deletions would push a single list's revision out of the history.
+ * Returns the number of deleted keys. Each transaction lists the keys anew,
+ * because the deletions would compact the revision that a long-running list
+ * reads from.
  */
 async function deletePrefix(kv: KvClient, prefix: string): Promise<number> {
   const limit = KV_LIMITS.maxTxnSteps;

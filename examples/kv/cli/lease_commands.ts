@@ -16,7 +16,7 @@ import { binaries, holderBody, idBody, leaseId } from "../http/schemas.ts";
 import { parseConsistency, refusal } from "./connection.ts";
 import { escapeKey } from "./escapes.ts";
 
-/** The duration of a lease or a lock without `--ttl`. */
+/** The default of `--ttl` for leases and locks. */
 export const DEFAULT_TTL_MS = 10_000;
 
 /** `kv lease grant` */

@@ -17,7 +17,8 @@ import { DEFAULT_TTL_MS } from "./lease_commands.ts";
  */
 const OUTAGE_MS = 60_000;
 /**
- * An attempt that fails later than this has waited in the queue for a while.
+ * An attempt that lasted this long was queued for the lock, so its duration
+ * does not count as an outage.
  */
 const SERVED_MS = 20_000;
 /** Interval between checks of the lock's remaining time. */
@@ -87,7 +88,8 @@ export async function runLocked(kv: KvClient, call: Call): Promise<number> {
       (waitMs) => kv.withLock({ ...options, waitMs }, work),
     );
   } catch (error) {
-    // The lock was lost, which `work` has reported, or a signal has arrived.
+    // Either a signal arrived, or the lock was lost and `work` already reported
+    // it.
     if (code !== undefined) return code;
     throw error;
   }
@@ -128,9 +130,10 @@ async function supervise(
   let known = deadline();
   const check = () => {
     const next = deadline();
-    // The timers of the guard stand still while the computer sleeps.
+    // The guard's timers do not advance during system sleep.
     if (next <= performance.now()) running.stop();
-    // Without a renewal, the deadline only jitters.
+    // Ignore small shifts of the deadline, which are jitter rather than
+    // renewals.
     else if (next > known + CHECK_MS) running.extend(known = next);
   };
   const timer = setInterval(check, CHECK_MS);

@@ -59,12 +59,14 @@ const UPLOAD_BYTES_PER_MS = 128;
  */
 const MAX_AHEAD = 1_000;
 /**
- * After this time without a successful write, the client opens a new session,
- * because the index of the old one may be too old for the group.
+ * After this long without a successful write, the client opens a new session,
+ * because the group may reject the old one as expired.
  */
 const MAX_IDLE_MS = 5 * 60_000;
 
-/** Errors that prove that no copy of an attempt has taken effect. */
+/**
+ * Errors that prove an attempt had no effect, even if `fetch` sent it twice.
+ */
 const NO_COPY_APPLIED: ReadonlySet<string> = new Set([
   "sequenceReused",
   "tokenFailed",
@@ -82,7 +84,7 @@ interface Call {
   readonly once: BatchRequest["once"];
   /** True if the call needs a request of its own. */
   isLarge: boolean;
-  /** By `performance.now()`. */
+  /** When the call times out, on the `performance.now()` clock. */
   readonly deadline: number;
   readonly resolve: (outcome: Result) => void;
   readonly reject: (error: unknown) => void;
@@ -115,7 +117,7 @@ interface Attempt {
   readonly isNeeded: () => boolean;
 }
 
-/** How fast the members respond. Several {@linkcode Batches} can share this. */
+/** A latency estimate that several {@linkcode Batches} can share. */
 export interface Pace {
   /** Time that the next request may need, in milliseconds. */
   neededMs: number;
@@ -299,7 +301,7 @@ export class Batches {
       ));
   }
 
-  /** Starts requests as long as there are calls for them. */
+  /** Starts requests for queued calls, up to the concurrency limit. */
   #fill(): void {
     const idleMs = Date.now() - this.#succeededAt;
     if (this.#running.size === 0 && idleMs > MAX_IDLE_MS) {
@@ -468,7 +470,8 @@ export class Batches {
         async (response) => {
           checkType(response, this.#members.count);
           hasResponded = true;
-          // The upload of a large request says little about other requests.
+          // Sample only small requests, because upload time would skew the
+          // latency.
           if (body.length <= SMALL_BYTES) {
             this.#pace.neededMs = LATENCY_FACTOR * (performance.now() - sentAt);
           }
@@ -548,8 +551,8 @@ export class Batches {
 }
 
 /**
- * @throws {KvError} `badResponse` if another program has responded. If there
- *   are other members, the client tries them.
+ * @throws {KvError} `badResponse` if the response is not from a member. The
+ * client then tries the other members, if any.
  */
 function checkType(response: Response, memberCount: number): void {
   const type = response.headers.get("content-type") ?? BATCH_TYPE;

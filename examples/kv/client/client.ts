@@ -242,7 +242,8 @@ export class KvClient {
   readonly #writes: Batches;
   readonly #reads = new Map<string, Batches>();
   /**
-   * For the commands of locks and leases, so that no other calls delay them.
+   * A separate queue for lock and lease commands, so other calls cannot delay
+   * them.
    */
   readonly #lockWrites: Batches;
   readonly #lockReads: Batches;
@@ -352,8 +353,8 @@ export class KvClient {
         coming = page.next === null || rest <= 0
           ? undefined
           : read({ after: page.next, revision: page.revision }, "stale");
-        // If the next request fails, the caller gets the error after the items
-        // of this page.
+        // Avoid an unhandled rejection. A failed prefetch is reported after
+        // this page.
         coming?.catch(() => {});
         for (const item of page.items) {
           yield item;
@@ -476,8 +477,8 @@ export class KvClient {
     key: string,
     signal: AbortSignal,
   ): AsyncGenerator<KvHolder | null, void, undefined> {
-    // Unlike a `get`, a list reports the revision if the key is missing. The
-    // key sorts before all others that begin with it.
+    // Use a list, which unlike `get` reports the revision even for a missing
+    // key. If the key exists, it is the first match for its own prefix.
     const query = { type: "list", prefix: key, limit: 1 } as const;
     const page = await this.#read(query, { signal });
     const [item] = page.items;
@@ -635,7 +636,7 @@ export class KvClient {
 type Outcome<T> = Extract<KvOutcome, { readonly type: T }>;
 
 /**
- * @throws {KvError} If the outcome has another type, because it is a refusal.
+ * @throws {KvError} If the outcome is a refusal instead of the expected type.
  */
 function expectOutcome<T extends KvOutcome["type"]>(
   outcome: KvOutcome,

@@ -211,7 +211,7 @@ const outcome = z.discriminatedUnion("type", [
 ]) satisfies z.ZodMiniType<KvOutcome>;
 const responseSchema = z.tuple([integer], z.nullable(outcome));
 
-/** The parts of a malformed operation that have error codes of their own. */
+/** The fields whose validation errors have their own error codes. */
 const part = object({
   type: z._default(z.string(), ""),
   key: z._default(z.string(), ""),

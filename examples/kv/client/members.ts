@@ -76,7 +76,7 @@ export interface ClientSettings extends KvClientOptions {
   readonly timeoutMs: number;
 }
 
-/** Timers fire immediately if their delay is longer. */
+/** The longest delay that timers support. Longer ones fire immediately. */
 const MAX_TIMEOUT_MS = 2 ** 31 - 1;
 
 const OPTIONS = z.strictObject(
@@ -338,7 +338,7 @@ function toBaseUrl(endpoint: string): string {
 /**
  * Parses an error response, which may also come from a proxy.
  *
- * @param unknown The outcome if the response does not contain it.
+ * @param unknown The outcome to assume if the response has none.
  */
 function parseError(
   status: number,

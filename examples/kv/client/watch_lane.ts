@@ -31,7 +31,7 @@ const CHECK_MS = 20_000;
 
 /** Decides when watches leave a lane. */
 export interface LaneExit {
-  /** Returns true if the stream must end, so that watches can leave. */
+  /** Returns true if the stream must end so that watches can change lanes. */
   isDue(stream: WatchStream): boolean;
   /**
    * Moves watches to another lane. Called after such a stream has ended and
@@ -160,7 +160,7 @@ export class WatchLane {
       stream.receive(event);
       // Only a change proves that this member makes progress.
       if (type === "change") this.#failures = 0;
-      // A member that cannot reach the others still sends comments.
+      // Check readiness, because a partitioned member still sends keep-alives.
       if (
         type === undefined || performance.now() - this.#checkedAt > CHECK_MS
       ) {
@@ -178,7 +178,10 @@ export class WatchLane {
     return false;
   }
 
-  /** Keeps enough time for the members that new watches have not tried yet. */
+  /**
+   * Returns a timeout that leaves new watches time to try the remaining
+   * members.
+   */
   #responseTimeout(watches: readonly Watch[]): number {
     const now = performance.now();
     return watches.reduce((limitMs, { deadline, failures, hasBegun }) => {

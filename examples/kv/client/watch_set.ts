@@ -27,9 +27,9 @@ import { Watch, type WatchStream } from "./watch_stream.ts";
 /** A stream of the live lane ends after this many bytes of backlog. */
 const MAX_BACKLOG_BYTES = 256 << 10;
 /**
- * After this many such streams, an unsynced watch leaves the live lane even if
- * it has received nothing. Otherwise, thousands of backlogs would be found one
- * by one while the synced watches wait.
+ * After backlogs have cut this many streams short, an unsynced watch leaves the
+ * live lane even if it has received nothing. Otherwise, thousands of backlogs
+ * would be found one by one while the synced watches wait.
  */
 const MAX_DELAYS = 4;
 

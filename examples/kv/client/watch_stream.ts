@@ -90,7 +90,7 @@ interface Encoded {
 
 const encoder = new TextEncoder();
 
-/** One call of `KvClient.watch`, with the changes that it has not yielded. */
+/** The state of one `KvClient.watch` call, including its buffered changes. */
 export class Watch {
   readonly key: string | undefined;
   readonly prefix: string | undefined;
@@ -117,7 +117,8 @@ export class Watch {
 
   /** @throws {TypeError} If an option is wrong. */
   constructor(options: KvClientWatchOptions, deadline: number) {
-    // A wrong type could make the member refuse the request of all watches.
+    // Validate here, or one bad option could fail the request that all watches
+    // share.
     checkOptions("Cannot watch", options, OPTIONS);
     const { from, key, prefix } = options;
     this.key = key;
@@ -187,7 +188,7 @@ export class WatchStream {
   readonly request: Uint8Array<ArrayBuffer>;
   /** True if the stream contains changes that no watch needs any more. */
   isWasteful = false;
-  /** Size of the changes so far that no synced watch has needed. */
+  /** Bytes received only for watches that are still catching up. */
   backlogBytes = 0;
   readonly #requested: readonly Watch[];
   /**
@@ -234,8 +235,8 @@ export class WatchStream {
   }
 
   /**
-   * True once the stream has done enough work. If the client replaced streams
-   * earlier, a program that keeps adding watches would never get a change.
+   * True once the stream has made enough progress to be replaced. Replacing it
+   * sooner would starve a program that keeps adding watches.
    */
   get isReplaceable(): boolean {
     return this.#hasProgressed || this.hasCaughtUp;

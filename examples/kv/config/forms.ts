@@ -9,7 +9,7 @@ import * as z from "zod";
 import { isWebSocketUrl, parseTime } from "../internal/cli.ts";
 import { formatHostPort, isWildcard, parseHostPort } from "../util/address.ts";
 
-/** How the help and the error messages name a form. */
+/** How the help and error messages describe a value format. */
 export interface Form {
   /** The placeholder of the value. An on/off flag has none. */
   readonly value?: string;

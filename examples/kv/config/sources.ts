@@ -27,7 +27,7 @@ export interface ConfigSources {
  */
 const SERVICE_LINK = /_SERVICE_(HOST|PORT)|_PORT(_\d+_\w+)?$/;
 
-/** A form with a description, and with or without a default. */
+/** A value schema with a description and an optional default. */
 type Setting = z.ZodOptional | z.ZodDefault | z.ZodPrefault;
 
 /** Settings by their names. */

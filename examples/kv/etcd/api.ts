@@ -103,8 +103,8 @@ export class Api {
   readonly #streams = new Map<(error?: unknown) => void, OpenStream>();
   readonly #timer: ReturnType<typeof setInterval>;
   /**
-   * Consecutive checks that found no leader. Unlike elapsed time, this excludes
-   * pauses of the process, during which it could not learn of one.
+   * Consecutive checks that found no leader. Counting checks rather than time
+   * keeps a process pause from looking like a lost leader.
    */
   #checksWithoutLeader = 0;
   #hasJoined = false;

@@ -206,7 +206,7 @@ async function respondOnce(
     ),
   );
   if (c.env.reserve?.(text.length) === false) {
-    // A write has been applied, so the code must not claim that it was refused.
+    // A write may already be applied, so the status must not imply a refusal.
     throw new EtcdError(
       Status.Unavailable,
       "clients leave too many responses unread",
@@ -241,7 +241,9 @@ function parseIfComplete(text: string): unknown {
   }
 }
 
-/** Yields the requests of a stream. Each ends with its line or with a chunk. */
+/**
+ * Yields the requests of a stream, delimited by newlines or chunk boundaries.
+ */
 async function* readRequests(c: Context<Env>): AsyncGenerator<unknown, void> {
   const decoder = new TextDecoder();
   let text = "";
@@ -315,7 +317,7 @@ function openStream(
 }
 
 /**
- * A body of JSON lines, which count as held until the socket has taken them.
+ * A body of JSON lines. Unsent lines count against the memory budget.
  */
 class Lines {
   readonly body: ReadableStream<Uint8Array>;

@@ -193,7 +193,7 @@ class UnaryCall implements CallHandler, Caller {
 
   end(): void {
     const { isOpen } = this.#method;
-    // An anonymous call counts until its response is sent.
+    // An anonymous call stays in its budget until the response is sent.
     if (!isOpen) this.#budget.remove(this.#call);
     if (this.#request === undefined) {
       return this.#refuse(
@@ -235,8 +235,8 @@ class UnaryCall implements CallHandler, Caller {
           "the request did not arrive completely",
         ),
       );
-      // The error may have to wait behind a response that the client does not
-      // read.
+      // Reset the stream, because an error could be stuck behind an unread
+      // response.
       this.#call.cancel(ERROR.calm);
     });
   }
@@ -348,7 +348,7 @@ interface Frame {
 class Frames {
   /** The bytes of an incomplete message. */
   readonly #rest = new ByteBuffer();
-  /** How many bytes the next step needs. */
+  /** Bytes required before parsing can continue. */
   #needed = PREFIX_BYTES;
   readonly #maxRequestBytes: number;
 

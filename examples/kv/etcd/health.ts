@@ -35,7 +35,7 @@ export function healthRoutes(store: EtcdStore): Hono {
   const readNewest: Check = () => {
     // Steer load balancers away from a draining member.
     if (group.status().draining) return etcdError("stopped").message;
-    // Checks share a read, so that they cannot crowd out the reads of clients.
+    // Concurrent checks share one read, so they cannot crowd out client reads.
     return reading ??= group.barrier({ timeoutMs })
       .then(() => undefined, describeError).finally(() => reading = undefined);
   };

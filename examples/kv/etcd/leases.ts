@@ -77,9 +77,9 @@ async function grant(
 }
 
 /**
- * Creates a lease with a random ID, as etcd does. With the machine's sequential
- * IDs, the clients of a cluster that was replaced by an empty one would renew
- * and revoke the leases of new clients.
+ * Creates a lease with a random ID, as etcd does. Sequential IDs would repeat
+ * in a recreated cluster, letting old clients renew or revoke other clients'
+ * leases.
  */
 export async function newLease(
   store: EtcdStore,

@@ -251,7 +251,7 @@ class Observer implements Receiver<Message<"LeaderRequest">> {
   }
 
   requestsEnded(): void {
-    // The client waits for responses.
+    // Keep the stream open, because the client still expects responses.
   }
 
   close(): void {

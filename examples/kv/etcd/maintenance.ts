@@ -27,7 +27,7 @@ import type { EtcdStore } from "./store.ts";
  */
 export const VERSION = "3.5.30";
 
-/** Shared by all clients. */
+/** The hashing budget per event loop turn, shared by all clients. */
 const HASHED_BYTES_PER_TURN = 2 * 1024 * 1024;
 /** Limits concurrent snapshots, which are memory-intensive. */
 const MAX_SNAPSHOTS = 2;
@@ -177,7 +177,8 @@ function snapshotMethod(store: EtcdStore, stallMs: number): StreamMethod {
       close() {
         isOver = true;
         running.delete(transfer);
-        // Otherwise, the captured keys stay in memory until the client reads.
+        // Release the captured keys now, rather than when the client next
+        // reads.
         stopWaiting();
       },
     };

@@ -67,7 +67,9 @@ export function memberMethods(
       await sleep(RETRY_MS);
     }
   };
-  /** Returns a method that changes the member in its request. */
+  /**
+   * Creates a method that applies a change to the member named in the request.
+   */
   const changeMethod = (
     plan: (
       member: Member,

@@ -331,7 +331,7 @@ const tables = new Map<string, Field[]>();
 const enums: ReadonlyMap<string, readonly string[]> = new Map(
   Object.entries(ENUMS),
 );
-// Messages contain each other, so all tables must exist before their fields.
+// Messages are mutually recursive, so create all tables before filling them.
 for (const name of Object.keys(MESSAGES)) tables.set(name, []);
 for (const [name, fields] of Object.entries(MESSAGES)) {
   tables.get(name)?.push(

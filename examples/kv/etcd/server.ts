@@ -53,7 +53,7 @@ export class EtcdServer {
     try {
       const port = await openPort(api, options, createBudgets());
       const server = new EtcdServer(port, api);
-      // Otherwise, clients would wait for events that never come.
+      // Close with the group, or clients would wait for events that never come.
       void options.group.closed.then(() => server.close());
       return server;
     } catch (error) {

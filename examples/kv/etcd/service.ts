@@ -79,7 +79,8 @@ export function forAdmins(method: Method): Method {
 
 /** Yields to the event loop. */
 export function pause(): Promise<void> {
-  // `setImmediate` is not enough, because Deno then reads no sockets.
+  // Use a timer, because Deno does not poll sockets between `setImmediate`
+  // calls.
   return new Promise((resolve) => setTimeout(resolve, 0));
 }
 

@@ -49,7 +49,9 @@ export class EtcdStore {
     this.#batcher = new KvBatcher(group, { timeoutMs });
   }
 
-  /** Returns the header of a response. Default: the revision of this member. */
+  /**
+   * Returns a response header, by default with this member's current revision.
+   */
   header(revision: number = this.machine.revision): Reply<"ResponseHeader"> {
     const { id: memberId, term } = this.group;
     return { clusterId: this.machine.id, memberId, revision, raftTerm: term };
@@ -79,8 +81,8 @@ export class EtcdStore {
   }
 
   /**
-   * Prepares the store for a read. Fails without a quorum only if the store is
-   * new, because Kubernetes refuses revision 0.
+   * Prepares the store for a read. Only a new store needs a quorum here: it
+   * must advance past revision 0, which Kubernetes rejects.
    */
   async prepare(): Promise<void> {
     await (this.machine.revision === 0

@@ -58,7 +58,9 @@ interface Batch {
   readonly through: number;
 }
 
-/** A change with the sort key that all watches compare with their ranges. */
+/**
+ * A change with its precomputed sort key, for matching against watch ranges.
+ */
 type SortedChange = readonly [sortKey: string, change: KvChange];
 
 interface Watch {
@@ -226,8 +228,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     const { cancelRequest, createRequest, progressRequest } = request;
     return this.#next(async () => {
       await this.#store.prepare();
-      // The responses below contain the revision up to which all events were
-      // sent.
+      // Flush first, because the revision in a response implies that all
+      // earlier events were sent.
       await this.#sendChanges();
       if (createRequest !== undefined) await this.#create(createRequest);
       else if (cancelRequest !== undefined) {
@@ -248,7 +250,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   }
 
   requestsEnded(): void {
-    // The watches continue. The JSON gateway depends on this.
+    // Watches outlive a half-close, which the JSON gateway relies on.
     this.#hasMoreRequests = false;
     void this.#next(() => Promise.resolve());
   }
@@ -336,7 +338,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     }
     const now = startRevision > 0 ? this.last : from - 1;
     await this.#send({ watchId: id, created: true }, now);
-    // Do not keep the request, which can share a large buffer.
+    // Copy the fields, because keeping the request could pin a large buffer.
     const { fragment, prevKv, progressNotify } = request;
     const watch: Watch = {
       id,

@@ -40,7 +40,8 @@ export function createAdmin(
     ...options,
     ...token && { token },
     ...admin && client && { readToken: client },
-    // Without tokens, the keys are open too, and the server warns about it.
+    // Without tokens, admin routes are as open as the keys. The server warns
+    // about this.
     anonymous: client ? "none" : admin ? "read" : "all",
     hostNames: [...hostNames],
     title: "Key-value cluster",
@@ -82,7 +83,7 @@ export function countTraffic(traffic: Traffic): MiddlewareHandler<KvEnv> {
     // A full store is not a failure of the cluster. The page shows it
     // separately.
     if (status === STORE_FULL || !DATA_PATH.test(req.path)) return;
-    // A batch of writes has no parameter `consistency`.
+    // Only read batches have a `consistency` parameter.
     const isRead = SAFE_METHODS.has(req.method) || req.query("consistency");
     const kind = isRead ? "read" : "write";
     if (status >= 500) traffic.failed(kind);

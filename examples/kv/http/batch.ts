@@ -50,9 +50,9 @@ import { checkStep, checkTxn } from "./txn.ts";
 const MAX_RESPONSE_BYTES = 4 << 20;
 /** Approximate size of an item without its key and value. */
 const ITEM_BYTES = 64;
-/** Surcharge for the CPU time of a list. */
+/** The CPU cost of a list, charged as extra response bytes. */
 const LIST_BYTES = 4 << 10;
-/** Surcharge for a historical read, which scans all later changes. */
+/** Extra bytes charged for a historical read, which scans all later changes. */
 const PAST_BYTES = 64 << 10;
 /** Bytes of commands to decode before yielding to the event loop. */
 const STEP_BYTES = 256 << 10;
@@ -143,7 +143,7 @@ async function readAll(
       const { revision = Infinity } = "revision" in question ? question : {};
       const isPast = revision < c.get("store").machine.revision;
       if (isPast) bytes += PAST_BYTES;
-      // A list can take milliseconds.
+      // Yield to the event loop, because a list can take milliseconds.
       if (isPast || answer.type !== "get") await sleep(0);
     } catch (error) {
       outcomes.push(toRefusal(error));
@@ -238,7 +238,10 @@ function parse<T>(decode: () => T): T {
   }
 }
 
-/** Rethrows anything but a {@linkcode Problem}, which fails the whole batch. */
+/**
+ * Converts a {@linkcode Problem} to a refusal. Other errors fail the whole
+ * batch.
+ */
 function toRefusal(error: unknown): KvRefusal {
   if (!(error instanceof Problem)) throw error;
   const { code, message } = error;

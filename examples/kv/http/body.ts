@@ -140,8 +140,8 @@ export class BodyReader {
       const room = hasLength && maxBytes <= 2 * wanted
         ? maxBytes
         : Math.min(maxBytes, Math.max(wanted, 2 * buffer.length));
-      // A small body that is complete frees its memory at once, so slow clients
-      // must not keep it out.
+      // A small, complete body bypasses the budget: it is freed at once, and
+      // slow clients must not block it.
       if (hasLength && wanted === maxBytes && wanted <= SMALL_BYTES) {
         this.#heldBytes += room - buffer.length;
       } else if (!this.#hold(reading, room)) return;
@@ -189,7 +189,7 @@ export class BodyReader {
     if (!this.#waiting.delete(reading)) return;
     this.#heldBytes -= reading.buffer.length;
     clearTimeout(reading.timer);
-    // `reading` stays in memory until the client has sent the rest.
+    // Drop the buffer now, because `reading` lives until the upload ends.
     reading.buffer = NO_BYTES;
     reading.length = 0;
   }

@@ -30,7 +30,7 @@ function tags(revision: RegExp) {
 }
 
 export const conditionHeaders = z.object({
-  // A weak tag shows that a proxy may have changed the value.
+  // Ignore weak tags, which mean that a proxy may have changed the value.
   "if-match": tags(/^"([1-9]\d{0,14})"$/),
   "if-none-match": tags(/^(?:W\/)?"([1-9]\d{0,14})"$/),
 });

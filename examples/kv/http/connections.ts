@@ -189,7 +189,7 @@ export class Connections {
     return true;
   }
 
-  /** Returns false if a request must not use its reserved connection. */
+  /** Returns false if the request is not allowed on a reserved connection. */
   #admit(connection: Connection, response: ServerResponse): boolean {
     const { socket } = response.req;
     if (!this.#reserved.has(socket)) return true;
@@ -316,7 +316,7 @@ export class Connections {
   }
 
   #close(socket: Socket): void {
-    // The event "close" comes too late to make room.
+    // Free the slot now, because the "close" event fires later.
     this.forget(socket);
     socket.destroy();
   }

@@ -2,10 +2,10 @@
  * Keeps revisions monotonic when a group is deleted and recreated. Clients may
  * still have the ETags, fencing tokens and lease IDs of the deleted group.
  *
- * For each number, the first group stores a low-water mark, at which the next
- * group with this number starts. Marks rise with the first group's revision.
- * Because a restore skips that revision ahead, it also lifts every mark above
- * the groups that were lost.
+ * For each group number, the first group stores a low-water mark: the revision
+ * at which a recreated group starts. Marks rise with the first group's
+ * revision. A restore bumps that revision, and so lifts every mark above the
+ * revisions of any lost group.
  *
  * @module
  */
@@ -22,10 +22,10 @@ const LOW_WATER_PREFIX = reservedKey("revisions/");
  * into the 10^12 revisions that a restore skips.
  */
 const MARGIN = 1e7;
-/** The margin for a group that cannot report its revision: 11 days. */
+/** The margin if a group cannot report its revision: 11 days of writes. */
 const BLIND_MARGIN = 1e11;
 
-/** The starts in progress. Concurrent requests share one. */
+/** Pending `startRevisions` calls, shared by concurrent requests. */
 const starting = new WeakMap<KvStore, Promise<void>>();
 
 /** Returns true if a group other than the first may accept commands. */
@@ -46,8 +46,8 @@ export function startRevisions(
     // The group may have started while this member was lagging.
     await catchUp(store, store.timeoutMs);
     if (hasStarted(store)) return;
-    // Raise the low-water mark now too, because a deletion that was prepared
-    // for an earlier group with this number can hit this group.
+    // Raise the low-water mark now too, because a delayed deletion meant for
+    // the previous group with this number could delete this one.
     const revision = await raiseLowWaterMark(first, number, { margin: MARGIN });
     await store.propose({ type: "startAt", revision });
   };
@@ -61,7 +61,7 @@ export function startRevisions(
  * Raises the low-water mark above the revisions of a group. Call it before a
  * deletion.
  *
- * @param store This member's store with the number, if it runs one.
+ * @param store The group's local store, if it is running.
  * @param listed The Raft group that has this number.
  */
 export async function retireRevisions(
@@ -89,8 +89,7 @@ async function catchUp({ group }: KvStore, timeoutMs: number): Promise<void> {
 }
 
 /**
- * Raises a low-water mark to `margin` above itself and `used`, with
- * compare-and-swap.
+ * Sets a low-water mark to `max(mark, used) + margin` with compare-and-swap.
  *
  * @returns The previous mark.
  */

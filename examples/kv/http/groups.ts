@@ -14,7 +14,9 @@ import { retireRevisions, startRevisions } from "./group_revisions.ts";
 import { FIRST_GROUP, GROUP_NUMBER, type GroupStores } from "./group_stores.ts";
 import { storeFull } from "./problems.ts";
 
-/** Wraps the catalog so that the revisions of a group number never go back. */
+/**
+ * Wraps the catalog so that revisions stay monotonic when a group is recreated.
+ */
 export const groupChanges = (groups: GroupStores): GroupChanges => ({
   async create(name, options) {
     const group = Number(name);

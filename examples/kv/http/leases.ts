@@ -58,8 +58,8 @@ leases.define({
   const once = c.req.valid("header")["idempotency-key"];
   const result = await write(c, { type: "grant", ttlMs }, query, once);
   const { lease } = expect(result, "lease");
-  // A retry gets the original lease, with part of its TTL used up. If the
-  // renewal fails, the lease may still exist.
+  // Renew the lease, because a retry gets the original one with part of its TTL
+  // used up. If the renewal fails, the lease may still exist.
   if (once !== undefined) {
     try {
       expect(await write(c, { type: "renew", lease }, query), "lease");

@@ -223,8 +223,8 @@ export async function listen(
     async close(graceMs) {
       const start = performance.now();
       const isWithin = (ms: number) => performance.now() - start < ms;
-      // The operating system would reset the connections that it has accepted
-      // but not yet passed on.
+      // Drain the listen backlog first, or the OS would reset those
+      // connections.
       for (let seen = -1; seen < acceptedCount; await nextTurn(1)) {
         if (!isWithin(Math.min(graceMs, LAST_CONNECTIONS_MS))) break;
         seen = acceptedCount;
@@ -292,7 +292,8 @@ function createHttpServer(
       outgoing.once("socket", () => respond(incoming, outgoing));
     } else respond(incoming, outgoing);
   };
-  // `Connections` has the time limits for headers, and the handler for bodies.
+  // Disable the built-in timeouts: `Connections` times headers, and the handler
+  // times bodies.
   const times = { keepAliveTimeout: 0, requestTimeout: 0 };
   const upgrades = serveWebSocket && { shouldUpgradeCallback: wantsWebSocket };
   const server = createServer(
@@ -330,7 +331,8 @@ function withoutUpgrade(request: IncomingMessage): Buffer {
       : `${name}: ${rawHeaders[at + 1]}\r\n`
   );
   const start = `${method} ${url} HTTP/${httpVersion}\r\n`;
-  // Closing keeps a client from making the server parse one socket many times.
+  // `Connection: close` keeps a client from repeating the upgrade on this
+  // socket.
   return Buffer.from(
     `${start}${lines.join("")}Connection: close\r\n\r\n`,
     "latin1",

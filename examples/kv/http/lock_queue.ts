@@ -48,7 +48,7 @@ interface TakenLock {
  * still holds the lock, it is renewed. If it has left the queue, the client is
  * queued again.
  *
- * @param propose Proposes the command of the request, once for each key.
+ * @param propose Proposes the request's command, once per idempotency key.
  * @throws {Problem} 409, if the client does not get the lock in time, or has
  *   lost it since its first request.
  */
@@ -66,7 +66,7 @@ export async function takeLock(
       const token = await waitForLock(request, lease);
       if (token !== undefined) return { token, lease };
     } else if (key === undefined || await renew(request, lease)) {
-      // A request with a key may be a retry, hence the renewal.
+      // A request with an idempotency key may be a retry, hence the renewal.
       return { token: granted, lease };
     }
     // The lease has ended.
@@ -84,10 +84,10 @@ export async function takeLock(
 }
 
 /**
- * Derives the idempotency key for the attempt after a lease has ended. All
- * retries derive the same key, and its slash keeps it apart from those that
- * clients choose. The sequence is kept, because it is already high enough for a
- * name that the store does not know.
+ * Derives the idempotency key for requeueing after a lease has ended. All
+ * retries derive the same key, and the slash prevents collisions with
+ * client-chosen keys. The sequence number is reused, because it is already high
+ * enough for a new session.
  */
 function keyAfter(
   { client, sequence }: IdempotencyKey,

@@ -174,8 +174,8 @@ locks.define({
     : formerHolders(c.get("store").machine, name);
   const lease = holders.find((one) => one.token === token)?.lease;
   if (lease === undefined) {
-    // The history may have dropped the lock after an earlier request with this
-    // key had released it.
+    // An earlier attempt may have released the lock, and that release may have
+    // been compacted since.
     throw once ? withOutcome(lockLost(name), "unknown") : lockLost(name);
   }
   const result = await write(c, { type: "revoke", lease }, query, once);

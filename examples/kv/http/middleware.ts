@@ -29,7 +29,7 @@ type Middleware = MiddlewareHandler<KvEnv>;
 
 const OPEN_PATH =
   /^\/(?:|healthz|livez|openapi\.json|(?:groups\/\d+\/)?readyz)$/;
-/** Operators need these routes most when a group has no quorum. */
+/** Diagnostic routes, which must work even if the group has no quorum. */
 const DIAGNOSTICS = /^\/groups\/\d+\/(?:members|record|explain)$/;
 
 /**
@@ -68,7 +68,7 @@ export const checkReceiver: Middleware = createMiddleware(async (c, next) => {
     );
   }
   await next();
-  // A handler that creates its own `Response` has dropped the header.
+  // Set the header here, because a handler's own `Response` would lack it.
   c.res.headers.set(SENDER, name);
 });
 

@@ -32,7 +32,7 @@ export interface MemberName {
  * so the ID includes the `clusterId` of the first group.
  */
 export function formatClusterId(clusterId: number, deployment = ""): string {
-  // URL parsers would encode an apostrophe on the way.
+  // Escape apostrophes too, or URL parsers would alter the ID in transit.
   return `${clusterId}.${
     encodeURIComponent(deployment).replaceAll("'", "%27")
   }`;
@@ -82,7 +82,7 @@ export function findMismatch(
  * Sends a request that only one member may respond to.
  *
  * @param send Sends the request to the given URL.
- * @throws {Error} If nobody, another member or another program responds.
+ * @throws {Error} Unless the intended member responds.
  */
 export async function askMember(
   member: MemberName,

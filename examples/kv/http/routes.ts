@@ -47,9 +47,9 @@ export class Routes extends OpenAPIHono<KvEnv> {
   }
 
   /**
-   * Adds a route like `openapi()`, whose validators do not fit a store: they
-   * lose bytes that are not UTF-8, refuse the content type of `curl -d`, and
-   * read bodies of any size.
+   * Adds a route like `openapi()`, but without its validators, which lose
+   * non-UTF-8 bytes, refuse the content type of `curl -d`, and read bodies of
+   * any size.
    */
   define<const R extends Route & RouteConfig>(
     route: R,
@@ -97,7 +97,7 @@ function validateBody(
   const content = declared.content["application/json"];
   const schema = content && "schema" in content ? content.schema : undefined;
   return async (c, next) => {
-    // A client that is redirected need not send its body twice.
+    // Redirect before reading the body, so the client need not upload it twice.
     if (c.req.query("forward") === "no") redirectToLeader(c);
     const body = await c.env.bodies.read(c.req.raw, maxBytes, c.env);
     c.set("body", body);

@@ -154,7 +154,7 @@ export function parseLockKey(key: string): string | undefined {
   return key.startsWith(LOCKS) ? key.slice(LOCKS.length) : undefined;
 }
 
-/** Returns the holder that the item of a lock describes. */
+/** Returns the JSON form of a lock's holder. */
 export function holderBody(
   { key, revision, value }: Pick<KvItem, "key" | "revision" | "value">,
 ): { name: string; owner: string; token: number } {

@@ -39,8 +39,8 @@ export function getPath(
 }
 
 /**
- * Percent-decodes text into the form of keys, which can stand for any bytes.
- * Returns `undefined` if the encoding is malformed.
+ * Percent-decodes text into a key, which may represent arbitrary bytes. Returns
+ * `undefined` if the encoding is malformed.
  */
 export function decode(text: string): string | undefined {
   if (MALFORMED.test(text)) return undefined;

@@ -1,5 +1,5 @@
 /**
- * TLS for the ports of clients, with or without client certificates.
+ * TLS for the client-facing ports, with optional client certificates.
  *
  * @module
  */
@@ -45,8 +45,8 @@ export interface PortTlsOptions {
 type Secured = (socket: TLSSocket, distrust: string | null) => void;
 
 /**
- * Runs the handshakes of a port. `node:https` cannot do this, because on Bun it
- * can neither replace its certificate nor show that of a client.
+ * Runs a port's TLS handshakes. `node:https` is not used, because on Bun it can
+ * neither reload the server certificate nor expose the client's.
  */
 export class TlsHandshakes {
   readonly #tls: () => ServerCertificate;
@@ -128,7 +128,7 @@ export class TlsHandshakes {
   }
 }
 
-/** The same for a TLS socket and its underlying TCP socket. */
+/** Returns a key shared by a TLS socket and its underlying TCP socket. */
 function connectionKey(
   { localAddress, remoteAddress, remotePort }: Socket,
 ): string {

@@ -43,7 +43,7 @@ const condition = z.strictObject({
   ...rest,
 }));
 
-// A union would not tell which field is wrong.
+// Not a union, whose errors would not name the invalid field.
 const operation = z.strictObject({
   put: writableKey().optional(),
   value: value.optional(),

@@ -325,7 +325,8 @@ export class Watches {
     while (!signal.aborted) {
       await machine.changed(signal);
       for (let sent = 0; sent < machine.revision && !signal.aborted;) {
-        // The clients that made the changes get their responses first.
+        // Yield first, so that writers get their responses before watchers get
+        // events.
         await nextTask();
         sent = machine.revision;
         let startedAt = performance.now();
@@ -452,7 +453,8 @@ export class Watches {
     for (const watcher of watchers) {
       if (watcher.filter.isAllowed?.() === false) this.#finish(watcher);
       else if (unreadBytes(watcher) === 0) {
-        // The progress of a single watch is a comment already.
+        // For a single watch, the progress update doubles as the keep-alive
+        // comment.
         const isSingle = watcher.filter.many === undefined;
         const needsComment = !isSingle || watcher.last <= watcher.sent;
         this.#sendProgress(watcher);
@@ -523,12 +525,13 @@ function countSlots({ filter: { many } }: Watcher): number {
 }
 
 /**
- * Returns true if a client needs a newer event ID now. A connection can end
- * without warning, and on a busy store, the history may have lost the last ID
- * long before the next comment.
+ * Returns true if a client needs a newer event ID to resume from. On a busy
+ * store, its last ID could be compacted before the next keep-alive, and the
+ * connection may drop at any time.
  */
 function isProgressDue({ feed, filter, last, newest, sent }: Watcher): boolean {
-  // A client with many watches waits for this before it replaces its stream.
+  // A multi-watch client replaces its stream only after learning that it has
+  // caught up.
   if (filter.many !== undefined && sent < newest && last >= newest) return true;
   const { oldestRevision, revision } = feed.machine;
   const most = oldestRevision === 0

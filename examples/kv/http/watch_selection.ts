@@ -18,7 +18,7 @@ interface Prefix {
   readonly text: string;
   /** The lowest `from` of this prefix and of its parents. */
   readonly from: number;
-  /** The longest other prefix with which this one begins. */
+  /** The longest other watched prefix that this one starts with. */
   readonly parent: Prefix | undefined;
 }
 
@@ -79,7 +79,7 @@ export class Selection {
   }
 }
 
-/** Returns the first of `prefix` and its parents with which `key` begins. */
+/** Returns the longest match for `key` among `prefix` and its ancestors. */
 function longestPrefix(
   key: string,
   prefix: Prefix | undefined,

@@ -127,7 +127,7 @@ export class HttpCertificate {
   }
 }
 
-/** Explains why a chain does not reach the issuer at which `old` ends. */
+/** Explains why a chain does not lead to the same top issuer as `old`. */
 function findGap(cert: string, old: string): string | undefined {
   const needed = listIssuers(old).at(-1) ?? "";
   const issuers = listIssuers(cert);

@@ -59,7 +59,7 @@ export async function startEtcd(
   if (etcd === undefined) return undefined;
   const { tokens } = credentials;
   const urls = new MemberUrls(parts, credentials, deployment);
-  // Refused etcd clients keep reconnecting.
+  // Throttle the log, because refused etcd clients keep reconnecting.
   const refusals = new Throttle((line) => parts.warn(line));
   const allows = (need: "client" | "admin") => (password: string) =>
     hasAccess(tokens, `Bearer ${password}`, need);

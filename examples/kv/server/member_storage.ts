@@ -1,5 +1,5 @@
 /**
- * Refuses the data of another member before the server listens.
+ * Rejects another member's data directory before the server starts listening.
  *
  * @module
  */

@@ -203,7 +203,7 @@ export async function serve(
   });
   app.serve(host);
   const undo = async (error: unknown) => {
-    // The caller must get the first error.
+    // Ignore cleanup errors, which would mask the original one.
     await host.stop().catch(() => {});
     await server.close(0);
     throw error;
@@ -230,7 +230,7 @@ export async function serve(
   }).catch(undo);
   void compareHistory(group, machine, config.history === "manual", warn);
   if (config.autopilot !== undefined) {
-    // The other groups follow the members of the first one.
+    // The other groups mirror the first group's membership.
     void runAutopilot(group, {
       voters: config.autopilot,
       goneMs: config["autopilot-after"],
@@ -274,8 +274,8 @@ export async function serve(
   host.drain();
   connections.drain();
   if (typeof reason !== "string") {
-    // Wait a moment before the server closes, so that the other members can
-    // still learn the reason.
+    // Keep serving briefly, so that other members can learn why this one
+    // stopped.
     await sleep(LAST_REPORT_MS);
   }
   const graceMs = config.timeout + HTTP_GRACE_MS;
@@ -405,7 +405,8 @@ async function startMember(
       signal: waiting.signal,
       ...memberOptions(config, FIRST_GROUP),
       machine,
-      // etcd clients reach only the first group, so nobody could compact these.
+      // No manual compaction here, because etcd clients reach only the first
+      // group.
       newMachine: () =>
         newMachine(config.history === "manual" ? undefined : config.history),
       groupOptions: (name) => memberOptions(config, Number(name)),

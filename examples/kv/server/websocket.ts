@@ -20,7 +20,7 @@ const SOCKET_OPTIONS = {
   maxFragments: 1_024,
   maxBufferedChunks: 1_024,
   perMessageDeflate: false,
-  // Closing sockets escape all limits, so do not wait long for the peer.
+  // No limit covers sockets that are closing, so keep the close timeout short.
   closeTimeout: 1_000,
 };
 
@@ -46,8 +46,8 @@ export function webSocketTransport(
   });
   return {
     transport,
-    // Every path is accepted, because a proxy may rewrite it. The hello of the
-    // peer names the address that it has dialled.
+    // Accept any path, because a proxy may rewrite it. The peer's handshake
+    // names the address that it dialled.
     serveWebSocket(request, socket, head) {
       const { remoteAddress: host = "unknown", remotePort: port = 0 } = socket;
       server.handleUpgrade(request, socket, head, (accepted) => {

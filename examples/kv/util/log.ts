@@ -29,17 +29,17 @@ export class Log implements Logger {
     this.#write = write;
   }
 
-  /** The server cannot do its work. */
+  /** Logs a failure that keeps the server from working. */
   error(message: string, fields?: LogFields): void {
     this.#line("error", message, fields);
   }
 
-  /** A problem that an operator should investigate if it persists. */
+  /** Logs a problem that an operator should investigate if it persists. */
   warn(message: string, fields?: LogFields): void {
     this.#line("warn", message, fields);
   }
 
-  /** A change that belongs to normal operation. */
+  /** Logs an event of normal operation. */
   info(message: string, fields?: LogFields): void {
     this.#line("info", message, fields);
   }

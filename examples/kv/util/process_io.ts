@@ -34,7 +34,7 @@ const MAX_CLIENTS = 10_000;
 
 /** The output of the process, with the log of a server. */
 export interface ProcessIo extends CommandIo {
-  /** Writes its lines with `err`. */
+  /** The server's log, which writes through `err`. */
   readonly log: Log;
   /** Number of lines that `err` has dropped. */
   readonly droppedLines: number;

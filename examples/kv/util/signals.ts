@@ -9,8 +9,8 @@ import process from "node:process";
 import { onStopSignal } from "../internal/cli.ts";
 
 /**
- * True after `nohup`. This is known only on Linux, and not on Node, which
- * discards the setting when it starts.
+ * True if SIGHUP was ignored at startup, as under `nohup`. Detectable only on
+ * Linux, and not on Node, which resets the signal when it starts.
  */
 const IGNORES_HANG_UP = isIgnored("SIGHUP");
 
@@ -21,7 +21,7 @@ export function exitCodeFor(signal: NodeJS.Signals): number {
 
 /** Call this once, before the program listens for signals or starts a child. */
 export function prepareSignals(): void {
-  // Deno discards this setting when the first listener of any signal is added.
+  // Deno stops ignoring SIGHUP as soon as any signal listener is added.
   if (IGNORES_HANG_UP) process.on("SIGHUP", () => {});
   // If the parent has ignored SIGCHLD, the system discards the exit codes of
   // children, and Deno and Bun fail. A listener overrides this.
@@ -29,8 +29,9 @@ export function prepareSignals(): void {
 }
 
 /**
- * Calls `listener` each time the process receives a signal. A SIGINT or SIGTERM
- * that a wrapper repeats counts once. After `nohup`, SIGHUP stays ignored.
+ * Calls `listener` each time the process receives a signal. Duplicates of
+ * SIGINT or SIGTERM forwarded by a wrapper process are dropped. Under `nohup`,
+ * SIGHUP stays ignored.
  */
 export function onSignal(signal: NodeJS.Signals, listener: () => void): void {
   if (signal === "SIGHUP" && IGNORES_HANG_UP) return;

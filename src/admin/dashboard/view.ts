@@ -56,9 +56,9 @@ interface Findings {
   readonly advice: string[];
 }
 
-/** A member that sends nothing for this time is down. */
+/** A member is considered down after this much silence. */
 const SILENT_MS = 2_000;
-/** A member that lacks more writes than this is catching up. */
+/** A member that lags by more entries than this is shown as catching up. */
 const MAX_LAG = 10_000;
 /**
  * Number of recent slots to check for failed writes. One is not enough, because
@@ -115,7 +115,7 @@ export function describeCluster(
 
 /** Returns true if all of the latest writes have failed. */
 function failsToWrite(reports: Reports, { leader }: Report): boolean {
-  // A member that is cut off cannot write, but the others can.
+  // Ignore partitioned members, whose writes fail even if the cluster works.
   const together = [...reports.values()].filter((report) =>
     report.ageMs === 0 && report.leader === leader
   );
@@ -395,7 +395,7 @@ function describeElection(
   return { health: "bad", title, advice: all, pages: [], reasons };
 }
 
-/** Adds the members that vote, but will not serve until their code changes. */
+/** Reports voters that cannot serve until they run a different release. */
 function checkReleases(
   members: readonly MemberView[],
   { advice, found }: Findings,
@@ -409,7 +409,7 @@ function checkReleases(
   );
 }
 
-/** Adds the members that run, but cannot replace another member yet. */
+/** Reports members that are running, but not ready. */
 function checkReadiness(
   members: readonly MemberView[],
   { advice, found }: Findings,
@@ -439,7 +439,7 @@ function checkReadiness(
   }
 }
 
-/** Adds the members whose last snapshot has failed. */
+/** Reports members whose last snapshot failed. */
 function checkSnapshots(
   members: readonly MemberView[],
   { advice, found }: Findings,
@@ -453,7 +453,7 @@ function checkSnapshots(
   }
 }
 
-/** Adds the problems of individual groups. */
+/** Reports the problems of individual groups. */
 function checkGroups(
   groups: readonly GroupView[],
   { advice, found }: Findings,

@@ -40,8 +40,8 @@ export interface RaftMetricsOptions {
    */
   readonly tracer?: WriteTracer | undefined;
   /**
-   * Returns the value of the label `group`. Each group needs its own value. A
-   * group with `null` has no time series of its own.
+   * Returns the `group` label, which must be unique per group. Return `null` to
+   * omit a group's time series.
    *
    * @default {the number of the group}
    */
@@ -175,7 +175,8 @@ const GAUGES: readonly Gauge[] = [
     (status) =>
       perPeer(
         status,
-        // A new leader does not know what a member has until it responds.
+        // A new leader does not know a follower's match index until it
+        // responds.
         ({ matchIndex, state }) =>
           matchIndex === null || matchIndex === 0 && state === "probe"
             ? null
@@ -346,8 +347,8 @@ export class RaftMetrics implements HostMetrics {
 
   /** @ignore */
   startWrite(group: GroupId): MeasuredWrite | null {
-    // On other members, the stages would include the time that the command
-    // needs to reach the leader.
+    // Time the stages only on the leader. Elsewhere, they would include
+    // forwarding.
     const leads = this.#groups.get(group)?.role === "leader";
     const stages = leads && this.#isSampled() ? this.#stages : null;
     if (stages === null && this.#tracer === undefined) return null;

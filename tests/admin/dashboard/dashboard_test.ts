@@ -58,7 +58,7 @@ describe("the dashboard", () => {
     ], [/^Problem/, " 8.snapshot"]);
   });
 
-  it("is one page that allows only its own script, style and server", async () => {
+  it("is a single page whose CSP allows only its own script, style and origin", async () => {
     const { headers, text } = await call(cluster.at(1).app, "GET /");
     assertEquals(headers.get("content-type"), "text/html; charset=utf-8");
     const policy = headers.get("content-security-policy") ?? "";
@@ -76,7 +76,7 @@ describe("the dashboard", () => {
     assertEquals(gunzipSync(await compressed.arrayBuffer()).toString(), text);
   });
 
-  it("sends the state and the events, and then the state each second", async () => {
+  it("sends the state and events on connect, then a state update every second", async () => {
     const reader = await openStream(cluster.at(1).app);
     const [state, events, next] = [
       await reader.next(),
@@ -130,7 +130,7 @@ describe("the dashboard", () => {
     await untilShown(cluster.at(1).app, counted);
   });
 
-  it("warns on every member about a member whose disk hangs", async () => {
+  it("shows a warning on all members if one member's disk hangs", async () => {
     let release = () => {};
     const released = new Promise<void>((resolve) => release = resolve);
     const { storage } = cluster.at(3);

@@ -346,7 +346,7 @@ describe("RaftMetrics", () => {
     }
   });
 
-  it("counts each byte of a snapshot once, although the events contain totals", async () => {
+  it("does not double-count snapshot bytes from cumulative progress events", async () => {
     const metrics = new RaftMetrics();
     const sent = (bytes: number, index = 5): GroupEvent => ({
       type: "snapshotProgress",

@@ -39,7 +39,7 @@ describe("kv", () => {
     });
   }
 
-  it("asks for the address of a member after force-new-cluster, because only the log contains it", () =>
+  it("asks for --raft when serving a directory recovered with force-new-cluster", () =>
     withSite(async (site) => {
       const directory = site.path("data");
       await (await makeLog(directory)).close();

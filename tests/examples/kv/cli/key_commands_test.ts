@@ -138,7 +138,7 @@ describe("The commands of kv", () => {
     assertMatch((await kv(`txn ${fileWith('{"than":[]}')}`)).err, /"than"/);
   });
 
-  it("list keys in pages, up to --limit, and stop if the reader does", async () => {
+  it("list keys in pages, up to --limit, and stop when the output is closed", async () => {
     for (let first = 1_000; first < 3_100; first += 100) {
       const then = Array.from({ length: 100 }, (_, at) => (
         {
@@ -182,7 +182,7 @@ describe("The commands of kv", () => {
     assertEquals(await json("delete --prefix e/"), { deleted: 2 });
   });
 
-  it("take keys and values as a list prints them with --escaped", async () => {
+  it("accept escaped keys and values with --escaped", async () => {
     await text("put --escaped x/\\t\\\\\\u0090é \\x00\\xff");
     const { key, value } = await json("get x/\t\\\u0090é");
     assertEquals([key, value], ["x/\t\\\u0090é", "AP8="]);

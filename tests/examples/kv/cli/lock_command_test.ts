@@ -143,7 +143,7 @@ describe("the command of kv lock (runLocked)", () => {
     assertEquals((await ended).code, 143);
   });
 
-  it("does not exit with 0 if the command ends right after the computer slept for too long", async () => {
+  it("exits nonzero if the lock expired during system sleep, even if the command ends right after", async () => {
     const ended = run(connect(), 'while [ -e "$0" ]; do sleep 0.01; done');
     await until(() => existsSync(file));
     sleptMs = TTL_MS;

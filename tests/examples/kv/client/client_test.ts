@@ -160,7 +160,7 @@ describe("KvClient", () => {
     assertEquals(found, keys);
   });
 
-  it("answers reads that need several responses", async () => {
+  it("completes reads whose results span several responses", async () => {
     const kv = connect();
     const keys = Array.from({ length: 6 }, (_, at) => `big/${at}`);
     await Promise.all(keys.map((key) => kv.put(key, new Uint8Array(MIB))));
@@ -168,7 +168,7 @@ describe("KvClient", () => {
     assertEquals(items.map((item) => item?.value.length), keys.map(() => MIB));
   });
 
-  it("rejects with the code and the outcome of the server", async () => {
+  it("rejects with the server's error code and outcome", async () => {
     const kv = connect();
     await kv.put("taken", "1");
     const remove = { type: "delete", key: "a" } as const;
@@ -295,7 +295,7 @@ describe("KvClient", () => {
     assertEquals((await kv.get("disk"))?.version, 1);
   });
 
-  it("reports whether a write without a response may take effect", async () => {
+  it("reports whether an unanswered write may still take effect", async () => {
     const options = { timeoutMs: 100 };
     const refuse = () => Promise.reject(new Error("connection refused"));
     const never = await expectFailure(connect(refuse, options).put("t", "1"));
@@ -464,7 +464,7 @@ describe("KvClient", () => {
     assertEquals(toText(await kv.get("idle")), "2");
   });
 
-  it("retries a write on a new cluster at the same addresses, but only if no other cluster has received it", async () => {
+  it("retries a write on a recreated cluster only if the old cluster never received it", async () => {
     // The log of this cluster is longer than that of the new one.
     for (let count = 0; count < 100; count++) await connect().put("old", "1");
     const fresh = await Trio.start({ timeoutMs: 20_000 });
@@ -561,7 +561,7 @@ describe("KvClient.watch()", () => {
     assert(count < 100, "the client did not pause");
   });
 
-  it("ends at once when `return` is called, even if it waits for a change", async () => {
+  it("ends at once on `return()`, even while waiting for a change", async () => {
     const kv = connect();
     const changes = kv.watch({ key: "watch/never" });
     const next = changes.next();
@@ -569,7 +569,7 @@ describe("KvClient.watch()", () => {
     assertEquals(await next, { done: true, value: undefined });
   });
 
-  it("ends with an error if the member refuses", async () => {
+  it("throws if the member refuses the watch", async () => {
     const kv = connect(deliver, { token: "wrong" });
     assertEquals(
       (await expectFailure(collect(kv.watch()))).code,

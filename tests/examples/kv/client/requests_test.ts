@@ -269,7 +269,7 @@ describe("KvClient", () => {
     }
   });
 
-  it("resends a transaction whose result was not stored only if it is read-only", async () => {
+  it("resends a transaction after its result was discarded, but only if it is read-only", async () => {
     const run = (type: "get" | "delete") => {
       const clients = new Set<string>();
       const answer = (request: KvRequest) => {
@@ -294,7 +294,7 @@ describe("KvClient", () => {
     assertEquals([error.code, error.outcome], ["sessionExpired", "unknown"]);
   });
 
-  it("fails over only for leases if a member stalls briefly", () =>
+  it("fails over lease calls, but no others, when a member stalls briefly", () =>
     withManualIntervals(async (advance) => {
       const hosts: string[] = [];
       let isStalled = false;
@@ -395,7 +395,7 @@ describe("KvClient", () => {
       assertEquals([error.code, error.retryable], ["leaseLost", true]);
     }));
 
-  it("revokes a new lease if the signal aborts during the grant or a renewal after a late response", () =>
+  it("revokes a new lease if the signal aborts during the grant or the follow-up renewal", () =>
     withManualIntervals(async (advance) => {
       for (const last of ["grant", "renew"]) {
         const ending = new AbortController();
@@ -489,7 +489,7 @@ describe("KvClient", () => {
       }
     }));
 
-  it("leaves time for another member if the first one does not respond to a large request", () =>
+  it("leaves time to fail over if a large request goes unanswered", () =>
     withManualIntervals(async (advance) => {
       const hosts: string[] = [];
       const kv = afterSilent(1, hosts);

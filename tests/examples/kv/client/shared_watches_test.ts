@@ -172,7 +172,7 @@ describe("The watches of a KvClient", () => {
     await Promise.all([past.return(), fresh.return()]);
   });
 
-  it("survive the refusal of another watch, and the compaction of their last change", async () => {
+  it("keep running when another watch is refused or their last event is compacted", async () => {
     const kv = connect();
     const from = await kv.put("quiet", "") - 1;
     const quiet = kv.watch({ key: "quiet", from });
@@ -224,7 +224,7 @@ describe("The watches of a KvClient", () => {
   });
 
   for (const count of [1, 30]) {
-    it(`do not wait for the backlog of ${count} other watches, which get each change once and then share the stream again`, async () => {
+    it(`stay live while ${count} other watches replay their backlog and rejoin the shared stream`, async () => {
       const { fetch, release } = stalling(600_000);
       const kv = connect(fetch);
       const ending = new AbortController();

@@ -160,7 +160,7 @@ describe("KvClient.watch()", () => {
     assertEquals(hosts, ["one", "one"]);
   });
 
-  it("ends when its signal aborts, even if the client has received further changes", async () => {
+  it("ends when its signal aborts, even with changes still buffered", async () => {
     const kv = new KvClient({
       endpoints: ["http://one"],
       fetch: () =>

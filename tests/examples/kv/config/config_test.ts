@@ -165,7 +165,7 @@ describe("readServeConfig()", () => {
     assertUsage(() => read("all"), "at least 1, or manual");
   });
 
-  it("refuses a manual history that no client can compact", () => {
+  it("refuses --history manual if no client could trigger a compaction", () => {
     const flags = { id: "1", members: MEMBERS, history: "manual" };
     assertUsage(() => readServeConfig(sources(flags)), "without --etcd");
   });
@@ -231,7 +231,7 @@ describe("readServeConfig()", () => {
     assertEquals(config.members, []);
   });
 
-  it("needs only addresses without --id", () => {
+  it("accepts plain member addresses if --id is omitted", () => {
     const flags = { raft: "b:1", members: "a:1,b:1" };
     const { data, http, id, members, raft } = readServeConfig(sources(flags));
     assertEquals(
@@ -240,7 +240,7 @@ describe("readServeConfig()", () => {
     );
   });
 
-  it("reads --members as a DNS name if there is --expect", () => {
+  it("treats --members as a DNS name if --expect is set", () => {
     const env = { BALSA_MEMBERS: "kv:9001", BALSA_EXPECT: "3" };
     const { members } = readServeConfig(sources({ raft: "kv-1.kv:9001" }, env));
     assertEquals(members, { dns: "kv:9001", expect: 3 });

@@ -81,7 +81,7 @@ it("examples/kv/deploy/recovery.yaml has valid commands", () => {
   }
 });
 
-it("the build of the image reads no private keys, data or build results", () => {
+it("the image's build context excludes private keys, data and build output", () => {
   const ignored = readFileSync(".gitignore", "utf8").split("\n")
     .filter((line) => line !== "" && !line.startsWith("#"));
   assert(ignored.includes("secrets/"));

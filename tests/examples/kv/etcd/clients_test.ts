@@ -57,10 +57,10 @@ function sendPart(port: number, body: string): Promise<void> {
   return new Promise((resolve) => socket.once("close", () => resolve()));
 }
 
-describe("the budgets of clients", () => {
+describe("the resource limits for etcd clients", () => {
   const few = new HeldData(2.5 * LENGTH);
   it(
-    "evict the oldest unfinished request when they are exhausted",
+    "evict the oldest unfinished request when memory runs out",
     onServer({ unfinished: few }, async (port) => {
       const clients = [1, 2, 3].map(() => new TestClient(port));
       const send = (client: TestClient | undefined) => {

@@ -34,7 +34,7 @@ async function assertFails(
 
 describe("elections of EtcdServer", () => {
   it(
-    "let a former leader resign again, but refuse its new value",
+    "let a former leader resign again, but not proclaim a value",
     onOneMember(async ({ client }) => {
       const { leader } = await client.call(campaign, { name });
       const value = new Uint8Array(1);

@@ -144,7 +144,7 @@ describe("the JSON gateway", () => {
   );
 
   it(
-    "responds to each request of a stream whose body stays open, and ends it with an error line",
+    "answers each streamed request while the body stays open, and reports an error as the last line",
     onOneMember(async (member) => {
       await post(member, "/v3/lease/grant", { ID: "7", TTL: "60" });
       const address = { host: "127.0.0.1", port: member.server.port };
@@ -185,7 +185,7 @@ describe("the JSON gateway", () => {
   );
 
   it(
-    "sends events as lines after the request has ended",
+    "keeps streaming events, one per line, after the request body has ended",
     onOneMember(async (member) => {
       const key = btoa("a");
       const response = await fetch(

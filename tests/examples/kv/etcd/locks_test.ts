@@ -49,7 +49,7 @@ async function nextHolder(store: EtcdStore): Promise<() => Promise<unknown>> {
 
 describe("locks of EtcdServer", () => {
   it(
-    "keep the place of a client that retries its request",
+    "keep a client's queue position when it retries",
     onOneMember(async ({ client }) => {
       const { id: lease } = await client.call(leaseGrant, { ttl: 60 });
       const { key } = await client.call(lock, { name });

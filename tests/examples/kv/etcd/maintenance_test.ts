@@ -124,7 +124,7 @@ describe("the maintenance calls of etcd clients", () => {
   );
 
   it(
-    "need the token of the administrator if they change the cluster or read everything",
+    "require the admin token to change the cluster or read the whole store",
     onOneMember(async ({ client }) => {
       const names = [
         ...["Defragment", "Hash", "HashKV", "MoveLeader"].map((it) =>

@@ -58,7 +58,7 @@ describe("EtcdServer", () => {
   const passwords = new Set(["secret"]);
 
   it(
-    "begins with revision 1 and counts like etcd",
+    "numbers revisions like etcd, starting at 1",
     onOneMember(async ({ client, machine }) => {
       const first = [1, 2, 3].map(() => client.call(range, ALL));
       for (const { count, header } of await Promise.all(first)) {
@@ -111,7 +111,7 @@ describe("EtcdServer", () => {
   );
 
   it(
-    "finds exactly the keys of a prefix whose end is not UTF-8",
+    "matches a prefix exactly even if its range end is not valid UTF-8",
     onOneMember(async ({ client }) => {
       const keys = ["~", "~a", "\u007f", "ÿ", "ÿa", "Ā", "\uffff", "😀"];
       for (const key of keys) await client.call(put, { key: bytes(key) });
@@ -254,7 +254,7 @@ describe("EtcdServer", () => {
     }));
 
   it(
-    "responds to a progress request with the revision of the last event that it has sent",
+    "answers a progress request with the revision of the last event sent",
     onOneMember(async ({ client }) => {
       const stream = client.stream(watch);
       stream.send({ createRequest: ALL });
@@ -463,7 +463,7 @@ describe("EtcdServer", () => {
   );
 
   it(
-    "requires a password only for snapshots if only the administrator has a password",
+    "allows anonymous calls, but not snapshots, if only the admin password is set",
     onOneMember(async ({ client }) => {
       await client.call(range, ALL);
       await assertFails(
@@ -530,7 +530,7 @@ describe("HTTP/2 connections of EtcdServer", () => {
   );
 
   it(
-    "are forgotten if they end immediately after their first bytes",
+    "are cleaned up if they close right after their first bytes",
     onOneMember(async (member) => {
       const { client, server } = member;
       await client.call(range, ALL);

@@ -57,7 +57,7 @@ class Database {
 
 describe("A snapshot for etcdctl", () => {
   it(
-    "is aborted for stalling only when another snapshot is waiting",
+    "is aborted when it stalls, but only if another snapshot is waiting",
     onOneMember(async ({ group, machine }) => {
       const store = new EtcdStore({ group, machine });
       const method = maintenanceMethods(store, 1).Snapshot;

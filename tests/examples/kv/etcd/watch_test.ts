@@ -100,7 +100,7 @@ describe("watches of EtcdServer", () => {
   );
 
   it(
-    "end as compacted if they begin at the newest revision and the history lacks its changes",
+    "are cancelled as compacted if they start at the latest revision and its changes are gone",
     onOneMember(async ({ client, group }) => {
       await client.call(range, ALL);
       await group.propose(put("a"));
@@ -147,7 +147,7 @@ describe("watches of EtcdServer", () => {
   );
 
   it(
-    "do not report the first change of a new store, even if two members make it",
+    "do not report the store's initialization, even if two members propose it",
     onOneMember(async ({ client, group }) => {
       const stream = client.stream(watch);
       stream.send({ createRequest: ALL });
@@ -166,7 +166,7 @@ describe("watches of EtcdServer", () => {
   );
 
   it(
-    "are refused as compacted if their first revision is negative",
+    "are refused as compacted if their start revision is negative",
     onOneMember(async ({ client }) => {
       const stream = client.stream(watch);
       stream.send({ createRequest: { ...ALL, startRevision: -1 } });
@@ -273,7 +273,7 @@ describe("watches of EtcdServer", () => {
       assertEquals(after, [["header"], ["header", "watch_id"]]);
     }));
 
-  it("let timers run while they compare many changes with many watches", () =>
+  it("yield to the event loop while matching a large number of changes", () =>
     withMembers(1, async (member) => {
       assert(member !== undefined);
       const { group, machine } = member;

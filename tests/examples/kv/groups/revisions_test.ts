@@ -44,7 +44,7 @@ async function assertNewNumbers(
 }
 
 for (const size of [1, 3]) {
-  describe(`a group that a cluster of ${size} deletes and creates again`, () => {
+  describe(`a deleted and recreated group in a cluster of ${size}`, () => {
     async function withSeventh(test: (servers: GroupServers) => Promise<void>) {
       const servers = new GroupServers(size);
       try {
@@ -64,7 +64,7 @@ for (const size of [1, 3]) {
         await assertNewNumbers(servers, second);
       }));
 
-    it("does so after billions of writes", () =>
+    it("keeps revisions increasing after billions of writes", () =>
       withSeventh(async (servers) => {
         await servers.ok("PUT", "/groups/7/kv/a", "first");
         for (const { groups } of servers.running.values()) {
@@ -73,7 +73,7 @@ for (const size of [1, 3]) {
         await assertNewNumbers(servers, await use(servers));
       }));
 
-    it("does so if the deleted group had no quorum", () =>
+    it("keeps revisions increasing if the deleted group had no quorum", () =>
       withSeventh(async (servers) => {
         const old = await use(servers);
         for (const { groups } of servers.running.values()) {

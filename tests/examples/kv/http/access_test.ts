@@ -86,7 +86,7 @@ function write(name: string, text: string): string {
 }
 
 describe("ReloadedFiles", () => {
-  it("reads changed files after a second, and keeps the value if they are not valid", () => {
+  it("reloads changed files after a second, and keeps the old value if they are invalid", () => {
     const path = write("reloaded", "one");
     let now = 0;
     const lines: string[] = [];
@@ -121,7 +121,7 @@ describe("ReloadedFiles", () => {
     assertStringIncludes(lines[3] ?? "", "uses the new content");
   });
 
-  it("notices new content although the file has the same size and time", () => {
+  it("detects new content even if the file's size and mtime are unchanged", () => {
     const path = write("same-size", "one");
     const { atime, mtime } = statSync(path);
     let now = 0;
@@ -179,7 +179,7 @@ describe("readCredentials()", () => {
     assertEquals(tls?.(), { cert, key, ca });
   });
 
-  it("logs that a token file has changed, without a request", () => {
+  it("logs a changed token file without waiting for a request", () => {
     const lines: string[] = [];
     const files = { "token-file": write("changing", "token-one") };
     const { readChanged } = readCredentials(files, (line) => lines.push(line));

@@ -104,7 +104,7 @@ describe("the dashboard", () => {
 describe("DELETE /clients/{client}", () => {
   useTrio();
 
-  it("makes the store refuse further writes of this client only", async () => {
+  it("blocks further writes from that client, but not from others", async () => {
     const put = (key: string, body: string) =>
       trio.call("/kv/cleared", {
         method: "PUT",
@@ -145,7 +145,7 @@ describe("POST /leader", () => {
     await first?.group.changeMembership({ remove: [9] });
   });
 
-  it("accepts an empty body, and refuses a condition", async () => {
+  it("accepts an empty body, and refuses conditional requests", async () => {
     const before = trio.leader;
     const lead = (headers = {}) =>
       trio.call("/leader", { method: "POST", headers, member: before });

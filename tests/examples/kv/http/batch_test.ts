@@ -148,7 +148,7 @@ describe("POST /batch", () => {
     assertEquals(await run("reader-2", [txn]), ["txn"]);
   });
 
-  it("counts the items of lists whose values are small", async () => {
+  it("counts list items towards the response limit, even if their values are small", async () => {
     const keys = Array.from({ length: 1_000 }, (_, at) => `small/${at}`);
     await run("small", keys.map((key) => ({ type: "put", key, value })));
     const list = { type: "list", prefix: "small/", limit: 1_000 } as const;

@@ -237,7 +237,7 @@ describe("BodyReader", () => {
     assertEquals((await small)?.length, 60_000);
   });
 
-  it("fails stalled bodies if there is no memory for a new one", async () => {
+  it("evicts stalled bodies to make room for a new one", async () => {
     const bodies = new BodyReader({ bodyBudgetBytes: 400_000 });
     const now = performance.now;
     let skippedMs = 0;

@@ -89,7 +89,7 @@ describe("the HTTP port with a client CA", () => {
       }));
   }
 
-  it("responds to one health check for each connection without a certificate", () =>
+  it("allows a client without a certificate one health check per connection", () =>
     withPort(() => CA, async (port) => {
       for (const path of ["/healthz", "/livez", "/readyz?groups=all"]) {
         const client = send(port, get(path), {});
@@ -103,7 +103,7 @@ describe("the HTTP port with a client CA", () => {
       }
     }));
 
-  it("trusts an intermediate authority without its root", () =>
+  it("trusts an intermediate CA without its root", () =>
     withPort(() => INTERMEDIATE, async (port) => {
       assertEquals((await fetchStatus(port, HOSTS.chained)).status, "200");
       assertEquals((await fetchStatus(port, HOSTS.host)).status, "401");
@@ -173,7 +173,7 @@ describe("the HTTP port with a client CA", () => {
       clock.mock.restore();
     }));
 
-  it("does not start without TLS or without an authority", async () => {
+  it("refuses to start without TLS or without a CA", async () => {
     const start = (options: Parameters<typeof listen>[2]) =>
       listen(LOCAL, () => new Response(), options);
     const clientCa = () => CA;

@@ -33,7 +33,7 @@ describe("a server that restarts without a quorum", () => {
       assertEquals(reply, { status: 200, text: "yes" });
     }));
 
-  it("says that it has not created a group", () =>
+  it("reports that a request to create a group had no effect", () =>
     withoutQuorum(async (servers) => {
       const body = '{"group":8}';
       const { text } = await servers.call("POST", "/groups", { body });

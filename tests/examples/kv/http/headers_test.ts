@@ -130,7 +130,7 @@ describe("Cache-Control", () => {
     });
   }
 
-  it("makes caches validate a value before each use", async () => {
+  it("makes caches revalidate a value before each use", async () => {
     const written = await send(["PUT /kv/cached HTTP/1.1"], "x");
     const tag = /^etag: (.*)\r$/im.exec(written)?.[1] ?? "none";
     for (const method of ["GET", "HEAD"]) {
@@ -246,7 +246,7 @@ describe("a web page", () => {
   // A browser sends neither Origin nor Sec-Fetch-Site with a GET request to the
   // page's own server if the page uses HTTP.
   for (const path of costly) {
-    it(`whose host name points at this server cannot read ${path} without Origin and Sec-Fetch-Site`, async () => {
+    it(`cannot read ${path} through DNS rebinding, even without Origin and Sec-Fetch-Site`, async () => {
       const evil = "Host: evil.example:8001";
       const refused = await send([`HEAD ${path} HTTP/1.1`, evil]);
       assertStringIncludes(refused, "HTTP/1.1 403 ");

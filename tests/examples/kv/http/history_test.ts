@@ -245,7 +245,7 @@ describe("a read of a compacted revision", () => {
     }
   });
 
-  it("gets 410 only if the revision is older than the configured history, also after a restart from a snapshot", async () => {
+  it("gets 410 only beyond the configured history, even after a restart from a snapshot", async () => {
     const storage = new MemoryStorage();
     const network = new MemoryNetwork();
     const history = 5;

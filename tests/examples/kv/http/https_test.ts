@@ -96,7 +96,7 @@ describe("fetchWithCa()", () => {
     await until(() => server.connections.open === 0, { everyMs: 50 });
   });
 
-  it("refuses the path of a file in place of its content", async () => {
+  it("refuses a file path in place of PEM data", async () => {
     const options = { ca, cert: "client.pem", key: "client.key" };
     await assertRejects(() => fetchWithCa(url, options), RangeError, "`cert`");
   });

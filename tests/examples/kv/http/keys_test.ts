@@ -37,7 +37,7 @@ describe("the HTTP API for keys", () => {
       assertError(gone, 404, "noSuchKey");
     });
 
-    it("count changes across the whole store, but not deletes of missing keys", async () => {
+    it("advance a store-wide revision, except when deleting a missing key", async () => {
       const first = await trio.put("/kv/count-a", "1");
       assertEquals(await trio.put("/kv/count-b", "1"), first + 1);
       const nothing = await trio.call("/kv/count-none", { method: "DELETE" });
@@ -348,7 +348,7 @@ describe("the HTTP API for keys", () => {
       `/kv/${"%C3%A9".repeat(513)}`,
     ];
     for (const path of unwritable) {
-      it(`are refused unless a client of etcd has written them: ${path.slice(0, 40)}`, async () => {
+      it(`are refused if they are missing and writable only through etcd: ${path.slice(0, 40)}`, async () => {
         const written = await trio.call(path, { method: "PUT", body: "x" });
         assertError(written, 400, "badKey");
         assertError(await trio.call(path), 400, "badKey");

@@ -90,7 +90,7 @@ describe("The lease routes", () => {
     }
   });
 
-  it("accept all ids that a client of the etcd API can choose", async () => {
+  it("accept any lease id that an etcd client can choose", async () => {
     const { group } = trio.members[0] ?? {};
     const lease = Number.MAX_SAFE_INTEGER;
     await group?.propose({ type: "grant", ttlMs: 10_000, lease });
@@ -165,7 +165,7 @@ describe("The lease routes", () => {
     }
   });
 
-  it("delete a key when the lease of its last write ends, but not when an earlier lease ends", async () => {
+  it("delete a key when its current lease ends, but not when a previous one does", async () => {
     const first = await grant(10_000);
     const second = await grant(10_000);
     await put(`/kv/free?lease=${first}`);

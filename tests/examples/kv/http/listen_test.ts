@@ -148,7 +148,7 @@ for (const isTls of [false, true]) {
       assertStringIncludes(response, "HTTP/1.1 413 ");
     });
 
-    it("delivers a refusal to a client that reads only after it has sent its whole body", async () => {
+    it("delivers an error response to a client that uploads its whole body before reading", async () => {
       const bytes = new Uint8Array(16 * LIMIT);
       const length = `Content-Length: ${bytes.length}\r\n\r\n`;
       const requests = [
@@ -273,7 +273,7 @@ describe("pipelined requests", () => {
 });
 
 describe("a client that disconnects before the response", () => {
-  it("ends the body of the response", async () => {
+  it("causes the response body to be cancelled", async () => {
     let respond: (response: Response) => void = () => {};
     let begun: () => void = () => {};
     const running = new Promise<void>((resolve) => begun = resolve);

@@ -195,7 +195,7 @@ describe("The lock routes", () => {
     }
   });
 
-  it("return a token that equals the revision at which the client got the lock", async () => {
+  it("use the revision of the acquisition as the fencing token", async () => {
     let last = 0;
     for (let count = 0; count < 5; count++) {
       const written = await trio.call("/kv/a", { method: "PUT", body: "1" });
@@ -376,7 +376,7 @@ describe("A lock request with an Idempotency-Key", () => {
     await locks.release("held", tokenIn(first));
   });
 
-  it("never gets a lock that the client has lost", async () => {
+  it("does not reacquire a lost lock when retried", async () => {
     const key = "b/1";
     const body = { owner: "b", waitMs: 10_000 };
     const token = await locks.take("lost", { owner: "a" });
@@ -465,7 +465,7 @@ describe("A lock request with an Idempotency-Key", () => {
     await locks.release("again", tokenIn(await first));
   });
 
-  it("gets the same response again if the client retries the release of the lock", async () => {
+  it("gets the original response when a release is retried", async () => {
     const token = await locks.take("once", { owner: "a" });
     const headers = { "idempotency-key": "e/1" };
     for (const member of [1, 2, 3]) {
@@ -476,7 +476,7 @@ describe("A lock request with an Idempotency-Key", () => {
     assertError(await locks.release("once", token), 409, "lockLost");
   });
 
-  it("gets an unknown outcome if the client retries the release after the history has dropped the lock", async () => {
+  it("gets an unknown outcome if a release is retried after the lock's history was compacted", async () => {
     const trio = await Trio.start({ timeoutMs: 5_000, history: 2 });
     const locks = new Locks(trio);
     const token = await locks.take("old", { owner: "a" });

@@ -389,7 +389,7 @@ describe("the HTTP API of a member", () => {
       }
     });
 
-    it("report that a member is not ready for all groups until it runs all of them", async () => {
+    it("report readiness for all groups only once every group is running", async () => {
       const { catalog } = trio.members[0] ?? {};
       await (await catalog?.create("7"))?.stop();
       assertEquals((await trio.call("/readyz")).status, 200);
@@ -410,7 +410,7 @@ describe("the HTTP API of a member", () => {
       await own.stop();
     });
 
-    it("return the number of errors by code to Prometheus", async () => {
+    it("export error counts by code to Prometheus", async () => {
       const refuse = async (path: string, ...calls: Call[]) => {
         for (const call of calls) await trio.call(path, { ...call, member: 3 });
       };
@@ -439,7 +439,7 @@ describe("the HTTP API of a member", () => {
       });
     });
 
-    it("return the number of requests and the log indexes to Prometheus", async () => {
+    it("export request counts and log indexes to Prometheus", async () => {
       const counter =
         /^balsa_kv_http_requests_total\{method="PUT",status="200"\} (\d+)$/m;
       const count = async () => {

@@ -46,7 +46,7 @@ describe("GET /openapi.json", () => {
     assertEquals(documented().sort(), [...routes].sort());
   });
 
-  it("names the type of every response, the errors, and the bodies that are required", () => {
+  it("documents response types, errors and required bodies", () => {
     for (const route of documented()) {
       const [method = "", path = ""] = route.split(" ");
       const { responses } = operation.parse(

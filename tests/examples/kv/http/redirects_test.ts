@@ -38,10 +38,10 @@ async function fetchRedirect(cluster: GroupServers, path: string) {
   }
 }
 
-describe("members whose HTTP addresses lead to another server", () => {
+describe("redirects to the leader's HTTP address", () => {
   afterEach(stopAll);
 
-  it("do not redirect writes to another cluster that has a member with the leader's id", async () => {
+  it("never deliver a write to a member of another cluster with the same id", async () => {
     const other = await start(1);
     const { address } = serverOf(other, 1);
     const cluster = await start(2, { advertise: () => address });
@@ -57,7 +57,7 @@ describe("members whose HTTP addresses lead to another server", () => {
     assertEquals((await other.settle("GET", "/kv/a")).status, 404);
   });
 
-  it("redirect to a leader that accepts the request if the addresses are right", async () => {
+  it("are accepted by the leader if the address is correct", async () => {
     const cluster = await start(3);
     const location = await fetchRedirect(cluster, "/kv/first?forward=no");
     assertEquals(await (await fetch(location)).text(), "1");

@@ -323,7 +323,7 @@ describe("a malformed transaction", () => {
     assertEquals((await txn(full)).status, 200);
   });
 
-  it("can depend on the holder of a lock, but reaches no reserved key", async () => {
+  it("can test the holder of a lock, but cannot access other reserved keys", async () => {
     const body = JSON.stringify({ owner: "me", ttlMs: 600_000 });
     const { text } = await trio.call("/locks/job", { method: "POST", body });
     const { token } = JSON.parse(text);

@@ -32,7 +32,7 @@ describe("Selection", () => {
     }
   });
 
-  it("shares events with another stream only after all watches of both have begun", () => {
+  it("shares cached events between streams only once all their watches have started", () => {
     const [one, other] = [3, 5].map((from) =>
       new Selection([{ key: "a", from: 0 }, { key: "b", from }])
     );

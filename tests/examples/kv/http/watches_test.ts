@@ -46,7 +46,7 @@ async function readRevisions(
 }
 
 describe("Watches", () => {
-  it("send all changes to a client that reads, even if one batch exceeds the limit of unread bytes", async () => {
+  it("send all changes to an active reader, even if one batch exceeds the buffer limit", async () => {
     const watches = new Watches();
     const machine = new KvMachine();
     const reader = new EventReader(watches.open(machine, {}, 0));
@@ -112,7 +112,7 @@ describe("Watches", () => {
     watches.close();
   });
 
-  it("send a history that is longer than the limit of unread bytes", async () => {
+  it("replay a history that exceeds the buffer limit", async () => {
     const watches = new Watches();
     const machine = new KvMachine();
     write(machine, Array(8).fill("a"), LARGE);
@@ -226,7 +226,7 @@ describe("Watches", () => {
     assertEquals(await reader.next(), undefined);
   });
 
-  it("send an event that is larger than the limit for all clients", async () => {
+  it("send an event that exceeds the shared memory budget", async () => {
     const watches = new Watches({ maxWatchBytes: 1_000 });
     const machine = new KvMachine();
     const reader = new EventReader(watches.open(machine, {}, 0));
@@ -268,7 +268,7 @@ describe("Watches", () => {
     watches.close();
   });
 
-  it("send an idle client comments with the revision to resume from", async () => {
+  it("send the resume revision to an idle client with keep-alive comments", async () => {
     const watches = new Watches({ watchCommentMs: 5 });
     const machine = new KvMachine();
     const reader = new EventReader(watches.open(machine, { key: "a" }, 0));
@@ -282,7 +282,7 @@ describe("Watches", () => {
     watches.close();
   });
 
-  it("report progress to an idle client when they close", async () => {
+  it("report progress to an idle client on shutdown", async () => {
     const watches = new Watches();
     const machine = machineWith({ history: 2 });
     const reader = new EventReader(watches.open(machine, { key: "a" }, 0));

@@ -8,7 +8,7 @@ import { onOneMember } from "../etcd/cluster.ts";
 
 describe("The list of members for etcd clients", () => {
   it(
-    "contains the URL of a member even if an earlier request still waits for it",
+    "includes a member's URL even while an earlier lookup is still pending",
     onOneMember(async ({ group, machine }) => {
       const url = "http://member-2:2379";
       let answer = () => {};

@@ -25,7 +25,7 @@ describe("withLimit()", () => {
     assertEquals(reason, "Error: The time limit has passed");
   });
 
-  it("aborts with the signal", async () => {
+  it("aborts when the given signal aborts", async () => {
     const leaving = new AbortController();
     const aborted = withLimit(60_000, leaving.signal, waitForAbort);
     leaving.abort("enough");
