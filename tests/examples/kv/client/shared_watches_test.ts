@@ -13,6 +13,7 @@ import {
   type KvWatchEvent,
 } from "../../../../examples/kv/client/mod.ts";
 import { MAX_WATCH_COUNT } from "../../../../examples/kv/client/format.ts";
+import { until } from "../../../support/waiting.ts";
 import { Trio } from "../support/trio.ts";
 
 const HISTORY = 1_000;
@@ -142,7 +143,7 @@ describe("The watches of a KvClient", () => {
     }
     assertEquals(await streamCount(), 1);
     ending.abort();
-    while (await streamCount() > 0) await kv.get("one/start");
+    await until(async () => await streamCount() === 0);
   });
 
   it("get each change once while other watches begin and end", async () => {
@@ -182,7 +183,7 @@ describe("The watches of a KvClient", () => {
     const wrong: readonly [KvClientWatchOptions, string][] = [
       [{ from }, "compacted"],
       [{ from: 1e12 }, "futureRevision"],
-      [{ from: NaN }, "badRequest"],
+      [{ from: -1 }, "badRequest"],
       [{ key: "" }, "badKey"],
       [{ key: "\ud800" }, "badKey"],
       [{ key: "a", prefix: "a" }, "badRequest"],
@@ -194,6 +195,11 @@ describe("The watches of a KvClient", () => {
       );
       assertEquals([error.code, error.outcome], [code, undefined]);
     }));
+    await assertRejects(
+      () => kv.watch({ from: NaN }).next(),
+      Error,
+      "from is NaN",
+    );
     await kv.put("quiet", "");
     assertEquals(await nextKeys(quiet), ["quiet"]);
     await quiet.return();
@@ -253,7 +259,7 @@ describe("The watches of a KvClient", () => {
       assertEquals((await recent.next()).value?.revision, revision);
       for (let at = 0; at < count; at++) await write(at, 1);
       release();
-      while (await streamCount() > 1) await kv.get(key);
+      await until(async () => await streamCount() <= 1);
       for (let at = 0; at < count; at++) await write(at, 1);
       for (const { changes, first, prefix } of replays) {
         const expected = backlogs.get(prefix) ?? [];
