@@ -232,6 +232,16 @@ describe("A member without a machine", () => {
       assertStringIncludes(await whyWaiting(world, 3), "keeps data");
     }));
 
+  it("waits to join until the group has a second voter", () =>
+    withWorld(3, async (world) => {
+      const first = start(world, 1, { members: SERVERS.slice(0, 1) });
+      await world.value((await world.value(first)).ready);
+      const witness = start(world, 3);
+      assertStringIncludes(await whyWaiting(world, 3), "two voters");
+      await world.value(start(world, 2));
+      await world.value((await world.value(witness)).ready);
+    }));
+
   for (const source of ["log", "snapshot"]) {
     it(`stops before it acknowledges data from the ${source}`, () =>
       withWorld(3, async (world) => {

@@ -88,6 +88,10 @@ function planJoin(
         `the member at "${address}" was removed from the group. To let it return, run \`balsa add ${address}\` or call admit()`,
     };
   }
+  // The witness would be needed for every quorum, even before it has started.
+  if (wanted === "witness" && conf.voters.length === 1) {
+    return { reason: "a witness can join only once the group has two voters" };
+  }
   const id = unusedId(status);
   const old = members.find((member) => member.address === address);
   if (old === undefined) {

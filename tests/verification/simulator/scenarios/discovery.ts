@@ -107,6 +107,12 @@ export class DiscoveryScenario implements Scenario {
       );
   }
 
+  /** A witness cannot join a group that operators have reduced to one voter. */
+  #awaitsVoter({ address }: Server): boolean {
+    const { conf, listedWitness } = this.#hosts.checks;
+    return address === listedWitness && conf?.voters.length === 1;
+  }
+
   /** Describes a server that is not a member and has no reason to wait. */
   #misplaced(): string | null {
     const { barred, conf } = this.#hosts.checks;
@@ -124,6 +130,9 @@ export class DiscoveryScenario implements Scenario {
           conf.addresses.some((it) => it.id === id) &&
           !conf.staging.includes(id);
       if (isPlaced && !isLost) return [];
+      if (this.#awaitsVoter(server) && reason?.includes("two voters")) {
+        return [];
+      }
       const state = member === undefined
         ? reason ?? "it does not run"
         : `member ${id}: ${member.explain().reasons.join("; ")}`;
@@ -148,6 +157,7 @@ export class DiscoveryScenario implements Scenario {
     for (const server of deployment.servers) {
       const { id = 0 } = server.host?.member(GROUP) ?? {};
       if (barred.has(server.address) || conf?.witnesses.includes(id)) continue;
+      if (this.#awaitsVoter(server)) continue;
       while (
         !await this.#call(server, WORKLOAD.next(random, this.#serial++, [])) ||
         !await this.#call(server, { type: "query", query: { key: 0 } })
