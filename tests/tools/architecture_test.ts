@@ -158,7 +158,13 @@ const walls: Readonly<Record<string, Wall>> = {
     types: ["core"],
   },
   "transports/node": {
-    code: [...common, "transports/link", "node:", "npm:@noble/curves"],
+    code: [
+      ...common,
+      "transports/link",
+      "node:",
+      "npm:@noble/curves",
+      "npm:zod",
+    ],
   },
   "transports/tcp": {
     code: [...common, "transports/link", "transports/node", "node:", "npm:zod"],

@@ -45,6 +45,7 @@ import {
   PROTECTION_ADVICE,
   refuseExposed,
 } from "../node/exposure.ts";
+import { MEMBER_NAMES } from "../node/member_names.ts";
 import { findIps } from "../node/names.ts";
 import { type TlsOptions, TlsSource } from "../node/tls.ts";
 import { dialHttp2 } from "./http2_client.ts";
@@ -90,6 +91,7 @@ const OPTIONS = z.strictObject(
     insecure: z._default(z.boolean(), false),
     // `TlsSource` checks the credentials, and never shows the key in a message.
     tls: z.optional(z.custom<TlsOptions["tls"]>()),
+    memberNames: MEMBER_NAMES,
     // Hono would read `*` and `:` as a pattern.
     path: z._default(
       z.string().check(
@@ -158,7 +160,7 @@ class HttpSockets implements SocketFactory {
     this.#path = path;
     this.app = createApp({ path, accept });
     this.#server = {
-      tls: tls === undefined ? undefined : new TlsSource(tls),
+      tls: TlsSource.from(options),
       handshakeTimeoutMs: config.handshakeTimeoutMs,
       maxConnections: config.maxInbound + config.maxHalfOpen,
       maxHalfOpen: config.maxHalfOpen,

@@ -11,6 +11,7 @@ import {
   type TlsCredentials,
   TlsCredentialsError,
 } from "./credentials.ts";
+import { checkMember } from "./member_names.ts";
 
 /** Unchanged credentials are checked this often, because they can expire. */
 const RECHECK_MS = 60_000;
@@ -21,6 +22,7 @@ const HAS_NONE = "the host has no TLS credentials that its peers accept";
 /** Holds the latest credentials that passed validation. */
 export class OwnCredentials {
   readonly #read: () => TlsCredentials;
+  readonly #memberNames: readonly string[] | undefined;
   #inUse: TlsCredentials;
   /** The last result of `#read`. `undefined` if it must be checked again. */
   #seen: TlsCredentials | undefined;
@@ -28,11 +30,15 @@ export class OwnCredentials {
   #checkedAt = 0;
   /** Resolves when all started checks have ended. Never rejects. */
   #checks: Promise<void> = Promise.resolve();
-  #hosts: readonly string[] = [];
+  #host = "";
   #report: (problem: string) => void = () => {};
 
   /** @throws {TlsCredentialsError} If the first credentials are damaged. */
-  constructor(tls: TlsCredentials | (() => TlsCredentials)) {
+  constructor(
+    tls: TlsCredentials | (() => TlsCredentials),
+    memberNames?: readonly string[],
+  ) {
+    this.#memberNames = memberNames;
     this.#read = typeof tls === "function" ? tls : () => tls;
     this.#seen = { ...this.#read() };
     this.#inUse = normalize(this.#seen);
@@ -51,7 +57,7 @@ export class OwnCredentials {
    * @throws {TlsCredentialsError} If peers would refuse the credentials.
    */
   async start(host: string, report: (problem: string) => void): Promise<void> {
-    this.#hosts = [host];
+    this.#host = host;
     this.#report = report;
     const reason = await this.#adopt(this.#inUse);
     if (reason !== null) throw new TlsCredentialsError(reason);
@@ -119,9 +125,15 @@ export class OwnCredentials {
     }
     const { expiresAt, problems: [problem] } = await checkTlsCredentials(
       credentials,
-      { hosts: this.#hosts },
+      { hosts: [this.#host] },
     );
     if (problem !== undefined) return problem.message;
+    const unlisted = checkMember(
+      this.#memberNames,
+      this.#host,
+      credentials.cert,
+    );
+    if (unlisted !== null) return unlisted;
     this.#inUse = credentials;
     this.#status = { ...this.#status, expiresAt };
     return null;

@@ -28,6 +28,8 @@ import {
 } from "../link/channel.ts";
 import { includesAll } from "./certificates.ts";
 import { type TlsCredentials, tlsSettings } from "./credentials.ts";
+import { CONFIGURING } from "../link/options.ts";
+import { checkMember } from "./member_names.ts";
 import { connectOptions } from "./names.ts";
 import { OwnCredentials } from "./own_credentials.ts";
 import { namesOf, PeerTrust } from "./peer_trust.ts";
@@ -40,7 +42,7 @@ import {
 import type { HostPort } from "../link/channel.ts";
 import type { Refusal } from "../link/handshake.ts";
 
-/** The option for mutual TLS. */
+/** The options for mutual TLS. */
 export interface TlsOptions {
   /**
    * Turns on mutual TLS. All connections are encrypted, and both sides must
@@ -60,6 +62,14 @@ export interface TlsOptions {
    * host closes all older connections, and the hosts connect again.
    */
   readonly tls?: TlsCredentials | (() => TlsCredentials) | undefined;
+  /**
+   * The host names and IP addresses that members may have, including this one,
+   * spelled as in their addresses. `*.DOMAIN` allows every name directly under
+   * that domain. A member's certificate must list its exact name in
+   * `subjectAltName`: wildcards and common names do not count. Needs `tls`.
+   * Default: every host with a certificate from `ca` can join and read the data.
+   */
+  readonly memberNames?: readonly string[] | undefined;
 }
 
 /**
@@ -74,10 +84,24 @@ export class TlsSource implements SocketCredentials {
   /** The authorities with which each open connection was checked. */
   readonly #open = new Map<Socket, string>();
   readonly #trust = new PeerTrust();
+  readonly #memberNames: TlsOptions["memberNames"];
+
+  /** Returns `undefined` if the options do not ask for TLS. */
+  static from({ memberNames, tls }: TlsOptions): TlsSource | undefined {
+    if (tls !== undefined) return new TlsSource(tls, memberNames);
+    if (memberNames === undefined) return undefined;
+    throw new RangeError(
+      `${CONFIGURING}: \`memberNames\` needs \`tls\`, because only a certificate proves a name`,
+    );
+  }
 
   /** @throws {TlsCredentialsError} If the first credentials are damaged. */
-  constructor(tls: TlsCredentials | (() => TlsCredentials)) {
-    this.#own = new OwnCredentials(tls);
+  constructor(
+    tls: TlsCredentials | (() => TlsCredentials),
+    memberNames?: readonly string[],
+  ) {
+    this.#own = new OwnCredentials(tls, memberNames);
+    this.#memberNames = memberNames;
   }
 
   get status(): CredentialStatus {
@@ -129,26 +153,28 @@ export class TlsSource implements SocketCredentials {
     const certificate = socket.getPeerCertificate(true);
     const misnamed = address === undefined || !certificate?.valid_to
       ? null
-      : checkName(certificate, address);
+      : this.checkName(certificate, address);
     if (misnamed !== null) return misnamed;
     const ca = this.#open.get(below);
     if (ca === undefined) return `${who} has closed the connection`;
     return this.#trust.distrustOf(socket, ca, who);
   }
-}
 
-/** Returns why a certificate is not for the host of `address`, or `null`. */
-function checkName(
-  certificate: PeerCertificate,
-  address: string,
-): string | null {
-  try {
-    const { host } = parseAddress(address);
-    if (checkServerIdentity(host, certificate) === undefined) return null;
-    const names = namesOf(certificate);
-    return `the certificate of ${address} is for ${names}, expected ${host}`;
-  } catch (error) {
-    return messageOf(error);
+  /** Returns why a certificate does not identify a member at `address`, or `null`. */
+  checkName(
+    certificate: PeerCertificate,
+    address: string,
+  ): string | null {
+    try {
+      const { host } = parseAddress(address);
+      if (checkServerIdentity(host, certificate) === undefined) {
+        return checkMember(this.#memberNames, host, certificate.raw);
+      }
+      const names = namesOf(certificate);
+      return `the certificate of ${address} is for ${names}, expected ${host}`;
+    } catch (error) {
+      return messageOf(error);
+    }
   }
 }
 
@@ -193,7 +219,8 @@ export async function dialTls(
       // Read the certificate now: by the time the peer's name is known, the
       // socket may be closed and no longer provide it.
       const certificate = socket.getPeerCertificate(true);
-      const checkPeer = (address: string) => checkName(certificate, address);
+      const checkPeer = (address: string) =>
+        tls.checkName(certificate, address);
       return Object.assign(open(socket), { checkPeer });
     },
   });

@@ -28,6 +28,7 @@ import {
   PROTECTION_ADVICE,
   refuseExposed,
 } from "../node/exposure.ts";
+import { MEMBER_NAMES } from "../node/member_names.ts";
 import { findIps } from "../node/names.ts";
 import { type TlsOptions, TlsSource } from "../node/tls.ts";
 import { denoSockets } from "./sockets_deno.ts";
@@ -64,6 +65,7 @@ const OPTIONS = z.strictObject(
     insecure: z._default(z.boolean(), false),
     // `TlsSource` checks the credentials, and never shows the key in a message.
     tls: z.optional(z.custom<TlsOptions["tls"]>()),
+    memberNames: MEMBER_NAMES,
   } satisfies OptionShape<TcpTransportOptions>,
 );
 
@@ -86,11 +88,11 @@ function chooseSockets(
   options: TcpTransportOptions,
   config: LinkConfig,
 ): SocketFactory {
-  const { tls } = options;
+  const tls = TlsSource.from(options);
   if (tls === undefined) {
     return isLocalOnly(options) ? localSockets : runtimeSockets;
   }
-  return tlsSockets(new TlsSource(tls), config);
+  return tlsSockets(tls, config);
 }
 
 /** Sends messages between hosts over TCP. */

@@ -138,6 +138,14 @@ export const hostNames = form(list(z.string().regex(/^[\w.-]+$/)), {
   expected: "NAME,NAME",
 });
 
+export const memberNames = form(
+  list(z.union([z.ipv6(), z.string().regex(/^(\*\.)?[\w-][\w.-]*$/)])),
+  {
+    value: "NAME,…",
+    expected: "host names, IP addresses or *.DOMAIN, without ports",
+  },
+);
+
 export const memberIds = form(list(count(1)), {
   value: "ID,…",
   expected: "ids of members, separated by commas",

@@ -125,6 +125,9 @@ export const SERVE = z.object({
   "raft-listen": form.fixedAddress.optional().describe(
     "local address on which to accept connections from other members; useful behind NAT (same as --raft)",
   ),
+  "member-names": form.memberNames.optional().describe(
+    "host names and IP addresses that members may have, or *.DOMAIN; each member's --tls-cert must list its exact name (any name that --tls-ca signs)",
+  ),
   "insecure": form.onOff().describe(
     "let members on other hosts connect without --tls-cert or --secret-file",
   ),
@@ -193,6 +196,7 @@ export const NEEDS: {
   "tls-cert": ["tls-key", "tls-ca"],
   "tls-key": ["tls-cert"],
   "tls-ca": ["tls-cert"],
+  "member-names": ["tls-cert"],
   "autopilot-after": ["autopilot"],
   "autopilot-keep": ["autopilot"],
   "autopilot-dry-run": ["autopilot"],

@@ -325,7 +325,9 @@ async function startHost(
     });
   } catch (error) {
     if (error instanceof TlsCredentialsError) {
-      throw usage(`${error.message}. Check --tls-cert and --tls-ca`);
+      throw usage(
+        `${error.message}. Check --tls-cert, --tls-ca and --member-names`,
+      );
     }
     if (error instanceof RangeError && config.raft === undefined) {
       // After `force-new-cluster`, only the log contains the new address.
@@ -455,7 +457,12 @@ function makeTransport(
     maxHalfOpen: Math.min(Math.floor(files / 3), 64),
   };
   if (config.transport === "websocket") return webSocketTransport(shared, ca);
-  const options = { ...shared, tls, listen: config["raft-listen"] };
+  const options = {
+    ...shared,
+    tls,
+    memberNames: config["member-names"],
+    listen: config["raft-listen"],
+  };
   const transport = config.transport === "tcp"
     ? new TcpTransport(options)
     : new HttpTransport(options);

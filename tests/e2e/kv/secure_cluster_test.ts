@@ -257,7 +257,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
     const members = ["--id", "9", "--members", `9=127.0.0.1:${port}`];
     const { code, err } = await serve(3, ...members).end();
     assertEquals(code, 2, err);
-    assertMatch(err, /no trusted authority .* Check --tls-cert and --tls-ca/);
+    assertMatch(err, /no trusted authority .* Check --tls-cert, --tls-ca/);
   });
 });
 

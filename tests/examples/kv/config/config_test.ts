@@ -297,6 +297,8 @@ describe("readServeConfig()", () => {
     [{ "raft-listen": "9001" }, "Cannot use --raft-listen"],
     [{ "http-tls-cert": "a" }, "--http-tls-cert without --http-tls-key"],
     [{ "tls-ca": "a", "tls-key": "a" }, "--tls-key without --tls-cert"],
+    [{ "member-names": "a" }, "--member-names without --tls-cert"],
+    [{ "member-names": "a:1" }, "without ports"],
     [{ "client-ca": "a" }, "--client-ca without --http-tls-cert"],
     [
       { "etcd-max-request-bytes": "10485761" },
