@@ -45,11 +45,11 @@ export const TLS_FILES: readonly FlagSpec[] = [{
   name: "ca",
   value: "FILE",
   help:
-    "CA certificates to trust for https://, in PEM (BALSA_CA, or the system's CAs)",
+    "CA certificates to trust, in PEM; implies HTTPS (BALSA_CA, or the system's CAs)",
 }, {
   name: "cert",
   value: "FILE",
-  help: "certificate to present for https://, in PEM (BALSA_CERT, or none)",
+  help: "certificate to present, in PEM; implies HTTPS (BALSA_CERT, or none)",
 }, {
   name: "cert-key",
   value: "FILE",

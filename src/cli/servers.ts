@@ -22,8 +22,8 @@ export interface ServersOptions {
   /** Number or name of the group of all requests. @default {the first one} */
   readonly group?: string | undefined;
   /**
-   * URLs of the admin app on some members, separated by commas. `http://` may be
-   * left out before `HOST:PORT`.
+   * URLs of the admin app on some members, separated by commas. `HOST:PORT`
+   * means HTTPS if there are certificates or another endpoint uses HTTPS.
    */
   readonly endpoints: string;
   /**
@@ -111,8 +111,8 @@ export class Servers {
     this.#prefix = group === undefined
       ? ""
       : `/groups/${encodeURIComponent(group)}`;
-    this.#bases = endpoints.split(",").map(parseEndpoint);
     this.#tls = tls;
+    this.#bases = parseEndpoints(endpoints.split(","), this.tls);
     this.#token = token;
     this.#advice = { ...ADVICE, ...advice };
   }
@@ -268,14 +268,29 @@ async function sendRequest(
   // Start the timeout only after the module has loaded.
   const signal = options.signal ?? AbortSignal.timeout(timeoutMs);
   return tools === undefined
-    ? await fetch(url, { body, headers, method, signal })
+    ? await fetch(url, { body, headers, method, redirect: "manual", signal })
     : await tools.fetchWithCa(url, { ...options, signal });
 }
 
+function parseEndpoints(
+  endpoints: readonly string[],
+  { ca, cert }: ClientTls,
+): string[] {
+  const needsTls = (ca ?? cert) !== undefined;
+  const plain = endpoints.find((one) => one.startsWith("http://"));
+  if (needsTls && plain !== undefined) {
+    throw usage(
+      `Cannot connect to "${plain}" with --ca or --cert (or BALSA_CA or BALSA_CERT): it is not encrypted, expected https://`,
+    );
+  }
+  const isTls = needsTls || endpoints.some((one) => one.startsWith("https://"));
+  return endpoints.map((one) => parseEndpoint(one, isTls ? "https" : "http"));
+}
+
 /** Normalizes an endpoint to a URL without a trailing slash. */
-function parseEndpoint(endpoint: string): string {
+function parseEndpoint(endpoint: string, scheme: string): string {
   const isShort = isAddress(endpoint.replace(/\/.*/, ""));
-  const text = isShort ? `http://${endpoint}` : endpoint;
+  const text = isShort ? `${scheme}://${endpoint}` : endpoint;
   if (SCHEME.test(text) && URL.canParse(text)) {
     const { href, origin, pathname } = new URL(text);
     if (href === origin + pathname) return href.replace(/\/+$/, "");

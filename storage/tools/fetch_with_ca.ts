@@ -51,12 +51,12 @@ const agent = new Agent({ keepAlive: true, timeout: 4_000 });
  * present a client certificate. The `fetch` function of Node has no options for
  * this, and Deno and Bun use different ones.
  *
- * With `ca` or `cert`, an `https:` request follows no redirects.
+ * It follows no redirects, because they could lead to plain HTTP.
  *
  * @throws {Error} If the server does not respond, or if its certificate is not
  *   valid for the host in `url`.
  * @throws {RangeError} If only one of `cert` and `key` is set, or if one of them
- *   or `ca` is not PEM text.
+ *   or `ca` is not PEM text, or if they are used without `https:`.
  */
 export async function fetchWithCa(
   url: string | URL,
@@ -77,13 +77,19 @@ export async function fetchWithCa(
     );
   }
   const target = new URL(url);
-  if ((ca ?? cert) === undefined || target.protocol !== "https:") {
+  if ((ca ?? cert) === undefined) {
     return await fetch(target, {
       method,
       headers,
       body: body ?? null,
+      redirect: "manual",
       signal: signal ?? null,
     });
+  }
+  if (target.protocol !== "https:") {
+    throw new RangeError(
+      `Cannot use \`ca\` or \`cert\` with ${target.origin}: it is not encrypted, expected an https: URL`,
+    );
   }
   signal?.throwIfAborted();
   return await new Promise((resolve, reject) => {

@@ -318,7 +318,12 @@ export class Members {
 }
 
 function sendRequest(url: string, request: KvRequest): Promise<Response> {
-  return fetch(url, { ...request, body: request.body ?? null });
+  // A redirect could send the request on over plain HTTP.
+  return fetch(url, {
+    ...request,
+    body: request.body ?? null,
+    redirect: "manual",
+  });
 }
 
 /** Returns the URL without a trailing slash, so that paths can follow. */

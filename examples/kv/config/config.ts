@@ -142,8 +142,14 @@ function completeShared<T extends z.output<typeof SHARED>>(settings: T) {
 function checkTransport(settings: z.output<typeof SERVE>): void {
   const { members = [], raft, transport } = settings;
   const needsUrls = transport === "websocket";
+  const needsTls = (settings.ca ?? settings["http-tls-cert"]) !== undefined;
   for (const member of [...members, ...raft === undefined ? [] : [raft]]) {
     const address = typeof member === "string" ? member : member.address;
+    if (needsUrls && needsTls && /^ws:/i.test(address)) {
+      throw usage(
+        `Cannot use the address "${address}" with --ca or --http-tls-cert: it is not encrypted, expected wss://`,
+      );
+    }
     if (isWebSocketUrl(address) === needsUrls) continue;
     const expected = needsUrls
       ? "a ws:// or wss:// URL that leads to the member's --http"

@@ -112,14 +112,19 @@ async function onLeader<T>(c: KvContext, work: () => Promise<T>): Promise<T> {
 }
 
 /**
- * Does nothing if this member leads, or if the leader's address is unknown.
+ * Does nothing if this member leads, or if the leader's address is unknown or
+ * would take the client from HTTPS to plain HTTP.
  *
  * @throws {Problem} 307.
  */
 export function redirectToLeader(c: KvContext): void {
-  const { leader: id, members, role } = c.get("store").group.status();
-  const address = members.find((member) => member.id === id)?.clientAddress;
+  const { group } = c.get("store");
+  const { leader: id, members, role } = group.status();
+  const [address, own] = [id, group.id].map((id) =>
+    members.find((member) => member.id === id)?.clientAddress
+  );
   if (role === "leader" || id === null || !address) return;
+  if (own?.startsWith("https:") && !address.startsWith("https:")) return;
   const { cluster } = c.env.groups;
   const target = addressTo(requestTarget(c.req.raw, c.env), { id, cluster });
   const scheme = SCHEME.test(address) ? "" : "http://";

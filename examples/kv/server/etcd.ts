@@ -157,7 +157,9 @@ class MemberUrls {
       url,
       async (url) => {
         const response = await fetchWithCa(url, {
-          ca: ca?.(),
+          // --tls-ca alone does not ask for HTTPS. If this member serves HTTPS,
+          // `cert` keeps the token from going to one that does not.
+          ca: address.startsWith("https:") ? ca?.() : undefined,
           cert,
           key,
           headers: token === undefined

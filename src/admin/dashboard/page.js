@@ -136,6 +136,10 @@ function size(bytes) {
 function pageUrl({ clientAddress, id, state }) {
   if (!cluster.hasLinks || clientAddress === null) return "";
   if (id === cluster.id || state === "Down") return "";
+  // The other dashboard would ask for the token over plain HTTP.
+  if (location.protocol === "https:" && !clientAddress.startsWith("https:")) {
+    return "";
+  }
   const isUrl = /^https?:\/\//.test(clientAddress);
   return `${isUrl ? "" : "http://"}${clientAddress}${BASE}/`;
 }

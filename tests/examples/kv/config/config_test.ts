@@ -519,6 +519,13 @@ describe("--transport websocket", () => {
     }
   });
 
+  it("refuses ws:// if other settings ask for TLS", () => {
+    const plain = { raft: "ws://a/raft", members: "ws://a/raft" };
+    assertUsage(() => read({ ...plain, ca: "f" }), "expected wss://");
+    const https = { "http-tls-cert": "f", "http-tls-key": "f" };
+    assertUsage(() => read({ ...plain, ...https }), "expected wss://");
+  });
+
   it("refuses incompatible settings", () => {
     const flags = {
       "raft-listen": "a:1",

@@ -2,7 +2,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { afterEach, describe, it } from "node:test";
 import { GroupServers, type StartOptions } from "../support/group_servers.ts";
-import { sleep } from "../../../support/waiting.ts";
+import { sleep, until } from "../../../support/waiting.ts";
 
 const clusters: GroupServers[] = [];
 
@@ -55,6 +55,24 @@ describe("redirects to the leader's HTTP address", () => {
     assertMatch(await response.text(), /"wrongMember".*another cluster/);
     assertEquals(response.status, 421);
     assertEquals((await other.settle("GET", "/kv/a")).status, 404);
+  });
+
+  it("never lead from HTTPS to plain HTTP", async () => {
+    let secure = "";
+    const cluster = await start(2, {
+      advertise: (address) => secure ? address : `https://${secure = address}`,
+    });
+    const to = serverOf(cluster, 1).address === secure ? 2 : 1;
+    await until(async () => {
+      await cluster.settle("POST", "/leader", JSON.stringify({ to }));
+      // After a forwarded read, the follower knows the leader.
+      await (await fetch(`http://${secure}/kv/first`)).text();
+      const response = await fetch(`http://${secure}/kv/first?forward=no`, {
+        redirect: "manual",
+      });
+      assertEquals(response.headers.get("location"), null);
+      return (await response.text()).includes("notLeader");
+    });
   });
 
   it("are accepted by the leader if the address is correct", async () => {
