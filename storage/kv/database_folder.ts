@@ -1,28 +1,31 @@
 /**
- * Creates the folder of a database file, and locks the file. The engines load
+ * Creates a database file with its folder, and locks it. The engines load
  * this module on demand, so that `storage/kv` also runs without `node:` modules.
  *
  * @module
  */
+import { existsSync, writeFileSync } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { nodeFileSystem, syncAncestors } from "../node/file_system.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { failed } from "../common/errors.ts";
 
 /**
- * Creates the folder of a file if it is missing, and makes it durable. A power
- * loss could otherwise remove the folder with all commits in it (H51).
+ * Creates a missing file and its folder, and makes the folder durable. A power
+ * loss could otherwise remove it with all commits in it (H51).
  *
  * @throws {RaftError} `storageFailed`.
  */
-export async function makeParentFolder(file: string): Promise<void> {
+export async function createDatabaseFile(file: string): Promise<void> {
   const fileSystem = nodeFileSystem();
   try {
     const directory = dirname(resolve(file));
     const made = fileSystem.makeDirectory(directory);
+    // SQLite would let every user read the file. Its journals inherit this mode.
+    if (!existsSync(file)) writeFileSync(file, "", { flag: "a", mode: 0o600 });
     await syncAncestors(fileSystem, directory, made);
   } catch (error) {
-    throw failed(`create the folder of "${file}"`, error);
+    throw failed(`create "${file}"`, error);
   }
 }
 
@@ -32,7 +35,7 @@ export async function makeParentFolder(file: string): Promise<void> {
  * database file, for example after copying it.
  */
 export async function lockDatabase(path: string): Promise<DirectoryLock> {
-  await makeParentFolder(path);
+  await createDatabaseFile(path);
   const fileSystem = nodeFileSystem();
   const folder = `${path}.lock`;
   try {

@@ -116,8 +116,8 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
       `Cannot open Deno KV: "${path}" is a URL, expected the path of a file`,
     );
   }
-  const { makeParentFolder } = await import("./database_folder.ts");
-  await makeParentFolder(path);
+  const { createDatabaseFile } = await import("./database_folder.ts");
+  await createDatabaseFile(path);
   const lock = takeLock(path);
   try {
     const openFile = async () => {
@@ -277,7 +277,7 @@ function takeLock(path: string): FileLock {
   }
   let opened: unknown;
   try {
-    opened = open(file, { read: true, write: true, create: true });
+    opened = open(file, { read: true, write: true, create: true, mode: 0o600 });
     const exclusive = true;
     if (callMethod(opened, "tryLockSync", exclusive) === true) {
       const close = () => {
