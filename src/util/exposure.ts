@@ -5,7 +5,7 @@
  */
 
 /**
- * Returns true if other hosts can reach this port.
+ * Returns false only if the port is known to be on a loopback address.
  *
  * @param address Address to listen on, as `host:port`.
  * @param lookup The function of `node:dns/promises`.
@@ -21,13 +21,10 @@ export async function isExposed(
   if (host === "localhost") return false;
   try {
     const found = await lookup(host, { all: true });
-    return found.some(({ address: ip }) =>
-      ip !== "::1" && !ip.startsWith("127.")
-    );
-  } catch (error) {
-    // If the name does not resolve, listening will fail anyway. But Deno may
-    // deny the lookup and still allow the listener, so treat that case as
-    // exposed.
-    return error instanceof Error && "code" in error && error.code === "EPERM";
+    return found.length === 0 ||
+      found.some(({ address: ip }) => ip !== "::1" && !ip.startsWith("127."));
+  } catch {
+    // The listener does its own lookup, which may succeed.
+    return true;
   }
 }

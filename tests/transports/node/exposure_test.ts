@@ -1,8 +1,9 @@
 /** A host must not start with a port at which unknown peers could join. */
 import { describe, it } from "node:test";
-import { assertRejects } from "@std/assert";
+import { assert, assertRejects } from "@std/assert";
 import { RaftHost } from "../../../mod.ts";
 import type { Transport } from "../../../src/contracts/transport.ts";
+import { isExposed } from "../../../src/util/exposure.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
@@ -34,8 +35,39 @@ for (const Kind of [TcpTransport, HttpTransport]) {
         await startAndStop(address, new Kind({ listen, ...protection }));
       }
     });
+
+    it("refuses every spelling of a public address", async () => {
+      const hosts =
+        "0 0.0 0x0 000.0.0.0 [::] [::0] [0:0:0:0:0:0:0:0] [::%1] [::ffff:0:0] [::ffff:0.0.0.0] [127::1] 0127.0.0.1 192.0.2.1";
+      for (const host of hosts.split(" ")) {
+        await assertRejects(
+          async () =>
+            await startAndStop(
+              "127.0.0.1:1",
+              new Kind({ listen: `${host}:9001` }),
+            ),
+          RangeError,
+          host,
+        );
+      }
+    });
   });
 }
+
+describe("isExposed()", () => {
+  it("trusts a name only if it resolves to nothing but loopback addresses", async () => {
+    const mixed = [{ address: "127.0.0.1" }, { address: "192.0.2.1" }];
+    for (
+      const lookup of [
+        () => Promise.resolve(mixed),
+        () => Promise.resolve([]),
+        () => Promise.reject(new Error("EAI_AGAIN")),
+      ]
+    ) {
+      assert(await isExposed("127.example:1", lookup), `${lookup}`);
+    }
+  });
+});
 
 describe("a mounted HttpTransport", () => {
   it("starts only with a secret or with `insecure`", async () => {
