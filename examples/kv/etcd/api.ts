@@ -81,6 +81,7 @@ const CHECK_MS = 500;
 
 /** The conditions under which a stream stays open. */
 export interface OpenStream {
+  readonly method: Pick<Method, "needsAdmin">;
   readonly needsLeader: boolean;
   readonly token: string | undefined;
 }
@@ -211,16 +212,18 @@ export class Api {
    */
   opened(
     end: (error?: unknown) => void,
-    { needsLeader, token }: OpenStream,
+    { method, needsLeader, token }: OpenStream,
     receiver: Pick<Receiver<unknown>, "interrupt">,
   ): () => void {
     // A token can be very long, so keep it only if it will be checked.
-    const known = this.#authenticate === undefined ? undefined : token;
+    const check = this.#authenticate ??
+      (method.needsAdmin && this.#authenticateAdmin);
+    const known = check ? token : undefined;
     const interrupt = (error?: unknown) => {
       receiver.interrupt?.();
       end(error);
     };
-    this.#streams.set(interrupt, { needsLeader, token: known });
+    this.#streams.set(interrupt, { method, needsLeader, token: known });
     return () => this.#streams.delete(interrupt);
   }
 
@@ -231,9 +234,13 @@ export class Api {
   }
 
   #checkStreams(): void {
-    for (const [end, { token = "" }] of this.#streams) {
+    for (const [end, { method, token }] of this.#streams) {
       // Passwords can change.
-      if (this.#authenticate?.(token) === false) end(etcdError("invalidToken"));
+      try {
+        this.authorize(method, token);
+      } catch (error) {
+        end(error);
+      }
     }
     const hasLeader = this.#store.group.status().leader !== null;
     this.#checksWithoutLeader = hasLeader ? 0 : this.#checksWithoutLeader + 1;

@@ -299,7 +299,7 @@ function openStream(
     const token = c.req.header("authorization");
     const forget = api.opened(
       end,
-      { needsLeader: needsLeader(c), token },
+      { method, needsLeader: needsLeader(c), token },
       receiver,
     );
     const { signal } = c.req.raw;

@@ -252,7 +252,7 @@ function openStream(
   method: StreamMethod,
   { api, beginCall, budgets: { held }, count, ...needs }:
     & Client
-    & OpenStream
+    & Omit<OpenStream, "method">
     & { readonly count: CountCall },
 ): CallHandler {
   const frames = new Frames(api.maxRequestBytes);
@@ -271,7 +271,7 @@ function openStream(
     send: (response) => isOver ? Promise.resolve() : call.sendData(response),
     end,
   });
-  const forget = api.opened(end, needs, receiver);
+  const forget = api.opened(end, { ...needs, method }, receiver);
   let received: Promise<void> = Promise.resolve();
   return {
     data(chunk) {

@@ -1,4 +1,4 @@
-import { until } from "../../../support/waiting.ts";
+import { until, withTimeout } from "../../../support/waiting.ts";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { connect, Socket } from "node:net";
 import { describe, it } from "node:test";
@@ -460,6 +460,19 @@ describe("EtcdServer", () => {
       const { token } = await client.call(authenticate, login);
       assertEquals(await save(client, token), undefined);
     }, { authenticate: (it) => it !== "wrong", authenticateAdmin }),
+  );
+
+  const admins = new Set(["admin"]);
+  it(
+    "ends a snapshot call that was opened with a removed admin password",
+    onOneMember(async ({ client }) => {
+      const stream = client.stream(snapshot, { token: "admin" });
+      // The server handles the calls of a connection in order.
+      await client.call(range, ALL);
+      admins.clear();
+      const error = await withTimeout(stream.ended, 20_000, "end the call");
+      assertEquals(error?.code, Status.PermissionDenied);
+    }, { authenticateAdmin: (password) => admins.has(password) }),
   );
 
   it(
