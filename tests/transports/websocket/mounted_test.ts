@@ -11,6 +11,7 @@ import {
 import { until } from "../../support/waiting.ts";
 import { SOON_IDLE, webSocketCases } from "./cases.ts";
 import { assertMentions } from "../../support/messages.ts";
+import { withToken } from "../../../transports/websocket/token.ts";
 import { present } from "../../support/present.ts";
 import { connect, connectAsPage, freeUrl, Served, SERVERS } from "./servers.ts";
 
@@ -72,6 +73,34 @@ it("Hono refuses a peer with another secret before the upgrade", async () => {
     assertEquals(state.includes("balsa-token"), false, state);
   } finally {
     for (const host of [a, b]) await host.transport.close();
+  }
+});
+
+it("a token from an access log does not replace the secret", async () => {
+  const start = async (options: WebSocketTransportOptions) => {
+    const transport = new Served(present(SERVERS["Hono"]), options);
+    const host = new Host(transport, {
+      deployment: "tests",
+      address: await freeUrl(),
+    });
+    await host.start();
+    return host;
+  };
+  const secret = crypto.randomUUID();
+  const victim = await start({ secret });
+  const logged = withToken(victim.address, secret);
+  const thief = await start({
+    secret: new URL(logged).searchParams.get("balsa-token") ?? "",
+    connect: () => connectAsPage(logged),
+  });
+  try {
+    thief.transport.send(victim.address, HELLO);
+    const { code, reason } = await until(() => victim.refusals[0]);
+    // The upgrade succeeds, so it is the handshake that refuses the thief.
+    assertEquals([code, reason.includes("token")], ["wrongSecret", false]);
+    assertEquals(victim.received, []);
+  } finally {
+    for (const host of [thief, victim]) await host.transport.close();
   }
 });
 
