@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { existsSync } from "node:fs";
 import process from "node:process";
 import type * as z from "zod";
 import { messageOf } from "../contracts/errors.ts";
@@ -297,7 +298,10 @@ export class Call {
       const reloaded = new ReloadedFiles({ paths, parse, log });
       return () => reloaded.value;
     } catch (error) {
-      const names = files.map(({ name, value }) => `${name} ${value}`);
+      // A value that names no file may be the credential itself.
+      const names = files.map(({ name, value }) =>
+        existsSync(value) ? `${name} ${value}` : name
+      );
       throw usage(`Cannot use ${names.join(" ")}: ${messageOf(error)}`);
     }
   }

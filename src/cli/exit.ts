@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { redactUrls } from "../util/redact.ts";
 
 /** Exit codes of a program. Scripts rely on them. */
 export const EXIT = {
@@ -49,5 +50,5 @@ export class ExitError extends Error {
 }
 
 export function usage(message: string): ExitError {
-  return new ExitError(EXIT.usage, message);
+  return new ExitError(EXIT.usage, redactUrls(message));
 }

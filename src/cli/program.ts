@@ -269,7 +269,9 @@ function refusal(
     if (error.exitCode === 0) throw error;
     const reason = error.code === "commander.help"
       ? `expected ${namesBelow(program, name).join(", ")}`
-      : error.message.replace(/^error: |\.$/g, "").replace("\n(Did", " (did");
+      : error.message.replace(/^error: |\.$/g, "").replace("\n(Did", " (did")
+        // The value may be a credential, as in `--token=…`.
+        .replace(/^(unknown option '[^=]*)=.*'/s, "$1'");
     const message = `Cannot run "${name || program.name}": ${reason}`;
     throw withHint(usage(message), program, name);
   };

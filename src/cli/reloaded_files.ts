@@ -48,7 +48,7 @@ export class ReloadedFiles<T> {
     this.#options = options;
     this.#now = options.now ?? (() => performance.now());
     this.#checkedAt = this.#now();
-    this.#texts = options.paths.map((path) => readFileSync(path, "utf8"));
+    this.#texts = options.paths.map(readFirst);
     this.#value = options.parse(...this.#texts);
   }
 
@@ -90,5 +90,20 @@ export class ReloadedFiles<T> {
         "warn",
       );
     }
+  }
+}
+
+/** Omits the path from errors: it may be the credential, passed by mistake. */
+function readFirst(
+  path: string,
+  index: number,
+  all: readonly string[],
+): string {
+  try {
+    return readFileSync(path, "utf8");
+  } catch (error) {
+    const { code, name } = Object(error);
+    const file = all.length === 1 ? "The file" : `File ${index + 1}`;
+    throw new Error(`${file} cannot be read (${code ?? name})`);
   }
 }

@@ -260,7 +260,9 @@ function describeInput(issue: z.core.$ZodIssue, verb: string): string {
     if (typeof input === "string") return `has ${input.length} characters`;
     if (Array.isArray(input)) return `has ${input.length} items`;
   }
-  if (code === "invalid_type" && issue.expected === "object") {
+  if (
+    code === "invalid_type" && ["object", "record"].includes(issue.expected)
+  ) {
     // Hide the value: it may be a misplaced secret, as in `tcp: secret`.
     if (typeof input === "string") return `${verb}a string`;
   }

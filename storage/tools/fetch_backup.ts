@@ -17,6 +17,7 @@ import type { ProgressListener } from "./copy_group.ts";
 import { createFile } from "./create_file.ts";
 import { fetchWithCa } from "./fetch_with_ca.ts";
 import type { CheckedBackup } from "./restore.ts";
+import { checkHeaderValue, redactUrls } from "../../src/util/redact.ts";
 
 /** Options of {@linkcode fetchBackup}. */
 export interface FetchBackupOptions {
@@ -83,13 +84,19 @@ export async function fetchBackup(
 async function requestBackup(
   { ca, cert, headers, key, signal, url }: FetchBackupOptions,
 ): Promise<ReadableStream<Uint8Array>> {
+  for (const [name, value] of Object.entries(headers ?? {})) {
+    checkHeaderValue(`Cannot fetch a backup: the header ${name}`, value);
+  }
+  const shown = redactUrls(`${url}`);
   let response: Response;
   try {
     response = await withIdleTimeout(
       fetchWithCa(url, { ca, cert, headers, key, signal }),
     );
   } catch (cause) {
-    throw unreachable(`Cannot reach ${url}`, cause);
+    // Runtimes quote the URL in their errors and in the causes of those.
+    const safe = shown === `${url}` ? cause : redactUrls(messageOf(cause));
+    throw unreachable(`Cannot reach ${shown}`, safe);
   }
   if (
     response.ok && response.headers.get("content-type")?.startsWith("text/html")
@@ -97,12 +104,12 @@ async function requestBackup(
     response.body?.cancel().catch(() => {});
     throw new RaftError(
       "unreachable",
-      `Cannot get a backup from ${url}: the server responded with a web page. The admin app serves backups at its route /backup`,
+      `Cannot get a backup from ${shown}: the server responded with a web page. The admin app serves backups at its route /backup`,
     );
   }
   if (response.ok && response.body !== null) return response.body;
   const problem =
-    `Cannot get a backup from ${url}: the server responded with ${response.status}`;
+    `Cannot get a backup from ${shown}: the server responded with ${response.status}`;
   let text: string;
   try {
     text = await withIdleTimeout(response.text());

@@ -91,6 +91,7 @@ const RUNTIME_DEPENDENT = matchPaths([
   "host/engine/failing_disks",
   "host/snapshots/files",
   "host/snapshots/sockets",
+  "security/leaks",
   "sqlite",
   "service",
   "storage/common",
@@ -111,6 +112,7 @@ const RUNTIME_DEPENDENT = matchPaths([
 /** Tests that call Deno's API or command line. */
 const DENO_ONLY: readonly RegExp[] = [
   /^tests\/tools\/(?!std_assert)/,
+  /^tests\/security\/file_modes_test/,
   /^tests\/e2e\/(?!chaos\/|hostile\/|kv\/|machine\/threads_test|package\/smoke)/,
   /^tests\/e2e\/(?:chaos\/network_faults|kv\/(?:dashboard|waiting_client))_test/,
   /^tests\/verification\/(?:conformance\/main|mutants\/campaign)_test/,

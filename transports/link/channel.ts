@@ -8,6 +8,7 @@ import type { CredentialStatus } from "../../src/contracts/transport.ts";
 import { isUtf8Text } from "../../src/util/utf8_text.ts";
 import { WILDCARDS } from "../../src/util/websocket_url.ts";
 import { brandClass } from "../../src/util/brand.ts";
+import { redactUrls } from "../../src/util/redact.ts";
 
 /** A host and a port. */
 export interface HostPort {
@@ -191,7 +192,9 @@ export function parseAddress(address: string): HostPort {
   const port = Number(match?.[3]);
   if (host === undefined || !(port <= 65_535)) {
     throw new RangeError(
-      `Cannot parse an address: it is "${address}", expected "host:port"`,
+      `Cannot parse an address: it is "${
+        redactUrls(address)
+      }", expected "host:port"`,
     );
   }
   return { host, port };

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { messageOf } from "../../src/contracts/errors.ts";
 import { unlessAborted } from "../../src/util/aborts.ts";
 import { isUtf8Text } from "../../src/util/utf8_text.ts";
 import { isWebSocketUrl } from "../../src/util/websocket_url.ts";
@@ -13,6 +14,8 @@ import type {
   SocketFactory,
 } from "../link/channel.ts";
 import { WebSocketChannel, type WebSocketLike } from "./channel.ts";
+import { withoutToken } from "./token.ts";
+import { redactUrls } from "../../src/util/redact.ts";
 
 /**
  * Opens a WebSocket to `url`: the address of a peer, with a token in the query if
@@ -41,17 +44,17 @@ export class WebSockets implements SocketFactory {
 
   checkAddress(address: string): void {
     if (isWebSocketUrl(address) && isUtf8Text(address)) return;
-    const shown = address.replace(/\/\/.*@/, "//…@");
     throw new RangeError(
-      `Cannot reach a host at "${shown}", expected a ws:// or wss:// URL that other hosts can reach, without a user name or a password`,
+      `Cannot reach a host at "${
+        redactUrls(address)
+      }", expected a ws:// or wss:// URL that other hosts can reach, without a user name or a password`,
     );
   }
 
   async dial(address: string, signal: AbortSignal): Promise<WebSocketChannel> {
     // The address is untrusted: it may come from a peer's hello.
     this.checkAddress(address);
-    const connecting = Promise.resolve(this.#connect(address, signal))
-      .then((socket) => new WebSocketChannel(socket, address));
+    const connecting = this.#open(address, signal);
     try {
       const channel = await unlessAborted(connecting, signal);
       await unlessAborted(channel.opened(), signal);
@@ -90,5 +93,18 @@ export class WebSockets implements SocketFactory {
   close(): void {
     this.#isClosed = true;
     for (const channel of this.#early.splice(0)) channel.destroy();
+  }
+
+  async #open(address: string, signal: AbortSignal): Promise<WebSocketChannel> {
+    try {
+      return new WebSocketChannel(
+        await this.#connect(address, signal),
+        address,
+      );
+    } catch (error) {
+      // The error may quote the URL, which contains the token.
+      const reason = withoutToken(messageOf(error));
+      throw reason === messageOf(error) ? error : new Error(reason);
+    }
   }
 }

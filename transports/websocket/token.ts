@@ -28,7 +28,7 @@ export function withToken(address: string, secret: string | undefined): string {
 
 /** Removes the token from a URL, or from a message that quotes one. */
 export function withoutToken(text: string): string {
-  return text.replace(PARAMETER, "");
+  return text.replace(new RegExp(PARAMETER, "g"), "");
 }
 
 /** Returns true if a URL or a path has the token for one of the secrets. */

@@ -8,9 +8,11 @@ import type { ProposalOutcome } from "@balsa/raft";
 import {
   brandClass,
   callback,
+  checkHeaderValue,
   messageOf,
   type OptionShape,
   parseOptions,
+  redactUrls,
   sleep,
   wholeNumber,
 } from "../internal/client.ts";
@@ -274,16 +276,16 @@ export class Members {
   }
 
   #currentToken({ method }: KvRequest): string | undefined {
-    if (typeof this.#token !== "function") return this.#token;
     try {
-      return this.#token();
+      const token = typeof this.#token === "function"
+        ? this.#token()
+        : this.#token;
+      checkHeaderValue("it", token ?? "");
+      return token;
     } catch (error) {
       throw new KvError({
         code: "tokenFailed",
-        message:
-          `Cannot send the request: the function token has thrown an error: ${
-            messageOf(error)
-          }`,
+        message: `Cannot use the token: ${messageOf(error)}`,
         outcome: method === "GET" ? undefined : "notAppended",
         retryable: false,
       }, error);
@@ -336,7 +338,9 @@ function toBaseUrl(endpoint: string): string {
     }
   }
   throw new TypeError(
-    `Cannot create a client: an endpoint is "${endpoint}", expected a URL such as http://127.0.0.1:8001`,
+    `Cannot create a client: an endpoint is "${
+      redactUrls(endpoint)
+    }", expected a URL such as http://127.0.0.1:8001`,
   );
 }
 

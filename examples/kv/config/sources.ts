@@ -109,9 +109,11 @@ function readConfigFile(path: string): ReadonlyMap<string, unknown> {
       !Array.isArray(parsed);
     if (isObject) return new Map(Object.entries(parsed));
   } catch (error) {
-    throw usage(
-      `Cannot read the configuration file ${path}: ${messageOf(error)}`,
-    );
+    // A syntax error may quote the file, which could be the secret by mistake.
+    const reason = error instanceof SyntaxError
+      ? `invalid JSON${/ at position .*/.exec(error.message) ?? ""}`
+      : messageOf(error);
+    throw usage(`Cannot read the configuration file ${path}: ${reason}`);
   }
   throw usage(
     `Cannot read the configuration file ${path}: expected one JSON object`,

@@ -42,6 +42,7 @@ export {
   unlessAborted,
 } from "../../../src/util/aborts.ts";
 export { uniqueWords } from "../../../src/util/random.ts";
+export { checkHeaderValue, redactUrls } from "../../../src/util/redact.ts";
 export { noop } from "../../../src/util/tasks.ts";
 export { brandClass } from "../../../src/util/brand.ts";
 export { sleep } from "../../../src/util/timers.ts";
