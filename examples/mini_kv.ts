@@ -6,6 +6,7 @@
 // Kill any one of them, and the other two continue.
 import process from "node:process";
 import { defineMachine, HandlerError, isRaftError, Table } from "@balsa/raft";
+import { refuseForeignPages } from "@balsa/raft/admin";
 import { shutDownOnSignal, startMember } from "@balsa/raft/member";
 import { serve } from "@hono/node-server";
 import { Hono } from "hono";
@@ -44,6 +45,7 @@ const store = await startMember({
 // Any member takes any request. A command resolves when a majority has it on
 // disk, and a query sees every command that has resolved, on whichever member.
 const app = new Hono();
+app.use(refuseForeignPages());
 app.get("/kv/:key", async (c) => {
   const value = await store.queries.get(c.req.param("key"));
   return value === undefined ? c.notFound() : c.text(value);

@@ -1,7 +1,7 @@
 /** One member of a replicated job queue. README.md says how to run it. */
 import process from "node:process";
 import { HandlerError, isRaftError } from "@balsa/raft";
-import { adminApp } from "@balsa/raft/admin";
+import { adminApp, refuseForeignPages } from "@balsa/raft/admin";
 import {
   exitWithError,
   shutDownOnSignal,
@@ -23,6 +23,7 @@ const { data: env, error } = z.object({
   EXPECT: z.coerce.number().optional(),
   RAFT_SECRET: z.string(),
   ADMIN_TOKEN: z.string(),
+  HOST_NAMES: z.string().optional(),
   DEPLOYMENT: z.string().default("queue"),
   DATA_DIRECTORY: z.string().default("data"),
   DRAIN_MS: z.coerce.number().optional(),
@@ -44,8 +45,10 @@ const queue = await startMember({
   machine: newQueue(),
 }).catch(exitWithError);
 
+const { hostname, port } = new URL(env.HTTP_URL);
 const app = new Hono();
 app.route("/admin", adminApp(queue, { token: env.ADMIN_TOKEN, title: "Jobs" }));
+app.use(refuseForeignPages([hostname, ...env.HOST_NAMES?.split(",") ?? []]));
 app.use(bodyLimit({ maxSize: 1 << 20 }));
 
 // The machine's schemas check the bodies.
@@ -84,7 +87,6 @@ app.onError((error, c) => {
   return c.body(null, 500);
 });
 
-const { hostname, port } = new URL(env.HTTP_URL);
 const server = serve({ fetch: app.fetch, hostname, port: Number(port || 80) });
 console.log(`Member ${queue.id}: the dashboard is at ${env.HTTP_URL}/admin`);
 shutDownOnSignal(queue, { close: () => server.close(), drainMs: env.DRAIN_MS });

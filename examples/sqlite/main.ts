@@ -1,7 +1,7 @@
 /** One member of a shop on replicated SQLite. README.md says how to run it. */
 import process from "node:process";
 import { isRaftError } from "@balsa/raft";
-import { adminApp } from "@balsa/raft/admin";
+import { adminApp, refuseForeignPages } from "@balsa/raft/admin";
 import { exitWithError, shutDownOnSignal } from "@balsa/raft/member";
 import { openDatabase, SqlError } from "@balsa/raft/sqlite";
 import { serve } from "@hono/node-server";
@@ -19,6 +19,7 @@ const env = z.object({
   MEMBERS: z.string(),
   RAFT_SECRET: z.string(),
   ADMIN_TOKEN: z.string(),
+  HOST_NAMES: z.string().optional(),
   DEPLOYMENT: z.string().default("shop"),
   DATA_DIRECTORY: z.string().default("data"),
   DRAIN_MS: z.coerce.number().optional(),
@@ -45,11 +46,13 @@ const newProduct = z.object({
 const newOrder = z.object({ product: z.int(), quantity: z.int().min(1) })
   .array().max(100);
 
+const { hostname, port } = new URL(env.HTTP_URL);
 const app = new Hono();
 app.route(
   "/admin",
   adminApp(db.group, { token: env.ADMIN_TOKEN, title: "Shop" }),
 );
+app.use(refuseForeignPages([hostname, ...env.HOST_NAMES?.split(",") ?? []]));
 app.use(bodyLimit({ maxSize: 16_384 }));
 
 app.get("/products", async (c) => c.json(await orm.select().from(products)));
@@ -110,7 +113,6 @@ function isViolation(error: Error): boolean {
   return error instanceof SqlError && error.code === "SQLITE_CONSTRAINT";
 }
 
-const { hostname, port } = new URL(env.HTTP_URL);
 const server = serve(
   { fetch: app.fetch, hostname, port: Number(port || 80) },
   () => console.log(`The dashboard is at ${env.HTTP_URL}/admin`),

@@ -2,6 +2,7 @@
 // the other server and the witness all use one HTTP port.
 import process from "node:process";
 import { defineMachine, isRaftError } from "@balsa/raft";
+import { refuseForeignPages } from "@balsa/raft/admin";
 import { shutDownOnSignal, startMember } from "@balsa/raft/member";
 import {
   bunHandler,
@@ -36,6 +37,7 @@ const counter = startMember({
 });
 
 const app = new Hono();
+app.use(refuseForeignPages(env.ADDRESS ? [new URL(env.ADDRESS).hostname] : []));
 app.get("/", async (c) => c.json(await (await counter).queries.total()));
 app.post("/", async (c) => c.json(await (await counter).commands.add(1)));
 app.get("/explain", async (c) => c.json((await counter).explain()));

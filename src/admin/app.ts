@@ -16,7 +16,7 @@ import { Dashboard } from "./dashboard/dashboard.ts";
 import { pageResponse } from "./dashboard/page_response.ts";
 import { Reporter } from "./dashboard/report.ts";
 import { Traffic } from "./dashboard/traffic.ts";
-import { Guard, type RemoteCheck } from "./guard.ts";
+import { Guard } from "./guard.ts";
 import { HostView, isWitness, NUMBER } from "./host_view.ts";
 import { GROUP_PARAMETER, memberRoutes, type Parts } from "./member_routes.ts";
 import { RaftMetrics } from "./metrics/raft_metrics.ts";
@@ -41,8 +41,10 @@ export interface AppUse {
   readonly changes?: GroupChanges | undefined;
   /** If it is set, the app serves only this member and the groups of its catalog. */
   readonly member?: AnyGroup | undefined;
-  /** Only an app with its own server can know where requests come from. */
-  readonly findRemote?: RemoteCheck | undefined;
+  /** True if the app has its own server. */
+  readonly isStandalone?: boolean | undefined;
+  /** The generated token of a standalone app without configured access. */
+  readonly linkToken?: string | undefined;
 }
 
 const PROMETHEUS = "text/plain; version=0.0.4";
@@ -51,15 +53,14 @@ const PROMETHEUS = "text/plain; version=0.0.4";
 export function createApp(
   host: GroupHost,
   settings: AdminSettings,
-  { changes, findRemote, member }: AppUse,
+  { changes, isStandalone, linkToken, member }: AppUse,
 ): Hono {
   const first = member?.group ?? settings.group ?? 1;
   const view = new HostView(host, first, {
     isAlone: member !== undefined,
     namesAreNumbers: settings.namesAreNumbers,
   });
-  const mounted = () => "it cannot know who reaches it";
-  const guard = new Guard(settings, findRemote ?? mounted);
+  const guard = new Guard(settings, linkToken);
   const operations = new Operations(view, settings);
   const parts = { guard, operations, settings, view };
   const app = new OpenAPIHono({ defaultHook: refuseInvalid });
@@ -69,12 +70,12 @@ export function createApp(
   addHostRoutes(app, parts);
   addCatalogRoutes(app, parts, changes);
   addMetrics(app, parts);
-  addDashboard(app, parts, { member, findRemote });
+  addDashboard(app, parts, { member, isStandalone });
   addDocument(app, parts);
   refuseOtherMethods(app);
   // Mounted at "/admin", the route "/" does not match "/admin/". An optional,
   // empty parameter matches the mount path with and without the slash.
-  app.get("/:empty{.{0}}?", page);
+  app.get("/:empty{.{0}}?", route("get", "/", guard, "open").middleware, page);
   app.notFound((c) => {
     const message = `Cannot find ${c.req.path}: there is no such route`;
     return respondToError(new Problem(404, "unknownRoute", message), c);
@@ -165,7 +166,7 @@ function addDashboard(app: OpenAPIHono, parts: Parts, use: AppUse): void {
     add: ({ group }) => group === view.first && adopt(view.host.member(group)),
   });
   // A standalone admin server does not listen at `clientAddress`.
-  const hasLinks = use.findRemote === undefined;
+  const hasLinks = !use.isStandalone;
   const dashboard = new Dashboard(view, reporter, { ...settings, hasLinks });
   app.openapi({
     ...route("get", "/", guard, "open"),

@@ -7,7 +7,7 @@
  *
  * @module
  */
-import { Problem } from "./problem.ts";
+import { describeFailure, Problem, SAFE_METHODS } from "./problem.ts";
 
 /** Returns a header of a request. The name is in lower case. */
 export type HeaderReader = (name: string) => string | undefined;
@@ -16,18 +16,40 @@ export type HeaderReader = (name: string) => string | undefined;
 const ADDRESS = /^(\[[\da-f:.]+\]|\d+(\.\d+){3}|(.+\.)?localhost)$/;
 
 /**
+ * Creates Hono middleware that keeps other websites away from your own routes
+ * if these need no credentials. It responds with 403 to cross-origin writes
+ * (CSRF) and to unknown names in the `Host` header (DNS rebinding).
+ *
+ * @param hostNames The names under which clients reach this server, without
+ * ports. IP addresses and `localhost` are always allowed.
+ */
+export function refuseForeignPages(hostNames: readonly string[] = []): (
+  context: {
+    req: { method: string; header(name: string): string | undefined };
+  },
+  next: () => Promise<void>,
+) => Promise<Response | void> {
+  return async ({ req }, next) => {
+    const header = (name: string) => req.header(name);
+    try {
+      refuseUnknownHost(header, hostNames);
+      if (!SAFE_METHODS.has(req.method)) refuseCrossOrigin(header);
+    } catch (error) {
+      const { body, status } = describeFailure(error, req.method);
+      return Response.json(body, { status });
+    }
+    await next();
+  };
+}
+
+/**
  * Refuses cross-origin requests, which browsers reveal in `Origin` or
  * `Sec-Fetch-Site`. Other clients send neither header. Over plain HTTP,
  * browsers also omit both from some reads, see {@linkcode refuseUnknownHost}.
  *
- * @param names The host names of this server. `null` allows all names, which is
- *   safe if the request needs a token: a foreign page does not have it.
  * @throws {Problem} 403.
  */
-export function refuseForeignPage(
-  header: HeaderReader,
-  names: ReadonlySet<string> | null,
-): void {
+export function refuseCrossOrigin(header: HeaderReader): void {
   const origin = header("origin");
   const site = header("sec-fetch-site");
   if (origin === undefined && site === undefined) return;
@@ -35,31 +57,33 @@ export function refuseForeignPage(
   const isOwn = site === undefined
     ? origin?.toLowerCase().replace(/^https?:\/\//, "") === host
     : site === "same-origin" || site === "none";
-  if (isOwn && (names === null || isKnown(host, names))) return;
+  if (isOwn) return;
   throw new Problem(
     403,
     "foreignPage",
-    "Cannot accept a request from this web page: the page is from another server, or the Host header has none of the configured host names",
+    "Cannot accept a request from this web page: the page is from another server",
   );
 }
 
 /**
- * Refuses a read whose `Host` header has an unknown name. After DNS rebinding,
- * a browser's reads carry neither `Origin` nor `Sec-Fetch-Site` and look like
- * any other client's, so this check applies to all clients. Browser writes
- * always carry `Origin`.
+ * Refuses a request whose `Host` header has an unknown name. After DNS
+ * rebinding, a browser's reads look like any other client's, so this check
+ * applies to all clients. It is unnecessary where a token is required, because
+ * a foreign page has none.
  *
  * @param names The host names of this server.
  * @throws {Problem} 403.
  */
 export function refuseUnknownHost(
   header: HeaderReader,
-  names: ReadonlySet<string>,
+  names: readonly string[],
 ): void {
   const host = readHost(header);
+  const name = host.replace(/:\d+$/, "");
   // Browsers always send `Host`, so a request without it is not from a web
   // page.
-  if (host === "" || isKnown(host, names)) return;
+  if (host === "" || ADDRESS.test(name)) return;
+  if (names.some((known) => known.toLowerCase() === name)) return;
   throw new Problem(
     403,
     "foreignPage",
@@ -69,9 +93,4 @@ export function refuseUnknownHost(
 
 function readHost(header: HeaderReader): string {
   return header("host")?.toLowerCase() ?? "";
-}
-
-function isKnown(host: string, names: ReadonlySet<string>): boolean {
-  const name = host.replace(/:\d+$/, "");
-  return ADDRESS.test(name) || names.has(name);
 }

@@ -5,7 +5,7 @@
  */
 import type { HonoRequest } from "hono";
 import { type AccessTokens, checkAccess, needsToken } from "./access.ts";
-import { refuseForeignPage, refuseUnknownHost } from "./foreign_pages.ts";
+import { refuseCrossOrigin, refuseUnknownHost } from "./foreign_pages.ts";
 import type { AdminSettings, Tokens } from "./options.ts";
 import { Problem } from "./problem.ts";
 
@@ -20,20 +20,20 @@ import { Problem } from "./problem.ts";
  */
 export type Access = "open" | "read" | "watch" | "inspect" | "operate";
 
-/**
- * Returns why a request may be remote, or `undefined` if it is certainly local.
- */
-export type RemoteCheck = (request: HonoRequest) => string | undefined;
+/** Load balancers send health checks with any `Host` header. */
+const PROBE = /\/(?:livez|readyz)$/;
 
 /** Checks requests against the tokens and the host names of an app. */
 export class Guard {
   readonly #tokens: AccessTokens;
-  readonly #names: ReadonlySet<string>;
-  /** Set only if `operate` access depends on the request being local. */
-  readonly #findRemote: RemoteCheck | undefined;
+  readonly #names: readonly string[];
+  /** True if the options give somebody `operate` access. */
+  readonly #hasOperators: boolean;
+  readonly #linkToken: string | undefined;
 
-  constructor(settings: AdminSettings, findRemote: RemoteCheck) {
-    const { hostNames = [], readToken, token } = settings;
+  /** @param linkToken Grants `operate` access if the options give it to nobody. */
+  constructor(settings: AdminSettings, linkToken?: string) {
+    const { hostNames = [], insecure = false, readToken, token } = settings;
     const hasToken = (token ?? readToken) !== undefined;
     const { anonymous = hasToken ? "none" : "read" } = settings;
     this.#tokens = {
@@ -42,33 +42,34 @@ export class Guard {
         ? toProvider(readToken ?? (() => []))
         : undefined,
     };
-    this.#names = new Set(hostNames.map((name) => name.toLowerCase()));
-    const isDecided = token !== undefined || anonymous === "all";
-    this.#findRemote = isDecided ? undefined : findRemote;
+    this.#names = hostNames;
+    this.#hasOperators = token !== undefined || insecure;
+    this.#linkToken = linkToken;
   }
 
   /** @throws {Problem} 401 or 403. */
   check(request: HonoRequest, access: Access): void {
-    if (access === "open") return;
+    if (access === "open" && PROBE.test(request.path)) return;
     const header = (name: string) => request.header(name);
-    const role = access === "read" || access === "watch" ? "client" : "admin";
-    if (access !== "read") {
-      // Check reads too: a cross-origin page cannot see a backup, but
-      // requesting one would still cost memory and disk reads.
-      const names = needsToken(this.#tokens, role) ? null : this.#names;
-      refuseForeignPage(header, names);
-      if (names !== null && request.method !== "POST") {
-        refuseUnknownHost(header, names);
-      }
-    }
+    const role = access === "inspect" || access === "operate"
+      ? "admin"
+      : "client";
+    if (!needsToken(this.#tokens, role)) refuseUnknownHost(header, this.#names);
+    if (access === "open") return;
+    // A cross-origin page cannot see a backup, but requesting one would still
+    // cost memory and disk reads.
+    if (access !== "read") refuseCrossOrigin(header);
     checkAccess(this.#tokens, header("authorization"), role);
-    const why = access === "operate" ? this.#findRemote?.(request) : undefined;
-    if (why === undefined) return;
-    throw new Problem(
-      403,
-      "forbidden",
-      `Cannot accept the request: the admin app has no token, and ${why}. Set its option \`token\``,
-    );
+    if (access !== "operate" || this.#hasOperators) return;
+    if (this.#linkToken === undefined) {
+      throw new Problem(
+        403,
+        "forbidden",
+        "Cannot accept the request: the admin app has no token. Set its option `token`",
+      );
+    }
+    const admin = toProvider(this.#linkToken);
+    checkAccess({ admin }, header("authorization"), role);
   }
 
   allows(request: HonoRequest, access: Access): boolean {

@@ -40,6 +40,7 @@ import { createApp } from "./app.ts";
 import { ACTION, type AdminOptions, parseAdminOptions } from "./options.ts";
 
 export { Traffic } from "./dashboard/traffic.ts";
+export { refuseForeignPages } from "./foreign_pages.ts";
 export type { AdminOptions, GroupProblem, Tokens } from "./options.ts";
 
 /**

@@ -51,12 +51,17 @@ export interface AdminOptions {
   readonly readToken?: Tokens | undefined;
   /**
    * What requests without a token may do. `"read"` allows as much as `readToken`.
-   * With `"all"`, everybody who reaches the app can remove members and download
-   * all data, so use it only behind your own authentication.
    *
    * @default {"none" with a token, and "read" without one}
    */
-  readonly anonymous?: "none" | "read" | "all" | undefined;
+  readonly anonymous?: "none" | "read" | undefined;
+  /**
+   * Lets everybody who reaches the app remove members and download all data
+   * without a token. Use it only behind your own authentication.
+   *
+   * @default {false}
+   */
+  readonly insecure?: boolean | undefined;
   /**
    * The names under which browsers and other clients reach this server, without
    * ports. They protect requests that need no token from DNS rebinding. IP
@@ -123,7 +128,8 @@ const OPTIONS = z.strictObject(
   {
     token: z.optional(tokens),
     readToken: z.optional(tokens),
-    anonymous: z.optional(z.enum(["none", "read", "all"])),
+    anonymous: z.optional(z.enum(["none", "read"])),
+    insecure: z.optional(z.boolean()),
     hostNames: z.optional(z.array(text(255))),
     timeoutMs: z._default(wholeNumber(), 5_000),
     title: z._default(text(100), "Cluster"),
@@ -149,12 +155,17 @@ export function parseAdminOptions(options: AdminOptions): AdminSettings {
         `${ACTION}: ${name} is undefined, expected ${TOKEN}. Is an environment variable missing?`,
       );
     }
-    const { anonymous } = settings;
-    if (anonymous === "all" || anonymous === "read" && name === "readToken") {
-      throw new RangeError(
-        `${ACTION}: \`${name}\` would have no effect, because \`anonymous\` is "${anonymous}"`,
-      );
-    }
+  }
+  const { anonymous, insecure, readToken, token } = settings;
+  if (insecure && (token ?? readToken ?? anonymous) !== undefined) {
+    throw new RangeError(
+      `${ACTION}: \`token\`, \`readToken\` and \`anonymous\` would have no effect, because \`insecure\` is true`,
+    );
+  }
+  if (anonymous === "read" && readToken !== undefined) {
+    throw new RangeError(
+      `${ACTION}: \`readToken\` would have no effect, because \`anonymous\` is "read"`,
+    );
   }
   return settings;
 }

@@ -7,23 +7,22 @@ import { createServer } from "node:http";
 import { getRequestListener } from "@hono/node-server";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import type { GroupHost } from "../host/raft_group.ts";
+import { logOf } from "../util/log.ts";
 import { createApp } from "./app.ts";
-import type { RemoteCheck } from "./guard.ts";
 import { type AdminOptions, parseAdminOptions } from "./options.ts";
 
 /** The option `admin` of `startMember`. */
 export interface AdminServerOptions extends Omit<AdminOptions, "group"> {
   /**
-   * The address of the HTTP server, as `host:port`. On a loopback address,
-   * programs on the same computer may do everything even without a `token`.
+   * The address of the HTTP server, as `host:port`. On a loopback address
+   * without any option for access, the member generates a token and logs a link
+   * to the dashboard that contains it.
    */
   readonly listen: string;
 }
 
 const LISTEN = /^(?:\[([\da-f:.]+)\]|([\w.-]+)):([1-9]\d{0,4})$/i;
-const LOOPBACK = /^(127(\.\d+){3}|::1|\[::1\]|localhost)$/i;
-/** Headers with which proxies describe their clients or themselves. */
-const PROXY_HEADER = /^(via|forwarded|x-forwarded-.*|x-envoy-.*|.*-ip)$/;
+const LOOPBACK = /^(127(\.\d+){3}|::1|localhost)$/i;
 /** How long an open dashboard or a running backup may delay shutdown. */
 const GRACE_MS = 1_000;
 /**
@@ -51,23 +50,23 @@ export function prepareServer(
       }, expected host:port`,
     );
   }
+  const { anonymous, hostNames = [], insecure, readToken, token } = settings;
+  const isConfigured = insecure ||
+    (token ?? readToken ?? anonymous) !== undefined;
+  // Logs travel, so a logged token must not work from other hosts.
+  const linkToken = !isConfigured && LOOPBACK.test(name)
+    ? crypto.randomUUID()
+    : undefined;
   return async (host) => {
     const server = createServer();
-    const findRemote: RemoteCheck = (request) => {
-      const bound = server.address();
-      return typeof bound === "object" && LOOPBACK.test(bound?.address ?? "")
-        ? findProxy(request.header())
-        : `other hosts can reach ${listen}`;
-    };
-    const app = createApp(host, settings, { findRemote });
+    const app = createApp(host, {
+      ...settings,
+      hostNames: [name, ...hostNames],
+    }, { isStandalone: true, linkToken });
     const respond = getRequestListener(app.fetch, {
       overrideGlobalObjects: false,
     });
-    server.on("request", (request, response) => {
-      // By default, nginx adds no proxy header, but HTTP/1.0 gives it away.
-      if (request.httpVersion === "1.0") request.rawHeaders.push("via", "1.0");
-      void respond(request, response);
-    });
+    server.on("request", respond);
     server.maxConnections = MAX_CONNECTIONS;
     await new Promise<void>((resolve, reject) => {
       // An error after the start affects only one connection.
@@ -79,6 +78,7 @@ export function prepareServer(
       });
       server.listen(Number(port), name, resolve);
     });
+    if (linkToken !== undefined) logLink(host, listen, linkToken);
     return async () => {
       const timer = setTimeout(() => server.closeAllConnections(), GRACE_MS);
       await new Promise((resolve) => server.close(resolve));
@@ -87,10 +87,10 @@ export function prepareServer(
   };
 }
 
-/** Detects a local proxy, which makes remote clients appear on loopback. */
-function findProxy(headers: Record<string, string>): string | undefined {
-  const name = headers.host?.replace(/:\d+$/, "") ?? "";
-  const isDirect = LOOPBACK.test(name) &&
-    !Object.keys(headers).some((header) => PROXY_HEADER.test(header));
-  return isDirect ? undefined : "the request seems to come through a proxy";
+/** Browsers do not send the fragment, so it stays out of access logs. */
+function logLink(host: GroupHost, listen: string, token: string): void {
+  const log = logOf(host);
+  const line =
+    `${log.subject} has no \`admin.token\`, so it generated one. Open http://${listen}/#token=${token} or run: BALSA_TOKEN=${token} balsa members --endpoint ${listen}`;
+  log.write("warn", "adminToken", line);
 }

@@ -6,7 +6,8 @@ import { assertMentions } from "../support/messages.ts";
 import { assertRefused, call, Cluster, TOKEN } from "./cluster.ts";
 
 const READER = "token-of-readers";
-const OPEN = ["GET /", "GET /livez", "GET /readyz", "GET /openapi.json"];
+const PROBES = ["GET /livez", "GET /readyz"];
+const OPEN = ["GET /", ...PROBES, "GET /openapi.json"];
 const READ = [
   "GET /status",
   "GET /groups/1/status",
@@ -70,7 +71,7 @@ describe("The admin app", () => {
     ["with missing tokens in a list", { token: missing }, "", OPEN],
     ["with missing tokens in a list", { token: missing }, "undefined", OPEN],
     ["that all may read", { token: TOKEN, anonymous: "read" }, "", reading],
-    ["that is open to all", { anonymous: "all" }, "", ALL],
+    ["that is open to all", { insecure: true }, "", ALL],
     ["that is open to nobody", { anonymous: "none" }, TOKEN, OPEN],
   ];
   for (const [what, options, sent, expected] of cases) {
@@ -83,8 +84,11 @@ describe("The admin app", () => {
   it("has no routes beyond those tested here", () => {
     const { routes } = appWith({});
     for (const { method, path } of routes) {
-      if (method === "ALL" || path === "") continue;
-      const end = path.replace("/groups/:groupNumber", "");
+      if (method === "ALL") continue;
+      const end = path.replace("/groups/:groupNumber", "").replace(
+        /:empty.*/,
+        "",
+      );
       const isOwn = (line: string) =>
         line.replace("HEAD", "GET").replace("/groups/1/", "/") ===
           `${method} ${end}`;
@@ -119,8 +123,13 @@ describe("The admin app", () => {
 
   it("blocks DNS rebinding when it needs no token", async () => {
     const page = { host: "evil.example", origin: "http://evil.example" };
-    const options = { anonymous: "all" } as const;
-    assertEquals(await acceptedBy(options, page), reading.slice(0, -1));
+    const options = { insecure: true } as const;
+    for (
+      const open of [options, {}, { token: TOKEN, anonymous: "read" } as const]
+    ) {
+      assertEquals(await acceptedBy(open, page), PROBES);
+      assertEquals(await acceptedBy(open, { host: page.host }), PROBES);
+    }
     const read = await call(appWith(options), "GET /backup", undefined, {
       host: page.host,
     });
@@ -145,7 +154,15 @@ describe("The admin app", () => {
         assert(!message.includes("s3cret"), message);
       }
     }
-    const options = { token: TOKEN, anonymous: "all" } as const;
-    assertThrows(() => appWith(options), RangeError, "no effect");
+    for (
+      const other of [
+        { token: TOKEN },
+        { readToken: READER },
+        { anonymous: "none" } as const,
+      ]
+    ) {
+      const options = { ...other, insecure: true };
+      assertThrows(() => appWith(options), RangeError, "no effect");
+    }
   });
 });

@@ -1,5 +1,10 @@
 /** Tests the admin app over sockets. */
-import { assertEquals, assertMatch, assertRejects } from "@std/assert";
+import {
+  assertEquals,
+  assertMatch,
+  assertNotMatch,
+  assertRejects,
+} from "@std/assert";
 import { connect } from "node:net";
 import { afterEach, describe, it } from "node:test";
 import { RaftError } from "@balsa/raft";
@@ -35,6 +40,13 @@ function send(address: string, ...lines: readonly string[]): Promise<string> {
     socket.on("close", () => resolve(text));
     socket.write([...lines, "connection: close", "", ""].join("\r\n"));
   });
+}
+
+function recordLog() {
+  const calls: unknown[] = [];
+  const add = (...args: unknown[]) => void calls.push(...args);
+  const log = { info: add, warn: add, error: add };
+  return { log, text: () => JSON.stringify(calls) };
 }
 
 const POST = "POST /snapshot HTTP/1.1";
@@ -85,29 +97,39 @@ describe("A mounted admin app", () => {
 });
 
 describe("startMember() with the option admin", () => {
-  it("lets local programs change the cluster without a token, but not the clients of a proxy", async () => {
+  it("needs the token of its logged link for data and changes, even on loopback", async () => {
     const listen = await freeAddress();
-    const member = await start({ listen });
-    assertMatch(await send(listen, POST, LOCAL), /^HTTP\/1.1 200/);
+    const { log, text } = recordLog();
+    await using _member = await start({ listen }, { id: 1, log });
+    const [, token] = text().match(`http://${listen}/#token=(\\S+)`) ?? [];
+    // A local proxy sends exactly what a local program does.
+    for (const line of [POST, "GET /backup HTTP/1.1"]) {
+      assertMatch(await send(listen, line, LOCAL), /^HTTP\/1.1 401/);
+      const header = `authorization: Bearer ${token}`;
+      assertMatch(await send(listen, line, LOCAL, header), /^HTTP\/1.1 200/);
+    }
+    const read = "GET /members HTTP/1.1";
+    assertMatch(await send(listen, read, LOCAL), /^HTTP\/1.1 200/);
+    assertMatch(await send(listen, read, "host: evil.example"), /foreignPage/);
+  });
+
+  it("logs no token if access is configured, or if other hosts can reach it", async () => {
+    const listen = await freeAddress();
+    const { log, text } = recordLog();
     for (
-      const lines of [
-        [POST, "host: service.example"],
-        [POST, "host: 192.0.2.1"],
-        [POST, LOCAL, "x-forwarded-for: 192.0.2.2"],
-        [POST, LOCAL, "x-real-ip: 192.0.2.2"],
-        [POST, LOCAL, "forwarded: for=192.0.2.2"],
-        ["GET /backup HTTP/1.0", LOCAL],
-      ]
-    ) assertMatch(await send(listen, ...lines), / 403 .*proxy/s, lines.join());
-    const page = await send(listen, POST, LOCAL, "origin: http://evil.example");
-    assertMatch(page, /foreignPage/);
-    await member.stop();
+      const options of [{ token: TOKEN }, { readToken: TOKEN }, {
+        insecure: true,
+      }, { listen: listen.replace("127.0.0.1", "0.0.0.0") }]
+    ) {
+      await using _member = await start({ listen, ...options }, { id: 1, log });
+      assertNotMatch(text(), new RegExp(`token|${TOKEN}`));
+    }
   });
 
   it("needs a token for changes if other hosts can reach it", async () => {
     const listen = (await freeAddress()).replace("127.0.0.1", "0.0.0.0");
     const open = await start({ listen });
-    assertMatch(await send(listen, POST, LOCAL), / 403 .*other hosts/s);
+    assertMatch(await send(listen, POST, LOCAL), / 403 .*no token/s);
     await open.stop();
     const member = await start({ listen, token: TOKEN });
     assertMatch(await send(listen, POST, LOCAL), /^HTTP\/1.1 401/);

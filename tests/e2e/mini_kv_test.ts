@@ -7,6 +7,7 @@ import { bundle } from "../../tools/programs.ts";
 import { freePorts } from "../support/ports.ts";
 import { present } from "../support/present.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
+import { askAsForeignHost } from "./support/foreign_host.ts";
 import { until } from "../support/waiting.ts";
 import { TestProcess } from "./support/process.ts";
 import { commandFor, RUNTIMES } from "./support/runtimes.ts";
@@ -74,6 +75,15 @@ describe("examples/mini_kv.ts", () => {
     await ask(3, "DELETE", "greeting");
     assertEquals((await ask(1, "GET", "greeting"))[0], 404);
     assertEquals((await ask(2, "DELETE", "greeting"))[0], 404);
+  });
+
+  it("refuses a foreign Host header", async () => {
+    for (const n of MEMBERS) {
+      assertEquals(
+        await askAsForeignHost(`http://127.0.0.1:${http}${n}/kv/a`),
+        403,
+      );
+    }
   });
 
   it("refuses keys and values that are too long", async () => {

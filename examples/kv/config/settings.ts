@@ -135,7 +135,7 @@ export const SERVE = z.object({
     "address to which clients are redirected to reach this member; required if --http is 0.0.0.0 or [::] (same as --http)",
   ),
   "host-names": form.hostNames.optional().describe(
-    "additional host names to accept in the Host header, which is checked for browser requests and for backup requests on a server without tokens",
+    "additional host names to accept in the Host header, which is checked unless --token-file is set",
   ),
   "data": form.directory.optional().describe(
     "data directory of this member, created if missing (data/member, or data/member-ID with --id)",

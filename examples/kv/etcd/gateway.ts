@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { refuseForeignPages } from "@balsa/raft/admin";
 import { type Context, Hono } from "hono";
 import type { ContentfulStatusCode } from "hono/utils/http-status";
 import { ByteBuffer } from "../internal/server.ts";
@@ -101,7 +102,12 @@ interface Call {
   readonly count: CountCall;
 }
 
-export function createGateway(api: Api, budgets: ClientBudgets): FetchHandler {
+/** @param hostNames The names allowed in the `Host` header, or `null` for all. */
+export function createGateway(
+  api: Api,
+  budgets: ClientBudgets,
+  hostNames: readonly string[] | null,
+): FetchHandler {
   const methods = new Hono<Env>();
   for (const [path, name] of Object.entries(ROUTES)) {
     methods.post(path, async (c) => {
@@ -132,8 +138,9 @@ export function createGateway(api: Api, budgets: ClientBudgets): FetchHandler {
     if (c.req.header("origin") === undefined) return next();
     throw etcdError("permissionDenied");
   });
-  app.get("/version", (c) => c.json(api.version()));
   app.route("/", api.health);
+  if (hostNames !== null) app.use(refuseForeignPages(hostNames));
+  app.get("/version", (c) => c.json(api.version()));
   app.get("/metrics", async (c) => {
     // Accept a bearer token, as the HTTP port does.
     const token = c.req.header("authorization")?.replace(/^Bearer +/i, "");

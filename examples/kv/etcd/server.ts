@@ -17,6 +17,13 @@ import { serveGrpc } from "./grpc.ts";
 export interface EtcdServerOptions extends ApiOptions, PortTlsOptions {
   /** The host name or IP address to listen on. */
   readonly host: string;
+  /**
+   * Without `authenticate`, HTTP requests other than health checks need one of
+   * these names, an IP address or `localhost` in their `Host` header.
+   *
+   * @default {[]}
+   */
+  readonly hostNames?: readonly string[] | undefined;
   /** The port. 0 selects a free one. */
   readonly port: number;
   /**
@@ -81,13 +88,23 @@ export class EtcdServer {
 /** Serves an API with gRPC and with the JSON gateway. */
 export function openPort(
   api: Api,
-  { clientCa, host, maxConnections = 10_000, onRefused, port, tls }: Omit<
+  {
+    authenticate,
+    clientCa,
+    host,
+    hostNames = [],
+    maxConnections = 10_000,
+    onRefused,
+    port,
+    tls,
+  }: Omit<
     EtcdServerOptions,
-    keyof ApiOptions
+    Exclude<keyof ApiOptions, "authenticate">
   >,
   budgets: ClientBudgets,
 ): Promise<HttpServer> {
-  return listen({ host, port }, createGateway(api, budgets), {
+  const gateway = createGateway(api, budgets, authenticate ? null : hostNames);
+  return listen({ host, port }, gateway, {
     tls,
     clientCa,
     onRefused,

@@ -38,12 +38,13 @@ export function createAdmin(
   const token = admin ?? client;
   const settings = parseAdminOptions({
     ...options,
-    ...token && { token },
+    // Without tokens, admin routes are as open as the keys. The server says so
+    // when it starts.
+    ...token
+      ? { token, anonymous: client ? "none" : "read" }
+      : { insecure: true },
     ...admin && client && { readToken: client },
-    // Without tokens, admin routes are as open as the keys. The server warns
-    // about this.
-    anonymous: client ? "none" : admin ? "read" : "all",
-    hostNames: [...hostNames],
+    hostNames,
     title: "Key-value cluster",
     namesAreNumbers: true,
     problemOf(group) {

@@ -17,8 +17,8 @@ export interface Services {
   readonly bodies: BodyReader;
   readonly watches: Watches;
   readonly tokens: AccessTokens;
-  /** The names of this server, in lower case. */
-  readonly hostNames: ReadonlySet<string>;
+  /** The names of this server. */
+  readonly hostNames: readonly string[];
   /** Aborts when the server begins to close. */
   readonly closing: AbortSignal;
 }

@@ -10,7 +10,8 @@ import {
   GROUP_PARAMETER,
   NOT_CACHED,
   Problem,
-  refuseForeignPage,
+  refuseCrossOrigin,
+  refuseUnknownHost,
   SAFE_METHODS,
 } from "../internal/server.ts";
 import type { KvContext, KvEnv } from "./context.ts";
@@ -27,8 +28,7 @@ import { requestTarget } from "./target.ts";
 
 type Middleware = MiddlewareHandler<KvEnv>;
 
-const OPEN_PATH =
-  /^\/(?:|healthz|livez|openapi\.json|(?:groups\/\d+\/)?readyz)$/;
+const PROBE = /^\/(?:healthz|livez|(?:groups\/\d+\/)?readyz)$/;
 /** Diagnostic routes, which must work even if the group has no quorum. */
 const DIAGNOSTICS = /^\/groups\/\d+\/(?:members|record|explain)$/;
 
@@ -38,7 +38,7 @@ const DIAGNOSTICS = /^\/groups\/\d+\/(?:members|record|explain)$/;
  * data.
  */
 export function isOpen(path: string): boolean {
-  return OPEN_PATH.test(path);
+  return path === "/" || path === "/openapi.json" || PROBE.test(path);
 }
 
 /** Forbids caching unless a handler allows it, and gives HEAD a length. */
@@ -72,11 +72,15 @@ export const checkReceiver: Middleware = createMiddleware(async (c, next) => {
   c.res.headers.set(SENDER, name);
 });
 
-/** Refuses cross-origin writes from browsers. */
-export const refuseForeignWrites: Middleware = createMiddleware((c, next) => {
-  if (!SAFE_METHODS.has(c.req.method)) {
-    refuseForeignPage((name) => c.req.header(name), c.env.hostNames);
+/** Prevents DNS rebinding, and cross-origin writes from browsers. */
+export const checkSite: Middleware = createMiddleware(({ env, req }, next) => {
+  const header = (name: string) => req.header(name);
+  // Load balancers send health checks with any `Host` header.
+  const isProbe = req.method === "OPTIONS" || PROBE.test(req.path);
+  if (env.tokens.client === undefined && !isProbe) {
+    refuseUnknownHost(header, env.hostNames);
   }
+  if (!SAFE_METHODS.has(req.method)) refuseCrossOrigin(header);
   return next();
 });
 

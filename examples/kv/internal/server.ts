@@ -16,7 +16,10 @@ export {
   describeRoutes,
   refuseOtherMethods,
 } from "../../../src/admin/app.ts";
-export { refuseForeignPage } from "../../../src/admin/foreign_pages.ts";
+export {
+  refuseCrossOrigin,
+  refuseUnknownHost,
+} from "../../../src/admin/foreign_pages.ts";
 export { GROUP_PARAMETER } from "../../../src/admin/member_routes.ts";
 export {
   json,

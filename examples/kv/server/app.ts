@@ -35,8 +35,8 @@ import { locks } from "../http/locks.ts";
 import { Metrics } from "../http/metrics.ts";
 import {
   checkReceiver,
+  checkSite,
   defaultHeaders,
-  refuseForeignWrites,
   requireClient,
 } from "../http/middleware.ts";
 import { Routes } from "../http/routes.ts";
@@ -54,9 +54,8 @@ export interface KvAppOptions extends BodyLimits, WatchLimits {
   /** Name of the deployment. Default: unknown. */
   readonly deployment?: string | undefined;
   /**
-   * Host names of this server. Browsers need one of them for writes. Without
-   * tokens, all programs need one for backups and other costly reads. IP
-   * addresses and `localhost` are always allowed.
+   * Host names of this server. Without a client token, all requests except
+   * health checks need one of them, an IP address or `localhost`.
    */
   readonly hostNames?: readonly string[] | undefined;
   /**
@@ -118,7 +117,7 @@ export class KvApp {
       bodies: new BodyReader(options),
       closing: this.#closing.signal,
       groups,
-      hostNames: new Set(hostNames.map((name) => name.toLowerCase())),
+      hostNames,
       tokens,
       watches,
     };
@@ -211,7 +210,7 @@ export class KvApp {
   #createApp(admin: Hono): Hono<KvEnv> {
     const app = new Hono<KvEnv>({ getPath });
     app.use(this.metrics.middleware, countTraffic(this.#traffic));
-    app.use(defaultHeaders, checkReceiver, refuseForeignWrites, requireClient);
+    app.use(defaultHeaders, checkSite, checkReceiver, requireClient);
     // Load balancers send `OPTIONS *` to check that a server is running.
     app.options("/:all{[*]}", () => otherMethod("OPTIONS", "*", ALL_METHODS));
     // The first route that responds wins, so ours replace those of the admin

@@ -13,6 +13,7 @@ import type { ServeConfig } from "../config/config.ts";
 import { hasAccess } from "../http/middleware.ts";
 import { formatHostPort, SCHEME } from "../util/address.ts";
 import type { Credentials } from "./credentials.ts";
+import { listHostNames } from "./reachability.ts";
 import type { KvGroup } from "../http/store.ts";
 import { askMember, formatClusterId } from "../http/receiver.ts";
 
@@ -67,6 +68,7 @@ export async function startEtcd(
     const server = await EtcdServer.listen({
       ...parts,
       ...etcd,
+      hostNames: listHostNames(config),
       timeoutMs: config.timeout,
       maxRequestBytes: config["etcd-max-request-bytes"],
       progressMs: config["etcd-progress-ms"],

@@ -13,15 +13,31 @@ import {
 } from "../util/address.ts";
 import type { Credentials } from "./credentials.ts";
 
+/** Returns the names that clients may send in the `Host` header. */
+export function listHostNames(config: ServeConfig): string[] {
+  const advertised = [config.advertise, config["etcd-advertise"]]
+    .map((address = "") => parseHostPort(address));
+  return [config.http, config.etcd, ...advertised]
+    .flatMap((address) => address?.host ?? [])
+    .concat(config["host-names"] ?? []);
+}
+
+/** Returns true if even admin requests need no credentials. */
+export function isUnprotected(
+  { clientCa, tokens }: Pick<Credentials, "clientCa" | "tokens">,
+): boolean {
+  return (tokens.admin ?? tokens.client ?? clientCa) === undefined;
+}
+
 /**
  * Returns the addresses at which clients on other hosts need no credentials,
  * even for admin requests.
  */
 export async function findOpenAddresses(
-  { clientCa, tokens }: Pick<Credentials, "clientCa" | "tokens">,
+  credentials: Pick<Credentials, "clientCa" | "tokens">,
   addresses: readonly HostPort[],
 ): Promise<string[]> {
-  if ((tokens.admin ?? tokens.client ?? clientCa) !== undefined) return [];
+  if (!isUnprotected(credentials)) return [];
   const all = addresses.map(formatHostPort);
   const areOpen = await Promise.all(all.map((one) => isExposed(one, lookup)));
   return all.filter((_, at) => areOpen[at]);

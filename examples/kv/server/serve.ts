@@ -35,7 +35,7 @@ import {
 import type { KvGroup } from "../http/store.ts";
 import { KvApp } from "./app.ts";
 import { lacksAddress, type ServeConfig } from "../config/config.ts";
-import { formatHostPort, parseHostPort } from "../util/address.ts";
+import { formatHostPort } from "../util/address.ts";
 import { reservedConnections } from "../http/connections.ts";
 import {
   certificateEnd,
@@ -57,7 +57,9 @@ import {
 import { compareHistory } from "./history.ts";
 import {
   findOpenAddresses,
+  isUnprotected,
   isUnreachable,
+  listHostNames,
   refuseInsecure,
 } from "./reachability.ts";
 import { webSocketTransport } from "./websocket.ts";
@@ -119,7 +121,6 @@ export async function serve(
   // Listen for signals before the first await, so that an early signal does not
   // interrupt the start.
   const asked = stopRequested({ withStdin: config["exit-with-stdin"] });
-  const advertised = parseHostPort(config.advertise ?? "")?.host ?? [];
   const shares = shareFiles(config.etcd !== undefined);
   const credentials = readCredentials(
     config,
@@ -136,10 +137,7 @@ export async function serve(
   const app = new KvApp({
     timeoutMs: config.timeout,
     deployment: config.deployment,
-    hostNames: [config.http.host].concat(
-      advertised,
-      config["host-names"] ?? [],
-    ),
+    hostNames: listHostNames(config),
     tokens: credentials.tokens,
     maxWatches: Math.floor(
       (shares.clients - reservedConnections(shares.clients)) * WATCH_SHARE,
@@ -260,6 +258,10 @@ export async function serve(
       `anyone who can reach ${
         open.join(" or ")
       } can change all data and remove members; see --token-file and --client-ca`,
+    );
+  } else if (!config["exit-with-stdin"] && isUnprotected(credentials)) {
+    log.info(
+      "every local program, and every client of a local proxy, has full access; see --token-file",
     );
   }
   const page = `${scheme || "http://"}${config.advertise ?? http}/`;

@@ -73,6 +73,9 @@ const tokenField = $("#token");
 const newMember = $("#new-member");
 /** The token of the user. It is stored nowhere else. */
 let token = "";
+takeTokenFromLink();
+// After a restart, the new link differs only in its fragment.
+addEventListener("hashchange", takeTokenFromLink);
 /** The last state of the cluster. */
 let cluster;
 
@@ -390,6 +393,13 @@ function showLost(reason) {
 // Requests.
 
 const headers = () => token === "" ? {} : { authorization: `Bearer ${token}` };
+
+function takeTokenFromLink() {
+  const [, linked] = /^#token=([\w-]+)$/.exec(location.hash) ?? [];
+  if (linked === undefined) return;
+  token = linked;
+  history.replaceState(null, "", location.pathname);
+}
 
 /** Throws the error in a response. Shows the token field if a token is needed. */
 async function check(response) {

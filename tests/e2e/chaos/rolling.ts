@@ -76,7 +76,7 @@ class Client {
 
   async send(method: string, path: string, body = ""): Promise<string> {
     const request =
-      `${method} ${path} HTTP/1.1\r\nHost: kv\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
+      `${method} ${path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
     for (let attempt = 1;; attempt += 1) {
       if (this.#connection?.isOpen !== true) {
         const port = this.#ports[this.#turn++ % this.#ports.length] ?? 0;

@@ -3,6 +3,7 @@ import { after, before, describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
+import { askAsForeignHost } from "../support/foreign_host.ts";
 import { until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { TestProcess } from "../support/process.ts";
@@ -124,6 +125,15 @@ describe("the program in docs/getting-started/service.md", () => {
   it("serves the dashboard, and protects its data with the token", async () => {
     assertStringIncludes((await ask(1, "/admin"))[1], "<html");
     assertEquals((await ask(1, "/admin/status"))[0], 401);
+  });
+
+  it("refuses other websites, but not health checks", async () => {
+    const url = `http://127.0.0.1:${ports[0]}`;
+    assertEquals(await askAsForeignHost(`${url}/links/raft`), 403);
+    assertEquals(await askAsForeignHost(`${url}/admin/readyz`), 200);
+    const headers = { origin: "http://evil.example" };
+    const forged = { method: "POST", headers, body: LINK.url };
+    assertEquals((await ask(1, "/links/forged", forged))[0], 403);
   });
 
   it("survives a crash, and replaces a member that has lost its disk", async () => {

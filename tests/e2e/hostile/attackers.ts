@@ -408,7 +408,9 @@ function openWebSocket(url: string): Connection {
 /** Sends a request for a WebSocket with random damage, or behind another one. */
 async function breakUpgrade({ address }: Target, draw: Draw): Promise<Sent> {
   const socket = await RawSocket.open(new URL(address).host);
-  const before = draw(4) === 0 ? "GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n" : "";
+  const before = draw(4) === 0
+    ? "GET /kv/a HTTP/1.1\r\nHost: localhost\r\n\r\n"
+    : "";
   const request = damage(draw, new Uint8Array(upgradeRequest(address)));
   await writeInChunks(
     socket,

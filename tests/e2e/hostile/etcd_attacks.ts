@@ -75,13 +75,16 @@ export const ATTACKS: Readonly<Record<string, () => Attack>> = {
   "large bodies on the gateway": () =>
     http1(
       100,
-      "POST /v3/auth/authenticate HTTP/1.1\r\nhost: x\r\ncontent-length: 3000000\r\n\r\n" +
+      "POST /v3/auth/authenticate HTTP/1.1\r\nhost: localhost\r\ncontent-length: 3000000\r\n\r\n" +
         " ".repeat(2_900_000),
     ),
   "incomplete headers on the gateway": () =>
     http1(2_000, `GET /version HTTP/1.1\r\n${PADDING}`),
   "pipelined requests on the gateway": () =>
-    http1(50, `GET /readyz HTTP/1.1\r\nhost: x\r\n${PADDING}\r\n`.repeat(300)),
+    http1(
+      50,
+      `GET /readyz HTTP/1.1\r\nhost: localhost\r\n${PADDING}\r\n`.repeat(300),
+    ),
 };
 
 /** Returns an attack that begins TLS handshakes and never continues them. */

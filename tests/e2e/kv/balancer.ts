@@ -43,7 +43,7 @@ export class Balancer {
     body = "",
   ): Promise<BalancedResponse> {
     const request =
-      `${method} ${path} HTTP/1.1\r\nHost: kv\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
+      `${method} ${path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
     for (;;) {
       const ready = [...this.#ready];
       const port = ready[this.#turn++ % ready.length];
@@ -72,7 +72,7 @@ export class Balancer {
   }
 
   async #check(): Promise<void> {
-    const request = "GET /readyz HTTP/1.1\r\nHost: kv\r\n\r\n";
+    const request = "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n";
     while (!this.#isStopped) {
       await Promise.all(this.#ports.map(async (port) => {
         const connection = new Connection(port);

@@ -17,9 +17,10 @@ import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { startKv } from "./program.ts";
 
-const GET = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
+const GET = "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n";
 const HALF_HEAD = "GET / HTTP/1.1\r\nHos";
-const HALF_BODY = "PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nhalf";
+const HALF_BODY =
+  "PUT / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\nhalf";
 
 /** A connection that records the text from the server. */
 class Client {

@@ -89,10 +89,10 @@ describe("a stopping member", () => {
     }
   }
 
-  const healthz = "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n";
-  const readyz = "GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n";
+  const healthz = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
+  const readyz = "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n";
   const halfPut =
-    "PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 8\r\n\r\nhalf";
+    "PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 8\r\n\r\nhalf";
 
   it("finishes an in-flight request and tells the client that the connection will close", async () => {
     await withMember("0", async (server, at) => {
@@ -113,7 +113,7 @@ describe("a stopping member", () => {
   it("closes its watch streams", async () => {
     await withMember("0", async (server, at) => {
       const client = new RawClient(at)
-        .send("GET /watch HTTP/1.1\r\nHost: x\r\n\r\n");
+        .send("GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n");
       await client.includes("event: ready");
       const ended = server.signal("SIGTERM");
       // An empty chunk ends the response. A broken connection lacks it.

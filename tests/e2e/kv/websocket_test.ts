@@ -51,7 +51,7 @@ describe("kv --transport websocket", () => {
         const client = await RawSocket.open(first, s ? { ca: CA } : undefined);
         const value = "v".repeat(200_000);
         client.write(new TextEncoder().encode(
-          `PUT /kv/a HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: h2c\r\nContent-Length: ${value.length}\r\n\r\n${value}`,
+          `PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: h2c\r\nContent-Length: ${value.length}\r\n\r\n${value}`,
         ));
         const response = new TextDecoder().decode(await client.read(13));
         await client.destroy();

@@ -52,7 +52,7 @@ function sendPart(port: number, body: string): Promise<void> {
   socket.on("error", () => {});
   socket.resume();
   socket.write(
-    `POST /v3/kv/put HTTP/1.1\r\nhost: x\r\ncontent-length: 999999\r\n\r\n${body}`,
+    `POST /v3/kv/put HTTP/1.1\r\nhost: localhost\r\ncontent-length: 999999\r\n\r\n${body}`,
   );
   return new Promise((resolve) => socket.once("close", () => resolve()));
 }
@@ -170,7 +170,7 @@ describe("the resource limits for etcd clients", () => {
       for (const socket of sockets) {
         socket.on("error", () => {});
         socket.write(
-          `POST /v3/watch HTTP/1.1\r\nhost: x\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
+          `POST /v3/watch HTTP/1.1\r\nhost: localhost\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
         );
         await once(socket, "readable");
       }

@@ -114,7 +114,7 @@ describe("the JSON gateway", () => {
           ["GET /version", "etcdcluster"],
         ] as const
       ) {
-        client.send(`${start} HTTP/1.1\r\nhost: x\r\n\r\n`);
+        client.send(`${start} HTTP/1.1\r\nhost: localhost\r\n\r\n`);
         const closed = client.closed.then(() => fail(client.text));
         await Promise.race([client.includes(expected), closed]);
       }
@@ -135,7 +135,7 @@ describe("the JSON gateway", () => {
       const body = JSON.stringify({ name });
       const address = { host: "127.0.0.1", port: member.server.port };
       const client = new RawClient({ address }).send(
-        `POST /v3/lock/lock HTTP/1.1\r\nhost: x\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
+        `POST /v3/lock/lock HTTP/1.1\r\nhost: localhost\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
       );
       await queued("2");
       await client.end();
@@ -149,7 +149,7 @@ describe("the JSON gateway", () => {
       await post(member, "/v3/lease/grant", { ID: "7", TTL: "60" });
       const address = { host: "127.0.0.1", port: member.server.port };
       const client = new RawClient({ address }).send(
-        "POST /v3/lease/keepalive HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n",
+        "POST /v3/lease/keepalive HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n",
       );
       for (
         const [line, expected] of [

@@ -37,7 +37,7 @@ function put(server: HttpServer, length?: number, start = ""): RawClient {
     ? "Transfer-Encoding: chunked"
     : `Content-Length: ${length}`;
   return new RawClient(server).send(
-    `PUT /kv/a HTTP/1.1\r\nHost: x\r\n${framing}\r\n\r\n${start}`,
+    `PUT /kv/a HTTP/1.1\r\nHost: localhost\r\n${framing}\r\n\r\n${start}`,
   );
 }
 

@@ -43,7 +43,7 @@ function send(
   return client;
 }
 
-const get = (path: string) => `GET ${path} HTTP/1.1\r\nHost: x\r\n\r\n`;
+const get = (path: string) => `GET ${path} HTTP/1.1\r\nHost: localhost\r\n\r\n`;
 
 /** Returns the status for `/kv/a`, or "" if there is no response. */
 async function fetchStatus(port: number, options: ConnectionOptions) {

@@ -25,7 +25,7 @@ let server: HttpServer;
 function useServer(): void {
   before(async () => {
     trio = await Trio.start({ timeoutMs: 20_000, realIo: true });
-    app = new KvApp({ timeoutMs: 20_000, hostNames: ["KV.example"] });
+    app = new KvApp({ timeoutMs: 20_000, hostNames: ["KV.example", "node-1"] });
     for (const { catalog, machine } of trio.members.slice(0, 1)) {
       app.attach(catalog, machine);
     }
@@ -235,11 +235,24 @@ describe("a web page", () => {
     });
   }
 
-  it("is restricted to known host names, but other programs may use any host name", async () => {
-    for (const host of ["kv1:8001", "evil.example"]) {
-      const line = `Host: ${host}`;
-      const response = await send(["PUT /kv/program HTTP/1.1", line], "x");
-      assertStringIncludes(response, "HTTP/1.1 200 ");
+  it("reaches only the health checks under an unknown host name", async () => {
+    const evil = "Host: evil.example";
+    const reads = [
+      "/",
+      "/kv/livez",
+      "/kv",
+      "/watch",
+      "/status",
+      "/metrics",
+      "/groups/1/kv/a",
+    ];
+    for (const line of [...changes, ...reads.map((path) => `HEAD ${path}`)]) {
+      const response = await send([`${line} HTTP/1.1`, evil]);
+      assertStringIncludes(response, "HTTP/1.1 403 ", line);
+    }
+    for (const path of ["/healthz", "/livez", "/readyz", "/groups/1/readyz"]) {
+      const response = await send([`GET ${path} HTTP/1.1`, evil]);
+      assertStringIncludes(response, "HTTP/1.1 200 ", path);
     }
   });
 
@@ -304,13 +317,14 @@ describe("a program that sends costly reads", () => {
 describe("serve --host-names", () => {
   useServer();
 
-  it("sets the host names that browsers may use", async () => {
+  it("sets the host names of the HTTP port and the etcd port", async () => {
     const directory = temporaryDirectory();
-    const [raft = 0] = await freePorts(1);
+    const [raft = 0, etcd = 0] = await freePorts(2);
     const member = startKv([
       "serve",
       ...["--id", "1", "--members", `1=127.0.0.1:${raft}`, "--data", directory],
-      ...["--http", "127.0.0.1:0", "--host-names", "kv.example,kv2.example"],
+      ...["--http", "127.0.0.1:0", "--host-names", "kv.example,KV2.example"],
+      ...["--etcd", `127.0.0.1:${etcd}`],
     ]);
     try {
       const [, port] = await member.line(/^ready .*http=127\.0\.0\.1:(\d+)/);
@@ -324,6 +338,21 @@ describe("serve --host-names", () => {
           "Content-Length: 1\r\n\r\nx",
         );
         assertStringIncludes(response, `HTTP/1.1 ${status} `);
+        const askEtcd = (line: string) =>
+          exchange(
+            { address: { ...address, port: etcd } },
+            `${line} HTTP/1.1\r\nHost: ${name}\r\nConnection: close\r\n\r\n`,
+          );
+        for (
+          const line of [
+            "GET /metrics",
+            "GET /version",
+            "POST /v3/maintenance/status",
+          ]
+        ) {
+          assertStringIncludes(await askEtcd(line), `HTTP/1.1 ${status} `);
+        }
+        assertStringIncludes(await askEtcd("GET /livez"), "HTTP/1.1 200 ");
       }
     } finally {
       await member.signal("SIGKILL");

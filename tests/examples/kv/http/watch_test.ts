@@ -381,7 +381,9 @@ describe("GET /watch through a socket", () => {
 
   it("ends the response to HEAD after the headers", async () => {
     const client = new RawClient(server)
-      .send("HEAD /watch HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+      .send(
+        "HEAD /watch HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
+      );
     const text = await client.answer;
     assertMatch(text, /^HTTP\/1\.1 200 /);
     assertMatch(text, /^content-type: text\/event-stream\r$/im);

@@ -28,8 +28,8 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     tests: ["tests/admin/access_test.ts"],
     patches: [{
       file: "src/admin/guard.ts",
-      find: `access === "read" || access === "watch"`,
-      replace: `access !== "operate"`,
+      find: `access === "inspect" || access === "operate"`,
+      replace: `access === "operate"`,
     }],
   },
   {

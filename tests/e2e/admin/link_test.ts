@@ -1,0 +1,33 @@
+/** Opens the link that a member without a token logs, in a browser. */
+import { assertEquals } from "@std/assert";
+import { it } from "node:test";
+import { defineMachine } from "@balsa/raft";
+import { startMember } from "@balsa/raft/member";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+import { freeAddress } from "../../support/ports.ts";
+import { act, card, NEEDS_BROWSER, useBrowser } from "../browser.ts";
+
+const { open } = useBrowser();
+
+it(
+  "the logged link allows changes on the dashboard",
+  NEEDS_BROWSER,
+  async () => {
+    const listen = await freeAddress();
+    let text = "";
+    const add = (...args: unknown[]) => void (text += JSON.stringify(args));
+    await using _member = await startMember({
+      id: 1,
+      members: ["host-1:1"],
+      storage: new MemoryStorage(),
+      transport: new MemoryNetwork().transport(),
+      machine: defineMachine({ state: {}, commands: {} })(),
+      log: { info: add, warn: add, error: add },
+      admin: { listen },
+    });
+    await using page = await open(/http:\S+/.exec(text)?.[0] ?? "");
+    await act(page, 1, "Take snapshot");
+    await card(page, 1).getByText(/^\d+ B$/).waitFor();
+    assertEquals(page.url(), `http://${listen}/`);
+  },
+);
