@@ -1,12 +1,14 @@
 /**
  * Checks docs/internals/hazards.md, which explains the hazard numbers in the code, for
- * example (H80).
+ * example (H80), and the similar list of security tests.
  */
+import { existsSync, readFileSync } from "node:fs";
 import { before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { readSources, type SourceFile } from "../../tools/module_graph.ts";
 
 const page = "docs/internals/hazards.md";
+const securityPage = "docs/internals/security-tests.md";
 
 /** The start of a table row, with the anchor and the number of a hazard. */
 const row = /^\| <a id="h(\d+)"><\/a>H\1 +\|/gm;
@@ -14,7 +16,7 @@ const row = /^\| <a id="h(\d+)"><\/a>H\1 +\|/gm;
 let text: string;
 let sources: readonly SourceFile[];
 
-describe(page, () => {
+describe("The documentation", () => {
   before(async () => {
     const files = await readSources();
     text = files.find(({ path }) => path === page)?.text ?? "";
@@ -40,11 +42,14 @@ describe(page, () => {
     assertEquals(numbers.length, new Set(numbers).size);
   });
 
-  it("names only tests that exist", () => {
-    const paths = new Set(sources.map(({ path }) => path));
-    const named = [...text.matchAll(/`(tests\/[^`]+)`/g)]
-      .map(([, path = ""]) => path);
-    assertEquals(named.filter((path) => !paths.has(path)), []);
-    assert(named.length > 100, `${page} names ${named.length} tests`);
-  });
+  for (const [name, least] of [[page, 100], [securityPage, 40]] as const) {
+    it(`${name} names only tests that exist`, () => {
+      const named = [
+        ...readFileSync(name, "utf8").matchAll(/`(tests\/[^`]+)`/g),
+      ]
+        .map(([, path = ""]) => path);
+      assertEquals(named.filter((path) => !existsSync(path)), []);
+      assert(named.length > least, `${name} names ${named.length} tests`);
+    });
+  }
 });

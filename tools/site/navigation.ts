@@ -66,7 +66,8 @@ const LIBRARY: readonly Section[] = [{
 }, {
   text: "Internals",
   folder: /^(?:docs\/internals|docs\/playground|bench|tests)\//,
-  order: "architecture protocol storage simulator hazards decisions RESULTS",
+  order:
+    "architecture protocol storage simulator hazards security-tests decisions RESULTS",
 }, {
   text: "Project",
   folder: /^(?=[^/]+$)|^\.github\//,

@@ -240,6 +240,11 @@ describe("readServeConfig()", () => {
     );
   });
 
+  it("serves only local clients by default, even with a public Raft address", () => {
+    const flags = { raft: "192.0.2.1:1", members: "192.0.2.1:1" };
+    assertEquals(readServeConfig(sources(flags)).http.host, "127.0.0.1");
+  });
+
   it("treats --members as a DNS name if --expect is set", () => {
     const env = { BALSA_MEMBERS: "kv:9001", BALSA_EXPECT: "3" };
     const { members } = readServeConfig(sources({ raft: "kv-1.kv:9001" }, env));
