@@ -60,7 +60,9 @@ export class Guard {
     // cost memory and disk reads.
     if (access !== "read") refuseCrossOrigin(header);
     checkAccess(this.#tokens, header("authorization"), role);
-    if (access !== "operate" || this.#hasOperators) return;
+    if (role === "client" || this.#hasOperators) return;
+    // Anyone may inspect an app without tokens, but a `readToken` never may.
+    if (access === "inspect" && !needsToken(this.#tokens, role)) return;
     if (this.#linkToken === undefined) {
       throw new Problem(
         403,

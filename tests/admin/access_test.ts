@@ -64,10 +64,7 @@ describe("The admin app", () => {
     ["with a token", { token: TOKEN }, TOKEN, ALL],
     ["with two tokens", both, READER, reading],
     ["with two tokens", both, TOKEN, ALL],
-    ["with only a readToken", { readToken: READER }, READER, [
-      ...reading,
-      ...INSPECT,
-    ]],
+    ["with only a readToken", { readToken: READER }, READER, reading],
     ["with missing tokens in a list", { token: missing }, "", OPEN],
     ["with missing tokens in a list", { token: missing }, "undefined", OPEN],
     ["that all may read", { token: TOKEN, anonymous: "read" }, "", reading],
