@@ -10,7 +10,7 @@ import { freeAddress, freePorts } from "../support/ports.ts";
 import { present } from "../support/present.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 import { until } from "../support/waiting.ts";
-import { tutorialFile } from "./docs/tutorial.ts";
+import { tutorialFile, tutorialSettings } from "./docs/tutorial.ts";
 import { TestProcess } from "./support/process.ts";
 
 const LINK = "https://raft.github.io";
@@ -91,7 +91,7 @@ describe("the tutorial", () => {
       );
 
       const ports = await freePorts(6);
-      const settings = tutorialFile(".env")
+      const settings = tutorialSettings()
         .replace(/700(\d)/g, (_, id) => `${ports[id - 1]}`);
       save(cwd, ".env", settings);
       await using members = new AsyncDisposableStack();

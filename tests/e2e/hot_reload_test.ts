@@ -5,7 +5,7 @@ import { bundle } from "../../tools/programs.ts";
 import { freeAddress, freePorts } from "../support/ports.ts";
 import { until } from "../support/waiting.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
-import { tutorialFile } from "./docs/tutorial.ts";
+import { tutorialFile, tutorialSettings } from "./docs/tutorial.ts";
 import { TestProcess } from "./support/process.ts";
 import { commandFor } from "./support/runtimes.ts";
 
@@ -91,7 +91,7 @@ describe("bun --hot", () => {
     await Deno.writeTextFile(`${cwd}/machine.ts`, sourceOf("machine.ts"));
     await Deno.writeTextFile(
       `${cwd}/.env`,
-      tutorialFile(".env").replace(/:7001.*/, `:${raftPort}`),
+      tutorialSettings().replace(/:7001.*/, `:${raftPort}`),
     );
     const ask = async (path: string, init: RequestInit = {}) => {
       const response = await fetch(

@@ -20,6 +20,7 @@ x-member: &member
     - --tls-cert=/secrets/member.pem
     - --tls-key=/secrets/member.key
     - --tls-ca=/secrets/ca.pem
+    - --member-names=kv-1,kv-2,kv-3
     - --http-tls-cert=/secrets/member.pem
     - --http-tls-key=/secrets/member.key
     - --token-file=/secrets/token

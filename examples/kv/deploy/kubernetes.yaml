@@ -101,6 +101,7 @@ spec:
             - --tls-cert=/secrets/member.pem
             - --tls-key=/secrets/member.key
             - --tls-ca=/secrets/ca.pem
+            - --member-names=*.kv-members
             - --http-tls-cert=/secrets/member.pem
             - --http-tls-key=/secrets/member.key
             - --token-file=/secrets/token

@@ -16,7 +16,7 @@ import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 /** For each section with commands, the shell commands that set it up. */
 const SITUATIONS: Readonly<Record<string, string>> = {
-  "The balsa command": "",
+  "The balsa command": "cluster",
   "Backups": "",
   "Graceful shutdown and rolling restarts": "choose_leader 2",
   "Move a data directory": "mkdir new-disk",
@@ -226,7 +226,10 @@ class Site {
   /** Runs commands. Returns the exit code and the output. */
   async run(commands: string): Promise<readonly [number, string]> {
     const operator = await Deno.readTextFile("tests/e2e/docs/operator.sh");
-    let code = `${operator}\n${commands}`;
+    // orders.ts listens on loopback, without the TLS that a network needs.
+    let code = `${operator}\n${
+      commands.replaceAll("https://10.", "http://10.")
+    }`;
     for (const [at, { loopback, port, subnet }] of ADDRESSES.entries()) {
       const shown = new RegExp(`${subnet}(\\d|\\$n):${port}`, "g");
       code = code.replace(shown, `${loopback}$1`).replaceAll(

@@ -122,6 +122,7 @@ full_disk() {
 # replaces their DNS name.
 localize() {
   sed -e '/--expect=/d' -e 's/=kv-members:9001/=kv-1:9001,kv-2:9001,kv-3:9001/' \
+    -e 's/\(member-names\|MEMBER_NAMES\)=.*/\1=127.0.0.1/' \
     -e "s/\$(POD)\|%H/kv-$1/g" -e "s/0\.0\.0\.0\|localhost/kv-$1/g" \
     -e 's/kv-\([1-3]\)[a-z.-]*:8000/127.0.0.1:800\1/g' \
     -e 's/kv-\([1-3]\)[a-z.-]*:9001/127.0.0.1:900\1/g' \
@@ -157,7 +158,7 @@ docker() {
     "compose run")
       until [ "${1#kv-}" != "$1" ]; do shift; done
       id=${1#kv-}; shift
-      $KV $(echo "$*" | sed s:/kv.backup:kv.backup: | localize "$id") ;;
+      $KV $(echo "$*" | sed s:/kv.backup:secrets/kv.backup: | localize "$id") ;;
   esac
 }
 
@@ -172,6 +173,6 @@ kubectl() {
 sudo() {
   case $1 in
     tee) localize 1 >member.env ;;
-    systemctl) export $(grep MEMBERS member.env); deploy kv.service ;;
+    systemctl) export $(cat member.env); deploy kv.service ;;
   esac
 }

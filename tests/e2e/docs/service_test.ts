@@ -8,7 +8,7 @@ import { until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { TestProcess } from "../support/process.ts";
 import { commandFor } from "../support/runtimes.ts";
-import { tutorialFile } from "./tutorial.ts";
+import { tutorialFile, tutorialSettings } from "./tutorial.ts";
 
 const PATIENCE_MS = 60_000;
 const OPERATOR = { authorization: "Bearer local-token" };
@@ -102,7 +102,7 @@ describe("the program in docs/getting-started/service.md", () => {
     ports = await freePorts(6);
     await save(
       ".env",
-      tutorialFile(".env").replace(/700(\d)/g, (_, id) => raftPort(Number(id))),
+      tutorialSettings().replace(/700(\d)/g, (_, id) => raftPort(Number(id))),
     );
     for (const id of [1, 2, 3]) start(id);
     for (const id of [1, 2, 3]) await ready(id);

@@ -13,3 +13,10 @@ export function tutorialFile(
   assertExists(code, `${page} has no block for ${name}`);
   return code;
 }
+
+/** Returns `.env` with the credentials that the reader generates. */
+export function tutorialSettings(): string {
+  const credentials =
+    `RAFT_SECRET=${crypto.randomUUID()}\nADMIN_TOKEN=local-token\n`;
+  return tutorialFile(".env") + credentials;
+}

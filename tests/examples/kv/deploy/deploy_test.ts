@@ -1,8 +1,8 @@
 /**
- * Checks that the numbers in the files of `examples/kv/deploy` fit together.
- * tests/e2e/docs/operations_test.ts runs the files.
+ * Checks that the deployment recipes are safe and that their numbers fit.
+ * tests/e2e/docs/operations_test.ts runs them.
  */
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { it } from "node:test";
 import { assert, assertEquals, assertExists } from "@std/assert";
 import { KV } from "../../../../examples/kv/cli/commands.ts";
@@ -47,6 +47,59 @@ for (const [name, grace] of Object.entries(files)) {
     assert(seconds * 1_000 >= drain + timeout + STOP_MS, `${seconds}`);
   });
 }
+
+for (const name of Object.keys(files)) {
+  it(`examples/kv/deploy/${name} authenticates and encrypts both ports`, () => {
+    const text = readFileSync(`examples/kv/deploy/${name}`, "utf8");
+    const guide = readFileSync("docs/server/deployment.md", "utf8");
+    const [, BALSA_MEMBER_NAMES = ""] =
+      /^BALSA_MEMBER_NAMES=(.*)/m.exec(guide) ?? [];
+    const config = configIn(text, {
+      ...OWN,
+      ...name === "kv.service" && { BALSA_MEMBER_NAMES },
+    });
+    const needed = [
+      "tls-cert",
+      "member-names",
+      "http-tls-cert",
+      "token-file",
+      "admin-token-file",
+    ] as const;
+    for (const flag of needed) assertExists(config[flag], flag);
+    assert(!config.insecure);
+    assertEquals(
+      text.match(
+        /ports: \["(?!127\.0\.0\.1:)|NodePort|LoadBalancer|hostPort|hostNetwork/,
+      ),
+      null,
+    );
+  });
+}
+
+const MISTAKES = {
+  "plain HTTP over a network": /http:\/\/10\./,
+  "a token in a command's arguments": /Bearer \$|--user \w+:/,
+  "a credential file that others can read": /^ *openssl rand .*>/m,
+  "a fixed credential": /(SECRET|TOKEN)=\w/,
+  "an exposed HTTP port without authentication":
+    /kv serve(?=.* --http (?!127\.))(?!.*--(token-file|client-ca))/,
+  "an exposed HTTP port without TLS":
+    /kv serve(?=.* --http (?!127\.))(?!.*--http-tls-cert)/,
+};
+
+it("the deployment pages show no unsafe commands", () => {
+  for (
+    const folder of ["deployment", "getting-started", "runbooks", "server"]
+  ) {
+    for (const page of readdirSync(`docs/${folder}`)) {
+      const path = `docs/${folder}/${page}`;
+      const text = readFileSync(path, "utf8").replaceAll("\\\n", "");
+      for (const [mistake, pattern] of Object.entries(MISTAKES)) {
+        assert(!pattern.test(text), `${path} shows ${mistake}`);
+      }
+    }
+  }
+});
 
 const memory = {
   "compose.yaml": /mem_limit: (\d+)g/,
