@@ -1,6 +1,6 @@
 /**
- * The calls from a Worker to a member. They travel as CBOR request bodies,
- * because the platform's RPC drops the fields of errors.
+ * The calls from a Worker to a member. They travel as CBOR, because the
+ * platform's RPC drops the fields of errors.
  *
  * @module
  */

@@ -1,5 +1,5 @@
 /**
- * A Durable Object that runs one member. The first request or alarm starts the
+ * A Durable Object that runs one member. The first call or alarm starts the
  * member, and the next one after a failure restarts it.
  *
  * @module
@@ -26,22 +26,20 @@ import {
 } from "./calls.ts";
 import {
   acceptSocket,
-  isUpgrade,
-  OBJECT_URL,
+  DurableObject,
+  type ObjectMethods,
   type ObjectState,
   requestUpgrade,
+  TICKET_HEADER,
   upgrade,
 } from "./platform.ts";
-import {
-  registeredAddress,
-  REGISTRY_URL,
-  serveRegistry,
-  startRegistered,
-} from "./registry.ts";
+import { register, registeredAddress, startRegistered } from "./registry.ts";
 import type { Settings } from "./settings.ts";
 
 /** Milliseconds before a failed member or a failed `whileLeading` runs again. */
 const RETRY_MS = 1_000;
+/** Bounds the tickets that were never used. A peer that loses one dials again. */
+const MAX_TICKETS = 1_024;
 
 /**
  * One run of the member. Its transport accepts sockets even during discovery.
@@ -54,15 +52,18 @@ interface Run {
 }
 
 /** Base class of `Member`, for both groups and witnesses. */
-export class MemberObject<Group> {
+export class MemberObject<Group> extends DurableObject
+  implements ObjectMethods {
   readonly #state: ObjectState;
   readonly #settings: Settings;
   readonly #clock: Clock = systemClock();
   readonly #alarm: Promise<Alarm>;
   readonly #log: Log;
+  readonly #tickets = new Set<string>();
   #run: Run | undefined;
 
-  constructor(state: ObjectState, settings: Settings) {
+  constructor(state: ObjectState, env: unknown, settings: Settings) {
+    super(state, env);
     this.#state = state;
     this.#settings = settings;
     this.#log = new Log(toLogSink(settings.member.log), "the object");
@@ -77,27 +78,16 @@ export class MemberObject<Group> {
     return this.#ensureRunning().member as Promise<Group>; // the type of its machine
   }
 
-  async fetch(request: Request): Promise<Response> {
-    if (request.url === REGISTRY_URL) {
-      return await serveRegistry(request, this.#state);
-    }
-    // A Worker that forwards public requests must not expose the member.
-    if (request.url !== OBJECT_URL) {
-      return new Response("Use connect() or fetch() of the group\n", {
-        status: 404,
-      });
-    }
-    if (request.method === "POST") {
-      const body = new Uint8Array(await request.arrayBuffer());
-      // Only the Worker's own client can send this request.
-      return new Response(
-        await this.#serve(decodeOwnCbor(body) as Call) as BodyInit,
-      );
-    }
-    const { transport } = this.#ensureRunning();
-    return isUpgrade(request)
-      ? upgrade((socket) => transport.accept(socket, { origin: null }))
-      : new Response(null, { status: 204 });
+  fetch(request: Request): Promise<Response> {
+    return Promise.resolve(
+      this.#tickets.delete(request.headers.get(TICKET_HEADER) ?? "")
+        ? upgrade((socket) =>
+          this.#ensureRunning().transport.accept(socket, { origin: null })
+        )
+        : new Response("Use connect() or fetch() of the group\n", {
+          status: 404,
+        }),
+    );
   }
 
   async alarm(): Promise<void> {
@@ -105,7 +95,20 @@ export class MemberObject<Group> {
     this.#ensureRunning();
   }
 
-  async #serve(call: Call): Promise<Uint8Array> {
+  balsaWake(): Promise<string> {
+    this.#ensureRunning();
+    if (this.#tickets.size >= MAX_TICKETS) this.#tickets.clear();
+    const ticket = crypto.randomUUID();
+    this.#tickets.add(ticket);
+    return Promise.resolve(ticket);
+  }
+
+  balsaRegister(address?: string): Promise<string[]> {
+    return register(this.#state, address);
+  }
+
+  async balsaCall(encoded: Uint8Array): Promise<Uint8Array> {
+    const call = decodeOwnCbor(encoded) as Call; // from `FailoverClient`
     const clock = this.#clock;
     const deadline = clock.now() + call.timeoutMs;
     let member: AnyGroup;
@@ -218,7 +221,7 @@ export class MemberObject<Group> {
   }
 
   /**
-   * Sends each new object its first request, which creates it and makes it
+   * Sends each new object its first call, which creates it and makes it
    * join.
    */
   async #wakeNewcomers(member: AnyGroup): Promise<void> {
@@ -226,7 +229,7 @@ export class MemberObject<Group> {
     const known = member.status().members.map(({ address }) => address);
     await Promise.all(
       objects.filter((it) => !known.includes(it)).map((it) =>
-        objectAt(it)?.stub().fetch(OBJECT_URL)
+        objectAt(it)?.stub().balsaWake()
       ),
     );
   }

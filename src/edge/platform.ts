@@ -1,6 +1,6 @@
 /**
  * The parts of Cloudflare Workers that members use. They are declared here, so
- * that the library needs neither Cloudflare's types nor a `cloudflare:` import.
+ * that the library does not need Cloudflare's types.
  *
  * @module
  */
@@ -36,10 +36,38 @@ export interface Namespace {
   ): Stub;
 }
 
-/** Sends requests to an object. After an error, it may stay broken. */
-export interface Stub {
-  fetch(url: string, init?: RequestInit): Promise<Response>;
+/**
+ * The RPC methods of an object. Only code with the binding can call them,
+ * whereas any part of a request may come from a stranger, through a Worker that
+ * forwards it. The prefix keeps them apart from the methods of a subclass.
+ */
+export interface ObjectMethods {
+  /** Runs an encoded `Call`, and returns its encoded result. */
+  balsaCall(call: Uint8Array): Promise<Uint8Array>;
+  /** Returns the registry's addresses, after adding the given one. */
+  balsaRegister(address?: string): Promise<string[]>;
+  /**
+   * Starts the member, and returns a random ticket that admits one WebSocket.
+   * RPC cannot carry the socket itself.
+   */
+  balsaWake(): Promise<string>;
 }
+
+/** Reaches an object. After an error, it may stay broken. */
+export interface Stub extends ObjectMethods {
+  fetch(request: Request | string, init?: RequestInit): Promise<Response>;
+}
+
+/**
+ * Only subclasses of this class receive RPC. Other runtimes get an empty class,
+ * so that their tests and tools can still load a Worker's modules.
+ */
+export const DurableObject: new (state: ObjectState, env: unknown) => object =
+  // deno-lint-ignore balsa/no-top-level-await-in-library -- Workers are always ES modules
+  await import("cloudflare:workers").then(
+    (workers) => workers.DurableObject,
+    () => class {},
+  );
 
 interface PairedSocket extends WebSocketLike {
   accept(): void;
@@ -47,16 +75,17 @@ interface PairedSocket extends WebSocketLike {
 
 declare const WebSocketPair: new () => Record<0 | 1, PairedSocket>;
 
-/** The URL of all requests to objects. No public request has this host. */
-export const OBJECT_URL = "https://durable-object.invalid/";
+export const TICKET_HEADER = "balsa-ticket";
 
 export function isUpgrade(request: Request): boolean {
   return request.headers.get("upgrade")?.toLowerCase() === "websocket";
 }
 
 /** Requests a WebSocket. The response can also be passed on to another host. */
-export function requestUpgrade(stub: Stub): Promise<Response> {
-  return stub.fetch(OBJECT_URL, { headers: { upgrade: "websocket" } });
+export async function requestUpgrade(stub: Stub): Promise<Response> {
+  return await stub.fetch("https://durable-object.invalid/", {
+    headers: { upgrade: "websocket", [TICKET_HEADER]: await stub.balsaWake() },
+  });
 }
 
 /** Returns the open socket of a response from {@linkcode requestUpgrade}. */

@@ -6,26 +6,22 @@
  *
  * @module
  */
-import { OBJECT_URL, type ObjectState, type Stub } from "./platform.ts";
-
-/** The URL of requests to the registry's object. */
-export const REGISTRY_URL = `${OBJECT_URL}registry`;
+import type { ObjectState, Stub } from "./platform.ts";
 
 const ADDRESSES_KEY = "balsa:addresses";
 const REGISTERED_KEY = "balsa:registered";
 
-/** Responds with all addresses, after adding the one in the body, if any. */
-export async function serveRegistry(
-  request: Request,
+/** Returns all addresses, after adding the given one. */
+export async function register(
   { storage }: ObjectState,
-): Promise<Response> {
-  const address = await request.text();
+  address: string | undefined,
+): Promise<string[]> {
   // The platform delivers no other request between these two storage calls.
   const addresses = new Set(await storage.get<string[]>(ADDRESSES_KEY));
-  if (address !== "") {
+  if (address !== undefined) {
     await storage.put(ADDRESSES_KEY, [...addresses.add(address)]);
   }
-  return Response.json([...addresses]);
+  return [...addresses];
 }
 
 /** Returns the address with which the object's member first started, if any. */
@@ -46,11 +42,9 @@ export async function startRegistered<Member extends { stop(): Promise<void> }>(
   address: string,
   start: (registered: readonly string[]) => Promise<Member>,
 ): Promise<Member> {
-  const send = async (body: string): Promise<string[]> =>
-    await (await registry.fetch(REGISTRY_URL, { method: "POST", body })).json();
-  const member = await start(await send(""));
+  const member = await start(await registry.balsaRegister());
   try {
-    await send(address);
+    await registry.balsaRegister(address);
     await storage.put(REGISTERED_KEY, address);
     return member;
   } catch (error) {

@@ -11,12 +11,7 @@ import { describeFound } from "../util/describe_value.ts";
 import { type DurableClient, FailoverClient } from "./client.ts";
 import { MemberObject } from "./member_object.ts";
 import type { DurableGroupOptions, DurableWitnessOptions } from "./options.ts";
-import {
-  isUpgrade,
-  OBJECT_URL,
-  type ObjectState,
-  requestUpgrade,
-} from "./platform.ts";
+import { isUpgrade, type ObjectState, requestUpgrade } from "./platform.ts";
 import { groupSettings, type Settings, witnessSettings } from "./settings.ts";
 
 /**
@@ -33,8 +28,8 @@ export interface DurableMember<Env, Group> {
    */
   member(): Promise<Group>;
   /**
-   * Serves calls and other members. Subclasses must delegate unknown requests
-   * to it.
+   * Accepts the sockets of other members, and responds with 404 to anything
+   * else. Subclasses must delegate unknown requests to it.
    */
   fetch(request: Request): Promise<Response>;
   /** Called by the platform when the machine has work. */
@@ -142,7 +137,7 @@ function defineMembers<Env, Group>(
       readonly env: Env;
 
       constructor(state: ObjectState, env: Env) {
-        super(state, getSettings(env));
+        super(state, env, getSettings(env));
         this.env = env;
       }
     },
@@ -176,15 +171,10 @@ function createClient<C, R, Q, A>(
     names: machine?.().names,
     timeoutMs: member.limits?.timeoutMs ?? 10_000,
     addresses: objects,
-    send: async (address, call) => {
-      const response = await objectAt(address)?.stub().fetch(OBJECT_URL, {
-        method: "POST",
-        body: call as BodyInit,
-      });
-      if (response?.ok) return new Uint8Array(await response.arrayBuffer());
-      throw new Error(
-        `Cannot use a response with the status ${response?.status}. Does the class Member pass unknown requests to super.fetch?`,
-      );
+    send: (address, call) => {
+      const object = objectAt(address);
+      if (object === undefined) throw new Error("No object has this address");
+      return object.stub().balsaCall(call);
     },
   });
 }

@@ -8,8 +8,12 @@ import { temporaryDirectory } from "../support/temporary_directory.ts";
 export async function bundleWorker(module: URL): Promise<string> {
   const folder = temporaryDirectory();
   const script = `${folder}/worker.mjs`;
-  const options = ["--quiet", "--platform=browser", "-o", script];
-  run(Deno.execPath(), ["bundle", ...options, module.pathname]);
+  const options = [
+    "--quiet",
+    "--platform=browser",
+    "--external=cloudflare:workers",
+  ];
+  run(Deno.execPath(), ["bundle", ...options, "-o", script, module.pathname]);
   return await Deno.readTextFile(script);
 }
 

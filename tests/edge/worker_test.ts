@@ -22,6 +22,7 @@ const env = {
   MEMBER: {
     idFromName: (name: string) => name,
     get: (name: string, options: object) => ({
+      balsaWake: () => "ticket",
       fetch: () => Response.json({ name, ...options }),
     }),
   },
@@ -70,10 +71,10 @@ describe("durableGroup", () => {
       outcome: "notAppended",
     });
     const get = (name: string) => ({
-      fetch: () =>
+      balsaCall: () =>
         name === "weur"
           ? Promise.reject(new Error("Network connection lost"))
-          : new Response(new Uint8Array(encodeFailure(refusal))),
+          : Promise.resolve(encodeFailure(refusal)),
     });
     const { commands } = durableGroup(GROUP).connect({
       MEMBER: { ...env.MEMBER, get },

@@ -88,6 +88,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "storage/kv",
       "transports/link",
       "transports/websocket",
+      "cloudflare:workers",
       "npm:zod",
     ],
     types: ["core"],

@@ -10,19 +10,23 @@ export class Member extends Counter {
     this.#storage = state.storage;
   }
 
-  override async fetch(request: Request): Promise<Response> {
-    if (!request.url.endsWith("/stored")) return await super.fetch(request);
-    return Response.json(await this.#storage.get(await request.json()) ?? null);
+  stored(key: string): Promise<unknown> {
+    return this.#storage.get(key);
   }
 }
 
 export default {
-  /** Forwards `/NAME/PATH` to the object with this name. */
+  /** Turns `/NAME/PATH` into an RPC to the object with this name. */
   async fetch(request: Request, env: { MEMBER: Namespace }): Promise<Response> {
     const [, name = "", path = ""] = new URL(request.url).pathname.split("/");
-    return await env.MEMBER.get(env.MEMBER.idFromName(name), {}).fetch(
-      `https://durable-object.invalid/${path}`,
-      { method: "POST", body: await request.arrayBuffer() },
-    );
+    const stub = Object(env.MEMBER.get(env.MEMBER.idFromName(name), {}));
+    switch (path) {
+      case "stored":
+        return Response.json(await stub.stored(await request.json()));
+      case "registry":
+        return Response.json(await stub.balsaRegister());
+      default:
+        return new Response(await stub.balsaCall(await request.bytes()));
+    }
   },
 };

@@ -72,7 +72,7 @@ const group = durableGroup((
   ...env.OPTIONS,
 }));
 
-/** The ids of the objects that refuse all requests. */
+/** The ids of the objects that cannot start. */
 const down = new Set<string>();
 
 export class Member extends group.Member {
@@ -82,6 +82,7 @@ export class Member extends group.Member {
     super(state, env);
     this.#state = state;
     counts.constructors++;
+    if (down.has(`${state.id}`)) throw new Error("The object is down");
   }
 
   override async fetch(request: Request): Promise<Response> {

@@ -33,8 +33,12 @@ export class Workerd implements AsyncDisposable {
     await this.#process.ready;
   }
 
+  url(): Promise<URL> {
+    return this.#process.ready;
+  }
+
   async fetch(path: string, init?: RequestInit): Promise<Response> {
-    return await fetch(new URL(path, await this.#process.ready), init);
+    return await fetch(new URL(path, await this.url()), init);
   }
 
   /** Returns the JSON of a response. With `body`, the request is a POST. */
