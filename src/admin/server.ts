@@ -3,12 +3,11 @@
  *
  * @module
  */
-import { createServer } from "node:http";
-import { getRequestListener } from "@hono/node-server";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import type { GroupHost } from "../host/raft_group.ts";
 import { logOf } from "../util/log.ts";
 import { createApp } from "./app.ts";
+import { startListener } from "./listener/listen.ts";
 import { type AdminOptions, parseAdminOptions } from "./options.ts";
 
 /** The option `admin` of `startMember`. */
@@ -58,32 +57,22 @@ export function prepareServer(
     ? crypto.randomUUID()
     : undefined;
   return async (host) => {
-    const server = createServer();
     const app = createApp(host, {
       ...settings,
       hostNames: [name, ...hostNames],
     }, { isStandalone: true, linkToken });
-    const respond = getRequestListener(app.fetch, {
-      overrideGlobalObjects: false,
-    });
-    server.on("request", respond);
-    server.maxConnections = MAX_CONNECTIONS;
-    await new Promise<void>((resolve, reject) => {
-      // An error after the start affects only one connection.
-      server.on("error", (cause) => {
-        const message = `Cannot serve the admin app at ${listen}: ${
-          messageOf(cause)
-        }`;
-        reject(new RaftError("unreachable", message, { cause }));
-      });
-      server.listen(Number(port), name, resolve);
+    const where = { host: name, port: Number(port) };
+    const server = await startListener(where, (request) => {
+      if (host.status().draining) server.connections.drain();
+      return app.fetch(request);
+    }, { maxConnections: MAX_CONNECTIONS }).catch((cause) => {
+      const message = `Cannot serve the admin app at ${listen}: ${
+        messageOf(cause)
+      }`;
+      throw new RaftError("unreachable", message, { cause });
     });
     if (linkToken !== undefined) logLink(host, listen, linkToken);
-    return async () => {
-      const timer = setTimeout(() => server.closeAllConnections(), GRACE_MS);
-      await new Promise((resolve) => server.close(resolve));
-      clearTimeout(timer);
-    };
+    return () => server.close(GRACE_MS);
   };
 }
 

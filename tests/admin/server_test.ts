@@ -12,6 +12,7 @@ import { type AdminServerOptions, startMember } from "@balsa/raft/member";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { serve } from "@hono/node-server";
 import { Hono } from "hono";
+import { exchange } from "../examples/kv/support/raw_client.ts";
 import { Journal } from "../host/support/machines.ts";
 import { freeAddress } from "../support/ports.ts";
 import { until } from "../support/waiting.ts";
@@ -136,6 +137,23 @@ describe("startMember() with the option admin", () => {
     const token = `authorization: Bearer ${TOKEN}`;
     assertMatch(await send(listen, POST, LOCAL, token), /^HTTP\/1.1 200/);
     await member.stop();
+  });
+
+  it("tells new connections to close during a drain, and keeps the global classes", async () => {
+    const classes = [Request, Response];
+    const listen = await freeAddress();
+    await using member = await start({ listen });
+    member.drain();
+    const address = { host: "127.0.0.1", port: Number(listen.split(":")[1]) };
+    const request = `GET /livez HTTP/1.1\r\n${LOCAL}\r\n\r\n`;
+    for (const which of ["first", "second"]) {
+      assertMatch(
+        await exchange({ address }, request),
+        /^connection: close/im,
+        which,
+      );
+    }
+    assertEquals([Request, Response], classes);
   });
 
   it("closes the server with the member, even while a dashboard is open", async () => {

@@ -108,6 +108,7 @@ const walls: Readonly<Record<string, Wall>> = {
       ...common,
       "host",
       "storage/tools",
+      "transports/node",
       "catalog",
       "node:",
       "npm:@hono/",

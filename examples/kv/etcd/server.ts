@@ -80,7 +80,6 @@ export class EtcdServer {
   /** Ends all streams, waits briefly for running calls, and closes the port. */
   close(): Promise<void> {
     this.#api.close();
-    this.#server.connections.drain();
     return this.#closed ??= this.#server.close(GRACE_MS);
   }
 }

@@ -1,142 +1,25 @@
 /**
- * A port for clients: `node:http` with `@hono/node-server`, on every runtime.
- * The servers of Deno and Bun give no access to their connections.
+ * A port for clients: the library's listener, with TLS.
  *
  * @module
  */
-import { Buffer } from "node:buffer";
 import {
-  createServer,
-  type IncomingMessage,
-  type Server,
-  type ServerResponse,
-} from "node:http";
-import { createServer as createTcpServer, type Socket } from "node:net";
-import type { Readable } from "node:stream";
-import { finished } from "node:stream/promises";
-import { setImmediate } from "node:timers/promises";
-import { getRequestListener, type HttpBindings } from "@hono/node-server";
-import {
-  allowKeepAlive,
-  describeFailure,
-  listenOn,
-  messageOf,
-  NOT_CACHED,
-  Problem,
-  sleep,
+  type FetchHandler,
+  type HttpServer,
+  type ListenerOptions,
+  startListener,
 } from "../internal/server.ts";
-import {
-  type ConnectionLimits,
-  Connections,
-  isHealthCheck,
-} from "./connections.ts";
-import { detectHttpVersion } from "./http_version.ts";
 import { type PortTlsOptions, TlsHandshakes } from "./tls.ts";
 
-/** What the server passes to the handler besides the `Request`. */
-export interface RequestEnv {
-  /**
-   * The request target as the client sent it. The URL of the `Request` has lost
-   * its dot segments, which may be part of a key.
-   */
-  readonly target?: string | undefined;
-  /**
-   * Reserves memory for a response of this size. Returns false if clients leave
-   * too many responses unread. The response must not be sent then.
-   */
-  readonly reserve?: ((bytes: number) => boolean) | undefined;
-  /** The raw body. Using the web stream costs more than a whole small write. */
-  readonly incoming?: Readable | undefined;
-  /** Closes the connection immediately. */
-  readonly disconnect?: (() => void) | undefined;
-}
-
-/**
- * Handles requests. Must not throw. `request.signal` aborts when the client
- * hangs up.
- */
-export type FetchHandler = (
-  request: Request,
-  env: RequestEnv,
-) => Response | Promise<Response>;
-
-/** Takes over a connection. `head` has the bytes that followed the request. */
-export type UpgradeHandler = (
-  request: IncomingMessage,
-  socket: Socket,
-  head: Buffer,
-) => void;
+export type {
+  FetchHandler,
+  HttpServer,
+  RequestEnv,
+  UpgradeHandler,
+} from "../internal/server.ts";
 
 /** Options of {@linkcode listen}. */
-export interface HttpOptions extends PortTlsOptions, Partial<ConnectionLimits> {
-  /**
-   * The listen backlog. Clients beyond it retry after a second. @default {511}
-   */
-  readonly maxWaiting?: number | undefined;
-  /** New connections are closed while this returns false. */
-  readonly isReady?: (() => boolean) | undefined;
-  /**
-   * Takes over an HTTP/2 connection. Default: the port serves only HTTP/1.1.
-   *
-   * @param beginCall See {@linkcode Connections.beginCall}.
-   */
-  readonly serveHttp2?:
-    | ((socket: Socket, beginCall: () => () => void) => { close(): void })
-    | undefined;
-  /**
-   * Takes over WebSocket upgrades. Their connections no longer count as
-   * clients, and stay open after `close`. Default: the port ignores `Upgrade`.
-   */
-  readonly serveWebSocket?: UpgradeHandler | undefined;
-  /**
-   * Whether `@hono/node-server` replaces the global `Request` and `Response`
-   * with its faster ones. @default {true}
-   */
-  readonly overrideGlobalObjects?: boolean | undefined;
-}
-
-/** A listening server. */
-export interface HttpServer {
-  /** The address, with the actual port. */
-  readonly address: { readonly host: string; readonly port: number };
-  readonly connections: Connections;
-  /**
-   * Stops accepting connections and waits up to `graceMs` for running requests.
-   * Then it closes the remaining connections.
-   */
-  close(graceMs: number): Promise<void>;
-}
-
-const DEFAULT_LIMITS: ConnectionLimits = {
-  maxConnections: 10_000,
-  admitsHealthChecks: true,
-  maxPipelined: 4_000,
-  headMs: 10_000,
-  idleMs: 75_000,
-  responseMs: 30_000,
-  maxUnreadBytes: 128 << 20,
-};
-const SOCKET_OPTIONS = {
-  noDelay: true,
-  // Detects clients that disappear while they watch.
-  keepAlive: true,
-  keepAliveInitialDelay: 60_000,
-};
-/** How often the server checks its time limits. */
-const SWEEP_MS = 1_000;
-/** How often a closing server looks for idle connections. */
-const CLOSING_SWEEP_MS = 20;
-/**
- * A closing server closes a connection only after it has been idle for this
- * long, because a request may be on its way.
- */
-const LAST_REQUEST_MS = 500;
-/** How long a closing server keeps accepting from its listen backlog. */
-const LAST_CONNECTIONS_MS = 100;
-/** How long a refused client may keep sending its body. */
-const LINGER_MS = 30_000;
-/** A `Host` header with an IPv6 address. */
-const IPV6_HOST = /^\[[\da-f:.]+\](:\d+)?$/i;
+export type HttpOptions = PortTlsOptions & Omit<ListenerOptions, "handshakes">;
 
 /**
  * Starts a server. Rejects if it cannot listen on the address, or cannot use
@@ -145,255 +28,16 @@ const IPV6_HOST = /^\[[\da-f:.]+\](:\d+)?$/i;
 export async function listen(
   where: HttpServer["address"],
   fetch: FetchHandler,
-  options: HttpOptions = {},
+  { clientCa, tls, ...options }: HttpOptions = {},
 ): Promise<HttpServer> {
-  const { clientCa, isReady, maxWaiting = 511, serveHttp2, tls } = options;
   if (clientCa !== undefined && tls === undefined) {
     throw new RangeError(
       "Cannot check client certificates: `tls` is missing, expected the certificate of the server",
     );
   }
-  const limits = { ...DEFAULT_LIMITS, ...options };
-  const connections = new Connections(limits);
-  const handshakes = tls && new TlsHandshakes(tls, clientCa);
-  const distrusts = new WeakMap<Socket, string>();
-  const http = createHttpServer(fetch, { ...options, connections, distrusts });
-  const { serveWebSocket } = options;
-  if (serveWebSocket !== undefined) {
-    http.on("upgrade", (request: IncomingMessage, socket: Socket, head) => {
-      // The upgrade must not overtake the responses to pipelined requests.
-      if (!connections.isIdle(socket) || distrusts.has(socket)) {
-        return void socket.destroy();
-      }
-      if (wantsWebSocket(request)) {
-        connections.forget(socket);
-        return serveWebSocket(request, socket, head);
-      }
-      socket.unshift(Buffer.concat([withoutUpgrade(request), head]));
-      http.emit("connection", socket);
-    });
-  }
-  const serve = (socket: Socket) => {
-    if (serveHttp2 === undefined) return void http.emit("connection", socket);
-    detectHttpVersion(socket, (version) => {
-      if (version === 1) return void http.emit("connection", socket);
-      const session = serveHttp2(socket, () => connections.beginCall(socket));
-      connections.useHttp2(socket, () => session.close());
-    });
-  };
-  const add = (socket: Socket) => {
-    socket.on("error", () => socket.destroy());
-    connections.add(socket);
-    return !socket.destroyed;
-  };
-  // TLS and HTTP/2 have to see a connection before `node:http` gets it, and a
-  // declined upgrade passes it to `node:http` a second time.
-  const isPlain = (handshakes ?? serveHttp2 ?? serveWebSocket) === undefined;
-  const listener = isPlain ? http : createTcpServer(SOCKET_OPTIONS);
-  if (!isPlain) allowKeepAlive(http);
-  let acceptedCount = 0;
-  listener.on("connection", (socket: Socket) => {
-    acceptedCount += 1;
-    if (isReady?.() === false) return void socket.destroy();
-    if (!add(socket) || isPlain) return;
-    if (handshakes === undefined) return serve(socket);
-    handshakes.start(socket, (secure, distrust) => {
-      secure.once("close", () => socket.destroy());
-      connections.forget(socket);
-      if (!add(secure)) return;
-      if (distrust === null) return serve(secure);
-      if (!limits.admitsHealthChecks) {
-        options.onRefused?.(`${socket.remoteAddress}`, distrust);
-        return void secure.destroy();
-      }
-      distrusts.set(secure, distrust);
-      http.emit("connection", secure);
-    });
+  return await startListener(where, fetch, {
+    overrideGlobalObjects: true,
+    ...options,
+    handshakes: tls && new TlsHandshakes(tls, clientCa),
   });
-  await listenOn(listener, { ...where, backlog: maxWaiting });
-  const timer = setInterval(() => {
-    connections.sweep();
-    handshakes?.review();
-  }, Math.min(SWEEP_MS, limits.headMs, limits.idleMs, limits.responseMs));
-  const bound = listener.address();
-  const { port } = typeof bound === "object" && bound !== null ? bound : where;
-  return {
-    address: { host: where.host, port },
-    connections,
-    async close(graceMs) {
-      const start = performance.now();
-      const isWithin = (ms: number) => performance.now() - start < ms;
-      // Drain the listen backlog first, or the OS would reset those
-      // connections.
-      for (let seen = -1; seen < acceptedCount; await nextTurn(1)) {
-        if (!isWithin(Math.min(graceMs, LAST_CONNECTIONS_MS))) break;
-        seen = acceptedCount;
-      }
-      listener.close();
-      while (connections.open > 0 && isWithin(graceMs)) {
-        connections.drain();
-        connections.sweep(LAST_REQUEST_MS);
-        await nextTurn(CLOSING_SWEEP_MS);
-      }
-      connections.closeAll();
-      clearInterval(timer);
-    },
-  };
-}
-
-function createHttpServer(
-  fetch: FetchHandler,
-  { connections, distrusts, overrideGlobalObjects = true, serveWebSocket }:
-    & HttpOptions
-    & {
-      readonly connections: Connections;
-      /** Why the certificate of a connection is refused. */
-      readonly distrusts: WeakMap<Socket, string>;
-    },
-): Server {
-  /** The original request targets that `normalize` has changed. */
-  const targets = new WeakMap<IncomingMessage, string | undefined>();
-  const respond = getRequestListener(
-    async (request, bindings) => {
-      const { incoming, outgoing } = bindings as HttpBindings;
-      const distrust = distrusts.get(incoming.socket);
-      if (distrust !== undefined) outgoing.setHeader("connection", "close");
-      const response = distrust !== undefined && !isHealthCheck(outgoing)
-        ? refusal(unauthorized(distrust), request.method)
-        : await fetch(request, {
-          target: targets.get(incoming) ?? incoming.url,
-          reserve: (bytes) => connections.reserve(outgoing, bytes),
-          incoming,
-          disconnect: () => incoming.socket.destroy(),
-        });
-      // On Bun, the adapter sends `Content-Length` only if `Headers` exist.
-      if ("Bun" in globalThis) void response.headers;
-      if (incoming.complete) return response;
-      outgoing.once("close", () => discard(incoming));
-      return lingering(response, incoming);
-    },
-    {
-      // HTTP/1.0 allows requests without a Host header.
-      hostname: "localhost",
-      autoCleanupIncoming: false,
-      overrideGlobalObjects,
-      errorHandler: (error) =>
-        refusal(new Problem(400, "badRequest", messageOf(error)), "GET"),
-    },
-  );
-  const serve = (incoming: IncomingMessage, outgoing: ServerResponse) => {
-    if (!connections.beginRequest(outgoing)) return;
-    const { url } = incoming;
-    normalize(incoming);
-    if (incoming.url !== url) targets.set(incoming, url === "*" ? "/*" : url);
-    // A client may pipeline requests. Each request runs after the response to
-    // the previous one (RFC 9112, section 9.3.2).
-    if (outgoing.socket === null) {
-      outgoing.once("socket", () => respond(incoming, outgoing));
-    } else respond(incoming, outgoing);
-  };
-  // Disable the built-in timeouts: `Connections` times headers, and the handler
-  // times bodies.
-  const times = { keepAliveTimeout: 0, requestTimeout: 0 };
-  const upgrades = serveWebSocket && { shouldUpgradeCallback: wantsWebSocket };
-  const server = createServer(
-    { ...SOCKET_OPTIONS, ...times, ...upgrades },
-    serve,
-  );
-  // Send "100 Continue" only when a handler reads the body. If the request is
-  // refused before that, the client does not send its body.
-  server.on("checkContinue", (incoming, outgoing) => {
-    incoming.once("resume", () => {
-      if (!outgoing.headersSent) outgoing.writeContinue();
-    });
-    serve(incoming, outgoing);
-  });
-  // Without this listener, Node responds to an unknown Expect header with an
-  // empty 417 response.
-  server.on("checkExpectation", serve);
-  return server;
-}
-
-function wantsWebSocket({ headers }: IncomingMessage): boolean {
-  return headers.upgrade?.toLowerCase() === "websocket";
-}
-
-/**
- * Encodes the head of a request without its offer to upgrade. Clients such as
- * Java's offer HTTP/2 in ordinary requests, and Node 20 has no
- * `shouldUpgradeCallback` to decline that.
- */
-function withoutUpgrade(request: IncomingMessage): Buffer {
-  const { httpVersion, method, rawHeaders, url } = request;
-  const lines = rawHeaders.flatMap((name, at) =>
-    at % 2 === 1 || name.toLowerCase() === "upgrade"
-      ? []
-      : `${name}: ${rawHeaders[at + 1]}\r\n`
-  );
-  const start = `${method} ${url} HTTP/${httpVersion}\r\n`;
-  // `Connection: close` keeps a client from repeating the upgrade on this
-  // socket.
-  return Buffer.from(
-    `${start}${lines.join("")}Connection: close\r\n\r\n`,
-    "latin1",
-  );
-}
-
-/** Rewrites the valid forms of a request that `@hono/node-server` refuses. */
-function normalize(incoming: IncomingMessage): void {
-  const { headers, url = "" } = incoming;
-  // `OPTIONS *` is about the whole server, but a URL needs a path.
-  incoming.url = url === "*" ? "/*" : url.replace(/%2e/gi, ".");
-  const origin = `http://${headers.host}`;
-  if (IPV6_HOST.test(headers.host ?? "") && URL.canParse(origin)) {
-    headers.host = new URL(origin).host;
-  }
-}
-
-/**
- * Sends the content of a refusal immediately, but ends the response only after
- * the client has sent its whole request body. Many clients do not read the
- * response before that, and would lose it if the connection closed earlier (RFC
- * 9112, section 9.6).
- */
-function lingering(response: Response, incoming: IncomingMessage): Response {
-  const { "content-length": length = "0", ...others } = incoming.headers;
-  const isBody = length !== "0" || others["transfer-encoding"] !== undefined;
-  // After a body timeout, the client will not send the rest.
-  const isOver = !isBody || response.ok || response.status === 408;
-  if (isOver || response.body === null) return response;
-  const { status, headers, body } = response;
-  headers.set("connection", "close");
-  const ending = new TransformStream<Uint8Array, Uint8Array>({
-    async flush() {
-      discard(incoming);
-      const signal = AbortSignal.timeout(LINGER_MS);
-      await finished(incoming, { signal }).catch(() => {});
-    },
-  });
-  return new Response(body.pipeThrough(ending), { status, headers });
-}
-
-/**
- * Reads the rest of a body without keeping it in the stream of the `Request`.
- */
-function discard(incoming: IncomingMessage): void {
-  incoming.removeAllListeners("data").resume();
-}
-
-function unauthorized(distrust: string): Problem {
-  const message = `Cannot accept the request: ${distrust}`;
-  return new Problem(401, "unauthorized", message);
-}
-
-function refusal(problem: Problem, method: string): Response {
-  const { body, status } = describeFailure(problem, method);
-  const headers = { "cache-control": NOT_CACHED };
-  return Response.json(body, { status, headers });
-}
-
-/** Waits for `ms` and then until pending input has been read. */
-async function nextTurn(ms: number): Promise<void> {
-  await sleep(ms);
-  await setImmediate();
 }

@@ -20,6 +20,15 @@ export {
   refuseCrossOrigin,
   refuseUnknownHost,
 } from "../../../src/admin/foreign_pages.ts";
+export { reservedConnections } from "../../../src/admin/listener/connections.ts";
+export {
+  type FetchHandler,
+  type HttpServer,
+  type ListenerOptions,
+  type RequestEnv,
+  startListener,
+  type UpgradeHandler,
+} from "../../../src/admin/listener/listen.ts";
 export { GROUP_PARAMETER } from "../../../src/admin/member_routes.ts";
 export {
   json,
@@ -76,6 +85,4 @@ export {
   parseCertificates,
   trustOptions,
 } from "../../../transports/node/certificates.ts";
-export { allowKeepAlive } from "../../../transports/node/deno_bugs.ts";
 export { PeerTrust } from "../../../transports/node/peer_trust.ts";
-export { listenOn } from "../../../transports/node/sockets.ts";

@@ -29,6 +29,7 @@ import {
   type ExitCode,
   ExitError,
   messageOf,
+  reservedConnections,
   sleep,
   usage,
 } from "../internal/server.ts";
@@ -36,7 +37,6 @@ import type { KvGroup } from "../http/store.ts";
 import { KvApp } from "./app.ts";
 import { lacksAddress, type ServeConfig } from "../config/config.ts";
 import { formatHostPort } from "../util/address.ts";
-import { reservedConnections } from "../http/connections.ts";
 import {
   certificateEnd,
   type Credentials,

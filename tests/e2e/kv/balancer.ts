@@ -90,6 +90,7 @@ export class Balancer {
 /** A connection for sequential requests. */
 export class Connection {
   isOpen = true;
+  wasToldToClose = false;
   readonly #socket: Socket;
   /** The received part of the response. */
   #text = "";
@@ -140,7 +141,8 @@ export class Connection {
     const body = status === 204 ? "" : bodyOf(head, this.#text.slice(end + 4));
     if (body === undefined) return undefined;
     this.#answers += 1;
-    if (/^connection: close$/im.test(head)) this.end();
+    this.wasToldToClose = /^connection: close$/im.test(head);
+    if (this.wasToldToClose) this.end();
     return { status, body };
   }
 

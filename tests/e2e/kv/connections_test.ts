@@ -15,6 +15,7 @@ import {
 } from "../../../examples/kv/http/listen.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { until } from "../../support/waiting.ts";
 import { startKv } from "./program.ts";
 
 const GET = "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -152,6 +153,31 @@ describe("the HTTP server", () => {
       if (count === 2) begun();
       await finished;
       return new Response("ok");
+    });
+  });
+
+  it("evicts a slow request before a newer connection that has not sent its own yet", async () => {
+    await withServer(
+      { maxConnections: 2 },
+      async ({ address, connections }) => {
+        new Client(address.port).send(HALF_BODY);
+        await until(() => connections.running === 1);
+        new Client(address.port).send(HALF_HEAD);
+        new Client(address.port).send(HALF_HEAD);
+        await until(() => connections.evictedCount === 1);
+        assertEquals(connections.running, 0);
+      },
+      () => new Promise(() => {}),
+    );
+  });
+
+  it("sends GOAWAY on an HTTP/2 connection that opens during the drain", async () => {
+    let isTold = false;
+    const serveHttp2 = () => ({ close: () => isTold = true });
+    await withServer({ serveHttp2 }, async ({ address, connections }) => {
+      connections.drain();
+      new Client(address.port).send("PRI * HTTP/2.0");
+      await until(() => isTold);
     });
   });
 

@@ -13,7 +13,7 @@ import {
 import { Journal } from "../../host/support/machines.ts";
 import { sleep, until } from "../../support/waiting.ts";
 
-const { port, shutdown, stopsAtWarning, ...options } = JSON.parse(
+const { port, shutdown, stopsAtWarning, tellsClients, ...options } = JSON.parse(
   process.argv[2] ?? "",
 );
 if (stopsAtWarning) {
@@ -26,6 +26,14 @@ const member = await startMember({ ...options, machine: new Journal() })
 let isClosing = false;
 
 async function fetch(request: Request): Promise<Response> {
+  const response = await respond(request);
+  if (tellsClients && member.status().draining) {
+    response.headers.set("connection", "close");
+  }
+  return response;
+}
+
+async function respond(request: Request): Promise<Response> {
   const { pathname } = new URL(request.url);
   if (pathname === "/readyz") {
     const { ready, role } = member.status();

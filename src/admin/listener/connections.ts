@@ -53,13 +53,11 @@ interface Connection {
   readonly responses: ServerResponse[];
   /** Number of running calls, if the client uses HTTP/2. */
   calls: number;
-  /** Time at which the last request ended or the connection was opened. */
-  idleSince: number;
+  /** Time at which the connection opened, or a request last began or ended. */
+  since: number;
   maxIdleMs: number;
   /** Time at which a check first found the response written but not read. */
   unreadSince: number;
-  /** True if responses carry `Connection: close`. */
-  isEnding: boolean;
   /** Sends an HTTP/2 GOAWAY frame. */
   goAway?: () => void;
 }
@@ -92,6 +90,7 @@ export class Connections {
   #unreadBytes = 0;
   #pipelined = 0;
   #evictedCount = 0;
+  #isDraining = false;
 
   constructor(limits: ConnectionLimits) {
     const { admitsHealthChecks, maxConnections } = this.#limits = limits;
@@ -136,10 +135,9 @@ export class Connections {
     this.#open.set(socket, {
       responses: [],
       calls: 0,
-      idleSince: performance.now(),
+      since: performance.now(),
       maxIdleMs: this.#limits.headMs,
       unreadSince: Infinity,
-      isEnding: false,
     });
   }
 
@@ -171,18 +169,21 @@ export class Connections {
     const { responses } = connection;
     const hasRoom = responses.length === 0 ||
       this.#pipelined < this.#limits.maxPipelined;
-    if (!hasRoom || !this.#admit(connection, response)) {
+    if (!hasRoom || !this.#admit(response)) {
       this.#evict(socket);
       return false;
     }
     if (responses.push(response) > 1) this.#pipelined += 1;
-    if (connection.isEnding) response.setHeader("connection", "close");
+    else connection.since = performance.now();
+    if (this.#isDraining || this.#reserved.has(socket)) {
+      response.setHeader("connection", "close");
+    }
     response.once("close", () => {
       if (!this.#open.has(socket)) return;
       responses.shift();
       if (responses.length > 0) this.#pipelined -= 1;
       this.#release(socket);
-      connection.idleSince = performance.now();
+      connection.since = performance.now();
       connection.maxIdleMs = this.#limits.idleMs;
       connection.unreadSince = Infinity;
     });
@@ -190,10 +191,10 @@ export class Connections {
   }
 
   /** Returns false if the request is not allowed on a reserved connection. */
-  #admit(connection: Connection, response: ServerResponse): boolean {
+  #admit(response: ServerResponse): boolean {
     const { socket } = response.req;
     if (!this.#reserved.has(socket)) return true;
-    if (isHealthCheck(response)) return connection.isEnding = true;
+    if (isHealthCheck(response)) return true;
     return this.#makeRoom() && this.#reserved.delete(socket);
   }
 
@@ -206,6 +207,7 @@ export class Connections {
     if (connection === undefined) return;
     connection.maxIdleMs = Infinity;
     connection.goAway = goAway;
+    if (this.#isDraining) goAway();
   }
 
   /** Registers an HTTP/2 call. Call the returned function when it has ended. */
@@ -215,7 +217,7 @@ export class Connections {
     connection.calls += 1;
     return () => {
       connection.calls -= 1;
-      connection.idleSince = performance.now();
+      connection.since = performance.now();
     };
   }
 
@@ -245,12 +247,14 @@ export class Connections {
   }
 
   /**
-   * Tells each client in its next response that the connection will close. Idle
-   * connections stay open, because a request may be on its way.
+   * Tells each current and future client in its next response that the
+   * connection will close. Idle connections stay open, because a request may be
+   * on its way.
    */
   drain(): void {
+    if (this.#isDraining) return;
+    this.#isDraining = true;
     for (const connection of this.#open.values()) {
-      connection.isEnding = true;
       connection.goAway?.();
       for (const response of connection.responses) {
         if (!response.headersSent) response.setHeader("connection", "close");
@@ -270,7 +274,7 @@ export class Connections {
         connection.unreadSince = Math.min(connection.unreadSince, now);
       }
       const isLate = isIdle(connection)
-        ? now - connection.idleSince >= Math.min(connection.maxIdleMs, idleMs)
+        ? now - connection.since >= Math.min(connection.maxIdleMs, idleMs)
         : now - connection.unreadSince >= this.#limits.responseMs;
       if (isLate) this.#close(socket);
     }
@@ -283,7 +287,8 @@ export class Connections {
 
   /**
    * If all unreserved connections are taken, evicts the one that has been idle
-   * longest, or else a stalled one. Returns false if all are busy.
+   * or stalled longest. Preferring idle ones would let slow clients displace each
+   * new connection before its request arrives. Returns false if all are busy.
    */
   #makeRoom(): boolean {
     const most = this.#limits.maxConnections - this.#maxReserved;
@@ -292,12 +297,9 @@ export class Connections {
     let found: Socket | undefined;
     let first = Infinity;
     for (const [socket, connection] of this.#open) {
-      const since = isIdle(connection)
-        ? connection.idleSince
-        : isStalled(connection, now)
-        ? now
-        : Infinity;
+      const { since } = connection;
       if (since >= first || this.#reserved.has(socket)) continue;
+      if (!isIdle(connection) && !isStalled(connection, now)) continue;
       found = socket;
       first = since;
     }
