@@ -101,7 +101,7 @@ describe("startMember() with the option admin", () => {
   it("needs the token of its logged link for data and changes, even on loopback", async () => {
     const listen = await freeAddress();
     const { log, text } = recordLog();
-    await using _member = await start({ listen }, { id: 1, log });
+    const member = await start({ listen }, { id: 1, log });
     const [, token] = text().match(`http://${listen}/#token=(\\S+)`) ?? [];
     // A local proxy sends exactly what a local program does.
     for (const line of [POST, "GET /backup HTTP/1.1"]) {
@@ -112,6 +112,7 @@ describe("startMember() with the option admin", () => {
     const read = "GET /members HTTP/1.1";
     assertMatch(await send(listen, read, LOCAL), /^HTTP\/1.1 200/);
     assertMatch(await send(listen, read, "host: evil.example"), /foreignPage/);
+    await member.stop();
   });
 
   it("logs no token if access is configured, or if other hosts can reach it", async () => {
@@ -122,8 +123,9 @@ describe("startMember() with the option admin", () => {
         insecure: true,
       }, { listen: listen.replace("127.0.0.1", "0.0.0.0") }]
     ) {
-      await using _member = await start({ listen, ...options }, { id: 1, log });
+      const member = await start({ listen, ...options }, { id: 1, log });
       assertNotMatch(text(), new RegExp(`token|${TOKEN}`));
+      await member.stop();
     }
   });
 
@@ -142,7 +144,7 @@ describe("startMember() with the option admin", () => {
   it("tells new connections to close during a drain, and keeps the global classes", async () => {
     const classes = [Request, Response];
     const listen = await freeAddress();
-    await using member = await start({ listen });
+    const member = await start({ listen });
     member.drain();
     const address = { host: "127.0.0.1", port: Number(listen.split(":")[1]) };
     const request = `GET /livez HTTP/1.1\r\n${LOCAL}\r\n\r\n`;
@@ -154,6 +156,7 @@ describe("startMember() with the option admin", () => {
       );
     }
     assertEquals([Request, Response], classes);
+    await member.stop();
   });
 
   it("closes the server with the member, even while a dashboard is open", async () => {
