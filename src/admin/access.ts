@@ -22,6 +22,8 @@ export interface AccessTokens {
 /** Who may send a request. */
 type Role = "client" | "admin";
 
+/** Leaves room for the longest token. Longer headers are refused unread. */
+const MAX_AUTHORIZATION_LENGTH = 1_024;
 const BEARER = /^bearer +([\x21-\x7e]+) *$/i;
 
 export function needsToken(
@@ -29,6 +31,22 @@ export function needsToken(
   need: Role,
 ): boolean {
   return (need === "admin" ? admin ?? client : client) !== undefined;
+}
+
+/** Returns true if {@linkcode checkAccess} accepts the header. */
+export function hasAccess(
+  tokens: AccessTokens,
+  authorization: string | undefined,
+  need: Role,
+): boolean {
+  if (!needsToken(tokens, need)) return true;
+  if (!authorization || authorization.length > MAX_AUTHORIZATION_LENGTH) {
+    return false;
+  }
+  const { admin, client } = tokens;
+  const sent = BEARER.exec(authorization)?.[1] ?? "";
+  return includes(admin, sent) ||
+    (need === "client" || admin === undefined) && includes(client, sent);
 }
 
 /**
@@ -43,13 +61,9 @@ export function checkAccess(
   authorization: string | undefined,
   need: Role,
 ): void {
-  if (!needsToken(tokens, need)) return;
+  if (hasAccess(tokens, authorization, need)) return;
   const { admin, client } = tokens;
-  const sent = BEARER.exec(authorization ?? "")?.[1] ?? "";
-  if (includes(admin, sent)) return;
-  const isClient = includes(client, sent);
-  if (isClient && (need === "client" || admin === undefined)) return;
-  if (isClient) {
+  if (client !== undefined && hasAccess(tokens, authorization, "client")) {
     throw new Problem(
       403,
       "forbidden",

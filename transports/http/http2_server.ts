@@ -47,8 +47,6 @@ const LIMITS = {
   maxCalls: 8,
   window: 65_535,
   maxReceived: 1 << 20,
-  // Hosts need less than 500 bytes, but proxies can add certificates.
-  maxHeaderBytes: 16_384,
 } as const;
 /**
  * Maximum number of consecutive calls on a connection that do not come from a

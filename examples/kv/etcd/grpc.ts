@@ -104,6 +104,7 @@ export function serveGrpc(socket: Duplex, client: Client): Http2Connection {
   };
   return new Http2Connection(socket, {
     ...LIMITS,
+    isAnonymous: () => isAnonymous,
     held: budgets.held,
     waiting: {
       add: (key, bytes, end) =>

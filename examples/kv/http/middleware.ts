@@ -8,6 +8,7 @@ import { createMiddleware } from "hono/factory";
 import {
   checkAccess,
   GROUP_PARAMETER,
+  hasAccess,
   NOT_CACHED,
   Problem,
   refuseCrossOrigin,
@@ -105,16 +106,6 @@ export const requireAdmin: Middleware = createMiddleware((c, next) => {
 export function tokenCheck(c: KvContext): () => boolean {
   const [{ tokens }, sent] = [c.env, c.req.header("authorization")];
   return () => hasAccess(tokens, sent, "client");
-}
-
-/** Returns true if `checkAccess` accepts the header `Authorization`. */
-export function hasAccess(...args: Parameters<typeof checkAccess>): boolean {
-  try {
-    checkAccess(...args);
-    return true;
-  } catch {
-    return false;
-  }
 }
 
 /** Sets `store` to the group in the path, and waits for the group if needed. */

@@ -4,7 +4,11 @@
  * @module
  */
 export * from "./cli.ts";
-export { type AccessTokens, checkAccess } from "../../../src/admin/access.ts";
+export {
+  type AccessTokens,
+  checkAccess,
+  hasAccess,
+} from "../../../src/admin/access.ts";
 export {
   type GroupChanges,
   groupNumber,

@@ -5,12 +5,17 @@
  */
 import type { KvMachine } from "@balsa/raft/machines/kv";
 import { parseOrNull } from "../client/members.ts";
-import { EXIT, ExitError, messageOf, Throttle } from "../internal/server.ts";
+import {
+  EXIT,
+  ExitError,
+  hasAccess,
+  messageOf,
+  Throttle,
+} from "../internal/server.ts";
 import { EtcdServer } from "../etcd/server.ts";
 import { fetchWithCa } from "@balsa/raft/tools";
 import * as z from "zod";
 import type { ServeConfig } from "../config/config.ts";
-import { hasAccess } from "../http/middleware.ts";
 import { formatHostPort, SCHEME } from "../util/address.ts";
 import type { Credentials } from "./credentials.ts";
 import { listHostNames } from "./reachability.ts";

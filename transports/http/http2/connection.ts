@@ -99,8 +99,8 @@ export interface Http2Options {
    * of a server. Default: no limits.
    */
   readonly waiting?: Budget;
-  /** Maximum size of the headers of a call. */
-  readonly maxHeaderBytes?: number;
+  /** While this returns true, bursts of frames are handled at a limited rate. */
+  readonly isAnonymous?: () => boolean;
 }
 
 /** One request and its response. */
@@ -187,7 +187,7 @@ export class Http2Connection {
   readonly #frames: FrameSocket;
   readonly #options: Http2Options;
   readonly #held: HeldData;
-  readonly #decoder: HeaderDecoder;
+  readonly #decoder = new HeaderDecoder();
   readonly #calls = new Map<number, Http2Call>();
   /** Calls blocked by flow control or a full socket. */
   readonly #blocked = new Set<Http2Call>();
@@ -218,7 +218,6 @@ export class Http2Connection {
   constructor(socket: Duplex, options: Http2Options) {
     this.#options = options;
     this.#held = options.held ?? new HeldData();
-    this.#decoder = new HeaderDecoder(options.maxHeaderBytes);
     this.#maxReceived = options.maxReceived;
     const isServer = options.open !== undefined;
     this.#frames = new FrameSocket(socket, {
@@ -226,6 +225,7 @@ export class Http2Connection {
       waiting: options.waiting,
       handler: {
         receive: (frame) => this.#receive(frame),
+        isAnonymous: () => options.isAnonymous?.() ?? false,
         resume: () => this.#resume(),
         fail: (error) => {
           this.#sendGoaway(error.code);

@@ -60,6 +60,11 @@ const MAX_UNREAD_BYTES = 16 * MAX_UNSENT_BYTES;
 const MAX_WORK = 500;
 /** The cost of a HEADERS frame. Other frames cost 1. */
 const HEADERS_WORK = 10;
+/**
+ * How long an anonymous peer waits after `MAX_WORK`. Merely yielding would let
+ * it use a whole core, and starve the other sockets on Deno.
+ */
+const ANONYMOUS_PAUSE_MS = 10;
 /** Grace period for the peer to read GOAWAY before the socket is destroyed. */
 const LINGER_MS = 1_000;
 /** Short writes of a connection share buffers, because a new one is expensive. */
@@ -102,6 +107,8 @@ interface OutgoingFrame {
 export interface FrameHandler {
   /** Handles a frame. An exception ends the connection. */
   receive(frame: Http2Frame): void;
+  /** See {@linkcode Http2Options.isAnonymous}. */
+  isAnonymous(): boolean;
   /** The socket may accept more data. */
   resume(): void;
   /** Called if the peer breaks the protocol, before the connection ends. */
@@ -239,7 +246,9 @@ export class FrameSocket {
         return void socket.resume();
       }
       socket.pause();
-      this.#schedule(() => this.#handle());
+      const next = () => this.#handle();
+      if (this.#handler.isAnonymous()) setTimeout(next, ANONYMOUS_PAUSE_MS);
+      else this.#schedule(next);
     } catch (error) {
       this.#handler.fail(
         error instanceof Http2Error

@@ -87,8 +87,11 @@ const CODE_LENGTHS =
 const TABLE_BYTES = 4_096;
 /** Size of a table entry in addition to its text. */
 const ENTRY_BYTES = 32;
-/** Default of the maximum size of a call's headers. */
-const MAX_HEADER_BYTES = 65_536;
+/**
+ * Maximum size of a call's headers after decompression, which can turn one byte
+ * into 4 KiB. Calls need far less, but proxies can add certificates.
+ */
+const MAX_HEADER_BYTES = 16_384;
 
 const encoder = new TextEncoder();
 
@@ -144,12 +147,6 @@ export class HeaderDecoder {
   #maxTableBytes = TABLE_BYTES;
   #block: Uint8Array = new Uint8Array();
   #at = 0;
-  readonly #maxBytes: number;
-
-  /** Headers of more than `maxBytes` are an error. */
-  constructor(maxBytes: number = MAX_HEADER_BYTES) {
-    this.#maxBytes = maxBytes;
-  }
 
   /** @throws {Error} If the block is malformed. The connection must then end. */
   decode(block: Uint8Array): Headers {
@@ -167,8 +164,8 @@ export class HeaderDecoder {
         ? this.#entry(this.#integer(7))
         : this.#literal(first >= 0x40);
       bytes += name.length + value.length + ENTRY_BYTES;
-      if (bytes > this.#maxBytes) {
-        throw new Error(`The headers need more than ${this.#maxBytes} bytes`);
+      if (bytes > MAX_HEADER_BYTES) {
+        throw new Error(`The headers need more than ${MAX_HEADER_BYTES} bytes`);
       }
       const before = headers.get(name);
       headers.set(name, before === undefined ? value : `${before},${value}`);

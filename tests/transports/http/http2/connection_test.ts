@@ -10,13 +10,17 @@ import {
   Http2Connection,
   type Http2Options,
 } from "../../../../transports/http/http2/connection.ts";
-import type { Http2Error } from "../../../../transports/http/http2/frames.ts";
+import {
+  ERROR,
+  type Http2Error,
+} from "../../../../transports/http/http2/frames.ts";
 import { HeldData } from "../../../../transports/http/http2/held_data.ts";
 import {
   encodeHeaders,
   type Headers,
 } from "../../../../transports/http/http2/hpack.ts";
 import { frame, repeatCall, START } from "./raw_client.ts";
+import { withVirtualTime } from "../../../host/support/virtual_time.ts";
 
 const LIMITS = {
   maxCalls: 2,
@@ -225,6 +229,40 @@ describe("An HTTP/2 connection", () => {
     while (opened < 1_000) await turn();
     assert(inFirstTurn <= 50, `${inFirstTurn} calls`);
   });
+
+  it("ends if a few bytes of headers expand to more than 16 KiB", async () => {
+    const entry = encodeHeaders({ token: "x".repeat(4_000) });
+    entry[0] = 0x40; // Adds it to the table, where the byte 0xbe refers to it.
+    const block = joinBytes([entry, new Uint8Array(4).fill(0xbe)]);
+    const [client, server] = wirePair();
+    const { failed } = connect(server, {
+      open() {
+        throw new Error("The headers were accepted");
+      },
+    });
+    client.write(joinBytes([START, frame(1, block, { flags: 5 })]));
+    assertEquals((await failed).code, ERROR.compression);
+  });
+
+  it("waits for a timer between the bursts of an anonymous peer", () =>
+    withVirtualTime(async () => {
+      let opened = 0;
+      const open = (call: Http2Call): CallHandler => {
+        opened += 1;
+        call.sendHeaders(HEADERS, true);
+        return IGNORED;
+      };
+      const [, server] = wirePair();
+      connect(server, { open, isAnonymous: () => true });
+      server.emit(
+        "data",
+        joinBytes([START, repeatCall({ ":path": "/" }, 1_000)]),
+      );
+      await new Promise((resolve) => setTimeout(resolve, 95));
+      assert(opened <= 500, `${opened} calls`);
+      await new Promise((resolve) => setTimeout(resolve, 1_000));
+      assertEquals(opened, 1_000);
+    }));
 
   it("acknowledges a new header table size in its next header block", async () => {
     const open = (call: Http2Call): CallHandler => {
