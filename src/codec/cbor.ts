@@ -16,6 +16,7 @@ import { parseConfChange, parseConfState } from "./schema.ts";
 import { copyBytes, toHex } from "../util/bytes.ts";
 import { fromCodeUnits } from "../util/utf8_text.ts";
 import type { ConfChange, ConfState, Entry } from "../core/types.ts";
+import { checkSize } from "./value_size.ts";
 
 const OPTIONS = {
   useRecords: false,
@@ -85,12 +86,13 @@ const inputViews = new Array<Uint8Array | undefined>(input.length + 1);
 
 /**
  * Encodes plain data as CBOR. See {@linkcode CborWriter.value} for what plain
- * data is. The result has its own buffer.
+ * data is. The result has its own buffer. There is no size limit, so use
+ * {@linkcode encodeCborBriefly} for an application's values.
  *
  * @throws {NotPlainError} If decoding could not return an equal value.
  */
 export function encodeCbor(value: unknown): Uint8Array {
-  return copyBytes(encodeCborBriefly(value));
+  return copyBytes(encodeCborBriefly(value, Infinity));
 }
 
 /**
@@ -99,29 +101,28 @@ export function encodeCbor(value: unknown): Uint8Array {
  * call of any function in this module overwrites it. This saves an allocation
  * for each small command.
  *
- * @param maxBytes A soft limit: encoding stops with a `RangeError` once the
- * output is well beyond it.
+ * @param maxBytes Bounds the work, but the result may be longer. Pass
+ * `Infinity` only for data that Balsa has built or checked.
  * @param maxDepth Largest nesting of arrays and objects.
+ * @throws {TooLargeError} See {@linkcode checkSize}.
  * @throws {NotPlainError} Like {@linkcode encodeCbor}.
  */
 export function encodeCborBriefly(
   value: unknown,
-  maxBytes: number = Infinity,
+  maxBytes: number,
   maxDepth: number = MAX_DEPTH,
 ): Uint8Array {
+  if (maxBytes < Infinity) checkSize(value, maxBytes);
   const writer = scratch;
   // Above 0 if this call is nested: `value` may have getters that call this
   // function.
   const start = writer.length;
-  const outerMaxBytes = writer.maxBytes;
   const outerMaxDepth = writer.maxDepth;
-  writer.maxBytes = start + maxBytes;
   writer.maxDepth = maxDepth;
   try {
     writer.value(value);
     return writer.writtenSince(start);
   } finally {
-    writer.maxBytes = outerMaxBytes;
     writer.maxDepth = outerMaxDepth;
     writer.truncate(start);
     if (start === 0 && writer.capacity > MAX_KEPT_BYTES) {

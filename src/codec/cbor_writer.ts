@@ -72,6 +72,13 @@ export class NotPlainError extends TypeError {
   }
 }
 
+export function tooDeepError(maxDepth: number): NotPlainError {
+  return new NotPlainError(
+    [],
+    `nested more than ${maxDepth} levels deep, or it contains itself`,
+  );
+}
+
 /** Formats a path such as `items.3.price`. */
 export function describePlace(path: readonly (string | number)[]): string {
   return path.length === 0 ? "the value" : path.join(".");
@@ -79,8 +86,6 @@ export function describePlace(path: readonly (string | number)[]): string {
 
 /** Appends CBOR items to a buffer that grows by doubling. */
 export class CborWriter {
-  /** Soft limit on the output, checked only when the buffer has to grow. */
-  maxBytes: number = Infinity;
   /** Largest nesting of a value, see {@linkcode MAX_DEPTH}. */
   maxDepth: number = MAX_DEPTH;
   /** The bytes in `[0, #length)` are written. */
@@ -242,12 +247,7 @@ export class CborWriter {
   }
 
   #object(value: object, depth: number): void {
-    if (depth === this.maxDepth) {
-      throw this.#notPlain(
-        0,
-        `nested more than ${this.maxDepth} levels deep, or it contains itself`,
-      );
-    }
+    if (depth === this.maxDepth) throw tooDeepError(depth);
     const prototype: unknown = Object.getPrototypeOf(value);
     if (prototype === Object.prototype || prototype === null) {
       this.#record(value as Readonly<Record<string, unknown>>, depth);
@@ -427,11 +427,6 @@ export class CborWriter {
   #ensure(count: number): void {
     const wanted = this.#length + count;
     if (wanted <= this.#buffer.length) return;
-    if (this.#length > this.maxBytes) {
-      throw new RangeError(
-        `Cannot write CBOR: it has more than ${this.maxBytes} bytes`,
-      );
-    }
     const grown = new Uint8Array(Math.max(wanted, 2 * this.#buffer.length));
     grown.set(this.#buffer.subarray(0, this.#length));
     this.#buffer = grown;

@@ -35,7 +35,7 @@ export class SnapshotFrameWriter {
 
   /** Returns the next frame with this content. */
   frame(content: readonly unknown[]): Uint8Array {
-    return this.encodedFrame(encodeCborBriefly(content));
+    return this.encodedFrame(encodeCborBriefly(content, Infinity));
   }
 
   /**

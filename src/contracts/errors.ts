@@ -378,7 +378,10 @@ export function isRaftError<Code extends RaftErrorCode = RaftErrorCode>(
 /** Returns the message of any thrown value. */
 export function messageOf(thrown: unknown): string {
   try {
-    return String(thrown instanceof Error ? thrown.message : thrown);
+    const message = thrown instanceof Error ? thrown.message : thrown;
+    if (!Array.isArray(message)) return String(message);
+    // Nested arrays with shared references could take forever to print.
+    return message.map((part) => Array.isArray(part) ? "…" : part).join();
   } catch {
     // `String` throws for some values, for example an object without a
     // prototype.

@@ -15,6 +15,7 @@ import type { LogIndex, MemberId } from "../core/types.ts";
 import type { SessionProposeOptions } from "../host/calls/session.ts";
 import type { ReadOptions } from "../host/options.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
+import { checkSize, MAX_VALUE_BYTES } from "../codec/value_size.ts";
 
 /** What a client asks for. Each of these can safely be retried on any member. */
 export type Operation =
@@ -55,6 +56,7 @@ export async function serveCall(
 ): Promise<Uint8Array> {
   try {
     const value = await run(member, call);
+    checkSize(value, MAX_VALUE_BYTES);
     const { leader, members } = member.status();
     const address = members.find(({ id }) => id === leader)?.address;
     return encodeCbor({ value, leader: address } satisfies CallResult);

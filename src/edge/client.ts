@@ -5,7 +5,7 @@
  */
 import * as z from "zod/mini";
 import { type CallShape, checkOptions } from "../codec/options.ts";
-import { decodeOwnCbor, encodeCbor } from "../codec/cbor.ts";
+import { decodeOwnCbor, encodeCbor, encodeCborBriefly } from "../codec/cbor.ts";
 import {
   isRaftError,
   messageOf,
@@ -34,6 +34,7 @@ import {
   type Operation,
   toError,
 } from "./calls.ts";
+import { classifyRefusal } from "../codec/value_size.ts";
 
 /** Options of a write through a {@linkcode DurableClient}. */
 export interface DurableWriteOptions extends WaitOptions {
@@ -82,6 +83,8 @@ export interface ClientContext {
   readonly clock: Clock;
   readonly names: CallNames | undefined;
   readonly timeoutMs: number;
+  /** Maximum size of a command or a query. */
+  readonly maxInputBytes: number;
   /** The members that take calls. */
   readonly addresses: readonly string[];
   /** Delivers an encoded call, and returns its encoded result. */
@@ -143,7 +146,11 @@ export class FailoverClient<C, R, Q, A> implements DurableClient<C, R, Q, A> {
     options: DurableWriteOptions = {},
   ): Promise<Committed<R>> {
     const wait = this.#wait("Cannot propose", options, WRITE_OPTIONS);
-    const command = copyInput(given, "notAppended");
+    const command = copyInput(
+      given,
+      this.#context.maxInputBytes,
+      "notAppended",
+    );
     const identity = await this.#identify(options, wait);
     const committed = await this.#call<Committed<R>>({
       type: "propose",
@@ -164,7 +171,11 @@ export class FailoverClient<C, R, Q, A> implements DurableClient<C, R, Q, A> {
       minIndex: given.minIndex,
     };
     return await this.#call(
-      { type: "read", query: copyInput(query), options },
+      {
+        type: "read",
+        query: copyInput(query, this.#context.maxInputBytes),
+        options,
+      },
       wait,
     );
   }
@@ -315,12 +326,16 @@ export class FailoverClient<C, R, Q, A> implements DurableClient<C, R, Q, A> {
 }
 
 /** Keeps retries identical, even if the caller mutates its input. */
-function copyInput(input: unknown, outcome?: ProposalOutcome): unknown {
+function copyInput(
+  input: unknown,
+  maxBytes: number,
+  outcome?: ProposalOutcome,
+): unknown {
   try {
-    return decodeOwnCbor(encodeCbor(input));
+    return decodeOwnCbor(encodeCborBriefly(input, maxBytes));
   } catch (cause) {
     throw new RaftError(
-      "invalidCommand",
+      classifyRefusal(cause),
       `Cannot send the input to a member: ${messageOf(cause)}`,
       { cause, outcome },
     );

@@ -13,6 +13,7 @@ import { MemberObject } from "./member_object.ts";
 import type { DurableGroupOptions, DurableWitnessOptions } from "./options.ts";
 import { isUpgrade, type ObjectState, requestUpgrade } from "./platform.ts";
 import { groupSettings, type Settings, witnessSettings } from "./settings.ts";
+import { MAX_VALUE_BYTES } from "../codec/value_size.ts";
 
 /**
  * A Durable Object that runs one member. The member owns the object's alarm.
@@ -170,6 +171,7 @@ function createClient<C, R, Q, A>(
     clock: systemClock(),
     names: machine?.().names,
     timeoutMs: member.limits?.timeoutMs ?? 10_000,
+    maxInputBytes: member.limits?.maxEntryBytes ?? MAX_VALUE_BYTES,
     addresses: objects,
     send: (address, call) => {
       const object = objectAt(address);

@@ -496,7 +496,8 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 
   #encode(command: C): Uint8Array {
     this.#assertServes("propose", "notAppended");
-    return this.#member.runner.encode(command);
+    const { maxEntryBytes } = this.#options.settings.core;
+    return this.#member.runner.encode(command, undefined, maxEntryBytes);
   }
 
   /** Proposes encoded data: a command or a control entry. */

@@ -27,7 +27,7 @@ import {
 } from "../contracts/state_machine.ts";
 import { decodeCbor, decodeOwnCbor, encodeCborBriefly } from "../codec/cbor.ts";
 import type { MemberId } from "../core/types.ts";
-import { RaftError } from "../contracts/errors.ts";
+import { messageOf, RaftError } from "../contracts/errors.ts";
 import { describeFound } from "../util/describe_value.ts";
 import {
   readRequestHeader,
@@ -51,6 +51,11 @@ import {
   type SessionRef,
   sessionToTuple,
 } from "./session_ref.ts";
+import {
+  checkSize,
+  MAX_VALUE_BYTES,
+  TooLargeError,
+} from "../codec/value_size.ts";
 
 /** Identifies the request that a leader executed to produce an effect. */
 export interface ExecutedRequest {
@@ -113,29 +118,20 @@ export class CommandCodec<C> {
    * @throws {RaftError} `invalidCommand` with outcome `notAppended`, if the
    * schema refuses the command or its own output, if the session is malformed, or
    * if the parsed command is not plain data and would change in transit.
+   * `tooLarge` if it cannot fit in `maxBytes`.
    */
-  encode(command: C, session?: SessionRef): Uint8Array {
-    let checked: C;
-    try {
-      checked = this.#parse(command);
-    } catch (cause) {
-      throw invalidCommand(describeRefusal(cause), cause);
-    }
+  encode(
+    command: C,
+    session?: SessionRef,
+    maxBytes: number = MAX_VALUE_BYTES,
+  ): Uint8Array {
     let data: Uint8Array;
     try {
-      data = this.#encoded.copy(encodeCborBriefly([checked]));
+      checkSize(command, maxBytes);
+      const checked = this.#parse(command);
+      data = this.#encoded.copy(encodeCborBriefly([checked], maxBytes));
     } catch (cause) {
-      throw invalidCommand(
-        cause instanceof NotPlainError
-          // Skip the first item of the path, which is the command's position in
-          // the array.
-          ? `${
-            describePlace(cause.path.slice(1))
-          } is ${cause.what}, expected ` +
-            `plain data`
-          : describeRefusal(cause),
-        cause,
-      );
+      throw toCommandError(cause);
     }
     // Refuse a command that would fail validation on apply and stop every
     // member.
@@ -160,7 +156,7 @@ export class CommandCodec<C> {
     session: SessionRef,
   ): Uint8Array {
     assertSession(session);
-    const start = encodeCborBriefly(sessionToTuple(session));
+    const start = encodeCborBriefly(sessionToTuple(session), Infinity);
     // Both arrays have fewer than 24 items, so their head is a single byte that
     // contains the length.
     const entry = this.#encoded.allocate(start.length + data.length - 1);
@@ -220,8 +216,11 @@ export class CommandCodec<C> {
   encodeExecuted(
     request: ExecutedRequest,
     effects: readonly [] | readonly [effect: C],
+    maxBytes: number,
   ): Uint8Array {
-    return this.#encoded.copy(encodeExecutedBriefly(request, effects));
+    return this.#encoded.copy(
+      encodeExecutedBriefly(request, effects, maxBytes),
+    );
   }
 
   /**
@@ -259,15 +258,16 @@ function cborPayload(data: Uint8Array): Uint8Array {
 
 /** Returns the size of a request's entry without its effect. */
 export function entryOverhead(request: ExecutedRequest): number {
-  return encodeExecutedBriefly(request, []).length;
+  return encodeExecutedBriefly(request, [], Infinity).length;
 }
 
 function encodeExecutedBriefly(
   { digest, session }: ExecutedRequest,
   effects: readonly unknown[],
+  maxBytes: number,
 ): Uint8Array {
   const tuple = session === undefined ? null : sessionToTuple(session);
-  return encodeCborBriefly([tuple, digest, effects]);
+  return encodeCborBriefly([tuple, digest, effects], maxBytes);
 }
 
 /**
@@ -356,7 +356,7 @@ export function assertClientId(client: string): void {
   if (isClientId(client)) return;
   throw invalidCommand(
     `the client id must be 1 to ${MAX_CLIENT_LENGTH} printable ASCII ` +
-      `characters, not ${JSON.stringify(String(client).slice(0, 200))}`,
+      `characters, not ${JSON.stringify(messageOf(client).slice(0, 200))}`,
   );
 }
 
@@ -372,6 +372,25 @@ function assertSession({ afterIndex, client, sequence }: SessionRef): void {
       `afterIndex must be a safe integer ≥ 0, not ${describeFound(afterIndex)}`,
     );
   }
+}
+
+function toCommandError(cause: unknown): RaftError {
+  if (cause instanceof TooLargeError) {
+    return new RaftError(
+      "tooLarge",
+      `Cannot propose: the command has ${cause.excess} (maxEntryBytes)`,
+      { outcome: "notAppended" },
+    );
+  }
+  if (!(cause instanceof NotPlainError)) {
+    return invalidCommand(describeRefusal(cause), cause);
+  }
+  // The path begins with the command's position in the entry.
+  const place = describePlace(cause.path.slice(1));
+  return invalidCommand(
+    `${place} is ${cause.what}, expected plain data`,
+    cause,
+  );
 }
 
 function invalidCommand(what: string, cause?: unknown): RaftError {

@@ -222,7 +222,9 @@ const CONTENTS: Readonly<Record<number, z.ZodMiniType<ControlEntry>>> = {
 };
 
 export function encodeControlEntry(entry: ControlEntry): Uint8Array {
-  return copyBytes(encodeCborBriefly([CODES[entry.type], toContent(entry)]));
+  return copyBytes(
+    encodeCborBriefly([CODES[entry.type], toContent(entry)], Infinity),
+  );
 }
 
 /**

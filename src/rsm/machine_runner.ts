@@ -56,6 +56,7 @@ import type {
 } from "../contracts/state_machine.ts";
 import { isObject } from "../util/is_object.ts";
 import { noop } from "../util/tasks.ts";
+import { checkSize, MAX_VALUE_BYTES } from "../codec/value_size.ts";
 
 export { type ApplyOutcome, MAX_RESULT_BYTES } from "./outcomes.ts";
 
@@ -258,10 +259,10 @@ export class MachineRunner<C, R, Q, A> {
    * Validates `command` with the machine's schema and encodes it as an entry,
    * with a session if given.
    *
-   * @throws {RaftError} `invalidCommand` with outcome `notAppended`.
+   * @throws {RaftError} See {@linkcode CommandCodec.encode}.
    */
-  encode(command: C, session?: SessionRef): Uint8Array {
-    return this.#codec.encode(command, session);
+  encode(command: C, session?: SessionRef, maxBytes?: number): Uint8Array {
+    return this.#codec.encode(command, session, maxBytes);
   }
 
   /** See {@linkcode CommandCodec.withSession}. */
@@ -416,7 +417,12 @@ export class MachineRunner<C, R, Q, A> {
         stalledMs,
         this.#commandVersion,
       );
-      if (due === undefined || isDueCommands<C>(due)) return due;
+      if (due === undefined) return due;
+      if (isDueCommands<C>(due)) {
+        // The host hashes them before it encodes them.
+        for (const command of due.commands) checkSize(command, MAX_VALUE_BYTES);
+        return due;
+      }
       throw new TypeError(
         `The machine returned ${
           describeFound(due)

@@ -4,8 +4,11 @@
  * @module
  */
 import { toHex } from "./bytes.ts";
+import { describeFound } from "./describe_value.ts";
 
 const MAX_LENGTH = 200;
+/** With shared references, the whole text may be too long to compute. */
+const MAX_WALKED_LENGTH = 1_000_000;
 /** Number of characters to show before the first difference. */
 const CONTEXT_LENGTH = 40;
 
@@ -33,15 +36,22 @@ function excerpt(text: string, from: number): string {
 function stringify(value: unknown): string {
   if (value === undefined) return "undefined";
   if (value instanceof Promise) return "a promise";
+  let room = MAX_WALKED_LENGTH;
+  const abbreviate = (key: string, part: unknown) => {
+    if (room < 0) return "…";
+    const shown = replaced(part);
+    room -= 1 + key.length + (typeof shown === "string" ? shown.length : 0);
+    return shown;
+  };
   try {
-    return JSON.stringify(value, replaced) ?? String(value);
+    return JSON.stringify(value, abbreviate) ?? String(value);
   } catch {
-    return String(value);
+    return describeFound(value);
   }
 }
 
 /** Converts values that JSON would omit or change. */
-function replaced(_: string, value: unknown): unknown {
+function replaced(value: unknown): unknown {
   if (value instanceof Map || value instanceof Set) return [...value];
   if (value instanceof Uint8Array) return toHex(value);
   if (typeof value === "bigint") return `${value}n`;

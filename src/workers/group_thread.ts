@@ -159,6 +159,8 @@ export class GroupThread {
           clock: this.#viewClock,
           maxPendingCount: maxPendingCount + maxPendingReads,
           maxPendingBytes,
+          maxEntryBytes: options.limits.maxEntryBytes ??
+            DEFAULT_CONFIG.maxEntryBytes,
           host: this,
         }, view);
         attachLog(group, this.#log.ofMember(group.group, group.id));

@@ -14,6 +14,7 @@ import type {
 } from "../core/types.ts";
 import {
   isRaftError,
+  messageOf,
   type ProposalOutcome,
   RaftError,
 } from "../contracts/errors.ts";
@@ -73,6 +74,11 @@ import {
   type GroupView,
   type SentBackup,
 } from "./served_group.ts";
+import {
+  checkSize,
+  classifyRefusal,
+  MAX_VALUE_BYTES,
+} from "../codec/value_size.ts";
 
 export interface RemoteGroupOptions {
   readonly rpc: RpcChannel;
@@ -83,6 +89,7 @@ export interface RemoteGroupOptions {
   readonly maxPendingCount: number;
   /** Maximum total size of the commands in flight. */
   readonly maxPendingBytes: number;
+  readonly maxEntryBytes: number;
   readonly host: { readonly isDraining: boolean };
 }
 
@@ -338,7 +345,11 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     if (status.stopped !== null) {
       throw stopError(status, status.stopped, outcome("notAppended"));
     }
-    const bytes = PROPOSALS.has(method) ? payloadBytes(args) : 0;
+    const maxBytes = method === "propose"
+      ? this.#options.maxEntryBytes
+      : MAX_VALUE_BYTES;
+    const size = checkArguments(args, maxBytes, outcome("notAppended"));
+    const bytes = PROPOSALS.has(method) ? size : 0;
     if (FREQUENT.has(method) && this.#isFull(bytes)) {
       throw new RaftError(
         "overloaded",
@@ -444,27 +455,21 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   }
 }
 
-/**
- * Sums the strings and byte arrays in a value. Returns 0 for a cyclic value,
- * which is rejected later.
- */
-function payloadBytes(value: unknown): number {
+/** Returns the size of a call's arguments, or refuses to copy them. */
+function checkArguments(
+  args: unknown,
+  maxBytes: number,
+  outcome: ProposalOutcome | undefined,
+): number {
   try {
-    return sumBytes(value);
-  } catch {
-    return 0;
+    return checkSize(args, maxBytes);
+  } catch (cause) {
+    throw new RaftError(
+      classifyRefusal(cause),
+      `Cannot serve the call: ${messageOf(cause)}`,
+      { cause, outcome },
+    );
   }
-}
-
-function sumBytes(value: unknown): number {
-  if (typeof value === "string") return value.length;
-  if (ArrayBuffer.isView(value) || value instanceof ArrayBuffer) {
-    return value.byteLength;
-  }
-  if (typeof value !== "object" || value === null) return 0;
-  const isCollection = value instanceof Map || value instanceof Set;
-  const parts: unknown[] = isCollection ? [...value] : Object.values(value);
-  return parts.reduce<number>((sum, part) => sum + sumBytes(part), 0);
 }
 
 /** A session of a group whose member runs in a worker thread. */

@@ -181,7 +181,7 @@ export class FrameBuilder {
   ): void {
     const start = this.#begin(RECORD.create, group);
     this.#u64(create.id);
-    this.#raw(encodeCborBriefly(snapshotToArray(create.snapshot)));
+    this.#raw(encodeCborBriefly(snapshotToArray(create.snapshot), Infinity));
     this.#end(start);
   }
 
@@ -189,7 +189,7 @@ export class FrameBuilder {
     const start = this.#begin(RECORD.snapshot, group);
     this.#u64(meta.index);
     this.#u64(meta.term);
-    this.#raw(encodeCborBriefly(confStateToArray(meta.conf)));
+    this.#raw(encodeCborBriefly(confStateToArray(meta.conf), Infinity));
     this.#end(start);
   }
 
@@ -210,7 +210,7 @@ export class FrameBuilder {
   #conf(group: GroupId, applied: AppliedConf): void {
     const start = this.#begin(RECORD.conf, group);
     this.#u64(applied.index);
-    this.#raw(encodeCborBriefly(confStateToArray(applied.conf)));
+    this.#raw(encodeCborBriefly(confStateToArray(applied.conf), Infinity));
     this.#end(start);
   }
 
@@ -328,7 +328,7 @@ function encodeSettings(state: GroupCheckpoint): Uint8Array {
     snapshotToArray(snapshot),
     isInstalled,
     conf === undefined ? null : [conf.index, confStateToArray(conf.conf)],
-  ]));
+  ], Infinity));
 }
 
 function snapshotToArray(meta: SnapshotMeta): unknown[] {

@@ -182,6 +182,7 @@ async function simulate(seed: number): Promise<(string | undefined)[]> {
     clock,
     names: undefined,
     timeoutMs: 10_000,
+    maxInputBytes: 1_000,
     addresses: ADDRESSES,
     send: (address, call) => world.send(address, call),
   });

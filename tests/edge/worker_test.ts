@@ -7,6 +7,7 @@ import { encodeFailure } from "../../src/edge/calls.ts";
 import { durableGroup, durableWitness } from "../../src/edge/mod.ts";
 import { withToken } from "../../transports/websocket/token.ts";
 import { assertMentions } from "../support/messages.ts";
+import { bomb } from "../support/bomb.ts";
 
 const machine = defineMachine({
   state: { total: 0 },
@@ -64,6 +65,15 @@ describe("durableGroup", () => {
       RaftError,
     );
     assertEquals([code, outcome], ["invalidCommand", "notAppended"]);
+  });
+
+  it("stops input with shared references at the size limit", async () => {
+    const { commands } = durableGroup(GROUP).connect(env);
+    const { code, outcome } = await assertRejects(
+      () => commands.add(bomb()),
+      RaftError,
+    );
+    assertEquals([code, outcome], ["tooLarge", "notAppended"]);
   });
 
   it("keeps the outcome unknown if a response is lost and the retry is refused", async () => {

@@ -410,7 +410,7 @@ describe("RaftGroup in a worker", () => {
     const host = await rig.start();
     const limits = [
       { maxPendingCount: 2, maxPendingReads: 1 },
-      { maxPendingBytes: 3 },
+      { maxPendingBytes: 12 }, // Three commands of four bytes.
     ];
     for (const limit of limits) {
       const list = await host.startGroup({ ...group, limits: limit });
@@ -434,7 +434,7 @@ describe("RaftGroup in a worker", () => {
     const host = await rig.start();
     const list = await host.startGroup({
       ...group,
-      limits: { maxPendingBytes: 3 },
+      limits: { maxPendingBytes: 12 }, // Three commands of four bytes.
     });
     await list.ready;
     for (const thread of rig.threads) thread.block();
@@ -460,7 +460,7 @@ describe("RaftGroup in a worker", () => {
     const host = await rig.start();
     const list = await host.startGroup({
       ...group,
-      limits: { maxPendingBytes: 3 },
+      limits: { maxPendingBytes: 12 }, // Three commands of four bytes.
     });
     await list.ready;
     for (const thread of rig.threads) thread.block();

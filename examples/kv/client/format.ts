@@ -36,6 +36,7 @@ import {
   parseWith,
   scanCbor,
   Slab,
+  TooLargeError,
 } from "../internal/client.ts";
 import { KvError } from "./members.ts";
 
@@ -236,7 +237,7 @@ const operationBuffers = new Slab({ maxBytes: 16 << 10, maxShared: 1 << 10 });
 export function encodeOperation(
   operation: KvQuery | KvSingleCommand,
 ): Uint8Array {
-  const bytes = encodeCborBriefly(operation);
+  const bytes = encodeCborBriefly(operation, MAX_BATCH_BYTES);
   scanCbor(bytes, OPERATION_LIMITS);
   return operationBuffers.copy(bytes);
 }
@@ -306,7 +307,9 @@ export function malformedError(
   cause: unknown,
   outcome?: "notAppended",
 ): KvError {
-  const code = classifyMalformed(operation);
+  const code = cause instanceof TooLargeError
+    ? "tooLarge"
+    : classifyMalformed(operation);
   const message = messageOf(cause);
   return new KvError({ code, message, outcome, retryable: false }, cause);
 }

@@ -11,6 +11,7 @@ export {
   encodeCborBriefly,
 } from "../../../src/codec/cbor.ts";
 export { scanCbor } from "../../../src/codec/cbor_scan.ts";
+export { TooLargeError } from "../../../src/codec/value_size.ts";
 export { object } from "../../../src/codec/compiled_object.ts";
 export {
   abortSignal,

@@ -10,6 +10,7 @@ import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./release.ts";
 import type { Write } from "./store.ts";
+import { checkSize, classifyRefusal } from "../../codec/value_size.ts";
 
 /** What the log contains in place of a command. */
 export type Effect = readonly [
@@ -42,16 +43,21 @@ export function parseCall(call: unknown): NamedCall {
   );
 }
 
-/** @throws {RaftError} `invalidCommand` if the handler's schema refuses it. */
+/**
+ * @param maxBytes Omitted for decoded input, which has no shared references.
+ * @throws {RaftError} `tooLarge`, or `invalidCommand` if the schema refuses it.
+ */
 export function parseInput(
   handler: Handler<never>,
   { input, name }: NamedCall,
+  maxBytes?: number,
 ): unknown {
   try {
+    if (maxBytes !== undefined) checkSize(input, maxBytes);
     return handler.parse(input);
   } catch (cause) {
     throw new RaftError(
-      "invalidCommand",
+      classifyRefusal(cause),
       `Cannot call ${name}: ${describeRefusal(cause)}`,
       { cause },
     );

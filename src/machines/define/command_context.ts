@@ -11,6 +11,7 @@ import type { Release } from "./release.ts";
 import type { Timers } from "./timers.ts";
 import type { CommandContext } from "./types.ts";
 import { copyValue, encodeBriefly } from "./values.ts";
+import { checkSize } from "../../codec/value_size.ts";
 
 /** Collects the events and timers of one call of a handler. */
 export class CallContext {
@@ -19,6 +20,7 @@ export class CallContext {
   readonly ctx: CommandContext<unknown, unknown>;
   readonly #release: Release;
   readonly #timers: Timers;
+  readonly #maxBytes: number;
   readonly #maxInputBytes: number;
   #timerCount = 0;
   #isOver = false;
@@ -28,6 +30,7 @@ export class CallContext {
     timers: Timers,
     { index, maxBytes, term }: EntryId & { readonly maxBytes: number },
   ) {
+    this.#maxBytes = maxBytes;
     // Leave headroom: rescheduling a failed timer rewrites its input, and that
     // effect must fit in an entry.
     this.#maxInputBytes = Math.floor(maxBytes / 2);
@@ -53,6 +56,7 @@ export class CallContext {
 
   #emit(event: unknown): void {
     this.#assertRunning("emit an event");
+    checkSize(event, this.#maxBytes);
     let checked: unknown;
     try {
       checked = this.#release.parseEvent(event);
@@ -61,7 +65,7 @@ export class CallContext {
         cause,
       });
     }
-    this.events.push(copyValue(checked, "the event"));
+    this.events.push(copyValue(checked, "the event", this.#maxBytes));
   }
 
   #after(
@@ -87,7 +91,11 @@ export class CallContext {
         }, expected the name of a command`,
       );
     }
-    const bytes = encodeBriefly(input, () => "the input of the timer");
+    const bytes = encodeBriefly(
+      input,
+      () => "the input of the timer",
+      this.#maxBytes,
+    );
     if (bytes.length > this.#maxInputBytes) {
       throw new RangeError(
         `Cannot start a timer: its input has ${bytes.length} bytes, expected at most ${this.#maxInputBytes} (half of maxEntryBytes). Keep the data in a table, and pass its key`,

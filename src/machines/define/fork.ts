@@ -30,6 +30,7 @@ import { Timers } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
 import { copyValue } from "./values.ts";
 import type { Warnings } from "./warnings.ts";
+import { MAX_VALUE_BYTES, TooLargeError } from "../../codec/value_size.ts";
 
 /** What a fork needs of its machine. */
 export interface ForkSource {
@@ -122,6 +123,7 @@ export class Fork implements MachineFork<unknown> {
     try {
       effect = this.#run(this.#begin(store), handler, input, place);
     } catch (error) {
+      if (error instanceof TooLargeError) throw tooLarge(call.name, error);
       this.#source.warnings.handlerThrew(call.name, error);
       // Errors are replicated as results, so a session's retry gets the same
       // one.
@@ -149,7 +151,14 @@ export class Fork implements MachineFork<unknown> {
     try {
       const handler = this.#handler(name);
       const input = parseInput(handler, { name, input: raw });
-      const [, writes, events] = this.#run(transaction, handler, input, place);
+      // The result is discarded, so it need not fit in the entry.
+      const [, writes, events] = this.#run(
+        transaction,
+        handler,
+        input,
+        place,
+        MAX_VALUE_BYTES,
+      );
       return this.#complete([NO_VALUE, writes, events], name, place);
     } catch (error) {
       this.#source.warnings.timerFailed(name, error);
@@ -194,14 +203,15 @@ export class Fork implements MachineFork<unknown> {
     { run }: Handler<object>,
     input: unknown,
     place: Place,
+    maxResultBytes = place.maxBytes,
   ): Effect {
     const { release, view } = this.#source;
     const context = new CallContext(release, new Timers(transaction), place);
     try {
       return view.run(transaction, (): Effect => {
         const result = withoutPromise(run(view.state, input, context.ctx));
-        const value = copyValue(result, "the result");
-        return [{ value }, transaction.writes(), context.events];
+        const value = copyValue(result, "the result", maxResultBytes);
+        return [{ value }, transaction.writes(place.maxBytes), context.events];
       });
     } finally {
       context.end();
@@ -219,12 +229,9 @@ export class Fork implements MachineFork<unknown> {
     const effect: Effect = this.#upgrade.length === 0
       ? own
       : [reply, [...this.#upgrade, ...writes], events];
-    const { length } = encodeCborBriefly(effect);
+    const { length } = encodeCborBriefly(effect, Infinity);
     if (length <= maxBytes) return effect;
-    throw new RaftError(
-      "tooLarge",
-      `Cannot commit ${name}: its writes, events and result have ${length} bytes, expected at most ${maxBytes} (maxEntryBytes)`,
-    );
+    throw tooLarge(name, new TooLargeError(length, maxBytes));
   }
 
   readonly #rebase = (): void => {
@@ -239,4 +246,11 @@ export class Fork implements MachineFork<unknown> {
     // Amortize the replay: the longer it was, the later the next rebase.
     this.#rebaseCount = REBASE_WRITES + 5 * this.#recentCount;
   };
+}
+
+function tooLarge(name: string, { excess }: TooLargeError): RaftError {
+  return new RaftError(
+    "tooLarge",
+    `Cannot commit ${name}: its writes, events and result have ${excess} (maxEntryBytes)`,
+  );
 }

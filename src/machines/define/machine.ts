@@ -40,7 +40,9 @@ import { scheduledTimers } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
 import { containsBytes, copyValue } from "./values.ts";
 import { Warnings } from "./warnings.ts";
+import { MAX_VALUE_BYTES, TooLargeError } from "../../codec/value_size.ts";
 
+const MAX_QUERY_BYTES = 8 << 20;
 /** Maximum number of timers proposed at once. */
 const MAX_DUE_TIMERS = 256;
 /** Backoff after a failed migration, which usually needs a new release. */
@@ -112,7 +114,7 @@ export class TableMachine
       for (const write of writes) own.store.write(write);
       own.lastIndex = index;
       return containsBytes(reply.value)
-        ? { value: copyValue(reply.value, "the result") }
+        ? { value: copyValue(reply.value, "the result", Infinity) }
         : reply;
     });
     const waiting = this.#waiting;
@@ -140,14 +142,20 @@ export class TableMachine
         `Cannot call ${call.name}: this release has no query with this name`,
       );
     }
-    const input = parseInput(handler, call);
+    const input = parseInput(handler, call, MAX_QUERY_BYTES);
     const transaction = this.#beginRead();
     try {
       return view.run(transaction, () => {
         const answer = withoutPromise(handler.run(view.state, input, at));
-        return { value: copyValue(answer, "the answer") };
+        return { value: copyValue(answer, "the answer", MAX_VALUE_BYTES) };
       });
     } catch (error) {
+      if (error instanceof TooLargeError) {
+        throw new RaftError(
+          "tooLarge",
+          `Cannot call ${call.name}: its answer has ${error.excess}`,
+        );
+      }
       warnings.handlerThrew(call.name, error);
       return toErrorReply(error);
     }

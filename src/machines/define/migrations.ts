@@ -169,7 +169,10 @@ export function rewriteSome(
       const isOld = rows.pendingMigrations(record).length > 0;
       const row = isOld ? rows.get(key) : undefined;
       if (isOld) {
-        const { length } = encodeCborBriefly([table, key, version, row]);
+        const { length } = encodeCborBriefly(
+          [table, key, version, row],
+          Infinity,
+        );
         // Rows that shrink still take time to read.
         bytesLeft -= Math.max(length, record.length);
       }

@@ -16,6 +16,7 @@ import { Table } from "./table.ts";
 import type { RowMigration } from "./transaction.ts";
 import type { MachineWarning } from "./types.ts";
 import { encodeBriefly } from "./values.ts";
+import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 
 /** A command or a query. */
 export interface Handler<Context> {
@@ -132,7 +133,7 @@ export function parseDefinition(given: unknown): Release {
     else {
       defaults.set(
         name,
-        copyBytes(encodeBriefly(value, () => `state.${name}`)),
+        copyBytes(encodeBriefly(value, () => `state.${name}`, MAX_VALUE_BYTES)),
       );
     }
   }

@@ -20,6 +20,7 @@ import {
   type Write,
 } from "./store.ts";
 import { copyValue, encodeBriefly } from "./values.ts";
+import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 
 /** Converts the rows of a table to `version`. */
 export interface RowMigration {
@@ -79,9 +80,11 @@ export class Transaction {
   }
 
   /** @throws {TypeError} If a changed row is not plain data. */
-  writes(): Write[] {
+  writes(maxRowBytes: number = MAX_VALUE_BYTES): Write[] {
     const writes: Write[] = [];
-    for (const rows of this.#tables.values()) rows.addWrites(writes);
+    for (const rows of this.#tables.values()) {
+      rows.addWrites(writes, maxRowBytes);
+    }
     return writes;
   }
 }
@@ -186,7 +189,7 @@ export class Rows {
   }
 
   /** See {@linkcode Transaction.writes}. */
-  addWrites(writes: Write[]): void {
+  addWrites(writes: Write[], maxRowBytes: number): void {
     const name = this.#name;
     for (const { from, to } of this.#deletedRanges) {
       writes.push([name, from, to]);
@@ -196,7 +199,13 @@ export class Rows {
         writes.push([name, key]);
         continue;
       }
-      const bytes = encodeBriefly(copy.value, () => describeRecord(name, key));
+      // A row that was stored under a higher limit must remain readable.
+      const maxBytes = Math.max(maxRowBytes, copy.bytes?.length ?? 0);
+      const bytes = encodeBriefly(
+        copy.value,
+        () => describeRecord(name, key),
+        maxBytes,
+      );
       if (copy.bytes !== undefined && isSameBytes(bytes, copy.bytes)) continue;
       writes.push([name, key, this.#options.version, WRITTEN.copy(bytes)]);
     }
@@ -213,7 +222,11 @@ export class Rows {
       // default, into every row.
       return steps.reduce(
         (row, { migrate }) =>
-          copyValue(migrate(row, decodeKey(key)), "the new row"),
+          copyValue(
+            migrate(row, decodeKey(key)),
+            "the new row",
+            MAX_VALUE_BYTES,
+          ),
         old,
       );
     } catch (cause) {

@@ -13,14 +13,16 @@ const MAX_VALUE_DEPTH = 200;
  * Encodes plain data. The result is valid only until the next encoding.
  *
  * @param describe Names the value for an error, such as "the result".
+ * @throws {TooLargeError} If the value cannot fit in `maxBytes`.
  * @throws {TypeError} If the value is not plain data.
  */
 export function encodeBriefly(
   value: unknown,
   describe: () => string,
+  maxBytes: number,
 ): Uint8Array {
   try {
-    return encodeCborBriefly(value, Infinity, MAX_VALUE_DEPTH);
+    return encodeCborBriefly(value, maxBytes, MAX_VALUE_DEPTH);
   } catch (cause) {
     if (!(cause instanceof NotPlainError)) throw cause;
     const { path, what } = cause;
@@ -35,14 +37,19 @@ export function encodeBriefly(
 /**
  * Returns a deep copy of plain data.
  *
+ * @throws {TooLargeError} If the value cannot fit in `maxBytes`.
  * @throws {TypeError} If the value is not plain data.
  */
-export function copyValue(value: unknown, name: string): unknown {
+export function copyValue(
+  value: unknown,
+  name: string,
+  maxBytes: number,
+): unknown {
   const type = typeof value;
   if (type !== "object" && type !== "function" && type !== "symbol") {
     return value;
   }
-  return decodeOwnCbor(encodeBriefly(value, () => name));
+  return decodeOwnCbor(encodeBriefly(value, () => name, maxBytes));
 }
 
 /** Returns true if decoded data has byte fields, which may be views of its source. */

@@ -17,6 +17,7 @@ import { fail } from "../base/violation.ts";
 import type { AnyMachine } from "../base/workload.ts";
 import type { CommittedLog } from "./logs.ts";
 import type { Oracle } from "./oracle.ts";
+import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 
 /** A query, and the applied index at which the machine answered it. */
 export interface TrackedQuery {
@@ -228,7 +229,7 @@ function lastCommon(one: Reporter, other: Reporter): LogIndex {
 /** @throws {TypeError} If a result is not plain data. */
 function checkPlain({ id }: Reporter, entry: Entry, result: unknown): void {
   try {
-    encodeCborBriefly(result);
+    encodeCborBriefly(result, MAX_VALUE_BYTES);
   } catch (cause) {
     if (!(cause instanceof NotPlainError)) throw cause;
     throw new TypeError(

@@ -20,6 +20,7 @@ import { fail } from "../base/violation.ts";
 import type { SimOptions } from "../options/options.ts";
 import type { EntryEffect } from "./machine_checks.ts";
 import type { MemberView } from "./member_view.ts";
+import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 
 interface Effect {
   readonly index: LogIndex;
@@ -287,7 +288,7 @@ export class SessionChecks {
     let bytes = 0;
     for (const effect of this.#effects.values()) {
       if (effect.index < index) continue;
-      const { length } = encodeCborBriefly(effect.result);
+      const { length } = encodeCborBriefly(effect.result, MAX_VALUE_BYTES);
       if (effect.index === index && length > MAX_RESULT_BYTES) return true;
       bytes += length;
       if (bytes > this.limits.maxResultBytes) return true;

@@ -78,7 +78,9 @@ export class Leader {
     const { log, maxBytes } = this;
     const place = { index: log.length + 1, term: 1, maxBytes };
     log.push(
-      encodeCbor(this.#fork.execute(copyValue(call, "the call"), place)),
+      encodeCbor(
+        this.#fork.execute(copyValue(call, "the call", Infinity), place),
+      ),
     );
   }
 
