@@ -62,8 +62,7 @@ const ADVICE: Advice = {
 };
 
 /** How Deno, Bun and Node report an untrusted CA. */
-const UNKNOWN_AUTHORITY =
-  /UnknownIssuer|unable to (get|verify) .*certificate|self.signed/i;
+const UNKNOWN_AUTHORITY = /UnknownIssuer|unable.to.(get|verify)|self.signed/i;
 
 /**
  * How Deno, Bun and Node report a closed connection or a non-HTTP response,

@@ -5,12 +5,8 @@
  */
 import { Buffer } from "node:buffer";
 import type { IncomingMessage } from "node:http";
-import { Agent, request } from "node:https";
-import { checkServerIdentity, type ConnectionOptions } from "node:tls";
-import {
-  isWronglyTrusted,
-  trustOptions,
-} from "../../transports/node/certificates.ts";
+import { request } from "node:https";
+import { httpsOptions } from "../../transports/node/connect_tls.ts";
 
 /** Options of {@linkcode fetchWithCa}. */
 export interface FetchWithCaOptions {
@@ -40,11 +36,6 @@ export interface FetchWithCaOptions {
 
 /** Statuses of responses without a body. */
 const NO_BODY: ReadonlySet<number> = new Set([204, 304]);
-/**
- * Pools connections per set of credentials. The idle timeout is four seconds,
- * because many servers use five.
- */
-const agent = new Agent({ keepAlive: true, timeout: 4_000 });
 
 /**
  * Sends a request like `fetch`, but can trust a private certificate authority and
@@ -77,18 +68,24 @@ export async function fetchWithCa(
     );
   }
   const target = new URL(url);
-  if ((ca ?? cert) === undefined) {
-    return await fetch(target, {
-      method,
-      headers,
-      body: body ?? null,
-      redirect: "manual",
-      signal: signal ?? null,
-    });
-  }
+  const init: RequestInit = {
+    method,
+    headers,
+    body: body ?? null,
+    redirect: "manual",
+    signal: signal ?? null,
+  };
+  if ((ca ?? cert) === undefined) return await fetch(target, init);
   if (target.protocol !== "https:") {
     throw new RangeError(
       `Cannot use \`ca\` or \`cert\` with ${target.origin}: it is not encrypted, expected an https: URL`,
+    );
+  }
+  if (ca === undefined && cert && key && "Deno" in globalThis) {
+    // Unlike `node:tls`, this stays strict after `setDefaultCACertificates`.
+    const client = Deno.createHttpClient({ cert, key, http2: false });
+    return await fetch(target, Object.assign(init, { client })).finally(() =>
+      client.close()
     );
   }
   signal?.throwIfAborted();
@@ -99,10 +96,7 @@ export async function fetchWithCa(
     const sent = request(target, {
       method,
       headers: { ...length, ...headers },
-      ...ca !== undefined && { ...trustOptions(ca), ...serverCheck(ca) },
-      cert,
-      key,
-      agent,
+      ...httpsOptions(options, signal),
       signal,
     }, (message) => {
       const { headers, statusCode: status = 0 } = message;
@@ -118,22 +112,6 @@ export async function fetchWithCa(
     sent.on("error", reject);
     sent.end(body);
   });
-}
-
-/**
- * Returns a TLS option that rejects certificates that Deno wrongly trusts. It
- * is set only on Deno, because it would disable connection reuse on Bun.
- */
-function serverCheck(ca: string): ConnectionOptions {
-  if (!("Deno" in globalThis)) return {};
-  const message =
-    "Unable to verify the certificate: no valid authority signed it";
-  return {
-    checkServerIdentity: (host, peer) =>
-      isWronglyTrusted(peer, ca)
-        ? new Error(message)
-        : checkServerIdentity(host, peer),
-  };
 }
 
 /** Returns the body of a response. It fails if the connection breaks. */

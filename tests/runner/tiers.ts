@@ -91,6 +91,7 @@ const RUNTIME_DEPENDENT = matchPaths([
   "host/engine/failing_disks",
   "host/snapshots/files",
   "host/snapshots/sockets",
+  "security/certificates",
   "security/leaks",
   "sqlite",
   "service",

@@ -462,6 +462,34 @@ describe("Imports of third-party packages", () => {
   });
 });
 
+describe("Outgoing TLS connections", () => {
+  before(load);
+
+  const findSources = (pattern: RegExp) =>
+    sources.filter(({ path, text }) =>
+      path.endsWith(".ts") && (isPublic(path) || unitOf(path) === "examples") &&
+      pattern.test(text)
+    );
+
+  it("are opened only by connectTls()", () => {
+    const dialing = findSources(
+      /^import (?!type )(?:[^{;]|\{[^}]*\bconnect\b)[^;]*"node:(?:tls|http2)"|\("node:(?:tls|http2)"|new TLSSocket\(|Deno\.(?:connect|start)Tls\(/m,
+    );
+    assertEquals(dialing.map(({ path }) => path).sort(), [
+      "transports/node/connect_tls.ts",
+      // Connects only to itself, in memory.
+      "transports/node/credentials.ts",
+    ]);
+  });
+
+  it("of node:https and ws use httpsOptions()", () => {
+    const clients = findSources(/(?:from |\()"(?:node:https|ws)"/);
+    assert(clients.length > 0);
+    const wrong = clients.filter(({ text }) => !text.includes("httpsOptions("));
+    assertEquals(wrong.map(({ path }) => path), []);
+  });
+});
+
 function isPublic(path: string): boolean {
   return !outside.includes(unitOf(path));
 }

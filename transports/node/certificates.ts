@@ -6,8 +6,8 @@
  */
 import { Buffer } from "node:buffer";
 import { X509Certificate } from "node:crypto";
-import type { PeerCertificate } from "node:tls";
-import { hasSigned } from "./signatures.ts";
+import type { PeerCertificate, TLSSocket } from "node:tls";
+import { hasSigned, isVersion1 } from "./signatures.ts";
 
 /** First line of a certificate in PEM. */
 const BEGIN = "-----BEGIN CERTIFICATE-----";
@@ -29,6 +29,19 @@ export function parseCertificates(
     .map((rest) => new X509Certificate(`${BEGIN}${rest.trimEnd()}\n`));
   if (first === undefined) throw new Error("There is no certificate");
   return [first, ...others];
+}
+
+/**
+ * Parses a peer's certificate. Given the bytes themselves, `X509Certificate`
+ * would prefer any PEM text that the peer has hidden in them.
+ */
+export function parseDer(der: Uint8Array): X509Certificate {
+  return new X509Certificate(encodePem("CERTIFICATE", Buffer.from(der)));
+}
+
+function encodePem(label: string, der: Buffer): string {
+  const lines = der.toString("base64").match(/.{1,64}/g)?.join("\n");
+  return `-----BEGIN ${label}-----\n${lines}\n-----END ${label}-----\n`;
 }
 
 /** Encodes certificates as one PEM text. */
@@ -85,22 +98,28 @@ type LinkedCertificate = Pick<PeerCertificate, "raw"> & {
 };
 
 /**
- * Returns true if the runtime may have accepted a certificate that no valid
- * authority in `ca` has signed. Deno 2.9 compares only names, and no signatures,
- * if a server's chain contains a certificate of X.509 version 1. Anyone can
- * create such a chain. Deno also trusts authorities that have expired.
+ * Returns true if the runtime may have accepted a peer without verifying it.
+ * If a certificate is X.509 v1 or not strict DER, Deno 2.9's `node:tls` compares
+ * only the names in the chain, and skips the proof that the peer has the private
+ * key. Deno also trusts authorities that have expired.
  */
-export function isWronglyTrusted(peer: LinkedCertificate, ca: string): boolean {
+export function isWronglyTrusted(socket: TLSSocket, ca: string): boolean {
   if (!("Deno" in globalThis)) return false;
   try {
     const presented: X509Certificate[] = [];
-    let link: LinkedCertificate | undefined = peer;
+    let link: LinkedCertificate | undefined = socket.getPeerCertificate(true);
     while (link !== undefined && presented.length < MAX_CHAIN) {
-      presented.push(new X509Certificate(link.raw));
+      presented.push(parseDer(link.raw));
       const next: LinkedCertificate | undefined = link.issuerCertificate;
       link = next === link ? undefined : next;
     }
-    return findChain(presented, parseCertificates(ca)) === undefined;
+    const chain = findChain(presented, parseCertificates(ca));
+    if (chain === undefined) return true;
+    // An authority may be X.509 v1, unless the peer presents it as its own.
+    const issued = chain.length === 1 ? chain : chain.slice(0, -1);
+    // Deno's native TLS has the same parser, but throws if it fails.
+    Deno.createHttpClient({ caCerts: [pemOf(issued)] }).close();
+    return issued.some(isVersion1);
   } catch {
     return true;
   }
@@ -128,8 +147,7 @@ export function trustOptions(
   const texts = parseCertificates(ca).map((one) => {
     if (!isNode || one.subject === one.issuer) return pemOf([one]);
     const der = Buffer.concat([one.raw, Buffer.from(TRUST, "hex")]);
-    const lines = der.toString("base64").match(/.{1,64}/g)?.join("\n");
-    return `-----BEGIN TRUSTED CERTIFICATE-----\n${lines}\n-----END TRUSTED CERTIFICATE-----\n`;
+    return encodePem("TRUSTED CERTIFICATE", der);
   });
   return { ca: texts.join(""), allowPartialTrustChain: true };
 }

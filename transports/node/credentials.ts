@@ -182,7 +182,7 @@ export interface TlsSettings extends TlsCredentials {
 }
 
 /**
- * Returns the options for a new TLS connection or server.
+ * Returns the options for a TLS server, and for the handshake in memory.
  *
  * With these options, `node:tls` accepts peers with any certificate, because it
  * does not always report why it refuses a certificate. The caller must check

@@ -7,6 +7,7 @@ import { Buffer } from "node:buffer";
 import { X509Certificate } from "node:crypto";
 import { isIP } from "node:net";
 import * as z from "zod/mini";
+import { parseDer } from "./certificates.ts";
 
 /** Returns true for an IP address, a host name or `*.DOMAIN`. */
 function isMemberName(name: string): boolean {
@@ -41,7 +42,9 @@ export function checkMember(
   const isListed = !name.includes("*") &&
     memberNames.some((listed) => matches.includes(listed.toLowerCase()));
   if (!isListed) return `${host} is not one of the allowed member names`;
-  const parsed = new X509Certificate(certificate);
+  const parsed = typeof certificate === "string"
+    ? new X509Certificate(certificate)
+    : parseDer(certificate);
   const isNamed = isIP(name) === 0
     ? readDnsNames(parsed).includes(name)
     : parsed.checkIP(name) !== undefined;

@@ -22,7 +22,7 @@ export class PeerTrust {
    * @param who The name of the peer in the reason.
    */
   distrustOf(socket: TLSSocket, ca: string, who: string): string | null {
-    const certificate = socket.getPeerCertificate(true);
+    const certificate = socket.getPeerCertificate();
     if (!certificate?.valid_to) return `${who} has no certificate`;
     const { fingerprint256, valid_from: start, valid_to: end } = certificate;
     if (socket.isSessionReused()) {
@@ -34,7 +34,7 @@ export class PeerTrust {
         ? null
         : `${who} resumed a TLS session whose certificate is not trusted`;
     }
-    if (socket.authorized && !isWronglyTrusted(certificate, ca)) {
+    if (socket.authorized && !isWronglyTrusted(socket, ca)) {
       const now = Date.now();
       for (const [fingerprint, { end }] of this.#checked) {
         if (end <= now) this.#checked.delete(fingerprint);

@@ -89,6 +89,11 @@ export function isUnsupported(
     (!KEYS.includes(keyTypeOf(issuer)) || !partsOf(signed).algorithm);
 }
 
+/** Returns true if a certificate lacks the version field. */
+export function isVersion1({ raw }: X509Certificate): boolean {
+  return raw[valueAt(raw, valueAt(raw, 0).start).start] !== 0xa0;
+}
+
 function keyTypeOf(certificate: X509Certificate): string {
   try {
     const key = certificate.publicKey;

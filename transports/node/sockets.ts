@@ -37,7 +37,7 @@ export function connected<S extends Socket, T>(
     const fail = (error: Error) => {
       signal.removeEventListener("abort", abort);
       socket.destroy();
-      reject(dialError(error));
+      reject(Object.assign(dialError(error), { cause: error }));
     };
     // Keep the listener. A socket error without a listener would end the
     // process.

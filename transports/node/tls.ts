@@ -7,7 +7,6 @@
 import { createServer as createTcpServer, type Socket } from "node:net";
 import {
   checkServerIdentity,
-  connect,
   createServer,
   type PeerCertificate,
   type Server,
@@ -27,18 +26,14 @@ import {
   type SocketCredentials,
 } from "../link/channel.ts";
 import { includesAll } from "./certificates.ts";
+import { connectTls } from "./connect_tls.ts";
 import { type TlsCredentials, tlsSettings } from "./credentials.ts";
 import { CONFIGURING } from "../link/options.ts";
 import { checkMember } from "./member_names.ts";
 import { connectOptions } from "./names.ts";
 import { OwnCredentials } from "./own_credentials.ts";
 import { namesOf, PeerTrust } from "./peer_trust.ts";
-import {
-  connected,
-  type HandshakeLimits,
-  Handshakes,
-  listenOn,
-} from "./sockets.ts";
+import { type HandshakeLimits, Handshakes, listenOn } from "./sockets.ts";
 import type { HostPort } from "../link/channel.ts";
 import type { Refusal } from "../link/handshake.ts";
 
@@ -136,21 +131,17 @@ export class TlsSource implements SocketCredentials {
   }
 
   /**
-   * Checks the certificate of a peer. Returns `null` if the peer can be
+   * Checks the certificate of an inbound peer. Returns `null` if it can be
    * trusted, otherwise the reason for the refusal.
    *
    * @param address The address that the peer claims to have. Without it, the
    *   function only checks that the certificate is trusted.
-   * @param who The name of the peer in the reason.
    */
-  distrustOf(
-    socket: WithParent<Socket>,
-    address?: string,
-    who: string = address ?? "the connecting host",
-  ): string | null {
+  distrustOf(socket: WithParent<Socket>, address?: string): string | null {
+    const who = address ?? "the connecting host";
     const below = socket._parent ?? socket;
     if (!(socket instanceof TLSSocket)) return `${who} does not use TLS`;
-    const certificate = socket.getPeerCertificate(true);
+    const certificate = socket.getPeerCertificate();
     const misnamed = address === undefined || !certificate?.valid_to
       ? null
       : this.checkName(certificate, address);
@@ -195,34 +186,24 @@ export async function dialTls(
   },
 ): Promise<ByteChannel> {
   const credentials = await tls.current();
-  const socket = connect({
-    ...tlsSettings(credentials),
+  const options = {
+    ...credentials,
     ...connectOptions(at),
     ...alpn === undefined ? {} : { ALPNProtocols: [alpn] },
-    ...at.isUnnamed ? { checkServerIdentity: () => undefined } : {},
-  });
-  tls.add(socket, credentials.ca);
-  return await connected(socket, {
-    event: "secureConnect",
-    signal,
-    open(socket) {
-      const who = formatAddress(at);
-      const distrust = tls.distrustOf(
-        socket,
-        at.isUnnamed ? undefined : who,
-        who,
-      );
-      if (distrust !== null) {
-        throw new RejectedError(`Cannot connect: ${distrust}`);
-      }
-      if (!at.isUnnamed) return open(socket);
-      // Read the certificate now: by the time the peer's name is known, the
-      // socket may be closed and no longer provide it.
-      const certificate = socket.getPeerCertificate(true);
-      const checkPeer = (address: string) =>
-        tls.checkName(certificate, address);
-      return Object.assign(open(socket), { checkPeer });
-    },
+    minVersion: "TLSv1.3" as const,
+    // `checkPeer` checks the name.
+    checkServerIdentity: () => undefined,
+  };
+  return await connectTls(options, signal, (socket) => {
+    tls.add(socket, credentials.ca);
+    // Read the certificate now: by the time the peer's name is known, the
+    // socket may be closed and no longer provide it.
+    const certificate = socket.getPeerCertificate();
+    const checkPeer = (address: string) => tls.checkName(certificate, address);
+    if (at.isUnnamed) return Object.assign(open(socket), { checkPeer });
+    const misnamed = checkPeer(formatAddress(at));
+    if (misnamed === null) return open(socket);
+    throw new RejectedError(`Cannot connect: ${misnamed}`);
   });
 }
 

@@ -29,7 +29,7 @@ import { hasToken, withToken } from "./token.ts";
 export interface WebSocketTransportOptions extends Omit<LinkOptions, "listen"> {
   /**
    * Opens a socket to a peer. Default: the global `WebSocket`. Node 20 has none,
-   * so use the package `ws` there.
+   * so use the package `ws` there. On Deno, `ws` accepts forged certificates.
    */
   readonly connect?: ConnectWebSocket | undefined;
   /**

@@ -89,4 +89,5 @@ export {
   parseCertificates,
   trustOptions,
 } from "../../../transports/node/certificates.ts";
+export { httpsOptions } from "../../../transports/node/connect_tls.ts";
 export { PeerTrust } from "../../../transports/node/peer_trust.ts";

@@ -12,6 +12,7 @@ import {
 // @ts-types="@types/ws"
 import { WebSocket, WebSocketServer } from "ws";
 import type { UpgradeHandler } from "../http/listen.ts";
+import { httpsOptions } from "../internal/server.ts";
 import { formatHostPort } from "../util/address.ts";
 
 const SOCKET_OPTIONS = {
@@ -35,7 +36,12 @@ export function webSocketTransport(
 ): { transport: WebSocketTransport; serveWebSocket: UpgradeHandler } {
   const transport = new WebSocketTransport({
     ...options,
-    connect: (url) => new WebSocket(url, { ...SOCKET_OPTIONS, ca: ca?.() }),
+    connect: (url, signal) =>
+      new WebSocket(url, {
+        ...SOCKET_OPTIONS,
+        ...new URL(url).protocol === "wss:" &&
+          httpsOptions({ ca: ca?.() }, signal),
+      }),
   });
   const server = new WebSocketServer({
     ...SOCKET_OPTIONS,

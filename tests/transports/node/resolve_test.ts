@@ -5,7 +5,6 @@
  */
 import { createServer, type Socket } from "node:net";
 import { afterEach, beforeEach, describe, it } from "node:test";
-import { createServer as createTlsServer } from "node:tls";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { encodeControlFrame, FRAME_KIND } from "../../../src/codec/wire.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
@@ -21,7 +20,6 @@ import { listenOn } from "../../../transports/node/sockets.ts";
 import {
   TcpTransport,
   type TcpTransportOptions,
-  type TlsCredentials,
 } from "../../../transports/tcp/mod.ts";
 import { nodeSockets } from "../../../transports/tcp/sockets_node.ts";
 import { ManualClock } from "../../host/support/manual_clock.ts";
@@ -91,20 +89,17 @@ async function start(
   return host;
 }
 
-/** Starts a TCP or TLS server that calls `respond` for the first data. */
+/** Starts a TCP server that calls `respond` for the first data. */
 async function startHostile(
   ip: string,
   respond: (socket: Socket) => void,
-  tls?: TlsCredentials,
 ): Promise<void> {
   const sockets: Socket[] = [];
   const accept = (socket: Socket) => {
     sockets.push(socket.on("error", () => {}));
     socket.once("data", () => respond(socket));
   };
-  const server = tls === undefined
-    ? createServer(accept)
-    : createTlsServer({ cert: tls.cert, key: tls.key }, accept);
+  const server = createServer(accept);
   await listenOn(server, {
     host: "127.0.0.1",
     port: await assignLocalPort(ip),
@@ -279,16 +274,6 @@ describe("resolve() with hostile responses", () => {
     assertEquals(await resolve(open, "127.0.0.3"), ["evil.invalid:1"]);
     const host = await start(tcp, "127.0.0.2", { secret: SECRET });
     await assertFails(resolve(host, "127.0.0.3"), "unreachable", "wrongSecret");
-  });
-
-  it("accepts no address with an expired or a forged certificate", async () => {
-    const own = { name: "localhost", tls: HOSTS.host };
-    const host = await start(tcp, "127.0.0.2", own);
-    await startHostile("127.0.0.3", claim("localhost:3"), HOSTS.host);
-    await startHostile("127.0.0.4", claim("localhost:4"), HOSTS.expired);
-    await startHostile("127.0.0.5", claim("localhost:5"), HOSTS.forged);
-    const found = await resolve(host, "127.0.0.3", "127.0.0.4", "127.0.0.5");
-    assertEquals(found, ["localhost:3"]);
   });
 
   it("leaves out responses that are malformed, too large or not an address", async () => {

@@ -190,9 +190,7 @@ describe("the etcd port with a client CA", () => {
         const trusted = send(port, request, HOSTS.host);
         assertMatch(await trusted.answer, /./s);
         trusted.socket.destroy();
-        for (const options of [{}, ...REFUSED.map((name) => HOSTS[name])]) {
-          assertEquals(await send(port, request, options).answer, "");
-        }
+        assertEquals(await send(port, request, {}).answer, "");
       }
     }, { tls, clientCa: () => CA }),
   );

@@ -101,24 +101,9 @@ describe("fetchWithCa()", () => {
     await assertRejects(() => fetchWithCa(url, options), RangeError, "`cert`");
   });
 
-  it("refuses a server signed by a different CA", async () => {
+  it("does not reuse a connection that another CA has verified", async () => {
     await (await fetchWithCa(url, { ca })).text();
     await assertRejects(() => fetchWithCa(url, { ca: OTHER_CA }));
-  });
-
-  it("refuses a server whose certificate has another name, has expired or is forged", async () => {
-    for (const wrong of [HOSTS.elsewhere, HOSTS.expired, HOSTS.forged]) {
-      const tls = () => wrong;
-      const other = await listen(LOCAL, answer, { tls });
-      const { port } = other.address;
-      // The second request may resume the TLS session of the first one.
-      for (let times = 0; times < 2; times++) {
-        await assertRejects(() =>
-          fetchWithCa(`https://127.0.0.1:${port}`, { ca })
-        );
-      }
-      await other.close(0);
-    }
   });
 
   it("trusts a chain by its root or by its intermediate authority", async () => {

@@ -63,6 +63,17 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
+    id: "malformed-certificate-trusted",
+    hazard: "H130",
+    what: "on Deno, a server needs only a member's public certificate",
+    tests: ["tests/security/certificates_test.ts"],
+    patches: [{
+      file: "transports/node/certificates.ts",
+      find: `{ caCerts: [pemOf(issued)] }`,
+      replace: `{}`,
+    }],
+  },
+  {
     id: "found-address-not-in-certificate",
     hazard: "H131",
     what: "a host behind a DNS name may claim the address of another host",
