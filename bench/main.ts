@@ -29,7 +29,7 @@ import {
   RUNTIMES,
 } from "./processes.ts";
 import { measureRows } from "./rows.ts";
-import { measureRuntimes } from "./runtimes.ts";
+import { measureRuntimes, measureSecret } from "./runtimes.ts";
 import { measureScaling } from "./scaling.ts";
 import {
   type Context,
@@ -46,7 +46,7 @@ import { messageOf } from "../src/contracts/errors.ts";
 const PARTS = [
   ...["core", "hosts", "storage", "frames"] as const,
   ...["http", "library", "client", "memory", "failover", "runtimes"] as const,
-  ...["machines", "rows", "websocket"] as const,
+  ...["machines", "rows", "websocket", "secret"] as const,
 ] as const;
 /** Parts that run only if `--only` names them. */
 const MORE = [
@@ -84,6 +84,7 @@ const MEASURE: Readonly<Record<Part, Measure>> = {
   machines: async (context) => [await measureMachines(context)],
   rows: measureRows,
   websocket: measureWebSockets,
+  secret: measureSecret,
   slow: measureSlowDisks,
   scaling: measureScaling,
   endurance: measureEndurance,

@@ -62,3 +62,26 @@ export async function measureRuntimes(context: Context): Promise<Table[]> {
     })),
   ];
 }
+
+/** Measures the CPU time that a shared secret adds to a write on each runtime. */
+export async function measureSecret(context: Context): Promise<Table[]> {
+  const write = { work: "write", valueBytes: VALUE_BYTES } as const;
+  const rows: Row[] = [];
+  for (const name of ["deno", "bun", "node"] as const) {
+    const directory = join(context.directory, `secret-${name}`);
+    await mkdir(directory);
+    const runtime = prepareRuntime(name, directory);
+    const targets = ([undefined, "tcp"] as const).map((transport): Target => ({
+      name: transport === undefined ? "unprotected" : "secret",
+      api: "kv",
+      start: (data) => startKvServer(runtime, data, transport),
+    }));
+    const loads = {
+      [`${name}, 1`]: { ...write, inFlight: 1 },
+      [`${name}, 128`]: { ...write, inFlight: 128 },
+      [`${name}, 8 of 64 KiB`]: { ...write, inFlight: 8, valueBytes: 64 << 10 },
+    };
+    rows.push(...await measure(context, targets, loads));
+  }
+  return [requestTable("Shared secret", "in flight", rows, {})];
+}

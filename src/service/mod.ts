@@ -77,8 +77,8 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
   readonly directory?: string | undefined;
   /**
    * The secret that all members share, with at least 32 random bytes, for
-   * example from `openssl rand -hex 32`. It authenticates the members and their
-   * data, but does not encrypt the data. A member that other servers can reach
+   * example from `openssl rand -hex 32`. It authenticates the members and
+   * encrypts their traffic. A member that other servers can reach
    * starts only with `secret`, `tcp.tls` or `tcp.insecure`.
    *
    * To replace the secret without downtime, pass a list of two, or a function

@@ -153,10 +153,10 @@ const walls: Readonly<Record<string, Wall>> = {
   },
   "transports/memory": { code: [...common, "npm:zod"], types: ["core"] },
   "transports/websocket": {
-    code: [...common, "transports/link", "npm:zod"],
+    code: [...common, "transports/link", "npm:@noble/curves", "npm:zod"],
   },
   "transports/link": {
-    code: [...common, "npm:@noble/hashes", "npm:zod"],
+    code: [...common, "npm:@noble/curves", "npm:@noble/hashes", "npm:zod"],
     types: ["core"],
   },
   "transports/node": {

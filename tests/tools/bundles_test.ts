@@ -28,9 +28,9 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
     maxKb: 40,
     except: ["openDenoKv", "openSqliteKv"],
   },
-  "@balsa/raft/transports/websocket": { maxKb: 46 },
-  "@balsa/raft/transports/link": { maxKb: 46 },
-  "@balsa/raft/durable-object": { maxKb: 167 },
+  "@balsa/raft/transports/websocket": { maxKb: 57 },
+  "@balsa/raft/transports/link": { maxKb: 55 },
+  "@balsa/raft/durable-object": { maxKb: 174 },
   "@balsa/raft/metrics": { maxKb: 14 },
   "@balsa/raft/testing": { maxKb: 155 },
   "@balsa/raft/simulator": { maxKb: 208 },
@@ -116,7 +116,7 @@ describe("A bundle for the browser", () => {
     assertFits(
       path,
       bundle(`export { default, Member } from "../../${path}";`),
-      192,
+      199,
     );
   });
 

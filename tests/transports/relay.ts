@@ -1,4 +1,4 @@
-/** An attacker between two hosts of the TCP transport. */
+/** An attacker between two hosts. */
 import { connect, type Socket } from "node:net";
 import { readLength } from "../../src/codec/wire.ts";
 import { parseAddress } from "../../transports/link/channel.ts";
@@ -25,6 +25,8 @@ export class Relay {
   editRequest: Edit = passOn;
   /** Changes the frames from the target. */
   editResponse: Edit = passOn;
+  /** If set, collects the bytes of any protocol instead of editing frames. */
+  tapped: Uint8Array[] | undefined;
 
   private constructor(listener: RawListener) {
     this.#listener = listener;
@@ -38,7 +40,10 @@ export class Relay {
       let pass = edits.get(socket);
       if (pass === undefined) {
         const upstream = relay.#dial(socket);
-        pass = framewise(upstream, (...args) => relay.editRequest(...args));
+        pass = relay.#forward(
+          upstream,
+          (...args) => relay.editRequest(...args),
+        );
         edits.set(socket, pass);
       }
       pass(bytes);
@@ -55,13 +60,22 @@ export class Relay {
     return this.#listener.close();
   }
 
+  #forward(to: Socket, edit: Edit): (bytes: Uint8Array) => void {
+    const { tapped } = this;
+    if (tapped === undefined) return framewise(to, edit);
+    return (bytes) => {
+      tapped.push(bytes);
+      to.write(bytes);
+    };
+  }
+
   #dial(socket: Socket): Socket {
     const upstream = connect({ ...parseAddress(this.target) });
     this.#upstream.set(socket, upstream);
     upstream.on("error", () => {});
     upstream.on("close", () => socket.destroy());
     socket.on("close", () => upstream.destroy());
-    const pass = framewise(socket, (...args) => this.editResponse(...args));
+    const pass = this.#forward(socket, (...args) => this.editResponse(...args));
     upstream.on("data", pass);
     return upstream;
   }

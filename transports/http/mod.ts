@@ -1,8 +1,7 @@
 /**
  * A transport over HTTP/2. For each peer, it opens one long `POST` request, and
- * sends the frames of the TCP transport in its body. The option `tls` turns on
- * encryption and authentication, and the option `secret` turns on
- * authentication without encryption.
+ * sends the frames of the TCP transport in its body. The options `tls` and
+ * `secret` each turn on encryption and authentication.
  *
  * The stream is a route of a Hono app. By default, the transport serves this app
  * on the address of the host. It can also share a server with an API. That

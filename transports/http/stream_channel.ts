@@ -60,11 +60,10 @@ export class StreamChannel implements ByteChannel {
     });
   }
 
-  async sendVerdict(
+  async sendHandshakeResponse(
     frame: Uint8Array,
     refusal: RefusalCode | null,
   ): Promise<void> {
-    if (refusal === null && !this.#isEnded) this.#stream?.accept();
     const body = new ReadableStream<Uint8Array>({
       start: (controller) => {
         this.#sink = controller;
@@ -83,6 +82,10 @@ export class StreamChannel implements ByteChannel {
     );
     await this.write(frame);
     if (refusal !== null) await this.end();
+  }
+
+  authenticated(): void {
+    if (!this.#isEnded) this.#stream?.accept();
   }
 
   async end(): Promise<void> {

@@ -43,10 +43,14 @@ export interface ByteChannel {
    */
   write(bytes: Uint8Array): Promise<void>;
   /**
-   * Sends the acceptor's response to a hello. After a refusal, this also ends
-   * the channel. If this method is missing, `write` sends the response.
+   * Sends the acceptor's first frame, which does not imply that the peer is
+   * authenticated. After a refusal, this also ends the channel. If this method
+   * is missing, `write` sends the frame.
    */
-  sendVerdict?(frame: Uint8Array, refusal: RefusalCode | null): Promise<void>;
+  sendHandshakeResponse?(
+    frame: Uint8Array,
+    refusal: RefusalCode | null,
+  ): Promise<void>;
   /**
    * Checks that the peer's certificate belongs to the host of `address`.
    * Returns `null` if it does, otherwise the reason for the refusal. Missing if
@@ -86,8 +90,8 @@ export async function respondToHello(
   frame: Uint8Array,
   refusal: RefusalCode | null,
 ): Promise<void> {
-  if (channel.sendVerdict !== undefined) {
-    return await channel.sendVerdict(frame, refusal);
+  if (channel.sendHandshakeResponse !== undefined) {
+    return await channel.sendHandshakeResponse(frame, refusal);
   }
   await channel.write(frame);
   if (refusal !== null) await channel.end();

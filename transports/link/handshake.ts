@@ -30,18 +30,10 @@ import {
   DialError,
   type RefusalCode,
   RejectedError,
-  respondToHello,
   type SocketFactory,
 } from "./channel.ts";
 import { type ByteBudget, type Frame, FrameReader } from "./frame_reader.ts";
-import {
-  checkAcceptorProof,
-  encodeProof,
-  NONCE_BYTES,
-  RecordChannel,
-  respondToProof,
-  WrongSecretError,
-} from "./secret.ts";
+import { exchangeKeys, RecordChannel, WrongSecretError } from "./secret.ts";
 import { withDeadline } from "./timing.ts";
 import type { TransportIdentity } from "../../src/contracts/transport.ts";
 import type { LinkConfig } from "./options.ts";
@@ -155,10 +147,9 @@ async function proveSecret(
   const maxBytes = MAX_HANDSHAKE_BYTES;
   const reader = new FrameReader(channel, { maxBytes, budget });
   try {
-    const nonce = crypto.getRandomValues(new Uint8Array(NONCE_BYTES));
-    await channel.write(encodeProof(secret, nonce));
-    const keys = checkAcceptorProof(await nextResponse(reader), secret, nonce);
-    return new RecordChannel(channel, reader, keys);
+    const readResponse = () => nextResponse(reader);
+    const ciphers = await exchangeKeys(channel, secret, readResponse);
+    return new RecordChannel(channel, reader, ciphers);
   } catch (error) {
     reader.dispose();
     throw error;
@@ -238,23 +229,6 @@ function readAccept(frame: Frame, versions: ProtocolRange): Accept {
   throw new RejectedError(
     `Cannot connect: wrongVersion: the peer chose version ${version}, expected ${versions.min} to ${versions.max}`,
   );
-}
-
-/**
- * Responds to a dialler that must prove that it knows one of the secrets. Returns
- * this secret and the channel for the hello.
- *
- * @throws {WrongSecretError} If the first frame is not a valid proof.
- */
-export async function acceptSecret(
-  { channel, reader }: { channel: ByteChannel; reader: FrameReader },
-  first: Frame,
-  secrets: readonly string[],
-): Promise<{ readonly channel: ByteChannel; readonly secret: string }> {
-  const nonce = crypto.getRandomValues(new Uint8Array(NONCE_BYTES));
-  const { frame, keys, secret } = respondToProof(first, secrets, nonce);
-  await respondToHello(channel, frame, null);
-  return { channel: new RecordChannel(channel, reader, keys), secret };
 }
 
 /** The reason for refusing a hello. */

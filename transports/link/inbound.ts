@@ -21,13 +21,12 @@ import type { Hello } from "../../src/codec/schema.ts";
 import { receiveSnapshot } from "./bulk.ts";
 import { ByteBudget, type Frame, FrameReader } from "./frame_reader.ts";
 import {
-  acceptSecret,
   checkHello,
   type HandshakeResult,
   readHello,
   refuse,
 } from "./handshake.ts";
-import { WrongSecretError } from "./secret.ts";
+import { SecretAcceptor, WrongSecretError } from "./secret.ts";
 import { MIN_BYTES_PER_MS } from "./timing.ts";
 import type { Tasks } from "../../src/util/tasks.ts";
 import { Ticker } from "../../src/util/timers.ts";
@@ -117,6 +116,7 @@ export class Inbound {
    * Snapshot transfers detect silent peers themselves.
    */
   readonly #listening = new Set<Connection>();
+  readonly #acceptor = new SecretAcceptor();
   readonly #sweeper: Ticker;
   #closed = false;
 
@@ -369,7 +369,11 @@ export class Inbound {
     const frame = await connection.reader.next();
     if (frame === null || secrets === undefined) return frame;
     const known = readSecrets(secrets);
-    const { channel, secret } = await acceptSecret(connection, frame, known);
+    const { channel, secret } = await this.#acceptor.accept(
+      connection,
+      frame,
+      known,
+    );
     const maxBytes = MAX_HANDSHAKE_BYTES;
     connection.secret = secret;
     connection.channel = channel;

@@ -110,7 +110,7 @@ export interface LinkOptions {
   /**
    * A shared secret with at least 32 random bytes in UTF-8, or a list of two.
    * Both hosts of a connection must prove that they know a common secret, and
-   * their traffic is protected against tampering, but not encrypted.
+   * their traffic is encrypted and protected against tampering.
    *
    * A host dials with the first secret and accepts either. To rotate without
    * downtime, roll out `[old, new]`, then `[new, old]`, then `[new]` to all

@@ -4,10 +4,9 @@
  *
  * Each host sends only on connections that it has opened itself. It receives on
  * connections from other hosts. A handshake compares the protocol versions, the
- * deployments and the addresses. The option `tls` turns on encryption and
- * authentication. The option `secret` turns on authentication without
- * encryption. Without either, the transport listens only on a loopback address,
- * unless `insecure` is set.
+ * deployments and the addresses. The options `tls` and `secret` each turn on
+ * encryption and authentication. Without either, the transport listens only on a
+ * loopback address, unless `insecure` is set.
  *
  * @example
  * ```ts

@@ -9,13 +9,14 @@
  *
  * @module
  */
+import { equalBytes } from "@noble/curves/utils.js";
 import { toHex } from "../../src/util/bytes.ts";
-import { isSameMac, mac } from "../link/hmac.ts";
+import { deriveKey } from "../link/secret.ts";
 
 const PARAMETER = /[?&]balsa-token=([0-9a-f]{64})/;
 
 function deriveToken(secret: string): string {
-  return toHex(mac(secret, "balsa/1 upgrade"));
+  return toHex(deriveKey(secret, "upgrade"));
 }
 
 /** Returns the URL that a host with this secret dials. */
@@ -36,6 +37,6 @@ export function hasToken(url: string, secrets: readonly string[]): boolean {
   const encoder = new TextEncoder();
   const found = encoder.encode(PARAMETER.exec(url)?.[1]);
   return secrets.some((it) =>
-    isSameMac(found, encoder.encode(deriveToken(it)))
+    equalBytes(found, encoder.encode(deriveToken(it)))
   );
 }

@@ -20,7 +20,10 @@ import {
   FRAME_HEADER_BYTES,
 } from "../../../src/codec/wire.ts";
 import { leave, openStream, PATH } from "../../transports/http/http_peer.ts";
-import { SecretDialler } from "../../transports/link/secret_peer.ts";
+import {
+  RESPONSE_BYTES,
+  SecretDialler,
+} from "../../transports/link/secret_peer.ts";
 import { encodeHello } from "../../transports/tcp/tcp_peer.ts";
 import { damage } from "../../codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
@@ -65,8 +68,6 @@ type Connection = Pick<RawSocket, "closed" | "read" | "write">;
 const READABLE_FRAMES = 100;
 /** One in this many readable frames is left intact. */
 const INTACT_SHARE = 10;
-/** Length of the acceptor's proof. */
-const RESPONSE_BYTES = 69;
 /** Longer than the members' handshake timeout. */
 const IDLE_MS = 5_000;
 /**

@@ -1,4 +1,4 @@
-/** Tests the WebSocket transport in workerd, without `nodejs_compat`. */
+/** Tests the WebSocket transport in workerd. */
 import { it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { Miniflare } from "miniflare";
@@ -10,14 +10,20 @@ const script = await bundleWorker(
 
 // With the first compatibility date, the program must respond to a close frame.
 // With the second one, binary messages are blobs by default.
-const RUNS = [["2026-01-01", "/run?idle"], ["2026-04-20", "/run"]] as const;
+// `nodejs_compat` adds a `node:crypto` that the transport must not use.
+const RUNS = [["2026-01-01", "/run?idle"], [
+  "2026-04-20",
+  "/run",
+  "nodejs_compat",
+]] as const;
 
-for (const [compatibilityDate, path] of RUNS) {
+for (const [compatibilityDate, path, ...compatibilityFlags] of RUNS) {
   it(`WebSocketTransport fulfils the contract in workerd: ${compatibilityDate}, ${path}`, async () => {
     const miniflare = new Miniflare({
       modules: true,
       script,
       compatibilityDate,
+      compatibilityFlags,
       durableObjects: { HOSTS: "Hosts" },
     });
     try {

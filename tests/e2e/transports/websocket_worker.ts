@@ -34,7 +34,7 @@ export class Hosts {
     if (transport === undefined) return new Response(null, { status: 502 });
     const { 0: client, 1: server } = new WebSocketPair();
     server.accept();
-    transport.accept(server);
+    transport.accept(server, { origin: request.headers.get("origin") });
     const init = { status: 101, webSocket: client };
     return new Response(null, init);
   }

@@ -22,7 +22,9 @@ describe("the server of the HTTP transport", () => {
       createApp({
         path: PATH,
         accept(channel) {
-          channel.sendVerdict?.(new Uint8Array(1), null).catch(() => {});
+          channel.sendHandshakeResponse?.(new Uint8Array(1), null).catch(
+            () => {},
+          );
           return true;
         },
       }),

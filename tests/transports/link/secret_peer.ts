@@ -3,9 +3,15 @@
  * description in `transports/link/secret.ts`, and use none of its functions.
  */
 import { Buffer } from "node:buffer";
-import { createHmac, randomBytes } from "node:crypto";
+import {
+  createCipheriv,
+  createHash,
+  createHmac,
+  randomBytes,
+} from "node:crypto";
+import { x25519 } from "@noble/curves/ed25519.js";
 import type { RawPeer } from "../../../src/testing/suites/transport_host.ts";
-import { FRAME_KIND } from "../../../src/codec/wire.ts";
+import { FRAME_HEADER_BYTES, FRAME_KIND } from "../../../src/codec/wire.ts";
 import { leave, openStream } from "../http/http_peer.ts";
 import { encodeHello } from "../tcp/tcp_peer.ts";
 import { RawSocket } from "../../support/raw_sockets.ts";
@@ -13,61 +19,92 @@ import { RawSocket } from "../../support/raw_sockets.ts";
 /** The secret of all hosts in the tests, unless a test says otherwise. */
 export const SECRET = "a shared secret with 32 bytes or more";
 
-/** Length of the acceptor's proof, a frame with 64 bytes. */
-const RESPONSE_BYTES = 69;
-/** Length of a record without its payload. */
-const RECORD_OVERHEAD_BYTES = 37;
+/** Length of the acceptor's proof, a frame with 48 bytes. */
+export const RESPONSE_BYTES = 53;
+const NOTHING = new Uint8Array(0);
 
 /** The dialler's end of a connection with a shared secret. */
 export class SecretDialler {
   /** The first frame of the connection. */
   readonly proof: Uint8Array;
-  readonly #secret: string;
-  readonly #nonce: Uint8Array = randomBytes(32);
-  #key: Uint8Array = new Uint8Array(0);
-  #sentCount = 0;
+  readonly #privateKey = randomBytes(32);
+  #hash: Uint8Array = Buffer.from("Noise_NNpsk0_25519_AESGCM_SHA256");
+  #chainingKey = this.#hash;
+  #sentCount = 0n;
+  #receiveKey: Uint8Array = NOTHING;
 
   constructor(secret: string = SECRET) {
-    this.#secret = secret;
-    const proof = mac(secret, "balsa/1 dialler", this.#nonce);
-    this.proof = frameOf(4, this.#nonce, proof);
+    this.#mixHash(Buffer.from("balsa/1"));
+    this.#mixHash(this.#mixKey(mac(secret, Buffer.from("balsa/1 psk"))));
+    const publicKey = x25519.getPublicKey(this.#privateKey);
+    this.#mixHash(publicKey);
+    const tag = encrypt(this.#mixKey(publicKey), 0n, NOTHING, this.#hash);
+    this.#mixHash(tag);
+    this.proof = toFrame(4, Buffer.concat([publicKey, tag]));
   }
 
-  /** Calculates the key from the frame with the acceptor's proof. */
+  /** Calculates the keys from the frame with the acceptor's proof. */
   finish(response: Uint8Array): void {
-    const nonces = Buffer.concat([this.#nonce, response.subarray(5, 37)]);
-    const proof = mac(this.#secret, "balsa/1 acceptor", nonces);
-    if (!Buffer.from(response.subarray(37)).equals(proof)) {
+    const peerKey = response.subarray(5, 37);
+    this.#mixHash(peerKey);
+    this.#mixKey(peerKey);
+    const key = this.#mixKey(x25519.getSharedSecret(this.#privateKey, peerKey));
+    const tag = encrypt(key, 0n, NOTHING, this.#hash);
+    if (!toFrame(5, Buffer.concat([peerKey, tag])).equals(response)) {
       throw new Error("Cannot complete the handshake: the proof is wrong");
     }
-    this.#key = mac(this.#secret, "balsa/1 to acceptor", nonces);
+    this.#receiveKey = this.#mixKey(NOTHING);
   }
 
-  /** Returns the next record. */
+  /** Returns the next record. It never rekeys. */
   record(payload: Uint8Array): Uint8Array {
-    const number = Buffer.alloc(8);
-    number.writeUInt32BE(this.#sentCount++, 4);
-    return frameOf(6, mac(this.#key, number, payload), payload);
+    return toFrame(6, encrypt(this.#chainingKey, this.#sentCount++, payload));
+  }
+
+  /** Returns the kind of the frame at the start of the acceptor's first record. */
+  peekKind(record: Uint8Array): number | undefined {
+    // In counter mode, encrypting again decrypts.
+    return encrypt(this.#receiveKey, 0n, record.subarray(5))[4];
+  }
+
+  #mixHash(data: Uint8Array): void {
+    this.#hash = createHash("sha256").update(this.#hash).update(data).digest();
+  }
+
+  #mixKey(input: Uint8Array): Uint8Array {
+    const key = mac(this.#chainingKey, input);
+    this.#chainingKey = mac(key, Uint8Array.of(1));
+    return mac(key, Uint8Array.of(...this.#chainingKey, 2));
   }
 }
 
-function mac(
-  key: string | Uint8Array,
-  label: string | Uint8Array,
-  data: Uint8Array,
+/** The function `ENCRYPT` of the Noise specification. */
+export function encrypt(
+  key: Uint8Array,
+  nonce: bigint,
+  plaintext: Uint8Array,
+  associated: Uint8Array = NOTHING,
 ): Uint8Array {
-  return createHmac("sha256", key).update(label).update(data).digest();
+  const iv = Buffer.alloc(12);
+  iv.writeBigUInt64BE(nonce, 4);
+  const cipher = createCipheriv("aes-256-gcm", key, iv);
+  cipher.setAAD(associated);
+  return Buffer.concat([
+    cipher.update(plaintext),
+    cipher.final(),
+    cipher.getAuthTag(),
+  ]);
 }
 
-function frameOf(
-  kind: number,
-  head: Uint8Array,
-  rest: Uint8Array,
-): Uint8Array {
+function mac(key: string | Uint8Array, data: Uint8Array): Uint8Array {
+  return createHmac("sha256", key).update(data).digest();
+}
+
+function toFrame(kind: number, body: Uint8Array): Buffer {
   const header = Buffer.alloc(5);
-  header.writeUInt32BE(1 + head.length + rest.length);
+  header.writeUInt32BE(1 + body.length);
   header[4] = kind;
-  return Buffer.concat([header, head, rest]);
+  return Buffer.concat([header, body]);
 }
 
 /** Connects over TCP, and proves that the peer knows the secret. */
@@ -88,9 +125,8 @@ export async function connectWithSecret(
 export async function actRawWithSecret(peer: RawPeer): Promise<void> {
   const { socket, dialler } = await connectWithSecret(peer.target);
   socket.write(dialler.record(encodeHello(peer)));
-  const kindAt = RESPONSE_BYTES + RECORD_OVERHEAD_BYTES + 4;
-  const answer = await socket.read(kindAt + 1);
-  if (answer[kindAt] !== FRAME_KIND.accept) {
+  const answer = await socket.read(RESPONSE_BYTES + 2 * FRAME_HEADER_BYTES);
+  if (dialler.peekKind(answer.subarray(RESPONSE_BYTES)) !== FRAME_KIND.accept) {
     await socket.destroy();
     throw new Error("Cannot complete the handshake: it was refused");
   }

@@ -5,7 +5,6 @@
 import { once } from "node:events";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
-import { toHex } from "../../../src/util/bytes.ts";
 import {
   eventually,
   Host,
@@ -16,19 +15,21 @@ import {
   ByteBudget,
   FrameReader,
 } from "../../../transports/link/frame_reader.ts";
-import {
-  checkAcceptorProof,
-  encodeProof,
-  RecordChannel,
-  respondToProof,
-} from "../../../transports/link/secret.ts";
+import { CipherState } from "../../../transports/link/noise.ts";
+import { RecordChannel } from "../../../transports/link/secret.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
+import { StreamChannel } from "../../../transports/http/stream_channel.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import type { TcpTransportOptions } from "../../../transports/tcp/mod.ts";
 import { leave, openStream } from "../http/http_peer.ts";
 import { freeAddress, PATIENT } from "../../support/ports.ts";
 import { type Edit, Relay } from "../relay.ts";
-import { connectWithSecret, SECRET, SecretDialler } from "./secret_peer.ts";
+import {
+  connectWithSecret,
+  RESPONSE_BYTES,
+  SECRET,
+  SecretDialler,
+} from "./secret_peer.ts";
 import { encodeHello } from "../tcp/tcp_peer.ts";
 import { RawListener, RawSocket } from "../../support/raw_sockets.ts";
 import { shakeHands } from "../handshake.ts";
@@ -98,10 +99,9 @@ const KEY = new Uint8Array(32);
 
 /** Returns a channel for records that reads and writes the given chunks. */
 function recordsOn(
-  { input = [], output = [], key = KEY }: {
+  { input = [], output = [] }: {
     readonly input?: Uint8Array[];
     readonly output?: Uint8Array[];
-    readonly key?: Uint8Array;
   },
 ): RecordChannel {
   const channel: ByteChannel = {
@@ -113,47 +113,11 @@ function recordsOn(
   };
   const budget = new ByteBudget(1 << 20);
   const reader = new FrameReader(channel, { maxBytes: 1, budget });
-  return new RecordChannel(channel, reader, { send: key, receive: key });
-}
-
-describe("The handshake with a shared secret", () => {
-  it("matches golden bytes computed with an independent HMAC library", async () => {
-    const secret = "é23456789abcdef0123456789abcdef!";
-    const dialler = Uint8Array.from({ length: 32 }, (_, at) => at);
-    const acceptor = Uint8Array.from({ length: 32 }, (_, at) => 32 + at);
-    const frameOf = (bytes: Uint8Array) => ({
-      kind: bytes[4] ?? 0,
-      body: bytes.subarray(5),
-      owned: true,
-    });
-    const proof = encodeProof(secret, dialler);
-    const secrets = [OTHER, secret];
-    const { frame, keys } = respondToProof(frameOf(proof), secrets, acceptor);
-    assertEquals([toHex(proof), toHex(frame)], [
-      "0000004104000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f" +
-      "65083f236bd159429cd942ffb8dcc3b8b641176548dbe04ca3789832877e7338",
-      "0000004105202122232425262728292a2b2c2d2e2f303132333435363738393a3b3c3d3e3f" +
-      "c81eabf1eab3c72501c2a986fb0b2d1767e2fe5d3e02c797399538f59ecb684f",
-    ]);
-    const { send, receive } = checkAcceptorProof(
-      frameOf(frame),
-      secret,
-      dialler,
-    );
-    assertEquals(keys, { send: receive, receive: send });
-    const output: Uint8Array[] = [];
-    for (const key of [send, receive]) {
-      const records = recordsOn({ output, key });
-      await records.write(new TextEncoder().encode("abc"));
-      await records.end();
-    }
-    assertEquals(output.slice(0, 3).map(toHex), [
-      "000000240602a6c562a741b12b619951647cad2bf12d254eb71bfbe62ecaee47580c00b2d2616263",
-      "0000002106d6d0a82a1f7834ca2b684971101645f517466901116c71fbee8576ed704610a6",
-      "000000240602e08efa086bbe1bcccf1b2157bb230a265192e7c48611295e7621b456cc074e616263",
-    ]);
+  return new RecordChannel(channel, reader, {
+    send: new CipherState(KEY),
+    receive: new CipherState(KEY),
   });
-});
+}
 
 describe("RecordChannel", () => {
   it("distinguishes the end of the stream from a broken connection", async () => {
@@ -254,6 +218,40 @@ describe("A host with a shared secret", () => {
     await leave(again.session);
     assertEquals(codesOf(target), ["wrongSecret"]);
     await close(target);
+  });
+
+  it("runs only one key exchange for copies of a first message", async () => {
+    const target = await host();
+    const { proof } = new SecretDialler();
+    const kinds = await Promise.all([1, 2, 3].map(async () => {
+      const socket = await RawSocket.open(target.address);
+      socket.write(proof);
+      const response = await socket.read(RESPONSE_BYTES);
+      await socket.destroy();
+      return response[4];
+    }));
+    await close(target);
+    const { acceptorProof, refusal } = FRAME_KIND;
+    assertEquals(kinds.sort(), [refusal, refusal, acceptorProof]);
+  });
+
+  it("raises the limits of an HTTP/2 stream only after the hello", async () => {
+    let isRaised = false;
+    const channel = new StreamChannel(new ReadableStream(), {
+      remote: "test",
+      checkPeer: () => null,
+      openStream: () => ({
+        accept: () => isRaised = true,
+        linger: () => Promise.resolve(),
+        reset() {},
+      }),
+    });
+    const sent = channel.sendHandshakeResponse(new Uint8Array(1), null);
+    assertEquals([(await channel.response).status, isRaised], [200, false]);
+    channel.authenticated();
+    assert(isRaised);
+    channel.destroy();
+    await sent;
   });
 
   it("tells an unknown peer neither its deployment nor its address", async () => {
@@ -460,8 +458,8 @@ describe("An attacker between two hosts with a shared secret", () => {
       at === 3 ? edit(frame) : [frame];
   const strange = encodeFrame(messageOf(999_999));
   const attacks: Readonly<Record<string, Edit>> = {
-    "change the payload of a record": third((frame) => [flip(frame, -1)]),
-    "change the tag of a record": third((frame) => [flip(frame, 5)]),
+    "change the payload of a record": third((frame) => [flip(frame, 5)]),
+    "change the tag of a record": third((frame) => [flip(frame, -1)]),
     "change the kind of a record": third((frame) => [flip(frame, 4)]),
     "insert a frame": third((frame) => [strange, frame]),
     "insert a record": third((frame) => [
@@ -469,6 +467,13 @@ describe("An attacker between two hosts with a shared secret", () => {
       strange,
       frame,
     ]),
+    "shorten a record": third((
+      frame,
+    ) => [Uint8Array.of(0, 0, 0, 17, ...frame.subarray(4, 21))]),
+    "change the dialler's key": (
+      frame,
+      at,
+    ) => [at === 0 ? flip(frame, 5) : frame],
     "remove a record": third(() => []),
     "repeat a record": third((frame) => [frame, frame]),
     "exchange two records": (frame, at) => {
@@ -522,10 +527,17 @@ describe("An attacker between two hosts with a shared secret", () => {
       () => target.received.length > 2,
     );
     await close(scene.dialler);
-    const socket = await RawSocket.open(relay.target);
-    for (const frame of recorded) socket.write(frame);
-    await socket.closed();
-    assertEquals(codesOf(target), ["wrongSecret"]);
+    // Only the first host remembers the handshake.
+    for (const victim of [target, await host()]) {
+      const socket = await RawSocket.open(
+        victim === target ? relay.target : victim.address,
+      );
+      for (const frame of recorded) socket.write(frame);
+      await eventually("a refusal", () => victim.refusals.length > 0);
+      await socket.closed();
+      assertEquals(codesOf(victim), ["wrongSecret"]);
+      await close(victim);
+    }
     scene.checkReceived();
     await scene.close();
   });
@@ -541,6 +553,17 @@ describe("An attacker between two hosts with a shared secret", () => {
     assert(reason.includes("did not prove"), reason);
     await close(dialler);
     await listener.close();
+  });
+
+  it("cannot reflect a host's records back to it", async () => {
+    const scene = await Scene.open();
+    const { relay, target, dialler } = scene;
+    let hello: Uint8Array;
+    relay.editRequest = (frame) => [hello = frame];
+    relay.editResponse = (frame, at) => [at === 1 ? hello : frame];
+    const reason = await rejection(dialler, target.address);
+    await scene.close();
+    assert(reason.includes("tag is wrong"), reason);
   });
 
   it("cannot connect a host with itself", async () => {

@@ -18,6 +18,7 @@ import type {
 import { withToken } from "../../../transports/websocket/token.ts";
 import { WebSockets } from "../../../transports/websocket/sockets.ts";
 import { actRawOver } from "../link/raw_peer.ts";
+import { checkTap } from "../tap.ts";
 
 /** A runtime and a server. */
 export interface Platform
@@ -59,7 +60,44 @@ export function webSocketCases(
       return body(bench).finally(() => bench.close());
     },
   }));
-  return [...transportCases(suite), ...own];
+  return [
+    ...transportCases(suite),
+    ...own,
+    tapCase(suite, platform, true),
+    tapCase(suite, platform, false),
+  ];
+}
+
+/** Taps the messages, because masking would hide plaintext on the wire. */
+function tapCase(
+  suite: TransportSuiteOptions,
+  platform: Platform,
+  isEncrypted: boolean,
+): TestCase {
+  const tapped: Uint8Array[] = [];
+  const connect: ConnectWebSocket = async (url, signal) => {
+    const socket = await platform.connect(url, signal);
+    const send = socket.send.bind(socket);
+    socket.send = (data) => {
+      tapped.push(data.slice());
+      send(data);
+    };
+    return socket;
+  };
+  const { secret, ...common } = COMMON;
+  const access = isEncrypted ? { secret } : { insecure: true };
+  const create = () => platform.create({ ...common, ...access, connect });
+  return {
+    name: `a proxy reads ${
+      isEncrypted ? "nothing with" : "everything without"
+    } a secret`,
+    async run() {
+      const bench = new TransportBench({ ...suite, create });
+      await checkTap(await bench.pair(), tapped, { isEncrypted }).finally(() =>
+        bench.close()
+      );
+    },
+  };
 }
 
 function ownCases({ connect }: Platform): TransportCases {

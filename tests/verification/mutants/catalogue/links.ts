@@ -5,11 +5,14 @@
  */
 import type { Mutant } from "../mutant.ts";
 
+const AES_GCM = "transports/link/aes_gcm.ts";
 const BULK = "transports/link/bulk.ts";
 const HANDSHAKE = "transports/link/handshake.ts";
 const INBOUND = "transports/link/inbound.ts";
+const NOISE = "transports/link/noise.ts";
 const OUTBOUND = "transports/link/outbound.ts";
 const READER = "transports/link/frame_reader.ts";
+const SECRET = "transports/link/secret.ts";
 const WEBSOCKET = "transports/websocket/channel.ts";
 
 const IDLE_TESTS: readonly string[] = ["tests/transports/link/idle_test.ts"];
@@ -21,6 +24,10 @@ const CONTRACT_TESTS: readonly string[] = [
 ];
 const HOSTILE_TESTS: readonly string[] = [
   "tests/transports/tcp/hostile_test.ts",
+];
+const NOISE_TESTS: readonly string[] = ["tests/transports/link/noise_test.ts"];
+const SECRET_TESTS: readonly string[] = [
+  "tests/transports/link/secret_test.ts",
 ];
 const BULK_TESTS: readonly string[] = ["tests/transports/link/bulk_test.ts"];
 const READER_TESTS: readonly string[] = [
@@ -385,9 +392,125 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
   },
 ];
 
+/** Encryption with a shared secret. */
+const SECRET_MUTANTS: readonly Mutant[] = [
+  {
+    id: "nonce-reused",
+    hazard: "H130",
+    what: "every record uses the same nonce",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: NOISE,
+      find: `this.#nonce++;`,
+      replace: `this.#nonce = 1n;`,
+    }],
+  },
+  {
+    id: "rekey-skipped",
+    hazard: "H130",
+    what: "a connection keeps its first key forever",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: NOISE,
+      find: `this.#key = this.#key.then(rekey);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "ephemeral-key-fixed",
+    hazard: "H130",
+    what: "every handshake uses the same private key",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: NOISE,
+      find: `x25519.utils.randomSecretKey()`,
+      replace: `new Uint8Array(KEY_BYTES)`,
+    }],
+  },
+  {
+    id: "key-exchange-ignored",
+    hazard: "H130",
+    what: "a leaked secret decrypts recorded traffic",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: NOISE,
+      find: `this.#mixKey(shared)`,
+      replace: `key`,
+    }],
+  },
+  {
+    id: "psk-ignored",
+    hazard: "H130",
+    what: "the handshake succeeds with any secret",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: NOISE,
+      find: `this.#mixKey(psk)`,
+      replace: `this.#mixKey(NOTHING)`,
+    }],
+  },
+  {
+    id: "one-key-for-both-directions",
+    hazard: "H130",
+    what: "records can be reflected to their sender",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: NOISE,
+      find: `new CipherState(second)`,
+      replace: `new CipherState(this.#chainingKey)`,
+    }],
+  },
+  {
+    id: "short-tag-accepted",
+    hazard: "H130",
+    what: "a truncated tag reaches the cipher",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: AES_GCM,
+      find: `message.length < TAG_BYTES`,
+      replace: `message.length < 4`,
+    }],
+  },
+  {
+    id: "tag-unchecked",
+    hazard: "H130",
+    what: "a modified record is accepted",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: AES_GCM,
+      find: `cipher.final();
+    return plaintext;`,
+      replace: `return plaintext;`,
+    }],
+  },
+  {
+    id: "url-token-is-psk",
+    hazard: "H130",
+    what: "the token in a WebSocket URL is the pre-shared key",
+    tests: SECRET_TESTS,
+    patches: [{
+      file: SECRET,
+      find: `deriveKey(secret, "psk")`,
+      replace: `deriveKey(secret, "upgrade")`,
+    }],
+  },
+  {
+    id: "replay-costs-key-exchange",
+    hazard: "H130",
+    what: "each copy of a first message gets a key exchange",
+    tests: SECRET_TESTS,
+    patches: [{
+      file: SECRET,
+      find: `this.#refuseReplay(body);`,
+      replace: ``,
+    }],
+  },
+];
+
 /** All mutants of this file. */
 export const LINKS: readonly Mutant[] = [
   ...HANDSHAKE_MUTANTS,
+  ...SECRET_MUTANTS,
   ...FRAME_MUTANTS,
   ...BULK_MUTANTS,
   ...RESOURCE_MUTANTS,
