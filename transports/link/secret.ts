@@ -31,8 +31,8 @@ import type { Frame, FrameReader } from "./frame_reader.ts";
 import { type CipherState, HandshakeState } from "./noise.ts";
 
 /**
- * Larger records save little, because their bytes rarely arrive in one chunk and
- * must then be copied.
+ * A receiver sees progress only in whole records. With larger ones, a peer on a
+ * link near `MIN_BYTES_PER_MS` would be reported as unreachable.
  */
 const MAX_PAYLOAD_BYTES = 32 << 10;
 /**
