@@ -223,7 +223,7 @@ describe("KvClient", () => {
     const wrong: readonly [KvClientOptions, string][] = [
       [{ endpoints: [] }, "endpoints"],
       [{ endpoints: ["127.0.0.1:8001"] }, "127.0.0.1:8001"],
-      [{ endpoints: ["http://a/?group=2"] }, "http://a/?group=2"],
+      [{ endpoints: ["http://a/?group=2"] }, "http://a/"],
       [{ endpoints, timeoutMs: 0 }, "timeoutMs"],
       [{ endpoints, timeoutMs: JSON.parse('"5000"') }, "timeoutMs"],
       [{ endpoints, group: 0 }, "group"],

@@ -43,6 +43,8 @@ describe("GET /openapi.json", () => {
     );
     // Only the page of the dashboard uses this route.
     routes.delete("GET /dashboard/stream");
+    // "GET /" again, for an app that is mounted at a path.
+    routes.delete("GET /{empty}?");
     assertEquals(documented().sort(), [...routes].sort());
   });
 
