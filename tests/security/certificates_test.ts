@@ -28,11 +28,11 @@ const LIMIT_MS = 60_000;
 /** The good ones come last, to show that the others have broken nothing. */
 const IDENTITIES = Object.entries({ ...BAD, ...GOOD });
 const TRUSTED = Object.keys(GOOD);
-/**
- * A known gap, which the threat model describes: Deno's `node:tls` client does
- * not verify this chain, yet reports its certificates as well-formed.
- */
-const GAP = "Deno" in globalThis ? ["name constraint, sent as PEM"] : [];
+/** Valid, but not for localhost. Deno cannot read the second, and refuses it. */
+const MISNAMED = [
+  "wrong name",
+  ..."Deno" in globalThis ? [] : ["name inside a URI"],
+];
 const EMPTY = { ...sampleSnapshot().transfer, bytes: 0, async *chunks() {} };
 const closers: (() => unknown)[] = [];
 
@@ -152,8 +152,7 @@ describe("A TLS client sends data only to a good certificate", () => {
 
   for (const [name, client] of Object.entries(CLIENTS)) {
     it(name, async () => {
-      const gap = name.startsWith("the global") ? [] : GAP;
-      assertEquals(await findTrustedServers(client), [...gap, ...TRUSTED]);
+      assertEquals(await findTrustedServers(client), TRUSTED);
     });
   }
 
@@ -177,7 +176,7 @@ describe("A TLS client sends data only to a good certificate", () => {
       () => new TcpTransport(DIALING),
       async ({ transport }, address) => await transport.resolve?.(address),
     );
-    const expected = ["wrong name", ...GAP, ...TRUSTED];
+    const expected = [...MISNAMED, ...TRUSTED];
     assertEquals(await findTrustedServers(client), expected);
   });
 });
@@ -229,7 +228,7 @@ describe("A TLS server serves only a good certificate", () => {
       assertEquals(response.status, 200, await response.text());
     });
     // Clients, unlike members, may have any name.
-    assertEquals(trusted, ["wrong name", ...TRUSTED]);
+    assertEquals(trusted, [...MISNAMED, ...TRUSTED]);
   }
 
   it("the key-value server's HTTPS port", async () => {

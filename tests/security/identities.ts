@@ -27,6 +27,12 @@ const ECDSA_SHA256 = hex("300a06082a8648ce3d040302");
 const IS_CA = extension("551d13", hex("0101ff"));
 const LOCALHOST = extension("551d11", dns("localhost"));
 const ELSEWHERE = extension("551d11", dns("elsewhere.test"));
+const INSIDE_URI = extension(
+  "551d11",
+  dns("elsewhere.test"),
+  der(0x86, Buffer.from("a:b, DNS:localhost")),
+);
+const IS_LAST_CA = extension("551d13", hex("0101ff020100"));
 const CODE_SIGNING = extension("551d25", hex("06082b06010505070303"));
 const ONLY_ELSEWHERE = extension(
   "551d1e",
@@ -75,6 +81,9 @@ const v1Ca = issue("v1 CA", null, []);
 /** Has the name of the real CA, but another key. */
 const fakeCa = issue("CA", null, [IS_CA]);
 const limitedCa = issue("limited", ca, [IS_CA, ONLY_ELSEWHERE]);
+const limitedRoot = issue("limited root", null, [IS_CA, ONLY_ELSEWHERE]);
+const lastCa = issue("last", ca, [IS_LAST_CA]);
+const excessCa = issue("excess", lastCa, [IS_CA]);
 const member = issue("member", ca);
 const { content, raw, signature } = member;
 
@@ -96,7 +105,7 @@ function padLength(element: Buffer): Buffer {
 
 /** The credentials of the clients and servers under test. */
 export const OWN = {
-  ca: toPem(ca.raw) + toPem(v1Ca.raw),
+  ca: toPem(ca.raw) + toPem(v1Ca.raw) + toPem(limitedRoot.raw),
   cert: toPem(raw),
   key: `${member.key.export({ type: "pkcs8", format: "pem" })}`,
 };
@@ -131,6 +140,7 @@ export const BAD: Readonly<Record<string, Identity>> = {
   "expired": issue("member", ca, [LOCALHOST], [2020, 2021]),
   "not yet valid": issue("member", ca, [LOCALHOST], [2125, 2126]),
   "wrong name": issue("member", ca, [ELSEWHERE]),
+  "name inside a URI": issue("member", ca, [INSIDE_URI]),
   "wrong usage": issue("member", ca, [LOCALHOST, CODE_SIGNING]),
   "non-CA issuer": below(member),
   "name constraint": below(limitedCa),
@@ -138,6 +148,14 @@ export const BAD: Readonly<Record<string, Identity>> = {
   "name constraint, sent as PEM": below(limitedCa, [
     issue("limited", fakeCa, []).raw,
     Buffer.from(toPem(limitedCa.raw)),
+  ]),
+  "name constraint of a root": below(limitedRoot, [
+    issue("limited root", fakeCa, []).raw,
+  ]),
+  "path length, sent as PEM": below(excessCa, [
+    issue("excess", fakeCa, []).raw,
+    Buffer.from(toPem(excessCa.raw)),
+    lastCa.raw,
   ]),
   "none": { key: fakeCa.key, chain: [] },
 };

@@ -7,7 +7,13 @@
 import { Buffer } from "node:buffer";
 import { X509Certificate } from "node:crypto";
 import type { PeerCertificate, TLSSocket } from "node:tls";
-import { hasSigned, isVersion1 } from "./signatures.ts";
+import {
+  hasAmbiguousName,
+  hasNameConstraints,
+  isVersion1,
+  readPathLength,
+} from "./der.ts";
+import { hasSigned } from "./signatures.ts";
 
 /** First line of a certificate in PEM. */
 const BEGIN = "-----BEGIN CERTIFICATE-----";
@@ -98,31 +104,42 @@ type LinkedCertificate = Pick<PeerCertificate, "raw"> & {
 };
 
 /**
- * Returns true if the runtime may have accepted a peer without verifying it.
- * If a certificate is X.509 v1 or not strict DER, Deno 2.9's `node:tls` compares
- * only the names in the chain, and skips the proof that the peer has the private
- * key. Deno also trusts authorities that have expired.
+ * Returns why a peer that the runtime has accepted is not trusted, or `null`.
+ * If any certificate is X.509 v1 or not strict DER, Deno 2.9's `node:tls`
+ * compares only the names in the chain. If it is the peer's own, Deno also skips
+ * the proof that the peer has the private key. It trusts expired authorities.
  */
-export function isWronglyTrusted(socket: TLSSocket, ca: string): boolean {
-  if (!("Deno" in globalThis)) return false;
+export function recheckPeer(socket: TLSSocket, ca: string): string | null {
+  if (!("Deno" in globalThis)) return null;
   try {
-    const presented: X509Certificate[] = [];
-    let link: LinkedCertificate | undefined = socket.getPeerCertificate(true);
-    while (link !== undefined && presented.length < MAX_CHAIN) {
-      presented.push(parseDer(link.raw));
-      const next: LinkedCertificate | undefined = link.issuerCertificate;
-      link = next === link ? undefined : next;
-    }
-    const chain = findChain(presented, parseCertificates(ca));
-    if (chain === undefined) return true;
+    const chain = findChain(readPresented(socket), parseCertificates(ca));
+    if (chain === undefined) return "no valid authority signed it";
     // An authority may be X.509 v1, unless the peer presents it as its own.
     const issued = chain.length === 1 ? chain : chain.slice(0, -1);
     // Deno's native TLS has the same parser, but throws if it fails.
     Deno.createHttpClient({ caCerts: [pemOf(issued)] }).close();
-    return issued.some(isVersion1);
+    if (issued.some(isVersion1)) return "Deno cannot verify X.509 v1";
+    if (issued.some(hasAmbiguousName)) return "one name contains another";
+    if (chain.slice(1).some((one, below) => below > readPathLength(one))) {
+      return "its chain is longer than an authority allows";
+    }
+    return chain.length > 2 && chain.some(hasNameConstraints)
+      ? "Deno cannot enforce name constraints on intermediates; add its direct issuer to `ca`"
+      : null;
   } catch {
-    return true;
+    return "it is malformed";
   }
+}
+
+function readPresented(socket: TLSSocket): X509Certificate[] {
+  const presented: X509Certificate[] = [];
+  let link: LinkedCertificate | undefined = socket.getPeerCertificate(true);
+  while (link !== undefined && presented.length < MAX_CHAIN) {
+    presented.push(parseDer(link.raw));
+    const next: LinkedCertificate | undefined = link.issuerCertificate;
+    link = next === link ? undefined : next;
+  }
+  return presented;
 }
 
 /**

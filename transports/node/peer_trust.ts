@@ -5,7 +5,7 @@
  * @module
  */
 import type { PeerCertificate, TLSSocket } from "node:tls";
-import { includesAll, isWronglyTrusted } from "./certificates.ts";
+import { includesAll, recheckPeer } from "./certificates.ts";
 
 /** Checks peers, and remembers the valid certificates for resumed sessions. */
 export class PeerTrust {
@@ -34,7 +34,10 @@ export class PeerTrust {
         ? null
         : `${who} resumed a TLS session whose certificate is not trusted`;
     }
-    if (socket.authorized && !isWronglyTrusted(socket, ca)) {
+    const reason = socket.authorized
+      ? recheckPeer(socket, ca)
+      : socket.authorizationError ?? "no valid authority signed it";
+    if (reason === null) {
       const now = Date.now();
       for (const [fingerprint, { end }] of this.#checked) {
         if (end <= now) this.#checked.delete(fingerprint);
@@ -42,7 +45,6 @@ export class PeerTrust {
       this.#checked.set(fingerprint256, { ca, end: Date.parse(end) });
       return null;
     }
-    const reason = socket.authorizationError ?? "no valid authority signed it";
     const names = namesOf(certificate);
     return `the certificate of ${who} is not trusted: ${reason} (it is for ${names} and valid from ${start} until ${end})`;
   }

@@ -12,6 +12,7 @@ import {
   verify,
   type X509Certificate,
 } from "node:crypto";
+import { valueAt } from "./der.ts";
 
 /** A signature algorithm that TLS accepts on all runtimes. */
 interface Algorithm {
@@ -89,11 +90,6 @@ export function isUnsupported(
     (!KEYS.includes(keyTypeOf(issuer)) || !partsOf(signed).algorithm);
 }
 
-/** Returns true if a certificate lacks the version field. */
-export function isVersion1({ raw }: X509Certificate): boolean {
-  return raw[valueAt(raw, valueAt(raw, 0).start).start] !== 0xa0;
-}
-
 function keyTypeOf(certificate: X509Certificate): string {
   try {
     const key = certificate.publicKey;
@@ -121,15 +117,6 @@ function partsOf({ raw }: X509Certificate): {
     // A bit string begins with the number of its unused bits.
     signature: raw.subarray(bits.start + 1, bits.end),
   };
-}
-
-/** Returns the bounds of the value of the DER element at an offset. */
-function valueAt(der: Buffer, at: number): { start: number; end: number } {
-  const first = der.readUInt8(at + 1);
-  const extra = Math.max(0, first - 0x80);
-  const start = at + 2 + extra;
-  const length = extra === 0 ? first : der.readUIntBE(at + 2, extra);
-  return { start, end: start + length };
 }
 
 function byte(value: number): string {
