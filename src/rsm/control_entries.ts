@@ -5,7 +5,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import { encodeCborBriefly } from "../codec/cbor.ts";
+import { encodeCbor } from "../codec/cbor.ts";
 import { parseWith } from "../codec/parse.ts";
 import { copyBytes } from "../util/bytes.ts";
 import { RaftError } from "../contracts/errors.ts";
@@ -222,9 +222,7 @@ const CONTENTS: Readonly<Record<number, z.ZodMiniType<ControlEntry>>> = {
 };
 
 export function encodeControlEntry(entry: ControlEntry): Uint8Array {
-  return copyBytes(
-    encodeCborBriefly([CODES[entry.type], toContent(entry)], Infinity),
-  );
+  return encodeCbor([CODES[entry.type], toContent(entry)]);
 }
 
 /**

@@ -5,11 +5,12 @@
  */
 import {
   confStateToArray,
+  encodeCbor,
   encodeCborBriefly,
   ENTRY_CODE,
   entryPayload,
 } from "../../src/codec/cbor.ts";
-import { copyBytes, setU64, viewOf } from "../../src/util/bytes.ts";
+import { setU64, viewOf } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { GroupWrite } from "../../src/contracts/storage.ts";
 import type {
@@ -324,11 +325,11 @@ export class FrameBuilder {
  */
 function encodeSettings(state: GroupCheckpoint): Uint8Array {
   const { snapshot, isInstalled, conf } = state;
-  return copyBytes(encodeCborBriefly([
+  return encodeCbor([
     snapshotToArray(snapshot),
     isInstalled,
     conf === undefined ? null : [conf.index, confStateToArray(conf.conf)],
-  ], Infinity));
+  ]);
 }
 
 function snapshotToArray(meta: SnapshotMeta): unknown[] {

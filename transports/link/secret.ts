@@ -49,7 +49,7 @@ export class WrongSecretError extends RejectedError {
 }
 
 /** The ciphers of one host for a connection. */
-export interface Ciphers {
+interface Ciphers {
   readonly send: CipherState;
   readonly receive: CipherState;
 }
