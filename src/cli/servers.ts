@@ -71,6 +71,9 @@ const UNKNOWN_AUTHORITY = /UnknownIssuer|unable.to.(get|verify)|self.signed/i;
 const NO_HTTP =
   /closed|reset|hang up|invalid HTTP|expected HTTP|Malformed_HTTP/i;
 
+/** How Deno, Bun and Node report a plain response to a TLS handshake. */
+const NO_TLS = /InvalidContentType|wrong.version.number/i;
+
 /**
  * If a reused connection breaks, Deno and Bun silently send the request again. A
  * change could then be applied twice, or be reported as refused.
@@ -318,6 +321,9 @@ export function unreachable(
 function adviceFor(reason: string, isPlain: boolean): string {
   if (UNKNOWN_AUTHORITY.test(reason)) {
     return "use --ca with the authority of the server";
+  }
+  if (NO_TLS.test(reason)) {
+    return "the server does not use HTTPS, which https://, --ca and --cert (or BALSA_CA and BALSA_CERT) require";
   }
   const advice = "check that a member runs there";
   return isPlain && NO_HTTP.test(reason)

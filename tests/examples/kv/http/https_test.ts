@@ -152,6 +152,16 @@ describe("Servers", () => {
     assertEquals((await get(url, ca)).status, 200);
   });
 
+  it("explains that --ca implies HTTPS if the server has no TLS", async () => {
+    const where = { host: "127.0.0.1", port: 0 };
+    const plain = await listen(where, () => new Response());
+    await assertRejects(
+      () => get(`127.0.0.1:${plain.address.port}`, ca),
+      Error,
+      "does not use HTTPS",
+    ).finally(() => plain.close(0));
+  });
+
   it("suggests https:// if a server closes a plaintext connection", async () => {
     const silent = createServer((socket) => socket.end());
     silent.listen(0, "127.0.0.1");
