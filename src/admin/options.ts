@@ -124,13 +124,18 @@ const tokens = z.custom<Tokens>(
   { error: TOKEN, params: { found: "is not valid" } },
 );
 
+const hostName = text(255).check(z.refine(
+  (name) => !/\/|\*.|^[^:]*:\d+$/.test(name),
+  "an exact host name, without a scheme or a port",
+));
+
 const OPTIONS = z.strictObject(
   {
     token: z.optional(tokens),
     readToken: z.optional(tokens),
     anonymous: z.optional(z.enum(["none", "read"])),
     insecure: z.optional(z.boolean()),
-    hostNames: z.optional(z.array(text(255))),
+    hostNames: z.optional(z.array(hostName)),
     timeoutMs: z._default(wholeNumber(), 5_000),
     title: z._default(text(100), "Cluster"),
     group: z.optional(wholeNumber(0)),

@@ -162,4 +162,11 @@ describe("The admin app", () => {
       assertThrows(() => appWith(options), RangeError, "no effect");
     }
   });
+
+  it("refuses host names that could never match", () => {
+    for (const name of ["a.example:8001", "https://a.example", "*.example"]) {
+      assertThrows(() => appWith({ hostNames: [name] }), Error, "hostNames[0]");
+    }
+    appWith({ hostNames: ["a.example", "::1", "*"] });
+  });
 });
