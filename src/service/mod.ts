@@ -197,7 +197,7 @@ export async function startMember<C, R, Q = void, A = unknown, E = C>(
 ): Promise<RaftGroup<C, R, Q, A, E>> {
   const settings = parseOptions(ACTION, OPTIONS, options, {
     owner: "the option `tcp`",
-    names: ["insecure", "listen", "tls"],
+    names: ["insecure", "listen", "memberNames", "tls"],
   });
   const { machine } = options;
   checkRecovery(settings);

@@ -68,11 +68,11 @@ export interface InboundContext {
   /** Called when a peer has proved that it is alive. */
   readonly contact: (address: string) => void;
   /**
-   * Closes connections whose peer is no longer trusted. `secrets` are the
-   * current shared secrets. They are `undefined` if they cannot be read.
+   * Reloads the credentials, and closes connections to peers that are no longer
+   * trusted. Returns the shared secrets, or `undefined` if they cannot be read.
    */
-  readonly closeOutdated: (secrets: readonly string[] | undefined) => void;
-  /** Returns true if `closeOutdated` has anything to check. */
+  readonly review: () => readonly string[] | undefined;
+  /** Returns true if `review` has anything to check. */
   readonly needsReview: () => boolean;
 }
 
@@ -447,9 +447,8 @@ export class Inbound {
    * those whose peer is no longer trusted.
    */
   #sweep(): void {
-    const secrets = this.#currentSecrets();
+    const secrets = this.#context.review();
     if (secrets !== undefined) this.#closeOutdated(secrets);
-    this.#context.closeOutdated(secrets);
     const { keepaliveMs, maxMissedPings } = this.#context.config;
     const leastBytes = MIN_BYTES_PER_MS * keepaliveMs * maxMissedPings;
     for (const connection of this.#listening) {
@@ -457,15 +456,6 @@ export class Inbound {
       const isSilent = silentSweeps >= MAX_SILENT_SWEEPS;
       if (isSilent || reader.isSlow(leastBytes)) channel.destroy();
       connection.silentSweeps++;
-    }
-  }
-
-  #currentSecrets(): readonly string[] | undefined {
-    try {
-      return this.#context.config.secrets?.() ?? [];
-    } catch {
-      // The next new connection reports the error.
-      return undefined;
     }
   }
 

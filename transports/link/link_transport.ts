@@ -239,10 +239,9 @@ export class LinkTransport implements Transport {
       // Reload certificates even while idle: once they expire, no peer can
       // connect and trigger a reload.
       needsReview: () => credentials !== undefined || this.#links.size > 0,
-      closeOutdated: (secrets) => {
+      review: () => {
         if (credentials !== undefined) tasks.start(credentials.review());
-        if (secrets === undefined) return;
-        for (const link of this.#links.values()) link.closeOutdated(secrets);
+        return this.#reviewSecrets(identity.address);
       },
     });
     if (this.#listen === false) {
@@ -268,6 +267,21 @@ export class LinkTransport implements Transport {
         }`,
         { cause: error },
       );
+    }
+  }
+
+  #reviewSecrets(address: string): readonly string[] | undefined {
+    try {
+      const secrets = this.#config.secrets?.() ?? [];
+      for (const link of this.#links.values()) link.closeOutdated(secrets);
+      return secrets;
+    } catch (error) {
+      const problem =
+        `the host cannot reload its secret, so new connections fail: ${
+          messageOf(error)
+        }`;
+      this.#refused(address, "ownCredentials", problem);
+      return undefined;
     }
   }
 

@@ -287,5 +287,11 @@ function checkSecrets(given: Secrets | undefined): readonly string[] {
       `Cannot configure the transport: a secret has ${bytes} bytes, expected a string of at least ${MIN_SECRET_BYTES} bytes`,
     );
   }
+  // A whole file would work as one secret, until a rotation adds a line to it.
+  if (secrets.some((secret) => /[\r\n]/.test(secret))) {
+    throw new RangeError(
+      `${CONFIGURING}: a secret contains a line break. If it comes from a file, trim the text and split it into lines`,
+    );
+  }
   return secrets;
 }

@@ -41,6 +41,7 @@ export class OwnCredentials {
     this.#memberNames = memberNames;
     this.#read = typeof tls === "function" ? tls : () => tls;
     this.#seen = { ...this.#read() };
+    refuseOtherOptions(this.#seen);
     this.#inUse = normalize(this.#seen);
   }
 
@@ -144,6 +145,16 @@ export class OwnCredentials {
     this.#status = { ...this.#status, problem };
     this.#report(problem);
   }
+}
+
+/** A restriction such as `memberNames` or Node's `crl` must not get lost. */
+function refuseOtherOptions(tls: TlsCredentials): void {
+  // Digits are the indexes of a string, which `normalize` reports.
+  const other = Object.keys(tls).find((it) => !/^(ca|cert|key|\d+)$/.test(it));
+  if (other === undefined) return;
+  throw new TlsCredentialsError(
+    `\`${other}\` would be ignored, expected only \`cert\`, \`key\` and \`ca\`. The transport's options belong next to \`tls\``,
+  );
 }
 
 function isSame(a: TlsCredentials, b: TlsCredentials): boolean {

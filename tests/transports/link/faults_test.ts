@@ -256,6 +256,19 @@ describe("a peer", () => {
     assertEquals(from.states(to.address).at(-1)?.type, "rejected");
   });
 
+  it("stays connected while the host reports that its secrets are unusable", async () => {
+    const network = new Network();
+    let secret = OLD;
+    const from = await network.host("a:1", { secret: OLD });
+    const to = await network.host("b:1", { secret: () => secret });
+    const send = () => from.transport.send(to.address, BEAT);
+    await network.run(2_000, send);
+    secret = "";
+    await network.run(11_000, send);
+    assertEquals(to.refusals[0]?.code, "ownCredentials");
+    assertEquals(from.states(to.address).map(describeState), ["connected"]);
+  });
+
   it("reconnects only once if it gets a new secret one second late", async () => {
     const network = new Network();
     const secrets = { from: [OLD, NEW], to: [NEW, OLD] };
