@@ -9,10 +9,23 @@ import { after, it } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { SENTINEL } from "./report.ts";
 
+// Deno's `node:test` swallows an error that surfaces between two tests.
+const unhandled: unknown[] = [];
+if ("Deno" in globalThis) {
+  addEventListener(
+    "unhandledrejection",
+    ({ reason }) => unhandled.push(reason),
+  );
+  addEventListener("error", ({ error }) => unhandled.push(error));
+}
+
 /** Registers the sentinel. Call it after all test files have loaded. */
 export function registerSentinel(): void {
-  // The delay catches a rejection that the previous test has left behind.
-  it(SENTINEL, () => delay(100));
+  it(SENTINEL, async () => {
+    // The delay catches a rejection that the previous test has left behind.
+    await delay(100);
+    if (unhandled.length > 0) throw unhandled[0];
+  });
 
   // Node would wait forever for a server that a failed test has left open. Its
   // flag `--test-force-exit` is no help, because it truncates the report.

@@ -37,6 +37,10 @@ const SILENT_FAILURES = {
   "a file has no tests": "",
   "a test leaves a rejection behind":
     `it("leaks", () => void setTimeout(() => Promise.reject(new Error("the cause")), 5));`,
+  "a rejection surfaces between two tests": `it("leaks", () => {
+    setTimeout(() => Promise.reject(new Error("the cause")), 5);
+    for (const end = Date.now() + 20; Date.now() < end;);
+  });`,
 };
 
 function runTask(task: string, source: string, ...flags: string[]) {

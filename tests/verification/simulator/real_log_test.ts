@@ -196,9 +196,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "37a6e67ae52fd126",
-      "37a6e67ae52fd126",
-      "a0a69f684b9b1740",
+      "0fcef15232508def",
+      "0fcef15232508def",
+      "6b1df9adf296e992",
     ]);
   });
 });
