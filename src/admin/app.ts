@@ -16,7 +16,7 @@ import { Dashboard } from "./dashboard/dashboard.ts";
 import { pageResponse } from "./dashboard/page_response.ts";
 import { Reporter } from "./dashboard/report.ts";
 import { Traffic } from "./dashboard/traffic.ts";
-import { Guard } from "./guard.ts";
+import { Guard, type GuardUse } from "./guard.ts";
 import { HostView, isWitness, NUMBER } from "./host_view.ts";
 import { GROUP_PARAMETER, memberRoutes, type Parts } from "./member_routes.ts";
 import { RaftMetrics } from "./metrics/raft_metrics.ts";
@@ -36,15 +36,13 @@ import { restartPlanner } from "./restart_plan.ts";
 import { type GroupsBody, groupsSchema, restartPlanSchema } from "./schemas.ts";
 
 /** Internal options, set by whatever embeds the app. */
-export interface AppUse {
+export interface AppUse extends GuardUse {
   /** Creates and deletes groups in place of the catalog. */
   readonly changes?: GroupChanges | undefined;
   /** If it is set, the app serves only this member and the groups of its catalog. */
   readonly member?: AnyGroup | undefined;
   /** True if the app has its own server. */
   readonly isStandalone?: boolean | undefined;
-  /** The generated token of a standalone app without configured access. */
-  readonly linkToken?: string | undefined;
 }
 
 const PROMETHEUS = "text/plain; version=0.0.4";
@@ -53,14 +51,14 @@ const PROMETHEUS = "text/plain; version=0.0.4";
 export function createApp(
   host: GroupHost,
   settings: AdminSettings,
-  { changes, isStandalone, linkToken, member }: AppUse,
+  { changes, isStandalone, member, ...guardUse }: AppUse,
 ): Hono {
   const first = member?.group ?? settings.group ?? 1;
   const view = new HostView(host, first, {
     isAlone: member !== undefined,
     namesAreNumbers: settings.namesAreNumbers,
   });
-  const guard = new Guard(settings, linkToken);
+  const guard = new Guard(settings, guardUse);
   const operations = new Operations(view, settings);
   const parts = { guard, operations, settings, view };
   const app = new OpenAPIHono({ defaultHook: refuseInvalid });

@@ -71,7 +71,7 @@ export function refuseCrossOrigin(header: HeaderReader): void {
  * applies to all clients. It is unnecessary where a token is required, because
  * a foreign page has none.
  *
- * @param names The host names of this server.
+ * @param names The host names of this server. `"*"` allows every name.
  * @throws {Problem} 403.
  */
 export function refuseUnknownHost(
@@ -82,12 +82,12 @@ export function refuseUnknownHost(
   const name = host.replace(/:\d+$/, "");
   // Browsers always send `Host`, so a request without it is not from a web
   // page.
-  if (host === "" || ADDRESS.test(name)) return;
+  if (host === "" || ADDRESS.test(name) || names.includes("*")) return;
   if (names.some((known) => known.toLowerCase() === name)) return;
   throw new Problem(
     403,
     "foreignPage",
-    `Cannot accept the request: its Host header is "${host}", expected an IP address, localhost or one of the configured host names`,
+    `Cannot accept the request: its Host header is "${host}", expected an IP address, localhost or a name in the option hostNames (--host-names for kv)`,
   );
 }
 

@@ -22,6 +22,16 @@ export type Access = "open" | "read" | "watch" | "inspect" | "operate";
 
 /** Load balancers send health checks with any `Host` header. */
 const PROBE = /\/(?:livez|readyz)$/;
+const NO_TOKEN =
+  "Cannot accept the request: the admin app has no token. Set its option `token`";
+
+/** What happens if the options give nobody `operate` access. */
+export interface GuardUse {
+  /** A generated token that grants it. */
+  readonly linkToken?: string | undefined;
+  /** Tells refused clients how to configure it. */
+  readonly noTokenMessage?: string | undefined;
+}
 
 /** Checks requests against the tokens and the host names of an app. */
 export class Guard {
@@ -29,10 +39,15 @@ export class Guard {
   readonly #names: readonly string[];
   /** True if the options give somebody `operate` access. */
   readonly #hasOperators: boolean;
+  /** True if no option restricts access. */
+  readonly #allowsInspection: boolean;
   readonly #linkToken: string | undefined;
+  readonly #noTokenMessage: string;
 
-  /** @param linkToken Grants `operate` access if the options give it to nobody. */
-  constructor(settings: AdminSettings, linkToken?: string) {
+  constructor(
+    settings: AdminSettings,
+    { linkToken, noTokenMessage = NO_TOKEN }: GuardUse,
+  ) {
     const { hostNames = [], insecure = false, readToken, token } = settings;
     const hasToken = (token ?? readToken) !== undefined;
     const { anonymous = hasToken ? "none" : "read" } = settings;
@@ -44,7 +59,9 @@ export class Guard {
     };
     this.#names = hostNames;
     this.#hasOperators = token !== undefined || insecure;
+    this.#allowsInspection = !hasToken && settings.anonymous === undefined;
     this.#linkToken = linkToken;
+    this.#noTokenMessage = noTokenMessage;
   }
 
   /** @throws {Problem} 401 or 403. */
@@ -61,14 +78,9 @@ export class Guard {
     if (access !== "read") refuseCrossOrigin(header);
     checkAccess(this.#tokens, header("authorization"), role);
     if (role === "client" || this.#hasOperators) return;
-    // Anyone may inspect an app without tokens, but a `readToken` never may.
-    if (access === "inspect" && !needsToken(this.#tokens, role)) return;
+    if (access === "inspect" && this.#allowsInspection) return;
     if (this.#linkToken === undefined) {
-      throw new Problem(
-        403,
-        "forbidden",
-        "Cannot accept the request: the admin app has no token. Set its option `token`",
-      );
+      throw new Problem(403, "forbidden", this.#noTokenMessage);
     }
     const admin = toProvider(this.#linkToken);
     checkAccess({ admin }, header("authorization"), role);

@@ -52,7 +52,7 @@ export interface AdminOptions {
   /**
    * What requests without a token may do. `"read"` allows as much as `readToken`.
    *
-   * @default {"none" with a token, and "read" without one}
+   * @default {"none" with a token. Without one, anyone can inspect the cluster}
    */
   readonly anonymous?: "none" | "read" | undefined;
   /**
@@ -65,9 +65,9 @@ export interface AdminOptions {
   /**
    * The names under which browsers and other clients reach this server, without
    * ports. They protect requests that need no token from DNS rebinding. IP
-   * addresses and `localhost` are always allowed.
+   * addresses and `localhost` are always allowed, and `"*"` allows every name.
    *
-   * @default {[]}
+   * @default {[], or ["*"] if the built-in server is not on a loopback address}
    */
   readonly hostNames?: readonly string[] | undefined;
   /**

@@ -3,8 +3,10 @@
  *
  * @module
  */
+import { lookup } from "node:dns/promises";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import type { GroupHost } from "../host/raft_group.ts";
+import { isExposed } from "../util/exposure.ts";
 import { logOf } from "../util/log.ts";
 import { createApp } from "./app.ts";
 import { startListener } from "./listener/listen.ts";
@@ -49,7 +51,7 @@ export function prepareServer(
       }, expected host:port`,
     );
   }
-  const { anonymous, hostNames = [], insecure, readToken, token } = settings;
+  const { anonymous, hostNames, insecure, readToken, token } = settings;
   const isConfigured = insecure ||
     (token ?? readToken ?? anonymous) !== undefined;
   // Logs travel, so a logged token must not work from other hosts.
@@ -57,9 +59,11 @@ export function prepareServer(
     ? crypto.randomUUID()
     : undefined;
   return async (host) => {
+    // Other hosts use names that this one cannot know, such as a service's.
+    const names = hostNames ?? (await isExposed(listen, lookup) ? ["*"] : []);
     const app = createApp(host, {
       ...settings,
-      hostNames: [name, ...hostNames],
+      hostNames: [name, ...names],
     }, { isStandalone: true, linkToken });
     const where = { host: name, port: Number(port) };
     const server = await startListener(where, (request) => {

@@ -68,6 +68,7 @@ describe("The admin app", () => {
     ["with missing tokens in a list", { token: missing }, "", OPEN],
     ["with missing tokens in a list", { token: missing }, "undefined", OPEN],
     ["that all may read", { token: TOKEN, anonymous: "read" }, "", reading],
+    ["that all may only read", { anonymous: "read" }, "", reading],
     ["that is open to all", { insecure: true }, "", ALL],
     ["that is open to nobody", { anonymous: "none" }, TOKEN, OPEN],
   ];

@@ -141,6 +141,16 @@ describe("startMember() with the option admin", () => {
     await member.stop();
   });
 
+  it("accepts any host name off loopback, unless names are listed", async () => {
+    const listen = (await freeAddress()).replace("127.0.0.1", "0.0.0.0");
+    for (const hostNames of [undefined, ["other"]]) {
+      const member = await start({ listen, hostNames, insecure: true });
+      const text = await send(listen, "GET /metrics HTTP/1.1", "host: app:80");
+      await member.stop();
+      assertMatch(text, hostNames ? / 403 .*hostNames/s : /^HTTP\/1.1 200/);
+    }
+  });
+
   it("tells new connections to close during a drain, and keeps the global classes", async () => {
     const classes = [Request, Response];
     const listen = await freeAddress();

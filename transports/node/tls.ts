@@ -62,6 +62,7 @@ export interface TlsOptions {
    * spelled as in their addresses. `*.DOMAIN` allows every name directly under
    * that domain. A member's certificate must list its exact name in
    * `subjectAltName`: wildcards and common names do not count. Needs `tls`.
+   * `undefined` is refused, as it usually means a missing environment variable.
    * Default: every host with a certificate from `ca` can join and read the data.
    */
   readonly memberNames?: readonly string[] | undefined;
@@ -82,7 +83,13 @@ export class TlsSource implements SocketCredentials {
   readonly #memberNames: TlsOptions["memberNames"];
 
   /** Returns `undefined` if the options do not ask for TLS. */
-  static from({ memberNames, tls }: TlsOptions): TlsSource | undefined {
+  static from(options: TlsOptions): TlsSource | undefined {
+    const { memberNames, tls } = options;
+    if (tls && "memberNames" in options && memberNames === undefined) {
+      throw new RangeError(
+        `${CONFIGURING}: memberNames is undefined. If it comes from an environment variable, set that variable. To allow every name, leave the option out`,
+      );
+    }
     if (tls !== undefined) return new TlsSource(tls, memberNames);
     if (memberNames === undefined) return undefined;
     throw new RangeError(

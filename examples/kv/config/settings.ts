@@ -129,13 +129,13 @@ export const SERVE = z.object({
     "host names and IP addresses that members may have, or *.DOMAIN; each member's --tls-cert must list its exact name (any name that --tls-ca signs)",
   ),
   "insecure": form.onOff().describe(
-    "let members on other hosts connect without --tls-cert or --secret-file",
+    "let members on other hosts connect without --tls-cert or --secret-file, and allow admin requests on a server without tokens",
   ),
   "advertise": form.reachableAddress.optional().describe(
     "address to which clients are redirected to reach this member; required if --http is 0.0.0.0 or [::] (same as --http)",
   ),
   "host-names": form.hostNames.optional().describe(
-    "additional host names to accept in the Host header, which is checked unless --token-file is set",
+    "additional host names to accept in the Host header, which is checked unless --token-file is set (none on a loopback address, otherwise all)",
   ),
   "data": form.directory.optional().describe(
     "data directory of this member, created if missing (data/member, or data/member-ID with --id)",

@@ -99,6 +99,7 @@ export class Api {
   readonly #store: EtcdStore;
   readonly #methods: ReadonlyMap<string, Method>;
   readonly #authenticate: ((password: string) => boolean) | undefined;
+  readonly #adminRefusal: string | undefined;
   readonly #authenticateAdmin: ((password: string) => boolean) | undefined;
   /** The open streams, keyed by the function that ends them. */
   readonly #streams = new Map<(error?: unknown) => void, OpenStream>();
@@ -117,6 +118,7 @@ export class Api {
     this.#noLeaderMs = noLeaderMs;
     this.#store = new EtcdStore(options);
     this.#authenticate = options.authenticate;
+    this.#adminRefusal = options.adminRefusal;
     this.#authenticateAdmin = options.authenticateAdmin;
     const { clientUrls = () => [] } = options;
     const watches = new Watches(this.#store, progressMs);
@@ -165,6 +167,9 @@ export class Api {
     token: string | undefined,
   ): void {
     if (method.isOpen === true) return;
+    if (method.needsAdmin && this.#adminRefusal !== undefined) {
+      throw new EtcdError(Status.PermissionDenied, this.#adminRefusal);
+    }
     const isAdmin = method.needsAdmin === true
       ? this.#authenticateAdmin
       : undefined;

@@ -20,6 +20,8 @@ export interface AuthOptions {
    * compute a hash or defragment. Default: all clients can.
    */
   readonly authenticateAdmin?: ((password: string) => boolean) | undefined;
+  /** If set, all calls for administrators fail with this message. */
+  readonly adminRefusal?: string | undefined;
 }
 
 export function authMethods(

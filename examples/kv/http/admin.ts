@@ -15,7 +15,12 @@ import {
 import { withoutTags } from "./conditions.ts";
 import type { KvEnv, Services } from "./context.ts";
 import { groupChanges } from "./groups.ts";
-import { forAdmin, requireAdmin, withStore } from "./middleware.ts";
+import {
+  forAdmin,
+  NO_ADMIN_TOKEN,
+  requireAdmin,
+  withStore,
+} from "./middleware.ts";
 
 /** Routes that wait for their group. The others also work during startup. */
 const GROUP_PATHS = [
@@ -32,17 +37,15 @@ const STORE_FULL = 507;
 /** Creates the library's admin app with the tokens and names of the server. */
 export function createAdmin(
   host: GroupHost,
-  { groups, hostNames, tokens: { admin, client } }: Services,
+  { groups, hostNames, refusesAdmin, tokens: { admin, client } }: Services,
   options: { readonly timeoutMs: number; readonly traffic: Traffic },
 ): Hono {
   const token = admin ?? client;
   const settings = parseAdminOptions({
     ...options,
-    // Without tokens, admin routes are as open as the keys. The server says so
-    // when it starts.
     ...token
       ? { token, anonymous: client ? "none" : "read" }
-      : { insecure: true },
+      : { insecure: !refusesAdmin },
     ...admin && client && { readToken: client },
     hostNames,
     title: "Key-value cluster",
@@ -56,7 +59,10 @@ export function createAdmin(
       };
     },
   });
-  return createApp(host, settings, { changes: groupChanges(groups) });
+  return createApp(host, settings, {
+    changes: groupChanges(groups),
+    noTokenMessage: NO_ADMIN_TOKEN,
+  });
 }
 
 /** The middleware in front of the admin app. */

@@ -17,6 +17,8 @@ export interface Services {
   readonly bodies: BodyReader;
   readonly watches: Watches;
   readonly tokens: AccessTokens;
+  /** True if nobody may take backups or change the cluster. */
+  readonly refusesAdmin: boolean;
   /** The names of this server. */
   readonly hostNames: readonly string[];
   /** Aborts when the server begins to close. */

@@ -94,8 +94,12 @@ export const requireClient: Middleware = createMiddleware((c, next) => {
   return next();
 });
 
+export const NO_ADMIN_TOKEN =
+  "Cannot accept an admin request: the server has no token. Start it with --admin-token-file, or with --insecure if you trust all clients";
+
 /** Requires the token of an administrator, if one is set. */
 export const requireAdmin: Middleware = createMiddleware((c, next) => {
+  if (c.env.refusesAdmin) throw new Problem(403, "forbidden", NO_ADMIN_TOKEN);
   checkAccess(c.env.tokens, c.req.header("authorization"), "admin");
   return next();
 });

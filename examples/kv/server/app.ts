@@ -63,6 +63,8 @@ export interface KvAppOptions extends BodyLimits, WatchLimits {
    * Default: none, so every client may change the cluster.
    */
   readonly tokens?: AccessTokens | undefined;
+  /** Disables backups and cluster changes. Only for a server without tokens. */
+  readonly refusesAdmin?: boolean | undefined;
 }
 
 const ALL_METHODS = "GET, HEAD, PUT, POST, DELETE, OPTIONS";
@@ -118,6 +120,7 @@ export class KvApp {
       closing: this.#closing.signal,
       groups,
       hostNames,
+      refusesAdmin: options.refusesAdmin ?? false,
       tokens,
       watches,
     };

@@ -16,6 +16,7 @@ import { EtcdServer } from "../etcd/server.ts";
 import { fetchWithCa } from "@balsa/raft/tools";
 import * as z from "zod";
 import type { ServeConfig } from "../config/config.ts";
+import { NO_ADMIN_TOKEN } from "../http/middleware.ts";
 import { formatHostPort, SCHEME } from "../util/address.ts";
 import type { Credentials } from "./credentials.ts";
 import { listHostNames } from "./reachability.ts";
@@ -49,6 +50,7 @@ export interface EtcdParts {
   readonly clientAddress: string;
   readonly credentials: Credentials;
   readonly maxConnections: number;
+  readonly refusesAdmin: boolean;
   readonly warn: (line: string) => void;
 }
 
@@ -59,7 +61,7 @@ export interface EtcdParts {
  */
 export async function startEtcd(
   config: ServeConfig,
-  { app, clientAddress, credentials, ...parts }: EtcdParts,
+  { app, clientAddress, credentials, refusesAdmin, ...parts }: EtcdParts,
 ): Promise<EtcdServer | undefined> {
   const { deployment, etcd } = config;
   if (etcd === undefined) return undefined;
@@ -73,7 +75,8 @@ export async function startEtcd(
     const server = await EtcdServer.listen({
       ...parts,
       ...etcd,
-      hostNames: listHostNames(config),
+      hostNames: await listHostNames(config, etcd),
+      adminRefusal: refusesAdmin ? NO_ADMIN_TOKEN : undefined,
       timeoutMs: config.timeout,
       maxRequestBytes: config["etcd-max-request-bytes"],
       progressMs: config["etcd-progress-ms"],

@@ -164,10 +164,8 @@ function serveArguments(id: number, config: ClusterConfig): string[] {
     "--members",
     members.join(","),
     ...sharedArguments(config),
-    // Only this host can reach the members.
-    ...config.transport === "websocket" && config["secret-file"] === undefined
-      ? ["--insecure"]
-      : [],
+    // This cluster is for trying things out. Configured tokens still apply.
+    "--insecure",
     // Stop serving immediately, because all members stop together.
     "--drain",
     "0",
@@ -204,6 +202,7 @@ function announce(members: readonly Member[], io: ProcessIo): void {
   io.out(`Try it:   curl -X PUT ${first}/kv/greeting -d hello`);
   io.out(`          curl ${last}/kv/greeting`);
   io.out(`          curl ${first}/status`);
+  io.out("For local use only: the members run with --insecure.");
   io.out("Ctrl-C stops the cluster. The data stays on disk.");
 }
 

@@ -13,16 +13,22 @@ import {
 } from "../util/address.ts";
 import type { Credentials } from "./credentials.ts";
 
-/** Returns the names that clients may send in the `Host` header. */
-export function listHostNames(config: ServeConfig): string[] {
+/** Returns the names that a port's clients may send in the `Host` header. */
+export async function listHostNames(
+  config: ServeConfig,
+  port: HostPort,
+): Promise<string[]> {
+  // Other hosts use names that this one cannot know, such as a service's.
+  const names = config["host-names"] ??
+    (await isExposed(formatHostPort(port), lookup) ? ["*"] : []);
   const advertised = [config.advertise, config["etcd-advertise"]]
     .map((address = "") => parseHostPort(address));
   return [config.http, config.etcd, ...advertised]
     .flatMap((address) => address?.host ?? [])
-    .concat(config["host-names"] ?? []);
+    .concat(names);
 }
 
-/** Returns true if even admin requests need no credentials. */
+/** Returns true if the server has no way to authenticate any client. */
 export function isUnprotected(
   { clientCa, tokens }: Pick<Credentials, "clientCa" | "tokens">,
 ): boolean {
@@ -30,8 +36,7 @@ export function isUnprotected(
 }
 
 /**
- * Returns the addresses at which clients on other hosts need no credentials,
- * even for admin requests.
+ * Returns the addresses at which other hosts can reach an unprotected server.
  */
 export async function findOpenAddresses(
   credentials: Pick<Credentials, "clientCa" | "tokens">,

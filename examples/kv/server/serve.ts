@@ -134,10 +134,13 @@ export async function serve(
     shares.peers,
   );
   setInterval(credentials.readChanged, CHECK_FILES_MS).unref();
+  // A loopback address is no protection, because a proxy may expose it.
+  const refusesAdmin = isUnprotected(credentials) && !config.insecure;
   const app = new KvApp({
     timeoutMs: config.timeout,
     deployment: config.deployment,
-    hostNames: listHostNames(config),
+    hostNames: await listHostNames(config, config.http),
+    refusesAdmin,
     tokens: credentials.tokens,
     maxWatches: Math.floor(
       (shares.clients - reservedConnections(shares.clients)) * WATCH_SHARE,
@@ -224,6 +227,7 @@ export async function serve(
     group,
     machine,
     maxConnections: shares.etcd,
+    refusesAdmin,
     warn,
   }).catch(undo);
   void compareHistory(group, machine, config.history === "manual", warn);
@@ -253,15 +257,18 @@ export async function serve(
     server.address,
     ...config.etcd && etcd ? [{ ...config.etcd, port: etcd.port }] : [],
   ]);
+  const risk = `can change all data${
+    refusesAdmin ? "" : " and remove members"
+  }`;
   if (open.length > 0) {
     warn(
       `anyone who can reach ${
         open.join(" or ")
-      } can change all data and remove members; see --token-file and --client-ca`,
+      } ${risk}; see --token-file and --client-ca`,
     );
   } else if (!config["exit-with-stdin"] && isUnprotected(credentials)) {
     log.info(
-      "every local program, and every client of a local proxy, has full access; see --token-file",
+      `every local program, and every client of a local proxy, ${risk}; see --token-file`,
     );
   }
   const page = `${scheme || "http://"}${config.advertise ?? http}/`;
@@ -462,7 +469,7 @@ function makeTransport(
   const options = {
     ...shared,
     tls,
-    memberNames: config["member-names"],
+    ...config["member-names"] && { memberNames: config["member-names"] },
     listen: config["raft-listen"],
   };
   const transport = config.transport === "tcp"

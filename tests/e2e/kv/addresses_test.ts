@@ -155,8 +155,14 @@ describe("a member that other hosts can reach", () => {
       ...["--raft-listen", `0.0.0.0:${raft}`, "--http", `127.0.0.1:${http}`],
     ];
     const data = join(directory, "member-1");
-    const refused = await start("serve", "--id", "1", "--data", data, ...first)
-      .end();
+    const refused = await start(...[
+      "serve",
+      "--id",
+      "1",
+      "--data",
+      data,
+      "--insecure=false",
+    ], ...first).end();
     assertEquals(refused.code, 2);
     for (const flag of ["--secret-file", "--tls-cert", "--insecure"]) {
       assertStringIncludes(refused.err, flag);

@@ -48,11 +48,15 @@ export function buildRelease(runtime: Runtime, commit: string): Command {
   return commandFor(runtime, file);
 }
 
-/** Runs `kv` with these arguments. A server stops without a drain period. */
+/**
+ * Runs `kv` with these arguments. A server stops without a drain period, and
+ * accepts admin requests even if it has no token.
+ */
 export function startKv(
   args: readonly string[],
   options: ProcessOptions = {},
 ): TestProcess {
-  const env = { BALSA_DRAIN: "0", ...options.env };
+  const insecure = args[0] === "serve" && { BALSA_INSECURE: "true" };
+  const env = { BALSA_DRAIN: "0", ...insecure, ...options.env };
   return new TestProcess([...buildProgram(), ...args], { ...options, env });
 }

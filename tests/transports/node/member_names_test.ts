@@ -68,7 +68,12 @@ for (const Transport of [TcpTransport, HttpTransport]) {
     ) {
       const listen = await freeAddress();
       const address = listen.replace("127.0.0.1", name);
-      const options = { ...PATIENT, listen, tls: issue(altName), memberNames };
+      const options = {
+        ...PATIENT,
+        listen,
+        tls: issue(altName),
+        ...memberNames && { memberNames },
+      };
       // A stranger changes its name after its own transport has checked it.
       const identity = {
         deployment: "d",
@@ -136,7 +141,9 @@ for (const Transport of [TcpTransport, HttpTransport]) {
         RangeError,
         "`tls`",
       );
-      for (const memberNames of [[], ["*"], ["a:9001"], ["kv-*.test"]]) {
+      for (
+        const memberNames of [undefined, [], ["*"], ["a:9001"], ["kv-*.test"]]
+      ) {
         const create = () => new Transport({ tls: HOSTS.host, memberNames });
         assertThrows(create, Error, "memberNames");
       }

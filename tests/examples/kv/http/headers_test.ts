@@ -292,7 +292,7 @@ describe("a program that sends costly reads", () => {
   it("gets an error if its Host header contains an unknown name", async () => {
     const response = await send(["GET /explain HTTP/1.1", "Host: kv:8001"]);
     assertStringIncludes(response, `"code":"foreignPage"`);
-    assertStringIncludes(response, "configured host names");
+    assertStringIncludes(response, "--host-names");
   });
 
   it("may use any host name if the server has tokens", async () => {
