@@ -292,9 +292,10 @@ function createHttpServer(
     if (incoming.url !== url) targets.set(incoming, url === "*" ? "/*" : url);
     // A client may pipeline requests. Each request runs after the response to
     // the previous one (RFC 9112, section 9.3.2).
-    if (outgoing.socket === null) {
-      outgoing.once("socket", () => respond(incoming, outgoing));
-    } else respond(incoming, outgoing);
+    const run = () =>
+      takeTurn(incoming.socket, () => respond(incoming, outgoing));
+    if (outgoing.socket === null) outgoing.once("socket", run);
+    else run();
   };
   // Disable the built-in timeouts: `Connections` times headers, and the handler
   // times bodies.
@@ -316,6 +317,24 @@ function createHttpServer(
   // empty 417 response.
   server.on("checkExpectation", serve);
   return server;
+}
+
+const servedInTurn = new Set<Socket>();
+
+/**
+ * Runs one request per connection and turn of the event loop. Otherwise, a whole
+ * pipeline would run before any other socket is read.
+ */
+function takeTurn(socket: Socket, respond: () => void): void {
+  if (socket.destroyed) return;
+  if (servedInTurn.has(socket)) {
+    return void setImmediate().then(() => takeTurn(socket, respond));
+  }
+  if (servedInTurn.size === 0) {
+    void setImmediate().then(() => servedInTurn.clear());
+  }
+  servedInTurn.add(socket);
+  respond();
 }
 
 function handleUpgrades(

@@ -99,7 +99,7 @@ export interface Http2Options {
    * of a server. Default: no limits.
    */
   readonly waiting?: Budget;
-  /** While this returns true, bursts of frames are handled at a limited rate. */
+  /** While this returns true, the peer shares a rate limit with others. */
   readonly isAnonymous?: () => boolean;
 }
 

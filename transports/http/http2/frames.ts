@@ -4,6 +4,7 @@
  * @module
  */
 import type { Duplex } from "node:stream";
+import { sleep } from "../../../src/util/timers.ts";
 import { Slab } from "../../../src/codec/slab.ts";
 import { viewOf } from "../../../src/util/bytes.ts";
 import { scheduler } from "../../../src/util/scheduler.ts";
@@ -60,11 +61,13 @@ const MAX_UNREAD_BYTES = 16 * MAX_UNSENT_BYTES;
 const MAX_WORK = 500;
 /** The cost of a HEADERS frame. Other frames cost 1. */
 const HEADERS_WORK = 10;
+/** The work after which an anonymous peer waits for its next turn. */
+const MAX_ANONYMOUS_WORK = 100;
 /**
- * How long an anonymous peer waits after `MAX_WORK`. Merely yielding would let
- * it use a whole core, and starve the other sockets on Deno.
+ * The pause between such turns. Merely yielding would let anonymous peers use a
+ * whole core, and starve the other sockets on Deno.
  */
-const ANONYMOUS_PAUSE_MS = 10;
+const ANONYMOUS_PAUSE_MS = 2;
 /** Grace period for the peer to read GOAWAY before the socket is destroyed. */
 const LINGER_MS = 1_000;
 /** Short writes of a connection share buffers, because a new one is expensive. */
@@ -125,6 +128,7 @@ export class FrameSocket {
   /** Received bytes that were not handled yet. */
   #rest: Uint8Array = NOTHING;
   #hasPreface: boolean;
+  #work = 0;
   #hasSettings = false;
   /** Bytes of incomplete frames and headers charged to `#waiting`. */
   #incompleteBytes = 0;
@@ -155,6 +159,7 @@ export class FrameSocket {
     socket.on("drain", () => handler.resume());
     socket.once("end", () => socket.end());
     socket.once("close", () => {
+      anonymousTurns.delete(socket);
       waiting?.remove(socket);
       waiting?.remove(this);
     });
@@ -246,9 +251,11 @@ export class FrameSocket {
         return void socket.resume();
       }
       socket.pause();
+      this.#work = 0;
       const next = () => this.#handle();
-      if (this.#handler.isAnonymous()) setTimeout(next, ANONYMOUS_PAUSE_MS);
-      else this.#schedule(next);
+      if (!this.#handler.isAnonymous()) return this.#schedule(next);
+      anonymousTurns.set(socket, next);
+      void runAnonymousTurns();
     } catch (error) {
       this.#handler.fail(
         error instanceof Http2Error
@@ -273,7 +280,8 @@ export class FrameSocket {
     const bytes = this.#rest;
     const view = viewOf(bytes);
     let at = 0;
-    let work = 0;
+    // An anonymous peer must not avoid its pauses by sending small chunks.
+    if (!this.#handler.isAnonymous()) this.#work = 0;
     while (bytes.length - at >= FRAME_HEAD_BYTES && !this.#socket.destroyed) {
       const length = view.getUint32(at) >>> 8;
       const type = view.getUint8(at + 3);
@@ -289,11 +297,14 @@ export class FrameSocket {
       }
       const end = at + FRAME_HEAD_BYTES + length;
       if (end > bytes.length) break;
-      if (work >= MAX_WORK) {
+      const maxWork = this.#handler.isAnonymous()
+        ? MAX_ANONYMOUS_WORK
+        : MAX_WORK;
+      if (this.#work >= maxWork) {
         this.#rest = bytes.subarray(at);
         return false;
       }
-      work += type === FRAME.headers ? HEADERS_WORK : 1;
+      this.#work += type === FRAME.headers ? HEADERS_WORK : 1;
       // Stop if the peer does not read the responses that its frames cause.
       if (this.#unsentBytes > MAX_UNREAD_BYTES) {
         throw new Http2Error(ERROR.calm, "The peer does not read");
@@ -376,4 +387,19 @@ function withoutPadding(flags: number, content: Uint8Array): Uint8Array {
     throw new Http2Error(ERROR.protocol, "The padding is too long");
   }
   return content.subarray(1, content.length - padding);
+}
+
+/** Shared by all connections, so that opening more of them gains nothing. */
+const anonymousTurns = new Map<Duplex, () => void>();
+let isRunningTurns = false;
+
+async function runAnonymousTurns(): Promise<void> {
+  if (isRunningTurns) return;
+  isRunningTurns = true;
+  for (const [socket, turn] of anonymousTurns) {
+    await sleep(ANONYMOUS_PAUSE_MS);
+    anonymousTurns.delete(socket);
+    turn();
+  }
+  isRunningTurns = false;
 }

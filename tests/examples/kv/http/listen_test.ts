@@ -7,6 +7,7 @@ import {
 } from "@std/assert";
 import { connect } from "node:net";
 import { after, before, describe, it } from "node:test";
+import { setImmediate } from "node:timers";
 import { respondToError } from "../../../../src/admin/middleware.ts";
 import { Problem } from "../../../../src/admin/problem.ts";
 import {
@@ -335,4 +336,19 @@ describe("HttpServer.close()", () => {
     release();
     await response;
   });
+});
+
+it("the HTTP server yields to the event loop between pipelined requests", async () => {
+  let [inTurn, most] = [0, 0];
+  const server = await listen({ host: "127.0.0.1", port: 0 }, () => {
+    most = Math.max(most, ++inTurn);
+    setImmediate(() => inTurn = 0);
+    return new Response("ok");
+  }, {});
+  const request = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
+  const client = new RawClient(server).send(request.repeat(50));
+  await until(() => client.text.match(/ 200 /g)?.length === 50);
+  await client.end();
+  await server.close(0);
+  assertEquals(most, 1);
 });

@@ -244,7 +244,7 @@ describe("An HTTP/2 connection", () => {
     assertEquals((await failed).code, ERROR.compression);
   });
 
-  it("waits for a timer between the bursts of an anonymous peer", () =>
+  it("shares one rate limit among all anonymous peers", () =>
     withVirtualTime(async () => {
       let opened = 0;
       const open = (call: Http2Call): CallHandler => {
@@ -252,13 +252,15 @@ describe("An HTTP/2 connection", () => {
         call.sendHeaders(HEADERS, true);
         return IGNORED;
       };
-      const [, server] = wirePair();
-      connect(server, { open, isAnonymous: () => true });
-      server.emit(
-        "data",
-        joinBytes([START, repeatCall({ ":path": "/" }, 1_000)]),
-      );
-      await new Promise((resolve) => setTimeout(resolve, 95));
+      for (let peer = 0; peer < 20; peer++) {
+        const [, server] = wirePair();
+        connect(server, { open, isAnonymous: () => true });
+        server.emit(
+          "data",
+          joinBytes([START, repeatCall({ ":path": "/" }, 50)]),
+        );
+      }
+      await new Promise((resolve) => setTimeout(resolve, 55));
       assert(opened <= 500, `${opened} calls`);
       await new Promise((resolve) => setTimeout(resolve, 1_000));
       assertEquals(opened, 1_000);
