@@ -357,8 +357,8 @@ export interface MachineHooks<Command, Event = Command> {
    */
   skipRevisions?(count: number, index: LogIndex): void | Promise<void>;
   /**
-   * The methods of `member.commands` and `member.queries`. A machine with names
-   * takes {@linkcode NamedCall}s, and returns a {@linkcode Reply} for each.
+   * The methods of `member.commands` and `member.queries`. Only
+   * `defineMachine` sets this, because the machine must also execute batches.
    */
   readonly names?: CallNames | undefined;
   /**

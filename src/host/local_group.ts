@@ -6,6 +6,7 @@
 import { checkOptions, wholeNumber } from "../codec/options.ts";
 import type { GroupId, LogIndex, MemberId, Term } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
+import type { Reply } from "../contracts/named_calls.ts";
 import { assertClientId } from "../rsm/command_codec.ts";
 import { encodeControlEntry } from "../rsm/control_entries.ts";
 import { outdatedError } from "../rsm/versions.ts";
@@ -157,6 +158,17 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  /** Runs a call of `commands`, also for another thread. Throws synchronously. */
+  command(call: C, options: ProposeOptions = {}): Promise<Reply> {
+    this.#assertRunning("notAppended");
+    const { batches, context, meter } = this.#member;
+    const data = this.#encode(call);
+    context.wake();
+    return meter.measure((listener) =>
+      batches.add(data, this.#toWait(options), listener)
+    );
   }
 
   proposeAll(
@@ -477,8 +489,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     return {
       clock: engine.clock,
       timeoutMs: settings.timeoutMs,
-      limits: settings.sessions,
-      isAnnounced: false,
+      limits: member.sessionLimits,
       runner: member.runner,
       status: () => member.progress(),
       encode: (command) => this.#encode(command),
@@ -503,7 +514,9 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   /** Proposes encoded data: a command or a control entry. */
   #proposeEntry(data: Uint8Array, wait: ProposalWait): Promise<Committed<R>> {
     this.#assertRunning("notAppended");
-    const { context, meter, proposals } = this.#member;
+    const { batches, context, meter, proposals } = this.#member;
+    // Earlier calls of `commands` go first.
+    batches.send();
     const committed = meter.measure((listener) =>
       proposals.add(data, wait, listener)
     );

@@ -18,6 +18,7 @@ import {
   type ProposalOutcome,
   RaftError,
 } from "../contracts/errors.ts";
+import type { Reply } from "../contracts/named_calls.ts";
 import type { Admission, Newcomer } from "../host/calls/admission.ts";
 import type {
   MembershipChange,
@@ -95,6 +96,7 @@ export interface RemoteGroupOptions {
 
 /** Methods whose errors have an outcome. */
 const PROPOSALS: ReadonlySet<string> = new Set([
+  "command",
   "propose",
   "clearClient",
   "changeMembership",
@@ -205,6 +207,11 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       this,
       new RemoteSession<C, R>(parseClientName(given), this),
     );
+  }
+
+  /** Runs a call of `commands`. The worker batches it. */
+  command(call: C, options?: ProposeOptions): Promise<Reply> {
+    return this.call("command", [call], options);
   }
 
   clearClient(client: string, options?: ProposeOptions): Promise<void> {
@@ -345,7 +352,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     if (status.stopped !== null) {
       throw stopError(status, status.stopped, outcome("notAppended"));
     }
-    const maxBytes = method === "propose"
+    const maxBytes = method === "command" || method === "propose"
       ? this.#options.maxEntryBytes
       : MAX_VALUE_BYTES;
     const size = checkArguments(args, maxBytes, outcome("notAppended"));

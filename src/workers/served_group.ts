@@ -57,7 +57,11 @@ export interface SentBackup {
  * Hot-path methods. The state after these calls is reported lazily, and the
  * main thread limits how many are in flight.
  */
-export const FREQUENT: ReadonlySet<string> = new Set(["propose", "read"]);
+export const FREQUENT: ReadonlySet<string> = new Set([
+  "command",
+  "propose",
+  "read",
+]);
 
 /** Size of a group's session cache. Evicted sessions reopen on demand. */
 const MAX_SESSIONS = 1_024;

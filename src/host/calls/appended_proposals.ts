@@ -13,10 +13,10 @@ import type { Proposal } from "./proposal.ts";
 export class AppendedProposals<R> {
   readonly #waiters = new Map<LogIndex, Proposal<R>>();
   #bytes = 0;
+  #callCount = 0;
 
-  /** Number of indexes at which a proposal waits. */
-  get size(): number {
-    return this.#waiters.size;
+  get callCount(): number {
+    return this.#callCount;
   }
 
   /** Total size of the commands. */
@@ -31,6 +31,7 @@ export class AppendedProposals<R> {
 
   add(proposal: Proposal<R>): void {
     this.#bytes += proposal.bytes;
+    this.#callCount += proposal.callCount;
     proposal.nextWaiter = this.#waiters.get(proposal.index) ?? null;
     this.#waiters.set(proposal.index, proposal);
   }
@@ -38,6 +39,7 @@ export class AppendedProposals<R> {
   remove(proposal: Proposal<R>): void {
     const { index, nextWaiter } = proposal;
     this.#bytes -= proposal.bytes;
+    this.#callCount -= proposal.callCount;
     proposal.nextWaiter = null;
     let other = this.#waiters.get(index) ?? null;
     if (other === proposal) {

@@ -10,9 +10,11 @@ import {
 } from "../../rsm/control_entries.ts";
 import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
+import { Batches } from "./batches.ts";
 import { Memberships } from "./memberships.ts";
 import { Proposals } from "./proposals.ts";
 import { Reads } from "./reads.ts";
+import { OwnSessionLimits } from "./session_limits.ts";
 import { Transfers } from "./transfers.ts";
 
 /** The subset of {@linkcode Calls} that `StateChecks` uses. */
@@ -23,21 +25,46 @@ export type OwnCalls = Pick<
 
 export class Calls<R, Q, A> {
   readonly proposals: Proposals<R>;
+  readonly batches: Batches<R>;
+  readonly sessionLimits: OwnSessionLimits;
   readonly reads: Reads<Q, A>;
   readonly transfers: Transfers;
   readonly memberships: Memberships;
   readonly #context: MemberContext;
 
-  constructor(context: MemberContext<unknown, R, Q, A>) {
+  constructor(
+    context: MemberContext<unknown, R, Q, A>,
+    isReady: () => boolean,
+  ) {
     this.#context = context;
-    this.proposals = new Proposals(context);
-    this.reads = new Reads(context);
+    const proposals = this.proposals = new Proposals(context);
+    const reads = this.reads = new Reads(context);
+    const sessionLimits = this.sessionLimits = new OwnSessionLimits(
+      context.settings.sessions,
+      context.runner,
+      {
+        add: (data, wait) =>
+          context.isStopped
+            ? Promise.reject(context.stopError())
+            : proposals.add(data, wait),
+      },
+    );
+    this.batches = new Batches(context, {
+      isReady,
+      proposals,
+      reads,
+      sessionLimits,
+    });
     this.transfers = new Transfers(context);
     this.memberships = new Memberships(context, this.proposals);
   }
 
+  get pendingWriteCount(): number {
+    return this.proposals.pendingCount + this.batches.pendingCount;
+  }
+
   get pendingCount(): number {
-    return this.proposals.pendingCount + this.reads.pendingCount +
+    return this.pendingWriteCount + this.reads.pendingCount +
       this.transfers.pendingCount + this.memberships.pendingCount;
   }
 
@@ -63,6 +90,7 @@ export class Calls<R, Q, A> {
   /** Retries unanswered requests, and rejects calls after their deadline. */
   tick(now: number): void {
     this.proposals.unblock();
+    this.batches.expire(now);
     this.proposals.expire(now);
     this.reads.tick(now);
     this.transfers.tick(now);
@@ -73,6 +101,7 @@ export class Calls<R, Q, A> {
   rejectAll(): void {
     const error = (outcome?: ProposalOutcome) =>
       this.#context.stopError(outcome);
+    this.batches.stop(error);
     this.proposals.stop(error);
     this.reads.stop(error);
     this.transfers.stop(error);

@@ -1,5 +1,5 @@
 /**
- * Builds a group's typed `commands` and `queries` on top of `session` and
+ * Builds a group's typed `commands` and `queries` on top of `command` and
  * `read`, for both local groups and groups on worker threads.
  *
  * @module
@@ -12,7 +12,7 @@ import {
   type NamedCall,
   type Reply,
 } from "../../contracts/named_calls.ts";
-import type { ReadOptions } from "../options.ts";
+import type { ProposeOptions, ReadOptions } from "../options.ts";
 import {
   type Session,
   SESSION_OPTIONS,
@@ -24,7 +24,8 @@ export interface CommandOptions extends SessionProposeOptions {
   /**
    * A session from `session(client)` of the same member. Together with `sequence`,
    * it lets the caller retry a command after a timeout or a crash, also in a
-   * session with the same name on another member.
+   * session with the same name on another member. Such a call gets a log entry
+   * of its own, and may overtake concurrent calls.
    *
    * @default {a session of this member, which retries until the deadline}
    */
@@ -49,7 +50,7 @@ export type Methods<Call, Options> = {
 };
 
 interface Group {
-  session(): Session<unknown, unknown>;
+  command(call: unknown, options?: ProposeOptions): Promise<Reply>;
   read(query: unknown, options?: ReadOptions): Promise<unknown>;
 }
 
@@ -74,26 +75,30 @@ export function bindCommands<C>(
   group: Group,
   names: CallNames | undefined,
 ): Methods<C, CommandOptions> {
-  let ownSession: Session<unknown, unknown> | undefined;
-  return bindMethods(
-    names?.commands,
-    async (call, given: CommandOptions = {}) => {
-      const action = "Cannot propose";
-      checkOptions(action, given, COMMAND_OPTIONS);
-      const { session, ...options } = given;
-      if (session === undefined && "sequence" in options) {
+  return bindMethods(names?.commands, async (call, given?: CommandOptions) => {
+    if (given === undefined) return unwrapReply(await group.command(call));
+    const action = "Cannot propose";
+    checkOptions(action, given, COMMAND_OPTIONS);
+    const { session, ...options } = given;
+    if (session === undefined) {
+      if ("sequence" in options) {
         throw new TypeError(`${action}: sequence requires the option session`);
       }
-      if (session !== undefined && owners.get(session) !== group) {
+      if (options.afterIndex !== undefined) {
         throw new TypeError(
-          `${action}: session is not a session of this member, expected the result of member.session(client)`,
+          `${action}: afterIndex requires the option sequence`,
         );
       }
-      const chosen: Session<NamedCall, unknown> = session ??
-        (ownSession ??= group.session());
-      return unwrapReply((await chosen.propose(call, options)).result);
-    },
-  );
+      return unwrapReply(await group.command(call, options));
+    }
+    if (owners.get(session) !== group) {
+      throw new TypeError(
+        `${action}: session is not a session of this member, expected the result of member.session(client)`,
+      );
+    }
+    const chosen: Session<NamedCall, unknown> = session;
+    return unwrapReply((await chosen.propose(call, options)).result);
+  });
 }
 
 export function bindQueries<Q>(

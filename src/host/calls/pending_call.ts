@@ -54,6 +54,8 @@ export class PendingCall<T> {
   readonly onResult: (value: T) => void;
   readonly onError: (error: unknown) => void;
   isSettled = false;
+  /** Limits and metrics count the calls in a batch, and not the batch itself. */
+  isBatch = false;
   /** The listener on `signal`. Removed when the call is settled. */
   onAbort: (() => void) | null = null;
   /** Position of this call in the list of {@linkcode PendingCalls}. */
@@ -109,7 +111,9 @@ export class PendingCalls<Call extends PendingCall<never>> {
     call.position = this.#calls.length;
     this.#calls.push(call);
     const engine = this.#measured?.engine;
-    if (engine?.metrics !== undefined) call.startedAt = engine.clock.now();
+    if (engine?.metrics !== undefined && !call.isBatch) {
+      call.startedAt = engine.clock.now();
+    }
     if (deadline < this.#earliestDeadline) this.#earliestDeadline = deadline;
     if (signal === undefined) return;
     call.onAbort = () => this.reject(call, signal.reason);
@@ -130,8 +134,13 @@ export class PendingCalls<Call extends PendingCall<never>> {
   /** Rejects the promise of a call, unless it is settled. */
   reject(call: Call, error: unknown): void {
     if (!this.#settle(call)) return;
-    this.#countFailure(error);
+    if (!call.isBatch) this.#countFailure(error);
     call.onError(error);
+  }
+
+  /** Removes a call without notifying its owner. */
+  withdraw(call: Call): void {
+    this.#settle(call);
   }
 
   /** Rejects a call before it is added, and counts the failure. */

@@ -47,6 +47,8 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
   resendMs: number;
   /** Sequence number that preserves call order. */
   number = 0;
+  /** More than 1 only for a batch. */
+  callCount = 1;
   /** True if the command was sent before and may be in a log. */
   hasCopies = false;
   /** `index` and `term` are valid only after the command was appended. */

@@ -7,6 +7,7 @@
 import type { DropReason } from "../../core/message.ts";
 import type { EntryId, MemberId } from "../../core/types.ts";
 import { RaftError, type RaftErrorCode } from "../../contracts/errors.ts";
+import type { MemberContext } from "../context/context.ts";
 import type { Proposal } from "./proposal.ts";
 
 /** Returns true if a later attempt can succeed. */
@@ -90,18 +91,13 @@ export function resultGone(entry: EntryId): RaftError {
   );
 }
 
-/**
- * Returns the error for a proposal whose deadline has passed.
- *
- * @param lostPeers Describes the connections that fail.
- * @param machineWait Describes a long call of the state machine, if any.
- */
+/** Returns the error for a proposal whose deadline has passed. */
 export function expired(
-  { isNotAppended }: Proposal<never>,
-  leader: MemberId | null,
-  lostPeers: string,
-  machineWait: string | null,
+  { isNotAppended }: Pick<Proposal<never>, "isNotAppended">,
+  { core: { leader }, engine, group, machineWatch }: MemberContext,
 ): RaftError {
+  const lostPeers = engine.connections.describeLost(group);
+  const machineWait = machineWatch.describe();
   const wait = machineWait === null ? "" : ` (${machineWait})`;
   if (!isNotAppended) {
     return new RaftError(

@@ -61,8 +61,9 @@ export class Proposals<R> {
   readonly #context: MemberContext;
   readonly #limits: ProposalLimits;
   readonly #calls: PendingCalls<Proposal<R>>;
-  /** Commands that {@linkcode hold} has reserved room for. */
+  /** Commands that have passed {@linkcode reserve}. */
   #heldCount = 0;
+  #batchCount = 0;
   /** Total bytes of held commands and unsettled proposals. */
   #bytes = 0;
   #totalCount = 0;
@@ -103,7 +104,7 @@ export class Proposals<R> {
   }
 
   get pendingCount(): number {
-    return this.#calls.count;
+    return this.#calls.count - this.#batchCount;
   }
 
   /** Number of forwarded requests whose outcome is not known yet. */
@@ -124,16 +125,41 @@ export class Proposals<R> {
    * @param bytes Size of the encoded command.
    */
   async hold<T>(bytes: number, prepare: () => Promise<T>): Promise<T> {
-    const refusal = this.#checkLimits(bytes);
+    const refusal = this.reserve(bytes);
     if (refusal !== null) return await this.#calls.refuse(refusal);
-    this.#heldCount++;
-    this.#bytes += bytes;
     try {
       return await prepare();
     } finally {
-      this.#heldCount--;
-      this.#bytes -= bytes;
+      this.unreserve(bytes);
     }
+  }
+
+  /** Counts a command toward the limits, or returns why it exceeds one. */
+  reserve(bytes: number): RaftError | null {
+    const refusal = this.#checkLimits(bytes);
+    if (refusal !== null) return refusal;
+    this.#heldCount++;
+    this.#bytes += bytes;
+    return null;
+  }
+
+  unreserve(bytes: number): void {
+    this.#heldCount--;
+    this.#bytes -= bytes;
+  }
+
+  /** Queues a batch of calls, each of which has reserved its room. */
+  addBatch(batch: Proposal<R>, callCount: number): void {
+    batch.isBatch = true;
+    batch.callCount = callCount;
+    this.#enqueue(batch);
+    const refusal = this.#checkLimits(batch.bytes, true);
+    if (refusal !== null) this.#calls.reject(batch, refusal);
+  }
+
+  /** Stops sending and awaiting a batch. Not allowed during {@linkcode flush}. */
+  withdraw(batch: Proposal<R>): void {
+    this.#calls.withdraw(batch);
   }
 
   /** Queues an encoded command, unless a limit is exceeded. */
@@ -215,7 +241,6 @@ export class Proposals<R> {
 
   /** Retries or rejects overdue forwarded proposals, and enforces deadlines. */
   expire(now: number): void {
-    const { core: { leader }, engine, group, machineWatch } = this.#context;
     const overdue = this.#forwarded.takeOverdue(now);
     for (const proposal of overdue) {
       if (proposal.stage !== "forwarded") continue;
@@ -224,13 +249,7 @@ export class Proposals<R> {
     }
     const hasExpired = this.#calls.expire(
       now,
-      (proposal) =>
-        expired(
-          proposal,
-          leader,
-          engine.connections.describeLost(group),
-          machineWatch.describe(),
-        ),
+      (proposal) => expired(proposal, this.#context),
     );
     if (hasExpired) {
       this.#forwarded.forgetSettled();
@@ -253,7 +272,8 @@ export class Proposals<R> {
   }
 
   #enqueue(proposal: Proposal<R>): void {
-    this.#bytes += proposal.bytes;
+    if (proposal.isBatch) this.#batchCount++;
+    else this.#bytes += proposal.bytes;
     proposal.number = ++this.#totalCount;
     this.#queue.push(proposal);
     this.#calls.add(proposal);
@@ -262,7 +282,7 @@ export class Proposals<R> {
   #checkLimits(bytes: number, isUnlimited = false): RaftError | null {
     const pending = isUnlimited
       ? { count: 0, bytes: 0 }
-      : { count: this.#calls.count + this.#heldCount, bytes: this.#bytes };
+      : { count: this.pendingCount + this.#heldCount, bytes: this.#bytes };
     return limitError(bytes, pending, this.#limits);
   }
 
@@ -281,13 +301,14 @@ export class Proposals<R> {
     const { core, engine: { pipeline }, executor } = this.#context;
     if (core.role !== "leader") return Infinity;
     if (executor.isWaiting || executor.isPaused) return 0;
-    const load = this.#appended.size + this.#appended.bytes / BYTES_PER_COMMAND;
+    const load = this.#appended.callCount +
+      this.#appended.bytes / BYTES_PER_COMMAND;
     return pipeline.maxCommands - load;
   }
 
   /** Dequeues as many proposals as one call of the core can take. */
   #takeChunk(): Proposal<R>[] {
-    const capacity = this.#capacity;
+    let capacity = this.#capacity;
     const chunk: Proposal<R>[] = [];
     let bytes = 0;
     let takenCount = 0;
@@ -298,9 +319,10 @@ export class Proposals<R> {
       }
       if (!proposal.isSettled) {
         bytes += proposal.bytes;
-        if (chunk.length >= capacity) break;
+        if (capacity <= 0) break;
         if (!fitsChunk(chunk.length + 1, bytes, this.#limits)) break;
         chunk.push(proposal);
+        capacity -= proposal.callCount;
       }
       takenCount++;
     }
@@ -536,7 +558,8 @@ export class Proposals<R> {
 
   /** A forwarded request may outlive its proposals, and must not retain their data. */
   #release(proposal: Proposal<R>): void {
-    this.#bytes -= proposal.bytes;
+    if (proposal.isBatch) this.#batchCount--;
+    else this.#bytes -= proposal.bytes;
     proposal.data = NO_BYTES;
     this.#untrack(proposal);
   }

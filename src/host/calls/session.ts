@@ -11,12 +11,8 @@ import { noop } from "../../util/tasks.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import { describeFound } from "../../util/describe_value.ts";
-import {
-  type ControlEntry,
-  encodeControlEntry,
-} from "../../rsm/control_entries.ts";
+import { encodeControlEntry } from "../../rsm/control_entries.ts";
 import type { SessionRef } from "../../rsm/session_ref.ts";
-import type { SessionLimits } from "../../rsm/limits.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
 import type { Clock } from "../../util/clock.ts";
@@ -26,6 +22,7 @@ import { PROPOSE_OPTIONS } from "./pending_call.ts";
 import type { ProposalWait } from "./proposal.ts";
 import { withOutcome } from "./proposal_errors.ts";
 import type { Proposals } from "./proposals.ts";
+import type { OwnSessionLimits } from "./session_limits.ts";
 
 /** Options of {@linkcode Session.propose}. */
 export interface SessionProposeOptions extends WaitOptions {
@@ -145,13 +142,10 @@ export interface SessionContext<C, R> {
   readonly clock: Clock;
   /** Default timeout of a call in milliseconds. */
   readonly timeoutMs: number;
-  /** Session limits in the options of this member. */
-  readonly limits: SessionLimits | undefined;
-  /** True if `limits` are in the log, or are being written to it. */
-  isAnnounced: boolean;
+  readonly limits: Pick<OwnSessionLimits, "announce" | "window">;
   readonly runner: Pick<
     MachineRunner<C, R, unknown, unknown>,
-    "resultEntry" | "sessionLimits" | "withSession"
+    "resultEntry" | "withSession"
   >;
   /** Returns the current progress of the member. */
   readonly status: () => Pick<GroupStatus, "commitIndex" | "ready">;
@@ -260,19 +254,9 @@ export class MemberSession<C, R> implements Session<C, R> {
     return this.#takeSequence() ?? await this.#waitForSequence(wait);
   }
 
-  /**
-   * Returns the next sequence, or `undefined` if the window is full. The group
-   * refuses sequences that trail the highest one too far
-   * (`maxResultsPerClient`), so exceeding the window could fail an earlier
-   * command that arrives late.
-   */
+  /** Returns the next sequence, or `undefined` if the window is full. */
   #takeSequence(): number | undefined {
-    const { limits, runner } = this.#context;
-    // The limits of this member may not be in the log yet.
-    const maxCount = Math.min(
-      runner.sessionLimits.maxResultsPerClient,
-      limits?.maxResultsPerClient ?? Infinity,
-    );
+    const maxCount = this.#context.limits.window;
     const sequence = this.#nextSequence;
     if (sequence - this.#lowest >= maxCount) {
       [this.#lowest = sequence] = this.#inProgress;
@@ -328,13 +312,9 @@ export class MemberSession<C, R> implements Session<C, R> {
     session: SessionRef,
     wait: ProposalWait,
   ): Promise<Committed<R>> {
-    const { isAnnounced, limits, propose, runner } = this.#context;
+    const { limits, propose, runner } = this.#context;
     const entry = runner.withSession(command, session);
-    // Not awaited: the limits precede the command in the log anyway, and
-    // waiting would let later commands overtake this one.
-    if (limits !== undefined && !isAnnounced) {
-      this.#announceLimits(limits, wait);
-    }
+    limits.announce(wait);
     return propose(entry, wait);
   }
 
@@ -345,26 +325,11 @@ export class MemberSession<C, R> implements Session<C, R> {
   async #persistResult(session: SessionRef, wait: ProposalWait): Promise<void> {
     const control = this.#context.runner.resultEntry(session);
     if (control === undefined) return;
-    await this.#proposeControl(control, wait).catch(noop);
-  }
-
-  /**
-   * Writes this member's session limits to the log. Called before the
-   * first session command after each start of the member, and again if the
-   * write failed.
-   */
-  #announceLimits(limits: SessionLimits, wait: ProposalWait): void {
-    const context = this.#context;
-    context.isAnnounced = true;
-    this.#proposeControl({ type: "limits", limits }, wait).catch(() => {
-      context.isAnnounced = false;
-    });
-  }
-
-  /** Shares the command's deadline, but `onAppended` reports only the command. */
-  #proposeControl(control: ControlEntry, wait: ProposalWait): Promise<unknown> {
-    const entry = encodeControlEntry(control);
-    return this.#context.propose(entry, { ...wait, onAppended: undefined });
+    // It shares the command's deadline, but `onAppended` reports only the command.
+    await this.#context.propose(encodeControlEntry(control), {
+      ...wait,
+      onAppended: undefined,
+    }).catch(noop);
   }
 }
 

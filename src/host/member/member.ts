@@ -28,6 +28,8 @@ import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import { isUnfit } from "../../rsm/versions.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import { noop } from "../../util/tasks.ts";
+import type { Batches } from "../calls/batches.ts";
+import type { OwnSessionLimits } from "../calls/session_limits.ts";
 import { Calls } from "../calls/calls.ts";
 import type { Memberships } from "../calls/memberships.ts";
 import type { Proposals } from "../calls/proposals.ts";
@@ -88,6 +90,8 @@ export class Member<C, R, Q, A> implements Participant {
   readonly runner: MachineRunner<C, R, Q, A>;
   readonly peers: Peers;
   readonly proposals: Proposals<R>;
+  readonly batches: Batches<R>;
+  readonly sessionLimits: OwnSessionLimits;
   readonly reads: Reads<Q, A>;
   readonly transfers: Transfers;
   readonly memberships: Memberships;
@@ -134,7 +138,9 @@ export class Member<C, R, Q, A> implements Participant {
     this.ended = new Promise((resolve) => this.#end = resolve);
     const firstStamp = requestNumberBase(clock) + 1;
     this.#freshness = new Freshness({ now: clock.now(), firstStamp });
-    const calls = this.#calls = new Calls(context);
+    const calls = this.#calls = new Calls(context, () => this.progress().ready);
+    this.batches = calls.batches;
+    this.sessionLimits = calls.sessionLimits;
     this.proposals = calls.proposals;
     this.reads = calls.reads;
     this.transfers = calls.transfers;
@@ -423,6 +429,7 @@ export class Member<C, R, Q, A> implements Participant {
     // The slice for forwarded ones began before this turn's messages arrived.
     this.#forwarded.flush();
     executor.startSlice();
+    this.batches.flush();
     proposals.flush();
     executor.startSlice();
     reads.flush(now);
@@ -511,7 +518,7 @@ export class Member<C, R, Q, A> implements Participant {
 
   #applyNext(): void {
     const { applier } = this.context;
-    const entries = applier.nextSlice(this.proposals.pendingCount > 0);
+    const entries = applier.nextSlice(this.#calls.pendingWriteCount > 0);
     const outcomes = applier.apply(entries);
     if (outcomes instanceof Promise) this.#awaitApply(entries, outcomes);
     else this.#finishApply(entries, outcomes);

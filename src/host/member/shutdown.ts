@@ -6,7 +6,6 @@
 import { RaftError } from "../../contracts/errors.ts";
 import type { MemberId } from "../../core/types.ts";
 import type { Clock } from "../../util/clock.ts";
-import type { Proposals } from "../calls/proposals.ts";
 import type { Transfers } from "../calls/transfers.ts";
 import type { MemberContext } from "../context/context.ts";
 
@@ -20,7 +19,7 @@ const CLOSE_LIMIT_MS = 10_000;
 
 /** The subset of `Calls` that a shutdown uses. */
 interface StoppingCalls {
-  readonly proposals: Pick<Proposals<unknown>, "pendingCount">;
+  readonly pendingWriteCount: number;
   readonly transfers: Transfers;
 }
 
@@ -47,8 +46,8 @@ export class GracefulShutdown {
    */
   async prepare(): Promise<void> {
     const { clock, electionMs } = this.#context;
-    const { proposals, transfers } = this.#calls;
-    if (!this.#isOver && proposals.pendingCount > 0) {
+    const { pendingWriteCount, transfers } = this.#calls;
+    if (!this.#isOver && pendingWriteCount > 0) {
       this.#deadline = clock.now() + electionMs;
       await new Promise<void>((resolve) => this.#endWait = resolve);
     }
@@ -69,8 +68,8 @@ export class GracefulShutdown {
 
   /** Ends the wait if no proposal is pending or the deadline has passed. */
   check(now: number): void {
-    const { pendingCount } = this.#calls.proposals;
-    if (pendingCount === 0 || now >= this.#deadline) this.#endWait?.();
+    const { pendingWriteCount } = this.#calls;
+    if (pendingWriteCount === 0 || now >= this.#deadline) this.#endWait?.();
   }
 
   /** Ends {@linkcode prepare} early because the member has stopped. */

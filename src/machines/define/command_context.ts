@@ -5,13 +5,21 @@
  */
 import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { describeRefusal } from "../../contracts/state_machine.ts";
-import type { EntryId } from "../../core/types.ts";
+import type { Term } from "../../core/types.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import type { Release } from "./release.ts";
 import type { Timers } from "./timers.ts";
 import type { CommandContext } from "./types.ts";
 import { copyValue, encodeBriefly } from "./values.ts";
 import { checkSize } from "../../codec/value_size.ts";
+
+/** Where a call runs, and how large its effect may be. */
+export interface Place {
+  /** See `CommandContext`. */
+  readonly id: number;
+  readonly term: Term;
+  readonly maxBytes: number;
+}
 
 /** Collects the events and timers of one call of a handler. */
 export class CallContext {
@@ -28,7 +36,7 @@ export class CallContext {
   constructor(
     release: Release,
     timers: Timers,
-    { index, maxBytes, term }: EntryId & { readonly maxBytes: number },
+    { id, maxBytes, term }: Place,
   ) {
     this.#maxBytes = maxBytes;
     // Leave headroom: rescheduling a failed timer rewrites its input, and that
@@ -37,11 +45,11 @@ export class CallContext {
     this.#release = release;
     this.#timers = timers;
     this.ctx = {
-      index,
+      id,
       term,
       emit: (event) => this.#emit(event),
       after: (delayMs: number, name: string, input?: unknown) =>
-        this.#after(delayMs, name, input, [term, index]),
+        this.#after(delayMs, name, input, [term, id]),
       cancel: (id) => this.#cancel(id),
     };
   }

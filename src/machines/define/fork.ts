@@ -1,9 +1,8 @@
 /**
  * Executes the requests of a defined machine on its leader.
  *
- * The handlers read a copy-on-write fork of the store. Each effect is applied
- * to the fork immediately, by the same code that later applies it on every
- * member.
+ * Each call is a transaction. Its writes are staged at once, so the next call sees
+ * them before they commit.
  *
  * @module
  */
@@ -12,6 +11,13 @@ import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { MachineFork } from "../../contracts/state_machine.ts";
 import type { LogIndex } from "../../core/types.ts";
+import {
+  BATCH,
+  type Batch,
+  type CallOutcome,
+  decodeBatch,
+  MAX_BATCH_CALLS,
+} from "../../codec/batch.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import {
   type Effect,
@@ -21,11 +27,12 @@ import {
   parseInput,
   toErrorReply,
 } from "./calls.ts";
-import { CallContext } from "./command_context.ts";
+import { CallContext, type Place } from "./command_context.ts";
 import { migrationFailed, rewriteSome, upgrade } from "./migrations.ts";
 import type { Handler, Release } from "./release.ts";
+import { StagedStore } from "./staged_store.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";
-import type { Store, Write } from "./store.ts";
+import type { Store, Tables, Write } from "./store.ts";
 import { Timers } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
 import { copyValue } from "./values.ts";
@@ -47,13 +54,36 @@ export interface ForkSource {
   migrationFailed(error: RaftError): void;
 }
 
-type Place = Parameters<MachineFork<unknown>["execute"]>[1];
+type NewEntry = Parameters<MachineFork<unknown>["execute"]>[1];
+
+/** What one call did. Nothing of it is staged yet. */
+interface Executed<Outcome = Reply> {
+  readonly outcome: Outcome;
+  readonly writes: readonly Write[];
+  readonly events: readonly unknown[];
+  /** The size of all three as CBOR. */
+  readonly bytes: number;
+}
 
 const NO_VALUE: Reply = { value: undefined };
 
+/** A batch is cut after the call that exceeds this time or this size. */
+const BATCH_MS = 10;
+const BATCH_BYTES = 128 << 10;
 /**
- * Each write can copy a page that the fork shared with the store. After about
- * this many writes, the fork is rebased onto the store to free the copies.
+ * A call that would grow a batch beyond this runs again in the next one, because
+ * a session could not store their results together.
+ */
+const MAX_SHARED_BYTES = 1 << 20;
+const MAX_MESSAGE_LENGTH = 1_000;
+/** Upper bound of what a batch's effect adds to those of its calls. */
+const ENVELOPE_BYTES = 16;
+/** Forgetting a sender only costs it a round trip. */
+const MAX_SENDERS = 1_024;
+
+/**
+ * After about this many writes, the fork is rebased onto the store, to free the
+ * staged rows and copied pages.
  */
 const REBASE_WRITES = 1_024;
 /**
@@ -66,7 +96,7 @@ const IDLE_REBASE_WRITES = 256;
 export class Fork implements MachineFork<unknown> {
   readonly #source: ForkSource;
   /** The state after all effects so far. `undefined` before the first request. */
-  #store: Store | undefined;
+  #store: StagedStore | undefined;
   /** The upgrade's writes, held until the next effect carries them. */
   #upgrade: readonly Write[] = [];
   /** The effects since the last rebase. Some of them are applied already. */
@@ -75,39 +105,111 @@ export class Fork implements MachineFork<unknown> {
   /** Number of effects and writes in `#recent`. */
   #recentCount = 0;
   #rebaseCount = REBASE_WRITES;
+  /** The sequence of each sender's last batch that has run in full. */
+  readonly #completed = new Map<number, number>();
 
   constructor(source: ForkSource) {
     this.#source = source;
   }
 
-  execute(request: unknown, place: Place): Effect {
+  execute(request: unknown, { index, maxBytes, term }: NewEntry): Effect {
     const call = parseCall(request);
     const store = this.#store ??= this.#upgraded();
-    const effect = call.name === FIRE
+    const place = { id: index * MAX_BATCH_CALLS, maxBytes, term };
+    const effect = call.name === BATCH
+      ? this.#executeBatch(store, decodeBatch(call.input), place)
+      : this.#executeOne(store, call, place);
+    const [, writes] = effect;
+    if (writes.length > 0) this.#remember(index, writes);
+    return effect;
+  }
+
+  #executeOne(store: StagedStore, call: NamedCall, place: Place): Effect {
+    const { events, outcome, writes } = call.name === FIRE
       ? this.#fire(store, call.input, place)
       : call.name === MIGRATE
       ? this.#migrate(store, place)
       : this.#call(store, call, place);
-    const [, writes] = effect;
+    this.#stage(store, writes);
+    return [outcome, writes, events];
+  }
+
+  /** Merges the effects of as many calls as time and space allow. */
+  #executeBatch(
+    store: StagedStore,
+    { calls, isChained, sender, sequence }: Batch<unknown>,
+    place: Place,
+  ): Effect {
+    if (isChained && this.#completed.get(sender) !== sequence - 1) {
+      return [{ value: [] }, [], []];
+    }
+    const outcomes: CallOutcome[] = [];
+    const writes: Write[] = [];
+    const events: unknown[] = [];
+    const maxBytes = Math.max(0, place.maxBytes - ENVELOPE_BYTES);
+    const maxSharedBytes = Math.min(maxBytes, MAX_SHARED_BYTES);
+    const endsAt = Date.now() + BATCH_MS;
+    let bytes = 0;
+    for (const call of calls) {
+      const id = place.id + outcomes.length;
+      const one = this.#callOrDecline(store, call, {
+        id,
+        maxBytes,
+        term: place.term,
+      });
+      bytes += one.bytes;
+      if (outcomes.length > 0 && bytes > maxSharedBytes) break;
+      this.#stage(store, one.writes);
+      outcomes.push(one.outcome);
+      for (const write of one.writes) writes.push(write);
+      for (const event of one.events) events.push(event);
+      if (bytes >= BATCH_BYTES || Date.now() >= endsAt) break;
+    }
+    if (this.#completed.size >= MAX_SENDERS) this.#completed.clear();
+    if (outcomes.length === calls.length) this.#completed.set(sender, sequence);
+    return [{ value: outcomes }, dropOverwritten(writes), events];
+  }
+
+  #callOrDecline(
+    store: Tables,
+    call: unknown,
+    place: Place,
+  ): Executed<CallOutcome> {
+    try {
+      return this.#call(store, parseCall(call), place);
+    } catch (error) {
+      const declined = isRaftError(error) ? error.code : "machineFailed";
+      const message = messageOf(error).slice(0, MAX_MESSAGE_LENGTH);
+      return measure({ declined, message }, [], []);
+    }
+  }
+
+  #stage(store: StagedStore, writes: readonly Write[]): void {
     for (const write of writes) store.write(write);
+    // Only a declined call, which has no writes, does not carry the upgrade.
+    if (writes.length > 0) this.#upgrade = [];
+  }
+
+  /** Keeps an effect's writes for the next rebase. */
+  #remember(index: LogIndex, writes: readonly Write[]): void {
     this.#source.warnings.checkWrites(writes);
-    this.#upgrade = [];
-    this.#recent.push({ index: place.index, writes });
+    this.#recent.push({ index, writes });
     this.#recentCount += 1 + writes.length;
     if (this.#recentCount >= this.#rebaseCount) this.#rebase();
     if (this.#recentCount >= IDLE_REBASE_WRITES) {
-      this.#source.whenApplied(place.index, this.#rebase);
+      this.#source.whenApplied(index, this.#rebase);
     }
-    return effect;
   }
 
-  #upgraded(): Store {
+  #upgraded(): StagedStore {
     const { release, store: applied, view, warnings } = this.#source;
     try {
       const { store, writes } = upgrade(applied, release, view);
       warnings.checkDeclared(store);
       this.#upgrade = writes;
-      return store;
+      const staged = new StagedStore(applied);
+      for (const write of writes) staged.write(write);
+      return staged;
     } catch (error) {
       if (isRaftError(error, "machineFailed")) {
         this.#source.migrationFailed(error);
@@ -116,7 +218,7 @@ export class Fork implements MachineFork<unknown> {
     }
   }
 
-  #call(store: Store, call: NamedCall, place: Place): Effect {
+  #call(store: Tables, call: NamedCall, place: Place): Executed {
     const handler = this.#handler(call.name);
     const input = parseInput(handler, call);
     let effect: Effect;
@@ -132,7 +234,7 @@ export class Fork implements MachineFork<unknown> {
     return this.#complete(effect, call.name, place);
   }
 
-  #fire(store: Store, id: unknown, place: Place): Effect {
+  #fire(store: Tables, id: unknown, place: Place): Executed {
     if (typeof id !== "string") {
       throw new RaftError(
         "invalidCommand",
@@ -168,7 +270,7 @@ export class Fork implements MachineFork<unknown> {
     }
   }
 
-  #migrate(store: Store, place: Place): Effect {
+  #migrate(store: Tables, place: Place): Executed {
     const { release } = this.#source;
     const transaction = this.#begin(store);
     try {
@@ -194,7 +296,7 @@ export class Fork implements MachineFork<unknown> {
     );
   }
 
-  #begin(store: Store): Transaction {
+  #begin(store: Tables): Transaction {
     return new Transaction(store, this.#source.release);
   }
 
@@ -224,19 +326,19 @@ export class Fork implements MachineFork<unknown> {
    * @throws {RaftError} `tooLarge`. The host would check this too, but only
    * after the fork has changed, and would then have to wait for a new fork.
    */
-  #complete(own: Effect, name: string, { maxBytes }: Place): Effect {
+  #complete(own: Effect, name: string, { maxBytes }: Place): Executed {
     const [reply, writes, events] = own;
-    const effect: Effect = this.#upgrade.length === 0
-      ? own
-      : [reply, [...this.#upgrade, ...writes], events];
-    const { length } = encodeCborBriefly(effect, Infinity);
-    if (length <= maxBytes) return effect;
-    throw tooLarge(name, new TooLargeError(length, maxBytes));
+    const all = this.#upgrade.length === 0
+      ? writes
+      : [...this.#upgrade, ...writes];
+    const executed = measure(reply, all, events);
+    if (executed.bytes <= maxBytes) return executed;
+    throw tooLarge(name, new TooLargeError(executed.bytes, maxBytes));
   }
 
   readonly #rebase = (): void => {
     const { lastIndex, store: applied } = this.#source;
-    const store = this.#store = applied.fork();
+    const store = this.#store = new StagedStore(applied);
     this.#recent = this.#recent.filter(({ index }) => index > lastIndex);
     this.#recentCount = 0;
     for (const { writes } of this.#recent) {
@@ -246,6 +348,29 @@ export class Fork implements MachineFork<unknown> {
     // Amortize the replay: the longer it was, the later the next rebase.
     this.#rebaseCount = REBASE_WRITES + 5 * this.#recentCount;
   };
+}
+
+function measure<Outcome>(
+  outcome: Outcome,
+  writes: readonly Write[],
+  events: readonly unknown[],
+): Executed<Outcome> {
+  const bytes = encodeCborBriefly([outcome, writes, events], Infinity).length;
+  return { outcome, writes, events, bytes };
+}
+
+/** Keeps only the last write to each row, and all range deletes. */
+function dropOverwritten(writes: Write[]): Write[] {
+  const seen = new Map<string, Set<string>>();
+  return writes.reverse().filter((write) => {
+    if (write.length === 3) return true;
+    const [table, key] = write;
+    let keys = seen.get(table);
+    if (keys === undefined) seen.set(table, keys = new Set());
+    if (keys.has(key)) return false;
+    keys.add(key);
+    return true;
+  }).reverse();
 }
 
 function tooLarge(name: string, { excess }: TooLargeError): RaftError {

@@ -13,7 +13,14 @@ import { describeFound } from "../../util/describe_value.ts";
 import { ALL, decodeKey, encodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";
-import { FIELDS, META, type Store, VERSIONS_KEY, type Write } from "./store.ts";
+import {
+  FIELDS,
+  META,
+  type Store,
+  type Tables,
+  VERSIONS_KEY,
+  type Write,
+} from "./store.ts";
 import { Transaction } from "./transaction.ts";
 
 /** The key in `META` of `[table, key]`, the row at which the rewrite continues. */
@@ -143,7 +150,7 @@ export function assertReadable(store: Store, release: Release): void {
  * room for the cursor.
  */
 export function rewriteSome(
-  store: Store,
+  store: Tables,
   release: Release,
   transaction: Transaction,
   maxBytes: number,
@@ -267,7 +274,7 @@ function findMistake(
 }
 
 /** Returns the tables that may have old rows, in ascending order. */
-function tablesToRewrite(store: Store, { migrations }: Release): string[] {
+function tablesToRewrite(store: Tables, { migrations }: Release): string[] {
   const [, oldest] = store.versions;
   return store.names.filter((name) =>
     migrations.get(name)?.some(({ version }) => version > oldest)

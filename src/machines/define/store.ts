@@ -8,7 +8,6 @@
 import { decodeCbor } from "../../codec/cbor.ts";
 import { hashText } from "../../codec/hash.ts";
 import { RecordTree, type TreeCapture } from "../tree/record_tree.ts";
-import type { StoredValue } from "../tree/records.ts";
 import { ALL, encodeKey } from "./keys.ts";
 
 /** The table of plain fields. User tables cannot start with `$`. */
@@ -24,6 +23,29 @@ export type Write =
   | readonly [table: string, key: string]
   | readonly [table: string, from: string, to: string];
 
+/** A stored or staged record. */
+export interface Row {
+  readonly revision: number;
+  readonly value: Uint8Array;
+}
+
+/** Read access to the state. A table exists while it has rows. */
+export interface Tables {
+  /** The names of the tables, in ascending order. */
+  readonly names: readonly string[];
+  /** See `MachineVersions`. */
+  readonly versions: readonly [stored: number, oldest: number];
+  get(name: string, key: string): Row | undefined;
+  /** Returns the records of a table, which the caller must not change. */
+  tree(name: string): RecordTree | undefined;
+}
+
+export function readVersions(tables: Tables): [stored: number, oldest: number] {
+  const record = tables.get(META, VERSIONS_KEY);
+  if (record === undefined) return [0, 0];
+  return decodeCbor(record.value) as [number, number];
+}
+
 /** A table that has rows. */
 interface StoredTable {
   readonly tree: RecordTree;
@@ -32,7 +54,7 @@ interface StoredTable {
 }
 
 /** Returns the version of the release that wrote a record. */
-export function versionOf(record: StoredValue): number {
+export function versionOf(record: Row): number {
   return record.revision;
 }
 
@@ -49,23 +71,17 @@ export function putRecord(
   return after.hash - (before?.hash ?? 0);
 }
 
-/** Tables by name. A table exists while it has rows. */
-export class Store {
+/** Tables by name. */
+export class Store implements Tables {
   readonly #tables = new Map<string, StoredTable>();
   #versions: readonly [stored: number, oldest: number] | undefined;
 
-  /** The names of the tables, in ascending order. */
   get names(): string[] {
     return [...this.#tables.keys()].sort();
   }
 
-  /** See `MachineVersions`. */
   get versions(): readonly [stored: number, oldest: number] {
-    if (this.#versions !== undefined) return this.#versions;
-    const record = this.tree(META)?.get(VERSIONS_KEY);
-    return this.#versions = record === undefined
-      ? [0, 0]
-      : decodeCbor(record.value) as [number, number];
+    return this.#versions ??= readVersions(this);
   }
 
   /** A checksum over all records. O(tables). */
@@ -77,7 +93,10 @@ export class Store {
     return sum;
   }
 
-  /** Returns the records of a table, which only `write` may change. */
+  get(name: string, key: string): Row | undefined {
+    return this.tree(name)?.get(key);
+  }
+
   tree(name: string): RecordTree | undefined {
     return this.#tables.get(name)?.tree;
   }
@@ -108,10 +127,15 @@ export class Store {
   /** Returns an independent store with the same content. O(tables). */
   fork(): Store {
     const fork = new Store();
-    for (const [name, { hash, tree }] of this.#tables) {
-      fork.#tables.set(name, { tree: tree.fork(), hash });
-    }
+    for (const name of this.#tables.keys()) fork.forkTable(name, this);
     return fork;
+  }
+
+  /** Adds an independent copy of another store's table. O(1). */
+  forkTable(name: string, from: Store): void {
+    const table = from.#tables.get(name);
+    if (table === undefined) return;
+    this.#tables.set(name, { tree: table.tree.fork(), hash: table.hash });
   }
 
   /** Captures the tables in the order of their names. O(tables). */

@@ -10,12 +10,12 @@ import { Slab } from "../../codec/slab.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import { isSameBytes } from "../../util/bytes.ts";
 import { RecordTree } from "../tree/record_tree.ts";
-import type { StoredValue } from "../tree/records.ts";
 import { type Bounds, decodeKey, type TableKey } from "./keys.ts";
 import {
   FIELDS,
   putRecord,
-  type Store,
+  type Row,
+  type Tables,
   versionOf,
   type Write,
 } from "./store.ts";
@@ -59,11 +59,11 @@ export interface TransactionOptions {
 /** One call's view of all tables. */
 export class Transaction {
   readonly isReadOnly: boolean;
-  readonly #store: Store;
+  readonly #store: Tables;
   readonly #options: TransactionOptions;
   readonly #tables = new Map<string, Rows>();
 
-  constructor(store: Store, options: TransactionOptions) {
+  constructor(store: Tables, options: TransactionOptions) {
     this.isReadOnly = options.isReadOnly ?? false;
     this.#store = store;
     this.#options = options;
@@ -92,7 +92,7 @@ export class Transaction {
 /** One call's view of one table, by sort key. */
 export class Rows {
   readonly #name: string;
-  readonly #store: Store;
+  readonly #store: Tables;
   readonly #options: TransactionOptions;
   readonly #copies = new Map<string, Copy>();
   readonly #deletedRanges: Bounds[] = [];
@@ -100,22 +100,20 @@ export class Rows {
    * The store's tree, forked lazily when a scan or count follows a write. The
    * fork holds placeholders for new rows.
    */
-  #tree: RecordTree;
-  #isForked = false;
-  /** Keys that were set or deleted, but not yet in `#tree`. */
+  #forked: RecordTree | undefined;
+  /** Keys that were set or deleted, but not yet in `#forked`. */
   #unordered: string[] = [];
 
-  constructor(name: string, store: Store, options: TransactionOptions) {
+  constructor(name: string, store: Tables, options: TransactionOptions) {
     this.#name = name;
     this.#store = store;
     this.#options = options;
-    this.#tree = store.tree(name) ?? NO_RECORDS;
   }
 
   has(key: string): boolean {
     const copy = this.#copies.get(key);
     return copy === undefined
-      ? this.#tree.get(key) !== undefined
+      ? this.#find(key) !== undefined
       : copy !== DELETED;
   }
 
@@ -123,7 +121,7 @@ export class Rows {
   get(key: string): unknown {
     const copy = this.#copies.get(key);
     if (copy !== undefined) return copy.value;
-    const record = this.#tree.get(key);
+    const record = this.#find(key);
     if (record === undefined) return undefined;
     const bytes = record.value;
     const steps = this.pendingMigrations(record);
@@ -179,7 +177,7 @@ export class Rows {
   }
 
   /** Returns the migrations that a stored record has not gone through. */
-  pendingMigrations(record: StoredValue): readonly RowMigration[] {
+  pendingMigrations(record: Row): readonly RowMigration[] {
     const steps = this.#options.migrations.get(this.#name) ?? [];
     if (steps.length === 0) return steps;
     const written = versionOf(record);
@@ -241,19 +239,22 @@ export class Rows {
   #ordered(): RecordTree {
     for (const key of this.#unordered.splice(0)) {
       if (this.#copies.get(key) === DELETED) this.#fork().delete(key);
-      else if (this.#tree.get(key) === undefined) {
+      else if (this.#find(key) === undefined) {
         putRecord(this.#fork(), key, 0, PLACEHOLDER);
       }
     }
-    return this.#tree;
+    return this.#forked ?? this.#store.tree(this.#name) ?? NO_RECORDS;
+  }
+
+  #find(key: string): Row | undefined {
+    return this.#forked === undefined
+      ? this.#store.get(this.#name, key)
+      : this.#forked.get(key);
   }
 
   #fork(): RecordTree {
-    if (!this.#isForked) {
-      this.#tree = this.#store.tree(this.#name)?.fork() ?? new RecordTree();
-      this.#isForked = true;
-    }
-    return this.#tree;
+    return this.#forked ??= this.#store.tree(this.#name)?.fork() ??
+      new RecordTree();
   }
 }
 

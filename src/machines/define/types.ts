@@ -115,11 +115,11 @@ export interface MachineDefinition<
 /** What a command can do besides changing the state. */
 export interface CommandContext<Inputs = unknown, Event = never> {
   /**
-   * The command's position in the log. It increases with every command, so it
-   * makes a good id. After an operator has restored a backup, the indexes of
-   * the lost commands are used again.
+   * Identifies this call. Ids are unique within the group and increase with
+   * every command, with gaps. After an operator has restored a backup, the ids
+   * of the lost commands are used again.
    */
-  readonly index: LogIndex;
+  readonly id: number;
   /** Term of the leader that runs the command. */
   readonly term: Term;
   /** Adds an event to the change feed of every member, if the command commits. */

@@ -7,7 +7,6 @@ import {
 } from "../../../src/host/calls/session.ts";
 import { systemClock } from "../../../src/util/clock.ts";
 import { CommandCodec } from "../../../src/rsm/command_codec.ts";
-import { parseLimits } from "../../../src/rsm/limits.ts";
 
 const codec = new CommandCodec<string>({ command: { parse: String } });
 const withSession = codec.withSession.bind(codec);
@@ -16,14 +15,11 @@ const withSession = codec.withSession.bind(codec);
 function contextWith(
   changes: Partial<SessionContext<string, null>>,
 ): SessionContext<string, null> {
-  const sessionLimits = parseLimits({});
   return {
     clock: systemClock(),
     timeoutMs: 1_000,
-    limits: undefined,
-    isAnnounced: false,
+    limits: { window: 1_024, announce() {} },
     runner: {
-      sessionLimits,
       resultEntry: () => undefined,
       withSession,
     },
@@ -39,13 +35,14 @@ function contextWith(
 describe("MemberSession.propose()", () => {
   it("uses one deadline for all log entries that a command needs", async () => {
     let now = 0;
-    const limits = parseLimits({});
     const timeouts: number[] = [];
     const context = contextWith({
       clock: { ...systemClock(), now: () => now },
-      limits,
+      limits: {
+        window: 1,
+        announce: ({ deadline }) => timeouts.push(deadline - now),
+      },
       runner: {
-        sessionLimits: limits,
         withSession,
         resultEntry: (session) => ({
           session,
@@ -61,7 +58,7 @@ describe("MemberSession.propose()", () => {
     });
     const session = new MemberSession("a", context);
     await session.propose("command", { sequence: 0 });
-    assertEquals(timeouts, [1_000, 600, 200]);
+    assertEquals(timeouts, [1_000, 1_000, 600]);
   });
 
   it("needs no initial read, and uses the commit index as afterIndex", async () => {

@@ -188,7 +188,7 @@ describe("StateChecks", () => {
       core: { role: "leader", liveLeader: 1, term: 1 },
       runner: { checkableIndex: 1 },
     });
-    const calls = new Calls(context);
+    const calls = new Calls(context, () => true);
     const checks = new StateChecks(context, calls, {
       stored: { index: 0, message: null },
       save: () => Promise.resolve(),

@@ -1,0 +1,63 @@
+/**
+ * The request that carries several named calls of one member, and its reply.
+ *
+ * The leader may *cut* a batch: it runs only the first calls, and the member
+ * resends the others. Batches are pipelined, so later ones would overtake those
+ * calls. A *chained* batch therefore runs only if its predecessor has run in
+ * full. This also keeps the order when a message is lost or the leader changes.
+ *
+ * @module
+ */
+import { decodeOwnCbor } from "./cbor.ts";
+import { RaftError, type RaftErrorCode } from "../contracts/errors.ts";
+import type { NamedCall, Reply } from "../contracts/named_calls.ts";
+
+export const BATCH = "$batch";
+/** Part of the format: `ctx.id` is derived from it, and users store that. */
+export const MAX_BATCH_CALLS = 100;
+
+/** The head of a CBOR array whose length follows in one byte. */
+const ARRAY_HEAD = 0x98;
+
+export interface Batch<Call> {
+  /** A random number that identifies one run of a member. */
+  readonly sender: number;
+  readonly sequence: number;
+  readonly isChained: boolean;
+  readonly calls: readonly Call[];
+}
+
+/**
+ * The value of a batch's reply has one of these for each call that was not cut.
+ */
+export type CallOutcome =
+  | Reply & { readonly declined?: undefined }
+  | { readonly declined: RaftErrorCode; readonly message: string };
+
+/** Takes calls as `CommandCodec.encode` returns them. */
+export function encodeBatch(
+  { calls, isChained, sender, sequence }: Batch<Uint8Array>,
+): NamedCall {
+  let at = 2;
+  const bytes = new Uint8Array(calls.reduce((sum, it) => sum + it.length, at));
+  bytes.set([ARRAY_HEAD, calls.length]);
+  for (const call of calls) {
+    bytes.set(call, at);
+    at += call.length;
+  }
+  return { name: BATCH, input: [sender, sequence, isChained, bytes] };
+}
+
+/** @throws {RaftError} `invalidCommand` if the input is malformed. */
+export function decodeBatch(input: unknown): Batch<unknown> {
+  const [sender, sequence, isChained, bytes] = Array.isArray(input)
+    ? input
+    : [];
+  const items = bytes instanceof Uint8Array ? decodeOwnCbor(bytes) : undefined;
+  if (
+    Number.isSafeInteger(sender) && Number.isSafeInteger(sequence) &&
+    typeof isChained === "boolean" && Array.isArray(items) &&
+    items.length <= MAX_BATCH_CALLS
+  ) return { sender, sequence, isChained, calls: items.map((it) => it?.[0]) };
+  throw new RaftError("invalidCommand", "Cannot run a batch: it is malformed");
+}

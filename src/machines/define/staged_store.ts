@@ -1,0 +1,84 @@
+/**
+ * The leader's view of the state: the applied store, plus the writes of effects
+ * that may not be applied yet.
+ *
+ * @module
+ */
+import type { RecordTree } from "../tree/record_tree.ts";
+import {
+  readVersions,
+  type Row,
+  Store,
+  type Tables,
+  type Write,
+} from "./store.ts";
+
+type RowWrite = Exclude<Write, { length: 3 }>;
+
+/**
+ * Keeps writes in maps, because after a fork, both trees would copy each page
+ * that they write to. A table is forked only when its order or size is needed.
+ *
+ * The applied store may catch up meanwhile. That is invisible here, because it
+ * receives only writes that this view already contains.
+ */
+export class StagedStore implements Tables {
+  readonly #applied: Store;
+  /** The last write to each row, by table. */
+  readonly #staged = new Map<string, Map<string, RowWrite>>();
+  readonly #forked = new Store();
+  readonly #forkedNames = new Set<string>();
+
+  constructor(applied: Store) {
+    this.#applied = applied;
+  }
+
+  get names(): string[] {
+    const written = [...this.#staged.keys(), ...this.#forkedNames];
+    return [...new Set([...this.#applied.names, ...written])]
+      .filter((name) => this.tree(name) !== undefined).sort();
+  }
+
+  get versions(): readonly [stored: number, oldest: number] {
+    return readVersions(this);
+  }
+
+  get(name: string, key: string): Row | undefined {
+    const write = this.#staged.get(name)?.get(key);
+    if (write === undefined) return this.#base(name).get(name, key);
+    if (write.length === 2) return undefined;
+    return { revision: write[2], value: write[3] };
+  }
+
+  tree(name: string): RecordTree | undefined {
+    if (this.#staged.has(name)) this.#merge(name);
+    return this.#base(name).tree(name);
+  }
+
+  write(write: Write): void {
+    const [name, key] = write;
+    if (write.length === 3) {
+      this.#merge(name);
+      return this.#forked.write(write);
+    }
+    let rows = this.#staged.get(name);
+    if (rows === undefined) this.#staged.set(name, rows = new Map());
+    rows.set(key, write);
+  }
+
+  #base(name: string): Store {
+    return this.#forkedNames.has(name) ? this.#forked : this.#applied;
+  }
+
+  /** Moves a table's staged writes into its fork. */
+  #merge(name: string): void {
+    if (!this.#forkedNames.has(name)) {
+      this.#forked.forkTable(name, this.#applied);
+    }
+    this.#forkedNames.add(name);
+    for (const write of this.#staged.get(name)?.values() ?? []) {
+      this.#forked.write(write);
+    }
+    this.#staged.delete(name);
+  }
+}
