@@ -92,6 +92,9 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * has applied it. The command takes effect exactly once, even if the leader
    * fails during the call.
    *
+   * The successful calls of one member take effect in call order, unless they
+   * have the option `session`.
+   *
    * The call rejects with a `HandlerError` if the handler throws, in which case
    * nothing has changed. It rejects with a `RaftError` as
    * {@linkcode Session.propose} does, or with `unknownCommand` or `outdated`

@@ -56,6 +56,8 @@ import {
 import type { MemberContext } from "../context/context.ts";
 import { requestNumberBase } from "../../util/random.ts";
 
+const NONE_PENDING = { count: 0, bytes: 0 };
+
 /** All unsettled proposals of one member. */
 export class Proposals<R> {
   readonly #context: MemberContext;
@@ -153,7 +155,7 @@ export class Proposals<R> {
     batch.isBatch = true;
     batch.callCount = callCount;
     this.#enqueue(batch);
-    const refusal = this.#checkLimits(batch.bytes, true);
+    const refusal = limitError(batch.bytes, NONE_PENDING, this.#limits);
     if (refusal !== null) this.#calls.reject(batch, refusal);
   }
 
@@ -281,7 +283,7 @@ export class Proposals<R> {
 
   #checkLimits(bytes: number, isUnlimited = false): RaftError | null {
     const pending = isUnlimited
-      ? { count: 0, bytes: 0 }
+      ? NONE_PENDING
       : { count: this.pendingCount + this.#heldCount, bytes: this.#bytes };
     return limitError(bytes, pending, this.#limits);
   }
