@@ -34,11 +34,10 @@ export interface QueueEvent {
   readonly id: number;
 }
 
-/** The number of jobs in each stage, as of the log index `index`. */
-export type Stats = Record<
-  "index" | "ready" | "claimed" | "done" | "dead",
-  number
->;
+/** The number of jobs in each stage, and the cursor for later events. */
+export type Stats = Record<"ready" | "claimed" | "done" | "dead", number> & {
+  cursor: string;
+};
 
 // The compiler infers this type. It is written out only because this repository
 // uses `isolatedDeclarations`.
@@ -119,8 +118,8 @@ export const newQueue: () => DefinedMachine<
     },
   },
   queries: {
-    stats: ({ claimed, dead, done, ready }, _, { index }) => ({
-      index,
+    stats: ({ claimed, dead, done, ready }, _, { cursor }) => ({
+      cursor,
       ready: ready.size,
       claimed: claimed.size,
       done,

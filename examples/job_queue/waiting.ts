@@ -20,13 +20,13 @@ export async function claimNext(
   const timeout = AbortSignal.timeout(WAIT.parse(options).waitMs);
   const signal = AbortSignal.any([hangUp, timeout]);
   do {
-    const { index, ready } = await queue.queries.stats();
+    const { cursor, ready } = await queue.queries.stats();
     // The result is null too if another worker was faster.
     const job = ready > 0 ? await queue.commands.claim(options) : null;
     if (job !== null) return job;
     try {
       // This continues exactly where the query ended, so it misses no job.
-      for await (const { event } of queue.watch({ after: index, signal })) {
+      for await (const { event } of queue.watch({ after: cursor, signal })) {
         if (event.type === "added" || event.type === "expired") break;
       }
     } catch (error) {
@@ -60,7 +60,7 @@ async function* messages(
   for (;; after = undefined) {
     if (after === undefined) {
       const stats = await queue.queries.stats();
-      after = String(stats.index);
+      after = stats.cursor;
       yield { event: "stats", id: after, data: JSON.stringify(stats) };
     }
     try {

@@ -194,8 +194,8 @@ export type RaftErrorCode =
   | "unsupportedFormat"
   /**
    * The member no longer has the events that `watch` needs next. Read the
-   * current state together with its index, and start a new watch after that
-   * index. When thrown by a storage, this code means that a snapshot has
+   * current state together with its cursor, and start a new watch after that
+   * cursor. When thrown by a storage, this code means that a snapshot has
    * replaced the requested entries.
    */
   | "compacted"

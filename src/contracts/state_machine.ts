@@ -201,12 +201,12 @@ export interface StateMachine<Command, Result, Query, Answer> {
   /**
    * Answers a query from the current state without changing it.
    *
-   * @param at `index` is the member's applied index. A watch after this index
-   * yields exactly the changes that the answer lacks.
+   * @param at A watch after `at.cursor` yields exactly the events that the
+   * answer does not reflect.
    */
   query(
     query: Query,
-    at?: { readonly index: LogIndex },
+    at?: { readonly cursor: string },
   ): Answer | Promise<Answer>;
   /** Captures the state synchronously. If it throws, the member continues. */
   snapshot(): SnapshotSource;

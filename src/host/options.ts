@@ -268,17 +268,18 @@ export interface GroupOptions<C, R, Q, A, E = C> {
      */
     readonly maxPendingReads?: number | undefined;
     /**
-     * Maximum number of entries that the change feed retains. It determines how
+     * Maximum number of events that the change feed retains. It determines how
      * far a reader of `watch` can fall behind, and from how far back it can
-     * resume. Only entries with events count. With 0, the member keeps no
-     * history, and only a reader that never falls behind gets all events.
+     * resume. With 0, the member keeps no history, and only a reader that never
+     * falls behind gets all events.
      *
      * @default {10_000}
      */
-    readonly maxFeedEntries?: number | undefined;
+    readonly maxFeedEvents?: number | undefined;
     /**
      * Maximum number of bytes that the change feed retains, from 0 to 1 GiB.
-     * The history is in memory, and grows as needed.
+     * The history is in memory, and grows as needed. It consists of whole log
+     * entries, so the writes that share an entry with an event count too.
      *
      * While a reader has not yet received them, the history may exceed both
      * limits by the entries that the member has applied in one go, so a single
@@ -451,7 +452,7 @@ export interface ReadOptions extends WaitOptions {
   readonly forward?: boolean | undefined;
   /**
    * The read waits until this member has applied the entry with this log index,
-   * for example the `index` of a write or of an event on another member, so
+   * for example `status().appliedIndex` of another member after a write, so
    * even a `stale` read includes that write. If the deadline passes first, the
    * read rejects with `timeout`.
    *
@@ -463,27 +464,25 @@ export interface ReadOptions extends WaitOptions {
 /** Options of {@linkcode RaftGroup.watch}. */
 export interface WatchOptions {
   /**
-   * Where the feed begins: after all events up to a log index, or after the
-   * event with this `cursor`. Both are valid on every member of the group. If
-   * this member has not yet reached the position, the feed waits.
+   * Where the feed begins: the `cursor` of an event, or `at.cursor` of a query.
+   * A cursor is valid on every member of the group. If this member has not yet
+   * reached it, the feed waits.
    *
    * @default {after the entries that this member has applied, or that were in
    * its log when it started}
    */
-  readonly after?: LogIndex | string | undefined;
+  readonly after?: string | undefined;
   /** Ends the iteration without an error. */
   readonly signal?: AbortSignal | undefined;
 }
 
 /** An event of the change feed with its position. */
 export interface FeedItem<E> {
-  /** Log index of the entry that caused the event. An entry can have several. */
-  readonly index: LogIndex;
   /** The reader's own copy of the event. */
   readonly event: E;
   /**
-   * Pass this as `after` to resume with the next event. It consists of digits
-   * and `-`, so it can serve as the `id` of a server-sent event.
+   * Pass this as `after` to resume with the next event. It is opaque, differs
+   * for each event, and is safe in a URL or as the `id` of a server-sent event.
    */
   readonly cursor: string;
 }
@@ -547,7 +546,7 @@ export interface GroupSettings extends FirstOptions {
   readonly timeoutMs: number;
   readonly maxPendingCount: number;
   readonly maxPendingBytes: number;
-  readonly maxFeedEntries: number;
+  readonly maxFeedEvents: number;
   readonly maxFeedBytes: number;
   /**
    * Maximum size of all commands in one message. `Infinity` if the transport

@@ -177,9 +177,9 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    *
    * The call fixes the position at which the feed begins, and each iteration
    * starts there. The member never waits for a reader. It keeps a history of
-   * recent events (`limits.maxFeedEntries` and `limits.maxFeedBytes`), and never
+   * recent events (`limits.maxFeedEvents` and `limits.maxFeedBytes`), and never
    * skips an event silently: if the history lacks one, the iteration throws
-   * `compacted`. Then read the state again, and watch after the index that the
+   * `compacted`. Then read the state again, and watch after the cursor that the
    * machine's `query` gets.
    *
    * The iteration ends without an error if the signal aborts, or if `stop` of
@@ -192,8 +192,8 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * import type { RaftGroup } from "@balsa/raft";
    *
    * async function follow(member: RaftGroup<string, void, void, void>) {
-   *   for await (const { index, event } of member.watch()) {
-   *     console.log(`entry ${index}: ${event}`);
+   *   for await (const { cursor, event } of member.watch()) {
+   *     console.log(cursor, event);
    *   }
    * }
    * ```

@@ -6,6 +6,7 @@
  *
  * @module
  */
+import { formatCursor } from "../codec/cursor.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { CallNames } from "../contracts/named_calls.ts";
 import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
@@ -365,7 +366,8 @@ export class MachineRunner<C, R, Q, A> {
     const outdated = outdatedError("read", this.#versions);
     if (outdated !== undefined) throw outdated;
     try {
-      const answer = this.#machine.query(query, { index: this.stateIndex });
+      const cursor = formatCursor(this.stateIndex);
+      const answer = this.#machine.query(query, { cursor });
       if (!isThenable<A>(answer)) return answer;
       // Lazy database queries start only when `then` is called, which must
       // happen before the machine applies further commands.
@@ -566,7 +568,11 @@ export class MachineRunner<C, R, Q, A> {
       // The cast is safe: the command was validated when it was proposed.
       const command = decoded.command as C;
       // Look for events before `apply`, which may mutate the command.
-      if (this.#hasEvents(command)) batch.withEvents.push(entry);
+      const eventCount = this.#readEvents(command).length;
+      if (eventCount > 0) {
+        const { data, index, term } = entry;
+        batch.withEvents.push({ data, eventCount, index, term });
+      }
       if (held) {
         const dropped = step.admitted?.dropped ?? [];
         return { type: "none", update: (results) => results.drop(dropped) };
@@ -576,11 +582,6 @@ export class MachineRunner<C, R, Q, A> {
     } catch (cause) {
       throw this.#failApply([entry], cause);
     }
-  }
-
-  #hasEvents(command: C): boolean {
-    return this.#machine.eventsOf === undefined ||
-      this.#readEvents(command).length > 0;
   }
 
   #readEvents(command: C): readonly unknown[] {

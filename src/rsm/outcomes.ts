@@ -59,6 +59,7 @@ export interface StateObserver {
 
 /** An applied entry that has at least one event. */
 export interface EventEntry extends EntryId {
+  readonly eventCount: number;
   readonly data: Uint8Array;
 }
 

@@ -61,7 +61,7 @@ describe("the job queue", () => {
     await assertLost(one.commands.ack({ id, token: "x" }));
     await one.commands.ack(job);
     await assertLost(one.commands.ack(job));
-    const { index: _, ...counts } = await two.queries.stats();
+    const { cursor: _, ...counts } = await two.queries.stats();
     assertEquals(counts, { ready: 1, claimed: 0, done: 1, dead: 0 });
   });
 
@@ -79,7 +79,7 @@ describe("the job queue", () => {
 
   it("retries a timed-out job, and eventually dead-letters it", async () => {
     const { cluster, one, two } = await startService();
-    const start = String((await one.queries.stats()).index);
+    const start = (await one.queries.stats()).cursor;
     await one.commands.add({ body: "hard", maxAttempts: 2 });
     const options = { visibilityMs: 5_000, waitMs: 60_000 };
 
@@ -129,10 +129,11 @@ describe("the job queue", () => {
   });
 
   it("sends fresh stats after a gap in the feed or an invalid cursor", async () => {
-    const { one } = await startService({ limits: { maxFeedEntries: 1 } });
+    const { one } = await startService({ limits: { maxFeedEvents: 1 } });
+    const { cursor } = await one.queries.stats();
     for (const body of ["a", "b"]) await one.commands.add({ body });
 
-    for (const lastId of ["0", "no cursor"]) {
+    for (const lastId of [cursor, "no cursor"]) {
       const [message] = await (await openFeed(one, lastId))(1);
       assertEquals([message?.type, message?.data.ready], ["stats", 2]);
     }

@@ -20,9 +20,9 @@ class Lengths extends Journal {
 
 type Scene = WorkerScene<Lengths>;
 
-/** Runs a test with a group in a worker. Its history has 100 entries. */
+/** Runs a test with a group in a worker. Its history has 100 events. */
 function withWorker(test: (scene: Scene) => Promise<void>) {
-  return withWorkerGroup(new Lengths(), { maxFeedEntries: 100 }, test);
+  return withWorkerGroup(new Lengths(), { maxFeedEvents: 100 }, test);
 }
 
 /** Returns a reader that has received an event and waits for the next one. */

@@ -353,7 +353,7 @@ function memberOptions(config: ServeConfig, number: number): NamedGroupOptions {
     limits: {
       timeoutMs: config.timeout,
       // Watches use the machine's own history, and not the change feed.
-      maxFeedEntries: 0,
+      maxFeedEvents: 0,
       // Another member may accept larger etcd requests than this one.
       maxEntryBytes: MAX_ENTRY_BYTES,
     },

@@ -20,6 +20,8 @@ export class EntryRing {
   readonly #indexes: LogIndex[] = [];
   /** Where each entry ends in the stream of all bytes that were ever added. */
   readonly #ends: number[] = [];
+  readonly #eventCounts: number[] = [];
+  #eventCount = 0;
   #head = 0;
   /** Offset of the oldest entry, on the same scale as `#ends`. */
   #start = 0;
@@ -32,8 +34,9 @@ export class EntryRing {
     this.#usualBytes = usualBytes;
   }
 
-  get count(): number {
-    return this.#indexes.length - this.#head;
+  /** Total number of events in the entries. */
+  get eventCount(): number {
+    return this.#eventCount;
   }
 
   /** Total size of the entries. */
@@ -52,7 +55,7 @@ export class EntryRing {
   }
 
   /** Adds a copy of an entry. Its index must be the highest so far. */
-  push(index: LogIndex, data: Uint8Array): void {
+  push(index: LogIndex, data: Uint8Array, eventCount: number): void {
     const needed = this.bytes + data.length;
     if (needed > this.capacity) {
       const limit = needed > this.#usualBytes ? Infinity : this.#usualBytes;
@@ -62,14 +65,18 @@ export class EntryRing {
     this.#end += data.length;
     this.#indexes.push(index);
     this.#ends.push(this.#end);
+    this.#eventCounts.push(eventCount);
+    this.#eventCount += eventCount;
   }
 
   /** Removes the oldest entry. */
   shift(): void {
+    this.#eventCount -= this.#eventCounts[this.#head] ?? 0;
     this.#start = this.#ends[this.#head++] ?? this.#end;
-    if (this.#head < this.count) return;
+    if (this.#head < this.#indexes.length / 2) return;
     this.#indexes.splice(0, this.#head);
     this.#ends.splice(0, this.#head);
+    this.#eventCounts.splice(0, this.#head);
     this.#head = 0;
   }
 
@@ -81,8 +88,12 @@ export class EntryRing {
 
   /** Removes all entries and frees the buffer. */
   clear(): void {
-    this.#indexes.length = this.#ends.length = 0;
-    this.#head = this.#start = this.#end = 0;
+    this.#indexes.length = this.#ends.length = this.#eventCounts.length = 0;
+    this.#head =
+      this.#start =
+      this.#end =
+      this.#eventCount =
+        0;
     this.#buffer = NO_BYTES;
   }
 

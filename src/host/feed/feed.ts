@@ -30,6 +30,7 @@ interface Reader {
 }
 
 interface Amount {
+  /** Number of events. */
   count: number;
   bytes: number;
 }
@@ -122,11 +123,11 @@ export class Feed implements FeedObserver {
       this.#replayedIndex = index;
     }
     const readIndex = this.#readIndex;
-    for (const { data, index } of entries) {
+    for (const { data, eventCount, index } of entries) {
       const isNeeded = index > readIndex;
-      if (isNeeded) this.#countInBurst(data.length);
-      const fits = this.#makeRoom(1, data.length, readIndex);
-      if (fits || isNeeded) this.#history.push(index, data);
+      if (isNeeded) this.#countInBurst(eventCount, data.length);
+      const fits = this.#makeRoom(eventCount, data.length, readIndex);
+      if (fits || isNeeded) this.#history.push(index, data, eventCount);
       else this.#droppedIndex = index;
     }
     this.#trim(readIndex);
@@ -198,7 +199,7 @@ export class Feed implements FeedObserver {
     if (index >= this.#droppedIndex) return;
     throw new RaftError(
       "compacted",
-      `Cannot watch after index ${index}: member ${id} keeps only the events after index ${this.#droppedIndex}. Read the current state together with its index, and watch after that index`,
+      `Cannot watch after index ${index}: member ${id} keeps only the events after index ${this.#droppedIndex}. Query the current state together with its cursor, and watch after that cursor`,
       { index: this.#droppedIndex },
     );
   }
@@ -218,13 +219,13 @@ export class Feed implements FeedObserver {
     return lowest;
   }
 
-  #countInBurst(bytes: number): void {
+  #countInBurst(count: number, bytes: number): void {
     if (this.#burst === undefined) {
       this.#burst = { count: 0, bytes: 0 };
       Promise.resolve().then(() => this.#burst = undefined);
     }
     const [burst, excess] = [this.#burst, this.#excess];
-    excess.count = Math.max(excess.count, ++burst.count);
+    excess.count = Math.max(excess.count, burst.count += count);
     excess.bytes = Math.max(excess.bytes, burst.bytes += bytes);
   }
 
@@ -248,10 +249,10 @@ export class Feed implements FeedObserver {
     return true;
   }
 
-  /** True if the history would exceed a limit with these further entries. */
+  /** True if the history would exceed a limit with these further events. */
   #isOverLimits(count: number, bytes: number): boolean {
-    const { maxFeedBytes, maxFeedEntries } = this.#context.settings;
-    return this.#history.count + count > maxFeedEntries ||
+    const { maxFeedBytes, maxFeedEvents } = this.#context.settings;
+    return this.#history.eventCount + count > maxFeedEvents ||
       this.#history.bytes + bytes > maxFeedBytes;
   }
 }

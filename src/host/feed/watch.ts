@@ -5,6 +5,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import { type Cursor, formatCursor, parseCursor } from "../../codec/cursor.ts";
 import {
   abortSignal,
   type CallShape,
@@ -17,12 +18,8 @@ import { describeFound } from "../../util/describe_value.ts";
 import { noop } from "../../util/tasks.ts";
 import type { FeedItem, WatchOptions } from "../options.ts";
 
-/** A place between two events of a feed. */
-export interface FeedPosition {
-  /** All events up to this log index are before the position. */
-  readonly index: LogIndex;
-  /** Number of events of entry `index + 1` that precede the position. */
-  readonly eventCount: number;
+/** Where a watch begins. */
+export interface FeedPosition extends Cursor {
   /** True if entries replayed at startup are skipped. */
   readonly skipsReplay: boolean;
 }
@@ -50,9 +47,6 @@ const WATCH_OPTIONS: CallShape<WatchOptions> = {
   after: z.unknown(),
   signal: abortSignal(),
 };
-
-/** `INDEX` follows the last event of an entry, `INDEX-N` its Nth event. */
-const CURSOR = /^(?<index>0|[1-9]\d{0,15})(?:-(?<count>[1-9]\d{0,9}))?$/;
 
 /** See `RaftGroup.watch`. */
 export function watchFeed<E>(
@@ -92,25 +86,21 @@ export function toFeedItems<E>(
   events: readonly E[],
 ): FeedItem<E>[] {
   return events.map((event, at) => ({
-    index,
     event,
     // After its last event, a reader no longer needs the entry in the history.
-    cursor: at === events.length - 1 ? `${index}` : `${index}-${at + 1}`,
+    cursor: at === events.length - 1
+      ? formatCursor(index)
+      : formatCursor(index - 1, at + 1),
   }));
 }
 
-/** @throws {RangeError} If `after` is neither a log index nor a cursor. */
-function parsePosition(after: LogIndex | string): FeedPosition {
-  const isText = typeof after === "string" || typeof after === "number";
-  const parts = isText ? CURSOR.exec(`${after}`)?.groups : undefined;
-  const eventCount = Number(parts?.count ?? 0);
-  const index = Number(parts?.index) - Math.min(eventCount, 1);
-  if (Number.isSafeInteger(index) && index >= 0) {
-    return { index, eventCount, skipsReplay: false };
-  }
+/** @throws {RangeError} If `after` is not a cursor. */
+function parsePosition(after: unknown): FeedPosition {
+  const cursor = parseCursor(after);
+  if (cursor !== undefined) return { ...cursor, skipsReplay: false };
   throw new RangeError(
     `Cannot watch: after is ${
       describeFound(after).slice(0, 100)
-    }, expected a log index or the cursor of an event`,
+    }, expected the cursor of an event or a query`,
   );
 }

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { formatCursor } from "../../codec/cursor.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import type {
   CallNames,
@@ -131,7 +132,9 @@ export class TableMachine
 
   query(
     query: unknown,
-    at: { readonly index: LogIndex } = { index: this.#own.lastIndex },
+    at: { readonly cursor: string } = {
+      cursor: formatCursor(this.#own.lastIndex),
+    },
   ): Reply {
     const { release, view, warnings } = this.#own;
     const call = parseCall(query);

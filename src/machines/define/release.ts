@@ -6,7 +6,6 @@
 import * as z from "zod/mini";
 import { callback, parseOptions, wholeNumber } from "../../codec/options.ts";
 import { type Schema, toParser } from "../../contracts/state_machine.ts";
-import type { LogIndex } from "../../core/types.ts";
 import { copyBytes } from "../../util/bytes.ts";
 import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
@@ -40,7 +39,7 @@ export interface Release {
   readonly defaults: ReadonlyMap<string, Uint8Array>;
   readonly tables: readonly string[];
   readonly commands: ReadonlyMap<string, Handler<object>>;
-  readonly queries: ReadonlyMap<string, Handler<{ readonly index: LogIndex }>>;
+  readonly queries: ReadonlyMap<string, Handler<{ readonly cursor: string }>>;
   readonly parseEvent: (event: unknown) => unknown;
   /** Keyed by consecutive versions, ending at `version`. */
   readonly steps: ReadonlyMap<number, VersionStep>;

@@ -68,8 +68,8 @@ export interface MachineDefinition<
   /**
    * The queries by name. A query is a function, or `{ input, run }` like a
    * command. It runs on the member that was asked, and returns plain data.
-   * `at.index` is the log index of the state: pass it to `watch` as `after` to
-   * follow the changes from there.
+   * Pass `at.cursor` to `watch` as `after` to follow the changes since the state
+   * that the query saw.
    */
   readonly queries?:
     & {
@@ -257,7 +257,7 @@ export type TablesOf<State> = {
 export type QueryHandler<State, Input> = (
   state: ReadonlyState<State>,
   input: Input,
-  at: { readonly index: LogIndex },
+  at: { readonly cursor: string },
 ) => unknown;
 
 /**

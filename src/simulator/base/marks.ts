@@ -141,6 +141,7 @@ const OTHER_MARKS = [
   "handedOverByOutdated",
   "versionRaised",
   "feedResumed",
+  "feedAfterQuery",
   "feedGap",
   "loadFailed",
   "loadShort",

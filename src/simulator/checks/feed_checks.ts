@@ -14,8 +14,10 @@ import { fail } from "../base/violation.ts";
  * the events that it has received or skipped in a gap.
  */
 export class FeedChecks {
-  readonly #events: Omit<FeedItem<unknown>, "cursor">[] = [];
+  readonly #events: { index: LogIndex; event: unknown; cursor?: string }[] = [];
   #lastIndex: LogIndex = 0;
+  /** The cursor of the latest query, and the position that it must stand for. */
+  lastQuery: { readonly cursor: string; readonly position: number } | undefined;
 
   /** Called before a machine applies a command. */
   applies(index: LogIndex, eventsOf: () => readonly unknown[]): void {
@@ -27,18 +29,25 @@ export class FeedChecks {
     }
   }
 
+  /** Called when a query sees the state as of `index`. */
+  queried(index: LogIndex, cursor: string): void {
+    this.lastQuery = { cursor, position: this.#positionAfter(index) };
+  }
+
   /** Called when a reader at `position` has received an item from a member. */
   received(
     id: MemberId,
     position: number,
-    { event, index }: FeedItem<unknown>,
+    { cursor, event }: FeedItem<unknown>,
   ): void {
     const next = this.#events[position];
-    if (next?.index === index && isSame(next.event, event)) return;
+    // The cursor tells equal events apart, and is the same on every member.
+    if (next !== undefined) next.cursor ??= cursor;
+    if (next?.cursor === cursor && isSame(next.event, event)) return;
     fail(
       "changeFeed",
       `The feed of member ${id} yields ${
-        describeData({ index, event })
+        describeData({ event, cursor })
       }, but the next event is ${describeData(next)}`,
     );
   }

@@ -3,8 +3,8 @@
  *
  * @module
  */
+import { formatCursor } from "../../codec/cursor.ts";
 import { isRaftError } from "../../contracts/errors.ts";
-import type { LogIndex } from "../../core/types.ts";
 import type { SimRandom } from "../base/prng.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
@@ -15,6 +15,8 @@ const MAX_STAY_MS = 3_000;
 /** Probability, per event, that a reader pauses or switches members. */
 const PAUSE_RATE = 0.05;
 const MAX_PAUSE_MS = 300;
+/** Probability, per visit, that a reader starts over from a query's cursor. */
+const QUERY_RATE = 0.3;
 
 /** A reader's subscription to one member. */
 interface Visit {
@@ -25,14 +27,15 @@ interface Visit {
 
 /**
  * Follows the feed of a group from its beginning, and moves between the members
- * with its cursor. After the fault phase, it stays with one member.
+ * with its cursor or that of a query. After the fault phase, it stays with one
+ * member.
  */
 export class FeedReader {
   readonly #group: SimGroup;
   readonly #random: SimRandom;
   /** See `FeedChecks`. */
   #position = 0;
-  #after: LogIndex | string = 0;
+  #after = formatCursor(0);
   #visit: Visit | undefined;
   #isPaused = false;
 
@@ -79,6 +82,11 @@ export class FeedReader {
 
   async #follow({ handle, left: { signal }, member }: Visit): Promise<void> {
     const { feed, marks } = this.#group;
+    if (feed.lastQuery !== undefined && this.#random.chance(QUERY_RATE)) {
+      this.#after = feed.lastQuery.cursor;
+      this.#position = feed.lastQuery.position;
+      marks.hit("feedAfterQuery");
+    }
     let isResumed = this.#position > 0;
     for await (const item of handle.watch({ after: this.#after, signal })) {
       feed.received(member.id, this.#position++, item);
@@ -107,8 +115,9 @@ export class FeedReader {
     this.#visit = undefined;
     if (error.code !== "compacted") return;
     const { feed, marks } = this.#group;
-    this.#after = error.index ?? 0;
-    this.#position = feed.gap(visit.member.id, this.#position, this.#after);
+    const { index = 0 } = error;
+    this.#after = formatCursor(index);
+    this.#position = feed.gap(visit.member.id, this.#position, index);
     marks.hit("feedGap");
     this.#move();
   }

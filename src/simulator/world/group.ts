@@ -521,7 +521,7 @@ export class SimGroup implements GroupContext, MemberProgram {
         maxEntryBytes,
         maxPendingReads,
         ...pending,
-        maxFeedEntries: this.#feedRandom.pick([0, 3, 30, 10_000]),
+        maxFeedEvents: this.#feedRandom.pick([0, 3, 30, 10_000]),
         maxFeedBytes: this.#feedRandom.pick([200, 2_000, 4 << 20]),
       },
       snapshots: {

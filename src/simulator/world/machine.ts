@@ -228,7 +228,7 @@ export class WatchedMachine
 
   query(
     given: TrackedQuery | NamedCall<string, TrackedQuery>,
-    at?: { readonly index: LogIndex },
+    at?: { readonly cursor: string },
   ): unknown {
     this.#expectOpen("query");
     if (isOutdated(this.versions ?? null)) {
@@ -243,6 +243,10 @@ export class WatchedMachine
       {};
     const tracked = "input" in given ? given.input : given;
     tracked.readAt = readAt;
+    if (at !== undefined) {
+      const index = Math.max(readAt, this.appliedIndex ?? 0);
+      this.#group.feed.queried(index, at.cursor);
+    }
     const { query } = tracked;
     const reporter = this.#reporter;
     const compared = (answer: unknown): unknown => {

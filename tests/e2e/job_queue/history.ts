@@ -24,7 +24,7 @@ export type Call =
   | { readonly type: "add"; readonly body: string; result?: number }
   | { readonly type: "claim"; result?: SeenJob | null }
   | { readonly type: "ack"; readonly id: number; result?: boolean }
-  | { readonly type: "stats"; result?: Omit<Stats, "index"> };
+  | { readonly type: "stats"; result?: Omit<Stats, "cursor"> };
 
 type Recorded = Call & { readonly invokedAt: number; returnedAt: number };
 
@@ -100,7 +100,7 @@ export class QueueHistory {
   /** Returns the history of a deployment that has these numbers from a backup. */
   restore(
     dead: readonly SeenJob[],
-    stats: Omit<Stats, "index">,
+    stats: Omit<Stats, "cursor">,
   ): QueueHistory {
     const { added, claimed } = countsOf(stats);
     return new QueueHistory(this.#jobs(dead).slice(0, added), claimed);
@@ -121,7 +121,7 @@ function claimedJobs(calls: readonly Call[]): SeenJob[] {
   return calls.flatMap((call) => call.type === "claim" && call.result || []);
 }
 
-function countsOf(stats: Omit<Stats, "index">): Counts {
+function countsOf(stats: Omit<Stats, "cursor">): Counts {
   const claimed = stats.claimed + stats.done + stats.dead;
   return { added: claimed + stats.ready, claimed };
 }

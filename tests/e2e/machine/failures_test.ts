@@ -1,6 +1,7 @@
 /** Kills real members whose handlers throw, roll dice and start timers. */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
+import { formatCursor } from "../../../src/codec/cursor.ts";
 import type { FeedItem } from "../../../mod.ts";
 import { until } from "../../support/waiting.ts";
 import {
@@ -48,7 +49,7 @@ class Reader {
 
   /** Resumes after the last event. The previous member must have ended. */
   resumeOn(service: Service): void {
-    const after = this.items.at(-1)?.cursor ?? 0;
+    const after = this.items.at(-1)?.cursor ?? formatCursor(0);
     this.#sources.push(service);
     service.call("watch", after).catch(ignoring("killed"));
   }

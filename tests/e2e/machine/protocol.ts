@@ -61,7 +61,7 @@ export interface Operations {
   lead(): Promise<void>;
   backup(file: string): Promise<void>;
   /** Sends the change feed until the member stops. */
-  watch(after: number | string): Promise<void>;
+  watch(after: string): Promise<void>;
 }
 
 /** All calls. */

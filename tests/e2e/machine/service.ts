@@ -18,7 +18,7 @@ import type {
 import { type Member, startRelease } from "./releases.ts";
 
 function operationsOf(member: Member): Operations {
-  const follow = async (after: number | string) => {
+  const follow = async (after: string) => {
     for await (const item of member.watch({ after })) {
       notify<Output<unknown>>({ type: "item", item });
     }

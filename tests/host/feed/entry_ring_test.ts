@@ -11,7 +11,7 @@ describe("EntryRing", () => {
     for (let index = 2; index < 4_000; index += 2) {
       const length = random.below(random.chance(0.05) ? 300 : 20);
       const data = Uint8Array.from({ length }, () => random.below(256));
-      ring.push(index, data);
+      ring.push(index, data, index % 7);
       list.push({ index, data });
       const from = index - random.below(20);
       assertEquals(ring.after(from), list.find((one) => one.index > from));
@@ -21,7 +21,10 @@ describe("EntryRing", () => {
         ring.shift();
       }
       ring.shrink();
-      assertEquals(ring.count, list.length);
+      assertEquals(
+        ring.eventCount,
+        list.reduce((sum, one) => sum + one.index % 7, 0),
+      );
       assert(ring.capacity <= 100);
     }
   });
@@ -29,7 +32,7 @@ describe("EntryRing", () => {
   it("shares no buffer with entries or readers", () => {
     const ring = new EntryRing(1_000);
     const frame = new Uint8Array(100_000).fill(7);
-    ring.push(1, frame.subarray(10, 13));
+    ring.push(1, frame.subarray(10, 13), 1);
     frame.fill(0);
     ring.after(0)?.data.fill(0);
     assertEquals(ring.after(0)?.data, Uint8Array.of(7, 7, 7));

@@ -1,6 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import * as z from "zod";
+import { formatCursor } from "../../../src/codec/cursor.ts";
 import { hashText } from "../../../src/codec/hash.ts";
 import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
 import type { GroupOf } from "../../../src/host/raft_group.ts";
@@ -39,22 +40,21 @@ function withWords(
   });
 }
 
+function afterEntry(index = NaN) {
+  return { after: formatCursor(index) };
+}
+
 describe("watch()", () => {
-  it("yields the same commands with their indexes on every member", () =>
+  it("yields the same commands and cursors on every member", () =>
     withGroup(3, async ({ leader, members, world }) => {
       await write(world, leader, ["before"]);
       await world.advance(200);
       const readers = members.map((member) => new FeedReader(member.watch()));
-      const written = await world.value(
-        fulfilled(leader.proposeAll(["a", "b"])),
-      );
+      await write(world, leader, ["a", "b"]);
       await world.advance(200);
       for (const { events, items } of readers) {
         assertEquals(events, ["a", "b"]);
-        assertEquals(
-          items.map(({ index }) => index),
-          written.map(({ index }) => index),
-        );
+        assertEquals(items, readers[0]?.items);
       }
     }));
 
@@ -78,19 +78,38 @@ describe("watch()", () => {
       assertEquals(reader.events, ["a"]);
     }));
 
-  it("resumes on another member from any cursor or index", () =>
+  it("resumes on another member from any cursor", () =>
     withWords(3, {}, async ({ follower, leader, world }) => {
       const reader = new FeedReader(leader.watch());
       await write(world, leader, ["a b c", "", "d", "e f"]);
       const { events, items } = reader;
       assertEquals(events, ["a", "b", "c", "d", "e", "f"]);
-      for (const [at, { cursor, index }] of items.entries()) {
-        const byCursor = new FeedReader(follower.watch({ after: cursor }));
-        const byIndex = new FeedReader(follower.watch({ after: index }));
+      for (const [at, { cursor }] of items.entries()) {
+        const resumed = new FeedReader(follower.watch({ after: cursor }));
         await world.advance(200);
-        assertEquals(byCursor.items, items.slice(at + 1));
-        assertEquals(byIndex.items, items.filter((one) => one.index > index));
+        assertEquals(resumed.items, items.slice(at + 1));
       }
+    }));
+
+  it("continues on another member where the state of a query ends", () =>
+    withWorld(3, async (world) => {
+      class WithCursor extends Words {
+        override query(_: null, at?: { cursor: string }) {
+          return [at?.cursor ?? "", ...this.lines];
+        }
+      }
+      const machines = [1, 2, 3].map(() => new WithCursor());
+      const { follower, leader } = await world.ledGroup({ machines });
+      await write(world, leader, ["a b"]);
+      await world.advance(200);
+      isolate(world, follower);
+      await write(world, leader, ["c d"]);
+      const [after, ...seen] = await world.value(
+        follower.read(null, { consistency: "stale" }),
+      );
+      const reader = new FeedReader(leader.watch({ after }));
+      await world.settle();
+      assertEquals([seen, reader.events], [["a b"], ["c", "d"]]);
     }));
 
   it("waits on a member that has not reached the position", () =>
@@ -99,7 +118,7 @@ describe("watch()", () => {
       const [, b] = await world.value(
         fulfilled(leader.proposeAll(["a", "b", "c"])),
       );
-      const reader = new FeedReader(follower.watch({ after: b?.index }));
+      const reader = new FeedReader(follower.watch(afterEntry(b?.index)));
       await world.advance(100);
       assertEquals([reader.state, reader.events], ["open", []]);
       world.network.heal();
@@ -107,10 +126,12 @@ describe("watch()", () => {
       assertEquals(reader.events, ["c"]);
     }));
 
-  it("refuses a position that is neither an index nor a cursor", () =>
+  it("refuses anything but a cursor, including a log index", () =>
     withGroup(1, ({ leader }) => {
-      const wrong = [-1, 1.5, NaN, 2 ** 53, "", " 1", "1-0", "0-1", "1-2-3"];
-      for (const after of [...wrong, JSON.parse("null"), Object([1])]) {
+      // @ts-expect-error: One index can stand for many events.
+      assertThrows(() => leader.watch({ after: 1 }), RangeError, "after is");
+      const wrong = ["", "1", "c1", "c1-2-3", formatCursor(2 ** 53)];
+      for (const after of [...wrong, JSON.parse("null"), [formatCursor(1)]]) {
         assertThrows(() => leader.watch({ after }), RangeError, "after is");
       }
       assertThrows(() => leader.watch({ signal: Object({}) }), TypeError);
@@ -184,7 +205,7 @@ describe("watch() after a restart", () => {
         .then((member) => ({
           member,
           live: new FeedReader(member.watch()),
-          all: new FeedReader(member.watch({ after: 0 })),
+          all: new FeedReader(member.watch(afterEntry(0))),
         }));
       const { all, live, member } = await world.value(feeds);
       await write(world, member, ["c"]);
@@ -218,7 +239,7 @@ describe("watch() after a restart", () => {
       const { leader } = await world.ledGroup({ machines: [machine] });
       await write(world, leader, ["a", "b"]);
       const member = await world.restart(1, machine);
-      const reader = new FeedReader(member.watch({ after: 0 }));
+      const reader = new FeedReader(member.watch(afterEntry(0)));
       await write(world, member, ["c"]);
       assertEquals(reader.events, ["a", "b", "c"]);
       assertEquals(machine.lines, reader.events);
@@ -231,8 +252,8 @@ describe("watch() after a restart", () => {
       );
       await world.value(leader.snapshot());
       const member = await world.restart(1, new Words());
-      const behind = new FeedReader(member.watch({ after: a?.index }));
-      const current = new FeedReader(member.watch({ after: b?.index }));
+      const behind = new FeedReader(member.watch(afterEntry(a?.index)));
+      const current = new FeedReader(member.watch(afterEntry(b?.index)));
       await write(world, member, ["c"]);
       assertEquals([behind.state, behind.events], ["compacted", []]);
       assertEquals([current.state, current.events], ["open", ["c"]]);
@@ -240,7 +261,7 @@ describe("watch() after a restart", () => {
 });
 
 describe("the history of the change feed", () => {
-  for (const limits of [{ maxFeedEntries: 3 }, { maxFeedBytes: 350 }]) {
+  for (const limits of [{ maxFeedEvents: 3 }, { maxFeedBytes: 350 }]) {
     const name = JSON.stringify(limits);
 
     it(`keeps the newest entries with events within ${name}`, () =>
@@ -248,8 +269,8 @@ describe("the history of the change feed", () => {
         const written = lines("line", 5, 100);
         const [a, b] = await world.value(fulfilled(leader.proposeAll(written)));
         await write(world, leader, ["", "", "", ""]);
-        const late = new FeedReader(leader.watch({ after: a?.index }));
-        const timely = new FeedReader(leader.watch({ after: b?.index }));
+        const late = new FeedReader(leader.watch(afterEntry(a?.index)));
+        const timely = new FeedReader(leader.watch(afterEntry(b?.index)));
         await world.settle();
         assertEquals(timely.events, ["line2", "line3", "line4"]);
         assertEquals([late.state, late.events], ["compacted", []]);
@@ -271,7 +292,7 @@ describe("the history of the change feed", () => {
       }));
   }
 
-  for (const limits of [{ maxFeedEntries: 0 }, { maxFeedBytes: 100 }]) {
+  for (const limits of [{ maxFeedEvents: 0 }, { maxFeedBytes: 100 }]) {
     it(`gives a waiting reader more than ${JSON.stringify(limits)} at once, but does not keep it`, () =>
       withWords(1, { limits }, async ({ leader, world }) => {
         const feed = leader.watch();
@@ -280,11 +301,30 @@ describe("the history of the change feed", () => {
         const last = (await world.value(fulfilled(leader.proposeAll(written))))
           .at(-1);
         assertEquals(reader.events, written);
-        const late = leader.watch({ after: (last?.index ?? 0) - 50 });
+        const late = leader.watch(afterEntry((last?.index ?? 0) - 50));
         const next = late[Symbol.asyncIterator]().next();
         assertEquals(codeAndOutcome(await world.error(next))[0], "compacted");
       }));
   }
+
+  it("counts each event of an entry", () =>
+    withWords(
+      1,
+      { limits: { maxFeedEvents: 3 } },
+      async ({ leader, world }) => {
+        const four = leader.watch();
+        await write(world, leader, ["a"]);
+        const three = leader.watch();
+        await write(world, leader, ["b c d"]);
+        const [late, timely] = [new FeedReader(four), new FeedReader(three)];
+        await world.settle();
+        assertEquals([late.state, timely.events], ["compacted", [
+          "b",
+          "c",
+          "d",
+        ]]);
+      },
+    ));
 
   it("keeps a large entry for a reader that is busy with an earlier one", () =>
     withWords(1, { limits: { maxFeedBytes: 100 } }, async (group) => {
@@ -423,7 +463,7 @@ describe("an iteration of watch()", () => {
       const again = await world.restart(1, summed(""), {
         recovery: { recheck },
       });
-      const suspect = new FeedReader(again.watch({ after: 0 }));
+      const suspect = new FeedReader(again.watch(afterEntry(0)));
       await world.advance(200);
       assertEquals([suspect.state, suspect.events], ["rechecking", []]);
     }));

@@ -7,6 +7,7 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import * as z from "zod";
+import { formatCursor } from "../../../src/codec/cursor.ts";
 import {
   type DefinedMachine,
   defineMachine,
@@ -99,7 +100,7 @@ const newQueue = defineMachine({
     job: (state, id: number) => state.jobs.get(id),
     size: (state) => state.jobs.size,
     plus: (state, more: number = 3) => state.done + more,
-    index: (_state, _input, at) => at.index,
+    cursor: (_state, _input, at) => at.cursor,
     measure: { input: LENGTH, run: (_, length) => [length] },
   },
 });
@@ -131,7 +132,7 @@ describe("the calls of a defined machine", () => {
       >(true);
       const job = { body: "empty", tags: [] };
       assertEquals(results, [true, job, "lost", undefined, undefined, 1, 3]);
-      const feed = follower.watch({ after: 0 });
+      const feed = follower.watch({ after: formatCursor(0) });
       for await (const { event } of feed) {
         typeOf(event).is<{ type: "added" | "done"; id: number }>(true);
         assertEquals(event.type, "added");
@@ -198,7 +199,7 @@ function _calls(
   counter: GroupOf<typeof newCounter>,
 ): void {
   typeOf(commands.add({})).is<Promise<LogIndex>>(true);
-  typeOf(queries.index()).is<Promise<LogIndex>>(true);
+  typeOf(queries.cursor()).is<Promise<string>>(true);
   typeOf(counter.commands.add(1)).is<Promise<number>>(true);
   commands.claim(undefined, { timeoutMs: 1 });
   queries.size(undefined, { consistency: "stale" });

@@ -30,7 +30,9 @@ export const FEED_BUGS: readonly Mutant[] = [
     patches: [{
       file: RUNNER,
       find: `if (step.type !== "apply") return step;`,
-      replace: `if (step.type === "retry") batch.withEvents.push(entry);
+      replace: `if (step.type === "retry") {
+        batch.withEvents.push({ ...entry, eventCount: 1 });
+      }
       if (step.type !== "apply") return step;`,
     }],
   },
@@ -43,6 +45,28 @@ export const FEED_BUGS: readonly Mutant[] = [
       file: FEED,
       find: `index === from.index + 1 ? from.eventCount : 0;`,
       replace: `0;`,
+    }],
+  },
+  {
+    id: "feed-resumes-by-index",
+    hazard: "§6.3",
+    what: "a cursor within an entry skips the entry's later events",
+    tests,
+    patches: [{
+      file: "src/host/feed/watch.ts",
+      find: `formatCursor(index - 1, at + 1)`,
+      replace: `formatCursor(index)`,
+    }],
+  },
+  {
+    id: "query-cursor-is-ahead",
+    hazard: "§6.3",
+    what: "a watch after a query's cursor misses the next entry",
+    tests,
+    patches: [{
+      file: RUNNER,
+      find: `formatCursor(this.stateIndex)`,
+      replace: `formatCursor(this.stateIndex + 1)`,
     }],
   },
 ];
