@@ -201,6 +201,11 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     return watchFeed(this.feed as FeedSource<E>, options);
   }
 
+  /** For a caller on another thread. It is cheaper than `status()`. */
+  get appliedIndex(): LogIndex {
+    return this.#member.runner.appliedIndex;
+  }
+
   /** For a reader on another thread. */
   get feed(): Feed {
     return this.#member.feed;

@@ -72,6 +72,7 @@ import { deepCopy, type RpcChannel } from "./rpc_channel.ts";
 import {
   FREQUENT,
   type GroupCall,
+  type GroupReply,
   type GroupView,
   type SentBackup,
 } from "./served_group.ts";
@@ -111,6 +112,8 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   readonly #options: RemoteGroupOptions;
   /** The latest state of the member that this thread knows. */
   #view: GroupView;
+  /** As of the latest reply, which can be newer than the view. */
+  #appliedIndex: LogIndex = 0;
   /**
    * Number of calls that the worker has not completed. An aborted call counts
    * too, because the worker may still hold its data.
@@ -223,7 +226,8 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
    * `staleMs` includes the age of this status.
    */
   status(): GroupStatus {
-    const { at, status: sent } = this.#view;
+    const { at } = this.#view;
+    const sent = withAppliedIndex(this.#view.status, this.#appliedIndex);
     const status = this.#isDraining ? drained(sent) : sent;
     if (status.stopped !== null) return status;
     const { ageMs, isCertain } = this.#options.clock.age(at);
@@ -386,11 +390,16 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       this.#pendingCount--;
       this.#pendingBytes -= bytes;
     };
-    const sent = rpc.call<T>("invoke", [call], { signal, onNotice });
+    const sent = rpc.call<GroupReply<T>>("invoke", [call], {
+      signal,
+      onNotice,
+    });
     sent.then(responded, responded);
     try {
-      const result = signal === undefined ? sent : unlessAborted(sent, signal);
-      return await (notices === undefined ? result : notices.settle(result));
+      const reply = signal === undefined ? sent : unlessAborted(sent, signal);
+      const [result, appliedIndex] = await (notices?.settle(reply) ?? reply);
+      this.#appliedIndex = Math.max(this.#appliedIndex, appliedIndex);
+      return result;
     } catch (error) {
       const { closedBy } = rpc;
       if (closedBy === null || error !== closedBy) throw error;
@@ -460,6 +469,17 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       await this.closed;
     }
   }
+}
+
+/** Raises the indexes of a status that predates the entry at `index`. */
+function withAppliedIndex(status: GroupStatus, index: LogIndex): GroupStatus {
+  if (index <= status.appliedIndex) return status;
+  return {
+    ...status,
+    appliedIndex: index,
+    commitIndex: Math.max(status.commitIndex, index),
+    lastIndex: Math.max(status.lastIndex, index),
+  };
 }
 
 /** Returns the size of a call's arguments, or refuses to copy them. */

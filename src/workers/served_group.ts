@@ -3,6 +3,7 @@
  *
  * @module
  */
+import type { LogIndex } from "../core/types.ts";
 import type { Session } from "../host/calls/session.ts";
 import type { FeedPosition } from "../host/feed/watch.ts";
 import type { LocalGroup } from "../host/local_group.ts";
@@ -33,6 +34,9 @@ export interface GroupCall {
   /** True if the caller has set `onAppended`. */
   readonly isObserved: boolean;
 }
+
+/** The index lets the caller use its status for `minIndex` right away. */
+export type GroupReply<T> = readonly [result: T, appliedIndex: LogIndex];
 
 /** The state of a group at an instant. */
 export interface GroupView {
@@ -131,7 +135,7 @@ export class ServedGroup {
   async invoke(
     { notify, signal }: CallContext,
     { args, client, isObserved, method, options }: GroupCall,
-  ): Promise<unknown> {
+  ): Promise<GroupReply<unknown>> {
     if (isObject(options)) {
       if (signal !== undefined) Object.assign(options, { signal });
       if (isObserved) Object.assign(options, { onAppended: notify });
@@ -143,7 +147,8 @@ export class ServedGroup {
       : this.group;
     try {
       const called = Reflect.get(target, method);
-      return await Reflect.apply(called, target, [...args, options]);
+      const result = await Reflect.apply(called, target, [...args, options]);
+      return [result, this.group.appliedIndex];
     } finally {
       if (!FREQUENT.has(method)) this.sendView();
     }

@@ -119,6 +119,15 @@ describe("watch() of a group in a worker", () => {
 });
 
 describe("a read with minIndex of a group in a worker", () => {
+  it("can take the index from the status right after a write", () =>
+    withWorker(async ({ group }) => {
+      for (const line of lines("line", 5)) {
+        const { index } = await group.propose(line);
+        const { appliedIndex, commitIndex, lastIndex } = group.status();
+        assert(Math.min(appliedIndex, commitIndex, lastIndex) >= index);
+      }
+    }));
+
   it("waits for the write with that index", () =>
     withWorker(async ({ group }) => {
       const { index } = await group.propose("a");
