@@ -68,7 +68,7 @@ export const newQueue: () => DefinedMachine<
         maxAttempts: z.int().min(1).default(3),
       }),
       run(state, input, ctx) {
-        const id = ctx.index;
+        const id = ctx.id;
         state.ready.set(id, { ...input, id, attempts: 0 });
         ctx.emit({ type: "added", id });
         return id;

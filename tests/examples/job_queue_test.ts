@@ -128,6 +128,22 @@ describe("the job queue", () => {
     assertEquals([first?.data.id, second?.data.id], [a, b]);
   });
 
+  it("resumes between the events of calls that share a log entry", async () => {
+    const { one, two } = await startService();
+    let after: string | undefined = (await one.queries.stats()).cursor;
+    const ids = await Promise.all(
+      ["a", "b", "c"].map((body) => one.commands.add({ body })),
+    );
+    assertEquals(new Set(ids).size, 3);
+
+    for (const id of ids) {
+      const read = await openFeed(two, after);
+      const [message] = await read(1);
+      assertEquals(message?.data.id, id);
+      after = message?.id;
+    }
+  });
+
   it("sends fresh stats after a gap in the feed or an invalid cursor", async () => {
     const { one } = await startService({ limits: { maxFeedEvents: 1 } });
     const { cursor } = await one.queries.stats();

@@ -63,7 +63,7 @@ export type ReadonlyTable<Key extends TableKey, Row> = Omit<
  *     post: {
  *       input: z.object({ room: z.string(), text: z.string() }),
  *       run(state, { room, text }, ctx) {
- *         state.messages.set([room, ctx.index], text);
+ *         state.messages.set([room, ctx.id], text);
  *       },
  *     },
  *   },

@@ -11,7 +11,7 @@ import type {
   Schema,
   StateMachine,
 } from "../../contracts/state_machine.ts";
-import type { LogIndex, Term } from "../../core/types.ts";
+import type { Term } from "../../core/types.ts";
 import type { ReadonlyTable, Table } from "./table.ts";
 
 /**

@@ -1,6 +1,7 @@
 /** Real members with a large table. */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
+import { MAX_BATCH_CALLS } from "../../../src/codec/batch.ts";
 import { until } from "../../support/waiting.ts";
 import { IDS, type Service, startCluster } from "./cluster.ts";
 
@@ -22,8 +23,8 @@ async function writeDuringSnapshot(service: Service) {
   const indexes = [];
   const snapshot = service.call("snapshot");
   do {
-    const { index } = await service.call("pay", { ref: "pay", amount: 1 });
-    indexes.push(index);
+    const { id } = await service.call("pay", { ref: "pay", amount: 1 });
+    indexes.push(Math.floor(id / MAX_BATCH_CALLS));
   } while (!isRead());
   const captured = await snapshot;
   const during = indexes.slice(0, -1).filter((index) => index > captured);

@@ -57,7 +57,7 @@ export class Load implements AsyncDisposable {
     await this[Symbol.asyncDispose]();
     await this.#cluster.assertAgreement();
     const expected = [...before, ...this.acknowledged]
-      .sort((one, other) => one.index - other.index);
+      .sort((one, other) => one.id - other.id);
     for (const service of this.#cluster.serving.values()) {
       const ledger = await service.call("ledger");
       assertEquals(

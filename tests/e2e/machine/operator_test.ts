@@ -54,7 +54,7 @@ describe("the data of a defined machine", () => {
     });
     const restored = await cluster.member(1).call("ledger");
     const all = [...filled, ...oldLoad.acknowledged].sort((a, b) =>
-      a.index - b.index
+      a.id - b.id
     );
     assertEquals(restored, all.slice(0, restored.length));
     assert(promised.every(({ ref }) => restored.some((it) => it.ref === ref)));

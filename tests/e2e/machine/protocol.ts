@@ -9,8 +9,8 @@ import type { Claimed, QueueEvent } from "./queue.ts";
 
 /** A line of the bank's ledger. */
 export interface Booking {
-  /** The log index of its command. */
-  readonly index: number;
+  /** The id of its command. */
+  readonly id: number;
   /** Chosen by the caller, and different for each call. */
   readonly ref: string;
   readonly amount: number;

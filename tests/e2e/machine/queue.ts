@@ -58,7 +58,7 @@ export const newQueue: () => Queue = defineMachine({
   commands: {
     add: {
       input: z.set(z.string()).or(z.array(z.string())),
-      run({ jobs, ready }, tags, { emit, index: id, term }) {
+      run({ jobs, ready }, tags, { emit, id, term }) {
         jobs.set(id, { tags: new Set(tags) });
         ready.set(id, true);
         emit({ type: "added", id, term });

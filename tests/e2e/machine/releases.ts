@@ -31,21 +31,21 @@ type Options = Omit<
   "machine"
 >;
 type Warn = (warning: MachineWarning) => void;
-type Place = { readonly index: number };
+type Place = { readonly id: number };
 
 const ORDER = z.object({ ref: z.string(), amount: z.int() });
 
 const state = {
-  bookings: new Table<number, Omit<Booking, "index">>(),
+  bookings: new Table<number, Omit<Booking, "id">>(),
   total: 0,
   limit: 100,
 };
 type State = typeof state;
 
-function book(state: State, order: Order, by: Release, { index }: Place) {
-  state.bookings.set(index, { ...order, by });
+function book(state: State, order: Order, by: Release, { id }: Place) {
+  state.bookings.set(id, { ...order, by });
   state.total += order.amount;
-  return { index, ...order, by };
+  return { id, ...order, by };
 }
 
 /** The commands that all releases of version 1 have. */
@@ -69,10 +69,10 @@ function commandsOf(release: Release) {
     fill: {
       input: z.int(),
       run(state: State, count: number) {
-        // The keys are negative, so that they differ from all log indexes.
+        // The keys are negative, so that they differ from the ids of commands.
         const end = -state.bookings.size - count;
-        for (let index = end + count - 1; index >= end; index--) {
-          book(state, { ref: `row ${index}`, amount: 1 }, release, { index });
+        for (let id = end + count - 1; id >= end; id--) {
+          book(state, { ref: `row ${id}`, amount: 1 }, release, { id });
         }
       },
     },
@@ -82,7 +82,7 @@ function commandsOf(release: Release) {
 
 const queries = {
   ledger: ({ bookings }: ReadonlyState<State>) =>
-    [...bookings].map(([index, booking]) => ({ index, ...booking })),
+    [...bookings].map(([id, booking]) => ({ id, ...booking })),
   summary: ({ bookings, limit, total }: ReadonlyState<State>) => (
     { count: bookings.size, limit, total }
   ),
@@ -145,18 +145,18 @@ function inCents(by: "migrating" | "migrated", onWarning: Warn) {
     commands: {
       pay: {
         input: ORDER,
-        run(state, { amount, ref }, { index }) {
-          state.bookings.set(index, { ref, cents: 100 * amount, by });
+        run(state, { amount, ref }, { id }) {
+          state.bookings.set(id, { ref, cents: 100 * amount, by });
           state.totalCents += 100 * amount;
-          return { index, ref, amount, by };
+          return { id, ref, amount, by };
         },
       },
       touch: { run() {} },
     },
     queries: {
       ledger: ({ bookings }) =>
-        [...bookings].map(([index, { cents, ...rest }]) => (
-          { index, amount: cents / 100, ...rest }
+        [...bookings].map(([id, { cents, ...rest }]) => (
+          { id, amount: cents / 100, ...rest }
         )),
       summary: ({ bookings, limit, totalCents }) => (
         { count: bookings.size, limit, total: totalCents / 100 }

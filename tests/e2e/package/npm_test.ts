@@ -299,12 +299,12 @@ describe("The npm packages", () => {
           add: {
             input: z.object({ body: z.string().default("") }),
             run(state, job, ctx) {
-              state.jobs.set(ctx.index, job);
-              ctx.emit({ id: ctx.index });
-              ctx.after(1, "drop", ctx.index);
+              state.jobs.set(ctx.id, job);
+              ctx.emit({ id: ctx.id });
+              ctx.after(1, "drop", ctx.id);
               // @ts-expect-error The input is a number.
               ctx.after(1, "drop", "a");
-              return ctx.index;
+              return ctx.id;
             },
           },
           drop: { input: z.int(), run: (state, id) => state.jobs.delete(id) },

@@ -1,6 +1,7 @@
 /** A burst of slow requests must not starve the leader's other work. */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
+import { MAX_BATCH_CALLS } from "../../../src/codec/batch.ts";
 import * as z from "zod";
 import { defineMachine, type GroupOf } from "../../../mod.ts";
 import { memberAt, type World } from "../../host/support/world.ts";
@@ -52,9 +53,9 @@ function slowMachine(runs: Runs) {
     state: { count: 0 },
     commands: {
       work: {
-        run(state, _, { index }) {
+        run(state, _, { id }) {
           runs.add();
-          return { count: ++state.count, index };
+          return { count: ++state.count, id };
         },
       },
       start: {
@@ -70,12 +71,12 @@ function slowMachine(runs: Runs) {
 
 type Member = GroupOf<ReturnType<typeof slowMachine>>;
 
-/** Returns the count of each call, and asserts that it saw its own index. */
+/** Returns the count of each call, and asserts that its id fits its entry. */
 function workOn(member: Member, count = COUNT): Promise<number[]> {
   return Promise.all(Array.from({ length: count }, async () => {
     const { index, result } = await member.propose({ name: "work" });
-    const { count, index: seen } = Object(result.value);
-    assertEquals(seen, index);
+    const { count, id } = Object(result.value);
+    assertEquals(id, index * MAX_BATCH_CALLS);
     return count;
   }));
 }

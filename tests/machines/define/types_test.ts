@@ -12,7 +12,6 @@ import {
   type DefinedMachine,
   defineMachine,
   type GroupOf,
-  type LogIndex,
   Table,
 } from "../../../mod.ts";
 import { present } from "../../support/present.ts";
@@ -75,9 +74,9 @@ const newQueue = defineMachine({
       input: z.object({ body: z.string().default("empty") }),
       run(state, input, ctx) {
         typeOf(input).is<{ body: string }>(true);
-        state.jobs.set(ctx.index, { ...input, tags: [] });
-        ctx.emit({ type: "added", id: ctx.index });
-        return ctx.index;
+        state.jobs.set(ctx.id, { ...input, tags: [] });
+        ctx.emit({ type: "added", id: ctx.id });
+        return ctx.id;
       },
     },
     claim: { run: (state) => state.jobs.first()?.[1] ?? null },
@@ -198,7 +197,7 @@ function _calls(
   { commands, queries }: GroupOf<typeof newQueue>,
   counter: GroupOf<typeof newCounter>,
 ): void {
-  typeOf(commands.add({})).is<Promise<LogIndex>>(true);
+  typeOf(commands.add({})).is<Promise<number>>(true);
   typeOf(queries.cursor()).is<Promise<string>>(true);
   typeOf(counter.commands.add(1)).is<Promise<number>>(true);
   commands.claim(undefined, { timeoutMs: 1 });

@@ -105,8 +105,8 @@ describe("simulate() with a defined machine", () => {
           run(state, _, ctx) {
             if (state.stock === 0) throw new HandlerError("soldOut");
             state.stock--;
-            state.carts.set(ctx.index, true);
-            ctx.after(500, "release", ctx.index);
+            state.carts.set(ctx.id, true);
+            ctx.after(500, "release", ctx.id);
           },
         },
         release: {
@@ -215,7 +215,7 @@ describe("simulate() with an upgrade", () => {
   const newFirst = defineMachine({
     state: { rows: new Table<number, { text: string }>() },
     commands: {
-      add: { run: ({ rows }, _, { index }) => rows.set(index, { text: "" }) },
+      add: { run: ({ rows }, _, { id }) => rows.set(id, { text: "" }) },
     },
   });
 
