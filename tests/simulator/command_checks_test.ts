@@ -1,15 +1,31 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
 import { Violation } from "../../src/simulator/base/violation.ts";
-import { TrackedCommand } from "../../src/simulator/checks/command_checks.ts";
+import {
+  CallOrder,
+  TrackedCommand,
+} from "../../src/simulator/checks/command_checks.ts";
 
-const EFFECT = { index: 5, result: { value: 1 } };
+const EFFECT = { index: 5, position: 0, result: { value: 1 } };
 
-function sendCommand(): TrackedCommand {
-  const command = new TrackedCommand({ name: "add", input: 1 }, 0);
+function sendCommand(tag = 0): TrackedCommand {
+  const command = new TrackedCommand({ name: "add", input: 1 }, tag);
   command.sent();
   return command;
 }
+
+describe("CallOrder", () => {
+  it("reports a call that overtakes another, whichever returns first", () => {
+    const [early, late] = [sendCommand(0), sendCommand(1)];
+    late.applied(EFFECT);
+    early.applied({ ...EFFECT, position: 1 });
+    for (const [first, second] of [[early, late], [late, early]] as const) {
+      const order = new CallOrder();
+      order.acknowledged(first);
+      assertThrows(() => order.acknowledged(second), Violation, "overtook");
+    }
+  });
+});
 
 describe("TrackedCommand", () => {
   it("reports a command that takes effect twice, even after a retry", () => {

@@ -68,7 +68,7 @@ interface Executed<Outcome = Reply> {
 const NO_VALUE: Reply = { value: undefined };
 
 /** A batch is cut after the call that exceeds this time or this size. */
-const BATCH_MS = 10;
+export const BATCH_MS = 10;
 const BATCH_BYTES = 128 << 10;
 /**
  * A call that would grow a batch beyond this runs again in the next one, because
@@ -148,7 +148,7 @@ export class Fork implements MachineFork<unknown> {
     const events: unknown[] = [];
     const maxBytes = Math.max(0, place.maxBytes - ENVELOPE_BYTES);
     const maxSharedBytes = Math.min(maxBytes, MAX_SHARED_BYTES);
-    const endsAt = Date.now() + BATCH_MS;
+    const endsAt = performance.now() + BATCH_MS;
     let bytes = 0;
     for (const call of calls) {
       const id = place.id + outcomes.length;
@@ -163,7 +163,7 @@ export class Fork implements MachineFork<unknown> {
       outcomes.push(one.outcome);
       for (const write of one.writes) writes.push(write);
       for (const event of one.events) events.push(event);
-      if (bytes >= BATCH_BYTES || Date.now() >= endsAt) break;
+      if (bytes >= BATCH_BYTES || performance.now() >= endsAt) break;
     }
     if (this.#completed.size >= MAX_SENDERS) this.#completed.clear();
     if (outcomes.length === calls.length) this.#completed.set(sender, sequence);

@@ -45,6 +45,7 @@ export type CheckName =
   | "witnessPayload"
   | "witnessOrder"
   | "exactlyOnce"
+  | "callOrder"
   | "sessionAgreement"
   | "changeFeed"
   | "invariant"

@@ -45,7 +45,10 @@ export interface HistoryEntry<Command, Result, Query, Answer> {
   readonly result?: Result | undefined;
   /** A `structuredClone` of the answer to a query with the outcome `ok`. */
   readonly answer?: Answer | undefined;
-  /** Index and term of the command in the log, if known. */
+  /**
+   * Index and term of the command in the log, if known. Commands that share an
+   * entry took effect in the order of the history.
+   */
   readonly entry?: EntryId | undefined;
   /** The applied index at which the query was answered. */
   readonly readAt?: LogIndex | undefined;

@@ -1,7 +1,5 @@
 /**
  * Checks the results of `member.commands` against what the machines applied.
- * These calls return no log index and may be identical, so each one carries a
- * unique tag.
  *
  * @module
  */
@@ -10,7 +8,7 @@ import type { LogIndex, MemberId } from "../../core/types.ts";
 import { describeBoth, describeData } from "../../util/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 import { fail } from "../base/violation.ts";
-import { isRecord } from "../base/records.ts";
+import { addTag, splitReply, type Untagged } from "./tagged_requests.ts";
 
 /** The result of a command, and the index of an entry that contains it. */
 export interface Applied {
@@ -18,21 +16,9 @@ export interface Applied {
   readonly result: unknown;
 }
 
-/** A request split from its tag. Timers and migrations have no tag. */
-export interface Untagged {
-  readonly request: unknown;
-  readonly tag: number | undefined;
-}
-
-/** Recovers the workload's original request. */
-export function removeTag(request: unknown): Untagged {
-  if (isRecord(request) && isRecord(request.input)) {
-    const { $tag: tag, input } = request.input;
-    if (typeof tag === "number") {
-      return { request: { name: request.name, input }, tag };
-    }
-  }
-  return { request, tag: undefined };
+interface Effect extends Applied {
+  /** The position of the call in its entry. */
+  readonly position: number;
 }
 
 /** The commands that the clients of a defined machine have sent. */
@@ -46,22 +32,42 @@ export class CommandChecks {
   }
 
   /** Called the first time that any machine applies an entry. */
-  applied(tag: number | undefined, effect: Applied): void {
-    if (tag !== undefined) this.#byTag[tag]?.applied(effect);
+  applied(request: Untagged, { index, result: reply }: Applied): void {
+    for (const [position, result] of splitReply(request, reply).entries()) {
+      const tag = request.tags[position];
+      if (tag === undefined || result.declined !== undefined) continue;
+      this.#byTag[tag]?.applied({ index, position, result });
+    }
+  }
+}
+
+/** Checks that the successful calls of one run of a member keep their order. */
+export class CallOrder {
+  /** In the order of the calls, which can differ from that of their replies. */
+  readonly #commands: TrackedCommand[] = [];
+
+  acknowledged(command: TrackedCommand): void {
+    const at = this.#commands.findLastIndex(({ tag }) => tag < command.tag) + 1;
+    command.assertFollows(this.#commands[at - 1]);
+    this.#commands[at]?.assertFollows(command);
+    this.#commands.splice(at, 0, command);
   }
 }
 
 /** One command, which its client may retry with the same sequence number. */
 export class TrackedCommand {
+  /** Increases with each command. */
+  readonly tag: number;
   readonly tagged: NamedCall;
   readonly #call: NamedCall;
   /** Number of attempts that have not failed with `notAppended`. */
   #possibleCount = 0;
-  #effect: Applied | undefined;
+  #effect: Effect | undefined;
 
   constructor(call: NamedCall, tag: number) {
     this.#call = call;
-    this.tagged = { name: call.name, input: { $tag: tag, input: call.input } };
+    this.tag = tag;
+    this.tagged = addTag(call, tag);
   }
 
   sent(): void {
@@ -73,7 +79,7 @@ export class TrackedCommand {
     this.#assertPossible();
   }
 
-  applied(effect: Applied): void {
+  applied(effect: Effect): void {
     if (this.#effect !== undefined) {
       fail(
         "exactlyOnce",
@@ -95,6 +101,17 @@ export class TrackedCommand {
     fail(
       "exactlyOnce",
       `Member ${id} returned ${found} for the command ${this.#text}, but its result at index ${effect.index} is ${wanted}`,
+    );
+  }
+
+  assertFollows(earlier: TrackedCommand | undefined): void {
+    if (earlier === undefined) return;
+    const [own, other] = [this.#effect, earlier.#effect];
+    if (own === undefined || other === undefined) return;
+    if ((own.index - other.index || own.position - other.position) > 0) return;
+    fail(
+      "callOrder",
+      `The command ${this.#text} at index ${own.index} overtook ${earlier.#text} at index ${other.index}, an earlier call on the same member`,
     );
   }
 

@@ -21,7 +21,7 @@ import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import { machineError } from "../world/machine.ts";
 import type { SimMember } from "../world/member.ts";
-import { Connections, type Reply } from "./connections.ts";
+import { Connections, DIRECT_RATE, type Reply } from "./connections.ts";
 import { CommandCaller, sendQuery } from "./named_calls.ts";
 
 /** A history entry whose operation may still be pending. */
@@ -82,8 +82,6 @@ type Ask = (target: SimMember) => Promise<Reply<Applied>>;
 const MEMORY_COUNT = 4;
 /** Maximum number of draws to get an operation of the requested type. */
 const MAX_DRAWS = 64;
-/** Fraction of calls that the member must not forward to the leader. */
-const DIRECT_RATE = 0.05;
 
 export class SimClients {
   readonly #group: SimGroup;
@@ -121,6 +119,8 @@ export class SimClients {
 
   start(): void {
     for (const client of this.#clients) this.#think(client);
+    if (this.#group.commands === undefined) return;
+    this.#group.listen({ stopping: (member) => this.#callBeforeStop(member) });
   }
 
   stop(): void {
@@ -158,6 +158,15 @@ export class SimClients {
       isSent: true,
       isOk: () => request?.outcome === "ok" || request?.isServed === true,
     };
+  }
+
+  /** By chance alone, calls would rarely be waiting for their batch in a stop. */
+  #callBeforeStop(member: SimMember): void {
+    if (member.handle === undefined) return;
+    if (!this.#isStopped) {
+      this.#perform(this.#prober, member, this.#drawAll(this.#prober));
+    }
+    this.#caller.stopping(member.handle);
   }
 
   #think(client: Client): void {
@@ -270,9 +279,6 @@ export class SimClients {
       operation.type === "command" ? [operation.command] : []
     );
     const isDefined = this.#group.commands !== undefined;
-    if (isDefined && commands.length > 1) {
-      this.#group.marks.hit("commandsInOneTurn");
-    }
     await Promise.all(requests.map((request, at) => {
       const call = { request, command: commands[at] };
       return client.isNumbered || isDefined
@@ -425,10 +431,12 @@ export class SimClients {
     const numbered = sequence === undefined ? {} : { sequence, afterIndex };
     const tracked = this.#group.commands?.track(parseCall(command));
     if (tracked !== undefined) {
-      const sessionOptions = (handle: GroupHandle) =>
-        client.isNumbered
-          ? { ...numbered, session: this.#sessionAt(client, handle, name) }
-          : {};
+      const sessionOptions = client.isNumbered
+        ? (handle: GroupHandle) => ({
+          ...numbered,
+          session: this.#sessionAt(client, handle, name),
+        })
+        : undefined;
       return (target) => this.#caller.call(target, tracked, sessionOptions);
     }
     return (target) =>
@@ -547,6 +555,8 @@ export class SimClients {
 
   /** Index at which a session command took effect. */
   #findEffectIndex(member: SimMember, { index, result }: Applied): LogIndex {
+    // `CommandChecks` has found the index by the tag.
+    if (this.#group.commands !== undefined) return index;
     return this.#group.sessions?.acknowledged(member.id, index, result) ??
       index;
   }

@@ -24,6 +24,9 @@ export type Reply<T> =
     readonly isServed?: boolean;
   };
 
+/** Fraction of calls that the member must not forward to the leader. */
+export const DIRECT_RATE = 0.05;
+
 /** The schemas of a defined machine refuse a call with these codes. */
 const DECLINED: readonly string[] = ["invalidCommand", "unknownCommand"];
 

@@ -13,12 +13,16 @@ import { SLICE_MS } from "../../host/context/executor.ts";
 import type { ReadOptions } from "../../host/options.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { fail } from "../base/violation.ts";
-import type { Applied, TrackedCommand } from "../checks/command_checks.ts";
+import {
+  type Applied,
+  CallOrder,
+  type TrackedCommand,
+} from "../checks/command_checks.ts";
 import type { TrackedQuery } from "../checks/machine_checks.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
-import type { Connections, Reply } from "./connections.ts";
+import { type Connections, DIRECT_RATE, type Reply } from "./connections.ts";
 import { isRecord } from "../base/records.ts";
 
 /** Fraction of calls with the option `timeoutMs`. */
@@ -36,11 +40,17 @@ export class CommandCaller {
   readonly #group: SimGroup;
   readonly #connections: Connections;
   readonly #random: SimRandom;
+  readonly #orders = new WeakMap<GroupHandle, CallOrder>();
+  readonly #stopping = new WeakSet<GroupHandle>();
 
   constructor(group: SimGroup, connections: Connections, random: SimRandom) {
     this.#group = group;
     this.#connections = connections;
     this.#random = random;
+  }
+
+  stopping(handle: GroupHandle): void {
+    this.#stopping.add(handle);
   }
 
   /**
@@ -50,23 +60,30 @@ export class CommandCaller {
   async call(
     member: SimMember,
     command: TrackedCommand,
-    sessionOptions: (handle: GroupHandle) => CommandOptions,
+    sessionOptions?: (handle: GroupHandle) => CommandOptions,
   ): Promise<Reply<Applied>> {
+    const { handle } = member;
+    if (handle === undefined) return { outcome: "notAppended" };
     const { marks, options: { clients }, time, world } = this.#group;
     const hasTimeout = !world.isCalm && this.#random.chance(TIMEOUT_RATE);
     const timeoutMs = hasTimeout ? 1 + this.#drawDelay() : clients.timeoutMs;
     const aborts = this.#random.chance(clients.abortRate);
     const hasSignal = aborts || this.#random.chance(SIGNAL_RATE);
+    const isDirect = member.config.forwardProposals === false ||
+      !world.isCalm && this.#random.chance(DIRECT_RATE);
+    const isBatched = sessionOptions === undefined &&
+      command.tagged.name in handle.commands;
+    const wasStopping = this.#stopping.has(handle);
     const now = () => member.host.clock.mono(time.now);
-    const deadline = now() + timeoutMs;
+    const startedAt = now();
     command.sent();
     const reply = await this.#connections.call(
       member,
       "propose",
-      (handle, signal) =>
+      (_, signal) =>
         sendCommand(handle, command.tagged, {
-          ...sessionOptions(handle),
-          ...member.config.forwardProposals === false && { forward: false },
+          ...sessionOptions?.(handle),
+          ...isDirect && { forward: false },
           ...hasTimeout && { timeoutMs },
           ...hasSignal && { signal },
         }),
@@ -74,7 +91,12 @@ export class CommandCaller {
     );
     if (reply.outcome === "ok") {
       marks.hit("commandAcknowledged");
-      return { ...reply, value: command.acknowledged(member.id, reply.value) };
+      if (this.#stopping.has(handle)) {
+        marks.hit("commandAcknowledgedWhileStopping");
+      }
+      const value = command.acknowledged(member.id, reply.value);
+      if (isBatched) this.#checkOrder(handle, command);
+      return { ...reply, value };
     }
     const { error, outcome } = reply;
     if (outcome === "notAppended") command.notAppended();
@@ -82,9 +104,18 @@ export class CommandCaller {
       if (error !== undefined) marks.hit("commandAborted");
     } else if (RETRIED.includes(error.code)) {
       if (hasTimeout) marks.hit("commandTimedOut");
-      checkDeadline(member, error, deadline - now());
+      checkDeadline(member, error, startedAt + timeoutMs - now());
+    } else if (error.code === "stopped" && !wasStopping && isBatched) {
+      // A shutdown gives the waiting calls one election timeout.
+      checkDeadline(member, error, startedAt + world.electionMs - now());
     }
     return reply;
+  }
+
+  #checkOrder(handle: GroupHandle, command: TrackedCommand): void {
+    const order = this.#orders.get(handle) ?? new CallOrder();
+    this.#orders.set(handle, order);
+    order.acknowledged(command);
   }
 
   /**

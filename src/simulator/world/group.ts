@@ -80,6 +80,7 @@ export interface GroupListener {
   /** Called for each message that a member sends. */
   sees?(message: Message): void;
   started?(member: SimMember, handle: GroupHandle): void;
+  stopping?(member: SimMember): void;
   /** Called when a member's process ends or the member retires. */
   lost?(id: MemberId): void;
 }
@@ -436,6 +437,10 @@ export class SimGroup implements GroupContext, MemberProgram {
   ): void {
     this.states.started(member, options.recovery?.recheck);
     for (const listener of this.#listeners) listener.started?.(member, handle);
+  }
+
+  stopping(member: SimMember): void {
+    for (const listener of this.#listeners) listener.stopping?.(member);
   }
 
   refused(member: SimMember, index: LogIndex): void {

@@ -4,13 +4,15 @@
  *
  * @module
  */
+import type { Batch, CallOutcome } from "../../codec/batch.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import type {
   CommittedCommand,
   MachineFork,
 } from "../../contracts/state_machine.ts";
-import type { Entry, EntryId, LogIndex } from "../../core/types.ts";
-import { FIRE } from "../../machines/define/calls.ts";
+import type { Entry, EntryId, LogIndex, Term } from "../../core/types.ts";
+import { FIRE, parseEffect } from "../../machines/define/calls.ts";
+import { BATCH_MS } from "../../machines/define/fork.ts";
 import { TableMachine } from "../../machines/define/machine.ts";
 import { withoutPromise } from "../../machines/define/state_view.ts";
 import type { MachineWarning } from "../../machines/define/types.ts";
@@ -23,7 +25,12 @@ import { withVirtualGlobals } from "../../testing/virtual_globals.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { fail, Violation } from "../base/violation.ts";
 import type { AnyMachine } from "../base/workload.ts";
-import { removeTag, type Untagged } from "../checks/command_checks.ts";
+import {
+  keepFirst,
+  removeTags,
+  splitReply,
+  type Untagged,
+} from "../checks/tagged_requests.ts";
 import { describeEntry } from "../checks/machine_checks.ts";
 import type { SimClock } from "../platform/process.ts";
 import type { RunContext } from "./context.ts";
@@ -37,6 +44,9 @@ const EPOCH_MS = 1_893_456_000_000;
  */
 const MIN_REFUSALS = 10;
 
+/** Fraction of batches whose handlers take time, so that they may be cut. */
+const SLOW_RATE = 0.2;
+
 /** Everything that one call of a handler can see besides the state. */
 interface HandlerInputs {
   readonly wallNow: number;
@@ -45,7 +55,13 @@ interface HandlerInputs {
   readonly seed: number;
 }
 
-/** A request that a leader has executed. */
+interface RunningCall extends HandlerInputs {
+  readonly random: () => number;
+  /** How far each reading advances the monotonic clock. */
+  readonly stepMs: number;
+}
+
+/** A request that a leader has executed, without the calls that it has cut. */
 interface Execution extends HandlerInputs, Untagged {
   readonly place: Parameters<MachineFork<unknown>["execute"]>[1];
   readonly release: number;
@@ -58,10 +74,12 @@ export class Executions {
   version = 0;
   /** Number of different times at which timers have fired. */
   firingCount = 0;
-  /** Number of requests that have reached a handler. */
-  acceptedCount = 0;
-  /** Reasons for rejected requests, collected until one is accepted. */
-  readonly refusals: string[] = [];
+  /** True once a call has reached a handler. */
+  #hasAccepted = false;
+  /** Reasons for rejected calls, collected until one is accepted. */
+  readonly #refusals: string[] = [];
+  /** The term in which each batch was last executed. */
+  readonly #batchTerms = new Map<string, Term>();
   readonly #byEntry = new Map<string, Execution>();
   #firedAt: number | undefined;
 
@@ -79,12 +97,26 @@ export class Executions {
     this.firingCount++;
   }
 
+  /** @param refusal Omitted if the call has reached its handler. */
+  countCall(refusal?: string): void {
+    if (refusal === undefined) this.#hasAccepted = true;
+    else if (!this.#hasAccepted) this.#refusals.push(refusal);
+  }
+
+  /** Returns true if the batch was also executed in another term. */
+  addBatch({ sender, sequence }: Batch<unknown>, term: Term): boolean {
+    const key = `${sender} ${sequence}`;
+    const before = this.#batchTerms.get(key) ?? term;
+    this.#batchTerms.set(key, term);
+    return before !== term;
+  }
+
   /** Fails a run whose commands have reached no handler, and so tested nothing. */
   assertAccepted(): void {
-    if (this.acceptedCount > 0 || this.refusals.length < MIN_REFUSALS) return;
+    if (this.#hasAccepted || this.#refusals.length < MIN_REFUSALS) return;
     throw new TypeError(
       `The machine has refused all commands of the option next: ${
-        this.refusals[0]
+        this.#refusals[0]
       }`,
     );
   }
@@ -113,7 +145,9 @@ export class Handlers {
   readonly #own: AnyMachine;
   readonly #parts: HandlersParts;
   /** Set while a request is executed. */
-  #call: (HandlerInputs & { readonly random: () => number }) | undefined;
+  #call: RunningCall | undefined;
+  /** Time that slow batches have taken. Only `performance.now()` shows it. */
+  #spentMs = 0;
 
   constructor(own: AnyMachine, parts: HandlersParts) {
     this.#own = own;
@@ -125,7 +159,10 @@ export class Handlers {
     }
     const globals = {
       wallNow: () => this.#call?.wallNow ?? this.#wallNow(),
-      now: () => this.#call?.now ?? parts.clock.mono(parts.world.time.now),
+      now: () => {
+        this.#spentMs += this.#call?.stepMs ?? 0;
+        return this.#now();
+      },
       random: () => (this.#call?.random ?? parts.random.float)(),
     };
     this.machine = withVirtualGlobals(own, globals, this.#overrides());
@@ -161,14 +198,14 @@ export class Handlers {
     fail(
       "stateMachineSafety",
       `The effect of ${
-        describeData(execution.request)
+        describeRequest(execution)
       } at index ${entry.index} is ${found}, but the state before this entry gives ${wanted}`,
     );
   }
 
-  /** Returns the tag of the client command that produced an entry. */
-  tagAt(entry: EntryId): number | undefined {
-    return this.#parts.executions.at(entry)?.tag;
+  /** Returns the request that produced an entry. */
+  requestAt(entry: EntryId): Untagged | undefined {
+    return this.#parts.executions.at(entry);
   }
 
   /** Prefers the request, which is more informative than its effect. */
@@ -176,7 +213,7 @@ export class Handlers {
     const execution = entry && this.#parts.executions.at(entry);
     return execution === undefined
       ? describeEntry(index, entry)
-      : `${index} ${describeData(execution.request)}`;
+      : `${index} ${describeRequest(execution)}`;
   }
 
   /**
@@ -215,6 +252,11 @@ export class Handlers {
     return this.isDefined && this.#parts.world.isCalm;
   }
 
+  #now(): number {
+    const { clock, world } = this.#parts;
+    return clock.mono(world.time.now) + this.#spentMs;
+  }
+
   #wallNow(): number {
     const { clock, world: { options, time } } = this.#parts;
     const faultsEndAt = options.ticks * options.clock.tickMs;
@@ -236,34 +278,57 @@ export class Handlers {
   }
 
   #recording(fork: MachineFork<unknown>): MachineFork<unknown> {
-    const { clock, executions, random, release, world } = this.#parts;
+    const { executions, random, release } = this.#parts;
     return {
       execute: (given, place) => {
-        const { request, tag } = this.isDefined
-          ? removeTag(given)
-          : { request: given, tag: undefined };
+        let untagged = this.isDefined
+          ? removeTags(given)
+          : { request: given, tags: [] };
         const seed = random.next();
-        const now = clock.mono(world.time.now);
-        const call = { wallNow: this.#wallNow(), now, seed };
-        executions.add(
-          { ...call, request, tag, place, release, isRepeated: false },
-          this.#own.versions?.own ?? 0,
-        );
-        this.#call = { ...call, random: seededRandom(seed) };
+        const inputs = { wallNow: this.#wallNow(), now: this.#now(), seed };
+        const isSlow = untagged.batch !== undefined && random.chance(SLOW_RATE);
+        const stepMs = isSlow ? random.between(1, BATCH_MS) : 0;
+        this.#call = { ...inputs, random: seededRandom(seed), stepMs };
         try {
-          const effect = fork.execute(request, place);
-          executions.acceptedCount++;
+          const effect = fork.execute(untagged.request, place);
+          if (untagged.batch === undefined) executions.countCall();
+          else {
+            const outcomes = splitReply(untagged, parseEffect(effect)[0]);
+            this.#recordBatch(untagged.batch, outcomes, place.term, stepMs);
+            untagged = keepFirst(untagged, outcomes.length);
+          }
           return effect;
         } catch (error) {
-          if (executions.acceptedCount === 0) {
-            executions.refusals.push(messageOf(error));
-          }
+          executions.countCall(messageOf(error));
           throw error;
         } finally {
           this.#call = undefined;
+          executions.add(
+            { ...inputs, ...untagged, place, release, isRepeated: false },
+            this.#own.versions?.own ?? 0,
+          );
         }
       },
     };
+  }
+
+  #recordBatch(
+    batch: Batch<unknown>,
+    outcomes: readonly CallOutcome[],
+    term: Term,
+    stepMs: number,
+  ): void {
+    const { executions, world: { marks } } = this.#parts;
+    for (const one of outcomes) {
+      executions.countCall(one.declined && one.message);
+    }
+    if (executions.addBatch(batch, term)) marks.hit("batchRetriedInNewTerm");
+    const { length } = outcomes;
+    if (length > 1) marks.hit("commandsInOneEntry");
+    if (length === batch.calls.length) return;
+    if (length === 0) marks.hit("batchChainBroken");
+    else if (length * stepMs >= BATCH_MS) marks.hit("batchCutForTime");
+    else marks.hit("batchCutForSize");
   }
 
   #warned({ cause, code, message }: MachineWarning): void {
@@ -278,6 +343,11 @@ export class Handlers {
     const key = message.replace(/\b\d+\b/g, "0");
     if (!warnings.has(key)) warnings.set(key, { code, message, cause });
   }
+}
+
+function describeRequest({ batch, request }: Untagged): string {
+  const calls = batch?.calls ?? [request];
+  return describeData(calls.length === 1 ? calls[0] : calls);
 }
 
 interface Inspectable {

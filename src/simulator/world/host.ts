@@ -67,6 +67,8 @@ export interface MemberProgram {
   /** The options that the program starts this member with. */
   prepareStart(member: SimMember): MemberOptions;
   started(member: SimMember, handle: GroupHandle, options: MemberOptions): void;
+  /** Called just before a graceful shutdown, in the same turn. */
+  stopping(member: SimMember): void;
   /**
    * Called when the host has refused to start a member with a diverged state.
    */
@@ -228,6 +230,9 @@ export class SimHost {
   async stop(): Promise<void> {
     const raft = this.#raft;
     if (raft === undefined || !this.isRunning) return;
+    for (const member of this.members.values()) {
+      this.#world.groupOf(member).stopping(member);
+    }
     const pending = [...this.members.values()]
       .some(({ handle }) => (handle?.pendingCount ?? 0) > 0);
     await this.#stopInTime(() => raft.stop());
@@ -244,6 +249,7 @@ export class SimHost {
     if (raft === undefined || handle === undefined || !this.isRunning) return;
     // The host refuses to start a member whose old machine is still busy.
     member.machine?.preventHangs();
+    this.#world.groupOf(member).stopping(member);
     await this.#stopInTime(() => handle.stop());
     if (member.isRetired || member.handle !== handle) return;
     member.end();

@@ -527,10 +527,8 @@ export class WatchedMachine
     if (!isFirst || effect.type !== "applied") return;
     const { index } = entry;
     writes.applied(index);
-    commands?.applied(this.handlers.tagAt(entry), {
-      index,
-      result: effect.result,
-    });
+    const request = this.handlers.requestAt(entry);
+    if (request) commands?.applied(request, { index, result: effect.result });
   }
 
   #compareSessions(runner: AnyRunner): void {

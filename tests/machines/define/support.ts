@@ -157,17 +157,17 @@ export class WarningLog {
   }
 }
 
-/** Runs a test during which `Date.now` calls `now`. */
-async function withDateNow(
+/** Runs a test during which `Date.now` and `performance.now` call `now`. */
+async function withNow(
   now: () => number,
   test: () => void | Promise<void>,
 ): Promise<void> {
-  const original = Date.now;
-  Date.now = now;
+  const originals = [Date.now, performance.now] as const;
+  Date.now = performance.now = now;
   try {
     await test();
   } finally {
-    Date.now = original;
+    [Date.now, performance.now] = originals;
   }
 }
 
@@ -176,7 +176,7 @@ export function withWallClock(
   test: (clock: { now: number }) => void | Promise<void>,
 ): Promise<void> {
   const clock = { now: 1_000_000 };
-  return withDateNow(() => clock.now, () => test(clock));
+  return withNow(() => clock.now, () => test(clock));
 }
 
 type Options = Pick<
@@ -267,7 +267,7 @@ export function withTrio<NewMachine extends () => unknown>(
   return withWorld(
     3,
     (world) =>
-      withDateNow(() => Math.floor(world.clock.wallNow()), async () => {
+      withNow(() => Math.floor(world.clock.wallNow()), async () => {
         const trio = new Trio<NewMachine>(world, options);
         for (const id of [1, 2, 3]) await trio.start(id, newMachine);
         await test({ ...await trio.roles(), trio, world });

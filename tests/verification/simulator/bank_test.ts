@@ -30,7 +30,7 @@ describe("The simulated bank", () => {
   // A run rebases the fork only a few times, so one seed can miss a lost effect.
   for (let seed = 1; seed <= 4; seed++) {
     it(`has correct effects if one leader makes thousands of writes (seed ${seed})`, async () => {
-      const { failure, committedCount } = await runBuiltin({
+      const { failure, okCount } = await runBuiltin({
         seed,
         overrides: {
           ...busyBank(1),
@@ -59,7 +59,7 @@ describe("The simulated bank", () => {
         },
       });
       assertEquals(failure, undefined);
-      assert(committedCount > 1_000, `${committedCount} entries`);
+      assert(okCount > 1_000, `${okCount} calls`);
     });
   }
 
@@ -81,7 +81,7 @@ describe("The simulated bank", () => {
     await reachMarks(
       8,
       [
-        "commandsInOneTurn",
+        "commandsInOneEntry",
         "commandTimedOut",
         "commandAborted",
         "sessionCopyCommitted",

@@ -78,6 +78,20 @@ describe("simulate() with a defined machine", () => {
     assertEquals(await record(), await record());
   });
 
+  it("batches the calls, and cuts some of the batches", async () => {
+    const clients = { ...overrides.clients, batchCount: 8 };
+    await reachMarks(
+      4,
+      ["commandsInOneEntry", "batchCutForTime"],
+      (seed) =>
+        simulate({
+          seed,
+          ...storing(() => Math.random()),
+          overrides: { ...overrides, clients, sessions: { clientRate: 0 } },
+        }),
+    );
+  });
+
   it("fails a run in which a handler throws a runtime error", async () => {
     const parsing = storing(() => JSON.parse("{"));
     const { failure } = await simulate({ seed: 1, ...parsing });

@@ -415,12 +415,12 @@ const COMMAND_MUTANTS: readonly Mutant[] = [
   {
     id: "command-without-session",
     hazard: "H102",
-    what: "member.commands proposes without a session, so it cannot retry",
+    what: "member.commands proposes without a session, so a retry runs again",
     tests: BANK_TESTS,
     patches: [{
-      file: NAMED_CALLS,
-      find: `(ownSession ??= group.session())`,
-      replace: `(ownSession ??= Object(group))`,
+      file: "src/host/calls/batches.ts",
+      find: `runner.encode(request, session, Infinity)`,
+      replace: `runner.encode(request, undefined, Infinity)`,
     }],
   },
   {

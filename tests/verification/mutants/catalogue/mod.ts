@@ -5,6 +5,7 @@
  */
 import type { Mutant } from "../mutant.ts";
 import { ACCESS_BUGS } from "./access.ts";
+import { BATCH_BUGS } from "./batches.ts";
 import { CALLS } from "./calls.ts";
 import { CATALOG_BUGS } from "./catalog.ts";
 import { DISCOVERY_BUGS } from "./discovery.ts";
@@ -48,6 +49,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...FEED_BUGS,
   ...TABLES,
   ...CALLS,
+  ...BATCH_BUGS,
   ...HOSTS,
   ...CATALOG_BUGS,
   ...SQLITE_BUGS,

@@ -46,7 +46,7 @@ interface Hold {
 const STATE = {
   /** The difference to the opening balance. */
   accounts: new Table<number, { change: number }>(),
-  /** Every change of an account, by account, log index and position in the entry. */
+  /** Every change of an account, by account, `ctx.id` and position in the call. */
   ledger: new Table<[number, number, number], number>(),
   holds: new Table<string, Hold>(),
   /** Filler rows that produce effects with many writes. */
@@ -55,6 +55,8 @@ const STATE = {
   /** The stored amount that stands for 1 in a command. */
   unit: 1,
   paysInterest: false,
+  /** `ctx.id` of the last successful command. */
+  lastId: 0,
   /** The first contradiction that a handler has seen. */
   problem: "",
 };
@@ -109,7 +111,7 @@ function defineBank(release: number): () => AnyMachine {
   });
 }
 
-/** Gives a handler its types outside of `defineMachine`. */
+/** Gives a handler its types outside of `defineMachine`, and checks its id. */
 function command<Input>(
   input: z.ZodMiniType<Input>,
   run: (
@@ -118,7 +120,14 @@ function command<Input>(
     ctx: Context,
   ) => unknown,
 ) {
-  return { input, run };
+  const checked: typeof run = (state, input, ctx) => {
+    if (ctx.id <= state.lastId) {
+      state.problem ||= `Id ${ctx.id} follows ${state.lastId}`;
+    }
+    state.lastId = ctx.id;
+    return run(state, input, ctx);
+  };
+  return { input, run: checked };
 }
 
 function commandsOf(release: number) {
@@ -135,13 +144,13 @@ function commandsOf(release: number) {
     }),
     note: command(z.object({ count: z.int() }), ({ notes }, { count }, ctx) => {
       const [last = 0] = notes.last() ?? [];
-      for (let at = 1; at <= count; at++) notes.set(last + at, ctx.index);
+      for (let at = 1; at <= count; at++) notes.set(last + at, ctx.id);
       return notes.deleteRange({ to: last + count - MAX_NOTES });
     }),
     payInterest: command(z.boolean(), (state, isTimer, ctx) => {
       if (state.paysInterest && !isTimer) return;
       state.paysInterest = true;
-      book(state, ctx.index % ACCOUNT_COUNT, state.unit, ctx);
+      book(state, Math.floor(Math.random() * ACCOUNT_COUNT), state.unit, ctx);
       state.fees -= state.unit;
       ctx.after(INTEREST_MS, "payInterest", true);
     }),
@@ -167,14 +176,20 @@ const HOLD_COMMANDS = {
   capture: command(z.object({ to: ACCOUNT }), (state, { to }, ctx) => {
     const [id, hold] = state.holds.first() ?? [];
     if (id === undefined || hold === undefined) throw new HandlerError("none");
-    if (!ctx.cancel(hold.timer)) state.problem ||= `${id} has lost its timer`;
+    if (!ctx.cancel(hold.timer)) {
+      state.problem ||= `Hold ${id} has lost its timer`;
+    }
     state.holds.delete(id);
     return book(state, to, hold.amount, ctx);
   }),
   expire: command(z.string(), (state, id, ctx) => {
     const hold = state.holds.get(id);
-    if (hold === undefined) return state.problem ||= `${id} has ended twice`;
-    if (hold.until > new Date()) state.problem ||= `${id} has expired early`;
+    if (hold === undefined) {
+      return state.problem ||= `Hold ${id} has ended twice`;
+    }
+    if (hold.until > new Date()) {
+      state.problem ||= `Hold ${id} has expired early`;
+    }
     state.holds.delete(id);
     ctx.emit({ type: "expired", at: hold.until });
     // The timer is retried.
@@ -191,13 +206,13 @@ function book(state: Bank, id: number, amount: number, ctx: Context): number {
   if (account === undefined) accounts.set(id, { change: amount });
   else account.change += amount;
   const own = { prefix: [id] } as const;
-  const [[, lastIndex, lastPart] = [id, 0, 0]] = ledger.last(own) ?? [];
-  const part = lastIndex === ctx.index ? lastPart + 1 : 0;
-  ledger.set([id, ctx.index, part], amount);
+  const [[, lastId, lastPart] = [id, 0, 0]] = ledger.last(own) ?? [];
+  const part = lastId === ctx.id ? lastPart + 1 : 0;
+  ledger.set([id, ctx.id, part], amount);
   if (ledger.size > MAX_LEDGER_ROWS) {
     const total = sum(ledger.values(own));
     ledger.deleteRange(own);
-    ledger.set([id, ctx.index, part], total);
+    ledger.set([id, ctx.id, part], total);
   }
   const balance = balanceOf(state, id);
   if (balance >= 0) return balance;
@@ -210,7 +225,7 @@ function balanceOf(state: ReadonlyState<Bank>, account: number): number {
 }
 
 function checkBank(state: ReadonlyState<Bank>): void {
-  if (state.problem !== "") throw new Error(`The hold ${state.problem}`);
+  if (state.problem !== "") throw new Error(state.problem);
   let total = state.fees;
   for (const { amount } of state.holds.values()) total += amount;
   for (const [id, { change }] of state.accounts) {
