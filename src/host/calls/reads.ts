@@ -95,6 +95,8 @@ export class Reads<Q, A> {
   #parked: Set<Read<Q, A>> | undefined;
   /** No read in `#parked` waits for a lower index. */
   #lowestParkedIndex: LogIndex = Infinity;
+  /** The leader has been asked to report the commits up to this index. */
+  #requestedCommit: LogIndex = 0;
   /** The context of the latest ReadIndex request. */
   #lastContext: number;
   /**
@@ -167,6 +169,7 @@ export class Reads<Q, A> {
 
   /** Requests one round for all queued reads. */
   flush(now: number): void {
+    this.#requestCommit();
     if (!this.canFlush) return;
     const { core } = this.#context;
     this.#redirectUnforwardable();
@@ -206,6 +209,7 @@ export class Reads<Q, A> {
     if (core.term === this.#term && core.leader === this.#leader) return;
     this.#term = core.term;
     this.#leader = core.leader;
+    this.#requestedCommit = 0;
     const reads = this.#rounds.flatMap((round) => round.reads);
     this.#rounds = [];
     if (reads.length > 0) this.#queue = [...reads, ...this.#queue];
@@ -321,6 +325,21 @@ export class Reads<Q, A> {
   #park(read: Read<Q, A>, minIndex: LogIndex): void {
     (this.#parked ??= new Set()).add(read);
     this.#lowestParkedIndex = Math.min(this.#lowestParkedIndex, minIndex);
+    this.#context.wake();
+  }
+
+  /**
+   * Asks for a read index if a parked read's entry has arrived without its
+   * commit. The response is ignored, but the request stops the leader from
+   * holding back its commit notices.
+   */
+  #requestCommit(): void {
+    const { core } = this.#context;
+    const index = this.#lowestParkedIndex;
+    if (index > core.lastIndex || core.role !== "follower") return;
+    if (index <= Math.max(core.commitIndex, this.#requestedCommit)) return;
+    this.#requestedCommit = core.lastIndex;
+    core.readIndex(++this.#lastContext);
   }
 
   /** Lets `serve` answer the reads whose `minIndex` is applied. */

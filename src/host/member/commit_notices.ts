@@ -7,8 +7,13 @@ import type { AppendEntries, Message } from "../../core/message.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
 import type { MemberContext } from "../context/context.ts";
 
-/** A small fraction of a tick, so that followers barely notice the delay. */
+/** After an isolated commit, so that followers barely notice the delay. */
 const HOLD_MS = 1;
+/**
+ * Commits that are closer together form a burst. Another append is then likely
+ * to follow within this time, so notices wait for it.
+ */
+const BURST_MS = 10;
 
 /**
  * Holds back empty appends, since the next append carries the commit index
@@ -19,12 +24,13 @@ export class CommitNotices {
   /** The newest held message for each follower. */
   readonly #held = new Map<MemberId, AppendEntries>();
   /**
-   * The last index that each follower has forwarded. Its clients are waiting
-   * for that commit, so its appends are not held back.
+   * The end of the log at each follower's latest read or proposal. Its clients
+   * may be waiting for that commit, so its appends are not held back.
    */
   readonly #awaited = new Map<MemberId, LogIndex>();
-  /** Time since which at least one message is held. */
-  #heldSinceMs = 0;
+  #lastCommit = { index: 0, at: -Infinity, holdMs: 0 };
+  /** When the held messages are sent. */
+  #dueAt = 0;
   /** The timer that sends the held messages, or `null` if it is not running. */
   #timer: number | null = null;
 
@@ -36,8 +42,11 @@ export class CommitNotices {
    * Called when the core has handled a message. `lastIndex` is the new end of
    * the log.
    */
-  stepped(message: Message, lastIndex: LogIndex): void {
-    if (message.type === "propose") this.#awaited.set(message.from, lastIndex);
+  stepped({ from, type }: Message, lastIndex: LogIndex): void {
+    if (type !== "propose" && type !== "readIndex") return;
+    this.#awaited.set(from, lastIndex);
+    // A proposal causes an append, which replaces the held message.
+    if (type === "readIndex") this.#send(from);
   }
 
   /**
@@ -47,6 +56,7 @@ export class CommitNotices {
   hold(message: Message): boolean {
     if (message.type !== "appendEntries") return false;
     const { commitIndex, entries, to } = message;
+    const isFirst = this.#held.size === 0;
     this.#held.delete(to);
     const awaited = this.#awaited.get(to);
     if (awaited !== undefined) {
@@ -54,9 +64,17 @@ export class CommitNotices {
       return false;
     }
     if (entries.length > 0) return false;
-    if (this.#held.size === 0) this.#heldSinceMs = this.#context.clock.now();
+    const now = this.#context.clock.now();
+    if (commitIndex > this.#lastCommit.index) {
+      const holdMs = now - this.#lastCommit.at < BURST_MS ? BURST_MS : HOLD_MS;
+      this.#lastCommit = { index: commitIndex, at: now, holdMs };
+    }
+    // Later commits must not extend the wait: a follower with a full window
+    // gets nothing but empty appends (H32).
+    if (isFirst) this.#dueAt = this.#lastCommit.at + this.#lastCommit.holdMs;
+    if (now >= this.#dueAt) return false;
     this.#held.set(to, message);
-    this.#timer ??= this.#startTimer(HOLD_MS);
+    this.#timer ??= this.#startTimer(this.#dueAt - now);
     return true;
   }
 
@@ -75,14 +93,19 @@ export class CommitNotices {
     this.#timer = null;
     if (this.#held.size === 0) return;
     // The timer may date from an earlier message, so wait out the remainder.
-    const leftMs = this.#heldSinceMs + HOLD_MS - this.#context.clock.now();
+    const leftMs = this.#dueAt - this.#context.clock.now();
     if (leftMs > 0) {
       this.#timer = this.#startTimer(leftMs);
       return;
     }
     this.#context.inTurn(() => {
-      for (const message of this.#held.values()) this.#context.send(message);
-      this.#held.clear();
+      for (const to of this.#held.keys()) this.#send(to);
     });
+  }
+
+  #send(to: MemberId): void {
+    const message = this.#held.get(to);
+    this.#held.delete(to);
+    if (message !== undefined) this.#context.send(message);
   }
 }

@@ -149,7 +149,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.#gate = new MessageGate(context);
     this.#forwarded = new ForwardedProposals(
       context,
-      (message) => core.step(message, this.#freshness.stamp(clock.now())),
+      (message) => this.#step(message, clock.now()),
     );
     // After a repair, the log can end before the stored configuration.
     const confIndex = Math.min(memberLocations.index, core.lastIndex);
@@ -286,11 +286,10 @@ export class Member<C, R, Q, A> implements Participant {
     }
     this.context.upgrades.heard(message.from);
     if (message.type === "propose") this.#forwarded.receive(message);
-    else core.step(message, this.#freshness.stamp(now));
+    else this.#step(message, now);
     if (message.type === "appendEntriesResponse" && message.reject) {
       this.#gate.appendRejected(message.from);
     }
-    this.#notices.stepped(message, core.lastIndex);
     if (message.from === core.leader && message.term === core.term) {
       this.#freshness.heard(message, this.runner.appliedIndex, now);
       if (this.context.idleLinks.heardLeader()) this.proposals.unblock();
@@ -402,6 +401,11 @@ export class Member<C, R, Q, A> implements Participant {
 
   fail(error: unknown): void {
     if (!this.isStopped) this.#finish(toStopReason(error));
+  }
+
+  #step(message: Message, now: number): void {
+    this.core.step(message, this.#freshness.stamp(now));
+    this.#notices.stepped(message, this.core.lastIndex);
   }
 
   // The phases of `collect`, in order.

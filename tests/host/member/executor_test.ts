@@ -205,6 +205,19 @@ describe("a machine that implements fork()", () => {
       assertEquals(proposed, []);
     }));
 
+  it("does not delay the commit notice of a request that it has held", () =>
+    withTrio({}, async ({ follower, leader, world }) => {
+      for (const { disk } of world.places) disk.hold = true;
+      // The bug discards the fork, and the next one needs "a" to be applied.
+      for (const line of ["a", "bug"]) watch(leader.propose(line));
+      await world.settle();
+      const held = watch(follower.propose("b"));
+      await world.settle();
+      for (const { disk } of world.places) disk.release();
+      await world.settle();
+      assertEquals(held().type, "resolved");
+    }));
+
   it("refuses forwarded requests when too many are held, and the sender can try again", () =>
     withTrio(
       { limits: { maxPendingCount: 2 } },

@@ -410,6 +410,69 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
   },
 ];
 
+const NOTICES = "src/host/member/commit_notices.ts";
+const NOTICE_TESTS = ["tests/host/member/commit_notices_test.ts"];
+
+/** Commit notices that the leader holds back. */
+const NOTICE_MUTANTS: readonly Mutant[] = [
+  {
+    id: "notice-delays-read",
+    hazard: "–",
+    what: "a follower's read waits for a held commit notice",
+    tests: NOTICE_TESTS,
+    patches: [{
+      file: NOTICES,
+      find: `if (type === "readIndex") this.#send(from);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "notice-delays-min-index",
+    hazard: "–",
+    what: "a read with minIndex waits for a held commit notice",
+    tests: NOTICE_TESTS,
+    patches: [{
+      file: READS,
+      find: `this.#requestCommit();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "notice-delays-forwarded-write",
+    hazard: "–",
+    what: "a forwarded write waits for a held commit notice",
+    tests: NOTICE_TESTS,
+    patches: [{
+      file: NOTICES,
+      find: `type !== "propose" && `,
+      replace: ``,
+    }],
+  },
+  {
+    id: "notice-delays-held-write",
+    hazard: "–",
+    what:
+      "a forwarded write that had to wait for a fork waits for its notice too",
+    tests: ["tests/host/member/executor_test.ts"],
+    patches: [{
+      file: "src/host/member/member.ts",
+      find: `this.#step(message, clock.now())`,
+      replace: `core.step(message, 0)`,
+    }],
+  },
+  {
+    id: "notice-held-for-whole-burst",
+    hazard: "H32",
+    what: "every commit extends the wait of a held empty append",
+    tests: NOTICE_TESTS,
+    patches: [{
+      file: NOTICES,
+      find: `if (isFirst) `,
+      replace: ``,
+    }],
+  },
+];
+
 /** The methods of `member.commands`. */
 const COMMAND_MUTANTS: readonly Mutant[] = [
   {
@@ -444,4 +507,5 @@ export const CALLS: readonly Mutant[] = [
   ...COMMAND_MUTANTS,
   ...HOST_READ_MUTANTS,
   ...CHANGE_MUTANTS,
+  ...NOTICE_MUTANTS,
 ];
