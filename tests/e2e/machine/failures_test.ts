@@ -78,17 +78,17 @@ async function assertExpiresOnce(
 ): Promise<void> {
   await using cluster = await startCluster("queue");
   const all = Array.from({ length: JOBS }, (_, at) => at);
-  const ids = await Promise.all(
-    all.map(() => cluster.member(1).call("add", [])),
-  );
+  await Promise.all(all.map(() => cluster.member(1).call("add", [])));
   const reader = new Reader();
   let source = await cluster.leader();
   reader.resumeOn(source);
-  let rounds = 0;
+  // A job whose claim expires early can be claimed again in the same round.
+  const claims: ({ id: number } | null)[] = [];
   await until(async () => {
-    const from = JOBS * rounds++;
+    const from = claims.length;
     await cluster.lead(source.id);
-    await Promise.all(all.map((at) => source.call("claim", 25 * at)));
+    const calls = all.map((at) => source.call("claim", 25 * at));
+    claims.push(...await Promise.all(calls));
     await until(() => reader.events("expired").length > from + 5);
     await interrupt(cluster, source.id);
     source = cluster.member(source.id % IDS.length + 1);
@@ -99,10 +99,10 @@ async function assertExpiresOnce(
   });
 
   // The timers fire in order, so none is left when this one has fired.
-  const last = await source.call("claim", 0);
-  await until(() => reader.events("expired").length > JOBS * rounds);
+  claims.push(await source.call("claim", 0));
+  await until(() => reader.events("expired").length >= claims.length);
   await cluster.assertAgreement();
-  const expected = [...Array(rounds).fill(ids).flat(), last?.id].sort();
+  const expected = claims.map((claim) => claim?.id).sort();
   for (const type of ["claimed", "expired"] as const) {
     assertEquals(reader.events(type).map(({ id }) => id).sort(), expected);
   }
