@@ -20,6 +20,7 @@ import { type Clock, systemClock } from "../util/clock.ts";
 import type { RaftGroup } from "./raft_group.ts";
 import { CLOCK } from "./settings.ts";
 import { logOf } from "../util/log.ts";
+import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 
 /**
@@ -108,7 +109,7 @@ export interface AutopilotEvent {
  */
 export type AutopilotGroup = Pick<
   RaftGroup<unknown, unknown, unknown, unknown>,
-  "changeMembership" | "status" | "whileLeading"
+  "barrier" | "changeMembership" | "status" | "whileLeading"
 >;
 
 const OPTIONS = z.strictObject(
@@ -141,8 +142,8 @@ type Settings = z.output<typeof OPTIONS>;
  * The autopilot makes one change at a time, and removes at most one voter per
  * `goneMs`. The autopilot measures how long each member has been silent. The
  * measurement starts again when the leader or the voters change, and after the
- * leader's process was suspended. The time during which the group is quiesced
- * (`tuning.quiesceTicks`) does not count.
+ * leader's process was suspended. A quiesced group is woken only while a member
+ * is missing or a learner could fill a vacancy.
  *
  * Resolves when the member stops or the signal aborts.
  *
@@ -215,7 +216,12 @@ class Autopilot {
   async #check(passedMs: number, lost: AbortSignal): Promise<void> {
     const status = this.#group.status();
     this.#observe(status, passedMs);
-    if (status.quiesced || status.conf.votersOutgoing.length > 0) return;
+    if (status.quiesced) {
+      // Its members send nothing, so their silence counts only if they are asked.
+      if (this.#isComplete(status)) this.#health = new Map();
+      else this.#group.barrier().catch(noop);
+    }
+    if (status.conf.votersOutgoing.length > 0) return;
     const plan = this.#plan(status);
     if (plan === undefined) {
       this.#reported = "";
@@ -240,6 +246,16 @@ class Autopilot {
     }
   }
 
+  /** Returns true if no member is missing, and no learner is needed as a voter. */
+  #isComplete({ conf, members }: GroupStatus): boolean {
+    const { keep, voters: wanted } = this.#settings;
+    return members.every(({ id, lostLog, role, state }) =>
+      role === "learner" && keep.includes(id) ||
+      state === "replicate" && !lostLog &&
+        (role !== "learner" || conf.voters.length >= wanted)
+    );
+  }
+
   #report(event: AutopilotEvent): void {
     const text = `${event.type} ${event.message}`;
     if (text === this.#reported) return;
@@ -259,8 +275,6 @@ class Autopilot {
       this.#health = new Map();
       return;
     }
-    // The members of a quiesced group send nothing.
-    if (status.quiesced) return;
     this.#health = new Map(
       status.members.map(({ id, lastContactMs, lostLog, matchIndex }) => {
         const { silentMs = 0, freshChecks = 0 } = this.#health.get(id) ?? {};

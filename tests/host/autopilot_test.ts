@@ -94,6 +94,7 @@ class Trial {
   ): Promise<void> {
     const leader = await this.leader();
     const group: AutopilotGroup = {
+      barrier: () => leader.barrier(),
       status: () => leader.status(),
       whileLeading: (work, options) => leader.whileLeading(work, options),
       changeMembership: async (change, options) => {
@@ -441,6 +442,40 @@ describe("runAutopilot() when a member's downtime is unknown", () => {
       }));
   }
 
+  it("replaces a voter that is lost while the group is quiesced", () =>
+    withWorld(4, async (world) => {
+      const trial = await Trial.start(world, VOTERS, {
+        tuning: { quiesceTicks: 20 },
+      });
+      trial.run();
+      await world.advance(2 * GONE_MS);
+      const [leader, { id }] = [await trial.leader(), await trial.follower()];
+      trial.gone.add(id);
+      world.network.peerState(addressOf(leader.id), addressOf(id), {
+        type: "unreachable",
+        reason: "timed out",
+        refused: false,
+      });
+      await world.advance(GONE_MS - 2_000);
+      assertEquals(await trial.voters(), VOTERS);
+      await world.advance(5_000);
+      assertEquals(trial.events.map(({ change }) => change), [{
+        promote: [4],
+        remove: [id],
+      }]);
+    }));
+
+  it("fills a vacancy in a quiesced group", () =>
+    withWorld(3, async (world) => {
+      const trial = await Trial.start(world, [1, 2], {
+        tuning: { quiesceTicks: 20 },
+      });
+      await world.advance(GONE_MS);
+      trial.run();
+      await world.advance(GONE_MS);
+      assertEquals(await trial.voters(), VOTERS);
+    }));
+
   it("removes no member of a quiesced group, and does not wake the group", () =>
     withWorld(4, async (world) => {
       const trial = await Trial.start(world, VOTERS, {
@@ -510,6 +545,7 @@ describe("runAutopilot() during random faults", () => {
 
 describe("the options of runAutopilot()", () => {
   const group: AutopilotGroup = {
+    barrier: () => Promise.reject(new Error("unexpected")),
     changeMembership: () => Promise.reject(new Error("Not expected")),
     status: () => {
       throw new Error("Not expected");

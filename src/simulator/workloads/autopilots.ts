@@ -47,6 +47,7 @@ export class Autopilots {
     const { autopilot, byApi } = options.protocol;
     if (!autopilot || !byApi || signal.aborted) return;
     const group: AutopilotGroup = {
+      barrier: () => handle.barrier({ signal }),
       status: () => readScaledStatus(handle),
       whileLeading: (work, options) => handle.whileLeading(work, options),
       changeMembership: async (change, options) => {
