@@ -18,6 +18,7 @@ import {
   type PromiseState,
   type TestGroup,
   type TestOptions,
+  TICK_MS,
   watch,
   withWorld,
   type World,
@@ -349,6 +350,26 @@ describe("A host without an id", () => {
         addressOf(leader.id),
         JOIN,
         { group: 1, storageId: "another", version },
+      );
+      const text = JSON.stringify(await world.value(response));
+      assertStringIncludes(text, "has just responded");
+    }));
+
+  it("does not replace a member that is slow to wake", () =>
+    withWorld(3, async (world) => {
+      const { leader } = await cluster(world, { tuning: { quiesceTicks: 20 } });
+      await world.advance(5_000);
+      const slow = leader.id % 3 + 1;
+      const wakesAt = world.clock.now() + 2 * TICK_MS;
+      lose(world, ({ to }) => to === slow && world.clock.now() < wakesAt);
+      const response = world.place(slow).host.request(
+        addressOf(leader.id),
+        JOIN,
+        {
+          group: 1,
+          storageId: "another",
+          version: leader.status().conf.version,
+        },
       );
       const text = JSON.stringify(await world.value(response));
       assertStringIncludes(text, "has just responded");

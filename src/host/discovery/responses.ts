@@ -6,6 +6,7 @@
 import type { MemberId } from "../../core/types.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
+import { sleep } from "../../util/timers.ts";
 import { unusedId } from "../calls/admission.ts";
 import type { MembershipChange } from "../calls/membership_change.ts";
 import { toInitialMembers } from "../initial_members.ts";
@@ -48,7 +49,10 @@ export async function handleJoin(
   const deadline = clock.now() + 4 * electionMs;
   const wait = { deadline, forward: false, signal: undefined };
   try {
+    const wasQuiesced = member.core.quiesced;
     await member.reads.barrier(wait);
+    // Only a quorum has responded so far, and the others would look lost.
+    if (wasQuiesced) await sleep(electionMs / 2, { clock });
     const status = member.status();
     if (status.role !== "leader" || status.conf.version !== version) {
       return { reason: "the group is changing its leader or its members" };

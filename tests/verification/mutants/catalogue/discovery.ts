@@ -236,6 +236,15 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     }],
   },
   {
+    id: "join-replaces-waking-member",
+    what: "a leader replaces a quiesced member before it can respond",
+    patches: [{
+      file: RESPONSES,
+      find: `if (wasQuiesced)`,
+      replace: `if (wasQuiesced && electionMs < 0)`,
+    }],
+  },
+  {
     id: "join-forgets-role",
     what: "a learner or a witness returns as a voter",
     patches: [{
