@@ -24,8 +24,6 @@ const servers = await Promise.all(members.map(async (address, at) => {
   const catalog = await startCatalog(host, {
     members,
     newMachine: () => newCounter(),
-    // An idle group sends nothing.
-    groupOptions: () => ({ tuning: { quiesceTicks: 20 } }),
   });
   return { host, catalog };
 }));

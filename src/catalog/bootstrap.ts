@@ -38,8 +38,11 @@ export function nextStep(
   }
   if (catalog.role !== "leader") return undefined;
   const voters = catalog.members.filter(({ role }) => role === "voter");
-  const isReachable = ({ id, lastContactMs }: MemberStatus) =>
-    id === catalog.id || (lastContactMs ?? Infinity) < SILENT_MS;
+  // Healthy members are silent while the catalog is quiesced, but the leader
+  // keeps them in `replicate`.
+  const isReachable = ({ id, lastContactMs, state }: MemberStatus) =>
+    id === catalog.id || state === "replicate" ||
+    (lastContactMs ?? Infinity) < SILENT_MS;
   const reachable = voters.filter(isReachable)
     .map(({ id, address }) => ({ id, address }));
   const canSucceed = entry.stage === "bootstrapping" &&

@@ -109,7 +109,7 @@ export async function startCatalog<
   const { machine = new KvMachine() } = own;
   const moved = host.isMoved ? resolveMembers(own).members : undefined;
   const group = CATALOG_GROUP;
-  const catalog = await host.startGroup({ ...own, group, machine });
+  const catalog = await host.startQuiescingGroup({ ...own, group, machine });
   const program = { groupOptions, moved, newMachine, onProblem, onStart };
   return new LocalCatalog({ ...program, host, catalog, machine }, timeoutMs);
 }

@@ -394,7 +394,10 @@ export class LocalGroups<C, R, Q, A, E, M> {
     try {
       const machine = newMachine(name, group);
       const own = { group, id: catalog.id, machine, ...first };
-      const member = await host.startGroup({ ...groupOptions?.(name), ...own });
+      const member = await host.startQuiescingGroup({
+        ...groupOptions?.(name),
+        ...own,
+      });
       this.#running.set(group, { name, member, machine });
       this.#unstarted.delete(group);
     } catch (error) {

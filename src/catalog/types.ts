@@ -44,7 +44,7 @@ export interface CatalogOptions<C, R, Q, A, E = C, M = unknown> extends
   /**
    * Returns the options for each start of a group on this host.
    *
-   * @default {the defaults of `host.startGroup`}
+   * @default {the defaults of `host.startGroup`, except that idle groups quiesce}
    */
   readonly groupOptions?: ((name: string) => NamedGroupOptions) | undefined;
   /**

@@ -69,8 +69,9 @@ export type PeerState =
     readonly refused: boolean;
     /**
      * True if the connection is still open, but the peer responds late. The host
-     * then holds back proposals for the peer. It reports no event, because this
-     * is normal on a distant link that loses packets.
+     * then holds back proposals for the peer, and wakes the quiesced groups that
+     * depend on it. It reports no event, because this is normal on a distant
+     * link that loses packets.
      *
      * @default {false}
      */

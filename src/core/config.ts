@@ -139,7 +139,7 @@ export interface CoreConfig {
    * quorum in the meantime. The group can quiesce even if some members do not
    * respond. Requires `checkQuorum`.
    *
-   * @default {0 (off); if the host's transport has `idleMs`, one second or `electionTicks`, whichever is longer}
+   * @default {0 (off); in a catalog, or if the host's transport has `idleMs`, one second or `electionTicks`, whichever is longer}
    */
   readonly quiesceTicks: number;
   /**

@@ -60,6 +60,7 @@ import {
   type CheckedGroupOptions,
   checkGroupId,
   checkWitness,
+  defaultQuiesceTicks,
   groupSettings,
   type HostSettings,
   parseGroupOptions,
@@ -417,6 +418,16 @@ export class LocalHost implements RaftHost {
       );
     }
     return await this.startWithSettings(settings, options.machine);
+  }
+
+  /** Like `startGroup`, but the group quiesces unless `tuning` turns that off. */
+  startQuiescingGroup<C, R, Q, A, E = C>(
+    options: GroupOptions<C, R, Q, A, E>,
+  ): Promise<RaftGroup<C, R, Q, A, E>> {
+    const { tuning } = options;
+    const quiesceTicks = tuning?.quiesceTicks ??
+      defaultQuiesceTicks(this.#engine.tickMs, tuning?.electionTicks);
+    return this.startGroup({ ...options, tuning: { ...tuning, quiesceTicks } });
   }
 
   /** Returns the settings that a group with these options has on this host. */

@@ -333,11 +333,15 @@ export async function withNewMachine<T, C, R, Q, A>(
   }
 }
 
-/**
- * Default idle time after which a group quiesces if its transport closes idle
- * connections. Heartbeats would keep them open.
- */
 const QUIESCE_MS = 1_000;
+
+/** Returns `quiesceTicks` for the groups that quiesce by default. */
+export function defaultQuiesceTicks(
+  tickMs: number,
+  electionTicks: number = DEFAULT_CONFIG.electionTicks,
+): number {
+  return Math.max(electionTicks, Math.ceil(QUIESCE_MS / tickMs));
+}
 
 /**
  * Derives the settings of a group on a host.
@@ -384,7 +388,8 @@ export function groupSettings(
       quiesceTicks: tuning.quiesceTicks ??
         (transport.idleMs === undefined
           ? DEFAULT_CONFIG.quiesceTicks
-          : Math.max(tuning.electionTicks, Math.ceil(QUIESCE_MS / tickMs))),
+          // Heartbeats would keep idle connections open.
+          : defaultQuiesceTicks(tickMs, tuning.electionTicks)),
       maxPendingReads: limits.maxPendingReads,
       leaseMs: leaseMs(tuning, tickMs),
       asyncStorageWrites: true,

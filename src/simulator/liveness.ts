@@ -516,8 +516,40 @@ async function askAll(
   }
 }
 
+async function replaceFrozenLeader(
+  world: Simulation,
+  host: SimHost,
+): Promise<void> {
+  host.pause();
+  await untilEach(
+    world,
+    "some quiesced groups did not replace a frozen leader",
+    (group) => group.leader() !== undefined,
+  );
+  host.resume();
+  world.marks.hit("tailQuiescedLeaderFrozen");
+  await converge(world, "after a leader was frozen");
+}
+
+/** Waits until each group has satisfied `holds` at least once. */
+function untilEach(
+  world: Simulation,
+  problem: string,
+  holds: (group: SimGroup, round: number) => boolean,
+): Promise<void> {
+  let waiting: readonly SimGroup[] = world.groups;
+  return until(world, (round) => {
+    waiting = waiting.filter((group) => !holds(group, round));
+    return waiting.length === 0;
+  }, {
+    describe: () =>
+      `${problem}: groups ${waiting.map(({ group }) => group).join(", ")}`,
+  });
+}
+
 /**
- * Checks that groups quiesce again after a write while one host is partitioned,
+ * Checks that quiesced groups replace a frozen leader without a call. Then
+ * checks that they quiesce again after a write while one host is partitioned,
  * and that it catches up after reconnecting without another write. Skipped if
  * the options prevent quiescence.
  */
@@ -527,36 +559,30 @@ async function quiesceWithoutOne(world: Simulation): Promise<void> {
     flags.flat().every(({ checkQuorum }) => checkQuorum !== false);
   if (!mayQuiesce) return;
   const limitMs = recoveryTimeoutMs(world);
-  /** Waits until each group has satisfied `holds` at least once. */
-  const untilEach = (
-    problem: string,
-    holds: (group: SimGroup, round: number) => boolean,
-  ) => {
-    let waiting: readonly SimGroup[] = groups;
-    return until(world, (round) => {
-      waiting = waiting.filter((group) => !holds(group, round));
-      return waiting.length === 0;
-    }, {
-      limitMs,
-      describe: () => {
-        const numbers = waiting.map(({ group }) => group).join(", ");
-        return `${problem}: groups ${numbers}`;
-      },
-    });
-  };
   const isQuiesced = (group: SimGroup, round: number) =>
     group.leader()?.core?.quiesced === true ||
     // At the timeout, accept a group that has a reason to keep writing.
     round * world.electionMs >= limitMs &&
       (group.isKeptAwake || group.awaitsLostVoter);
-  await untilEach("some groups are awake although idle", isQuiesced);
+  await untilEach(world, "some groups are awake although idle", isQuiesced);
   marks.hit("tailQuiesced");
-  const lost = hosts.find((host) =>
+  const spare = hosts.filter((host) =>
     host.isRunning &&
     groups.every((group) =>
       group.hasQuorum((id) => id !== host.id && group.canParticipate(id))
     )
   );
+  const frozen = spare.find(({ id }) => id === groups[0]?.leader()?.id);
+  // Idle links carry no pings.
+  if (frozen !== undefined && world.links.idleMs === undefined) {
+    await replaceFrozenLeader(world, frozen);
+    await untilEach(
+      world,
+      "some groups are awake after a failover",
+      isQuiesced,
+    );
+  }
+  const [lost] = spare;
   if (lost === undefined) return;
   const links = linksOf(lost.id, hosts.map(({ id }) => id));
   network.cut(links);
@@ -564,6 +590,7 @@ async function quiesceWithoutOne(world: Simulation): Promise<void> {
   // Try each member in turn. If a write is not forwarded, only the leader
   // accepts it. Some writes are too large for the group.
   await untilEach(
+    world,
     "some quiescent groups did not accept a write",
     (group, round) => {
       const sent = probes.get(group) ?? [];
@@ -580,6 +607,7 @@ async function quiesceWithoutOne(world: Simulation): Promise<void> {
   const isUndisturbed = (group: SimGroup) =>
     probes.get(group)?.some(({ isSent }) => !isSent) === true;
   await untilEach(
+    world,
     "some groups are awake because one member is unreachable",
     (group, round) =>
       isQuiesced(group, round) &&

@@ -41,7 +41,9 @@ it("the leader picks the reachable voters if they form a majority", () =>
   withLeader((leader) => {
     const entry = { ...NAME, stage: "requested" } as const;
     const step = (status: GroupStatus) => nextStep(entry, status, undefined);
-    const silent = { lastContactMs: 60_000 };
+    const silent = { lastContactMs: 60_000, state: "probe" } as const;
+    const quiesced = { ...silent, state: "replicate" } as const;
+    assertEquals(step(leader(quiesced)), attempt(entry, membersOf(1, 2, 3)));
     assertEquals(step(leader({})), attempt(entry, membersOf(1, 2, 3)));
     assertEquals(step(leader(silent)), attempt(entry, membersOf(1, 2)));
     assertEquals(step(leader(silent, silent)), undefined);

@@ -35,6 +35,21 @@ describe("a catalog", () => {
       assertEquals(await has(await catalog.create("orders"), "a"), false);
     }));
 
+  it("lets all its groups quiesce, unless their options turn that off", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll(() => ({
+        groupOptions: (name) => ({
+          tuning: name === "awake"
+            ? { quiesceTicks: 0 }
+            : { electionTicks: 110 },
+        }),
+      }));
+      const awake = await catalog.create("awake");
+      const idle = [catalog.member, await catalog.create("idle")];
+      await until(() => idle.every((member) => member.status().quiesced));
+      assertEquals(awake.status().quiesced, false);
+    }));
+
   it("refuses an existing name unless ifMissing is set", () =>
     withHosts(3, async (hosts) => {
       const all = await hosts.startAll();

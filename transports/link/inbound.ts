@@ -67,6 +67,8 @@ export interface InboundContext {
   readonly tasks: Tasks;
   /** Called when a peer has proved that it is alive. */
   readonly contact: (address: string) => void;
+  /** Called when a peer's last connection for messages has ended. */
+  readonly lost: (address: string) => void;
   /**
    * Reloads the credentials, and closes connections to peers that are no longer
    * trusted. Returns the shared secrets, or `undefined` if they cannot be read.
@@ -214,8 +216,7 @@ export class Inbound {
       const hello = await this.#greet(connection);
       if (hello === undefined) return;
       if (hello.purpose === "messages") {
-        this.#listening.add(connection);
-        await this.#receive(connection, hello);
+        await this.#listen(connection, hello);
       } else if (hello.purpose === "snapshot") {
         await receiveSnapshot(this.#context, connection, hello);
       } else {
@@ -225,7 +226,6 @@ export class Inbound {
       this.#report(connection, error);
     } finally {
       this.#halfOpen.delete(connection);
-      this.#listening.delete(connection);
       this.#open.delete(connection);
       this.scheduleSweeps();
       connection.reader.dispose();
@@ -379,6 +379,19 @@ export class Inbound {
     connection.channel = channel;
     connection.reader = new FrameReader(channel, { maxBytes, budget });
     return await connection.reader.next();
+  }
+
+  async #listen(connection: Connection, hello: Hello): Promise<void> {
+    this.#listening.add(connection);
+    try {
+      await this.#receive(connection, hello);
+    } finally {
+      this.#listening.delete(connection);
+      const hasOther = [...this.#listening].some(({ address }) =>
+        address === hello.address
+      );
+      if (!hasOther) this.#context.lost(hello.address);
+    }
   }
 
   /** Processes frames until the connection ends. */

@@ -236,6 +236,7 @@ export class LinkTransport implements Transport {
       budget,
       tasks,
       contact: (address) => this.#links.get(address)?.contact(),
+      lost: (address) => this.#inboundLost(address),
       // Reload certificates even while idle: once they expire, no peer can
       // connect and trigger a reload.
       needsReview: () => credentials !== undefined || this.#links.size > 0,
@@ -268,6 +269,15 @@ export class LinkTransport implements Transport {
         { cause: error },
       );
     }
+  }
+
+  /**
+   * This host's own pings may still succeed, so nothing else would tell a
+   * quiesced follower that its leader cannot reach it.
+   */
+  #inboundLost(address: string): void {
+    if (this.idleMs !== undefined) return;
+    this.#links.get(address)?.suspect("the peer's connection was lost");
   }
 
   #reviewSecrets(address: string): readonly string[] | undefined {

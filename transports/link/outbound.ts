@@ -136,6 +136,8 @@ export class OutboundLink {
   /** Size of the current write in bytes. 0 if there is none. */
   #inFlightBytes = 0;
   #missedPings = 0;
+  /** True if the latest report came from {@linkcode suspect}. */
+  #isSuspected = false;
   #lastSendMs = 0;
   /** When the latest probe, a ping piggybacked on a frame, was sent. */
   #probedAtMs = 0;
@@ -238,6 +240,17 @@ export class OutboundLink {
     if (this.#wasReached) return;
     this.#backoff.reset();
     this.#pause?.abort();
+  }
+
+  /** Reports a connected peer as unreachable until its next pong. */
+  suspect(reason: string): void {
+    if (this.#channel === undefined) return;
+    this.#reportState({
+      type: "unreachable",
+      reason,
+      refused: false,
+      isOpen: true,
+    });
   }
 
   /**
@@ -480,7 +493,7 @@ export class OutboundLink {
         if (!isResponse && this.#now() > (this.#receiveDeadlineMs ?? 0)) {
           continue;
         }
-        if (this.#missedPings > LATE_PINGS) this.#reportState(connected);
+        if (this.#isSuspected) this.#reportState(connected);
         this.#missedPings = 0;
         if (isResponse) this.#responded();
         if (frame.body[0] === IDLE) this.#isConfirming = false;
@@ -544,13 +557,7 @@ export class OutboundLink {
       return;
     }
     if (this.#missedPings === LATE_PINGS) {
-      const reason = "late responses to pings";
-      this.#reportState({
-        type: "unreachable",
-        reason,
-        refused: false,
-        isOpen: true,
-      });
+      this.suspect("late responses to pings");
     }
     this.#missedPings++;
     // An idle link keeps no large buffers.
@@ -614,6 +621,7 @@ export class OutboundLink {
 
   #reportState(state: PeerState): void {
     this.#isUntried = false;
+    this.#isSuspected = state.type === "unreachable" && state.isOpen === true;
     if (this.#role === "main") this.#context.peerState(this.#address, state);
   }
 }

@@ -64,8 +64,6 @@ import {
 } from "./reachability.ts";
 import { webSocketTransport } from "./websocket.ts";
 
-/** Idle ticks before a group quiesces. */
-const QUIESCE_TICKS = 20;
 /** Polling interval for the credential files. */
 const CHECK_FILES_MS = 1_000;
 /**
@@ -357,9 +355,9 @@ function memberOptions(config: ServeConfig, number: number): NamedGroupOptions {
       // Another member may accept larger etcd requests than this one.
       maxEntryBytes: MAX_ENTRY_BYTES,
     },
-    // Clients may create thousands of groups, so let the idle ones quiesce.
     tuning: {
-      quiesceTicks: number === FIRST_GROUP ? 0 : QUIESCE_TICKS,
+      // Most servers have only this group, and heartbeats make it fail over sooner.
+      quiesceTicks: number === FIRST_GROUP ? 0 : undefined,
       leaseReads: config["lease-reads"],
     },
     snapshots: {

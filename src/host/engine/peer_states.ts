@@ -14,7 +14,7 @@ const MAX_PEERS = 4_096;
 const REPORT_PAUSE_MS = 60_000;
 
 /** The effect of a report. `returned` if the host was unreachable before. */
-export type PeerChange = "unchanged" | "changed" | "returned";
+export type PeerChange = "unchanged" | "late" | "changed" | "returned";
 
 /** Stores the states of connections, and filters out repeated reports. */
 export class PeerStates {
@@ -34,7 +34,7 @@ export class PeerStates {
    * state, because it may only be busy or far away.
    */
   update(address: string, state: PeerState, now: number): PeerChange {
-    if (state.type === "unreachable" && state.isOpen) return "unchanged";
+    if (state.type === "unreachable" && state.isOpen) return "late";
     const before = this.#states.get(address);
     if (state.type === "rejected") {
       const reportedAt = this.#reportedAt.get(address) ?? -Infinity;

@@ -120,6 +120,8 @@ export interface Participant {
   undelivered(message: Message): void;
   /** Called when the connection to the host at `address` changed. */
   peerState(address: string, state: PeerState): void;
+  /** Called when the host at `address` is connected, but responds late. */
+  peerLate(address: string): void;
   /**
    * Called if the process may have been suspended or its clock changed. The
    * member then no longer relies on its lease (H117).
@@ -411,6 +413,10 @@ export class HostEngine implements TransportHandler {
     }
     const change = this.connections.update(address, state);
     if (change === "unchanged") return;
+    if (change === "late") {
+      for (const member of this.#members.values()) member.peerLate(address);
+      return;
+    }
     this.#reported.clear();
     this.events.emit({ type: "peer", address, state });
     if (change === "returned") this.observer?.peerReturned(address);

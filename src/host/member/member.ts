@@ -393,6 +393,14 @@ export class Member<C, R, Q, A> implements Participant {
     });
   }
 
+  peerLate(address: string): void {
+    const id = this.peers.idAt(address);
+    // Pings stand in for the heartbeats of a quiesced group. Once it is awake,
+    // its own timeouts decide whether the peer has failed (H107).
+    if (id === undefined || !this.core.quiesced) return;
+    this.context.inTurn(() => this.core.reportUnreachable(id));
+  }
+
   clockJumped(): void {
     // Do not wait for the next turn: reads could use the lease until then.
     this.core.dropLease();

@@ -195,6 +195,7 @@ const OTHER_MARKS = [
   "tailWroteEverywhere",
   "tailQuiesced",
   "tailQuiescedWithoutOne",
+  "tailQuiescedLeaderFrozen",
   "tailHibernated",
   "initialWitness",
   "crashBehindClosedLink",

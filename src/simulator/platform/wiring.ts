@@ -36,6 +36,8 @@ const REFUSED_RATE = 0.7;
 const MAX_REDIAL_MS = 100;
 /** Time between two attempts to reach a peer. */
 const RETRY_MS = 500;
+/** Time without a pong after which a peer is reported as late. */
+const LATE_MS = 1_000;
 
 /**
  * Splits each snapshot chunk this many ways. Most simulated snapshots are a
@@ -76,6 +78,8 @@ export interface HostNetwork {
    * broken connections.
    */
   crashed(host: MemberId): void;
+  /** Called when a process freezes. A network with real pings needs no hint. */
+  paused?(host: MemberId): void;
 }
 
 export interface WiringParts {
@@ -157,6 +161,25 @@ export class Wiring implements HostNetwork {
     for (const other of this.#endpoints.keys()) {
       if (!this.links.isOpen({ from: other, to: host })) continue;
       if (random.chance(0.5)) this.#lose(other, host, "refused");
+    }
+  }
+
+  paused(to: MemberId): void {
+    const target = this.#endpoints.get(to);
+    for (const [from, own] of this.#endpoints) {
+      if (target === undefined || own === target) continue;
+      const event = { type: "lost", host: from, about: { to } } as const;
+      this.#parts.time.later(LATE_MS, event, () => {
+        if (!target.process.isStopped || own.lost.has(to)) return;
+        if (!this.links.isOpen({ from, to })) return;
+        this.#tell(own, target.identity.address, {
+          type: "unreachable",
+          reason: "late",
+          refused: false,
+          isOpen: true,
+        });
+        this.#retry(from, to, own);
+      });
     }
   }
 

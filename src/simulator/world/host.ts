@@ -361,7 +361,8 @@ export class SimHost {
   }
 
   #markPause(mark: Mark): void {
-    const { marks } = this.#world;
+    const { marks, wiring } = this.#world;
+    wiring.paused?.(this.id);
     marks.hit(mark);
     for (const { core } of this.members.values()) {
       if (core?.role === "leader") marks.hit("leaderPaused");

@@ -34,7 +34,7 @@ describe("Connections", () => {
     const lost = { type: "unreachable", reason: "", refused: false } as const;
     const steps = [
       [connected, "changed"],
-      [{ ...lost, isOpen: true }, "unchanged"],
+      [{ ...lost, isOpen: true }, "late"],
       [connected, "unchanged"],
       [lost, "changed"],
     ] as const;

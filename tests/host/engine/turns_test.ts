@@ -48,6 +48,7 @@ function participant(group: number, parts: Partial<Participant>): Participant {
     applySlice: () => {},
     undelivered: () => {},
     peerState: () => {},
+    peerLate: () => {},
     clockJumped: () => {},
     fail: (error) => {
       throw error;

@@ -7,7 +7,6 @@ import {
   addressOf,
   lines,
   TICK_MS,
-  watch,
   withWorld,
   type World,
 } from "../support/world.ts";
@@ -17,6 +16,11 @@ const FAILURES = [
   { type: "unreachable", reason: "refused", refused: true },
   { type: "rejected", reason: "rejected" },
 ] as const;
+const CONNECTED = {
+  type: "connected",
+  clientAddress: null,
+  storageId: null,
+} as const;
 const QUIESCE_TICKS = 20;
 
 interface Partition {
@@ -34,11 +38,7 @@ async function checkPartition(
   const [follower, other] = members.filter((one) => one !== leader);
   assert(follower !== undefined && other !== undefined);
   for (const { id } of [leader, other]) {
-    world.network.peerState(addressOf(follower.id), addressOf(id), {
-      type: "connected",
-      clientAddress: null,
-      storageId: null,
-    });
+    world.network.peerState(addressOf(follower.id), addressOf(id), CONNECTED);
   }
   const app = adminApp(follower, { token: TOKEN });
   await world.advance(5_000);
@@ -51,8 +51,16 @@ async function checkPartition(
   };
   if (direction !== "from") cut(follower.id, leader.id);
   if (direction !== "to") cut(leader.id, follower.id);
-  // A quiesced follower misses no heartbeats, so only a call reveals this cut.
-  if (quiesced && direction === "from") watch(follower.read(null));
+  if (direction === "from") {
+    // A link reports the end of the peer's connection, and then its next pong.
+    for (const state of [{ ...FAILURES[0], isOpen: true }, CONNECTED]) {
+      world.network.peerState(
+        addressOf(follower.id),
+        addressOf(leader.id),
+        state,
+      );
+    }
+  }
 
   const written = lines("a", 3);
   for (const line of written) {

@@ -20,6 +20,7 @@ const GONE = {
   reason: "refused",
   refused: true,
 } as const;
+const LATE = { ...GONE, reason: "late", refused: false, isOpen: true } as const;
 
 /** Starts a group and waits until it is quiesced. */
 async function quiescedGroup(world: World): Promise<{
@@ -69,6 +70,27 @@ describe("a quiesced group", () => {
       await assertSilent(world);
       assertEquals(leader.status().term, term);
     }));
+
+  for (const isCut of [true, false]) {
+    it(`${isCut ? "replaces a silent" : "keeps a healthy"} leader after late pings`, () =>
+      withWorld(3, async (world) => {
+        const { leader, members } = await quiescedGroup(world);
+        const others = members.filter((member) => member !== leader);
+        const address = addressOf(leader.id);
+        if (isCut) world.network.isolate(address);
+        for (const { id } of others) {
+          world.network.peerState(addressOf(id), address, LATE);
+          world.network.peerState(address, addressOf(id), LATE);
+        }
+        await world.advance(60 * TICK_MS);
+        assertEquals(leader.status().ready, !isCut);
+        assertEquals(
+          others.some((one) => one.status().role === "leader"),
+          isCut,
+        );
+        if (!isCut) await assertSilent(world);
+      }));
+  }
 
   const direct = { forward: false } as const;
   for (

@@ -26,6 +26,26 @@ function statesOf(host: Host, peer = "b:1"): string[] {
   return host.states(peer).map(({ type }) => type);
 }
 
+describe("The end of a peer's connection", () => {
+  for (const idleMs of [undefined, 60_000]) {
+    it(
+      idleMs ? "is expected with idleMs" : "is reported until the next pong",
+      async () => {
+        const { network, from, to, send } = await pair({ idleMs });
+        await network.run(50, send);
+        to.transport.send(from.address, BEAT);
+        await network.run(50);
+        network.dials[0]?.destroy();
+        await network.run(500);
+        assertEquals(
+          statesOf(to, from.address).slice(1),
+          idleMs ? [] : ["unreachable", "connected"],
+        );
+      },
+    );
+  }
+});
+
 describe("With idleMs, a link", () => {
   it("stays open while in use, closes silently without leaving a timer, and reconnects", async () => {
     const { network, from, to, send } = await pair({ idleMs: 500 });

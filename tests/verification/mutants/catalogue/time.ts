@@ -268,6 +268,50 @@ const QUIESCING: readonly Mutant[] = [
     }],
   },
   {
+    id: "late-pings-ignored",
+    hazard: "H107",
+    what: "late pings do not wake a quiesced member",
+    tests: ["tests/host/member/quiesce_test.ts"],
+    patches: [{
+      file: "src/host/engine/peer_states.ts",
+      find: `return "late";`,
+      replace: `return "unchanged";`,
+    }],
+  },
+  {
+    id: "inbound-loss-ignored",
+    hazard: "H107",
+    what: "the end of a peer's connection is not reported",
+    tests: ["tests/transports/link/idle_test.ts"],
+    patches: [{
+      file: "transports/link/inbound.ts",
+      find: `if (!hasOther)`,
+      replace: `if (hasOther)`,
+    }],
+  },
+  {
+    id: "autopilot-never-wakes",
+    hazard: "H107",
+    what: "the autopilot judges a quiesced group without waking it",
+    tests: ["tests/host/autopilot_test.ts"],
+    patches: [{
+      file: "src/host/autopilot.ts",
+      find: `else this.#group.barrier().catch(noop);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "autopilot-counts-quiescence",
+    hazard: "H107",
+    what: "the autopilot takes quiesced members for gone",
+    tests: ["tests/host/autopilot_test.ts"],
+    patches: [{
+      file: "src/host/autopilot.ts",
+      find: `if (this.#isComplete(status)) this.#health = new Map();`,
+      replace: `if (this.#isComplete(status)) noop();`,
+    }],
+  },
+  {
     id: "quiesce-needs-everybody",
     hazard: "H107",
     what: "a group cannot quiesce while one member is down",

@@ -94,8 +94,14 @@ export class CatalogHosts {
     const { marks, options: { core, protocol }, time } = this.#deployment;
     const { process } = server;
     this.#name = host.deployment;
-    const { electionTicks, heartbeatTicks, maxCommittedBytes } = core;
-    const tuning = { electionTicks, heartbeatTicks, maxCommittedBytes };
+    const { electionTicks, heartbeatTicks, maxCommittedBytes, quiesceTicks } =
+      core;
+    const tuning = {
+      electionTicks,
+      heartbeatTicks,
+      maxCommittedBytes,
+      quiesceTicks,
+    };
     const { everyCount, trailingCount: trailing } = protocol.snapshots;
     const snapshots = { entries: everyCount || undefined, trailing };
     const machine = new KvMachine({ history: 5 });
@@ -109,10 +115,7 @@ export class CatalogHosts {
       tuning,
       ...this.#identityOf(server),
       newMachine: () => new KvMachine(),
-      groupOptions: () => ({
-        snapshots,
-        tuning: { ...tuning, quiesceTicks: core.quiesceTicks },
-      }),
+      groupOptions: () => ({ snapshots, tuning }),
       onStart: ({ member, name }) => {
         if (process.isOver) return;
         if (!isReady && groupOf(this.entries.all.get(name)) !== member.group) {
