@@ -66,7 +66,9 @@ describe("adminApp()", () => {
       for (const path of ["/a", "/a/", "/b", "/b/"]) {
         assertMatch((await call(service, `GET ${path}`)).text, /^<!DOCTYPE/);
       }
-      assertEquals((await call(service, "GET /a/other")).status, 404);
+      for (const path of ["/a/other", "/a//", "/b//"]) {
+        assertEquals((await call(service, `GET ${path}`)).status, 404, path);
+      }
     }
   });
 
