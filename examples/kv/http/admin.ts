@@ -5,7 +5,7 @@
  */
 import type { GroupHost } from "@balsa/raft";
 import type { Traffic } from "@balsa/raft/admin";
-import { Hono, type MiddlewareHandler } from "hono";
+import { Hono } from "hono";
 import {
   createApp,
   GROUP_PARAMETER,
@@ -13,12 +13,13 @@ import {
   SAFE_METHODS,
 } from "../internal/server.ts";
 import { withoutTags } from "./conditions.ts";
-import type { KvEnv, Services } from "./context.ts";
+import type { KvContext, KvEnv, Services } from "./context.ts";
 import { groupChanges } from "./groups.ts";
 import {
   forAdmin,
   NO_ADMIN_TOKEN,
   requireAdmin,
+  runSteps,
   withStore,
 } from "./middleware.ts";
 
@@ -67,33 +68,33 @@ export function createAdmin(
 
 /** The middleware in front of the admin app. */
 export const beforeAdmin: Hono<KvEnv> = new Hono<KvEnv>()
-  .get("/groups", withStore)
-  .post("/groups", requireAdmin, withStore, withoutTags)
-  .delete("/groups/:name", requireAdmin, withStore, withoutTags)
-  .get("/restart-plan", withStore)
-  .get(`/groups/:${GROUP_PARAMETER}/explain`, withStore);
+  .get("/groups", runSteps([withStore]))
+  .post("/groups", runSteps([requireAdmin, withStore, withoutTags]))
+  .delete("/groups/:name", runSteps([requireAdmin, withStore, withoutTags]))
+  .get("/restart-plan", runSteps([withStore]))
+  .get(`/groups/:${GROUP_PARAMETER}/explain`, runSteps([withStore]));
 for (const path of GROUP_PATHS) {
-  beforeAdmin.use(path, withStore, withoutTags);
-  beforeAdmin.use(`/groups/:${GROUP_PARAMETER}${path}`, withStore, withoutTags);
+  const middleware = runSteps([withStore, withoutTags]);
+  beforeAdmin.use(path, middleware);
+  beforeAdmin.use(`/groups/:${GROUP_PARAMETER}${path}`, middleware);
 }
-beforeAdmin.use(forAdmin);
+beforeAdmin.use(runSteps([forAdmin]));
 
 /**
  * Counts data requests for the dashboard's charts. The host's own counters
  * would see a whole batch as one request.
  */
-export function countTraffic(traffic: Traffic): MiddlewareHandler<KvEnv> {
-  return async (c, next) => {
-    const startedAt = performance.now();
-    await next();
-    const { req, res: { status } } = c;
-    // A full store is not a failure of the cluster. The page shows it
-    // separately.
-    if (status === STORE_FULL || !DATA_PATH.test(req.path)) return;
-    // Only read batches have a `consistency` parameter.
-    const isRead = SAFE_METHODS.has(req.method) || req.query("consistency");
-    const kind = isRead ? "read" : "write";
-    if (status >= 500) traffic.failed(kind);
-    else traffic.succeeded(kind, performance.now() - startedAt);
-  };
+export function countTraffic(
+  traffic: Traffic,
+  { req, res: { status } }: KvContext,
+  ms: number,
+): void {
+  // A full store is not a failure of the cluster. The page shows it
+  // separately.
+  if (status === STORE_FULL || !DATA_PATH.test(req.path)) return;
+  // Only read batches have a `consistency` parameter.
+  const isRead = SAFE_METHODS.has(req.method) || req.query("consistency");
+  const kind = isRead ? "read" : "write";
+  if (status >= 500) traffic.failed(kind);
+  else traffic.succeeded(kind, ms);
 }

@@ -73,11 +73,10 @@ clusters.define({
 
 refuseOtherMethods(clusters);
 
-export const clusterKeys = new Routes(async (c, next) => {
+export const clusterKeys = new Routes(async (c) => {
   const id = c.req.param("id") ?? "";
   if (!GROUP_NUMBER.test(id)) throw noSuchGroup(id);
   c.set("store", await c.env.groups.open(Number(id)));
-  await next();
 });
 
 clusterKeys.define({

@@ -5,10 +5,9 @@
  * @module
  */
 import type { KvExpectation } from "@balsa/raft/machines/kv";
-import type { MiddlewareHandler } from "hono";
-import { createMiddleware } from "hono/factory";
 import * as z from "zod";
 import { Problem, refuseInvalid, SAFE_METHODS } from "../internal/server.ts";
+import type { KvContext } from "./context.ts";
 
 /** The revisions that a header lists, or `*` for any revision. */
 type Tags = readonly number[] | "*";
@@ -57,20 +56,20 @@ export function toExpectation(
 }
 
 /**
- * Middleware for resources without an entity tag. It refuses a write whose
+ * A step for resources without an entity tag. It refuses a write whose
  * condition cannot hold.
  */
-export const withoutTags: MiddlewareHandler = createMiddleware((c, next) => {
-  if (SAFE_METHODS.has(c.req.method)) return next();
+export function withoutTags(c: KvContext): void {
+  if (SAFE_METHODS.has(c.req.method)) return;
   const result = conditionHeaders.safeParse({
     "if-match": c.req.header("if-match"),
     "if-none-match": c.req.header("if-none-match"),
   });
   refuseInvalid({ ...result, target: "header" }, c);
-  if (toExpectation(result.data ?? {})?.type !== "oneOf") return next();
+  if (toExpectation(result.data ?? {})?.type !== "oneOf") return;
   throw new Problem(
     412,
     "preconditionFailed",
     "The condition does not hold: this resource has no entity tag",
   );
-});
+}

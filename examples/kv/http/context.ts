@@ -39,3 +39,9 @@ export interface KvEnv {
 }
 
 export type KvContext = Context<KvEnv>;
+
+/**
+ * Prepares a request for its handler, or throws to refuse it. Unlike
+ * middleware, which creates several promises per layer, it is a plain call.
+ */
+export type Step = (c: KvContext) => void | Promise<void>;

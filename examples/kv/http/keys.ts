@@ -4,8 +4,14 @@
  * @module
  */
 import { KV_LIMITS, type KvPut } from "@balsa/raft/machines/kv";
+import type { TypedResponse } from "hono";
 import * as z from "zod";
-import { Problem, refuseOtherMethods, returns } from "../internal/server.ts";
+import {
+  NOT_CACHED,
+  Problem,
+  refuseOtherMethods,
+  returns,
+} from "../internal/server.ts";
 import { nextTask } from "../util/pause.ts";
 import { conditionHeaders, matches, toExpectation } from "./conditions.ts";
 import { withStore } from "./middleware.ts";
@@ -111,20 +117,25 @@ keys.define({
   }
   const { "if-match": match, "if-none-match": none } = c.req.valid("header");
   if (match && !matches(match, item.revision)) throw conflict(item.revision);
-  c.header("etag", `"${item.revision}"`);
-  // Caches may store a value, but must validate it before each use. A proxy
-  // that compressed the value would make the ETag weak, and useless for
-  // `If-Match`.
-  c.header("cache-control", "no-cache, no-transform");
-  // Caches copy the headers of a 304 to the stored response, so it needs them
-  // too.
-  c.header("content-type", "application/octet-stream");
-  // Otherwise, a cross-origin page could read a value by loading it as a
-  // script.
-  c.header("x-content-type-options", "nosniff");
-  if (none && matches(none, item.revision)) return c.body(null, 304);
-  c.header("content-length", `${item.value.length}`);
-  return c.body(item.value, 200);
+  const headers: Record<string, string> = {
+    etag: `"${item.revision}"`,
+    // Caches may store a value, but must validate it before each use. A proxy
+    // that compressed the value would make the ETag weak, and useless for
+    // `If-Match`.
+    "cache-control": "no-cache, no-transform",
+    // Caches copy the headers of a 304 to the stored response, so it needs them
+    // too.
+    "content-type": "application/octet-stream",
+    // Otherwise, a cross-origin page could read a value by loading it as a
+    // script.
+    "x-content-type-options": "nosniff",
+  };
+  if (none && matches(none, item.revision)) return c.body(null, 304, headers);
+  headers["content-length"] = `${item.value.length}`;
+  // A plain `Response` is faster, but lacks the headers that `read` has set.
+  return consistency === "linearizable"
+    ? new Response(item.value, { headers })
+    : c.body(item.value, 200, headers);
 });
 
 keys.define({
@@ -154,7 +165,14 @@ keys.define({
   };
   const result = await write(c, put, query, header["idempotency-key"]);
   const { revision } = expect(result, "put");
-  return c.json({ revision }, 200, { etag: `"${revision}"` });
+  // `c.json` would copy the headers into a `Headers` object and out again.
+  return new Response(JSON.stringify({ revision }), {
+    headers: {
+      etag: `"${revision}"`,
+      "cache-control": NOT_CACHED,
+      "content-type": "application/json",
+    },
+  }) as Response & TypedResponse<{ revision: number }, 200, "json">;
 });
 
 keys.define({

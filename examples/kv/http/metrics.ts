@@ -3,10 +3,9 @@
  *
  * @module
  */
-import type { MiddlewareHandler } from "hono";
 import { Counter, Gauge, Histogram, Registry } from "prom-client";
 import { errorCode } from "../internal/server.ts";
-import type { KvEnv } from "./context.ts";
+import type { KvContext } from "./context.ts";
 import { isOpen } from "./middleware.ts";
 
 /** Upper bounds of the duration buckets, in seconds. */
@@ -84,21 +83,19 @@ export class Metrics {
   }
 
   /**
-   * Counts and times the responses. Health checks are excluded, so that their
+   * Counts and times a response. Health checks are excluded, so that their
    * failures do not look like failed client requests.
    */
-  readonly middleware: MiddlewareHandler<KvEnv> = async (c, next) => {
-    if (isOpen(c.req.path)) return await next();
-    const startedAt = performance.now();
-    await next();
+  count(c: KvContext, ms: number): void {
+    if (isOpen(c.req.path)) return;
     const { counts, labels } = this.#responses.get(c.req.method) ??
       this.#others;
     counts.set(c.res.status, (counts.get(c.res.status) ?? 0) + 1);
     if (c.error !== undefined) this.#errors.inc({ code: errorCode(c.error) });
     // The time that a client waits for a lock says nothing about the server.
     if (c.get("isWaiting")) return;
-    this.#durations.observe(labels, (performance.now() - startedAt) / 1_000);
-  };
+    this.#durations.observe(labels, ms / 1_000);
+  }
 
   /** Returns all metrics in the Prometheus text format. */
   render(): Promise<string> {

@@ -8,12 +8,12 @@ import {
   type RouteConfig,
   type RouteHandler,
 } from "@hono/zod-openapi";
-import type { MiddlewareHandler, ValidationTargets } from "hono";
-import type { H } from "hono/types";
+import type { ValidationTargets } from "hono";
 import * as z from "zod";
 import { messageOf, Problem, refuseInvalid } from "../internal/server.ts";
 import { parseJson } from "../util/json.ts";
-import type { KvContext, KvEnv } from "./context.ts";
+import type { KvContext, KvEnv, Step } from "./context.ts";
+import { runSteps } from "./middleware.ts";
 import { redirectToLeader } from "./operations.ts";
 import { parseQuery, requestTarget } from "./target.ts";
 
@@ -35,15 +35,15 @@ interface Route extends Omit<RouteConfig, "middleware"> {
 
 /** The routes of one resource. */
 export class Routes extends OpenAPIHono<KvEnv> {
-  readonly #middleware: readonly MiddlewareHandler<KvEnv>[];
+  readonly #steps: readonly Step[];
 
   /**
-   * @param middleware Runs before each handler. Unlike `use()`, it runs neither
+   * @param steps Run before each handler. Unlike `use()`, they run neither
    *   for a wrong method nor for other routes below the same prefix.
    */
-  constructor(...middleware: MiddlewareHandler<KvEnv>[]) {
+  constructor(...steps: Step[]) {
     super();
-    this.#middleware = middleware;
+    this.#steps = steps;
   }
 
   /**
@@ -66,19 +66,18 @@ export class Routes extends OpenAPIHono<KvEnv> {
     });
     const parameter = pattern === undefined ? ":$1" : `:$1{${pattern}}`;
     const path = route.path.replace(/\{(\w+)\}/, parameter);
-    const steps = [...this.#middleware, validateHead(route)];
+    const steps = [...this.#steps, validateHead(route)];
     if (body !== undefined) steps.push(validateBody(body, limits));
-    const all: H[] = [...steps, handler];
-    this.on([route.method], [path], ...all);
+    this.on(route.method, path, runSteps(steps, handler));
   }
 }
 
-function validateHead({ request = {} }: Route): MiddlewareHandler<KvEnv> {
+function validateHead({ request = {} }: Route): Step {
   const { headers, params, query = z.strictObject({}) } = request;
   const names = headers instanceof z.ZodObject
     ? Object.keys(headers.shape)
     : [];
-  return (c, next) => {
+  return (c) => {
     if (params) validate(c, "param", params, c.req.param());
     validate(c, "query", query, parseQuery(requestTarget(c.req.raw, c.env)));
     if (headers instanceof z.ZodObject) {
@@ -86,17 +85,16 @@ function validateHead({ request = {} }: Route): MiddlewareHandler<KvEnv> {
       for (const name of names) sent[name] = c.req.header(name);
       validate(c, "header", headers, sent);
     }
-    return next();
   };
 }
 
 function validateBody(
   declared: NonNullable<NonNullable<Route["request"]>["body"]>,
   { maxBytes, maxParts }: BodyLimit = {},
-): MiddlewareHandler<KvEnv> {
+): Step {
   const content = declared.content["application/json"];
   const schema = content && "schema" in content ? content.schema : undefined;
-  return async (c, next) => {
+  return async (c) => {
     // Redirect before reading the body, so the client need not upload it twice.
     if (c.req.query("forward") === "no") redirectToLeader(c);
     const body = await c.env.bodies.read(c.req.raw, maxBytes, c.env);
@@ -105,7 +103,6 @@ function validateBody(
       const isOmitted = body.length === 0 && declared.required === false;
       validate(c, "json", schema, isOmitted ? {} : parseBody(body, maxParts));
     }
-    await next();
   };
 }
 

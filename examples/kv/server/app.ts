@@ -16,7 +16,6 @@ import {
   describeRoutes,
   GROUP_PARAMETER,
   otherMethod,
-  Problem,
   refuseOtherMethods,
   respondToError,
   returns,
@@ -33,12 +32,7 @@ import { leases } from "../http/leases.ts";
 import type { RequestEnv } from "../http/listen.ts";
 import { locks } from "../http/locks.ts";
 import { Metrics } from "../http/metrics.ts";
-import {
-  checkReceiver,
-  checkSite,
-  defaultHeaders,
-  requireClient,
-} from "../http/middleware.ts";
+import { guard, refuseUnknownRoute } from "../http/middleware.ts";
 import { Routes } from "../http/routes.ts";
 import type { KvGroup } from "../http/store.ts";
 import { getPath } from "../http/target.ts";
@@ -212,8 +206,14 @@ export class KvApp {
 
   #createApp(admin: Hono): Hono<KvEnv> {
     const app = new Hono<KvEnv>({ getPath });
-    app.use(this.metrics.middleware, countTraffic(this.#traffic));
-    app.use(defaultHeaders, checkSite, checkReceiver, requireClient);
+    app.use(async (c, next) => {
+      const startedAt = performance.now();
+      await next();
+      const ms = performance.now() - startedAt;
+      this.metrics.count(c, ms);
+      countTraffic(this.#traffic, c, ms);
+    });
+    app.use(guard);
     // Load balancers send `OPTIONS *` to check that a server is running.
     app.options("/:all{[*]}", () => otherMethod("OPTIONS", "*", ALL_METHODS));
     // The first route that responds wins, so ours replace those of the admin
@@ -222,10 +222,7 @@ export class KvApp {
     app.route("/", this.#ownRoutes(admin));
     app.route("/", beforeAdmin);
     app.route("/", admin);
-    app.notFound((c) => {
-      const message = `Cannot find ${c.req.path}: there is no such route`;
-      throw new Problem(404, "unknownRoute", message);
-    });
+    app.notFound(refuseUnknownRoute);
     return app.onError(respondToError);
   }
 
