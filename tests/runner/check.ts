@@ -17,7 +17,7 @@ const config = `--config=${chooseConfig()}`;
 const CHECKS: Readonly<Record<string, readonly string[]>> = {
   "docs:examples": [deno, "test", "-A", "--doc", config, ...DOCUMENTED_PATHS],
   "types": [
-    ...[deno, "check", config, "mod.ts", "src", "storage", "transports"],
+    ...[deno, "check", "-q", config, "mod.ts", "src", "storage", "transports"],
     ...["tools", "tests", "examples", "bench", ...globSync("docs/*/*.ts")],
   ],
   "lint": [deno, "lint"],

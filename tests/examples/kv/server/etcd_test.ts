@@ -42,6 +42,7 @@ describe("The list of members for etcd clients", () => {
         }),
         etcd: at,
       }, {
+        refusesAdmin: false,
         app: { etcdUrl: null, renderMetrics: () => Promise.resolve("") },
         clientAddress: "127.0.0.1:1",
         credentials: {
