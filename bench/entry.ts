@@ -1,30 +1,19 @@
 /**
  * The entry point of the processes that `main.ts` starts. A process runs a
- * baseline server, the load generator or a benchmark. There is only one entry
+ * member, a whole cluster or the HTTP load generator. There is only one entry
  * point, so that one bundle is enough for runtimes without TypeScript. Each
  * command loads only its own modules.
  *
  * @module
  */
-import { join } from "node:path";
 import process from "node:process";
 import * as z from "zod";
 import type { Served } from "./member_process.ts";
 
 const count = z.int().min(0);
 const seconds = z.number().positive();
-const timed = z.object({ seconds });
-const stored = z.object({ directory: z.string(), seconds });
-const repeated = stored.extend({ rounds: count });
-const group = repeated.extend({ members: count, roundTripMs: count });
-const groups = repeated.extend({
-  counts: z.array(count),
-  quiesces: z.boolean(),
-});
-const following = z.object({ directory: z.string(), keepsData: z.boolean() });
-const leading = following.extend({ followers: z.array(count) });
 const load = z.object({
-  work: z.enum(["write", "read", "stale", "mixed"]),
+  work: z.enum(["write", "read", "stale"]),
   port: count,
   inFlight: count.min(1).max(9_999),
   valueBytes: count,
@@ -34,113 +23,37 @@ const load = z.object({
   run: count.max(999),
   pids: z.array(count),
 });
-const calls = z.object({
-  writer: z.enum(["KvClient", "fetch"]),
-  port: count,
-  calls: count.min(1),
-  seconds,
-  run: count,
-});
-const content = z.object({
-  directory: z.string(),
-  entries: count,
-  groups: count,
-  bytes: count,
-});
-
-const medium = z.enum([
-  ...["socket", "TcpTransport", "HttpTransport"] as const,
-  ...["TLS socket", "TcpTransport, TLS", "HttpTransport, TLS"] as const,
-]);
-const receiving = z.object({ medium, seconds });
-const sending = z.object({ medium, port: count });
-
 const place = z.object({
   id: count,
   members: z.array(z.string()),
   directory: z.string(),
 });
 
-const FILE = "journal";
-
 /** Runs a command. Benchmarks print a result and exit. Servers keep running. */
 async function main(command: string, options: unknown): Promise<void> {
   switch (command) {
-    case "core": {
-      const { measureCore } = await import("./core.ts");
-      return finish(measureCore(timed.parse(options).seconds));
-    }
-    case "hosts": {
-      const { measureHosts } = await import("./hosts.ts");
-      return finish(await measureHosts(timed.parse(options).seconds));
-    }
-    case "appends": {
-      const { measureAppends } = await import("./appends.ts");
-      const { directory, seconds } = stored.parse(options);
-      return finish(await measureAppends(directory, seconds));
-    }
-    case "group": {
-      const { measureGroup } = await import("./one_group.ts");
-      return finish(await measureGroup(group.parse(options)));
-    }
-    case "groups": {
-      const { measureGroups } = await import("./many_groups.ts");
-      return finish(await measureGroups(groups.parse(options)));
-    }
-    case "fillLog": {
-      const { fillLog } = await import("./openings.ts");
-      return finish(await fillLog(content.parse(options)));
-    }
-    case "openLog": {
-      const { measureOpening } = await import("./openings.ts");
-      return finish(await measureOpening(content.parse(options)));
-    }
     case "load": {
       const { measureLoad } = await import("./load.ts");
       return finish(await measureLoad(load.parse(options)));
     }
-    case "calls": {
-      const { measureCalls } = await import("./client.ts");
-      return finish(await measureCalls(calls.parse(options)));
-    }
-    case "receiveFrames": {
-      const { receiveFrames } = await import("./frames.ts");
-      const { medium, seconds } = receiving.parse(options);
-      const ready = (port: number) => tell("ready", port);
-      return finish(await receiveFrames(medium, seconds, ready));
-    }
-    case "sendFrames": {
-      const { sendFrames } = await import("./frames.ts");
-      const { medium, port } = sending.parse(options);
-      return await sendFrames(medium, port);
-    }
     case "library": {
-      const { FORMS, serveLibrary } = await import("./library_cluster.ts");
-      const setup = z.object({ directory: z.string(), form: z.enum(FORMS) })
+      const { measureCommands } = await import("./library_cluster.ts");
+      const { SAMPLES } = await import("./sample_machines.ts");
+      const setup = z.object({
+        directory: z.string(),
+        sample: z.enum(SAMPLES),
+        inFlight: count,
+        valueBytes: count,
+        warmupCalls: count,
+        seconds,
+      }).parse(options);
+      return finish(await measureCommands(setup));
+    }
+    case "catalogMember": {
+      const { startCatalogMember } = await import("./catalog_member.ts");
+      const setup = z.object({ place, groups: count, staysAwake: z.boolean() })
         .parse(options);
-      return await serveLibrary(setup, (figures) => tell("reply", figures));
-    }
-    case "nullFollower": {
-      const { startNullFollower } = await import("./null_replicated.ts");
-      const { directory, ...setup } = following.parse(options);
-      const port = await startNullFollower(join(directory, FILE), setup);
-      return tell("ready", port);
-    }
-    case "nullLeader": {
-      const { startNullLeader } = await import("./null_replicated.ts");
-      const { directory, followers, ...setup } = leading.parse(options);
-      const path = join(directory, FILE);
-      const port = await startNullLeader(path, followers, setup);
-      return tell("ready", port);
-    }
-    case "sampleMember": {
-      const { FORMS, SAMPLES, startSample } = await import(
-        "./sample_machines.ts"
-      );
-      const setup = z
-        .object({ place, sample: z.enum(SAMPLES), form: z.enum(FORMS) })
-        .parse(options);
-      return await serve(() => startSample(setup.place, setup));
+      return await serve(() => startCatalogMember(setup.place, setup));
     }
     case "largeMember": {
       const { KEYS, startLarge } = await import("./large_machine.ts");

@@ -25,6 +25,7 @@ export const STATE_CHECK_MS = 500;
 
 const ROWS_PER_COMMAND = 100;
 const CALLERS = 8;
+const SINGLE_ROW_CALLERS = 256;
 const POLL_MS = 50;
 const TEXT = "t".repeat(32);
 
@@ -58,6 +59,10 @@ export async function startLarge(
           }
         },
       },
+      put: {
+        input: z.int(),
+        run: ({ rows }, at) => void rows.set(keyOf(keys, at), newRow()),
+      },
       deleteHalf: {
         run: ({ rows }) =>
           rows.deleteRange({ to: keys === "ascending" ? rows.size / 2 : "8" }),
@@ -86,6 +91,15 @@ export async function startLarge(
       }
     }));
   };
+  const putTenth = async (input: unknown) => {
+    const rows = z.int().parse(input);
+    let left = rows / 10;
+    await Promise.all(Array.from({ length: SINGLE_ROW_CALLERS }, async () => {
+      while (left-- > 0) {
+        await member.commands.put(Math.floor(Math.random() * rows));
+      }
+    }));
+  };
   const migrated = async () => {
     while (machine.versions?.oldest !== version) await sleep(POLL_MS);
   };
@@ -93,6 +107,7 @@ export async function startLarge(
     member,
     actions: {
       add,
+      putTenth,
       migrated,
       deleteHalf: () => member.commands.deleteHalf(),
       clear: () => member.commands.clear(),

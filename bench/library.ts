@@ -1,65 +1,73 @@
 /**
- * Compares the library with hashicorp/raft. Each cluster has three members in
- * one process, with a log on disk and TCP.
+ * Measures typed commands. Each round starts a new process with three members,
+ * so that no idle cluster competes with the one under load.
  *
  * @module
  */
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { startGo } from "./go.ts";
-import { FORMS, type LibraryLoad } from "./library_cluster.ts";
 import type { LoadFigures } from "./load.ts";
-import { type Child, startBench } from "./processes.ts";
+import { startBench } from "./processes.ts";
+import { type Sample, SAMPLES } from "./sample_machines.ts";
 import {
   type Context,
   loadFigures,
-  rateBeside,
   requestTable,
   type Row,
-  summarize,
   VALUE_BYTES,
 } from "./servers.ts";
 import type { Table } from "./stats.ts";
 
 const PEER = "hashicorp/raft";
-const CALLERS = [256, 1];
 
-/** Measures each way to propose a command, in alternating rounds. */
+/** Stores one row per call, in Balsa and in hashicorp/raft. */
 export async function measureLibrary(context: Context): Promise<Table[]> {
-  const { rounds, runtime, seconds, withEtcd } = context;
-  const data = join(context.directory, "library");
-  const clusters = new Map<string, Child>(FORMS.map((form, at) => [
-    form,
-    startBench(runtime, "library", { form, directory: join(data, `${at}`) }),
-  ]));
-  if (withEtcd) {
-    clusters.set(PEER, startGo("library", { directory: join(data, "peer") }));
-  }
   const rows: Row[] = [];
-  try {
-    for (const inFlight of CALLERS) {
-      const load: LibraryLoad = { inFlight, seconds, valueBytes: VALUE_BYTES };
-      const results = [...clusters].map(([name, child]) => (
-        { name, child, figures: new Array<LoadFigures>() }
-      ));
-      // The JIT compiler needs a warm-up.
-      for (const { child } of results) {
-        await child.ask({ ...load, seconds: 2 * seconds });
-      }
-      for (let round = 0; round < rounds; round++) {
-        for (const { child, figures } of results) {
-          figures.push(loadFigures.parse(await child.ask(load)));
-        }
-      }
-      for (const { figures, name } of results) {
-        rows.push({ label: `${inFlight}`, name, figures: summarize(figures) });
+  for (const inFlight of [256, 1]) {
+    const label = `${inFlight} in flight`;
+    const balsa: Row = { label, name: "Balsa", rounds: [] };
+    const peer: Row = { label, name: PEER, rounds: [] };
+    while (balsa.rounds.length < context.rounds) {
+      balsa.rounds.push(await runRound(context, "rows", inFlight));
+      if (context.withPeers) {
+        peer.rounds.push(await runRound(context, PEER, inFlight));
       }
     }
-  } finally {
-    for (const child of clusters.values()) await child.stop();
-    await rm(data, { recursive: true, force: true });
+    rows.push(balsa, ...context.withPeers ? [peer] : []);
   }
-  const ratio = { [`of ${PEER}'s rate`]: rateBeside(rows, PEER) };
-  const table = requestTable("Library", "callers", rows, withEtcd ? ratio : {});
-  return [{ ...table, head: table.head.with(1, "form") }];
+  return [requestTable("Library", rows, PEER)];
+}
+
+/** Measures each sample machine with 256 callers. */
+export async function measureMachines(context: Context): Promise<Table[]> {
+  const rows = SAMPLES.map((name) => ({
+    label: "256 in flight",
+    name,
+    rounds: new Array<LoadFigures>(),
+  }));
+  for (let round = 0; round < context.rounds; round++) {
+    for (const { name, rounds } of rows) {
+      rounds.push(await runRound(context, name, 256));
+    }
+  }
+  return [requestTable("Machines", rows)];
+}
+
+async function runRound(
+  context: Context,
+  sample: Sample | typeof PEER,
+  inFlight: number,
+): Promise<LoadFigures> {
+  const { isQuick, runtime, seconds } = context;
+  const directory = join(context.directory, "library");
+  const load = { directory, inFlight, seconds, valueBytes: VALUE_BYTES };
+  // A JIT compiler needs a number of calls, however long they take. Go has none.
+  const warmupCalls = (inFlight === 1 ? 8_000 : 80_000) / (isQuick ? 100 : 1);
+  const child = sample === PEER
+    ? startGo("library", { ...load, warmupSeconds: 1 })
+    : startBench(runtime, "library", { ...load, sample, warmupCalls });
+  const figures = loadFigures.parse(await child.result());
+  await rm(directory, { recursive: true });
+  return figures;
 }

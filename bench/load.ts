@@ -6,28 +6,12 @@
  */
 import { sleep } from "../src/util/timers.ts";
 import { processorMs } from "../tests/support/processes.ts";
-import {
-  type Connection,
-  KEY_LENGTH,
-  type Kind,
-  openConnection,
-} from "./requests.ts";
+import { Connection, KEY_LENGTH, type Kind } from "./requests.ts";
 import { percentile } from "./stats.ts";
-
-/** A kind of load. In a mixed load, half of the requests are writes. */
-export type Work = "write" | "read" | "stale" | "mixed";
-
-/** The requests that each client repeats, for each kind of load. */
-const KINDS: Readonly<Record<Work, readonly Kind[]>> = {
-  write: ["write"],
-  read: ["read"],
-  stale: ["stale"],
-  mixed: ["read", "write"],
-};
 
 /** Options of the load generator. */
 export interface LoadOptions {
-  readonly work: Work;
+  readonly work: Kind;
   /** Port of the server on this host. */
   readonly port: number;
   readonly inFlight: number;
@@ -39,7 +23,7 @@ export interface LoadOptions {
   readonly requests?: number | undefined;
   /** Number of this run, below 1000. It makes the keys of each run unique. */
   readonly run: number;
-  /** Process ids of the server, for measuring its CPU time. */
+  /** Process ids of the members, beginning with the leader. */
   readonly pids: readonly number[];
 }
 
@@ -50,8 +34,8 @@ export interface LoadFigures {
   readonly failures: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
-  /** CPU time of the servers per request. `null` if it is unknown. */
-  readonly serverCpuUs: number | null;
+  /** CPU time of each process per request. Empty if it is unknown. */
+  readonly cpuUs: readonly number[];
 }
 
 interface Run {
@@ -70,7 +54,10 @@ const READ_KEYS = 1_024;
 export async function measureLoad(options: LoadOptions): Promise<LoadFigures> {
   const { inFlight, pids, port, valueBytes } = options;
   const connections = await Promise.all(
-    Array.from({ length: inFlight }, () => openConnection(port, valueBytes)),
+    Array.from(
+      { length: inFlight },
+      async () => new Connection(await Deno.connect({ port }), valueBytes),
+    ),
   );
   const run: Run = {
     isMeasuring: false,
@@ -87,15 +74,23 @@ export async function measureLoad(options: LoadOptions): Promise<LoadFigures> {
   await sleep(1_000 * options.warmupSeconds);
   run.isMeasuring = true;
   const startedAt = performance.now();
-  const before = processorMs(pids);
+  const usedMs = watchCpu(pids);
   await Promise.race([sleep(1_000 * options.seconds), finished]);
-  const after = processorMs(pids);
-  const seconds = (performance.now() - startedAt) / 1_000;
-  run.isMeasuring = false;
+  // Like the Go client, this counts the requests that are still in flight.
   run.isOver = true;
   await finished;
-  const isKnown = before !== null && after !== null;
-  return figuresOf(run, seconds, isKnown ? after - before : null);
+  const seconds = (performance.now() - startedAt) / 1_000;
+  return summarizeLoad(run, seconds, usedMs());
+}
+
+/**
+ * Returns a function that tells each process's CPU time from now on, in
+ * milliseconds. Only Linux provides it; elsewhere, the list is empty.
+ */
+export function watchCpu(pids: readonly number[]): () => number[] {
+  const read = () => pids.flatMap((pid) => processorMs([pid]) ?? []);
+  const before = read();
+  return () => read().map((ms, at) => ms - (before[at] ?? 0));
 }
 
 function fail(problem: string): never {
@@ -108,11 +103,11 @@ class Client {
   /** The beginning of all keys of this client. */
   readonly #prefix: string;
   /**
-   * The client reads and overwrites this number of keys. If it only writes,
+   * The client reads this number of keys. If it only writes,
    * each write has a new key.
    */
   readonly #keys: number;
-  readonly #kinds: readonly Kind[];
+  readonly #kind: Kind;
   readonly #run: Run;
 
   constructor(
@@ -125,7 +120,7 @@ class Client {
     const numbers = `${run}`.padStart(3, "0") + `${client}`.padStart(4, "0");
     this.#prefix = `k${numbers}`;
     this.#keys = work === "write" ? Infinity : Math.ceil(READ_KEYS / inFlight);
-    this.#kinds = KINDS[work];
+    this.#kind = work;
     this.#run = state;
   }
 
@@ -139,9 +134,8 @@ class Client {
     const run = this.#run;
     for (let at = 0; !run.isOver && run.left > 0; at++) {
       run.left--;
-      const kind = this.#kinds[at % this.#kinds.length] ?? "write";
       const startedAt = performance.now();
-      const isOk = await this.#send(kind, at % this.#keys);
+      const isOk = await this.#send(this.#kind, at % this.#keys);
       if (!run.isMeasuring) continue;
       if (isOk) run.took.push(performance.now() - startedAt);
       else run.failures++;
@@ -156,10 +150,10 @@ class Client {
 }
 
 /** Returns the results of a run from the durations of its requests. */
-export function figuresOf(
+export function summarizeLoad(
   { failures, took }: Pick<Run, "failures" | "took">,
   seconds: number,
-  serverMs: number | null,
+  cpuMs: readonly number[],
 ): LoadFigures {
   if (took.length === 0) fail(`no request succeeded, ${failures} failed`);
   const sorted = Float64Array.from(took).sort();
@@ -168,6 +162,6 @@ export function figuresOf(
     failures,
     p50Ms: percentile(sorted, 50),
     p99Ms: percentile(sorted, 99),
-    serverCpuUs: serverMs === null ? null : serverMs * 1_000 / took.length,
+    cpuUs: cpuMs.map((ms) => 1_000 * ms / took.length),
   };
 }

@@ -3,11 +3,11 @@
  *
  * @module
  */
-import { readFile, rm } from "node:fs/promises";
+import { writeSync } from "node:fs";
+import { open, readFile, rm } from "node:fs/promises";
 import * as os from "node:os";
 import { join } from "node:path";
 import process from "node:process";
-import { Journal } from "./journal.ts";
 import type { Runtime } from "./processes.ts";
 import { spread } from "./stats.ts";
 
@@ -35,20 +35,17 @@ export async function describeMachine(
 const FLUSHES = 500;
 
 /** Returns the median time for a write of 4 KiB with a flush. */
-export async function measureFlush(
-  directory: string,
-  flushes = FLUSHES,
-): Promise<number> {
+async function measureFlush(directory: string): Promise<number> {
   const path = join(directory, "flushes");
-  const journal = new Journal(path, "reused");
+  const file = await open(path, "w");
   const took: number[] = [];
-  for (let count = 0; count < flushes; count++) {
+  for (let count = 0; count < FLUSHES; count++) {
     const startedAt = performance.now();
-    journal.write(new Uint8Array(4_096));
-    await new Promise<void>((resolve) => journal.flush(resolve));
+    writeSync(file.fd, new Uint8Array(4_096), 0, 4_096, 0);
+    await file.datasync();
     took.push(performance.now() - startedAt);
   }
-  journal.close();
+  await file.close();
   await rm(path);
   return spread(took).median;
 }

@@ -1,104 +1,59 @@
 /**
- * `deno task bench` measures the key-value server and the parts of the library.
- * Each result is compared with a baseline from the same run.
+ * `deno task bench` measures the library and the key-value server.
  * `deno task bench --help` lists the options.
  *
  * @module
  */
-import { rmSync } from "node:fs";
+import { execFileSync } from "node:child_process";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
+import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import * as z from "zod";
-import { measureClient } from "./client.ts";
-import { saveFigures } from "./figures.ts";
-import { measureFrames } from "./frames.ts";
 import { preparePeers } from "./go.ts";
-import { measureLibrary } from "./library.ts";
+import { measureGroups } from "./groups.ts";
+import { measureLibrary, measureMachines } from "./library.ts";
 import { describeMachine } from "./machine.ts";
-import { measureMachines } from "./machines.ts";
-import { measureEndurance, measureFailover, measureMemory } from "./members.ts";
-import { measureOpenings } from "./openings.ts";
-import {
-  killAll,
-  prepareRuntime,
-  runBench,
-  type Runtime,
-  RUNTIMES,
-} from "./processes.ts";
+import { measureFailover, measureMemory } from "./members.ts";
+import { killAll, prepareRuntime, RUNTIMES } from "./processes.ts";
 import { measureRows } from "./rows.ts";
 import { measureRuntimes, measureSecret } from "./runtimes.ts";
-import { measureScaling } from "./scaling.ts";
-import {
-  type Context,
-  measureServers,
-  measureSlowDisks,
-  measureWebSockets,
-} from "./servers.ts";
+import { type Context, measureServers } from "./servers.ts";
 import { measureSqlite } from "./sqlite.ts";
 import { measureLargeSqlite } from "./sqlite_large.ts";
-import { formatTable, type Table, tableSchema } from "./stats.ts";
-import { measureVersions } from "./versions.ts";
+import { formatTable, type Table } from "./stats.ts";
 import { messageOf } from "../src/contracts/errors.ts";
 
 const PARTS = [
-  ...["core", "hosts", "storage", "frames"] as const,
-  ...["http", "library", "client", "memory", "failover", "runtimes"] as const,
-  ...["machines", "rows", "websocket", "secret"] as const,
+  ...["library", "machines", "rows", "groups"] as const,
+  ...["server", "memory", "failover", "runtimes", "secret"] as const,
 ] as const;
 /** Parts that run only if `--only` names them. */
-const MORE = [
-  "slow",
-  "scaling",
-  "endurance",
-  "sqlite",
-  "sqlite-large",
-] as const;
+const MORE = ["sqlite", "sqlite-large"] as const;
 type Part = typeof PARTS[number] | typeof MORE[number];
 
-/** The parts that `--compare etcd` measures by default. */
-const COMPARED: readonly Part[] = ["http", "library", "memory", "failover"];
-
-type Measure = (context: Context) => Promise<Table[]>;
-
-const MEASURE: Readonly<Record<Part, Measure>> = {
-  core: ({ runtime, seconds }) =>
-    measureInChild(runtime, "core", { seconds: 2 * seconds }),
-  hosts: ({ runtime, seconds }) =>
-    measureInChild(runtime, "hosts", { seconds: 2 * seconds }),
-  storage: async (context) => {
-    const { directory, runtime, seconds } = context;
-    const options = { directory, seconds: 5 * seconds };
-    const appends = await measureInChild(runtime, "appends", options);
-    return [...appends, await measureOpenings(context)];
-  },
-  frames: async (context) => [await measureFrames(context)],
-  http: measureServers,
+const MEASURE: Record<Part, (context: Context) => Promise<Table[]>> = {
   library: measureLibrary,
-  client: async (context) => [await measureClient(context)],
-  memory: (context) => measureMemory(context),
-  failover: (context) => measureFailover(context),
-  runtimes: measureRuntimes,
-  machines: async (context) => [await measureMachines(context)],
+  machines: measureMachines,
   rows: measureRows,
-  websocket: measureWebSockets,
+  groups: measureGroups,
+  server: measureServers,
+  memory: measureMemory,
+  failover: measureFailover,
+  runtimes: measureRuntimes,
   secret: measureSecret,
-  slow: measureSlowDisks,
-  scaling: measureScaling,
-  endurance: measureEndurance,
   sqlite: measureSqlite,
   "sqlite-large": measureLargeSqlite,
 };
 
 const USAGE = `\
-Usage: deno task bench [--runtime ${
-  RUNTIMES.join("|")
-}] [--quick] [--only PART,…]
-                       [--compare etcd] [--clients N,…] [--rounds N] [--seconds N]
-                       [--data DIR] [--json FILE] [--earlier DIR]
+Usage: deno task bench [--only PART,…] [--peers] [--quick | --write] [--data DIR]
+                       [--runtime RUNTIME] [--rounds N] [--seconds N]
 
+Runtimes: ${RUNTIMES.join(", ")}
 Parts: ${PARTS.join(", ")}
 Only with --only: ${MORE.join(", ")}
 
@@ -109,23 +64,28 @@ const settings = z.object({
   help: z.boolean().default(false),
   runtime: z.enum(RUNTIMES).default("deno"),
   quick: z.boolean().default(false),
-  compare: z.literal("etcd").optional(),
+  peers: z.boolean().default(false),
   only: list.pipe(z.array(z.enum([...PARTS, ...MORE]))).optional(),
-  clients: list.transform((words) => words.map(Number))
-    .pipe(z.array(z.int().min(1).max(9_999))).default([1, 64, 256]),
   rounds: z.coerce.number().int().min(1).max(99).optional(),
   seconds: z.coerce.number().positive().optional(),
   data: z.string().default(tmpdir()),
-  json: z.string().optional(),
-  earlier: z.string().optional(),
-});
+  write: z.boolean().default(false),
+}).refine(
+  (it) => !(it.quick && it.write),
+  "Cannot write the results of --quick: they are not reliable",
+);
 
-async function measureInChild(
-  runtime: Runtime,
-  command: string,
-  options: unknown,
-): Promise<Table[]> {
-  return [tableSchema.parse(await runBench(runtime, command, options))];
+const PAGE = fileURLToPath(new URL("RESULTS.md", import.meta.url));
+
+/** Replaces the text between a pair of markers in `RESULTS.md`. */
+function updatePage(title: string, text: string): void {
+  const place = new RegExp(`(?<=<!-- figures: ${title} -->)[^]*?(?=<!-- end)`);
+  const page = readFileSync(PAGE, "utf8");
+  if (!place.test(page)) {
+    throw new Error(`Cannot update ${PAGE}: it has no marker for "${title}"`);
+  }
+  writeFileSync(PAGE, page.replace(place, () => `\n\n${text}\n\n`));
+  execFileSync(process.execPath, ["fmt", "--quiet", PAGE]);
 }
 
 /** @throws {TypeError} If an option is unknown or has a wrong value. */
@@ -135,14 +95,12 @@ function readSettings(): z.infer<typeof settings> {
       help: { type: "boolean", short: "h" },
       runtime: { type: "string" },
       quick: { type: "boolean" },
-      compare: { type: "string" },
+      peers: { type: "boolean" },
       only: { type: "string" },
-      clients: { type: "string" },
       rounds: { type: "string" },
       seconds: { type: "string" },
       data: { type: "string" },
-      json: { type: "string" },
-      earlier: { type: "string" },
+      write: { type: "boolean" },
     },
   });
   const { data, error } = settings.safeParse(values);
@@ -159,19 +117,13 @@ async function main(): Promise<void> {
     process.exitCode = 2;
     return;
   }
-  const { compare, data, earlier, help, json, only, quick } = given;
+  const { data, help, only, peers: withPeers, quick, write } = given;
   if (help) return console.log(USAGE);
-  const withEtcd = compare !== undefined;
   let peers = "";
   try {
-    if (withEtcd) peers = ` ${preparePeers()}`;
+    if (withPeers) peers = ` ${preparePeers()}`;
   } catch (error) {
     console.error(messageOf(error));
-    process.exitCode = 1;
-    return;
-  }
-  if (earlier !== undefined && given.runtime !== "deno") {
-    console.error("Cannot compare versions: --earlier works only on Deno.");
     process.exitCode = 1;
     return;
   }
@@ -185,28 +137,18 @@ async function main(): Promise<void> {
   try {
     const runtime = prepareRuntime(given.runtime, directory);
     const context: Context = {
-      ...{ runtime, directory, withEtcd, isQuick: quick },
-      clients: given.clients,
-      rounds: given.rounds ?? (quick ? 1 : 5),
-      seconds: given.seconds ?? (quick ? 1 : 3),
+      ...{ runtime, directory, withPeers, isQuick: quick },
+      rounds: given.rounds ?? (quick ? 1 : 3),
+      seconds: given.seconds ?? (quick ? 1 : 2),
     };
-    const usual = withEtcd ? COMPARED : earlier === undefined ? PARTS : [];
-    const parts = (only ?? usual).map((
-      part,
-    ): [string, Measure] => [part, MEASURE[part]]);
-    if (earlier !== undefined) {
-      parts.push(["versions", (context) => measureVersions(context, earlier)]);
-    }
-    for (const [part, measure] of parts) {
-      const machine = await describeMachine(runtime, directory) +
-        peers;
-      console.log(`\n${machine}`);
-      const tables = await measure(context);
-      for (const table of tables) {
+    const machine = await describeMachine(runtime, directory) + peers;
+    console.log(machine);
+    // Without the peers, the description would lose their versions.
+    if (write && withPeers) updatePage("machine", machine);
+    for (const part of only ?? PARTS) {
+      for (const table of await MEASURE[part](context)) {
         console.log(`\n${table.title}:\n\n${formatTable(table)}`);
-      }
-      if (json !== undefined) {
-        await saveFigures(json, part, { machine, tables });
+        if (write) updatePage(table.title, formatTable(table));
       }
     }
   } finally {

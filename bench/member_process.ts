@@ -84,7 +84,7 @@ function watchPauses(): () => number {
 }
 
 /** Returns the size of all reachable objects and buffers. */
-export function usedBytes(): number {
+function usedBytes(): number {
   const collect: unknown = Reflect.get(globalThis, "gc");
   if (typeof collect !== "function") {
     throw new Error("Cannot measure the memory: --expose-gc is missing");

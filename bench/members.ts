@@ -28,23 +28,18 @@ import { sleep } from "../tests/support/waiting.ts";
 const WRITERS = 256;
 const MIB = 1 << 20;
 const MANY_WRITES = 500_000;
-/** Duration of the endurance run, as a multiple of a normal measurement. */
-const ENDURANCE = 600;
 
 /**
  * Measures the memory before and after many writes of new keys, and after a
  * time without requests. Also counts the elections during the writes: a healthy
  * leader must not be replaced. Only Linux provides the memory of other processes.
  */
-export async function measureMemory(
-  context: Context,
-  targets: readonly Target[] = distinctServers(context),
-  writes: number = context.isQuick ? MANY_WRITES / 50 : MANY_WRITES,
-): Promise<Table[]> {
+export async function measureMemory(context: Context): Promise<Table[]> {
   if (process.platform !== "linux") return [];
+  const writes = context.isQuick ? MANY_WRITES / 50 : MANY_WRITES;
   const idleSeconds = context.isQuick ? 2 : 10;
   const rows: Cell[][] = [];
-  for (const { api, name, start } of targets) {
+  for (const { api, name, start } of distinctServers(context)) {
     await withServer(context, start, async (subject) => {
       const before = await memoryOf(subject);
       const { term } = await subject.leader();
@@ -85,41 +80,6 @@ export async function measureMemory(
   }];
 }
 
-/**
- * Keeps a cluster busy for a long time, with as many reads as writes. No leader
- * must be replaced.
- */
-export async function measureEndurance(context: Context): Promise<Table[]> {
-  const rows: Cell[][] = [];
-  for (const { api, name, start } of distinctServers(context)) {
-    await withServer(context, start, async (subject) => {
-      const { term } = await subject.leader();
-      const seconds = ENDURANCE * context.seconds;
-      const { failures, p99Ms, perSecond } = await sendLoad(subject, api, {
-        work: "mixed",
-        inFlight: WRITERS,
-        valueBytes: VALUE_BYTES,
-        warmupSeconds: 0,
-        seconds,
-        run: 0,
-      });
-      const elections = (await subject.leader()).term - term;
-      const memory = await memoryOf(subject);
-      const minutes = Math.round(seconds / 60);
-      const rate = Math.round(perSecond);
-      rows.push([name, minutes, rate, p99Ms, failures, elections, memory]);
-    });
-  }
-  return [{
-    title: "Endurance",
-    head: [
-      ...["server", "minutes", "requests per s", "p99 ms"],
-      ...["refused requests", "elections", "MiB at the end"],
-    ],
-    rows,
-  }];
-}
-
 /** Returns the memory of all members in MiB. */
 async function memoryOf({ pids }: Subject): Promise<Spread> {
   return spread(
@@ -134,12 +94,9 @@ async function memoryOf({ pids }: Subject): Promise<Spread> {
  * Kills the leader while clients write to all members. Measures the longest
  * time without a successful write.
  */
-export async function measureFailover(
-  context: Context,
-  targets: readonly Target[] = distinctServers(context),
-): Promise<Table[]> {
+export async function measureFailover(context: Context): Promise<Table[]> {
   const rows: Cell[][] = [];
-  for (const { name, start } of targets) {
+  for (const { name, start } of distinctServers(context)) {
     const gaps: number[] = [];
     while (gaps.length < context.rounds) {
       await withServer(context, start, async (subject) => {
@@ -222,6 +179,6 @@ async function write(
 /** Returns each server once. If there are two, both get the same client. */
 function distinctServers(context: Context): Target[] {
   return replicatedServers(context)
-    .filter(({ api }) => api === "grpc" || !context.withEtcd)
+    .filter(({ api }) => api === "grpc" || !context.withPeers)
     .map((target) => ({ ...target, name: target.name.replace(/,.*/, "") }));
 }

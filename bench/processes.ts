@@ -69,28 +69,6 @@ export function prepareRuntime(name: RuntimeName, directory: string): Runtime {
 }
 
 /**
- * Returns a prefix for a command. With this prefix, each flush of the program
- * takes `ms` milliseconds longer, as on a slower disk. Needs `strace`.
- */
-export function slowFlush(ms: number): readonly string[] {
-  return [
-    ...["strace", "-D", "-f", "-qq", "--seccomp-bpf", "-o", "/dev/null"],
-    ...["-e", "trace=fdatasync"],
-    ...["-e", `inject=fdatasync:delay_exit=${1_000 * ms}`],
-  ];
-}
-
-/** Returns a runtime whose commands begin with `prefix`. */
-export function prefixed(
-  runtime: Runtime,
-  prefix: readonly string[],
-): Runtime {
-  const { bench, kv } = runtime.programs;
-  const programs = { bench: [...prefix, ...bench], kv: [...prefix, ...kv] };
-  return { ...runtime, programs };
-}
-
-/**
  * Returns a runtime that runs the commands of `sqlite_entry.ts`. In the bundle of
  * `entry.ts`, `node:sqlite` would keep all benchmarks from starting on Node 20.
  */

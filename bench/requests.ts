@@ -4,16 +4,9 @@
  *
  * @module
  */
-import { concat, connect, fail, type Socket } from "./sockets.ts";
 
 /** A request. `stale` is a read that asks only the connected member. */
 export type Kind = "write" | "read" | "stale";
-
-/** A connection to one member. */
-export interface Connection {
-  /** Sends a request. Resolves with false if the server refused it. */
-  send(kind: Kind, key: string): Promise<boolean>;
-}
 
 /** Number of characters of each key. */
 export const KEY_LENGTH = 17;
@@ -29,67 +22,42 @@ const encoder = new TextEncoder();
 /** Decodes each byte as one character. */
 const decoder = new TextDecoder("latin1");
 
-/** Opens a connection for requests with values of `valueBytes` bytes. */
-export async function openConnection(
-  port: number,
-  valueBytes: number,
-): Promise<Connection> {
-  const connection = new HttpConnection("v".repeat(valueBytes));
-  const socket = await connect(port, (bytes) => connection.receive(bytes));
-  connection.start(socket);
-  return connection;
-}
-
-/** An HTTP/1.1 connection with one request in flight. */
-class HttpConnection implements Connection {
+/**
+ * An HTTP/1.1 connection with one request in flight. It uses Deno's sockets,
+ * which leave more CPU time to the servers than `node:net` does.
+ */
+export class Connection {
+  readonly #socket: Deno.TcpConn;
   readonly #templates: Templates;
-  #socket: Socket | undefined;
-  #done: (isOk: boolean) => void = () => {};
-  /** The received part of an incomplete head. */
-  #head = new Uint8Array();
-  /** Number of bytes that are missing in the current response. */
-  #missing = 0;
-  #isOk = false;
+  readonly #buffer: Uint8Array;
 
-  constructor(value: string) {
-    this.#templates = kvTemplates(value);
-  }
-
-  start(socket: Socket): void {
+  constructor(socket: Deno.TcpConn, valueBytes: number) {
+    socket.setNoDelay();
     this.#socket = socket;
+    this.#templates = kvTemplates("v".repeat(valueBytes));
+    this.#buffer = new Uint8Array(MAX_HEAD_BYTES + valueBytes);
   }
 
-  send(kind: Kind, key: string): Promise<boolean> {
+  /** Resolves with false if the server refused the request. */
+  async send(kind: Kind, key: string): Promise<boolean> {
     const { bytes, keyAt } = this.#templates[kind];
     encoder.encodeInto(key, bytes.subarray(keyAt));
-    return new Promise((done) => {
-      this.#done = done;
-      this.#socket?.write(bytes);
-    });
-  }
-
-  receive(bytes: Uint8Array): void {
-    if (this.#missing > 0) this.#missing -= bytes.length;
-    else {
-      const received = joined(this.#head, bytes);
-      const head = headOf(received);
-      if (head === undefined) {
-        this.#head = received.slice();
-        return;
-      }
-      this.#head = new Uint8Array();
-      this.#isOk = head.startsWith("HTTP/1.1 200");
-      this.#missing = head.length + contentLength(head) - received.length;
+    for (let sent = 0; sent < bytes.length;) {
+      sent += await this.#socket.write(bytes.subarray(sent));
     }
-    if (this.#missing === 0) this.#done(this.#isOk);
+    for (let received = 0;;) {
+      const count = await this.#socket.read(this.#buffer.subarray(received));
+      if (!count) throw new Error("Cannot read a response: it is incomplete");
+      received += count;
+      const head = headOf(this.#buffer.subarray(0, received));
+      if (head !== undefined && received >= head.length + contentLength(head)) {
+        return head.startsWith("HTTP/1.1 200");
+      }
+    }
   }
 }
 
-/** Returns `rest` and `bytes` together. Copies them only if there is a rest. */
-function joined(rest: Uint8Array, bytes: Uint8Array): Uint8Array {
-  return rest.length === 0 ? bytes : concat([rest, bytes]);
-}
-
+const MAX_HEAD_BYTES = 16_384;
 const CR = 13;
 
 /** Returns the head of a response with the empty line, if it is complete. */
@@ -105,7 +73,7 @@ function headOf(bytes: Uint8Array): string | undefined {
 function contentLength(head: string): number {
   const field = /content-length: *(\d+)/i.exec(head);
   if (field !== null) return Number(field[1]);
-  return fail(new Error("Cannot read a response: it has no content-length"));
+  throw new Error("Cannot read a response: it has no content-length");
 }
 
 /** Stands for the key while a template is prepared. */

@@ -97,6 +97,7 @@ async function measureLife(
   await step("send and install it", () => cluster.restart(absent, setup));
   await step("restart", () => cluster.restart(follower, setup));
   overheads.push(await overheadOf(follower));
+  await step("write single rows", () => askLeader("putTenth", rows));
   await step("compare the states", async () => {
     await askLeader("add", 1);
     await sleep(2 * STATE_CHECK_MS);

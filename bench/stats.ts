@@ -3,7 +3,6 @@
  *
  * @module
  */
-import * as z from "zod";
 
 /**
  * Returns the number of completed calls of `work` per second, with `callers`
@@ -52,12 +51,8 @@ export function spread(figures: readonly number[]): Spread {
   };
 }
 
-/** Like {@linkcode spread}, but returns `null` if a value is unknown. */
-export function spreadIfKnown(
-  figures: readonly (number | null)[],
-): Spread | null {
-  const known = figures.filter((figure) => figure !== null);
-  return known.length === figures.length ? spread(known) : null;
+export function sum(figures: readonly number[]): number {
+  return figures.reduce((total, figure) => total + figure, 0);
 }
 
 /**
@@ -95,20 +90,6 @@ export interface Table {
   readonly head: readonly string[];
   readonly rows: readonly (readonly Cell[])[];
 }
-
-const cell = z.union([
-  z.string(),
-  z.number(),
-  z.object({ median: z.number(), min: z.number(), max: z.number() }),
-  z.null(),
-]);
-
-/** Checks a table that another process or a file contains. */
-export const tableSchema: z.ZodType<Table> = z.object({
-  title: z.string(),
-  head: z.array(z.string()),
-  rows: z.array(z.array(cell)),
-});
 
 /** Formats a cell. A median has its range: `1 234 (1 100–1 300)`. */
 export function formatCell(cell: Cell): string {

@@ -6,8 +6,7 @@
 import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import * as z from "zod";
-import { Child, type Runtime, startBench } from "./processes.ts";
-import type { NullOptions } from "./null_replicated.ts";
+import { Child, type Runtime } from "./processes.ts";
 import { freePorts } from "../tests/support/ports.ts";
 import { sleep } from "../tests/support/waiting.ts";
 
@@ -35,44 +34,6 @@ export interface Leader {
 /** Starts a server that stores its data in `directory`. */
 export type StartSubject = (directory: string) => Promise<Subject>;
 
-/**
- * Starts the null replicated server of `RESULTS.md`: a leader and two followers
- * that do only the minimum that replication needs.
- */
-export async function startNullServer(
-  runtime: Runtime,
-  directory: string,
-  options: NullOptions,
-): Promise<Subject> {
-  const children: Child[] = [];
-  const followers: number[] = [];
-  for (const name of ["follower-1", "follower-2"]) {
-    const child = startBench(runtime, "nullFollower", {
-      directory: await makeDirectory(directory, name),
-      ...options,
-    });
-    children.push(child);
-    followers.push(Number(await child.line("ready")));
-  }
-  const leader = startBench(runtime, "nullLeader", {
-    directory: await makeDirectory(directory, "leader"),
-    followers,
-    ...options,
-  });
-  const port = Number(await leader.line("ready"));
-  return singleSubject(port, [leader, ...children]);
-}
-
-/** Returns a server with one port for requests. */
-function singleSubject(port: number, children: readonly Child[]): Subject {
-  return {
-    ports: { kv: [port] },
-    pids: children.map((child) => child.pid),
-    leader: () => Promise.resolve({ position: 0, term: 0 }),
-    stop: () => stopAll(children),
-  };
-}
-
 async function stopAll(children: readonly Child[]): Promise<void> {
   // A leader would wait for seconds to hand over to members that also stop.
   await Promise.all(children.map((child) => child.stop("SIGKILL")));
@@ -80,26 +41,19 @@ async function stopAll(children: readonly Child[]): Promise<void> {
 
 const IDS = [1, 2, 3];
 
-/**
- * Starts three members of the key-value server.
- *
- * @param transport Used with a shared secret. Default: TCP without a secret.
- */
+/** Starts three members of the key-value server. */
 export async function startKvServer(
   runtime: Runtime,
   directory: string,
-  transport?: "tcp" | "websocket",
+  { hasSecret }: { hasSecret?: boolean } = {},
 ): Promise<Subject> {
   const [http, etcd, raft] = await memberPorts();
-  const addresses = transport === "websocket"
-    ? http.map((port) => `ws://127.0.0.1:${port}/raft`)
-    : raft.map((port) => `127.0.0.1:${port}`);
-  const members = IDS.map((id, at) => `${id}=${addresses[at]}`).join(",");
-  const flags: string[] = [];
-  if (transport !== undefined) {
+  const members = IDS.map((id, at) => `${id}=127.0.0.1:${raft[at]}`).join(",");
+  const flags = ["--insecure"];
+  if (hasSecret) {
     const secret = join(await makeDirectory(directory, "."), "secret");
     await writeFile(secret, crypto.randomUUID());
-    flags.push("--transport", transport, "--secret-file", secret);
+    flags.push("--secret-file", secret);
   }
   const children = await Promise.all(IDS.map(async (id, at) => {
     const data = await makeDirectory(directory, `member-${id}`);
@@ -118,21 +72,13 @@ export async function startKvServer(
   return await clusterSubject({ kv: http, grpc: etcd }, etcd, children);
 }
 
-/**
- * Starts three members of etcd with its default settings.
- *
- * @param prefix The beginning of each command.
- */
-export async function startEtcd(
-  directory: string,
-  prefix: readonly string[] = [],
-): Promise<Subject> {
+/** Starts three members of etcd with its default settings. */
+export async function startEtcd(directory: string): Promise<Subject> {
   const [clients, peers] = await memberPorts();
   const url = (port: number | undefined) => `http://127.0.0.1:${port}`;
   const members = IDS.map((id, at) => `${id}=${url(peers[at])}`).join(",");
   const children = IDS.map((id, at) =>
     new Child(`etcd ${id}`, [
-      ...prefix,
       "etcd",
       ...["--name", `${id}`],
       ...["--data-dir", join(directory, `member-${id}`)],

@@ -50,9 +50,6 @@ func loadEtcd(o options) figures {
 	})
 	wait()
 	return measure(o, func(caller, at int) error {
-		if o.Work == "mixed" && at%2 == 1 {
-			return send("write", caller, at%keys)
-		}
 		return send(o.Work, caller, at%keys)
 	})
 }

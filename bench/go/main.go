@@ -28,11 +28,11 @@ type options struct {
 
 // See LoadFigures in load.ts.
 type figures struct {
-	PerSecond   float64 `json:"perSecond"`
-	Failures    int64   `json:"failures"`
-	P50Ms       float64 `json:"p50Ms"`
-	P99Ms       float64 `json:"p99Ms"`
-	ServerCPUUs float64 `json:"serverCpuUs"`
+	PerSecond float64   `json:"perSecond"`
+	Failures  int64     `json:"failures"`
+	P50Ms     float64   `json:"p50Ms"`
+	P99Ms     float64   `json:"p99Ms"`
+	CPUUs     []float64 `json:"cpuUs"`
 }
 
 func main() {
@@ -42,7 +42,7 @@ func main() {
 	case "load":
 		tell("result", loadEtcd(o))
 	case "library":
-		serveRaft(o.Directory)
+		tell("result", loadRaft(o))
 	default:
 		log.Fatalf("unknown command %q", os.Args[1])
 	}
@@ -73,7 +73,7 @@ func measure(o options, call func(caller, at int) error) figures {
 	time.Sleep(time.Until(start))
 	before := cpuTimeUs(o.Pids)
 	wait()
-	seconds, used := time.Since(start).Seconds(), cpuTimeUs(o.Pids)-before
+	seconds, used := time.Since(start).Seconds(), cpuTimeUs(o.Pids)
 	var all []float64
 	for _, own := range took {
 		all = append(all, own...)
@@ -83,8 +83,11 @@ func measure(o options, call func(caller, at int) error) figures {
 	}
 	sort.Float64s(all)
 	count := float64(len(all))
+	for i := range used {
+		used[i] = (used[i] - before[i]) / count
+	}
 	quantile := func(q float64) float64 { return all[int(math.Ceil(q*count))-1] }
-	return figures{count / seconds, failures.Load(), quantile(0.5), quantile(0.99), used / count}
+	return figures{count / seconds, failures.Load(), quantile(0.5), quantile(0.99), used}
 }
 
 // inParallel starts count goroutines, and returns a function that waits for them.
@@ -100,17 +103,18 @@ func inParallel(count int, work func(int)) func() {
 	return group.Wait
 }
 
-// cpuTimeUs returns the user and system time of the processes.
-func cpuTimeUs(pids []int) (sum float64) {
+// cpuTimeUs returns the user and system time of each process.
+func cpuTimeUs(pids []int) []float64 {
 	const tickUs = 10_000
-	for _, pid := range pids {
+	times := make([]float64, len(pids))
+	for i, pid := range pids {
 		stat := string(must(os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))))
 		// The command name is in brackets and may contain spaces.
 		for _, ticks := range strings.Fields(stat[strings.LastIndex(stat, ")")+1:])[11:13] {
-			sum += tickUs * must(strconv.ParseFloat(ticks, 64))
+			times[i] += tickUs * must(strconv.ParseFloat(ticks, 64))
 		}
 	}
-	return sum
+	return times
 }
 
 func duration(seconds float64) time.Duration {

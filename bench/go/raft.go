@@ -1,38 +1,52 @@
 package main
 
 import (
-	"encoding/json"
+	"bytes"
+	"encoding/binary"
+	"encoding/gob"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb"
 )
 
-// counter adds up the lengths of the commands. It is also its own snapshot.
-type counter struct{ Bytes int }
+// See sample_machines.ts.
+const keys, keyStride = 10_000, 7_919
 
-func (c *counter) Apply(entry *raft.Log) any {
-	c.Bytes += len(entry.Data)
-	return c.Bytes
+// table stores one row per command. A copy of it serves as its snapshot.
+type table map[uint32][]byte
+
+func (t table) Apply(entry *raft.Log) any {
+	t[binary.BigEndian.Uint32(entry.Data)] = entry.Data[4:]
+	return nil
 }
-func (c *counter) Snapshot() (raft.FSMSnapshot, error)  { return &counter{c.Bytes}, nil }
-func (c *counter) Restore(source io.ReadCloser) error   { return json.NewDecoder(source).Decode(c) }
-func (c *counter) Persist(sink raft.SnapshotSink) error { return json.NewEncoder(sink).Encode(c) }
-func (c *counter) Release()                             {}
-
-// serveRaft measures each load that arrives on standard input, like library_cluster.ts.
-func serveRaft(directory string) {
-	members := startRaft(directory)
-	for input := json.NewDecoder(os.Stdin); input.More(); {
-		o := options{Pids: []int{os.Getpid()}}
-		check(input.Decode(&o))
-		leader, command := leaderOf(members), make([]byte, o.ValueBytes)
-		tell("reply", measure(o, func(_, _ int) error { return leader.Apply(command, timeout).Error() }))
+func (t table) Snapshot() (raft.FSMSnapshot, error) {
+	rows := table{}
+	for key, value := range t {
+		rows[key] = value
 	}
+	return rows, nil
+}
+func (t table) Restore(source io.ReadCloser) error   { return gob.NewDecoder(source).Decode(&t) }
+func (t table) Persist(sink raft.SnapshotSink) error { return gob.NewEncoder(sink).Encode(t) }
+func (t table) Release()                             {}
+
+// loadRaft does the same work as library_cluster.ts with the sample "rows".
+func loadRaft(o options) figures {
+	leader := leaderOf(startRaft(o.Directory))
+	o.Pids = []int{os.Getpid()}
+	var calls atomic.Int64
+	return measure(o, func(_, _ int) error {
+		count := calls.Add(1)
+		command := bytes.Repeat([]byte{byte(count % 251)}, 4+o.ValueBytes)
+		binary.BigEndian.PutUint32(command, uint32(count*keyStride%keys))
+		return leader.Apply(command, timeout).Error()
+	})
 }
 
 // startRaft starts three members with BoltDB and TCP.
@@ -48,7 +62,7 @@ func startRaft(directory string) (members []*raft.Raft) {
 		transport := must(raft.NewTCPTransport("127.0.0.1:0", nil, 3, timeout, io.Discard))
 		store := must(raftboltdb.NewBoltStore(filepath.Join(directory, fmt.Sprint(id))))
 		logs, snapshots := must(raft.NewLogCache(512, store)), raft.NewInmemSnapshotStore()
-		members = append(members, must(raft.NewRaft(config, &counter{}, logs, store, snapshots, transport)))
+		members = append(members, must(raft.NewRaft(config, table{}, logs, store, snapshots, transport)))
 		cluster.Servers = append(cluster.Servers, raft.Server{ID: config.LocalID, Address: transport.LocalAddr()})
 	}
 	check(members[0].BootstrapCluster(cluster).Error())

@@ -180,6 +180,6 @@ export const STEPS: readonly Step[] = [
     name: "bench",
     description: "Check that the benchmarks still run",
     program: "bench/main.ts",
-    runs: () => ["--quick --clients 4 --seconds 0.3"],
+    runs: () => ["--quick --seconds 0.3"],
   }),
 ];
