@@ -29,6 +29,14 @@ const newJournal = defineMachine({
         return value;
       },
     },
+    put: {
+      input: z.int(),
+      run: ({ rows }, value) => rows.set(value, { value, padding: "" }),
+    },
+    deleteFrom: {
+      input: z.int(),
+      run: ({ rows }, from) => rows.deleteRange({ from }),
+    },
   },
   queries: {
     values: (state) => [...state.rows.values()].map((it) => it.value),
@@ -67,6 +75,13 @@ for (const role of ["leader", "follower"] as const) {
         assertEquals(await world.value(addAll(member, 250)), upTo(250));
         assertEquals(member.status().appliedIndex, before + 3);
         assertEquals(await world.value(member.queries.values()), upTo(250));
+      }));
+
+    it("keep a range delete whose first row is written again", () =>
+      withTrio(newJournal, async ({ world, [role]: member }) => {
+        const { deleteFrom, put } = member.commands;
+        await world.value(Promise.all([put(1), put(2), deleteFrom(1), put(1)]));
+        assertEquals(await world.value(member.queries.values()), [1]);
       }));
 
     it("fail separately", () =>

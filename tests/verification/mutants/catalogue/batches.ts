@@ -127,7 +127,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     id: "batch-drops-range-delete",
     hazard: "–",
     what: "a range delete counts as a write to its first key",
-    tests,
+    tests: ["tests/machines/define/batches_test.ts"],
     patches: [{
       file: FORK,
       find: `if (write.length === 3) return true;`,

@@ -493,9 +493,9 @@ const COMMAND_MUTANTS: readonly Mutant[] = [
     tests: BANK_TESTS,
     patches: [{
       file: NAMED_CALLS,
-      find: `chosen.propose(call, options)`,
-      replace: `chosen.propose(call, options).catch((error) =>
-        error.code === "timeout" ? chosen.propose(call, options) : Promise.reject(error))`,
+      find: `group.command(call, options)`,
+      replace: `group.command(call, options).catch((error) =>
+        error.code === "timeout" ? group.command(call, options) : Promise.reject(error))`,
     }],
   },
 ];
