@@ -120,9 +120,8 @@ const GROUP = z.strictObject(
  * structured clone. Class instances arrive as plain objects.
  *
  * The status of a group can be about 50 ms old, and older if a worker has more
- * than 50 busy groups. After an event and after each call except `propose`,
- * `proposeAll` and `read`, it is up to date. Its `appliedIndex` covers every
- * call that has resolved.
+ * than 50 busy groups. After an event and after each call except reads and writes,
+ * it is up to date. Its `appliedIndex` covers every call that has resolved.
  *
  * If a thread ends, for example because of an uncaught error, its groups stop
  * with `machineFailed`. They are available again after a restart of the host.

@@ -57,7 +57,7 @@ interface SentBatch<R> {
   readonly calls: readonly BatchedCall[];
 }
 
-export interface BatchParts<R> {
+interface BatchParts<R> {
   readonly proposals: Proposals<R>;
   readonly reads: Pick<Reads<unknown, unknown>, "barrier">;
   readonly sessionLimits: OwnSessionLimits;
@@ -254,11 +254,9 @@ export class Batches<R> {
     calls.forEach((call, at) => {
       const outcome = outcomes[at];
       if (outcome === undefined) return;
-      if (outcome.declined === undefined) this.#calls.resolve(call, outcome);
-      else {this.#calls.reject(
-          call,
-          declined(outcome.declined, outcome.message),
-        );}
+      const code = outcome.declined;
+      if (code === undefined) this.#calls.resolve(call, outcome);
+      else this.#calls.reject(call, declined(code, outcome.message));
     });
     this.#finish(calls);
   }

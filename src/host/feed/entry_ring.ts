@@ -86,17 +86,6 @@ export class EntryRing {
     if (this.capacity > usual && this.bytes <= usual) this.#resize(usual);
   }
 
-  /** Removes all entries and frees the buffer. */
-  clear(): void {
-    this.#indexes.length = this.#ends.length = this.#eventCounts.length = 0;
-    this.#head =
-      this.#start =
-      this.#end =
-      this.#eventCount =
-        0;
-    this.#buffer = NO_BYTES;
-  }
-
   /** Returns a copy of the first entry after `index`, if there is one. */
   after(
     index: LogIndex,

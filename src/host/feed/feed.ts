@@ -46,7 +46,7 @@ interface Amount {
 export class Feed implements FeedObserver {
   readonly #context: MemberContext;
   readonly #checks: StateHealth;
-  readonly #history: EntryRing;
+  #history: EntryRing;
   readonly #readers = new Set<Reader>();
   /** The last entry that the log had when this member started. */
   readonly #lastStored: EntryId;
@@ -134,7 +134,7 @@ export class Feed implements FeedObserver {
   }
 
   skipped(index: LogIndex): void {
-    this.#history.clear();
+    this.#history = new EntryRing(this.#context.settings.maxFeedBytes);
     this.#droppedIndex = index;
   }
 
@@ -145,7 +145,7 @@ export class Feed implements FeedObserver {
 
   /** Frees the history. The readers get the member's stop error. */
   stop(): void {
-    this.#history.clear();
+    this.#history = new EntryRing(0);
     this.wake();
   }
 

@@ -138,7 +138,7 @@ export class Fork implements MachineFork<unknown> {
   #executeBatch(
     store: StagedStore,
     { calls, isChained, sender, sequence }: Batch<unknown>,
-    place: Place,
+    { term, ...place }: Place,
   ): Effect {
     if (isChained && this.#completed.get(sender) !== sequence - 1) {
       return [{ value: [] }, [], []];
@@ -152,11 +152,7 @@ export class Fork implements MachineFork<unknown> {
     let bytes = 0;
     for (const call of calls) {
       const id = place.id + outcomes.length;
-      const one = this.#callOrDecline(store, call, {
-        id,
-        maxBytes,
-        term: place.term,
-      });
+      const one = this.#callOrDecline(store, call, { id, maxBytes, term });
       bytes += one.bytes;
       if (outcomes.length > 0 && bytes > maxSharedBytes) break;
       this.#stage(store, one.writes);

@@ -74,8 +74,8 @@ export class StagedStore implements Tables {
   #merge(name: string): void {
     if (!this.#forkedNames.has(name)) {
       this.#forked.forkTable(name, this.#applied);
+      this.#forkedNames.add(name);
     }
-    this.#forkedNames.add(name);
     for (const write of this.#staged.get(name)?.values() ?? []) {
       this.#forked.write(write);
     }
