@@ -137,6 +137,12 @@ async function runCluster(
   await Promise.all([first.ready, second.ready, third.ready]);
   await third.commands.increment();
   await third.stop();
+  // Until the leader probes, it queues appends that could reach the next run.
+  await until(() =>
+    [first, second].some((member) =>
+      member.status().members.some((it) => it.id === 3 && it.state === "probe")
+    )
+  );
 
   for (const member of [first, second]) await member.commands.increment();
   for (const member of [first, second]) await member.snapshot();
