@@ -49,7 +49,9 @@ export class OwnSessionLimits {
     if (limits === undefined || this.#isAnnounced) return;
     this.#isAnnounced = true;
     const entry = encodeControlEntry({ type: "limits", limits });
-    this.#proposals.add(entry, { deadline, forward, signal, isRetryable: true })
+    const wait = { deadline, forward, signal, isRetryable: true };
+    // The calls of a batch may have taken all the room already.
+    this.#proposals.add(entry, { ...wait, isUnlimited: true })
       .catch(() => this.#isAnnounced = false);
   }
 }
