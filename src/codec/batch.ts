@@ -15,6 +15,13 @@ import type { NamedCall, Reply } from "../contracts/named_calls.ts";
 export const BATCH = "$batch";
 /** Part of the format: `ctx.id` is derived from it, and users store that. */
 export const MAX_BATCH_CALLS = 100;
+/** Marks the session of a sender. */
+export const BATCH_NONCE = 2;
+/**
+ * The most batches that a sender has in flight. The session table keeps no older
+ * results, which would crowd out those of other clients. Part of the format.
+ */
+export const BATCH_WINDOW = 64;
 
 /** The head of a CBOR array whose length follows in one byte. */
 const ARRAY_HEAD = 0x98;

@@ -24,6 +24,7 @@
  *
  * @module
  */
+import { BATCH_NONCE, BATCH_WINDOW } from "../codec/batch.ts";
 import { hashInteger, hashText } from "../codec/hash.ts";
 import type { LogIndex } from "../core/types.ts";
 import { FifoMap } from "./fifo_map.ts";
@@ -86,6 +87,7 @@ interface ActiveRecord extends ClientRecord {
 
 /** Separates name and nonce in a key. No name contains it. */
 const SEPARATOR = "\n";
+const BATCH_SUFFIX = SEPARATOR + BATCH_NONCE;
 const NO_COMMANDS: readonly AppliedCommand[] = [];
 
 /** The replicated session table of one group. */
@@ -334,7 +336,11 @@ export class Sessions {
 
   /** Drops the lowest sequences of a client that has too many commands. */
   #trim(record: ActiveRecord, dropped: LogIndex[]): void {
-    while (record.commands.length > this.#limits.maxResultsPerClient) {
+    const maxCount = Math.min(
+      this.#limits.maxResultsPerClient,
+      record.key.endsWith(BATCH_SUFFIX) ? BATCH_WINDOW : Infinity,
+    );
+    while (record.commands.length > maxCount) {
       const lowest = record.commands.shift();
       if (lowest === undefined) return;
       record.lowWaterMark = lowest.sequence;

@@ -10,10 +10,13 @@
 import { isRaftError } from "../../contracts/errors.ts";
 import type { Reply } from "../../contracts/named_calls.ts";
 import {
+  BATCH_NONCE,
+  BATCH_WINDOW,
   type CallOutcome,
   encodeBatch,
   MAX_BATCH_CALLS,
 } from "../../codec/batch.ts";
+import { encodeCbor } from "../../codec/cbor.ts";
 import { uniqueInteger } from "../../util/random.ts";
 import type { MemberContext } from "../context/context.ts";
 import { PendingCall, PendingCalls, type StopError } from "./pending_call.ts";
@@ -33,8 +36,6 @@ import type { OwnSessionLimits } from "./session_limits.ts";
 const MAX_BATCH_BYTES = 64 << 10;
 /** Upper bound of what a batch and its session add to the calls. */
 const ENVELOPE_BYTES = 96;
-/** Bounds the entries that are wasted on the successors of a cut batch. */
-const MAX_IN_FLIGHT = 64;
 
 class BatchedCall extends PendingCall<Reply> {
   /** The encoded call. Empty after it is settled. */
@@ -133,7 +134,9 @@ export class Batches<R> {
   }
 
   expire(now: number): void {
-    if (this.#calls.expire(now, (call) => expired(call, this.#context))) {
+    this.#calls.expire(now, (call) => expired(call, this.#context));
+    // Without a leader, nothing else removes expired and aborted calls.
+    if (this.#queue.length > 2 * this.#calls.count) {
       this.#queue = this.#queue.filter(({ isSettled }) => !isSettled);
     }
   }
@@ -149,7 +152,7 @@ export class Batches<R> {
   get #canSend(): boolean {
     if (this.#queue.length === 0 || this.#returned.length > 0) return false;
     const { window } = this.#parts.sessionLimits;
-    return this.#inFlight.length < Math.min(MAX_IN_FLIGHT, window);
+    return this.#inFlight.length < Math.min(BATCH_WINDOW, window);
   }
 
   /** A lagging member's commit index is too old to prove that a batch is new. */
@@ -235,11 +238,11 @@ export class Batches<R> {
     const client = sender.toString(36);
     const session = {
       client,
-      nonce: 1,
+      nonce: BATCH_NONCE,
       sequence,
       afterIndex: core.commitIndex,
     };
-    return runner.encode(request, session, Infinity);
+    return runner.withSession(encodeCbor([request]), session);
   }
 
   #replied(

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { BATCH } from "../../codec/batch.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import { describeRefusal } from "../../contracts/state_machine.ts";
@@ -40,6 +41,15 @@ export function parseCall(call: unknown): NamedCall {
     `The call is ${
       describeFound(call)
     }, expected { name, input }. Use member.commands or member.queries`,
+  );
+}
+
+/** Refuses batches, because the leader trusts the CBOR inside them. */
+export function parseProposedCall(proposed: unknown): NamedCall {
+  const call = parseCall(proposed);
+  if (call.name !== BATCH) return call;
+  throw new TypeError(
+    `The name ${BATCH} is reserved, expected a command's name`,
   );
 }
 

@@ -29,6 +29,7 @@ import {
   parseCall,
   parseEffect,
   parseInput,
+  parseProposedCall,
   toErrorReply,
 } from "./calls.ts";
 import { Fork, type ForkSource } from "./fork.ts";
@@ -55,7 +56,7 @@ export class TableMachine
     StateMachine<unknown, Reply, unknown, Reply>,
     ForkingMachine<unknown>,
     MachineHooks<unknown> {
-  readonly command: Schema<unknown> = { parse: parseCall };
+  readonly command: Schema<unknown> = { parse: parseProposedCall };
   readonly copiesBytes = true;
   readonly names: CallNames;
   readonly #own: { -readonly [Name in keyof ForkSource]: ForkSource[Name] };

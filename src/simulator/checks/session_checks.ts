@@ -5,6 +5,7 @@
  *
  * @module
  */
+import { BATCH_NONCE, BATCH_WINDOW } from "../../codec/batch.ts";
 import { encodeCborBriefly } from "../../codec/cbor.ts";
 import { digestValue } from "../../codec/value_hash.ts";
 import { isRaftError } from "../../contracts/errors.ts";
@@ -379,7 +380,7 @@ export class SessionModel {
       .sort((left, right) => left.sequence - right.sequence);
     client.lastIndex = index;
     this.#use(client);
-    this.#trim(client);
+    this.#trim(client, ref.nonce === BATCH_NONCE ? BATCH_WINDOW : Infinity);
     this.#retire();
     this.#forget();
     return { type: "apply", isBack, isForgotten };
@@ -404,8 +405,9 @@ export class SessionModel {
     this.#clients.push(client);
   }
 
-  #trim(client: ModelClient): void {
-    while (client.kept.length > this.#limits.maxResultsPerClient) {
+  #trim(client: ModelClient, window = Infinity): void {
+    const maxCount = Math.min(window, this.#limits.maxResultsPerClient);
+    while (client.kept.length > maxCount) {
       client.lowWaterMark = client.kept[0]?.sequence ?? client.lowWaterMark;
       client.kept = client.kept.slice(1);
     }

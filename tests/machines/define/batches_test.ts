@@ -8,7 +8,7 @@ import {
   HandlerError,
   Table,
 } from "../../../mod.ts";
-import type { World } from "../../host/support/world.ts";
+import { addressOf, type World } from "../../host/support/world.ts";
 import { withTrio } from "./support.ts";
 
 let slowWorld: World | undefined;
@@ -144,6 +144,49 @@ for (const role of ["leader", "follower"] as const) {
       }, { limits: { maxPendingCount: 3 } }));
   });
 }
+
+describe("batches", () => {
+  it("do not evict the results of other sessions", () =>
+    withTrio(newJournal, async ({ leader, world }) => {
+      const options = { session: leader.session("billing"), sequence: 1 };
+      const add = () => leader.commands.add({ value: 7 }, options);
+      await world.value(add());
+      for (const _ of upTo(200)) await world.value(addAll(leader, 2));
+      assertEquals(await world.value(add()), 7);
+    }, { sessions: { maxResultBytes: 3_000 } }));
+
+  it("announce the session limits even if they fill maxPendingCount", () =>
+    withTrio(newJournal, async ({ leader, world }) => {
+      const before = leader.status().lastIndex;
+      await world.value(addAll(leader, 2));
+      assertEquals(leader.status().lastIndex, before + 2);
+    }, { limits: { maxPendingCount: 2 }, sessions: { maxClients: 5 } }));
+
+  it("cannot be forged with propose()", () =>
+    withTrio(newJournal, async ({ leader, world }) => {
+      const input = [1, 0, false, Uint8Array.of(0x9f)];
+      const forged = leader.propose({ name: "$batch", input } as never);
+      assertEquals(await world.value(settle(forged)), [
+        "invalidCommand notAppended",
+      ]);
+    }));
+
+  it("return a full window of results after a snapshot has replaced them", () =>
+    withTrio(newJournal, async ({ follower, leader, world }) => {
+      world.network.drop = ({ to }) => to === addressOf(follower.id);
+      const calls = [];
+      for (const value of upTo(80)) {
+        calls.push(follower.commands.add({ value }));
+        await world.advance(1);
+      }
+      await world.value(leader.snapshot());
+      await world.advance(100);
+      world.network.drop = () => false;
+      assertEquals(await world.value(Promise.all(calls)), upTo(80));
+      assert(follower.status().snapshotIndex > 64);
+      assertEquals(await world.value(follower.queries.values()), upTo(80));
+    }, { snapshots: { trailing: 0 } }));
+});
 
 describe("the calls of one turn during a failover", () => {
   it("run once and in order", () =>

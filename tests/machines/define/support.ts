@@ -181,7 +181,7 @@ export function withWallClock(
 
 type Options = Pick<
   GroupOptions<unknown, unknown, unknown, unknown>,
-  "limits" | "snapshots"
+  "limits" | "sessions" | "snapshots"
 >;
 
 /** Three members of a defined machine. */

@@ -482,8 +482,8 @@ const COMMAND_MUTANTS: readonly Mutant[] = [
     tests: BANK_TESTS,
     patches: [{
       file: "src/host/calls/batches.ts",
-      find: `runner.encode(request, session, Infinity)`,
-      replace: `runner.encode(request, undefined, Infinity)`,
+      find: `runner.withSession(encodeCbor([request]), session)`,
+      replace: `encodeCbor([request])`,
     }],
   },
   {
