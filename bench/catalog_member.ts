@@ -35,10 +35,10 @@ export async function startCatalogMember(
     member: catalog.member,
     actions: {
       async create(): Promise<void> {
-        for (const name of names) {
+        await Promise.all(names.map(async (name) => {
           const counter = await catalog.create(name);
           await counter.commands.increment();
-        }
+        }));
       },
       leading: () =>
         names.filter((name) => catalog.get(name)?.status().role === "leader"),
