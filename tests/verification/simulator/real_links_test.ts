@@ -19,9 +19,9 @@ import { runBuiltin } from "./run_builtin.ts";
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "d887fb6234f3cecb"],
-  [11, "2d2afa6db51e9246"],
-  [23, "1e7778461f3b927a"],
+  [5, "a92e5417c39c3086"],
+  [11, "0091a3fd79522149"],
+  [23, "51c05155307a4085"],
 ];
 
 function run(seed: number, realParts = true): Promise<SimResult> {

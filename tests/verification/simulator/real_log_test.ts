@@ -196,9 +196,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "0fcef15232508def",
-      "0fcef15232508def",
-      "6b1df9adf296e992",
+      "6d737c7c58515959",
+      "6d737c7c58515959",
+      "18818a39cddcde7b",
     ]);
   });
 });

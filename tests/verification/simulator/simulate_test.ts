@@ -13,10 +13,10 @@ const TICKS = 200;
  * change and then copy the new hashes from the failure.
  */
 const RECORDED: [seed: number, hash: string][] = [
-  [2, "d1dc8c9a9712989a"],
-  [4, "63f01e0d3db58f8f"],
-  [5, "1faf5267450ca752"],
-  [124, "d4a9a7472651e85b"], // The bank, with a migration.
+  [2, "dab595a358d53711"],
+  [4, "9cc6809b586bb147"],
+  [5, "b0cbe348d9964db0"],
+  [124, "39f6a9b4f8f33822"], // The bank, with a migration.
 ];
 
 async function run(
