@@ -11,6 +11,7 @@ import type {
   NamedCall,
   Reply,
 } from "../../contracts/named_calls.ts";
+import type { Problem } from "../../contracts/problems.ts";
 import type {
   CommittedCommand,
   DueCommands,
@@ -102,6 +103,11 @@ export class TableMachine
     const versions = { own: this.#own.release.version, stored, oldest };
     const problem = stored > versions.own ? undefined : this.#findProblem();
     return problem === undefined ? versions : { ...versions, problem };
+  }
+
+  /** Polled on every member, so each entry must be cheap to derive. */
+  problems(): Problem[] {
+    return [];
   }
 
   fork(): MachineFork<unknown> {
