@@ -440,7 +440,7 @@ export function toParser<T>(schema: Schema<T>): (input: unknown) => T {
     if (result instanceof Promise) {
       result.catch(() => {});
       throw new TypeError(
-        "Cannot check a command: its schema returned a promise",
+        "Cannot check a value: its schema returned a promise",
       );
     }
     if (result.issues === undefined) return result.value;

@@ -109,7 +109,8 @@ function isWrite(write: unknown): write is Write {
   if (typeof table !== "string" || typeof key !== "string") return false;
   const isDelete = write.length === 2;
   const isRangeDelete = write.length === 3 && typeof third === "string";
+  const isRename = write.length === 3 && third === true;
   const isPut = write.length === 4 && typeof third === "number" &&
     value instanceof Uint8Array;
-  return isDelete || isRangeDelete || isPut;
+  return isDelete || isRangeDelete || isRename || isPut;
 }

@@ -35,7 +35,12 @@ import type {
  * import * as z from "zod";
  *
  * const newHall = defineMachine({
- *   state: { seats: new Table<number, { guest: string; since: Date }>() },
+ *   state: {
+ *     seats: new Table({
+ *       key: z.int(),
+ *       row: z.object({ guest: z.string(), since: z.date() }),
+ *     }),
+ *   },
  *   commands: {
  *     reserve: {
  *       input: z.object({ seat: z.int(), guest: z.string() }),
@@ -69,6 +74,7 @@ export function defineMachine<
   QueryInputs,
   Queries,
   EventSchema = never,
+  Version extends number = 1,
 >(
   definition: MachineDefinition<
     State,
@@ -76,7 +82,8 @@ export function defineMachine<
     Commands,
     QueryInputs,
     Queries,
-    EventSchema
+    EventSchema,
+    Version
   >,
 ): () => DefinedMachine<
   SignaturesOf<Commands>,

@@ -24,6 +24,7 @@ export function describeEffect(effect: unknown): unknown {
 function describeWrite(write: Write): object {
   const [table, sortKey] = write;
   if (write.length === 3) {
+    if (write[2] === true) return { type: "rename", table, to: write[1] };
     const from = sortKey === ALL.from ? undefined : describeKey(sortKey);
     const to = write[2] === ALL.to ? undefined : describeKey(write[2]);
     return { type: "deleteRange", table, from, to };

@@ -181,7 +181,8 @@ export class Fork implements MachineFork<unknown> {
   }
 
   #stage(store: StagedStore, writes: readonly Write[]): void {
-    for (const write of writes) store.write(write);
+    // The upgrade is staged already, and its renames are not idempotent.
+    for (const write of writes.slice(this.#upgrade.length)) store.write(write);
     // Only a declined call, which has no writes, does not carry the upgrade.
     if (writes.length > 0) this.#upgrade = [];
   }
@@ -355,7 +356,7 @@ function measure<Outcome>(
   return { outcome, writes, events, bytes };
 }
 
-/** Keeps only the last write to each row, and all range deletes. */
+/** Keeps only the last write to each row, and all range deletes and renames. */
 function dropOverwritten(writes: Write[]): Write[] {
   const seen = new Map<string, Set<string>>();
   return writes.reverse().filter((write) => {

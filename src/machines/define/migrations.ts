@@ -1,8 +1,9 @@
 /**
  * Brings a store to the version of a release, in two phases. The *upgrade* is
  * part of the release's first effect: it raises the version, converts the plain
- * fields and drops tables. From then on, old rows are converted whenever they
- * are read. The *rewrite* stores them in the new form, in many small effects.
+ * fields, and renames and drops tables. From then on, old rows are converted
+ * whenever they are read. The *rewrite* stores them in the new form, in many
+ * small effects.
  *
  * @module
  */
@@ -57,7 +58,7 @@ export function upgrade(
   const [stored, oldest] = original.versions;
   assertReadable(original, release);
   const store = original.fork();
-  const writes: Write[] = [];
+  const writes = renameTables(store, release);
   const commit = (version: number, work: (changes: Transaction) => void) => {
     const transaction = new Transaction(store, { migrations, version });
     try {
@@ -74,6 +75,7 @@ export function upgrade(
     commit(next, (transaction) => takeStep(next, release, transaction, view));
   }
   commit(version, (transaction) => {
+    validateWritten(store, release, writes);
     const fields = transaction.rows(FIELDS);
     for (const [name, initial] of release.defaults) {
       const key = encodeKey(name);
@@ -205,6 +207,47 @@ export function migrationFailed(
     `Cannot migrate the state to version ${version}: ${why}`,
     { cause },
   );
+}
+
+/**
+ * Applies the renames of all pending versions, and returns their writes. They
+ * come first, because every `$fields` sees the tables by their current names.
+ */
+function renameTables(store: Store, { steps, version }: Release): Write[] {
+  const writes: Write[] = [];
+  const apply = (write: Write) => {
+    store.write(write);
+    writes.push(write);
+  };
+  const [stored] = store.versions;
+  for (let next = stored + 1; stored > 0 && next <= version; next++) {
+    const { renamedTables = [], replacedTables = [] } = steps.get(next) ?? {};
+    for (const table of replacedTables) apply([table, ALL.from, ALL.to]);
+    for (const [from, to] of renamedTables) {
+      if (store.tree(to) !== undefined) {
+        throw migrationFailed(
+          next,
+          `it renames ${from} to ${to}, which already has rows. To delete them, add { ${to}: null }`,
+        );
+      }
+      apply([from, to, true]);
+    }
+  }
+  return writes;
+}
+
+/** Runs after all steps, because schemas describe only the newest version. */
+function validateWritten(
+  store: Store,
+  release: Release,
+  writes: readonly Write[],
+): void {
+  const reader = new Transaction(store, { ...release, isReadOnly: true });
+  for (const [table, key, , value] of writes) {
+    const rows = reader.rows(table);
+    if (value === undefined || !rows.has(key)) continue;
+    release.validators.get(table)?.(key, rows.get(key));
+  }
 }
 
 function takeStep(

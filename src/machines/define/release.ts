@@ -9,9 +9,10 @@ import { type Schema, toParser } from "../../contracts/state_machine.ts";
 import { copyBytes } from "../../util/bytes.ts";
 import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
-import { withoutPromise } from "./state_view.ts";
+import { guardMigration } from "./row_migration.ts";
+import { createValidator, type RowValidator, SCHEMA } from "./row_schema.ts";
 import { FIELDS } from "./store.ts";
-import { Table } from "./table.ts";
+import { declaredSchemas, Table } from "./table.ts";
 import type { RowMigration } from "./transaction.ts";
 import type { MachineWarning } from "./types.ts";
 import { encodeBriefly } from "./values.ts";
@@ -29,6 +30,11 @@ export interface VersionStep {
   readonly migrateFields:
     | ((fields: object, tables: object) => unknown)
     | undefined;
+  /** Deleted before the renames, because another table takes their name. */
+  readonly replacedTables: readonly string[];
+  /** Maps names in the previous version to names in this one. */
+  readonly renamedTables: ReadonlyMap<string, string>;
+  /** Deleted after `migrateFields`. These are the names after all renames. */
   readonly droppedTables: readonly string[];
 }
 
@@ -38,12 +44,14 @@ export interface Release {
   /** The encoded initial value of each plain field. */
   readonly defaults: ReadonlyMap<string, Uint8Array>;
   readonly tables: readonly string[];
+  /** For the tables that have schemas. They apply to fully migrated rows. */
+  readonly validators: ReadonlyMap<string, RowValidator>;
   readonly commands: ReadonlyMap<string, Handler<object>>;
   readonly queries: ReadonlyMap<string, Handler<{ readonly cursor: string }>>;
   readonly parseEvent: (event: unknown) => unknown;
   /** Keyed by consecutive versions, ending at `version`. */
   readonly steps: ReadonlyMap<number, VersionStep>;
-  /** By table, in ascending order. */
+  /** By the name that the table has after all renames, in ascending order. */
   readonly migrations: ReadonlyMap<string, readonly RowMigration[]>;
   readonly onWarning: ((warning: MachineWarning) => void) | undefined;
 }
@@ -52,14 +60,6 @@ export interface Release {
 export const MAX_NAME_LENGTH = 200;
 
 const ACTION = "Cannot define a machine";
-
-const SCHEMA = z.custom<Schema<unknown>>(
-  (value) => isObject(value) && ("parse" in value || "~standard" in value),
-  {
-    error: "a Standard Schema or an object with a method parse",
-    params: { isTypeError: true },
-  },
-);
 
 function synchronous<T>(): z.ZodMiniType<T, T> {
   return callback<T>().check(
@@ -102,7 +102,10 @@ const DEFINITION = z.strictObject({
   version: z._default(wholeNumber(), 1),
   migrations: z._default(
     byName(
-      byName(
+      z.catchall(
+        z.object({ $rename: z.optional(byName(z.string())) }, {
+          error: "an object",
+        }),
         z.nullish(synchronous<(old: unknown, more: unknown) => unknown>()),
       ),
     ),
@@ -127,9 +130,13 @@ export function parseDefinition(given: unknown): Release {
   const { event, onWarning, version } = definition;
   const defaults = new Map<string, Uint8Array>();
   const tables: string[] = [];
+  const validators = new Map<string, RowValidator>();
   for (const [name, value] of checkedEntries(definition.state)) {
-    if (value instanceof Table) tables.push(name);
-    else {
+    if (value instanceof Table) {
+      tables.push(name);
+      const schemas = declaredSchemas.get(value);
+      if (schemas) validators.set(name, createValidator(name, schemas));
+    } else {
       defaults.set(
         name,
         copyBytes(encodeBriefly(value, () => `state.${name}`, MAX_VALUE_BYTES)),
@@ -140,6 +147,7 @@ export function parseDefinition(given: unknown): Release {
     version,
     defaults,
     tables,
+    validators,
     commands: parseHandlers(definition.commands),
     queries: parseHandlers(definition.queries),
     parseEvent: event === undefined ? refuseEvent : toParser(event),
@@ -171,17 +179,23 @@ function parseHandlers(
   );
 }
 
+/**
+ * Maps a table's name in some version to its name after all renames, or to
+ * `null` if another table replaces it.
+ */
+type CurrentNames = Map<string, string | null>;
+
 function parseMigrations(
   definition: Definition,
   tables: readonly string[],
 ): Pick<Release, "migrations" | "steps"> {
   const steps = new Map<number, VersionStep>();
   const migrations = new Map<string, RowMigration[]>();
-  // Go newest first, because a later version may drop a migrated table.
-  const known = new Set(tables);
+  // Go newest first, because a later version may drop or rename a table.
+  const names: CurrentNames = new Map(tables.map((name) => [name, name]));
   let version = definition.version;
   const given = Object.entries(definition.migrations).reverse();
-  for (const [key, { [FIELDS]: migrateFields, ...byTable }] of given) {
+  for (const [key, { [FIELDS]: migrateFields, $rename, ...byTable }] of given) {
     if (Number(key) > definition.version) {
       throw new RangeError(
         `${ACTION}: it has migrations[${key}] and version ${definition.version}. Set version: ${key}`,
@@ -192,45 +206,57 @@ function parseMigrations(
         `${ACTION}: it has migrations[${key}] and version ${definition.version}, expected migrations without gaps that start at 2 or later and end at the version`,
       );
     }
+    const renamedTables = new Map(checkedEntries($rename ?? {}));
+    const replacedTables: string[] = [];
     const droppedTables: string[] = [];
     for (const [table, convert] of checkedEntries(byTable)) {
       if (convert === undefined) continue;
+      const current = names.get(table);
       if (convert === null) {
-        droppedTables.push(table);
-        known.add(table);
-      } else if (known.has(table)) {
-        const step = rowMigration(version, table, convert);
-        migrations.set(table, [step, ...migrations.get(table) ?? []]);
-      } else {
+        const isReplaced = current === null ||
+          [...renamedTables.values()].includes(table);
+        if (isReplaced) replacedTables.push(table);
+        else {
+          droppedTables.push(current ?? table);
+          names.set(table, current ?? table);
+        }
+      } else if (typeof current === "string") {
+        const step = guardMigration(version, table, convert);
+        migrations.set(current, [step, ...migrations.get(current) ?? []]);
+      } else if (current === undefined) {
         throw new RangeError(
           `${ACTION}: migrations[${key}].${table} names no table. To convert plain fields, use ${FIELDS}`,
         );
       }
     }
+    undoRenames(names, renamedTables, version);
     steps.set(version--, {
       migrateFields: migrateFields ?? undefined,
+      replacedTables,
+      renamedTables,
       droppedTables,
     });
   }
   return { migrations, steps };
 }
 
-function rowMigration(
+/** Changes `names` from those after a migration to those before it. */
+function undoRenames(
+  names: CurrentNames,
+  renames: ReadonlyMap<string, string>,
   version: number,
-  table: string,
-  convert: RowMigration["migrate"],
-): RowMigration {
-  return {
-    version,
-    migrate(row, key) {
-      const migrated = withoutPromise(convert(row, key));
-      // A forgotten `return` would erase every row.
-      if (migrated !== undefined || row === undefined) return migrated;
-      throw new TypeError(
-        `The function migrations[${version}].${table} returned undefined, expected the new row`,
+): void {
+  const targets = new Set<string>();
+  for (const [from, to] of renames) {
+    const current = names.get(to);
+    if (current === undefined || renames.has(to) || targets.has(to)) {
+      throw new RangeError(
+        `${ACTION}: migrations[${version}] renames ${from} to ${to}, expected a table of the state that no other rename of this migration names`,
       );
-    },
-  };
+    }
+    targets.add(to);
+    names.set(from, current).set(to, null);
+  }
 }
 
 function refuseInput(input: unknown): undefined {

@@ -59,6 +59,7 @@ export class StagedStore implements Tables {
     const [name, key] = write;
     if (write.length === 3) {
       this.#merge(name);
+      if (write[2] === true) this.#merge(key);
       return this.#forked.write(write);
     }
     let rows = this.#staged.get(name);

@@ -17,11 +17,15 @@ export const META = "$meta";
 /** The key in {@linkcode META} of `[stored, oldest]`, see `MachineVersions`. */
 export const VERSIONS_KEY: string = encodeKey("versions");
 
-/** A put, a delete or a range delete, distinguished by length. */
+/**
+ * A put, a delete, a range delete or a rename. Those of length 3 affect many
+ * rows. In an effect, renames precede all puts and deletes.
+ */
 export type Write =
   | readonly [table: string, key: string, version: number, value: Uint8Array]
   | readonly [table: string, key: string]
-  | readonly [table: string, from: string, to: string];
+  | readonly [table: string, from: string, to: string]
+  | readonly [table: string, newName: string, isRename: true];
 
 /** A stored or staged record. */
 export interface Row {
@@ -113,6 +117,9 @@ export class Store implements Tables {
       table.hash += putRecord(tree, key, write[2], write[3]);
     } else if (write.length === 2) {
       table.hash -= tree.delete(key)?.hash ?? 0;
+    } else if (write[2] === true) {
+      this.#tables.delete(name);
+      if (tree.size > 0) this.#tables.set(key, table);
     } else {
       const to = write[2];
       const isAll = key === ALL.from && to === ALL.to;

@@ -3,6 +3,9 @@
  *
  * @module
  */
+import * as z from "zod/mini";
+import { parseOptions } from "../../codec/options.ts";
+import type { Schema } from "../../contracts/state_machine.ts";
 import {
   ALL,
   type Bounds,
@@ -15,6 +18,7 @@ import {
   type TableKey,
   toBounds,
 } from "./keys.ts";
+import { SCHEMA, type TableSchemas } from "./row_schema.ts";
 import type { Rows } from "./transaction.ts";
 
 /** Returns the running handler's rows, or throws if access is not allowed. */
@@ -24,6 +28,11 @@ type RowAccess = (access: "read" | "write") => Rows;
  * Tables that are bound to a machine. Any other `Table` is a mere declaration.
  */
 const accesses = new WeakMap<object, RowAccess>();
+
+/** Kept outside the class, so that they are not part of its public type. */
+export const declaredSchemas: WeakMap<object, TableSchemas> = new WeakMap();
+
+const SCHEMAS = z.strictObject({ key: SCHEMA, row: SCHEMA });
 
 /** Returns a table whose methods use `access`. */
 export function boundTable(access: RowAccess): Table {
@@ -58,7 +67,12 @@ export type ReadonlyTable<Key extends TableKey, Row> = Omit<
  * import * as z from "zod";
  *
  * const newChat = defineMachine({
- *   state: { messages: new Table<[room: string, id: number], string>() },
+ *   state: {
+ *     messages: new Table({
+ *       key: z.tuple([z.string(), z.int()]),
+ *       row: z.string(),
+ *     }),
+ *   },
  *   commands: {
  *     post: {
  *       input: z.object({ room: z.string(), text: z.string() }),
@@ -76,11 +90,28 @@ export type ReadonlyTable<Key extends TableKey, Row> = Omit<
  * ```
  */
 export class Table<Key extends TableKey = TableKey, Row = unknown> {
-  /** Declares a table in `state`. It is empty in a new group. */
-  constructor(...none: []) {
-    if (none.length === 0) return;
-    throw new TypeError(
-      "Cannot create a table with rows: add them in a command",
+  /**
+   * Declares a table in `state`. It is empty in a new group.
+   *
+   * `key` and `row` are Standard Schemas, which give the table its types. A
+   * command that writes an invalid key or row fails and changes nothing. Rows
+   * are stored as written: unknown properties are kept, and a value that a
+   * default or transform would change is invalid.
+   *
+   * Without schemas, as in `new Table<string, number>()`, nothing is validated.
+   */
+  constructor(
+    schemas?: { readonly key: Schema<Key>; readonly row: Schema<Row> },
+  ) {
+    if (schemas === undefined) return;
+    if (Symbol.iterator in Object(schemas)) {
+      throw new TypeError(
+        "Cannot create a table with rows: add them in a command",
+      );
+    }
+    declaredSchemas.set(
+      this,
+      parseOptions("Cannot create a table", SCHEMAS, schemas),
     );
   }
 

@@ -11,6 +11,7 @@ import { messageOf } from "../../contracts/errors.ts";
 import { isSameBytes } from "../../util/bytes.ts";
 import { RecordTree } from "../tree/record_tree.ts";
 import { type Bounds, decodeKey, type TableKey } from "./keys.ts";
+import type { RowValidator } from "./row_schema.ts";
 import {
   FIELDS,
   putRecord,
@@ -52,6 +53,8 @@ export interface TransactionOptions {
   readonly version: number;
   /** The migrations of each table, in ascending order. */
   readonly migrations: ReadonlyMap<string, readonly RowMigration[]>;
+  /** Checks the written rows of each table. */
+  readonly validators?: ReadonlyMap<string, RowValidator>;
   /** True for a query. */
   readonly isReadOnly?: boolean;
 }
@@ -79,7 +82,7 @@ export class Transaction {
     return rows;
   }
 
-  /** @throws {TypeError} If a changed row is not plain data. */
+  /** @throws {TypeError} If a changed row is invalid or not plain data. */
   writes(maxRowBytes: number = MAX_VALUE_BYTES): Write[] {
     const writes: Write[] = [];
     for (const rows of this.#tables.values()) {
@@ -189,6 +192,7 @@ export class Rows {
   /** See {@linkcode Transaction.writes}. */
   addWrites(writes: Write[], maxRowBytes: number): void {
     const name = this.#name;
+    const validate = this.#options.validators?.get(name);
     for (const { from, to } of this.#deletedRanges) {
       writes.push([name, from, to]);
     }
@@ -206,6 +210,8 @@ export class Rows {
       );
       if (copy.bytes !== undefined && isSameBytes(bytes, copy.bytes)) continue;
       writes.push([name, key, this.#options.version, WRITTEN.copy(bytes)]);
+      // After encoding, which bounds the size and rules out cycles.
+      validate?.(key, copy.value);
     }
   }
 

@@ -29,6 +29,7 @@ export interface MachineDefinition<
   QueryInputs,
   Queries,
   EventSchema,
+  Version extends number = number,
 > {
   /**
    * The parts of the state: {@linkcode Table}s, and plain fields with their
@@ -93,7 +94,7 @@ export interface MachineDefinition<
    *
    * @default {1}
    */
-  readonly version?: number | undefined;
+  readonly version?: Version | undefined;
   /**
    * For each version, how to get there from the previous one. You can delete a
    * migration once `status().versions.oldest` has reached its version in every
@@ -101,7 +102,7 @@ export interface MachineDefinition<
    * migration for the stored data refuses all calls and changes nothing.
    */
   readonly migrations?:
-    | Readonly<Record<number, Migration<NoInfer<State>>>>
+    | Migrations<NoInfer<State>, NoInfer<Version>>
     | undefined;
   /**
    * Called once for each problem that no caller would notice, on the member
@@ -155,18 +156,22 @@ export type ReadonlyState<State> = {
  * table causes no pause. Until a row is rewritten, each query converts it anew,
  * so derive a new id from the row's key rather than from random numbers.
  *
+ * The newest migration must return the table's row type. A function fails if it
+ * drops a property without naming it, as happens when `...row` is forgotten.
+ *
  * @example
  * ```ts
  * import type { Migration } from "@balsa/raft";
  *
- * const toVersion2: Migration = {
+ * const toVersion2 = {
+ *   $rename: { tasks: "jobs" },
  *   jobs: ({ body, ...job }) => ({ ...job, payload: body }),
  *   drafts: null,
  *   $fields: ({ done, ...fields }) => ({ ...fields, completed: done }),
- * };
+ * } satisfies Migration;
  * ```
  */
-export interface Migration<State = unknown> {
+export interface Migration<State = unknown, Row = OldShape> {
   /**
    * Gets the stored plain fields as one object, and returns all new ones. It
    * can also write to the tables, for example to move a field into one. The
@@ -175,12 +180,54 @@ export interface Migration<State = unknown> {
    * this migration deletes are still there.
    */
   readonly $fields?: (fields: OldShape, tables: TablesOf<State>) => object;
+  /**
+   * Maps old table names to new ones, and takes O(1) for any number of rows.
+   * The rest of this migration uses the new names.
+   */
+  readonly $rename?: Readonly<Record<string, string>>;
   /** Returns the new form of a row. */
   readonly [table: string]:
-    | ((row: OldShape, key: OldShape) => unknown)
+    | ((row: OldShape, key: OldShape) => Row | object)
+    | Readonly<Record<string, string>>
     | null
     | undefined;
 }
+
+/**
+ * Only the newest migration must return the row types.
+ *
+ * @internal
+ */
+export type Migrations<State, Version extends number> =
+  & Readonly<Record<number, Migration<State, AnyRow>>>
+  & {
+    readonly [Newest in Version as number extends Newest ? never : Newest]?:
+      & Migration<State>
+      & {
+        readonly [Name in keyof State]?: State[Name] extends
+          Table<infer Key, infer Row>
+          ? ((row: OldShape, key: Key) => Row) | Migration["$rename"] | null
+          : unknown;
+      };
+  };
+
+/**
+ * Like `unknown`, but keeps literals and tuples from being widened. The compiler
+ * infers a migration's result before it knows which version is the newest.
+ *
+ * @internal
+ */
+export type AnyRow =
+  | ""
+  | 0
+  | 0n
+  | boolean
+  | [AnyRow?, ...AnyRow[]]
+  | { [name: string]: AnyRow }
+  | NonNullable<unknown>
+  | null
+  | undefined
+  | void;
 
 /** A problem that `onWarning` of {@linkcode MachineDefinition} reports. */
 export interface MachineWarning {

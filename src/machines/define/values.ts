@@ -59,3 +59,12 @@ export function containsBytes(value: unknown): boolean {
   const isCollection = value instanceof Map || value instanceof Set;
   return (isCollection ? [...value] : Object.values(value)).some(containsBytes);
 }
+
+/** Returns false for arrays, dates, collections and other instances. */
+export function isPlainObject(
+  value: unknown,
+): value is Record<string, unknown> {
+  if (typeof value !== "object" || value === null) return false;
+  const prototype = Object.getPrototypeOf(value);
+  return prototype === null || Object.getPrototypeOf(prototype) === null;
+}

@@ -82,7 +82,7 @@ export class Warnings {
       report(
         "table",
         name,
-        `To delete it, add the migration { ${name}: null }. To rename it, declare both tables and move the rows with a command`,
+        `To delete it, add the migration { ${name}: null }. To rename it, add { $rename: { ${name}: "newName" } }`,
       );
     }
   }

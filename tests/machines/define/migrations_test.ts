@@ -73,7 +73,9 @@ function leaderWith(jobCount: number, fields: Fields = {}): Leader {
 }
 
 /** Neither step gives the same result if it runs twice or out of order. */
-const TO_2: Migration = { jobs: ({ body }, id) => ({ text: `${body}/${id}` }) };
+const TO_2 = {
+  jobs: ({ body }: Fields, id: number) => ({ text: `${body}/${id}` }),
+};
 const TO_3: Migration = { jobs: ({ text }) => ({ lines: [text] }) };
 const second = release({ version: 2, migrations: { 2: TO_2 } });
 const third = release({ version: 3, migrations: { 2: TO_2, 3: TO_3 } });
@@ -116,7 +118,7 @@ describe("a release with the same version", () => {
     assertEachMentions(
       warnings.texts,
       ["undeclaredData", "field done", "migrate $fields"],
-      ["undeclaredData", "table jobs", "{ jobs: null }", "move the rows"],
+      ["undeclaredData", "table jobs", "{ jobs: null }", "$rename"],
     );
     await leader.restart(release({ fields: { done: 0 } }));
     assertEquals(leader.ask("fields"), { done: 89 });
@@ -221,7 +223,7 @@ describe("a migration of rows", () => {
   it("respects the entry size limit, however much the rows grow", async () => {
     const leader = leaderWith(40);
     const textOf = (id: number) => "x".repeat(id % 7 === 0 ? 9_000 : 1_000);
-    const jobs = (_: unknown, id: number) => ({ text: textOf(id) });
+    const jobs = ({ body: _ }: Fields, id: number) => ({ text: textOf(id) });
     await leader.restart(release({ version: 2, migrations: { 2: { jobs } } }));
     leader.maxBytes = 10_000;
     leader.runAllDue();

@@ -1,0 +1,91 @@
+/**
+ * Guards a user's row migration against mistakes that would erase data.
+ *
+ * @module
+ */
+import { encodeCborBriefly } from "../../codec/cbor.ts";
+import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
+import { withoutPromise } from "./state_view.ts";
+import type { RowMigration } from "./transaction.ts";
+import { copyValue, isPlainObject } from "./values.ts";
+
+/** The name and value of a property that no migration knows. */
+const PROBE = "$balsa-probe";
+const decoder = new TextDecoder();
+
+export function guardMigration(
+  version: number,
+  table: string,
+  convert: RowMigration["migrate"],
+): RowMigration {
+  const subject = `The function migrations[${version}].${table}`;
+  return {
+    version,
+    migrate(row, key) {
+      // The function may change its argument in place.
+      const copy = copyValue(row, "the row", Infinity);
+      const migrated = withoutPromise(convert(copy, key));
+      if (migrated === undefined && row !== undefined) {
+        throw new TypeError(
+          `${subject} returned undefined, expected the new row`,
+        );
+      }
+      const lost = findForgotten(row, migrated, (row) => convert(row, key));
+      if (lost.length === 0) return migrated;
+      throw new TypeError(
+        `${subject} would erase ${
+          lost.join(", ")
+        }. Return ...row as well. To remove a property, name it, as in ({ ${
+          lost[0]
+        }: _, ...row }) => row`,
+      );
+    },
+  };
+}
+
+/**
+ * Returns the properties that a migration drops by accident. A removal is
+ * deliberate if the function reads the property by name, or passes on the
+ * properties that it does not know. A second, observed call reveals both.
+ */
+function findForgotten(
+  row: unknown,
+  migrated: unknown,
+  convert: (row: unknown) => unknown,
+): string[] {
+  if (!isPlainObject(row) || !isPlainObject(migrated)) return [];
+  let lost = Object.keys(row).filter((name) =>
+    row[name] !== undefined && !Object.hasOwn(migrated, name)
+  );
+  if (lost.length === 0) return lost;
+  const named = new Set<PropertyKey>();
+  try {
+    const result = convert(recordReads({ ...row, [PROBE]: PROBE }, named));
+    lost = lost.filter((name) => !named.has(name));
+    if (lost.length === 0) return lost;
+    const text = decoder.decode(encodeCborBriefly(result, MAX_VALUE_BYTES));
+    return text.includes(PROBE) ? [] : lost;
+  } catch {
+    // Only a function that processes the whole row can trip over the probe.
+    return [];
+  }
+}
+
+/** Skips the reads of `...row`, which run from `ownKeys` up to the probe. */
+function recordReads(row: object, named: Set<PropertyKey>): object {
+  let isEnumerating = false;
+  return new Proxy(row, {
+    ownKeys(row) {
+      isEnumerating = true;
+      return Reflect.ownKeys(row);
+    },
+    getOwnPropertyDescriptor(row, name) {
+      if (name === PROBE) isEnumerating = false;
+      return Reflect.getOwnPropertyDescriptor(row, name);
+    },
+    get(row, name) {
+      if (!isEnumerating) named.add(name);
+      return Reflect.get(row, name);
+    },
+  });
+}

@@ -1,0 +1,85 @@
+/**
+ * Validates the keys and rows of a table.
+ *
+ * A row is stored as it was written, never as its schema returns it. Otherwise
+ * a transform would run again on every write, and after a rollback, a schema
+ * would strip the properties of the newer release. For the row to have the
+ * schema's output type, the schema must not add or change anything.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import {
+  describeRefusal,
+  type Schema,
+  toParser,
+} from "../../contracts/state_machine.ts";
+import { isSame } from "../../util/is_same.ts";
+import { isObject } from "../../util/is_object.ts";
+import { decodeKey } from "./keys.ts";
+import { isPlainObject } from "./values.ts";
+
+/** Accepts the schemas that users can pass. */
+export const SCHEMA: z.ZodMiniType<Schema<unknown>> = z.custom(
+  (value) => isObject(value) && ("parse" in value || "~standard" in value),
+  {
+    error: "a Standard Schema or an object with a method parse",
+    params: { isTypeError: true },
+  },
+);
+
+/** @throws {TypeError} With the table, the key and the reason. */
+export type RowValidator = (sortKey: string, row: unknown) => void;
+
+export type TableSchemas = Readonly<Record<"key" | "row", Schema<unknown>>>;
+
+export function createValidator(
+  table: string,
+  schemas: TableSchemas,
+): RowValidator {
+  const parsers = { key: toParser(schemas.key), row: toParser(schemas.row) };
+  const validate = (part: "key" | "row", key: unknown, value: unknown) => {
+    try {
+      const path = findChange(value, parsers[part](value));
+      if (path === undefined) return;
+      throw new TypeError(
+        `the schema would change ${
+          path.join(".") || "it"
+        }, but tables apply no defaults or transforms. Write the final value, and convert stored rows with a migration`,
+      );
+    } catch (cause) {
+      throw new TypeError(
+        `Invalid ${part} at state.${table}[${JSON.stringify(key)}]: ${
+          describeRefusal(cause)
+        }`,
+        { cause },
+      );
+    }
+  };
+  return (sortKey, row) => {
+    const key = decodeKey(sortKey);
+    validate("key", key, key);
+    validate("row", key, row);
+  };
+}
+
+/** Returns the path to a difference, ignoring properties that were stripped. */
+function findChange(given: unknown, parsed: unknown): string[] | undefined {
+  if (Object.is(given, parsed)) return undefined;
+  if (!isObject(given) || !isObject(parsed)) return [];
+  const hasSameShape = Array.isArray(given)
+    ? Array.isArray(parsed) && given.length === parsed.length
+    : isPlainObject(given) && isPlainObject(parsed);
+  if (hasSameShape) {
+    for (const name of Object.keys(parsed)) {
+      const path = findChange(given[name], parsed[name]);
+      if (path !== undefined) return [name, ...path];
+    }
+    return undefined;
+  }
+  if (
+    given instanceof Map && parsed instanceof Map ||
+    given instanceof Set && parsed instanceof Set
+  ) return findChange([...given], [...parsed]);
+  return isSame(given, parsed) ? undefined : [];
+}
