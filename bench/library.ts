@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { startGo } from "./go.ts";
 import type { LoadFigures } from "./load.ts";
 import { startBench } from "./processes.ts";
+import { measureRowSchemas } from "./row_schemas.ts";
 import { type Sample, SAMPLES } from "./sample_machines.ts";
 import {
   type Context,
@@ -51,7 +52,7 @@ export async function measureMachines(context: Context): Promise<Table[]> {
       rounds.push(await runRound(context, name, 256));
     }
   }
-  return [requestTable("Machines", rows)];
+  return [requestTable("Machines", rows), measureRowSchemas(context)];
 }
 
 async function runRound(

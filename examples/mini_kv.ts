@@ -19,7 +19,7 @@ const key = z.string().max(256);
 // The leader validates the input of a command, runs its handler, and replicates
 // the changes to the other members.
 const newStore = defineMachine({
-  state: { values: new Table<string, string>() },
+  state: { values: new Table({ key, row: z.string() }) },
   commands: {
     put: {
       input: z.object({ key, value: z.string() }),

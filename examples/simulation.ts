@@ -17,7 +17,10 @@ function defineBoxOffice({ hasBug }: { hasBug: boolean }) {
     state: {
       available: TICKETS,
       sold: 0,
-      holds: new Table<string, { count: number; timer: string }>(),
+      holds: new Table({
+        key: z.string(),
+        row: z.object({ count: z.int(), timer: z.string() }),
+      }),
     },
     commands: {
       hold: {

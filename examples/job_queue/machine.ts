@@ -24,6 +24,13 @@ export interface Job {
   attempts: number;
 }
 
+const JOB = z.object({
+  id: z.int(),
+  body: z.string(),
+  maxAttempts: z.int(),
+  attempts: z.int(),
+});
+
 /** A claimed job. Only the worker with the token can acknowledge it. */
 export interface Claim extends Job {
   readonly token: string;
@@ -52,9 +59,12 @@ export const newQueue: () => DefinedMachine<
 > = defineMachine({
   state: {
     // Ids increase, so the first row is the oldest job.
-    ready: new Table<number, Job>(),
-    claimed: new Table<number, { job: Job; token: string; timer: string }>(),
-    dead: new Table<number, Job>(),
+    ready: new Table({ key: z.int(), row: JOB }),
+    claimed: new Table({
+      key: z.int(),
+      row: z.object({ job: JOB, token: z.string(), timer: z.string() }),
+    }),
+    dead: new Table({ key: z.int(), row: JOB }),
     done: 0,
   },
   event: z.object({

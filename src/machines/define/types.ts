@@ -170,6 +170,8 @@ export type ReadonlyState<State> = {
  *   $fields: ({ done, ...fields }) => ({ ...fields, completed: done }),
  * } satisfies Migration;
  * ```
+ *
+ * @typeParam Row What the functions return. You can leave it out.
  */
 export interface Migration<State = unknown, Row = OldShape> {
   /**
