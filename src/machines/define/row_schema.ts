@@ -43,7 +43,7 @@ export function createValidator(
       const path = findChange(value, parsers[part](value));
       if (path === undefined) return;
       throw new TypeError(
-        `the schema would change ${
+        `The schema would change ${
           path.join(".") || "it"
         }, but tables apply no defaults or transforms. Write the final value, and convert stored rows with a migration`,
       );
