@@ -10,6 +10,12 @@ import * as z from "zod/mini";
 import { findCatalog, isCatalog } from "../catalog/registry.ts";
 import type { Catalog } from "../catalog/types.ts";
 import {
+  findLostHistory,
+  formatBackupName,
+  parseBackupNames,
+} from "../codec/backup_name.ts";
+import { deriveClusterId } from "../codec/hash.ts";
+import {
   abortSignal,
   callback,
   type OptionShape,
@@ -83,6 +89,7 @@ export interface BackupScheduleOptions {
 /** Groups that are backed up together. The leader of `member` takes the backups. */
 interface BackupSource {
   readonly member: AnyGroup;
+  readonly scope: "group" | "host";
   backup(): Promise<GroupBackup>;
 }
 
@@ -95,9 +102,6 @@ const RETRY_MS = 30_000;
 const MIN_TIMEOUT_MS = 3_600_000;
 /** Time limit for the capture of each group of a host. */
 const CAPTURE_MS = 30_000;
-/** The time in UTC, the cluster id, and the index of the last entry. */
-const NAME =
-  /^(\d{4}-\d\d-\d\dT\d\d)(\d\d)(\d\d)Z-([\da-f]{8})-(\d{1,16})\.backup$/;
 
 const ACTION = "Cannot schedule backups";
 
@@ -133,8 +137,9 @@ type Settings = z.output<typeof OPTIONS>;
  * with the lowest number takes it. Passing a catalog or its member is the same
  * as passing its host.
  *
- * Old backups are deleted only after a new one was stored. Files with other names,
- * and the backups of other clusters, are never deleted.
+ * Old backups are deleted only after a new one was stored. A schedule deletes only
+ * backups that were taken with its `everyMs` and `keep`, and since the group was
+ * last bootstrapped or restored.
  *
  * @example
  * ```ts ignore
@@ -174,7 +179,11 @@ function createSourceFinder(
     if (findCatalog(target) !== undefined) {
       return createSourceFinder(target.host);
     }
-    return () => ({ member: target, backup: () => target.backup() });
+    return () => ({
+      member: target,
+      scope: "group",
+      backup: () => target.backup(),
+    });
   }
   let view: HostView | undefined;
   return () => {
@@ -185,7 +194,7 @@ function createSourceFinder(
     const groups = view;
     groups.adopt(member);
     const backup = () => backUpGroups(groups, { timeoutMs: CAPTURE_MS });
-    return { member, backup };
+    return { member, scope: "host", backup };
   };
 }
 
@@ -199,13 +208,6 @@ async function run(
   for await (const _ of owner.events({ signal }));
   stopped.abort();
   await running;
-}
-
-/** A backup of this cluster in the destination. */
-interface Stored {
-  readonly name: string;
-  readonly atMs: number;
-  readonly index: number;
 }
 
 class Schedule {
@@ -256,6 +258,9 @@ class Schedule {
    */
   async #attempt(source: BackupSource, stopped: AbortSignal): Promise<void> {
     const { clock, everyMs, keep = DEFAULT_KEEP, to } = this.#settings;
+    const { historyId } = source.member.status();
+    // A new leader learns the id with its first commit.
+    if (historyId === null) return;
     const limitMs = Math.max(everyMs, MIN_TIMEOUT_MS);
     const late = new AbortController();
     const timer = clock.setTimer(
@@ -265,11 +270,10 @@ class Schedule {
     const { release, signal } = joinSignals(stopped, late.signal);
     try {
       const store = await openStore(to);
-      const cluster = source.member.status().conf.clusterId.toString(16)
-        .padStart(8, "0");
-      const stored = backupsIn(
-        await unlessAborted(store.list(), signal),
-        cluster,
+      const schedule = `${source.scope}${everyMs}x${keep}`;
+      const names = await unlessAborted(store.list(), signal);
+      const stored = parseBackupNames(names).filter((it) =>
+        it.historyId === historyId && it.schedule === schedule
       );
       const nowMs = clock.wallNow();
       const period = this.#periodAt(nowMs);
@@ -278,14 +282,28 @@ class Schedule {
         return;
       }
       const backup = await source.backup();
-      const { index } = backup.manifest;
-      const time = new Date(nowMs).toISOString().replace(/:|\.\d+/g, "");
-      const name = `${time}-${cluster}-${index}.backup`;
+      const { deployment, group, index } = backup.manifest;
+      const origin = deriveClusterId([deployment, group]);
+      const name = formatBackupName({
+        atMs: nowMs,
+        origin,
+        historyId,
+        schedule,
+        index,
+      });
       await upload(backup, store, name, signal);
       this.#donePeriod = period;
       report(source, "info", `stored the backup ${name}`);
+      const lost = findLostHistory(name, () => names);
+      if (lost !== undefined) {
+        report(
+          source,
+          "warn",
+          `may have started empty after losing its data: the backup ${lost} is from an earlier and longer history of this deployment. Restore it, or move that history's backups away`,
+        );
+      }
       // Never delete a backup with a later time or index: either a clock was
-      // wrong, or the cluster lost its data and was bootstrapped again.
+      // wrong, or all disks were rolled back.
       const older = stored.filter((it) => it.atMs < nowMs && it.index <= index);
       for (const old of older.slice(keep - 1)) {
         await unlessAborted(store.delete(old.name), signal).catch((error) => {
@@ -322,16 +340,6 @@ async function openStore(to: Settings["to"]): Promise<BackupStore> {
     "../../storage/tools/backup_directory.ts"
   );
   return new BackupDirectory(to);
-}
-
-/** Returns the backups of one cluster, the newest first. */
-function backupsIn(names: readonly string[], cluster: string): Stored[] {
-  return names.flatMap((name) => {
-    const [, hour, minute, second, owner, index] = NAME.exec(name) ?? [];
-    const atMs = Date.parse(`${hour}:${minute}:${second}Z`);
-    const isOwn = owner === cluster && !Number.isNaN(atMs);
-    return isOwn ? [{ name, atMs, index: Number(index) }] : [];
-  }).sort((one, other) => other.atMs - one.atMs);
 }
 
 /** Writes a backup to a store, and releases it. */

@@ -12,6 +12,7 @@ import {
   MAX_DEPTH,
   RAW_TEXT_TAG,
 } from "./cbor_writer.ts";
+import { HISTORY_ID } from "./history_id.ts";
 import { parseConfChange, parseConfState } from "./schema.ts";
 import { copyBytes, toHex } from "../util/bytes.ts";
 import { fromCodeUnits } from "../util/utf8_text.ts";
@@ -188,6 +189,7 @@ export function entryPayload(entry: Entry): Uint8Array {
     case "command":
       return entry.data;
     case "noop":
+      return new TextEncoder().encode(entry.historyId ?? "");
     case "omitted":
       return NO_BYTES;
     case "confChange":
@@ -213,14 +215,21 @@ export function entryFromPayload(
   switch (code) {
     case ENTRY_CODE.command:
       return { type: "command", term, index, data: payload };
-    case ENTRY_CODE.noop:
-    case ENTRY_CODE.omitted: {
-      const type = code === ENTRY_CODE.noop ? "noop" : "omitted";
-      if (payload.length > 0) {
-        throw new Error(`Cannot decode an entry: ${type} has a payload`);
+    case ENTRY_CODE.noop: {
+      if (payload.length === 0) return { type: "noop", term, index };
+      const historyId = new TextDecoder().decode(payload);
+      if (!HISTORY_ID.test(historyId)) {
+        throw new Error(
+          "Cannot decode an entry: noop has a payload that is not a history id",
+        );
       }
-      return { type, term, index };
+      return { type: "noop", term, index, historyId };
     }
+    case ENTRY_CODE.omitted:
+      if (payload.length > 0) {
+        throw new Error("Cannot decode an entry: omitted has a payload");
+      }
+      return { type: "omitted", term, index };
     case ENTRY_CODE.confChange:
       return {
         type: "confChange",

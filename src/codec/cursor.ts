@@ -7,6 +7,8 @@ import type { LogIndex } from "../core/types.ts";
 
 /** A place between two events. */
 export interface Cursor {
+  /** The history to which `index` refers, or `null` if it had no id yet. */
+  readonly historyId: string | null;
   /** All events up to this log index are before the cursor. */
   readonly index: LogIndex;
   /** Number of events of entry `index + 1` that are before it too. */
@@ -14,10 +16,15 @@ export interface Cursor {
 }
 
 /** The letter keeps a log index or a command's id from passing as a cursor. */
-const CURSOR = /^c(?<index>0|[1-9]\d{0,15})-(?<count>0|[1-9]\d{0,9})$/;
+const CURSOR =
+  /^c(?<history>[\da-f]{16})?-(?<index>0|[1-9]\d{0,15})-(?<count>0|[1-9]\d{0,9})$/;
 
-export function formatCursor(index: LogIndex, eventCount = 0): string {
-  return `c${index}-${eventCount}`;
+export function formatCursor(
+  historyId: string | null,
+  index: LogIndex,
+  eventCount = 0,
+): string {
+  return `c${historyId ?? ""}-${index}-${eventCount}`;
 }
 
 /** Returns `undefined` if the value is not a cursor. */
@@ -26,5 +33,9 @@ export function parseCursor(value: unknown): Cursor | undefined {
   const parts = CURSOR.exec(value)?.groups;
   const index = Number(parts?.index);
   if (!Number.isSafeInteger(index)) return undefined;
-  return { index, eventCount: Number(parts?.count) };
+  return {
+    historyId: parts?.history ?? null,
+    index,
+    eventCount: Number(parts?.count),
+  };
 }

@@ -193,7 +193,8 @@ export type RaftErrorCode =
    */
   | "unsupportedFormat"
   /**
-   * The member no longer has the events that `watch` needs next. Read the
+   * The member no longer has the events that `watch` needs next, or the cursor is
+   * from another history, for example from before a restore. Read the
    * current state together with its cursor, and start a new watch after that
    * cursor. When thrown by a storage, this code means that a snapshot has
    * replaced the requested entries.

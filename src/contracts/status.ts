@@ -68,6 +68,12 @@ export interface GroupStatus {
   readonly term: Term;
   /** Id of the leader, or `null` if the member knows none. */
   readonly leader: MemberId | null;
+  /**
+   * A random id that the group commits at bootstrap, and renews at each restore
+   * or forced recovery. Indexes and terms are comparable only within one history.
+   * `null` on a witness, and until the member has applied an entry of its term.
+   */
+  readonly historyId: string | null;
   /** First index in the log. */
   readonly firstIndex: LogIndex;
   /** Index of the newest durable snapshot, or 0 if there is none. */

@@ -43,6 +43,8 @@ export interface RawNodeOptions {
   readonly restored: RestoredState;
   /** Returns random numbers, uniform in [0, 1). */
   readonly random: () => number;
+  /** Copied into the first entry of each term that this member leads. */
+  readonly historyId?: string | undefined;
 }
 
 /** One member of a group. Only the core accesses its fields. */
@@ -172,9 +174,10 @@ export class Raft {
 
   #lastLoadId = 0;
   readonly #random: () => number;
+  readonly #offer: { readonly historyId?: string };
 
   constructor(options: RawNodeOptions) {
-    const { id, restored } = options;
+    const { historyId, id, restored } = options;
     assertInvariant(
       Number.isSafeInteger(id) && id > 0,
       `member id is ${id}, expected a whole number above 0`,
@@ -184,6 +187,7 @@ export class Raft {
     this.config = resolveConfig(options.config ?? {});
     this.profile = resolveProfile(this.config);
     this.#random = options.random;
+    this.#offer = historyId === undefined ? {} : { historyId };
     this.log = new RaftLog(restored, this.config);
     const known = restored.conf;
     const start = known !== undefined && known.index <= restored.appliedIndex &&
@@ -356,7 +360,7 @@ export class Raft {
     // change before these entries are applied.
     this.pendingConfIndex = this.log.lastIndex;
     const index = this.log.lastIndex + 1;
-    this.log.append({ type: "noop", term: this.term, index });
+    this.log.append({ type: "noop", term: this.term, index, ...this.#offer });
     this.uncommittedFrom = index + 1;
   }
 

@@ -48,6 +48,8 @@ export interface CommandEntry extends EntryId {
 export interface NoopEntry extends EntryId {
   /** The kind of entry. */
   readonly type: "noop";
+  /** The id that a new leader offers, in case the group's history has none. */
+  readonly historyId?: string;
 }
 
 /** A membership change (thesis §4). It takes effect when it is applied. */

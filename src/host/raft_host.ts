@@ -21,6 +21,7 @@ import {
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import { attachLog, Log, logOf, type LogSink, toLogSink } from "../util/log.ts";
+import { deriveHistoryId } from "../codec/history_id.ts";
 import { uniqueInteger } from "../util/random.ts";
 import {
   checkMachineIndex,
@@ -709,6 +710,11 @@ export class LocalHost implements RaftHost {
       config: settings.core,
       restored: { ...stored, appliedIndex: runner.appliedIndex },
       random: () => this.#engine.clock.random(),
+      historyId: deriveHistoryId(this.#engine.storageId, [
+        settings.group,
+        settings.id,
+        this.#engine.clock.wallNow(),
+      ]),
     };
     const receivedRequests = this.#receivedRequests.get(settings.group) ??
       new ReceivedRequests();

@@ -54,7 +54,7 @@ export interface VersionEntry {
 /**
  * Written to the log after the group was restored from an earlier state. The
  * next `count` revisions may already have been used, so the machines skip them.
- * See `skipRevisions` of `MachineHooks`.
+ * See `skipRevisions` of `MachineHooks`. The entry also begins a new history.
  */
 export interface SkipEntry {
   readonly type: "skip";

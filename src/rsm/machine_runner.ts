@@ -99,6 +99,7 @@ export class MachineRunner<C, R, Q, A> {
    */
   #changedIndex: LogIndex = 0;
   #eventIndex: LogIndex = 0;
+  #historyId: string | null = null;
   #lacksCommands = false;
   /** Index of the first `FenceEntry`. No snapshot is newer, so a replay finds it. */
   #fenceIndex = Infinity;
@@ -145,6 +146,11 @@ export class MachineRunner<C, R, Q, A> {
    */
   get stateIndex(): LogIndex {
     return Math.max(this.#appliedIndex, this.#machine.appliedIndex ?? 0);
+  }
+
+  /** See `history_id.ts`. During a replay, this can be an earlier history. */
+  get historyId(): string | null {
+    return this.#historyId;
   }
 
   /** Index of the last applied entry that has events, or 0. */
@@ -366,7 +372,7 @@ export class MachineRunner<C, R, Q, A> {
     const outdated = outdatedError("read", this.#versions);
     if (outdated !== undefined) throw outdated;
     try {
-      const cursor = formatCursor(this.stateIndex);
+      const cursor = formatCursor(this.#historyId, this.stateIndex);
       const answer = this.#machine.query(query, { cursor });
       if (!isThenable<A>(answer)) return answer;
       // Lazy database queries start only when `then` is called, which must
@@ -484,6 +490,7 @@ export class MachineRunner<C, R, Q, A> {
       index,
       changedIndex: hasDisk ? this.#changedIndex : index,
       eventIndex: this.#eventIndex,
+      historyId: this.#historyId,
       hasEffects: this.canFork,
       computedBy: this.computedBy,
       commandVersion: this.#commandVersion,
@@ -544,6 +551,7 @@ export class MachineRunner<C, R, Q, A> {
   /** Decides what to do with an entry. Adds work for the machine to `batch`. */
   #plan(entry: Entry, batch: MachineBatch<C, R>): Step {
     if (entry.type !== "command") {
+      if (entry.type === "noop") this.#historyId ??= entry.historyId ?? null;
       if (entry.type === "omitted") this.#lacksCommands = true;
       return NONE_STEP;
     }
@@ -608,6 +616,7 @@ export class MachineRunner<C, R, Q, A> {
       case "clear":
         return { type: "control", update: this.#changeSessions(control) };
       case "skip":
+        this.#historyId = null;
         if (machine.skipRevisions !== undefined) {
           this.#changedIndex = entry.index;
         }
@@ -727,6 +736,7 @@ export class MachineRunner<C, R, Q, A> {
         this.feed?.skipped(restored.eventIndex);
       }
       this.#eventIndex = restored.eventIndex;
+      this.#historyId = restored.historyId;
       this.#appliedIndex = meta.index;
       this.#changedIndex = restored.changedIndex;
       this.#failure = undefined;

@@ -6,7 +6,7 @@
  * ["balsa.sessions", 1, index, index of the machine's last change,
  *     index of the last entry with events, whether the log has effects,
  *     [member that has computed the state…], command version, [limit…],
- *     highest forgotten index, highest forgotten sequence]
+ *     highest forgotten index, highest forgotten sequence, history id]
  * [1, [[key, low-water mark, last index, cleared, number of commands]…]]
  * [2, [[sequence, digest, index]…]]    the commands of these clients, in order
  * [3, [[index, result]…]]              oldest first
@@ -19,6 +19,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import { HISTORY_ID } from "../codec/history_id.ts";
 import { parseWith } from "../codec/parse.ts";
 import { copyBytes } from "../util/bytes.ts";
 import {
@@ -56,6 +57,7 @@ const header = z.tuple([
   z.pipe(z.array(count), z.transform((list) => limitsFromArray(list))),
   count,
   mark,
+  z.nullable(z.string().check(z.regex(HISTORY_ID))),
 ]).check(
   z.refine(([, , index, changedIndex, eventIndex]) =>
     changedIndex <= index && eventIndex <= index
@@ -79,6 +81,7 @@ export interface SessionSection {
   readonly changedIndex: LogIndex;
   /** The last entry with events. A feed after this index has no gap. */
   readonly eventIndex: LogIndex;
+  readonly historyId: string | null;
   /** True if the machine that wrote the snapshot has the method `fork`. */
   readonly hasEffects: boolean;
   /** See `computedBy` of `MachineRunner`. */
@@ -108,6 +111,7 @@ export function* sessionFrames(
     limitsToArray(sessions.limits),
     sessions.forgotten.index,
     sessions.forgotten.sequence,
+    section.historyId,
   ]);
   yield* rowFrames(writer, KIND.clients, clientRows(sessions));
   yield* rowFrames(writer, KIND.commands, commandRows(sessions));
@@ -167,8 +171,9 @@ export async function readSessions(
   const [, , index, changedIndex, eventIndex, ...rest] = parseHeader(
     await reader.next(),
   );
-  const [hasEffects, computedBy, commandVersion, limits, ...marks] = rest;
-  const forgotten = { index: marks[0], sequence: marks[1] };
+  const [hasEffects, computedBy, commandVersion, limits, ...tail] = rest;
+  const [forgottenIndex, sequence, historyId] = tail;
+  const forgotten = { index: forgottenIndex, sequence };
   const clients: z.infer<typeof clientRow>[] = [];
   const commands: AppliedCommand[] = [];
   const results: [LogIndex, Uint8Array][] = [];
@@ -204,6 +209,7 @@ export async function readSessions(
           index,
           changedIndex,
           eventIndex,
+          historyId,
           hasEffects,
           computedBy,
           commandVersion,

@@ -4,11 +4,13 @@
  * @module
  */
 import fs from "node:fs";
+import { basename, dirname } from "node:path";
 import * as z from "zod/mini";
 import type {
   BackupManifest,
   BackupReader,
 } from "../../src/codec/backup_format.ts";
+import { findLostHistory } from "../../src/codec/backup_name.ts";
 import { type BackupContents, readBackup } from "../../src/codec/backup_set.ts";
 import { deriveClusterId } from "../../src/codec/hash.ts";
 import type {
@@ -148,7 +150,8 @@ export async function verifyBackup(
  * the operation fails, no directory remains.
  *
  * @throws {ToolError} If the directory is not empty, or if the backup is from a
- * deployment with the same name and `sameDeployment` is not set.
+ * deployment with the same name and `sameDeployment` is not set. Also if it is
+ * a scheduled backup beside one of an earlier, longer history of its deployment.
  * @throws {RangeError} If an option is wrong.
  * @throws {RaftError} `corrupt` if the backup is damaged, `unsupportedFormat`
  * if its format version is unknown, or another code if writing fails.
@@ -164,6 +167,15 @@ export async function restore(
   if (manifest.index === 0 && groups.length === 1) {
     throw new ToolError(
       `Cannot restore "${file}": the backup is empty, create a new cluster without it`,
+    );
+  }
+  const lost = findLostHistory(
+    basename(file),
+    () => fs.readdirSync(dirname(file)),
+  );
+  if (lost !== undefined) {
+    throw new ToolError(
+      `Cannot restore "${file}": its cluster may have started empty after losing its data, because "${lost}" is from an earlier and longer history of the same deployment. Restore that backup, or rename this one if you do want it`,
     );
   }
   if (options.group !== undefined && groups.length > 1) {

@@ -7,10 +7,13 @@ import { verifyBackup } from "@balsa/raft/tools";
 import { BackupDirectory } from "../../storage/tools/backup_directory.ts";
 import {
   addressOf,
+  lines,
   type TestGroup,
   withLoggedWorld,
+  write,
 } from "../host/support/world.ts";
 import { withHosts } from "../catalog/hosts.ts";
+import { assertMentions } from "../support/messages.ts";
 import { present } from "../support/present.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 import { until } from "../support/waiting.ts";
@@ -45,7 +48,12 @@ describe("scheduleBackups()", () => {
     withLoggedWorld(3, async (world) => {
       const to = new Bucket();
       const schedule = (member: TestGroup) =>
-        void scheduleBackups(member, { to, everyMs, clock: world.clock });
+        void scheduleBackups(member, {
+          to,
+          everyMs,
+          keep: 2,
+          clock: world.clock,
+        });
       const members = await world.group();
       members.forEach(schedule);
       while (world.clock.now() < 3.5 * everyMs) {
@@ -53,7 +61,44 @@ describe("scheduleBackups()", () => {
         const { id } = await world.leader(members);
         schedule(members[id - 1] = await world.restart(id));
       }
-      assertEquals(to.writeCount, 4);
+      assertEquals([to.writeCount, to.names.size], [4, 2]);
+    }));
+
+  it("keeps and reports the backups of a lost cluster with the same options", async () => {
+    const to = new Bucket();
+    for (const isLost of [true, false]) {
+      await withLoggedWorld(2, async (world, logger) => {
+        if (!isLost) await world.advance(2 * everyMs);
+        const { leader } = await world.ledGroup();
+        const before = [...to.names];
+        void scheduleBackups(leader, {
+          to,
+          everyMs,
+          keep: 1,
+          clock: world.clock,
+        });
+        await world.advance(everyMs / 2);
+        await write(world, leader, lines("line", isLost ? 5 : 10));
+        await world.advance(everyMs);
+        assertEquals([...to.names].slice(0, -1), before);
+        for (const name of before) assertMentions(logger.problems.join(), name);
+      });
+    }
+  });
+
+  it("shares a destination with other schedules", () =>
+    withLoggedWorld(1, async (world) => {
+      const { leader } = await world.ledGroup();
+      const shared = { to: new Bucket(), everyMs, clock: world.clock };
+      void scheduleBackups(leader, { ...shared, keep: 1 });
+      void scheduleBackups(leader, { ...shared, keep: 2 });
+      void scheduleBackups(leader, {
+        ...shared,
+        keep: 2,
+        everyMs: everyMs / 2,
+      });
+      await world.advance(3.5 * everyMs);
+      assertEquals(shared.to.names.size, 5);
     }));
 
   it("keeps the newest backups, and deletes only older ones of this cluster", () =>
@@ -68,12 +113,16 @@ describe("scheduleBackups()", () => {
       });
       await world.advance(everyMs / 2);
       const first = present([...to.names][0]);
-      assertMatch(first, /^1970-01-01T0016\d\dZ-[\da-f]{8}-\d+\.backup$/);
+      assertMatch(
+        first,
+        /^1970-01-01T0016\d\dZ-[\da-f]{8}-[\da-f]{16}-group20000x2-\d+\.backup$/,
+      );
       const others = [
         "notes.txt",
         `${first}.copy`,
-        first.replace(/Z-\w+/, "Z-00000000"),
+        first.replace(/[\da-f]{16}/, "0".repeat(16)),
         first.replace("1970", "2070"),
+        first.replace("group", "host"),
         first.replace(/\d+\.backup/, "1000.backup"),
       ];
       for (const name of others) to.names.add(name);

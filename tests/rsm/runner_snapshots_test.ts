@@ -205,6 +205,7 @@ describe("MachineRunner snapshots", () => {
         index: 1,
         changedIndex: 1,
         eventIndex: 1,
+        historyId: null,
         hasEffects: false,
         computedBy: [],
         commandVersion: 1,
@@ -295,7 +296,7 @@ describe("MachineRunner snapshots", () => {
     const limitRow = [1, 1, 1024, 262144, 67108864];
     const digest = 5_155_688_551_482_450;
     const frames = [
-      ["balsa.sessions", 1, 6, 6, 6, false, [], 1, limitRow, 2, 0],
+      ["balsa.sessions", 1, 6, 6, 6, false, [], 1, limitRow, 2, 0, null],
       [1, [["d", -1, 6, false, 2], ["e", 1, 4, false, 0], [
         "c\n0",
         1,

@@ -103,6 +103,14 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     this.announcer = new Announcer(core);
   }
 
+  /** See `historyId` of `GroupStatus`. */
+  get historyId(): string | null {
+    const { core, runner } = this;
+    // Entries of earlier terms may precede a recovery.
+    const isCurrent = core.termAt(runner.appliedIndex) === core.term;
+    return isCurrent && !runner.lacksCommands ? runner.historyId : null;
+  }
+
   get isStopped(): boolean {
     return this.announcer.stopped !== null;
   }

@@ -14,6 +14,9 @@ import type { FeedItem } from "../options.ts";
 import { EntryRing } from "./entry_ring.ts";
 import { type FeedPosition, toFeedItems } from "./watch.ts";
 
+const RESYNC =
+  "Query the current state together with its cursor, and watch after that cursor";
+
 /** The subset of `StateChecks` that the feed uses. */
 interface StateHealth {
   readonly hasDiverged: boolean;
@@ -74,7 +77,7 @@ export class Feed implements FeedObserver {
     const { isStopped, runner: { stateIndex: index } } = this.#context;
     if (isStopped) return Promise.reject(this.#context.stopError());
     return Promise.resolve(
-      after ?? { index, eventCount: 0, skipsReplay: true },
+      after ?? { historyId: null, index, eventCount: 0, skipsReplay: true },
     );
   }
 
@@ -158,14 +161,17 @@ export class Feed implements FeedObserver {
     if (this.#context.isStopped) throw this.#context.stopError();
     // The member stops soon, and the reader then learns why.
     if (this.#checks.hasDiverged) return [];
-    this.#assertReadable(reader);
+    this.#assertReadable();
     const { from } = reader;
+    if (!this.#sharesHistory(from)) return [];
+    this.#assertRetained(reader);
+    const { historyId } = this.#context.runner;
     const page: FeedItem<unknown>[] = [];
     for (let bytes = 0; bytes <= pageBytes || page.length === 0;) {
       const entry = this.#history.after(this.#position(reader));
       if (entry === undefined) break;
       const { data, index } = entry;
-      const items = toFeedItems(index, this.#eventsIn(data, index));
+      const items = toFeedItems(historyId, index, this.#eventsIn(data, index));
       const skipped = index === from.index + 1 ? from.eventCount : 0;
       for (const item of items.slice(skipped)) page.push(item);
       reader.index = index;
@@ -183,7 +189,7 @@ export class Feed implements FeedObserver {
     }
   }
 
-  #assertReadable(reader: Reader): void {
+  #assertReadable(): void {
     const { core: { conf, leader }, id, runner } = this.#context;
     this.#checks.assertConfirmed();
     if (runner.lacksCommands || conf.witnesses.includes(id)) {
@@ -195,11 +201,36 @@ export class Feed implements FeedObserver {
     }
     const outdated = outdatedError("watch", runner.versions, { leader });
     if (outdated !== undefined) throw outdated;
+  }
+
+  /**
+   * Returns false if this member may have yet to reach the position's history.
+   *
+   * @throws {RaftError} `compacted` if the group has another history.
+   */
+  #sharesHistory({ historyId, index, skipsReplay }: FeedPosition): boolean {
+    // Every history begins with the empty log.
+    const isShared = historyId === null
+      ? skipsReplay || index === 0
+      : historyId === this.#context.runner.historyId;
+    if (isShared) return true;
+    const current = this.#context.historyId;
+    if (current === null) return false;
+    throw new RaftError(
+      "compacted",
+      `Cannot watch: the cursor is from history ${
+        historyId ?? "unknown"
+      }, expected ${current}. It may predate a restore or belong to another group. ${RESYNC}`,
+    );
+  }
+
+  #assertRetained(reader: Reader): void {
+    const { id } = this.#context;
     const index = this.#position(reader);
     if (index >= this.#droppedIndex) return;
     throw new RaftError(
       "compacted",
-      `Cannot watch after index ${index}: member ${id} keeps only the events after index ${this.#droppedIndex}. Query the current state together with its cursor, and watch after that cursor`,
+      `Cannot watch after index ${index}: member ${id} keeps only the events after index ${this.#droppedIndex}. ${RESYNC}`,
       { index: this.#droppedIndex },
     );
   }

@@ -82,6 +82,7 @@ export function watchFeed<E>(
 
 /** Returns the items for the events of the entry at `index`. */
 export function toFeedItems<E>(
+  historyId: string | null,
   index: LogIndex,
   events: readonly E[],
 ): FeedItem<E>[] {
@@ -89,8 +90,8 @@ export function toFeedItems<E>(
     event,
     // After its last event, a reader no longer needs the entry in the history.
     cursor: at === events.length - 1
-      ? formatCursor(index)
-      : formatCursor(index - 1, at + 1),
+      ? formatCursor(historyId, index)
+      : formatCursor(historyId, index - 1, at + 1),
   }));
 }
 

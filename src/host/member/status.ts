@@ -75,6 +75,7 @@ export function describeMember(
     role: core.role,
     term: core.term,
     leader: context.core.liveLeader,
+    historyId: context.historyId,
     firstIndex: core.firstIndex,
     snapshotIndex: snapshots.index,
     snapshotBytes: snapshots.bytes,

@@ -140,7 +140,7 @@ export class TableMachine
   query(
     query: unknown,
     at: { readonly cursor: string } = {
-      cursor: formatCursor(this.#own.lastIndex),
+      cursor: formatCursor(null, this.#own.lastIndex),
     },
   ): Reply {
     const { release, view, warnings } = this.#own;

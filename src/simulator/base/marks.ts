@@ -147,6 +147,7 @@ const OTHER_MARKS = [
   "versionRaised",
   "feedResumed",
   "feedAfterQuery",
+  "feedForeignCursor",
   "feedGap",
   "loadFailed",
   "loadShort",

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { parseCursor } from "../../codec/cursor.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
 import type { FeedItem } from "../../host/options.ts";
 import { describeData } from "../../util/describe_data.ts";
@@ -18,6 +19,19 @@ export class FeedChecks {
   #lastIndex: LogIndex = 0;
   /** The cursor of the latest query, and the position that it must stand for. */
   lastQuery: { readonly cursor: string; readonly position: number } | undefined;
+  historyId: string | null = null;
+
+  /** Called with the history in which a member applies a command. */
+  identifies(id: MemberId, historyId: string | null): void {
+    this.historyId ??= historyId;
+    if (historyId !== null && historyId === this.historyId) return;
+    fail(
+      "changeFeed",
+      `Member ${id} applies a command in history ${historyId}, expected ${
+        this.historyId ?? "an id"
+      }`,
+    );
+  }
 
   /** Called before a machine applies a command. */
   applies(index: LogIndex, eventsOf: () => readonly unknown[]): void {
@@ -31,6 +45,8 @@ export class FeedChecks {
 
   /** Called when a query sees the state as of `index`. */
   queried(index: LogIndex, cursor: string): void {
+    // A machine with its own disk can answer before the replay has reached the id.
+    if (index > 0 && parseCursor(cursor)?.historyId === null) return;
     this.lastQuery = { cursor, position: this.#positionAfter(index) };
   }
 

@@ -6,6 +6,7 @@
 import { formatCursor } from "../../codec/cursor.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type { SimRandom } from "../base/prng.ts";
+import { fail } from "../base/violation.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
@@ -35,7 +36,7 @@ export class FeedReader {
   readonly #random: SimRandom;
   /** See `FeedChecks`. */
   #position = 0;
-  #after = formatCursor(0);
+  #after = formatCursor(null, 0);
   #visit: Visit | undefined;
   #isPaused = false;
 
@@ -78,6 +79,24 @@ export class FeedReader {
     this.#follow(visit)
       .catch((error) => this.#failed(visit, error))
       .catch((error) => this.#group.time.fail(error));
+    this.#tryForeignCursor(visit).catch((error) => {
+      if (!isRaftError(error)) this.#group.time.fail(error);
+      else if (error.code === "compacted") {
+        this.#group.marks.hit("feedForeignCursor");
+      }
+    });
+  }
+
+  async #tryForeignCursor(
+    { handle, left: { signal }, member }: Visit,
+  ): Promise<void> {
+    const after = formatCursor("f".repeat(16), 0);
+    for await (const _ of handle.watch({ after, signal })) {
+      fail(
+        "changeFeed",
+        `The feed of member ${member.id} accepts a cursor of another history`,
+      );
+    }
   }
 
   async #follow({ handle, left: { signal }, member }: Visit): Promise<void> {
@@ -116,7 +135,7 @@ export class FeedReader {
     if (error.code !== "compacted") return;
     const { feed, marks } = this.#group;
     const { index = 0 } = error;
-    this.#after = formatCursor(index);
+    this.#after = formatCursor(feed.historyId, index);
     this.#position = feed.gap(visit.member.id, this.#position, index);
     marks.hit("feedGap");
     this.#move();

@@ -51,7 +51,7 @@ export interface MachinePlace {
 
 export type AnyRunner = Pick<
   MachineRunner<unknown, unknown, unknown, unknown>,
-  "appliedIndex" | "isReplaying" | "sessionChecksum"
+  "appliedIndex" | "historyId" | "isReplaying" | "sessionChecksum"
 >;
 
 export class WatchedMachine
@@ -208,6 +208,12 @@ export class WatchedMachine
     entries: readonly CommittedCommand<unknown>[],
   ): unknown[] | Promise<unknown[]> {
     this.#expectOpen("apply");
+    const historyId = this.#runner?.historyId;
+    if (historyId !== undefined) {
+      this.#check(() =>
+        this.#group.feed.identifies(this.#member.id, historyId)
+      );
+    }
     for (const { command, index } of entries) {
       this.#expectAccepted(command, index);
       this.#ran.add(index);

@@ -175,7 +175,7 @@ export const DURABILITY_CASES: StorageCases = {
   ) {
     const [storage] = await bench.open();
     const entries: Entry[] = [
-      { type: "noop", term: 1, index: 1 },
+      { type: "noop", term: 1, index: 1, historyId: "0123456789abcdef" },
       command(1, 2, 0),
       command(1, 3, 1),
       {

@@ -25,7 +25,7 @@ export const CONF: ConfState = {
 
 /** Entries of every type, from index 8 on. */
 export const ENTRIES: readonly Entry[] = [
-  { type: "noop", term: 2, index: 8 },
+  { type: "noop", term: 2, index: 8, historyId: "0123456789abcdef" },
   { type: "command", term: 2, index: 9, data: new Uint8Array([1, 2, 3]) },
   { type: "omitted", term: 2, index: 10 },
   {

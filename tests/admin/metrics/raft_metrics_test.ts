@@ -107,6 +107,7 @@ function fakeGroup(
       leader: null,
       firstIndex: 1,
       snapshotIndex: 0,
+      historyId: null,
       snapshotBytes: 0,
       snapshotProblem: null,
       draining: false,

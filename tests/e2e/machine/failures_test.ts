@@ -49,7 +49,7 @@ class Reader {
 
   /** Resumes after the last event. The previous member must have ended. */
   resumeOn(service: Service): void {
-    const after = this.items.at(-1)?.cursor ?? formatCursor(0);
+    const after = this.items.at(-1)?.cursor ?? formatCursor(null, 0);
     this.#sources.push(service);
     service.call("watch", after).catch(ignoring("killed"));
   }

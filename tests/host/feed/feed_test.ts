@@ -40,8 +40,10 @@ function withWords(
   });
 }
 
-function afterEntry(index = NaN) {
-  return { after: formatCursor(index) };
+const FROM_START = { after: formatCursor(null, 0) };
+
+function afterEntry(member: LedGroup["leader"], index = NaN) {
+  return { after: formatCursor(member.status().historyId, index) };
 }
 
 describe("watch()", () => {
@@ -118,7 +120,9 @@ describe("watch()", () => {
       const [, b] = await world.value(
         fulfilled(leader.proposeAll(["a", "b", "c"])),
       );
-      const reader = new FeedReader(follower.watch(afterEntry(b?.index)));
+      const reader = new FeedReader(
+        follower.watch(afterEntry(leader, b?.index)),
+      );
       await world.advance(100);
       assertEquals([reader.state, reader.events], ["open", []]);
       world.network.heal();
@@ -126,12 +130,40 @@ describe("watch()", () => {
       assertEquals(reader.events, ["c"]);
     }));
 
+  it("reports a gap for a cursor of another history, even beyond the log", () =>
+    withGroup(1, async ({ leader, world }) => {
+      await write(world, leader, ["a"]);
+      for (const historyId of ["f".repeat(16), null]) {
+        for (const index of [1, 1_000]) {
+          const after = formatCursor(historyId, index);
+          const reader = new FeedReader(leader.watch({ after }));
+          await world.settle();
+          assertEquals([reader.state, reader.events], ["compacted", []]);
+        }
+      }
+    }));
+
+  it("waits on a new member that does not know the history yet", () =>
+    withWorld(2, async (world) => {
+      const { leader } = await world.ledGroup({ members: [memberAt(1)] });
+      const { index } = await world.value(leader.propose("a"));
+      const options = { join: true, members: undefined };
+      const added = await world.member(2, new Journal(), options);
+      const reader = new FeedReader(added.watch(afterEntry(leader, index)));
+      await write(world, leader, ["b"]);
+      await world.value(leader.changeMembership({ add: [memberAt(2)] }));
+      await world.advance(200);
+      assertEquals(reader.events, ["b"]);
+    }));
+
   it("refuses anything but a cursor, including a log index", () =>
     withGroup(1, ({ leader }) => {
       // @ts-expect-error: One index can stand for many events.
       assertThrows(() => leader.watch({ after: 1 }), RangeError, "after is");
-      const wrong = ["", "1", "c1", "c1-2-3", formatCursor(2 ** 53)];
-      for (const after of [...wrong, JSON.parse("null"), [formatCursor(1)]]) {
+      const wrong = ["", "1", "c1", "c1-2-3", formatCursor(null, 2 ** 53)];
+      for (
+        const after of [...wrong, JSON.parse("null"), [formatCursor(null, 1)]]
+      ) {
         assertThrows(() => leader.watch({ after }), RangeError, "after is");
       }
       assertThrows(() => leader.watch({ signal: Object({}) }), TypeError);
@@ -205,7 +237,7 @@ describe("watch() after a restart", () => {
         .then((member) => ({
           member,
           live: new FeedReader(member.watch()),
-          all: new FeedReader(member.watch(afterEntry(0))),
+          all: new FeedReader(member.watch(FROM_START)),
         }));
       const { all, live, member } = await world.value(feeds);
       await write(world, member, ["c"]);
@@ -239,7 +271,7 @@ describe("watch() after a restart", () => {
       const { leader } = await world.ledGroup({ machines: [machine] });
       await write(world, leader, ["a", "b"]);
       const member = await world.restart(1, machine);
-      const reader = new FeedReader(member.watch(afterEntry(0)));
+      const reader = new FeedReader(member.watch(FROM_START));
       await write(world, member, ["c"]);
       assertEquals(reader.events, ["a", "b", "c"]);
       assertEquals(machine.lines, reader.events);
@@ -252,8 +284,10 @@ describe("watch() after a restart", () => {
       );
       await world.value(leader.snapshot());
       const member = await world.restart(1, new Words());
-      const behind = new FeedReader(member.watch(afterEntry(a?.index)));
-      const current = new FeedReader(member.watch(afterEntry(b?.index)));
+      const behind = new FeedReader(member.watch(afterEntry(leader, a?.index)));
+      const current = new FeedReader(
+        member.watch(afterEntry(leader, b?.index)),
+      );
       await write(world, member, ["c"]);
       assertEquals([behind.state, behind.events], ["compacted", []]);
       assertEquals([current.state, current.events], ["open", ["c"]]);
@@ -269,8 +303,10 @@ describe("the history of the change feed", () => {
         const written = lines("line", 5, 100);
         const [a, b] = await world.value(fulfilled(leader.proposeAll(written)));
         await write(world, leader, ["", "", "", ""]);
-        const late = new FeedReader(leader.watch(afterEntry(a?.index)));
-        const timely = new FeedReader(leader.watch(afterEntry(b?.index)));
+        const late = new FeedReader(leader.watch(afterEntry(leader, a?.index)));
+        const timely = new FeedReader(
+          leader.watch(afterEntry(leader, b?.index)),
+        );
         await world.settle();
         assertEquals(timely.events, ["line2", "line3", "line4"]);
         assertEquals([late.state, late.events], ["compacted", []]);
@@ -301,7 +337,7 @@ describe("the history of the change feed", () => {
         const last = (await world.value(fulfilled(leader.proposeAll(written))))
           .at(-1);
         assertEquals(reader.events, written);
-        const late = leader.watch(afterEntry((last?.index ?? 0) - 50));
+        const late = leader.watch(afterEntry(leader, (last?.index ?? 0) - 50));
         const next = late[Symbol.asyncIterator]().next();
         assertEquals(codeAndOutcome(await world.error(next))[0], "compacted");
       }));
@@ -463,7 +499,7 @@ describe("an iteration of watch()", () => {
       const again = await world.restart(1, summed(""), {
         recovery: { recheck },
       });
-      const suspect = new FeedReader(again.watch(afterEntry(0)));
+      const suspect = new FeedReader(again.watch(FROM_START));
       await world.advance(200);
       assertEquals([suspect.state, suspect.events], ["rechecking", []]);
     }));

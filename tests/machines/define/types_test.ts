@@ -131,7 +131,7 @@ describe("the calls of a defined machine", () => {
       >(true);
       const job = { body: "empty", tags: [] };
       assertEquals(results, [true, job, "lost", undefined, undefined, 1, 3]);
-      const feed = follower.watch({ after: formatCursor(0) });
+      const feed = follower.watch({ after: formatCursor(null, 0) });
       for await (const { event } of feed) {
         typeOf(event).is<{ type: "added" | "done"; id: number }>(true);
         assertEquals(event.type, "added");

@@ -9,6 +9,8 @@ import {
   ToolError,
   verifyBackup,
 } from "@balsa/raft/tools";
+import { formatBackupName } from "../../../src/codec/backup_name.ts";
+import { present } from "../../support/present.ts";
 import { forceNewCluster } from "../../../storage/tools/force_new_cluster.ts";
 import { inspect } from "../../../storage/tools/inspect.ts";
 import { verify } from "../../../storage/tools/verify.ts";
@@ -113,7 +115,82 @@ describe("restore", () => {
       await fill(first, "new", 3);
       for (const group of groups) {
         assertEquals((await contents(group)).size, 14);
+        assertEquals(
+          group.status().historyId,
+          present(first.status().historyId),
+        );
       }
+    }));
+
+  it("begins a history at each restore and forced recovery, in which earlier cursors are a gap", () =>
+    withSite(async (site) => {
+      const cursors: string[] = [];
+      async function run(name: string, deployment: string, id: number) {
+        const members = [{ id, address: addressOf(id) }];
+        const running = await site.start(name, deployment, { id, members });
+        const { group } = running;
+        const next = (after?: string) =>
+          group.watch({ after })[Symbol.asyncIterator]().next();
+        const [resumed, own] = [Promise.allSettled(cursors.map(next)), next()];
+        await fill(group, name, 5);
+        assertEquals(
+          (await resumed).map((it) =>
+            it.status === "rejected" && it.reason.code
+          ),
+          cursors.map(() => "compacted"),
+        );
+        cursors.push((await own).value.cursor);
+        assert((await next(cursors.at(-1))).value);
+        if (name === "old") await backUp(group, site.path("backup"));
+        if (name === "second" && id === 7) {
+          // A recovery can be forced only if a voter is missing.
+          const lost = await site.start("lost", deployment, {
+            id: 9,
+            join: true,
+          });
+          await group.changeMembership({
+            add: [{ id: 9, address: addressOf(9) }],
+          });
+          await fill(group, "more", 2);
+          await site.stop(lost);
+        }
+        await site.stop(running);
+      }
+      await run("old", "orders", 1);
+      for (const name of ["first", "second"]) {
+        await restore(options(site, { directory: site.path(name) }));
+        await run(name, "orders-2", 7);
+      }
+      await forceNewCluster({
+        directory: site.path("second"),
+        deployment: "orders-3",
+        groups: [{ group: 1, id: 8, address: addressOf(8) }],
+      });
+      await run("second", "orders-3", 8);
+    }));
+
+  it("refuses the latest backup if its cluster has replaced a lost one", () =>
+    withSite(async (site) => {
+      const backup = await makeBackup(site);
+      const copy = (atMs: number, origin: number, index: number) => {
+        const historyId = `${atMs}`.repeat(4);
+        const name = formatBackupName({
+          atMs,
+          origin,
+          historyId,
+          schedule: "any",
+          index,
+        });
+        fs.copyFileSync(backup, site.path(name));
+        return name;
+      };
+      // Another deployment shares the directory.
+      copy(1_000, 2, 900);
+      const [lost, empty] = [copy(2_000, 1, 500), copy(3_000, 1, 2)];
+      const from = (name: string) =>
+        restore(options(site, { file: site.path(name) }));
+      await assertRejects(() => from(empty), ToolError, lost);
+      await from(lost);
     }));
 
   it("refuses to bootstrap with a member restored from another backup, and names it", () =>

@@ -54,8 +54,8 @@ export const FEED_BUGS: readonly Mutant[] = [
     tests,
     patches: [{
       file: "src/host/feed/watch.ts",
-      find: `formatCursor(index - 1, at + 1)`,
-      replace: `formatCursor(index)`,
+      find: `formatCursor(historyId, index - 1, at + 1)`,
+      replace: `formatCursor(historyId, index)`,
     }],
   },
   {
@@ -65,8 +65,74 @@ export const FEED_BUGS: readonly Mutant[] = [
     tests,
     patches: [{
       file: RUNNER,
-      find: `formatCursor(this.stateIndex)`,
-      replace: `formatCursor(this.stateIndex + 1)`,
+      find: `formatCursor(this.#historyId, this.stateIndex)`,
+      replace: `formatCursor(this.#historyId, this.stateIndex + 1)`,
+    }],
+  },
+  {
+    id: "feed-accepts-foreign-cursor",
+    hazard: "§6.3",
+    what: "a watch resumes from a cursor of another history",
+    tests,
+    patches: [{
+      file: "src/host/feed/feed.ts",
+      find: `if (!this.#sharesHistory(from)) return [];`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "history-changes-with-leader",
+    hazard: "§6.3",
+    what: "each leader replaces the history id",
+    tests,
+    patches: [{
+      file: RUNNER,
+      find: `this.#historyId ??= entry`,
+      replace: `this.#historyId = entry`,
+    }],
+  },
+  {
+    id: "snapshot-loses-history",
+    hazard: "§6.3",
+    what: "a member that starts from a snapshot takes another history id",
+    tests,
+    patches: [{
+      file: RUNNER,
+      find: `this.#historyId = restored.historyId;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "restore-keeps-history",
+    hazard: "§6.3",
+    what: "a restored group keeps the history id of its backup",
+    tests: ["tests/storage/tools/restore_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `this.#historyId = null;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "retention-ignores-history",
+    hazard: "§6.3",
+    what: "a schedule deletes the backups of another history",
+    tests: ["tests/admin/scheduled_backups_test.ts"],
+    patches: [{
+      file: "src/admin/scheduled_backups.ts",
+      find: `it.historyId === historyId`,
+      replace: `true`,
+    }],
+  },
+  {
+    id: "retention-ignores-schedule",
+    hazard: "§6.3",
+    what: "a schedule deletes the backups of another schedule",
+    tests: ["tests/admin/scheduled_backups_test.ts"],
+    patches: [{
+      file: "src/admin/scheduled_backups.ts",
+      find: `it.schedule === schedule`,
+      replace: `true`,
     }],
   },
 ];

@@ -32,7 +32,8 @@ const COMMITS: readonly Mutant[] = [
     what: "a new leader appends no entry of its own term",
     patches: [{
       file: RAFT,
-      find: `this.log.append({ type: "noop", term: this.term, index });
+      find:
+        `this.log.append({ type: "noop", term: this.term, index, ...this.#offer });
     this.uncommittedFrom = index + 1;`,
       replace: `this.uncommittedFrom = index;`,
     }],

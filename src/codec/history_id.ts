@@ -1,0 +1,29 @@
+/**
+ * A group's *history* begins at its bootstrap, and again at each restore, forced
+ * recovery or repair, after which log indexes stand for other entries.
+ *
+ * Every leader offers an id in the first entry of its term, and the first offer
+ * that a history commits wins. Members therefore agree on it even if each was
+ * restored separately, and no command precedes it.
+ *
+ * @module
+ */
+import { toHex } from "../util/bytes.ts";
+import { sha256 } from "./checksum.ts";
+
+export const HISTORY_ID = /^[\da-f]{16}$/;
+
+/**
+ * Returns the id that a member offers.
+ *
+ * @param storageId Supplies the randomness. Every recovery draws a new one.
+ * @param salt Tells apart the members on one storage, and copies of it.
+ */
+export function deriveHistoryId(
+  storageId: string | null,
+  salt: readonly number[],
+): string {
+  const hash = sha256.create();
+  hash.update(new TextEncoder().encode(`${storageId},${salt}`));
+  return toHex(hash.digest().subarray(0, 8));
+}
