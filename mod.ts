@@ -161,13 +161,13 @@ export type {
   CommandContext,
   DefinedMachine,
   MachineDefinition,
-  MachineWarning,
   Migration,
   ReadonlyState,
 } from "./src/machines/define/types.ts";
 export { type ReadonlyTable, Table } from "./src/machines/define/table.ts";
 export type { KeyRange, TableKey } from "./src/machines/define/keys.ts";
 export {
+  HandlerBugError,
   HandlerError,
   type NamedCall,
   type Reply,
@@ -222,3 +222,4 @@ export type {
 } from "./src/contracts/transport.ts";
 export type { BackupManifest } from "./src/codec/backup_format.ts";
 export type { SessionLimitOptions } from "./src/rsm/limits.ts";
+export type { Problem } from "./src/contracts/problems.ts";

@@ -14,6 +14,9 @@ import { noSuchGroup, type Problem, unavailable } from "./problem.ts";
 /** A decimal integer without leading zeros. */
 export const NUMBER: RegExp = /^(0|[1-9]\d{0,14})$/;
 
+/** Bounds a report if thousands of groups have a problem. */
+const MAX_PROBLEMS = 20;
+
 /** A group that should run on this host. */
 export interface ListedGroup {
   readonly group: number;
@@ -92,6 +95,25 @@ export class HostView {
         const isOwn = member?.group === one.raftGroup;
         return { ...one, member: isOwn ? member : undefined };
       });
+  }
+
+  /**
+   * Returns the messages of all groups' problems. One that several groups share,
+   * such as a full disk, appears only for the first of them.
+   */
+  describeProblems(): string[] {
+    const texts = new Map<string, string>();
+    for (const { group, member, name = group } of this.list()) {
+      const prefix = group === this.first ? "" : `in group ${name}: `;
+      for (const { message } of member?.problems() ?? []) {
+        if (!texts.has(message)) texts.set(message, prefix + message);
+      }
+    }
+    const all = [...texts.values()];
+    const { length } = all.splice(MAX_PROBLEMS);
+    return length === 0
+      ? all
+      : [...all, `${length} more problems are not shown`];
   }
 
   /** Returns the groups in which this host has not caught up. */

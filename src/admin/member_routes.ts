@@ -115,7 +115,7 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
     summary: "Explains why reads and writes are failing",
     request: NO_PARAMETERS,
     responses: returns(explanationSchema),
-  }, (c) => c.json(explain(parts, resolveGroup(c, view)), 200));
+  }, (c) => c.json(explain(view, resolveGroup(c, view)), 200));
   app.openapi(
     {
       ...route("get", "/members", guard, "inspect"),
@@ -297,16 +297,16 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
   }
 }
 
-function explain({ settings, view }: Parts, group: number): ExplanationBody {
+function explain(view: HostView, group: number): ExplanationBody {
   const member = view.find(group);
   if (member === undefined) {
     const absence = view.absence(group);
     if (absence.status === 404) throw absence;
     return { serving: false, reasons: [absence.message] };
   }
-  const { reasons: [...reasons], serving } = member.explain();
-  const problem = settings.problemOf?.(group);
-  if (problem) reasons.push(`${problem.summary}. ${problem.advice}`);
+  const { reasons: own, serving } = member.explain();
+  const problems = group === view.first ? view.describeProblems() : [];
+  const reasons = [...new Set([...own, ...problems])];
   const others = (serving && group === view.first ? view.unready() : [])
     .map((other) => other.group).filter((other) => other !== group);
   if (others.length > 0) {

@@ -41,7 +41,7 @@ import { ACTION, type AdminOptions, parseAdminOptions } from "./options.ts";
 
 export { Traffic } from "./dashboard/traffic.ts";
 export { refuseForeignPages } from "./foreign_pages.ts";
-export type { AdminOptions, GroupProblem, Tokens } from "./options.ts";
+export type { AdminOptions, Tokens } from "./options.ts";
 
 /**
  * A Hono app with untyped routes.

@@ -5,7 +5,6 @@
  */
 import * as z from "zod/mini";
 import {
-  callback,
   type OptionShape,
   parseOptions,
   text,
@@ -21,14 +20,6 @@ import type { Traffic } from "./dashboard/traffic.ts";
  * rotated at runtime.
  */
 export type Tokens = string | (() => readonly string[]);
-
-/** A problem that only the program can detect. */
-export interface GroupProblem {
-  /** A sentence fragment, for example `the queue is full`. */
-  readonly summary: string;
-  /** Whole sentences that say what an operator can do. */
-  readonly advice: string;
-}
 
 /** Options of {@linkcode adminApp}. */
 export interface AdminOptions {
@@ -95,14 +86,6 @@ export interface AdminOptions {
    */
   readonly namesAreNumbers?: boolean | undefined;
   /**
-   * Returns a problem of a group for the dashboard and for `/explain`.
-   *
-   * @default {none}
-   */
-  readonly problemOf?:
-    | ((group: number) => GroupProblem | undefined)
-    | undefined;
-  /**
    * The requests that the charts of the dashboard show. Count them yourself if
    * one command of your program contains many requests.
    *
@@ -140,9 +123,6 @@ const OPTIONS = z.strictObject(
     title: z._default(text(100), "Cluster"),
     group: z.optional(wholeNumber(0)),
     namesAreNumbers: z.optional(z.boolean()),
-    problemOf: z.optional(
-      callback<(group: number) => GroupProblem | undefined>(),
-    ),
     traffic: z.optional(withMethods<Traffic>("succeeded", "failed", "latest")),
   } satisfies OptionShape<AdminOptions>,
 );

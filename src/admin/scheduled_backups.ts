@@ -35,6 +35,8 @@ import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import { backUpGroups } from "./group_backup.ts";
 import { HostView } from "./host_view.ts";
+import type { Problem } from "../contracts/problems.ts";
+import { findProblemList } from "../contracts/problem_list.ts";
 
 /** A place for backups, such as a bucket. */
 export interface BackupStore {
@@ -131,7 +133,8 @@ type Settings = z.output<typeof OPTIONS>;
  * Takes one backup in each period, and deletes the oldest ones. Call it on every
  * member with the same options. The leader takes a backup as soon as the
  * destination has none for the current period, so neither restarts nor elections
- * skip a period. A failure is logged as a warning, and the backup is retried.
+ * skip a period. A failed backup is retried, and is the problem `backupOverdue`
+ * until it succeeds.
  *
  * For a host, each backup contains all its groups, and the leader of the group
  * with the lowest number takes it. Passing a catalog or its member is the same
@@ -223,26 +226,40 @@ class Schedule {
 
   async run(signal: AbortSignal): Promise<void> {
     const { clock, everyMs } = this.#settings;
-    for (let retryMs = 0; !signal.aborted;) {
+    while (!signal.aborted) {
       // A quiesced group stays asleep, because this only reads its status.
-      await sleep(retryMs || Math.min(everyMs / 4, CHECK_MS), {
-        clock,
-        signal,
-      });
+      await sleep(Math.min(everyMs / 4, CHECK_MS), { clock, signal });
       const source = this.#find();
-      if (source === undefined || signal.aborted || !this.#isDue(source)) {
-        retryMs = 0;
-        continue;
-      }
-      try {
-        await this.#attempt(source, signal);
-        retryMs = 0;
-      } catch (error) {
-        if (signal.aborted) return;
-        retryMs = Math.min(Math.max(2 * retryMs, RETRY_MS), everyMs / 2);
-        report(source, "warn", `cannot store a backup: ${messageOf(error)}`);
+      if (source !== undefined && this.#isDue(source)) {
+        await this.#catchUp(source, signal);
       }
     }
+  }
+
+  /** Retries until a backup is stored, or is no longer this member's task. */
+  async #catchUp(source: BackupSource, signal: AbortSignal): Promise<void> {
+    const { clock, everyMs } = this.#settings;
+    const lateAt = clock.now() + everyMs;
+    let failure: string | undefined;
+    const problems = findProblemList(source.member);
+    const withdraw = problems?.add(() =>
+      failure === undefined && clock.now() < lateAt
+        ? []
+        : [describeOverdue(failure)]
+    );
+    for (let retryMs = 0; !signal.aborted && this.#isDue(source);) {
+      try {
+        await this.#attempt(source, signal);
+        break;
+      } catch (error) {
+        if (signal.aborted) break;
+        failure = messageOf(error);
+        problems?.review();
+        retryMs = Math.min(Math.max(2 * retryMs, RETRY_MS), everyMs / 2);
+        await sleep(retryMs, { clock, signal });
+      }
+    }
+    withdraw?.();
   }
 
   #isDue({ member }: BackupSource): boolean {
@@ -327,6 +344,14 @@ class Schedule {
       Math.floor(timeMs / 1_000) * 1_000 / this.#settings.everyMs,
     );
   }
+}
+
+function describeOverdue(reason = "it takes longer than a period"): Problem {
+  return {
+    code: "backupOverdue",
+    subject: reason,
+    message: `a backup is overdue, so check its destination: ${reason}`,
+  };
 }
 
 async function openStore(to: Settings["to"]): Promise<BackupStore> {

@@ -31,7 +31,14 @@ import {
 } from "./entries.ts";
 import { GroupMembers, isRemoved } from "./members.ts";
 import { askForOverview, type Overview } from "./removed_host.ts";
-import type { Catalog, CatalogOptions, StartedGroup } from "./types.ts";
+import type {
+  Catalog,
+  CatalogOptions,
+  CatalogProblem,
+  StartedGroup,
+} from "./types.ts";
+import type { Problem } from "../contracts/problems.ts";
+import { findProblemList } from "../contracts/problem_list.ts";
 
 /** Maximum number of groups starting or stopping concurrently. */
 const MAX_PARALLEL = 16;
@@ -46,8 +53,6 @@ const CHECK_MS = 30_000;
 const POLL_MS = 50;
 /** Minimum pause between reconciliations, which batches changes. */
 const PAUSE_MS = 20;
-/** Time until the same problem is reported again. */
-const REPORT_AGAIN_MS = 10 * 60_000;
 
 export interface LocalGroupsOptions<C, R, Q, A, E, M> extends
   Pick<
@@ -102,12 +107,18 @@ export class LocalGroups<C, R, Q, A, E, M> {
   readonly #unstarted = new Map<GroupId, number>();
   /** Groups whose data could not be deleted completely. */
   readonly #undeleted = new Set<GroupId>();
-  /** When each problem was last reported. */
-  readonly #reported = new Map<string, number>();
+  /** Names of the groups whose members differ from the catalog's. */
+  #unsettled = new Set<string>();
+  /** The latest failure of each step, and whether it still matters. */
+  readonly #failures = new Map<
+    string,
+    { readonly message: string; readonly lasts: () => boolean }
+  >();
 
   /** Call {@linkcode run} to start the groups. */
   constructor(options: LocalGroupsOptions<C, R, Q, A, E, M>) {
     this.#options = options;
+    findProblemList(options.host)?.add(() => this.#listProblems());
     this.entries = new Entries(options.machine, options.host.deployment);
     options.host.isReserved = (group) =>
       group > ISSUED_ABOVE && !this.#starting.has(group);
@@ -116,7 +127,12 @@ export class LocalGroups<C, R, Q, A, E, M> {
       catalog: () => options.catalog.status(),
       overview: () => this.#overview,
       onError: (name, error) =>
-        this.#reportFailure("change the members of", name, error),
+        this.#reportFailure(
+          "change the members of",
+          name,
+          error,
+          () => this.#unsettled.has(name),
+        ),
     });
   }
 
@@ -348,8 +364,16 @@ export class LocalGroups<C, R, Q, A, E, M> {
       if (this.entries.wasIssued(group)) return true;
       if (!isCurrent) return false;
       this.#report(
-        null,
-        `Keeping the data of group ${group}, although the catalog lacks it: a repair of group 1 may have lost its entry`,
+        `keep ${group}`,
+        {
+          name: null,
+          message:
+            `Keeping the data of group ${group}, although the catalog lacks it: a repair of group 1 may have lost its entry`,
+          cause: undefined,
+        },
+        () =>
+          this.#options.host.groups().includes(group) &&
+          !this.#running.has(group),
       );
       return false;
     });
@@ -371,7 +395,12 @@ export class LocalGroups<C, R, Q, A, E, M> {
       if (this.#undeleted.has(group)) return;
       this.#undeleted.add(group);
       this.#isDeleting = true;
-      this.#reportFailure("delete", running?.name ?? group, error);
+      this.#reportFailure(
+        "delete",
+        running?.name ?? group,
+        error,
+        () => this.#undeleted.has(group),
+      );
     }
   }
 
@@ -402,7 +431,12 @@ export class LocalGroups<C, R, Q, A, E, M> {
       this.#unstarted.delete(group);
     } catch (error) {
       this.#unstarted.set(group, host.clock.now());
-      this.#reportFailure("start", name, error);
+      this.#reportFailure(
+        "start",
+        name,
+        error,
+        () => this.#unstarted.has(group),
+      );
     } finally {
       this.#starting.delete(group);
     }
@@ -418,7 +452,12 @@ export class LocalGroups<C, R, Q, A, E, M> {
     try {
       this.#options.onStart?.({ name, member, machine, signal });
     } catch (error) {
-      this.#reportFailure("call onStart for", name, error);
+      this.#reportFailure(
+        "call onStart for",
+        name,
+        error,
+        () => !signal.aborted,
+      );
     }
   }
 
@@ -458,10 +497,11 @@ export class LocalGroups<C, R, Q, A, E, M> {
     if (this.#now >= this.#membersAt) {
       // A removed host never learns that a group became active, so it
       // reconciles unannounced groups too.
-      const results = [...this.#running.values()]
+      const unsettled = [...this.#running.values()]
         .filter(({ announced }) => announced !== undefined || isGone)
-        .map((running) => this.#members.reconcile(running));
-      const waitMs = results.includes(false) ? RETRY_MS : CHECK_MS;
+        .filter((running) => !this.#members.reconcile(running));
+      this.#unsettled = new Set(unsettled.map(({ name }) => name));
+      const waitMs = unsettled.length > 0 ? RETRY_MS : CHECK_MS;
       this.#membersAt = this.#now + waitMs;
     }
     return this.#membersAt - this.#now;
@@ -475,29 +515,36 @@ export class LocalGroups<C, R, Q, A, E, M> {
     action: string,
     group: string | GroupId,
     cause: unknown,
+    lasts: () => boolean,
   ): void {
     if (isRaftError(cause, "stopped")) return;
-    this.#report(
-      typeof group === "string" ? group : null,
-      `Cannot ${action} group ${JSON.stringify(group)}: ${messageOf(cause)}`,
-      cause,
-    );
+    const step = `${action} group ${JSON.stringify(group)}`;
+    const name = typeof group === "string" ? group : null;
+    const message = `Cannot ${step}: ${messageOf(cause)}`;
+    this.#report(step, { name, message, cause }, lasts);
   }
 
-  /**
-   * Rate-limited, because a step may fail every second until an operator acts.
-   */
-  #report(name: string | null, message: string, cause?: unknown): void {
-    for (const [old, at] of this.#reported) {
-      if (this.#now - at < REPORT_AGAIN_MS) break;
-      this.#reported.delete(old);
+  #listProblems(): Problem[] {
+    for (const [step, { lasts }] of this.#failures) {
+      if (!lasts()) this.#failures.delete(step);
     }
-    if (this.#reported.has(message)) return;
-    this.#reported.set(message, this.#now);
+    return [...this.#failures].map(([subject, { message }]) => ({
+      code: "catalogBlocked",
+      subject,
+      message,
+    }));
+  }
+
+  /** Ignores repetitions, because a step may fail every second. */
+  #report(step: string, problem: CatalogProblem, lasts: () => boolean): void {
     const { host, onProblem } = this.#options;
-    logOf(host).write("warn", "catalog", message);
+    const { message } = problem;
+    const isKnown = this.#failures.get(step)?.message === message;
+    this.#failures.set(step, { message, lasts });
+    if (isKnown) return;
+    findProblemList(host)?.review();
     try {
-      onProblem?.({ name, message, cause });
+      onProblem?.(problem);
     } catch {
       // Already logged. A faulty callback must not affect other groups.
     }

@@ -57,8 +57,8 @@ export interface CatalogOptions<C, R, Q, A, E = C, M = unknown> extends
     | undefined;
   /**
    * Called when this host cannot start, change or delete a group. The catalog
-   * retries the step, and reports the same problem again only after ten
-   * minutes. Each problem is also a warning in the host's log.
+   * retries the step, and does not repeat the call while the problem lasts.
+   * Meanwhile, `problems()` of the host's members lists it.
    */
   readonly onProblem?: ((problem: CatalogProblem) => void) | undefined;
   /**

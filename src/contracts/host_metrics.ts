@@ -6,6 +6,7 @@
  */
 import type { GroupId } from "../core/types.ts";
 import type { GroupEvent, GroupStatus } from "./status.ts";
+import type { Problem } from "./problems.ts";
 
 /** A group whose state and events are measured. */
 export interface MeasuredGroup {
@@ -15,6 +16,8 @@ export interface MeasuredGroup {
   readonly pendingCount: number;
   /** Returns the current status of this host's member. */
   status(): GroupStatus;
+  /** Returns the current problems of the member and its host. */
+  problems(): readonly Problem[];
   /** Returns the events of this host's member until it stops. */
   events(): AsyncIterable<GroupEvent>;
 }

@@ -22,13 +22,18 @@ export type NamedCall<Name = string, Input = unknown, Output = unknown> =
 
 /**
  * What a handler returned or threw. `member.commands` and `member.queries`
- * resolve with the value, or reject with a {@linkcode HandlerError}.
+ * resolve with the value, or reject with a {@linkcode HandlerError} or a
+ * {@linkcode HandlerBugError}.
  */
 export type Reply<Value = unknown> =
   | { readonly value: Value; readonly error?: undefined }
   | {
     readonly value?: undefined;
-    readonly error: Pick<HandlerError, "code" | "message">;
+    readonly error: Pick<HandlerError, "code" | "message"> & {
+      readonly data?: unknown;
+      /** Set unless the handler threw a `HandlerError`. */
+      readonly isBug?: true;
+    };
   };
 
 /**
@@ -42,9 +47,8 @@ export interface CallNames {
 }
 
 /**
- * The error of a call whose handler threw, leaving the state unchanged. Throw
- * it in a handler to refuse a call. Whatever a handler throws reaches the
- * caller, on any member, as a `HandlerError` with the same message and code.
+ * Throw it in a handler to refuse a call, leaving the state unchanged. It reaches
+ * the caller, on any member, with the same code, message and data.
  *
  * @example
  * ```ts
@@ -60,16 +64,41 @@ export class HandlerError extends Error {
     brandClass(this, "HandlerError");
   }
 
-  /**
-   * The `code` of the thrown error. If it has none, its `name`, such as
-   * `"TypeError"`.
-   */
+  /** Why the call was refused. */
   readonly code: string | number;
+  /** Details for the caller: plain data of up to 64 KiB. */
+  readonly data: unknown;
 
   /** Creates an error. The default message is the code. */
-  constructor(code: string | number, message: string = String(code)) {
+  constructor(
+    code: string | number,
+    message: string = String(code),
+    data: unknown = undefined,
+  ) {
     super(message);
     this.name = "HandlerError";
+    this.code = code;
+    this.data = data;
+  }
+}
+
+/**
+ * The error of a call whose handler threw anything but a {@linkcode HandlerError},
+ * leaving the state unchanged. The member that ran the handler logs the stack. The
+ * message can reveal internals, so do not pass it on to your clients.
+ */
+export class HandlerBugError extends Error {
+  static {
+    brandClass(this, "HandlerBugError");
+  }
+
+  /** The `code` of the thrown error, or else its `name`, such as `"TypeError"`. */
+  readonly code: string | number;
+
+  /** Creates an error with the code and the message of the thrown one. */
+  constructor(code: string | number, message: string) {
+    super(message);
+    this.name = "HandlerBugError";
     this.code = code;
   }
 }

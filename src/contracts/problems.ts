@@ -12,6 +12,6 @@ export interface Problem {
   readonly message: string;
   /** Tells problems with the same code apart, such as a command's name. */
   readonly subject?: string | undefined;
-  /** An error whose stack is logged. A status never includes it. */
+  /** An error whose stack is logged. `RaftGroup.problems` omits it. */
   readonly cause?: unknown;
 }

@@ -7,6 +7,7 @@
 import type { LogIndex, Term } from "../core/types.ts";
 import { messageOf } from "./errors.ts";
 import type { CallNames } from "./named_calls.ts";
+import type { Problem } from "./problems.ts";
 
 /** A committed command with its position in the log. */
 export interface CommittedCommand<Command> {
@@ -332,9 +333,14 @@ export interface MachineHooks<Command, Event = Command> {
    * member.
    *
    * Return `undefined` if the state cannot be compared, for example because it is
-   * too large. The member reports this as `stateProblem` in its status.
+   * too large. The member reports this as the problem `stateUnconfirmed`.
    */
   checksum?(): number | undefined;
+  /**
+   * Returns what is wrong now, for `RaftGroup.problems`. Every member polls it,
+   * so it must be fast.
+   */
+  problems?(): readonly Problem[];
   /**
    * Returns the events that an applied command or effect adds to the change
    * feed, see `RaftGroup.watch`. They must be plain data and depend only on the

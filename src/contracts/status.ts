@@ -80,18 +80,6 @@ export interface GroupStatus {
   readonly snapshotIndex: LogIndex;
   /** Size of the newest durable snapshot in bytes, or 0 if there is none. */
   readonly snapshotBytes: number;
-  /**
-   * Why the last snapshot failed, or `null` if it succeeded. Until a snapshot
-   * succeeds, the log grows.
-   */
-  readonly snapshotProblem: string | null;
-  /**
-   * A problem found by comparing the members' states, or `null`: a voter
-   * reported a different checksum, the machine returns none, or
-   * `recovery.recheck` is pending. A mismatch shows as soon as it is reported,
-   * before a majority has decided.
-   */
-  readonly stateProblem: string | null;
   /** Last index in the log, or `firstIndex - 1` if the log is empty. */
   readonly lastIndex: LogIndex;
   /** Last index that is durable on this member. */
@@ -160,7 +148,7 @@ export interface GroupStatus {
 export interface Explanation {
   /** Whether the member expects that reads and writes succeed now. */
   readonly serving: boolean;
-  /** Human-readable problems, including those that do not stop the group. */
+  /** What delays calls, and the messages of `RaftGroup.problems`. */
   readonly reasons: readonly string[];
 }
 

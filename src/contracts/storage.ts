@@ -333,6 +333,13 @@ export interface Storage {
    */
   observe?(observer: StorageObserver): void;
   /**
+   * Measures the disk, if there is one. The host calls it every few seconds, and
+   * reports a nearly full disk as a problem.
+   */
+  space?():
+    | { readonly freeBytes: number; readonly totalBytes: number }
+    | undefined;
+  /**
    * Writes a batch. Resolves when it is durable. The caller waits for the promise
    * before it writes the next batch.
    */

@@ -6,6 +6,7 @@
  */
 import type { Message, MessageHeader } from "../core/message.ts";
 import type { GroupId, MemberId, SnapshotMeta, Term } from "../core/types.ts";
+import type { Problem } from "./problems.ts";
 
 /**
  * A request or response between two hosts, see `RaftHost.request`. No members
@@ -174,6 +175,8 @@ export interface TransportIdentity {
 export interface CredentialStatus {
   /** When the credentials in use expire, in milliseconds since 1970. */
   readonly expiresAt: number;
+  /** From this time on, their renewal is overdue. */
+  readonly renewBy: number;
   /**
    * Why peers would refuse the newest credentials, or `null` if they would
    * accept them.
@@ -245,9 +248,10 @@ export interface Transport {
   readonly idleMs?: number | undefined;
   /**
    * The current state of the host's certificates, if the transport has any.
-   * `explain()` of each group includes its problem.
    */
   readonly credentials?: CredentialStatus | undefined;
+  /** Returns what is wrong now, for `RaftGroup.problems`. Must be fast. */
+  problems?(): readonly Problem[];
   /**
    * Checks an address. Groups call it before they add an address to their
    * configuration. If the transport lacks this method, groups accept every

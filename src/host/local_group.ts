@@ -78,6 +78,7 @@ import type {
 } from "./options.ts";
 import type { GroupHost, RaftGroup } from "./raft_group.ts";
 import { createBackup, type GroupBackup } from "./snapshots/backup.ts";
+import type { Problem } from "../contracts/problems.ts";
 
 export interface LocalGroupOptions<C, R, Q, A> {
   readonly member: Member<C, R, Q, A>;
@@ -268,6 +269,11 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     return this.#wasDrained || this.#options.engine.isDraining;
   }
 
+  problems(): readonly Problem[] {
+    const { context: { engine }, isStopped, problems } = this.#member;
+    return isStopped ? [] : [...problems.review(), ...engine.problems.review()];
+  }
+
   explain(): Explanation {
     const member = this.#member;
     const { clock, connections, refusals } = this.#options.engine;
@@ -276,8 +282,6 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     const { reasons, serving } = explain(status, {
       conflicts: member.peers.conflicts.current(clock.now()),
       connections,
-      credentialProblem: this.#options.engine.credentialProblem,
-      isDiskStalled: member.core.status().stalled,
       isAlive: (id) => member.context.isAlive(id),
       isHolding: member.context.upgrades.isHolding,
       isMachineStalled: member.context.machineWatch.isStalled,
@@ -287,6 +291,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       ),
       machineWait: member.context.machineWatch.describe(),
       peers: member.peers,
+      problems: this.problems(),
       refusal: refusals.latest(clock.now()),
       snapshotProgress: member.context.announcer.snapshotProgress,
       snapshots: member.snapshots,

@@ -34,6 +34,7 @@ import type {
 } from "./options.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { GroupBackup } from "./snapshots/backup.ts";
+import type { Problem } from "../contracts/problems.ts";
 
 /**
  * This process's member of one group. It proposes commands, answers queries and
@@ -95,7 +96,8 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * The successful calls of one member take effect in call order, unless they
    * have the option `session`.
    *
-   * The call rejects with a `HandlerError` if the handler throws, in which case
+   * The call rejects with a `HandlerError` or a `HandlerBugError` if the
+   * handler throws, in which case
    * nothing has changed. It rejects with a `RaftError` as
    * {@linkcode Session.propose} does, or with `unknownCommand` or `outdated`
    * during an upgrade.
@@ -105,7 +107,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
   /**
    * A method for each query of a machine from `defineMachine`:
    * `member.queries.job(input, options)`. The options and errors are those of
-   * {@linkcode RaftGroup.read}, and a `HandlerError` if the handler throws.
+   * {@linkcode RaftGroup.read}, and the handler's errors as in `commands`.
    */
   readonly queries: Methods<Q, ReadOptions>;
 
@@ -256,6 +258,14 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * because a quorum is missing.
    */
   explain(): Explanation;
+
+  /**
+   * Returns the current problems of this member and its host, such as a failing
+   * timer or a nearly full disk. The log, {@linkcode RaftGroup.explain}, the
+   * dashboard and the metrics show the same list. It is empty once the member has
+   * stopped.
+   */
+  problems(): readonly Problem[];
 
   /**
    * Runs `work` whenever this member becomes the leader. Use this for a job

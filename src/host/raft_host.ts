@@ -75,6 +75,7 @@ import { LocalGroup } from "./local_group.ts";
 import type { AnyGroup, GroupHost, RaftGroup } from "./raft_group.ts";
 import { restoreGroup, type Snapshots } from "./snapshots/snapshots.ts";
 import { Tombstones } from "./tombstones.ts";
+import { attachProblems } from "../contracts/problem_list.ts";
 
 /** Default timeout of a request to another host, in milliseconds. */
 const REQUEST_MS = 5_000;
@@ -324,6 +325,7 @@ export class LocalHost implements RaftHost {
     }
     const host = new LocalHost({ ...options, address }, use, seams, engine);
     attachLog(host, log);
+    attachProblems(host, engine.problems);
     storage.observe?.({
       failed: (error) => engine.storageFailed(error),
       damaged: (damage) => {
@@ -465,8 +467,6 @@ export class LocalHost implements RaftHost {
       const settings: GroupSettings = id !== undefined
         ? { ...given, id }
         : { ...given, ...await this.#discovery.find(given) };
-      const log = logOf(this).ofMember(settings.group, settings.id);
-      attachLog(machine, log);
       // After a move, a member that has joined needs the new addresses too.
       const first = this.isMoved && settings.join
         ? { ...settings, members: undefined }
@@ -503,9 +503,8 @@ export class LocalHost implements RaftHost {
         await this.#write({ group, create: { id, snapshot }, entries: [] });
         if (this.#stopping !== null) await storage.destroyGroup(group);
       }
-      member.context.announcer.events.observer = memberEventLog(log);
       const local = this.#run<C, R, Q, A, E>(settings, member);
-      attachLog(local, log);
+      this.#attachDiagnostics(member, [local, machine]);
       this.#discovery.watch(given, member);
       return local;
     } catch (error) {
@@ -515,6 +514,17 @@ export class LocalHost implements RaftHost {
     } finally {
       release();
     }
+  }
+
+  /** Lets `owners` find the member's log and its list of problems. */
+  #attachDiagnostics<C, R, Q, A>(
+    { context, group, id, problems }: Member<C, R, Q, A>,
+    owners: readonly object[],
+  ): void {
+    const log = logOf(this).ofMember(group, id);
+    context.announcer.events.observer = memberEventLog(log, problems);
+    for (const owner of [problems, ...owners]) attachLog(owner, log);
+    for (const owner of owners) attachProblems(owner, problems);
   }
 
   async destroyGroup(

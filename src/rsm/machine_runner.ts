@@ -7,7 +7,7 @@
  * @module
  */
 import { formatCursor } from "../codec/cursor.ts";
-import { RaftError } from "../contracts/errors.ts";
+import { messageOf, RaftError } from "../contracts/errors.ts";
 import type { CallNames } from "../contracts/named_calls.ts";
 import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
 import {
@@ -58,6 +58,7 @@ import type {
 import { isObject } from "../util/is_object.ts";
 import { noop } from "../util/tasks.ts";
 import { checkSize, MAX_VALUE_BYTES } from "../codec/value_size.ts";
+import type { Problem } from "../contracts/problems.ts";
 
 export { type ApplyOutcome, MAX_RESULT_BYTES } from "./outcomes.ts";
 
@@ -91,6 +92,7 @@ export class MachineRunner<C, R, Q, A> {
   /** The highest `commandVersion` that the group has committed. */
   #commandVersion = 1;
   #versions: MachineVersions | null = null;
+  #problems: readonly Problem[] = [];
   #appliedIndex: LogIndex = 0;
   /**
    * Index of the last entry that has changed the machine. The `appliedIndex` of
@@ -164,6 +166,17 @@ export class MachineRunner<C, R, Q, A> {
    */
   get versions(): MachineVersions | null {
     return this.#versions;
+  }
+
+  /** Repeats the last answer while the machine is busy. */
+  problems(): readonly Problem[] {
+    if (this.pending !== undefined) return this.#problems;
+    try {
+      return this.#problems = [...this.#machine.problems?.() ?? []];
+    } catch (cause) {
+      const message = `problems() of the machine threw: ${messageOf(cause)}`;
+      return [{ code: "handlerBug", message, cause }];
+    }
   }
 
   get sessionLimits(): SessionLimits {

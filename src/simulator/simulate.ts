@@ -7,7 +7,6 @@ import * as z from "zod/mini";
 import { describeFound } from "../util/describe_value.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
-import type { MachineWarning } from "../machines/define/types.ts";
 import { resolveConfig } from "../core/config.ts";
 import { InvariantError } from "../core/invariant.ts";
 import { checkMachine } from "../host/settings.ts";
@@ -41,6 +40,7 @@ import {
 import { applyOverrides } from "./options/overrides.ts";
 import { Simulation } from "./simulation.ts";
 import type { TraceLine, WorldExtras } from "./world/world.ts";
+import type { Problem } from "../contracts/problems.ts";
 
 /**
  * Options of {@linkcode simulate}. `machine` is the state machine under test,
@@ -174,10 +174,10 @@ export interface SimResult {
   /** The coverage marks that the run reached. */
   readonly marks: MarkCounts;
   /**
-   * The distinct warnings of a defined machine, collected here instead of going
-   * to `onWarning`. Bugs in handlers and migrations fail the run.
+   * The distinct problems of a defined machine. Runtime errors in handlers,
+   * and failed migrations, fail the run instead.
    */
-  readonly warnings: readonly MachineWarning[];
+  readonly problems: readonly Problem[];
 }
 
 const LIVENESS_CHECKS: ReadonlySet<CheckName> = new Set<CheckName>([
@@ -305,7 +305,7 @@ export async function runWorkload(
     okCount: sum(clients, (some) => some.count("ok")),
     unknownCount: sum(clients, (some) => some.count("unknown")),
     marks: simulation.marks.counts(),
-    warnings: [...simulation.warnings.values()],
+    problems: [...simulation.problems.values()],
   };
 }
 

@@ -24,6 +24,8 @@ import { SystemClock } from "../util/clock.ts";
 import { describeFound } from "../util/describe_value.ts";
 import { getRealTime } from "./real_time.ts";
 import { withVirtualGlobals } from "./virtual_globals.ts";
+import { attachProblems, findProblemList } from "../contracts/problem_list.ts";
+import { attachLog, logOf } from "../util/log.ts";
 
 type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;
 
@@ -301,15 +303,19 @@ class Cluster<NewMachine extends () => unknown>
       members: Array.from({ length: size }, (_, at) => addressOf(at + 1)),
       // A handler may call its member, whose deadlines are in real time.
       clock: new SystemClock(getRealTime()),
-      // Crashes are deliberate in tests, so don't log them. A defined machine
-      // still prints its own warnings, because the host sees only a proxy of
-      // it.
+      // Crashes are deliberate in tests, so don't log them.
       log: false,
       machine,
       storage,
       transport: this.network.transport(),
       tuning: { tickMs: TICK_MS, ...options.tuning },
     });
+    const problems = findProblemList(group);
+    if (problems !== undefined) {
+      // A test's author needs the stack of a handler's bug.
+      attachLog(problems, logOf().ofMember(group.group, id));
+      attachProblems(own, problems);
+    }
     const due = () => {
       if (latest?.at === this.#elapsed) return latest.due;
       LocalGroup.memberOf(group)?.checkTimeouts();

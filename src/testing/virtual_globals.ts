@@ -24,6 +24,7 @@ type Replacement = readonly [owner: object, name: string, value: unknown];
 const WITH_HANDLERS: readonly PropertyKey[] = [
   "dueCommands",
   "inspect",
+  "problems",
   "query",
 ];
 

@@ -163,7 +163,9 @@ export class GroupThread {
             DEFAULT_CONFIG.maxEntryBytes,
           host: this,
         }, view);
-        attachLog(group, this.#log.ofMember(group.group, group.id));
+        const log = this.#log.ofMember(group.group, group.id);
+        attachLog(group, log);
+        attachLog(group.ownProblems, log);
         this.#electionTicks = Math.max(this.#electionTicks, electionTicks);
         resolve(group);
       };

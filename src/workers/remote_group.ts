@@ -81,6 +81,8 @@ import {
   classifyRefusal,
   MAX_VALUE_BYTES,
 } from "../codec/value_size.ts";
+import type { Problem } from "../contracts/problems.ts";
+import { attachProblems, ProblemList } from "../contracts/problem_list.ts";
 
 export interface RemoteGroupOptions {
   readonly rpc: RpcChannel;
@@ -110,6 +112,8 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   readonly commands: Methods<C, CommandOptions>;
   readonly queries: Methods<Q, ReadOptions>;
   readonly #options: RemoteGroupOptions;
+  /** The problems that arise on this thread, such as those of backups. */
+  readonly ownProblems: ProblemList = new ProblemList();
   /** The latest state of the member that this thread knows. */
   #view: GroupView;
   /** As of the latest reply, which can be newer than the view. */
@@ -128,6 +132,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 
   constructor(options: RemoteGroupOptions, view: GroupView) {
     this.#options = options;
+    attachProblems(this, this.ownProblems);
     this.#view = view;
     this.commands = bindCommands(this, view.names);
     this.queries = bindQueries(this, view.names);
@@ -178,6 +183,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       ...this.#view,
       status,
       explanation: explainStop(status.id, reason),
+      problems: [],
       lastEvents: [{ type: "stopped", reason }],
     });
     return reason;
@@ -242,8 +248,14 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     };
   }
 
+  problems(): readonly Problem[] {
+    return [...this.#view.problems, ...this.ownProblems.review()];
+  }
+
   explain(): Explanation {
-    const { explanation, status } = this.#view;
+    const { explanation: { reasons, serving }, status } = this.#view;
+    const own = this.ownProblems.review().map(({ message }) => message);
+    const explanation = { serving, reasons: [...reasons, ...own] };
     return this.#isDraining
       ? explainDraining(status, explanation)
       : explanation;

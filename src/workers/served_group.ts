@@ -17,6 +17,7 @@ import type {
 import type { CallNames } from "../contracts/named_calls.ts";
 import { isObject } from "../util/is_object.ts";
 import type { CallContext, RpcChannel } from "./rpc_channel.ts";
+import type { Problem } from "../contracts/problems.ts";
 
 /** A group of any type. The other thread knows the types. */
 type AnyGroup = LocalGroup<unknown, unknown, unknown, unknown, unknown>;
@@ -42,6 +43,7 @@ export type GroupReply<T> = readonly [result: T, appliedIndex: LogIndex];
 export interface GroupView {
   readonly status: GroupStatus;
   readonly explanation: Explanation;
+  readonly problems: readonly Problem[];
   /** The methods of `commands` and `queries`. */
   readonly names: CallNames;
   /** A lower bound on the capture time, by the main thread's clock. */
@@ -119,7 +121,8 @@ export class ServedGroup {
       commands: Object.keys(group.commands),
       queries: Object.keys(group.queries),
     };
-    notify({ status, explanation, names, at, lastEvents });
+    const problems = group.problems();
+    notify({ status, explanation, problems, names, at, lastEvents });
   }
 
   /** Sends all events of the group to the caller. */

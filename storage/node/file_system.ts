@@ -37,6 +37,10 @@ export interface WalFileSystem {
   removeDirectory(path: string): void;
   /** Lists the names in a directory, in any order. */
   list(path: string): readonly string[];
+  /** Measures the file system that contains `path`. */
+  space?(
+    path: string,
+  ): { readonly freeBytes: number; readonly totalBytes: number };
   /** Opens a file. */
   open(path: string, mode: OpenMode): FileHandle;
   /** Closes a file. */
@@ -101,6 +105,10 @@ export function nodeFileSystem(): WalFileSystem {
     makeDirectory,
     removeDirectory: (path) => fs.rmdirSync(path),
     list: (path) => fs.readdirSync(path),
+    space(path) {
+      const { bavail, blocks, bsize } = fs.statfsSync(path);
+      return { freeBytes: bavail * bsize, totalBytes: blocks * bsize };
+    },
     open: (path, mode) => fs.openSync(path, toOpenFlags(mode), 0o600),
     close: (file) => fs.closeSync(file),
     size: (file) => fs.fstatSync(file).size,

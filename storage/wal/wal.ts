@@ -90,6 +90,14 @@ export class WalStorage implements Storage {
     );
   }
 
+  /** See {@linkcode Storage.space}. */
+  space():
+    | { readonly freeBytes: number; readonly totalBytes: number }
+    | undefined {
+    const { directory, fileSystem } = this.#settings;
+    return fileSystem.space?.(directory);
+  }
+
   /** See {@linkcode Storage.observe}. */
   observe(observer: StorageObserver): void {
     this.#observer = observer;

@@ -146,12 +146,14 @@ describe("scheduleBackups()", () => {
       to.isBroken = true;
       while (logger.problems.length === 0) await world.advance(500);
       assertEquals(logger.problems, [
-        "warn member 1 cannot store a backup: the bucket is down",
+        "warn member 1: a backup is overdue, so check its destination: the bucket is down",
       ]);
       assertEquals([...to.names], before);
+      assertEquals(leader.problems()[0]?.code, "backupOverdue");
       to.isBroken = false;
       await world.advance(everyMs / 2);
       assertEquals([to.writeCount, to.names.size], [2, 1]);
+      assertEquals(leader.problems(), []);
     }));
 
   it("reports a write function that hangs or ignores the stream, and stops with the member", () =>

@@ -135,6 +135,7 @@ describe("a catalog", () => {
       });
       await catalog.create("a");
       assertEquals(problems, ['Cannot start group "a": no memory']);
+      assertEquals(catalog.member.problems(), []);
     }));
 
   it("reports once that files of a deleted group cannot be removed", () =>
@@ -149,6 +150,7 @@ describe("a catalog", () => {
       assert(calls >= 2, "the deletion was confirmed without a retry");
       await catalog.create("a");
       assertEquals(problems, ['Cannot delete group "a": read-only 1']);
+      assertEquals(catalog.member.problems().map((it) => it.message), problems);
     }));
 });
 

@@ -105,7 +105,7 @@ describe("An admin app responds to the requests of 0.1.0", () => {
         stopped: null,
         unready: null,
         snapshotBytes: 0,
-        snapshotProblem: null,
+        problems: [],
         members: [
           { ...LEADER, clientAddress: null, lostLog: false, lagging: false },
           { ...PEER, matchIndex: 0, lastContactMs: null, state: "probe" },

@@ -42,7 +42,6 @@ const machine = defineMachine({
     timer: { run: (_state, _input, ctx) => void ctx.after(1, "take", bomb()) },
   },
   queries: { take: { input: unreached, run() {} }, answer: () => bomb() },
-  onWarning() {},
 });
 
 describe("a value with shared references", () => {

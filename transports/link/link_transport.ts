@@ -29,6 +29,7 @@ import type {
   TransportHandler,
   TransportIdentity,
 } from "../../src/contracts/transport.ts";
+import type { Problem } from "../../src/contracts/problems.ts";
 
 /** Upper bound on the bytes that a message adds to a single command. */
 const MESSAGE_OVERHEAD_BYTES = 1 << 10;
@@ -70,6 +71,8 @@ export class LinkTransport implements Transport {
   #starting: Promise<Started> | undefined;
   #started: Started | undefined;
   #handler: TransportHandler | undefined;
+  /** Why the last reload of the shared secrets failed. */
+  #secretFailure: string | undefined;
   #closed: Promise<void> | undefined;
 
   /**
@@ -103,6 +106,29 @@ export class LinkTransport implements Transport {
   /** The state of the TLS credentials. `undefined` without TLS. */
   get credentials(): CredentialStatus | undefined {
     return this.#sockets.credentials?.status;
+  }
+
+  /** Returns the problems of this host's certificates and secrets. */
+  problems(): Problem[] {
+    const problems: Problem[] = [];
+    const { credentials } = this;
+    if (this.#secretFailure !== undefined) {
+      problems.push({ code: "secretUnreadable", message: this.#secretFailure });
+    }
+    if (credentials === undefined) return problems;
+    const { expiresAt, problem, renewBy } = credentials;
+    if (problem !== null) {
+      problems.push({ code: "certificateRefused", message: problem });
+    }
+    if (Date.now() >= renewBy) {
+      const end = new Date(expiresAt).toISOString();
+      problems.push({
+        code: "certificateExpiring",
+        message:
+          `the TLS certificate or its CA is valid only until ${end}: renew it, or peers will refuse this host`,
+      });
+    }
+    return problems;
   }
 
   async start(
@@ -284,9 +310,10 @@ export class LinkTransport implements Transport {
     try {
       const secrets = this.#config.secrets?.() ?? [];
       for (const link of this.#links.values()) link.closeOutdated(secrets);
+      this.#secretFailure = undefined;
       return secrets;
     } catch (error) {
-      const problem =
+      const problem = this.#secretFailure =
         `the host cannot reload its secret, so new connections fail: ${
           messageOf(error)
         }`;

@@ -60,6 +60,15 @@ export function endOf({ validTo }: X509Certificate): number {
   return Date.parse(validTo);
 }
 
+const MAX_NOTICE_MS = 30 * 86_400_000;
+
+/** A fixed notice would always warn of short-lived certificates. */
+export function findRenewalDeadline(certificate: X509Certificate): number {
+  const end = endOf(certificate);
+  const lifetimeMs = end - Date.parse(certificate.validFrom);
+  return end - Math.min(MAX_NOTICE_MS, lifetimeMs / 10);
+}
+
 /** Returns true if the validity period of a certificate includes the present. */
 export function isCurrent(certificate: X509Certificate): boolean {
   const now = Date.now();

@@ -15,6 +15,7 @@ import { messageOf } from "../../src/contracts/errors.ts";
 import {
   endOf,
   findChain,
+  findRenewalDeadline,
   isCurrent,
   parseCertificates,
   pemOf,
@@ -88,6 +89,11 @@ export interface TlsCheck {
    * 1970. 0 if the credentials cannot be read.
    */
   readonly expiresAt: number;
+  /**
+   * When the renewal of a certificate in the chain is overdue: 30 days before it
+   * expires, but not before the last tenth of its lifetime.
+   */
+  readonly renewBy: number;
 }
 
 /** Time limit of a handshake in memory, which takes a few milliseconds. */
@@ -129,10 +135,14 @@ export async function checkTlsCredentials(
       : await shakeHands(credentials, mutual);
     if (refusal !== null) problems.push({ kind: "trust", message: refusal });
     const needed = chain ?? [own, ...presented.filter(isCurrent)];
-    return { problems, expiresAt: Math.min(...needed.map(endOf)) };
+    return {
+      problems,
+      expiresAt: Math.min(...needed.map(endOf)),
+      renewBy: Math.min(...needed.map(findRenewalDeadline)),
+    };
   } catch (error) {
     const problem = { kind: "format", message: messageOf(error) } as const;
-    return { problems: [problem], expiresAt: 0 };
+    return { problems: [problem], expiresAt: 0, renewBy: 0 };
   }
 }
 

@@ -26,7 +26,11 @@ export class OwnCredentials {
   #inUse: TlsCredentials;
   /** The last result of `#read`. `undefined` if it must be checked again. */
   #seen: TlsCredentials | undefined;
-  #status: CredentialStatus = { expiresAt: 0, problem: null };
+  #status: CredentialStatus = {
+    expiresAt: 0,
+    renewBy: Infinity,
+    problem: null,
+  };
   #checkedAt = 0;
   /** Resolves when all started checks have ended. Never rejects. */
   #checks: Promise<void> = Promise.resolve();
@@ -124,10 +128,11 @@ export class OwnCredentials {
     } catch {
       // Validation reports the same error.
     }
-    const { expiresAt, problems: [problem] } = await checkTlsCredentials(
-      credentials,
-      { hosts: [this.#host] },
-    );
+    const { expiresAt, problems: [problem], renewBy } =
+      await checkTlsCredentials(
+        credentials,
+        { hosts: [this.#host] },
+      );
     if (problem !== undefined) return problem.message;
     const unlisted = checkMember(
       this.#memberNames,
@@ -136,7 +141,7 @@ export class OwnCredentials {
     );
     if (unlisted !== null) return unlisted;
     this.#inUse = credentials;
-    this.#status = { ...this.#status, expiresAt };
+    this.#status = { ...this.#status, expiresAt, renewBy };
     return null;
   }
 

@@ -51,14 +51,6 @@ export function createAdmin(
     hostNames,
     title: "Key-value cluster",
     namesAreNumbers: true,
-    problemOf(group) {
-      const machine = groups.running.get(group)?.machine;
-      return machine?.isFull !== true ? undefined : {
-        summary: `group ${group} is full`,
-        advice:
-          `The store refuses new data: it has ${machine.bytes} bytes, and --max-store-bytes is ${machine.maxBytes}. Delete keys that nobody needs.`,
-      };
-    },
   });
   return createApp(host, settings, {
     changes: groupChanges(groups),

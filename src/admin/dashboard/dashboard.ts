@@ -39,7 +39,7 @@ const STREAM_HEADERS: Readonly<Record<string, string>> = {
   "x-accel-buffering": "no",
 };
 
-interface DashboardOptions extends Pick<AdminSettings, "problemOf" | "title"> {
+interface DashboardOptions extends Pick<AdminSettings, "title"> {
   /** True if the other members serve the page at their `clientAddress`. */
   readonly hasLinks: boolean;
 }
@@ -166,7 +166,7 @@ export class Dashboard {
 
   /** Asks all members for their reports, and describes the cluster. */
   async #refresh(): Promise<void> {
-    const { hasLinks, problemOf, title } = this.#options;
+    const { hasLinks, title } = this.#options;
     const member = this.#view.find();
     const reports = this.#keep(member ? await this.#askAll(member) : []);
     const own = member && reports.get(member.id);
@@ -174,7 +174,6 @@ export class Dashboard {
       member === undefined ? [] : {
         group,
         leader: member.status().leader,
-        problem: problemOf?.(group),
       }
     );
     this.#state = eventText("state", {

@@ -56,8 +56,8 @@ export interface Report extends
   readonly at: number;
   /** Why the member has stopped, or `null` while it runs. */
   readonly stopped: string | null;
-  /** Why the last snapshot of a group failed, or `null`. */
-  readonly snapshotProblem: string | null;
+  /** See `HostView.describeProblems`. */
+  readonly problems: readonly string[];
   /** The version of the member's machine, if it has one. */
   readonly version?: number | undefined;
   /** True if the member's release cannot use the state of the `unready` group. */
@@ -90,7 +90,7 @@ export const reportSchema: z.ZodType<Report> = z.object({
   serving: z.boolean(),
   reasons: z.array(text),
   stopped: text.nullable(),
-  snapshotProblem: text.nullable(),
+  problems: z.array(text),
   reads: slots,
   writes: slots,
   role: z.enum(["follower", "preCandidate", "candidate", "leader"]),
@@ -139,9 +139,6 @@ export class Reporter {
       group.status();
     const { id, role, snapshotBytes, term } = status;
     const { reasons, serving } = group.explain();
-    const [problem = null] = this.#view.list().flatMap(({ member }) =>
-      member?.status().snapshotProblem ?? []
-    );
     // The members of a quiesced group send nothing, so silence is not a
     // failure.
     const isQuiesced = (other: number) =>
@@ -163,7 +160,7 @@ export class Reporter {
       serving,
       reasons: reasons.map(withoutFolders),
       stopped: stopped === null ? null : withoutFolders(stopped.message),
-      snapshotProblem: problem === null ? null : withoutFolders(problem),
+      problems: this.#view.describeProblems().map(withoutFolders),
       at: Date.now(),
       reads: this.#traffic.latest("read"),
       writes: this.#traffic.latest("write"),

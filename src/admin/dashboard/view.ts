@@ -4,7 +4,6 @@
  *
  * @module
  */
-import type { GroupProblem } from "../options.ts";
 import { type EventLine, MAX_EVENTS, type Report } from "./report.ts";
 import { type Slot, SLOT_MS, SLOTS } from "./traffic.ts";
 
@@ -34,7 +33,6 @@ export type Reports = ReadonlyMap<number, LastReport>;
 export interface GroupView {
   readonly group: number;
   readonly leader: number | null;
-  readonly problem?: GroupProblem | undefined;
 }
 
 type MemberState =
@@ -198,7 +196,7 @@ function describeMember(
     version: report?.version ?? null,
     term: report?.term ?? null,
     snapshotBytes: report?.snapshotBytes || null,
-    snapshotProblem: report?.snapshotProblem ?? null,
+    problems: report?.problems ?? [],
     transfers: report?.transfers ?? [],
   };
 }
@@ -275,6 +273,8 @@ function summarizeHealth(
   if (members.length === 0) return describeNewcomer(observer);
   const { advice, found } = findOutages(members);
   checkReleases(members, { found, advice });
+  const problems = listProblems(members);
+  advice.push(...problems);
   const voters = members.filter(({ kind }) => isVoter(kind));
   const needed = Math.floor(voters.length / 2) + 1;
   const lost = PROBLEMS.flatMap(([state]) => idsIn(voters, state));
@@ -293,8 +293,11 @@ function summarizeHealth(
     advice.push("Until then, writes stop if one more member fails.");
   }
   checkReadiness(members, { found, advice });
-  checkSnapshots(members, { found, advice });
   checkGroups(groups, { found, advice });
+  if (problems.length === 1) found.push("1 problem needs attention");
+  if (problems.length > 1) {
+    found.push(`${problems.length} problems need attention`);
+  }
   const unknown = idsIn(members, "Unknown");
   const pages = unknown.length === 0 || observer.leader === null
     ? []
@@ -405,7 +408,7 @@ function checkReleases(
   const names = formatMembers(ids);
   found.push(`${names} cannot use the stored data`);
   advice.push(
-    `Deploy a compatible release on ${names}. Run "balsa explain" there for details.`,
+    `Deploy a compatible release on ${names}.`,
   );
 }
 
@@ -439,21 +442,16 @@ function checkReadiness(
   }
 }
 
-/** Reports members whose last snapshot failed. */
-function checkSnapshots(
-  members: readonly MemberView[],
-  { advice, found }: Findings,
-): void {
-  for (const { id, snapshotProblem } of members) {
-    if (snapshotProblem === null) continue;
-    found.push(`member ${id} cannot store snapshots`);
-    advice.push(
-      `Free some space on the disk of member ${id}, or repair the disk. Until a snapshot succeeds, the log grows and fills the disk. The last error was: ${snapshotProblem}.`,
-    );
-  }
+/** Lists each problem once, with the members that report it. */
+function listProblems(members: readonly MemberView[]): string[] {
+  const texts = new Set(members.flatMap(({ problems }) => problems));
+  return [...texts].map((text) => {
+    const affected = members.filter(({ problems }) => problems.includes(text));
+    return `On ${formatMembers(affected.map(({ id }) => id))}: ${text}.`;
+  });
 }
 
-/** Reports the problems of individual groups. */
+/** Reports the groups that have no leader. */
 function checkGroups(
   groups: readonly GroupView[],
   { advice, found }: Findings,
@@ -469,11 +467,6 @@ function checkGroups(
     advice.push(
       "Wait a few seconds for the leader. Until then, writes to the group fail.",
     );
-  }
-  const [problem] = groups.flatMap((group) => group.problem ?? []);
-  if (problem !== undefined) {
-    found.push(problem.summary);
-    advice.push(problem.advice);
   }
 }
 

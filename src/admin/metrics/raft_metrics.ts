@@ -491,5 +491,17 @@ export class RaftMetrics implements HostMetrics {
       "Groups with no known leader.",
     );
     text.sample("", lost);
+    text.begin(
+      "balsa_raft_problems",
+      "gauge",
+      "Groups on this host that currently have the given problem.",
+    );
+    const codes = groups.flatMap((
+      { group },
+    ) => [...new Set(group.problems().map(({ code }) => code))]);
+    for (const code of new Set(codes)) {
+      const { length } = codes.filter((other) => other === code);
+      text.sample(formatLabels({ code }), length);
+    }
   }
 }

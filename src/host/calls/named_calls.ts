@@ -8,6 +8,7 @@ import * as z from "zod/mini";
 import { type CallShape, checkOptions } from "../../codec/options.ts";
 import {
   type CallNames,
+  HandlerBugError,
   HandlerError,
   type NamedCall,
   type Reply,
@@ -123,9 +124,12 @@ export function bindMethods<Call, Options>(
   return Object.freeze(Object.fromEntries(methods));
 }
 
-/** @throws {HandlerError} If the reply has an error. */
+/** @throws {HandlerError | HandlerBugError} If the reply has an error. */
 export function unwrapReply(reply: unknown): unknown {
   const { error, value } = reply as Reply; // See `names` of `MachineHooks`.
   if (error === undefined) return value;
-  throw new HandlerError(error.code, error.message);
+  const { code, data, isBug, message } = error;
+  throw isBug
+    ? new HandlerBugError(code, message)
+    : new HandlerError(code, message, data);
 }

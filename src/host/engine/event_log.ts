@@ -15,6 +15,7 @@ import type { PeerState } from "../../contracts/transport.ts";
 import type { GroupId } from "../../core/types.ts";
 import type { TimerClock } from "../../util/clock.ts";
 import type { Log } from "../../util/log.ts";
+import type { ProblemList } from "../../contracts/problem_list.ts";
 
 /**
  * Grace period before an unreachable host or a waiting group causes a warning.
@@ -57,11 +58,11 @@ export class HostEventLog {
       case "peer":
         return this.#logPeerState(event.address, event.state);
       case "refused":
+        // The list of problems logs this one.
+        if (event.code === "ownCredentials") return;
         return this.#warn(
           event.type,
-          event.code === "ownCredentials"
-            ? event.reason
-            : `refused ${event.remote}: ${event.code}: ${event.reason}`,
+          `refused ${event.remote}: ${event.code}: ${event.reason}`,
         );
       case "ignored": {
         const { address, from, group, reason } = event;
@@ -154,27 +155,22 @@ export class HostEventLog {
   }
 }
 
-/**
- * Returns a function that logs each change of a member's role, and failed
- * snapshots. If several snapshots fail in a row, it logs only the first failure.
- */
-export function memberEventLog(log: Log): (event: GroupEvent) => void {
+/** Returns a function that logs role changes, and even brief snapshot failures. */
+export function memberEventLog(
+  log: Log,
+  problems: ProblemList,
+): (event: GroupEvent) => void {
   let role = "follower";
-  let isReported = false;
   return (event) => {
-    if (event.type === "snapshot") isReported = false;
     if (event.type === "role" && event.role !== role) {
       role = event.role;
       const { term } = event;
       const text = `${log.subject} is ${role} in term ${term}`;
       log.write("info", event.type, text, { fields: { role, term } });
     }
-    if (event.type !== "snapshotProblem" || isReported) return;
-    isReported = true;
-    const { code, reason } = event;
-    const text =
-      `${log.subject} cannot take a snapshot and keeps running: ${code}: ${reason}`;
-    log.write("warn", event.type, text, { fields: { code } });
+    if (event.type === "snapshotProblem" || event.type === "snapshot") {
+      problems.review();
+    }
   };
 }
 

@@ -32,12 +32,15 @@ import { Connections, type GroupPeers, type Sender } from "./connections.ts";
 import { HostRequests } from "./host_requests.ts";
 import { Outbox } from "./outbox.ts";
 import { HostEventLog } from "./event_log.ts";
-import type { Log } from "../../util/log.ts";
+import { attachLog, type Log } from "../../util/log.ts";
 import { EventStream } from "./event_stream.ts";
 import { WritePipeline } from "./write_pipeline.ts";
 import { Tasks } from "../../util/tasks.ts";
 import { OwnershipGate } from "./ownership.ts";
 import { Refusals } from "./refusals.ts";
+import type { Problem } from "../../contracts/problems.ts";
+import { ProblemList } from "../../contracts/problem_list.ts";
+import { checkDiskSpace } from "./disk_space.ts";
 
 /**
  * Minimum time budget for applying entries. It grows to match the rest of the
@@ -67,6 +70,8 @@ const MAX_TICK_SLICES = 16;
 const MAX_TICK_SPAN = 3;
 /** Milliseconds between two checks for absent members of quiesced groups. */
 const ABSENCE_CHECK_MS = 5_000;
+/** Milliseconds between two checks of the disk space and the certificates. */
+const INSPECTION_MS = 5_000;
 /**
  * Groups woken per check for absent members on connected hosts, to avoid a
  * burst of heartbeats.
@@ -82,6 +87,7 @@ export interface Participant {
   readonly group: GroupId;
   readonly id: MemberId;
   readonly peers: GroupPeers;
+  readonly problems: ProblemList;
   /** True if the next turn calls {@linkcode collect}. Set by the engine. */
   marked: boolean;
   /** True if a turn will call {@linkcode applySlice}. Set by the engine. */
@@ -201,6 +207,12 @@ export class HostEngine implements TransportHandler {
   /** Quiesced leaders with absent members, probed round-robin. */
   readonly #incomplete = new Set<Participant>();
   readonly #absenceTicker: Ticker;
+  /** The problems that affect all members. */
+  readonly problems: ProblemList = new ProblemList(() => {
+    for (const member of this.#members.values()) this.reportChange(member);
+  });
+  readonly #inspectionTicker: Ticker;
+  #diskProblems: readonly Problem[] = [];
   readonly #leaseGuard: LeaseGuard;
   /** Messages that arrived since the last turn. */
   #inbox: InboundFrame[] = [];
@@ -270,15 +282,19 @@ export class HostEngine implements TransportHandler {
       phase: clock.random(),
       onTick: () => this.#probeAbsentMembers(),
     });
+    this.#inspectionTicker = new Ticker({
+      clock,
+      tickMs: INSPECTION_MS,
+      onTick: () => this.#inspect(),
+    });
+    attachLog(this.problems, options.log);
+    this.problems.add(() => options.transport.problems?.() ?? []);
+    this.problems.add(() => this.#diskProblems);
   }
 
   /** See `Transport.idleMs`. */
   get idleMs(): number | undefined {
     return this.#options.transport.idleMs;
-  }
-
-  get credentialProblem(): string | null {
-    return this.#options.transport.credentials?.problem ?? null;
   }
 
   /** @throws {RangeError} If the address is invalid for the transport. */
@@ -289,6 +305,10 @@ export class HostEngine implements TransportHandler {
   /** Adds a member, which then takes part in the turns. */
   add(member: Participant): void {
     this.#members.set(member.group, member);
+    // Elsewhere, the timer would only prevent hibernation.
+    if (this.storage.space ?? this.#options.transport.credentials) {
+      this.#inspectionTicker.start();
+    }
     this.wake(member);
   }
 
@@ -340,6 +360,11 @@ export class HostEngine implements TransportHandler {
 
   // Called by members.
 
+  /** Tells a worker thread of a change outside of turns. */
+  reportChange({ group }: Participant): void {
+    this.#options.onWork?.(group);
+  }
+
   /** Requests a turn that calls `collect` of the member. */
   wake(member: Participant): void {
     this.#mark(member);
@@ -386,6 +411,7 @@ export class HostEngine implements TransportHandler {
   stopped(member: Participant, reason: StopReason): void {
     if (this.#members.get(member.group) !== member) return;
     this.#members.delete(member.group);
+    if (this.#members.size === 0) this.#inspectionTicker.stop();
     this.#incomplete.delete(member);
     this.#stopTicking(member);
     const { group, id } = member;
@@ -432,6 +458,7 @@ export class HostEngine implements TransportHandler {
     address?: string,
   ): void {
     this.counters.refusedCount++;
+    if (code === "ownCredentials") this.problems.review();
     this.metrics?.refused("connection", code);
     const now = this.clock.now();
     if (!this.refusals.add({ remote, code, reason, address }, now)) return;
@@ -454,6 +481,15 @@ export class HostEngine implements TransportHandler {
       "unsupported",
       `Cannot receive a snapshot: group ${group} is not running on this host`,
     );
+  }
+
+  /** Notices the problems that begin or end while all members are quiesced. */
+  #inspect(): void {
+    this.#diskProblems = checkDiskSpace(this.storage);
+    this.problems.review();
+    for (const { problems } of this.#members.values()) {
+      if (!problems.isEmpty) problems.review();
+    }
   }
 
   // Steps of a turn.

@@ -16,6 +16,9 @@ import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { SnapshotProgress } from "../context/announcer.ts";
 import { type Conflict, describeConflict } from "../context/conflicts.ts";
 import type { Peers } from "../context/peers.ts";
+import type { Problem } from "../../contracts/problems.ts";
+import { describeOutdated } from "./problems.ts";
+import { isUnfit } from "../../rsm/versions.ts";
 
 /**
  * After this much silence on a live connection, a member is probably not
@@ -25,14 +28,14 @@ const SILENT_MS = 3_000;
 
 const ELECTING = "no member is leader: an election is in progress";
 
+/** These problems come first, because they can cause all other reasons. */
+const ROOT_CAUSES = ["machineStalled", "stateUnconfirmed"];
+
 /** What a member knows in addition to its status. */
 export interface Observations {
   readonly connections: Pick<Connections, "isConnected" | "states">;
   readonly conflicts: readonly Conflict[];
-  /** Why peers would refuse the credentials of this host, or `null`. */
-  readonly credentialProblem: string | null;
-  /** True if the disk hangs. See `stalled` of the core. */
-  readonly isDiskStalled: boolean;
+  readonly problems: readonly Problem[];
   /** True if `apply` hangs. The member then does not campaign. */
   readonly isMachineStalled: boolean;
   /** True if this leader holds its requests because of an upgrade. */
@@ -54,6 +57,19 @@ export function explain(
   status: GroupStatus,
   observations: Observations,
 ): Explanation {
+  const { reasons, serving } = explainProgress(status, observations);
+  const all = [...reasons];
+  for (const { code, message } of observations.problems) {
+    if (ROOT_CAUSES.includes(code)) all.unshift(message);
+    else all.push(message);
+  }
+  return { serving, reasons: all };
+}
+
+function explainProgress(
+  status: GroupStatus,
+  observations: Observations,
+): Explanation {
   const { conf, leader, members, id: self, ready, stopped } = status;
   if (stopped !== null) return explainStop(self, stopped);
   const snapshots = describeSnapshots(status, observations);
@@ -70,9 +86,8 @@ export function explain(
   const silent = members.filter(({ id }) =>
     id !== self && !observations.isAlive(id)
   );
-  const { isMachineStalled, machineWait } = observations;
-  const reasons = [isMachineStalled ? machineWait : null, status.stateProblem]
-    .filter((reason) => reason !== null);
+  const { isMachineStalled, problems } = observations;
+  const reasons: string[] = [];
   // A follower hears only from the leader, so it cannot judge the others.
   const knowsOthers = leads || leader === null;
   const hasQuorum = !knowsOthers ||
@@ -114,7 +129,9 @@ export function explain(
   if (isWitness) {
     reasons.push(`member ${self} is a witness: it votes, but keeps no data`);
   }
-  if (!ready && reasons.length === 0) {
+  const isExplained = reasons.length > 0 || isUnfit(status.versions) ||
+    problems.some(({ code }) => ROOT_CAUSES.includes(code));
+  if (!ready && !isExplained) {
     reasons.push(`member ${self} lacks entries that the leader has committed`);
   }
   return { serving: ready && hasQuorum && !isWitness, reasons };
@@ -191,16 +208,10 @@ function describeVersions(
       ? [{ ...member, version }]
       : []
   );
-  const reasons = known.filter(({ version }) => version < stored).map((
-    { id, version },
-  ) =>
-    `member ${id} runs version ${version} of the machine, but the state has version ${stored}: it refuses reads and writes until you upgrade it`
-  );
-  if (versions.problem !== undefined) {
-    reasons.push(
-      `the release of member ${self} cannot use the state: roll it back or correct it (${versions.problem})`,
-    );
-  }
+  const reasons = known.filter(({ id, version }) =>
+    id !== self && version < stored
+  )
+    .map(({ id, version }) => describeOutdated(id, version, stored));
   const newest = Math.max(...known.map(({ version }) => version));
   const older = known.filter(({ role, version }) =>
     role === "voter" && version >= stored && version < newest
@@ -243,31 +254,19 @@ function describeLagging(
     );
 }
 
-/** Describes unfinished and failed work of this member. */
+/** Describes unfinished work of this member. */
 function describeOwnWork(
-  { appliedIndex, commitIndex, id, snapshotProblem }: GroupStatus,
-  observations: Observations,
+  { appliedIndex, commitIndex, id }: GroupStatus,
+  { isMachineStalled, machineWait }: Observations,
 ): string[] {
-  const { credentialProblem, isDiskStalled, isMachineStalled, machineWait } =
-    observations;
-  const reasons = credentialProblem === null ? [] : [credentialProblem];
-  if (isDiskStalled) {
-    reasons.push(
-      `the disk of member ${id} does not complete a write: check whether it is overloaded or broken`,
-    );
-  }
-  // `explain` has already listed a hung machine first.
+  const reasons: string[] = [];
+  // A hung machine is among the problems.
   if (machineWait !== null && !isMachineStalled) reasons.push(machineWait);
   if (appliedIndex < commitIndex) {
     reasons.push(
       `member ${id} still has to apply ${
         commitIndex - appliedIndex
       } committed entries`,
-    );
-  }
-  if (snapshotProblem !== null) {
-    reasons.push(
-      `the last snapshot of member ${id} failed: ${snapshotProblem}`,
     );
   }
   return reasons;

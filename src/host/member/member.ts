@@ -60,9 +60,13 @@ import { removalReason, toStopReason } from "../context/stop_reasons.ts";
 import { Timeouts } from "./timeouts.ts";
 import type { DivergenceRecord } from "./divergence.ts";
 import { assertNeedsNoMachine, hasCommands } from "./witness.ts";
+import { ProblemList } from "../../contracts/problem_list.ts";
+import { findProblems } from "./problems.ts";
 
 /** Largest number of Readys per turn. Further Readys wait for the next turn. */
 const MAX_READYS_PER_TURN = 8;
+/** Longest delay before an active member logs a problem. */
+const REVIEW_MS = 1_000;
 
 export interface MemberOptions<C, R, Q, A> {
   readonly engine: HostEngine;
@@ -99,6 +103,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly checks: StateChecks;
   readonly feed: Feed;
   readonly meter: WriteMeter;
+  readonly problems: ProblemList;
   /**
    * Resolves when the member has stopped, its background work is done, all
    * its writes are durable and its machine is closed. A call of the machine that
@@ -123,6 +128,7 @@ export class Member<C, R, Q, A> implements Participant {
   #cleanup: Promise<void> | undefined;
   /** Resolves `ended`. */
   #end: () => void = noop;
+  #reviewAt = 0;
 
   constructor(options: MemberOptions<C, R, Q, A>) {
     const { core, engine: { clock }, memberLocations, runner } = options;
@@ -164,6 +170,8 @@ export class Member<C, R, Q, A> implements Participant {
     );
     this.feed = runner.feed = new Feed(context, this.checks);
     this.snapshots = new Snapshots(context, options.restored);
+    this.problems = new ProblemList(() => context.engine.reportChange(this));
+    this.problems.add(() => findProblems(context, this));
   }
 
   get isStopped(): boolean {
@@ -461,6 +469,11 @@ export class Member<C, R, Q, A> implements Participant {
     this.#handleLeaderChange();
     if (!announcer.isReady && this.#describe().ready) announcer.caughtUp();
     this.#shutdown?.check(now);
+    // A quiesced member may not get another turn.
+    if (now >= this.#reviewAt || this.isQuiesced) {
+      this.#reviewAt = now + REVIEW_MS;
+      this.problems.review();
+    }
     if (removal !== null) this.#finish(removalReason(this.group, removal));
     else if (this.#hasOutput || this.reads.canFlush) this.context.wake();
   }
@@ -605,6 +618,7 @@ export class Member<C, R, Q, A> implements Participant {
 
   #finish(reason: StopReason): void {
     this.context.announcer.stop(reason);
+    this.problems.close();
     this.#notices.stop();
     this.#forwarded.stop();
     this.context.executor.drop();

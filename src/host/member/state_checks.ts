@@ -106,7 +106,7 @@ export class StateChecks {
     return this.#status !== "trusted";
   }
 
-  /** See `stateProblem` of `GroupStatus`. */
+  /** A mismatch shows as soon as it is reported, before a majority has decided. */
   get problem(): string | null {
     const { core: { id }, runner, settings } = this.#context;
     const problems = [];

@@ -65,7 +65,7 @@ export function describeMember(
   { checks, freshness, gate, snapshots }: StatusSources,
   now: number,
 ): GroupStatus {
-  const { snapshotProblem, stopped } = context.announcer;
+  const { stopped } = context.announcer;
   // While a snapshot is being restored, the core has a higher applied index.
   const { appliedIndex, versions } = context.runner;
   const core = context.core.status();
@@ -79,8 +79,6 @@ export function describeMember(
     firstIndex: core.firstIndex,
     snapshotIndex: snapshots.index,
     snapshotBytes: snapshots.bytes,
-    snapshotProblem,
-    stateProblem: checks.problem,
     lastIndex: core.lastIndex,
     stableIndex: core.stableIndex,
     commitIndex: core.commitIndex,

@@ -17,6 +17,7 @@ import type {
 import type { MemberContext } from "../context/context.ts";
 import { measured, paced } from "./chunk_streams.ts";
 import type { SnapshotTaker } from "./taker.ts";
+import type { Problem } from "../../contracts/problems.ts";
 
 /**
  * The leader keeps the log after a sent snapshot until the receiver has caught
@@ -30,6 +31,8 @@ const MAX_AGE = 4;
  */
 const FIRST_DELAY = 1;
 const MAX_DELAY = 16;
+/** Fewer failures in a row are normal while a member restarts. */
+const PERSISTENT_FAILURES = 3;
 /**
  * Election timeouts for which a leader does not campaign after failing to send
  * a snapshot. With the longest log, it would often be re-elected.
@@ -74,6 +77,7 @@ interface PartialTransfer {
 interface Failures {
   readonly count: number;
   readonly retryAt: number;
+  readonly reason: string;
   /** The leader's last index at the last failure. */
   readonly lastIndex: LogIndex;
 }
@@ -163,6 +167,22 @@ export class SnapshotSender {
     this.#maybeStart(transfer);
   }
 
+  /** Names the members that respond, but do not get the snapshot they need. */
+  problems(): Problem[] {
+    const { firstIndex, progress } = this.#context.core.status();
+    return progress.flatMap(({ id, matchIndex }) => {
+      const { count = 0, reason } = this.#failures.get(id) ?? {};
+      const isBlocked = count >= PERSISTENT_FAILURES &&
+        matchIndex < firstIndex - 1 && this.#context.isAlive(id);
+      return !isBlocked ? [] : {
+        code: "snapshotBlocked",
+        subject: `member ${id}`,
+        message:
+          `member ${id} cannot catch up, because ${count} snapshot transfers in a row have failed: check its disk, and any proxy or firewall on the way (${reason})`,
+      };
+    });
+  }
+
   /** Called when this member has taken a snapshot. */
   took(): void {
     for (const transfer of this.#transfers.values()) transfer.age++;
@@ -228,7 +248,8 @@ export class SnapshotSender {
     };
     tasks.start(
       run(),
-      () => this.#context.inTurn(() => this.#failed(transfer)),
+      (error) =>
+        this.#context.inTurn(() => this.#failed(transfer, messageOf(error))),
     );
   }
 
@@ -333,7 +354,7 @@ export class SnapshotSender {
     this.#context.core.reportSnapshot(to, true);
   }
 
-  #failed(transfer: Outgoing): void {
+  #failed(transfer: Outgoing, reason: string): void {
     const { clock, core, electionMs } = this.#context;
     const { to } = transfer.message;
     if (this.#transfers.get(to) !== transfer) return;
@@ -345,7 +366,7 @@ export class SnapshotSender {
     const delay = Math.min(FIRST_DELAY * 2 ** count, MAX_DELAY);
     const retryAt = clock.now() + delay * electionMs;
     const { commitIndex, lastIndex } = core.status();
-    this.#failures.set(to, { count: count + 1, retryAt, lastIndex });
+    this.#failures.set(to, { count: count + 1, retryAt, lastIndex, reason });
     core.reportSnapshot(to, false);
     const isStuck = commitIndex < (earlier?.lastIndex ?? 0);
     if (isStuck && delay === MAX_DELAY) {

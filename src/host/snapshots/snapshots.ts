@@ -22,6 +22,7 @@ import { type LogSize, measureLog } from "./log_size.ts";
 import { type AdmitSnapshot, SnapshotReceiver } from "./receiver.ts";
 import { SnapshotSender } from "./sender.ts";
 import { SnapshotTaker } from "./taker.ts";
+import type { Problem } from "../../contracts/problems.ts";
 
 /** What the storage contained when the member started. */
 export interface Restored {
@@ -95,6 +96,10 @@ export class Snapshots {
   /** See {@linkcode SnapshotSender.isBlocked}. */
   get isBlocked(): boolean {
     return this.#sender?.isBlocked === true;
+  }
+
+  problems(): Problem[] {
+    return this.#sender?.problems() ?? [];
   }
 
   /** Size of the log in bytes. See `GroupStatus`. */

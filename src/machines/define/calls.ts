@@ -5,13 +5,18 @@
  */
 import { BATCH } from "../../codec/batch.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
-import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
+import {
+  HandlerError,
+  type NamedCall,
+  type Reply,
+} from "../../contracts/named_calls.ts";
 import { describeRefusal } from "../../contracts/state_machine.ts";
 import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./release.ts";
 import type { Write } from "./store.ts";
 import { checkSize, classifyRefusal } from "../../codec/value_size.ts";
+import { copyValue } from "./values.ts";
 
 /** What the log contains in place of a command. */
 export type Effect = readonly [
@@ -27,6 +32,7 @@ export const MIGRATE = "$migrate";
 
 /** Errors are stored in the log, so their code and message are truncated. */
 const MAX_ERROR_LENGTH = 10_000;
+const MAX_ERROR_DATA_BYTES = 64 << 10;
 
 /**
  * Checks only the shape of a call. The leader's schema checks the input, so
@@ -74,16 +80,39 @@ export function parseInput(
   }
 }
 
-/** Returns the reply for a handler that has thrown. */
-export function toErrorReply(thrown: unknown): Reply {
+/** Returns the reply for a handler that has thrown, and reports a bug. */
+export function toErrorReply(
+  thrown: unknown,
+  onBug: (error: unknown) => void,
+): Reply {
+  let bug = thrown;
+  if (thrown instanceof HandlerError) {
+    try {
+      const data = copyValue(
+        thrown.data,
+        "the error's data",
+        MAX_ERROR_DATA_BYTES,
+      );
+      return {
+        error: { ...describeError(thrown), ...data !== undefined && { data } },
+      };
+    } catch (error) {
+      bug = error;
+    }
+  }
+  onBug(bug);
+  return { error: { ...describeError(bug), isBug: true } };
+}
+
+function describeError(
+  thrown: unknown,
+): Pick<HandlerError, "code" | "message"> {
   const fields = isObject(thrown) ? thrown : {};
   const { code, name, message = messageOf(thrown) } = fields;
   const text = (value: unknown) => messageOf(value).slice(0, MAX_ERROR_LENGTH);
   return {
-    error: {
-      code: typeof code === "number" ? code : text(code ?? name ?? "Error"),
-      message: text(message),
-    },
+    code: typeof code === "number" ? code : text(code ?? name ?? "Error"),
+    message: text(message),
   };
 }
 

@@ -36,14 +36,14 @@ import type { Store, Tables, Write } from "./store.ts";
 import { Timers } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
 import { copyValue } from "./values.ts";
-import type { Warnings } from "./warnings.ts";
+import type { MachineProblems } from "./problems.ts";
 import { MAX_VALUE_BYTES, TooLargeError } from "../../codec/value_size.ts";
 
 /** What a fork needs of its machine. */
 export interface ForkSource {
   readonly release: Release;
   readonly view: StateView;
-  readonly warnings: Warnings;
+  readonly problems: MachineProblems;
   /** The applied state. */
   readonly store: Store;
   /** Index of the last effect in `store`. */
@@ -189,7 +189,6 @@ export class Fork implements MachineFork<unknown> {
 
   /** Keeps an effect's writes for the next rebase. */
   #remember(index: LogIndex, writes: readonly Write[]): void {
-    this.#source.warnings.checkWrites(writes);
     this.#recent.push({ index, writes });
     this.#recentCount += 1 + writes.length;
     if (this.#recentCount >= this.#rebaseCount) this.#rebase();
@@ -199,10 +198,9 @@ export class Fork implements MachineFork<unknown> {
   }
 
   #upgraded(): StagedStore {
-    const { release, store: applied, view, warnings } = this.#source;
+    const { release, store: applied, view } = this.#source;
     try {
-      const { store, writes } = upgrade(applied, release, view);
-      warnings.checkDeclared(store);
+      const { writes } = upgrade(applied, release, view);
       this.#upgrade = writes;
       const staged = new StagedStore(applied);
       for (const write of writes) staged.write(write);
@@ -223,10 +221,13 @@ export class Fork implements MachineFork<unknown> {
       effect = this.#run(this.#begin(store), handler, input, place);
     } catch (error) {
       if (error instanceof TooLargeError) throw tooLarge(call.name, error);
-      this.#source.warnings.handlerThrew(call.name, error);
+      const reply = toErrorReply(
+        error,
+        (bug) => this.#source.problems.handlerThrew(call.name, bug),
+      );
       // Errors are replicated as results, so a session's retry gets the same
       // one.
-      effect = [toErrorReply(error), [], []];
+      effect = [reply, [], []];
     }
     return this.#complete(effect, call.name, place);
   }
@@ -260,7 +261,7 @@ export class Fork implements MachineFork<unknown> {
       );
       return this.#complete([NO_VALUE, writes, events], name, place);
     } catch (error) {
-      this.#source.warnings.timerFailed(name, error);
+      this.#source.problems.timerFailed(name, error);
       const retry = this.#begin(store);
       new Timers(retry).postpone(id, now);
       return this.#complete([NO_VALUE, retry.writes(), []], FIRE, place);

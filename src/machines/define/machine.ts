@@ -42,8 +42,9 @@ import { Store } from "./store.ts";
 import { scheduledTimers } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
 import { containsBytes, copyValue } from "./values.ts";
-import { Warnings } from "./warnings.ts";
+import { MachineProblems } from "./problems.ts";
 import { MAX_VALUE_BYTES, TooLargeError } from "../../codec/value_size.ts";
+import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 
 const MAX_QUERY_BYTES = 8 << 20;
 /** Maximum number of timers proposed at once. */
@@ -71,7 +72,6 @@ export class TableMachine
    * can be slow, so they are repeated only when a table is added.
    */
   readonly #triedTables = new Set<string>();
-  #hasCheckedDeclared = false;
   /** No migration is proposed before this time on the wall clock. */
   #migrateAt = 0;
   /** See `whenApplied` of {@linkcode ForkSource}. */
@@ -82,18 +82,18 @@ export class TableMachine
       commands: [...release.commands.keys()],
       queries: [...release.queries.keys()],
     };
-    const warnings = new Warnings(release, this);
+    const problems = new MachineProblems(release, this);
     this.#own = {
       release,
       view: new StateView(release),
-      warnings,
+      problems,
       store: new Store(),
       lastIndex: 0,
       whenApplied: (index, work) => this.#waiting = { index, work },
       migrationFailed: (error) => {
         this.#migrateAt = Date.now() + MIGRATION_RETRY_MS;
         this.#triedTables.clear();
-        warnings.migrationFailed(error);
+        problems.migrationFailed(error);
       },
     };
   }
@@ -107,7 +107,7 @@ export class TableMachine
 
   /** Polled on every member, so each entry must be cheap to derive. */
   problems(): Problem[] {
-    return [];
+    return this.#own.problems.list(this.#own.store);
   }
 
   fork(): MachineFork<unknown> {
@@ -121,8 +121,8 @@ export class TableMachine
       const [reply, writes] = parseEffect(command);
       for (const write of writes) own.store.write(write);
       own.lastIndex = index;
-      return containsBytes(reply.value)
-        ? { value: copyValue(reply.value, "the result", Infinity) }
+      return containsBytes(reply.value ?? reply.error)
+        ? decodeOwnCbor(encodeCborBriefly(reply, Infinity)) as Reply
         : reply;
     });
     const waiting = this.#waiting;
@@ -143,7 +143,7 @@ export class TableMachine
       cursor: formatCursor(null, this.#own.lastIndex),
     },
   ): Reply {
-    const { release, view, warnings } = this.#own;
+    const { release, view, problems } = this.#own;
     const call = parseCall(query);
     const handler = release.queries.get(call.name);
     if (handler === undefined) {
@@ -166,19 +166,16 @@ export class TableMachine
           `Cannot call ${call.name}: its answer has ${error.excess}`,
         );
       }
-      warnings.handlerThrew(call.name, error);
-      return toErrorReply(error);
+      return toErrorReply(
+        error,
+        (bug) => problems.handlerThrew(call.name, bug),
+      );
     }
   }
 
   inspect<T>(read: (state: object) => T): T {
     const { view } = this.#own;
     return view.run(this.#beginRead(), () => read(view.state));
-  }
-
-  /** For the simulator: replaces `onWarning` of this machine. */
-  divertWarnings(listener: Release["onWarning"]): void {
-    this.#own.warnings.listener = listener;
   }
 
   dueCommands(now: number): DueCommands<NamedCall> | undefined {
@@ -238,12 +235,7 @@ export class TableMachine
   #beginRead(): Transaction {
     const { migrations, version } = this.#own.release;
     const options = { migrations, version, isReadOnly: true };
-    const store = this.#readableStore();
-    // Warn about undeclared data on queries too, because the leader is usually
-    // the last member to be upgraded.
-    if (!this.#hasCheckedDeclared) this.#own.warnings.checkDeclared(store);
-    this.#hasCheckedDeclared = store.versions[0] > 0;
-    return new Transaction(store, options);
+    return new Transaction(this.#readableStore(), options);
   }
 
   /** @throws {RaftError} If the release cannot interpret the state. */

@@ -14,7 +14,6 @@ import { createValidator, type RowValidator, SCHEMA } from "./row_schema.ts";
 import { FIELDS } from "./store.ts";
 import { declaredSchemas, Table } from "./table.ts";
 import type { RowMigration } from "./transaction.ts";
-import type { MachineWarning } from "./types.ts";
 import { encodeBriefly } from "./values.ts";
 import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 
@@ -53,7 +52,6 @@ export interface Release {
   readonly steps: ReadonlyMap<number, VersionStep>;
   /** By the name that the table has after all renames, in ascending order. */
   readonly migrations: ReadonlyMap<string, readonly RowMigration[]>;
-  readonly onWarning: ((warning: MachineWarning) => void) | undefined;
 }
 
 /** Longest name of a command, query, field or table. */
@@ -111,7 +109,6 @@ const DEFINITION = z.strictObject({
     ),
     {},
   ),
-  onWarning: z.optional(callback<Release["onWarning"]>()),
 });
 
 const CLASS_FORM = {
@@ -127,7 +124,7 @@ const ANYTHING: Schema<unknown> = { parse: (input) => input };
 /** @throws {TypeError | RangeError} If a part of the definition is wrong. */
 export function parseDefinition(given: unknown): Release {
   const definition = parseOptions(ACTION, DEFINITION, given, CLASS_FORM);
-  const { event, onWarning, version } = definition;
+  const { event, version } = definition;
   const defaults = new Map<string, Uint8Array>();
   const tables: string[] = [];
   const validators = new Map<string, RowValidator>();
@@ -152,7 +149,6 @@ export function parseDefinition(given: unknown): Release {
     queries: parseHandlers(definition.queries),
     parseEvent: event === undefined ? refuseEvent : toParser(event),
     ...parseMigrations(definition, tables),
-    onWarning,
   };
 }
 

@@ -8,6 +8,7 @@
 import { decodeKey, encodeKey } from "./keys.ts";
 import type { Store } from "./store.ts";
 import type { Transaction } from "./transaction.ts";
+import { decodeCbor } from "../../codec/cbor.ts";
 
 /** Maps `[dueAt, id]` to a {@linkcode Timer}. */
 const TIMERS = "$timers";
@@ -17,6 +18,8 @@ const POSTPONED = "$postponed";
 const MAX_ID_LENGTH = 100;
 const FIRST_RETRY_MS = 1_000;
 const LAST_RETRY_MS = 60_000;
+/** Keeps the list of problems cheap if thousands of timers fail. */
+const MAX_INSPECTED = 32;
 
 /** The command of a timer, its raw input, and how often it has failed. */
 export type Timer = readonly [name: string, input: unknown, failures: number];
@@ -28,6 +31,18 @@ export function* scheduledTimers(
   for (const [key] of store.tree(TIMERS)?.from("") ?? []) {
     yield decodeKey(key) as [number, string];
   }
+}
+
+/** Returns the commands of the oldest timers that wait for a retry. */
+export function findFailedTimers(store: Store): Set<string> {
+  const names: string[] = [];
+  for (const [id, { value }] of store.tree(POSTPONED)?.from("") ?? []) {
+    const key = encodeKey([Number(decodeCbor(value)), String(decodeKey(id))]);
+    const row = store.get(TIMERS, key);
+    if (row !== undefined) names.push((decodeCbor(row.value) as Timer)[0]);
+    if (names.length === MAX_INSPECTED) break;
+  }
+  return new Set(names);
 }
 
 /** Prefixes the digit count as a letter, so that "a9" sorts before "b10". */

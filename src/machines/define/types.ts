@@ -104,13 +104,6 @@ export interface MachineDefinition<
   readonly migrations?:
     | Migrations<NoInfer<State>, NoInfer<Version>>
     | undefined;
-  /**
-   * Called once for each problem that no caller would notice, on the member
-   * that ran the handler or the migration.
-   *
-   * @default {writes to the `log` of the member}
-   */
-  readonly onWarning?: ((warning: MachineWarning) => void) | undefined;
 }
 
 /** What a command can do besides changing the state. */
@@ -230,29 +223,6 @@ export type AnyRow =
   | null
   | undefined
   | void;
-
-/** A problem that `onWarning` of {@linkcode MachineDefinition} reports. */
-export interface MachineWarning {
-  /**
-   * - `largeField`: a plain field has grown beyond 8 KiB.
-   * - `undeclaredData`: the group stores a field or table that this release does
-   *   not declare, usually after a rename or a rollback.
-   * - `handlerBug`: a handler threw an error of the runtime, such as a
-   *   `TypeError`. `cause` has the stack, which the caller does not get.
-   * - `timerFailed`: the command of a timer failed and will be retried.
-   * - `migrationFailed`: a migration threw or is missing.
-   */
-  readonly code:
-    | "largeField"
-    | "undeclaredData"
-    | "handlerBug"
-    | "timerFailed"
-    | "migrationFailed";
-  /** What happened, and what to do. */
-  readonly message: string;
-  /** The error, if there is one. */
-  readonly cause?: unknown;
-}
 
 /**
  * A machine from {@linkcode defineMachine}. You need to write this type only

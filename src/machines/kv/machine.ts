@@ -53,6 +53,7 @@ import type {
   SnapshotSource,
   StateMachine,
 } from "../../contracts/state_machine.ts";
+import type { Problem } from "../../contracts/problems.ts";
 
 const DEFAULT_LIST_LIMIT = 100;
 const DEFAULT_LIST_BYTES = 1024 * 1024;
@@ -225,6 +226,15 @@ export class KvMachine
   /** True if the store refuses all commands that add data. */
   get isFull(): boolean {
     return this.#content.isFull;
+  }
+
+  /** Reports a full store. */
+  problems(): Problem[] {
+    return !this.isFull ? [] : [{
+      code: "storeFull",
+      message:
+        `the store is full and refuses new data: it has ${this.bytes} bytes, and its limit is ${this.maxBytes}. Delete keys that nobody needs, or raise the limit`,
+    }];
   }
 
   /**

@@ -6,7 +6,11 @@
  * @module
  */
 import { isRaftError } from "../../contracts/errors.ts";
-import { HandlerError, type NamedCall } from "../../contracts/named_calls.ts";
+import {
+  HandlerBugError,
+  HandlerError,
+  type NamedCall,
+} from "../../contracts/named_calls.ts";
 import type { CommandOptions } from "../../host/calls/named_calls.ts";
 import type { Session } from "../../host/calls/session.ts";
 import { SLICE_MS } from "../../host/context/executor.ts";
@@ -169,7 +173,13 @@ async function toReply(outcome: Promise<unknown>): Promise<unknown> {
   try {
     return { value: await outcome };
   } catch (error) {
+    if (error instanceof HandlerBugError) {
+      return {
+        error: { code: error.code, message: error.message, isBug: true },
+      };
+    }
     if (!(error instanceof HandlerError)) throw error;
-    return { error: { code: error.code, message: error.message } };
+    const { code, data, message } = error;
+    return { error: { code, message, ...data !== undefined && { data } } };
   }
 }

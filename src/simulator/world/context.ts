@@ -9,7 +9,6 @@ import type { RawNode } from "../../core/raw_node.ts";
 import type { RawNodeOptions } from "../../core/raft.ts";
 import type { Ready, RestoredState } from "../../core/ready.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
-import type { MachineWarning } from "../../machines/define/types.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import type { CheckName } from "../base/violation.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
@@ -25,6 +24,7 @@ import type { SimOptions } from "../options/options.ts";
 import type { NewDiskContent } from "../platform/disk_content.ts";
 import type { SimNetwork } from "../platform/network.ts";
 import type { HostNetwork, WiringParts } from "../platform/wiring.ts";
+import type { Problem } from "../../contracts/problems.ts";
 
 /**
  * Hooks for tests. A test can observe the parts of a member, or break something
@@ -68,8 +68,8 @@ export interface RunContext {
   readonly time: VirtualTime;
   readonly network: SimNetwork;
   readonly wiring: HostNetwork;
-  /** The distinct warnings of the defined machines. */
-  readonly warnings: Map<string, MachineWarning>;
+  /** The distinct problems of the defined machines. */
+  readonly problems: Map<string, Problem>;
   /** Whether the fault phase is over. */
   readonly isCalm: boolean;
   /** The nominal length of an election timeout. */

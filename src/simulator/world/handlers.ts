@@ -15,8 +15,6 @@ import { FIRE, parseEffect } from "../../machines/define/calls.ts";
 import { BATCH_MS } from "../../machines/define/fork.ts";
 import { TableMachine } from "../../machines/define/machine.ts";
 import { withoutPromise } from "../../machines/define/state_view.ts";
-import type { MachineWarning } from "../../machines/define/types.ts";
-import { isBug } from "../../machines/define/warnings.ts";
 import { isUnfit } from "../../rsm/versions.ts";
 import { describeBoth, describeData } from "../../util/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
@@ -35,6 +33,7 @@ import { describeEntry } from "../checks/machine_checks.ts";
 import type { SimClock } from "../platform/process.ts";
 import type { RunContext } from "./context.ts";
 import { isRecord } from "../base/records.ts";
+import type { Problem } from "../../contracts/problems.ts";
 
 /** What a correct wall clock shows at the start of a run: 1 January 2030. */
 const EPOCH_MS = 1_893_456_000_000;
@@ -135,6 +134,15 @@ export interface HandlersParts {
   readonly release: number;
 }
 
+/** A workload may throw other errors on purpose, to inject failures. */
+const RUNTIME_ERRORS = [
+  RangeError,
+  ReferenceError,
+  SyntaxError,
+  TypeError,
+  URIError,
+];
+
 /** A member's handlers, recreated on each restart. */
 export class Handlers {
   /** The workload's machine, with the simulated clocks and random numbers. */
@@ -154,9 +162,6 @@ export class Handlers {
     this.#parts = parts;
     this.release = parts.release;
     this.isDefined = own instanceof TableMachine;
-    if (own instanceof TableMachine) {
-      own.divertWarnings((warning) => this.#warned(warning));
-    }
     const globals = {
       wallNow: () => this.#call?.wallNow ?? this.#wallNow(),
       now: () => {
@@ -268,6 +273,11 @@ export class Handlers {
     const dueCommands = this.#own.dueCommands?.bind(this.#own);
     return {
       ...fork && { fork: () => this.#recording(fork()) },
+      query: (...args) => {
+        const answer = this.#own.query(...args);
+        this.#collectProblems();
+        return answer;
+      },
       ...dueCommands && {
         dueCommands: (...args) => {
           const due = dueCommands(...args);
@@ -302,6 +312,7 @@ export class Handlers {
           executions.countCall(messageOf(error));
           throw error;
         } finally {
+          this.#collectProblems();
           this.#call = undefined;
           executions.add(
             { ...inputs, ...untagged, place, release, isRepeated: false },
@@ -331,17 +342,25 @@ export class Handlers {
     else marks.hit("batchCutForSize");
   }
 
-  #warned({ cause, code, message }: MachineWarning): void {
-    const { options: { seed }, time, warnings } = this.#parts.world;
-    if (isBug(cause) || code === "migrationFailed") {
+  #collectProblems(): void {
+    if (!this.isDefined) return;
+    for (const problem of this.#own.problems?.() ?? []) this.#record(problem);
+  }
+
+  #record({ cause, code, message }: Problem): void {
+    const { options: { seed }, time, problems } = this.#parts.world;
+    if (
+      RUNTIME_ERRORS.some((kind) => cause instanceof kind) ||
+      code === "migrationFailed"
+    ) {
       const text =
-        `With seed ${seed}, release ${this.release} has a bug. ${message}`;
+        `With seed ${seed}, release ${this.release} has a bug: ${message}`;
       return time.fail(new Violation("handlerBug", text, { cause }));
     }
     // Ignore numbers when deduplicating, since members report the same problem
     // with different sizes and ids.
     const key = message.replace(/\b\d+\b/g, "0");
-    if (!warnings.has(key)) warnings.set(key, { code, message, cause });
+    if (!problems.has(key)) problems.set(key, { code, message, cause });
   }
 }
 

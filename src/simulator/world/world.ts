@@ -7,7 +7,6 @@
 import { isForMember } from "../../contracts/envelopes.ts";
 import type { Message } from "../../core/message.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
-import type { MachineWarning } from "../../machines/define/types.ts";
 import { MarkCounter } from "../base/marks.ts";
 import { SimRandom } from "../base/prng.ts";
 import { hashBytes, TraceHash } from "../base/trace_hash.ts";
@@ -25,6 +24,7 @@ import type { SimHooks, SimParts } from "./context.ts";
 import { SimGroup } from "./group.ts";
 import { type Cluster, SimHost } from "./host.ts";
 import type { SimMember } from "./member.ts";
+import type { Problem } from "../../contracts/problems.ts";
 
 /** Ways for a test to observe a run or replace its parts. */
 export interface WorldExtras {
@@ -109,7 +109,7 @@ export class World implements Cluster {
   readonly groups: SimGroup[] = [];
   readonly network: SimNetwork;
   readonly wiring: HostNetwork;
-  readonly warnings: Map<string, MachineWarning> = new Map();
+  readonly problems: Map<string, Problem> = new Map();
   readonly links: SimIdleLinks;
   mayHibernate = true;
   isCalm = false;

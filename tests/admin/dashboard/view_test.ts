@@ -21,7 +21,7 @@ function leading(changes: Partial<Report> = {}): Report {
     ...{ id: 1, role: "leader", term: 4, leader: 1, serving: true },
     ...{ commitIndex: 20, lastIndex: 20, snapshotBytes: 0, at: 0 },
     ...{ reasons: [], transfers: [], events: [], stopped: null, unready: null },
-    ...{ reads: [], writes: [], snapshotProblem: null },
+    ...{ reads: [], writes: [], problems: [] },
     members: [member(1), member(2), member(3)],
     ...changes,
   };
@@ -180,13 +180,13 @@ describe("the dashboard's health summary", () => {
       ["Member 3", /the disk is full.*Restart/],
     ],
     [
-      "a member whose snapshots fail",
+      "a member with a problem",
       [
         leading(),
-        following(2, { snapshotProblem: "no space left on device" }),
+        following(2, { problems: ["no space left on device"] }),
         following(3),
       ],
-      [WORKS, "member 2", "snapshots"],
+      [WORKS, "1 problem"],
       ["member 2", "no space left on device"],
     ],
     [

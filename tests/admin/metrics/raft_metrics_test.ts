@@ -99,6 +99,7 @@ function fakeGroup(
   return {
     group,
     pendingCount: 0,
+    problems: () => [],
     status: () => ({
       group,
       id: 1,
@@ -109,9 +110,7 @@ function fakeGroup(
       snapshotIndex: 0,
       historyId: null,
       snapshotBytes: 0,
-      snapshotProblem: null,
       draining: false,
-      stateProblem: null,
       lastIndex: 0,
       stableIndex: 0,
       commitIndex: 0,

@@ -150,6 +150,7 @@ describe("a group of Durable Objects", () => {
     assertObjectMatch(await failureOf(edge, "commands.fail"), {
       name: "HandlerError",
       code: "soldOut",
+      data: { left: 0 },
     });
     assertObjectMatch(await failureOf(edge, "commands.add", "one"), {
       isRaftError: true,

@@ -37,7 +37,7 @@ const newCounter = defineMachine({
     ring: { run: () => notes.push("rang") },
     fail: {
       run() {
-        throw new HandlerError("soldOut", "No seat is left");
+        throw new HandlerError("soldOut", "No seat is left", { left: 0 });
       },
     },
   },
@@ -137,9 +137,16 @@ async function call(env: Env, path: string, args: unknown[]): Promise<unknown> {
         : client[first][second](...args)),
     };
   } catch (error) {
-    const { code, message, name, outcome } = Object(error);
+    const { code, data, message, name, outcome } = Object(error);
     return {
-      error: { code, message, name, outcome, isRaftError: isRaftError(error) },
+      error: {
+        code,
+        data,
+        message,
+        name,
+        outcome,
+        isRaftError: isRaftError(error),
+      },
     };
   }
 }

@@ -227,7 +227,7 @@ describe("serve", () => {
       assertEquals(await put(`${url}/kv/${i}`, "x"), 200);
     }
     await server.line(
-      /^member 1 cannot take a snapshot and keeps running: /,
+      /^member 1: cannot take a snapshot, /,
       "err",
     );
     rmSync(obstacle);

@@ -162,7 +162,11 @@ export class Cluster extends ProcessCluster {
     }, { everyMs: 100 });
     assertEquals(new Set(checksums.values()).size, 1);
     for (const service of this.serving.values()) {
-      assertEquals((await service.call("status")).stateProblem, null);
+      const problems = await service.call("problems");
+      assertEquals(
+        problems.filter(({ code }) => code === "stateUnconfirmed"),
+        [],
+      );
     }
     const reasons = this.#outputs.flatMap((output) =>
       output.type === "event" && output.event.type === "stopped"

@@ -106,7 +106,7 @@ export class Load implements AsyncDisposable {
       if (!(error instanceof CallError)) throw error;
       this.errors.add(error.code);
       if (error.code === "killed") this.#unknown.add(order.ref);
-      return error.name === "HandlerError";
+      return ["HandlerError", "HandlerBugError"].includes(error.name);
     }
   }
 }

@@ -6,6 +6,7 @@
 import type { FeedItem, GroupEvent, GroupStatus } from "../../../mod.ts";
 import type { ServerMemberOptions } from "../../../src/service/mod.ts";
 import type { Claimed, QueueEvent } from "./queue.ts";
+import type { Problem } from "../../../src/contracts/problems.ts";
 
 /** A line of the bank's ledger. */
 export interface Booking {
@@ -57,6 +58,7 @@ export interface Queries {
 /** The calls of the service that are not in its machine. */
 export interface Operations {
   status(): Promise<GroupStatus>;
+  problems(): Promise<readonly Problem[]>;
   snapshot(): Promise<number>;
   lead(): Promise<void>;
   backup(file: string): Promise<void>;

@@ -7,7 +7,6 @@ import * as z from "zod";
 import {
   defineMachine,
   HandlerError,
-  type MachineWarning,
   type RaftGroup,
   type ReadonlyState,
   Table,
@@ -30,7 +29,6 @@ type Options = Omit<
   ServerMemberOptions<unknown, unknown, unknown, unknown>,
   "machine"
 >;
-type Warn = (warning: MachineWarning) => void;
 type Place = { readonly id: number };
 
 const ORDER = z.object({ ref: z.string(), amount: z.int() });
@@ -88,13 +86,13 @@ const queries = {
   ),
 };
 
-function first(onWarning: Warn) {
+function first() {
   const commands = commandsOf("first");
-  return defineMachine({ state, commands, queries, onWarning })();
+  return defineMachine({ state, commands, queries })();
 }
 
 /** Adds a command whose input has the same shape as that of `pay`. */
-function refunding(onWarning: Warn) {
+function refunding() {
   return defineMachine({
     state,
     commands: {
@@ -106,12 +104,11 @@ function refunding(onWarning: Warn) {
       },
     },
     queries,
-    onWarning,
   })();
 }
 
 /** Adds a field, and changes the default of another one. */
-function counting(onWarning: Warn) {
+function counting() {
   return defineMachine({
     state: { ...state, limit: 500, payCount: 0 },
     commands: {
@@ -130,12 +127,11 @@ function counting(onWarning: Warn) {
         { ...queries.summary(state), payCount: state.payCount }
       ),
     },
-    onWarning,
   })();
 }
 
 /** Stores cents. A row or field that was migrated twice, or never, would show. */
-function inCents(by: "migrating" | "migrated", onWarning: Warn) {
+function inCents(by: "migrating" | "migrated") {
   return defineMachine({
     state: {
       bookings: new Table<number, { ref: string; cents: number; by: string }>(),
@@ -169,7 +165,6 @@ function inCents(by: "migrating" | "migrated", onWarning: Warn) {
         $fields: ({ total, ...rest }) => ({ ...rest, totalCents: 100 * total }),
       },
     },
-    onWarning,
   })();
 }
 
@@ -177,18 +172,17 @@ function inCents(by: "migrating" | "migrated", onWarning: Warn) {
 export function startRelease(
   release: Release,
   options: Options,
-  warn: Warn,
 ): Promise<Member> {
   switch (release) {
     case "first":
-      return startMember({ ...options, machine: first(warn) });
+      return startMember({ ...options, machine: first() });
     case "refunding":
-      return startMember({ ...options, machine: refunding(warn) });
+      return startMember({ ...options, machine: refunding() });
     case "counting":
-      return startMember({ ...options, machine: counting(warn) });
+      return startMember({ ...options, machine: counting() });
     case "migrating":
     case "migrated":
-      return startMember({ ...options, machine: inCents(release, warn) });
+      return startMember({ ...options, machine: inCents(release) });
     case "queue":
       return startMember({ ...options, machine: newQueue() });
   }

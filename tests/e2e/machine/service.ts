@@ -25,6 +25,7 @@ function operationsOf(member: Member): Operations {
   };
   return {
     status: () => Promise.resolve(member.status()),
+    problems: () => Promise.resolve(member.problems()),
     snapshot: () => member.snapshot(),
     lead: () => member.transferLeadership(member.id),
     backup: async (file) => writeFile(file, (await member.backup()).chunks()),
@@ -50,6 +51,19 @@ async function report(member: Member): Promise<void> {
   }
 }
 
+const MACHINE_PROBLEMS =
+  /handlerBug|largeField|migrationFailed|timerFailed|undeclaredData/;
+const log = {
+  error: console.error,
+  warn: console.warn,
+  child: ({ event: code }: { event: string }) => ({
+    error: console.error,
+    warn: MACHINE_PROBLEMS.test(code)
+      ? () => notify<Output>({ type: "warning", code })
+      : console.warn,
+  }),
+};
+
 const [release, options]: [Release, StartOptions] = JSON.parse(
   process.argv[2] ?? "",
 );
@@ -61,7 +75,8 @@ const member = await startRelease(release, {
   limits: { timeoutMs: 50_000 },
   // A member that has missed a snapshot's entries must then fetch the snapshot.
   snapshots: { trailing: 0 },
-}, ({ code }) => notify<Output>({ type: "warning", code }));
+  log,
+});
 const reporting = report(member);
 await serveCalls((name, args) => call(member, name, args));
 await member.stop();

@@ -105,7 +105,11 @@ export class Cluster<More = Calls> extends ProcessCluster {
   async assertEqualFiles(): Promise<void> {
     const hashes = await Promise.all(this.ids.map(async (id) => {
       await this.member(id).all("SELECT 1"); // Waits for all earlier writes.
-      assertEquals((await this.member(id).status()).stateProblem, null);
+      const problems = await this.member(id).problems();
+      assertEquals(
+        problems.filter(({ code }) => code === "stateUnconfirmed"),
+        [],
+      );
       // A replaced file stays until its last reader has released it.
       const name = await until(async () => {
         const all = await readdir(this.cache(id));

@@ -29,6 +29,7 @@ function baseCalls(db: Database) {
     migrate: db.migrate.bind(db),
     vacuum: () => db.vacuum(),
     status: () => group.status(),
+    problems: () => group.problems(),
     snapshot: () => group.snapshot(),
     lead: () => group.transferLeadership(group.id),
     changeMembership: group.changeMembership.bind(group),

@@ -11,6 +11,7 @@ import { MemoryDisk } from "../support/memory_disk.ts";
 import { Journal } from "../support/machines.ts";
 import { ManualClock } from "../support/manual_clock.ts";
 import { memberAt, microtasks, TICK_MS, withWorld } from "../support/world.ts";
+import { ProblemList } from "../../../src/contracts/problem_list.ts";
 
 function newEngine(clock: ManualClock): HostEngine {
   return new HostEngine({
@@ -27,6 +28,7 @@ function newEngine(clock: ManualClock): HostEngine {
 /** Creates a participant whose methods default to no-ops. */
 function participant(group: number, parts: Partial<Participant>): Participant {
   const idle: Participant = {
+    problems: new ProblemList(),
     group,
     id: 1,
     peers: {

@@ -92,7 +92,7 @@ describe("two members with different checksums while the third is down", () => {
     withWorld(3, async (world) => {
       const { first, second } = await disagree(world);
       for (const [member, other] of [[first, 2], [second, 1]] as const) {
-        const problem = member.status().stateProblem ?? "";
+        const problem = member.problems()[0]?.message ?? "";
         assertMatch(
           problem,
           new RegExp(`member ${other} reported.*no majority`),
@@ -115,7 +115,7 @@ describe("two members with different checksums while the third is down", () => {
       ]);
       assertStringIncludes(first.status().stopped?.message ?? "", "empty disk");
       assertStringIncludes(
-        second.status().stateProblem ?? "",
+        second.problems()[0]?.message ?? "",
         "a majority has confirmed member 2",
       );
     }));

@@ -103,7 +103,9 @@ for (const step of ["snapshot", "chunks"] as const) {
         assertEquals([code, index], ["machineFailed", appliedIndex]);
         assertMentions(reason, `index ${index}`, "it broke");
         assertStrictEquals(cause, machine.thrown);
-        const reasons = [`the last snapshot of member 1 failed: ${reason}`];
+        const reasons = [
+          `cannot take a snapshot, so the log grows until you fix the cause: ${code}: ${reason}`,
+        ];
         assertEquals(member.explain(), { serving: true, reasons });
         await assertServes(world, member, written);
         const { firstIndex, snapshotIndex } = member.status();
@@ -335,7 +337,7 @@ describe("a snapshot that hangs", () => {
       disk.releaseChunks();
       await world.until(
         "the snapshot is taken",
-        () => member.status().snapshotProblem === null,
+        () => member.problems().length === 0,
       );
       assertEquals(world.clock.timerCount, 0);
       disk.holdsChunks = true;

@@ -256,6 +256,17 @@ describe("a snapshot transfer", () => {
       );
     }));
 
+  it("is listed as a problem while it keeps failing", () =>
+    withWorld(3, async (world) => {
+      const { leader } = await behind(world);
+      const codes = () => leader.problems().map(({ code }) => code).join();
+      world.network.bulk.breaks = () => true;
+      world.network.heal();
+      await world.until("it is listed", () => codes() === "snapshotBlocked");
+      world.network.bulk.breaks = () => false;
+      await world.until("it is resolved", () => codes() === "");
+    }));
+
   it("delays the compaction of the log only for a limited time (H66)", () =>
     withWorld(3, async (world) => {
       const { leader } = await behind(world);

@@ -147,7 +147,7 @@ describe("group.snapshot()", () => {
       disk.releaseChunks();
       await world.advance(1_000);
       assertEquals(taken().type, "resolved");
-      assertEquals(member.status().snapshotProblem, null);
+      assertEquals(member.problems(), []);
     }));
 
   it("waits for a running apply() call (H68)", () =>

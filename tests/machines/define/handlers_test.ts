@@ -9,14 +9,14 @@ import * as z from "zod";
 import {
   type CommandContext,
   defineMachine,
+  HandlerBugError,
   HandlerError,
   Table,
 } from "../../../mod.ts";
 import { microtasks } from "../../host/support/world.ts";
 import { assertEachMentions, type Fact } from "../../support/messages.ts";
-import { sleep } from "../../support/waiting.ts";
 import { present } from "../../support/present.ts";
-import { accepting, assertCode, Leader, WarningLog } from "./support.ts";
+import { accepting, assertCode, Leader, withWallClock } from "./support.ts";
 
 interface State {
   rows: Table<number, { tags: unknown[] }>;
@@ -28,7 +28,6 @@ type Script = (state: State, ctx: CommandContext<unknown, unknown>) => unknown;
 
 /** A machine that runs any function as a command or as a query. */
 class Scripted {
-  readonly warnings = new WarningLog();
   readonly declared: State = { rows: new Table(), list: [], count: 0 };
   #script: Script = () => {};
   readonly leader: Leader = new Leader(defineMachine({
@@ -44,7 +43,6 @@ class Scripted {
     queries: {
       run: (state) => this.#script(state as State, undefined as never),
     },
-    onWarning: this.warnings.onWarning,
   }));
 
   get all(): unknown {
@@ -364,7 +362,6 @@ describe("the input of a handler", () => {
     queries: {
       plus: { input: doubled, run: (state, value) => state.last + value },
     },
-    onWarning: () => {},
   });
 
   it("is transformed once, in a command, a timer, a query and an event", () => {
@@ -399,20 +396,22 @@ describe("the input of a handler", () => {
   });
 });
 
-describe("a warning", () => {
-  it("suggests a Table for a growing plain field, once", () => {
+describe("a problem", () => {
+  it("suggests a Table for a growing plain field, until it shrinks", () => {
     const machine = new Scripted();
     const grow: Script = ({ list }) => list.push("x".repeat(5_000));
     machine.command(({ rows }) => rows.set(1, { tags: ["x".repeat(20_000)] }));
     machine.command(grow);
-    assertEquals(machine.warnings.all, []);
+    assertEquals(machine.leader.problems, []);
     machine.command(grow);
     machine.command(grow);
-    assertEachMentions(machine.warnings.texts, [
+    assertEachMentions(machine.leader.problems, [
       "largeField",
       "state.list",
       "Table",
     ]);
+    machine.command(({ list }) => list.length = 0);
+    assertEquals(machine.leader.problems, []);
   });
 
   it("includes the stack for a bug, and is not raised for a deliberate error", () => {
@@ -420,10 +419,10 @@ describe("a warning", () => {
     machine.assertFails(() => {
       throw new HandlerError("taken");
     }, "taken");
-    assertEquals(machine.warnings.all, []);
+    assertEquals(machine.leader.problems, []);
     machine.assertFails(({ rows }) => rows.get(NaN), "TypeError");
-    assertEachMentions(machine.warnings.texts, ["handlerBug", "run"]);
-    assertInstanceOf(machine.warnings.all[0]?.cause, TypeError);
+    assertEachMentions(machine.leader.problems, ["handlerBug", "run"]);
+    assertInstanceOf(machine.leader.machine.problems()[0]?.cause, TypeError);
   });
 
   it("is raised for the first five distinct bugs in a handler", () => {
@@ -435,22 +434,33 @@ describe("a warning", () => {
         })
       );
     }
-    assertEquals(machine.warnings.all.length, 5);
+    assertEquals(machine.leader.problems.length, 5);
   });
 
-  it("changes no result if onWarning throws or rejects", async () => {
-    const fail = () => {
-      throw new Error("The logger is down");
-    };
-    for (const onWarning of [fail, () => Promise.resolve().then(fail)]) {
-      const leader = new Leader(defineMachine({
-        state: { text: "" },
-        commands: { grow: { run: (state) => state.text = "x".repeat(9_000) } },
-        onWarning,
-      }));
-      assertEquals(leader.call("grow"), "x".repeat(9_000));
-      // An unhandled rejection would fail the test in the next task.
-      await sleep(0);
-    }
+  it("ends ten minutes after a bug last occurred", () =>
+    withWallClock((clock) => {
+      const machine = new Scripted();
+      for (const _ of [1, 2]) {
+        assertThrows(
+          () => machine.query(({ rows }) => rows.get(NaN)),
+          HandlerBugError,
+        );
+        clock.now += 9 * 60_000;
+        assertEquals(machine.leader.problems.length, 1);
+      }
+      clock.now += 60_000;
+      assertEquals(machine.leader.problems, []);
+    }));
+
+  it("is raised if the data of a HandlerError is not plain", () => {
+    const machine = new Scripted();
+    machine.assertFails(
+      ({ rows }) => {
+        throw new HandlerError("taken", "Taken", rows);
+      },
+      "TypeError",
+      "the error's data",
+    );
+    assertEachMentions(machine.leader.problems, ["handlerBug"]);
   });
 });

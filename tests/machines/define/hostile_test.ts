@@ -2,7 +2,7 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
 import { defineMachine, Table } from "../../../mod.ts";
-import { accepting, assertCode, Leader, WarningLog } from "./support.ts";
+import { accepting, assertCode, Leader } from "./support.ts";
 
 function nested(depth: number): unknown {
   return depth === 0 ? new Uint8Array(1) : [nested(depth - 1)];
@@ -30,7 +30,6 @@ function release(version = 1) {
         },
       },
     },
-    onWarning: new WarningLog().onWarning,
   });
 }
 

@@ -203,7 +203,6 @@ describe("the values of a defined machine", () => {
       spoil: { run: ({ field }) => void Object.assign(field, { date: /x/ }) },
     },
     queries: { all: ({ field, rows }) => [field, rows.get(1)] },
-    onWarning: () => {},
   });
 
   it("replicate in-place changes to a Date, a byte array, a Map and a Set", () =>

@@ -4,13 +4,7 @@ import { defineMachine, type Migration, Table } from "../../../mod.ts";
 import { startTestCluster } from "../../../src/testing/mod.ts";
 import { assertEachMentions, assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
-import {
-  accepting,
-  assertCode,
-  Leader,
-  WarningLog,
-  withWallClock,
-} from "./support.ts";
+import { accepting, assertCode, Leader, withWallClock } from "./support.ts";
 
 type Fields = Record<string, unknown>;
 
@@ -18,13 +12,12 @@ interface Setup {
   readonly fields?: Fields;
   readonly version?: number;
   readonly migrations?: Record<number, Migration<{ jobs: Jobs; old: Jobs }>>;
-  readonly warnings?: WarningLog;
 }
 
 type Jobs = Table<number, Fields>;
 
 /** A release that stores any rows and fields. */
-function release({ fields, warnings = new WarningLog(), ...rest }: Setup = {}) {
+function release({ fields, ...rest }: Setup = {}) {
   const jobs: Jobs = new Table();
   return defineMachine({
     ...rest,
@@ -61,7 +54,6 @@ function release({ fields, warnings = new WarningLog(), ...rest }: Setup = {}) {
       old: ({ old }) => [...old.values()],
       fields: ({ jobs: _jobs, old: _old, ...fields }) => fields,
     },
-    onWarning: warnings.onWarning,
   });
 }
 
@@ -108,15 +100,13 @@ describe("a release with the same version", () => {
 
   it("warns about a renamed field and a renamed table, and keeps their data", async () => {
     const leader = leaderWith(1, { done: 89 });
-    const warnings = new WarningLog();
     await leader.restart(defineMachine({
       state: { completed: 0, tasks: new Table() },
       commands: { finish: { run: (state) => ++state.completed } },
-      onWarning: warnings.onWarning,
     }));
     assertEquals(leader.call("finish"), 1);
     assertEachMentions(
-      warnings.texts,
+      leader.problems,
       ["undeclaredData", "field done", "migrate $fields"],
       ["undeclaredData", "table jobs", "{ jobs: null }", "$rename"],
     );
@@ -302,7 +292,6 @@ describe("a release that cannot migrate the state", () => {
 describe("a migration of fields", () => {
   it("renames and deletes fields over several versions, before and after the upgrade", async () => {
     const leader = leaderWith(0, { done: 89, gone: 1 });
-    const warnings = new WarningLog();
     await leader.restart(release({
       fields: { total: 0, fresh: "default" },
       version: 3,
@@ -310,12 +299,11 @@ describe("a migration of fields", () => {
         2: { $fields: ({ done, never = 1 }) => ({ sum: done + never }) },
         3: { $fields: ({ sum, ...rest }) => ({ ...rest, total: 2 * sum }) },
       },
-      warnings,
     }));
     assertEquals(leader.ask("fields"), { total: 180, fresh: "default" });
     leader.runAllDue();
     assertEquals(leader.ask("fields"), { total: 180, fresh: "default" });
-    assertEquals([versionsOf(leader), warnings.all], [[3, 3], []]);
+    assertEquals([versionsOf(leader), leader.problems], [[3, 3], []]);
   });
 
   it("is refused if it would lose or invent a field", async () => {
@@ -419,8 +407,7 @@ describe("a migration that fails", () => {
         const leader = leaderWith(1);
         leader.call("later", {});
         const checksum = leader.machine.checksum();
-        const warnings = new WarningLog();
-        await leader.restart(release({ ...setup, warnings }));
+        await leader.restart(release(setup));
         for (
           const call of [
             () => leader.runDue(),
@@ -428,7 +415,7 @@ describe("a migration that fails", () => {
             () => leader.call("assign", {}),
           ]
         ) assertCode(assertThrows(call), "machineFailed", fact);
-        assertEachMentions(warnings.texts, ["migrationFailed", fact]);
+        assertEachMentions(leader.problems, ["migrationFailed", fact]);
         assertEquals(leader.machine.checksum(), checksum);
         assertEquals(leader.runDue(), 0);
         clock.now += 60_000;
@@ -466,34 +453,17 @@ describe("a migration that fails", () => {
     });
   }
 
-  it("is reported by the first query if it forgets a renamed field", async () => {
-    const leader = leaderWith(1, { done: 89 });
-    const warnings = new WarningLog();
-    await leader.restart(
-      release({
-        version: 2,
-        migrations: { 2: TO_2 },
-        fields: { completed: 0 },
-        warnings,
-      }),
-    );
-    leader.ask("fields");
-    assertEachMentions(warnings.texts, ["undeclaredData", "field done"]);
-    assertEquals(versionsOf(leader), [1, 1]);
-  });
-
   const badRows = { "throws": fail, "returns nothing": () => {} };
   for (const [name, bad] of Object.entries(badRows)) {
     it(`names the offending row if it ${name}, and completes under a fixed release`, async () => {
       const leader = leaderWith(3);
-      const warnings = new WarningLog();
       const jobs = (job: Fields, id: number) =>
         id === 1 ? bad() : TO_2.jobs?.(job, id);
       const migrations = { 2: { jobs } };
-      await leader.restart(release({ version: 2, migrations, warnings }));
+      await leader.restart(release({ version: 2, migrations }));
       const error = assertThrows(() => leader.runAllDue());
       assertCode(error, "machineFailed", "state.jobs[1]");
-      assertEachMentions(warnings.texts, ["migrationFailed", "state.jobs[1]"]);
+      assertEachMentions(leader.problems, ["migrationFailed", "state.jobs[1]"]);
       assertEquals([versionsOf(leader), leader.runDue()], [[2, 1], 0]);
       assertEquals(leader.call("change", [2, {}]), { text: "2/2" });
       const refusal = assertThrows(() => leader.call("change", [1, {}]));

@@ -35,7 +35,6 @@ function release(row: Schema<unknown>, ...steps: Step[]) {
       all: { run: ({ a, b }) => [[...a.values()], [...b.values()]] },
     },
     queries: { all: ({ a, b }) => [[...a.values()], [...b.values()]] },
-    onWarning() {},
   });
 }
 

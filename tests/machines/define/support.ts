@@ -4,7 +4,7 @@
  * @module
  */
 import { assertEquals, assertInstanceOf } from "@std/assert";
-import type { GroupOf, MachineWarning } from "../../../mod.ts";
+import type { GroupOf } from "../../../mod.ts";
 import { decodeOwnCbor, encodeCbor } from "../../../src/codec/cbor.ts";
 import type { NamedCall, Reply } from "../../../src/contracts/named_calls.ts";
 import type {
@@ -71,6 +71,13 @@ export class Leader {
 
   get machine(): TableMachine {
     return this.#machine;
+  }
+
+  /** The code and the message of each current problem. */
+  get problems(): string[] {
+    return this.#machine.problems().map(({ code, message }) =>
+      `${code}: ${message}`
+    );
   }
 
   /** Executes a request, and appends its effect to the log. */
@@ -142,19 +149,6 @@ export function assertCode(
   assertInstanceOf(error, Error);
   assertEquals(Reflect.get(error, "code"), code, error.message);
   assertMentions(error.message, ...facts);
-}
-
-/** Collects the warnings of a machine. */
-export class WarningLog {
-  readonly all: MachineWarning[] = [];
-  readonly onWarning = (warning: MachineWarning): void => {
-    this.all.push(warning);
-  };
-
-  /** The code and the message of each warning. */
-  get texts(): string[] {
-    return this.all.map(({ code, message }) => `${code}: ${message}`);
-  }
 }
 
 /** Runs a test during which `Date.now` and `performance.now` call `now`. */

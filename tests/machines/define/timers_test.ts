@@ -5,16 +5,10 @@ import { defineMachine, HandlerError } from "../../../mod.ts";
 import { readSnapshot } from "../../../src/machines/define/snapshot.ts";
 import { assertEachMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
-import {
-  accepting,
-  assertCode,
-  Leader,
-  WarningLog,
-  withWallClock,
-} from "./support.ts";
+import { accepting, assertCode, Leader, withWallClock } from "./support.ts";
 
 /** An alarm clock whose bell is broken for the label "bad" until a repair. */
-function alarms(warnings = new WarningLog()) {
+function alarms() {
   return defineMachine({
     state: { isRepaired: false, rings: 0 },
     event: z.string(),
@@ -46,7 +40,6 @@ function alarms(warnings = new WarningLog()) {
       repair: { run: (state) => state.isRepaired = true },
     },
     queries: { rings: (state) => state.rings },
-    onWarning: warnings.onWarning,
   });
 }
 
@@ -159,16 +152,16 @@ describe("a timer", () => {
 describe("a timer whose command fails", () => {
   it("is reported, backs off up to a minute, and changes nothing until it succeeds", () =>
     withWallClock(async (clock) => {
-      const warnings = new WarningLog();
-      const leader = new Leader(alarms(warnings));
+      const leader = new Leader(alarms());
       start(leader, 1, "bad");
       for (const ms of [1, 1e3, 2e3, 4e3, 8e3, 16e3, 32e3, 60e3, 60e3]) {
         runAfter(ms, leader, clock);
       }
-      assertEachMentions(warnings.texts, ["timerFailed", "ring"]);
+      assertEachMentions(leader.problems, ["timerFailed", "ring"]);
       leader.call("repair");
       runAfter(60_000, leader, clock);
       assertEquals([leader.events, leader.ask("rings")], [["bad"], 1]);
+      assertEquals(leader.problems, []);
       await assertNoTimerRows(leader);
     }));
 
@@ -199,7 +192,6 @@ describe("a timer whose command fails", () => {
             },
           },
         },
-        onWarning: new WarningLog().onWarning,
       }));
       leader.call("start", 1);
       leader.maxBytes = 2_000;
@@ -213,9 +205,8 @@ describe("a timer whose command fails", () => {
     withWallClock(async (clock) => {
       const leader = new Leader(alarms());
       start(leader, 0, "a");
-      const { onWarning } = new WarningLog();
       await leader.restart(
-        defineMachine({ state: {}, commands: {}, onWarning }),
+        defineMachine({ state: {}, commands: {} }),
       );
       assertEquals(leader.runDue(), 1);
       await leader.restart(alarms());

@@ -267,6 +267,10 @@ describe("a peer", () => {
     await network.run(11_000, send);
     assertEquals(to.refusals[0]?.code, "ownCredentials");
     assertEquals(from.states(to.address).map(describeState), ["connected"]);
+    assertEquals(to.transport.problems?.()[0]?.code, "secretUnreadable");
+    secret = OLD;
+    await network.run(11_000, send);
+    assertEquals(to.transport.problems?.(), []);
   });
 
   it("reconnects only once if it gets a new secret one second late", async () => {

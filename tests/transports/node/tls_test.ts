@@ -384,6 +384,14 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       tls = { ...HOSTS.expired, ca: CA };
       await refusal(host, ["ownCredentials", "until Jan  1 00:00:00 2021"]);
       assertEquals(await certificateAt(host.address), "host");
+      const codes = () => host.transport.problems?.().map(({ code }) => code);
+      assertEquals(codes(), ["certificateRefused"]);
+      const { now } = Date;
+      Date.now = () =>
+        (host.transport.credentials?.expiresAt ?? 0) - 86_400_000;
+      const nearEnd = codes();
+      Date.now = now;
+      assertEquals(nearEnd, ["certificateRefused", "certificateExpiring"]);
       const state = await network.dial(host, { tls: UNTRUSTED });
       assertIncludes(state, ["rejected", "is not trusted"]);
       await host.transport.close();

@@ -184,7 +184,7 @@ describe("simulate() with a defined machine", () => {
     const large = storing(() => "x".repeat(9_000 + Math.random() * 100));
     const result = await simulate({ seed: 1, ...large });
     assertEquals(result.failure, undefined);
-    assertEquals(result.warnings.map(({ code }) => code), ["largeField"]);
+    assertEquals(result.problems.map(({ code }) => code), ["largeField"]);
   });
 
   it("recovers despite a self-rescheduling timer and mostly rejected calls", async () => {

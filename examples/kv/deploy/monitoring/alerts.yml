@@ -185,6 +185,14 @@ groups:
           summary: "{{ $value | humanize }} writes and reads per second fail"
           action: Ask each member for the reason with `kv explain`.
 
+      - alert: BalsaProblem
+        expr: balsa_raft_problems > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has the problem {{ $labels.code }}"
+          action: Ask the member for advice with `kv explain`.
+
       - alert: BalsaCertificateExpires
         expr: (balsa_kv_certificate_expiry_timestamp_seconds > 0) - time() < 30 * 86400
         labels: { severity: warning }

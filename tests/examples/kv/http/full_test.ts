@@ -56,7 +56,7 @@ describe("A full store", () => {
       assertError(await trio.call("/leases", grant), 507, "storeFull");
       assertEquals((await trio.call("/kv/key-0", { member })).status, 200);
       const { text } = await trio.call("/explain", { member });
-      assertStringIncludes(text, "The store refuses new data");
+      assertStringIncludes(text, "is full and refuses new data");
       const metrics = await trio.call("/metrics", { member });
       const bytes = /^balsa_kv_store_bytes (\d+)$/m.exec(metrics.text)?.[1];
       assert(Number(bytes) >= 3_000, bytes);

@@ -116,4 +116,15 @@ export const TABLES: readonly Mutant[] = [
       replace: `version >= written`,
     }],
   },
+  {
+    id: "bug-passes-as-refusal",
+    hazard: "–",
+    what: "a handler's bug reaches the caller as a deliberate HandlerError",
+    tests: ["tests/machines/define/handlers_test.ts"],
+    patches: [{
+      file: `${DEFINE}/calls.ts`,
+      find: `, isBug: true`,
+      replace: ``,
+    }],
+  },
 ];

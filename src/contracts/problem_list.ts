@@ -1,0 +1,90 @@
+/**
+ * The current problems of a member or a host. They are derived from their
+ * sources on each review, so nothing has to clear them.
+ *
+ * @module
+ */
+import type { Problem } from "./problems.ts";
+import { logOf } from "../util/log.ts";
+
+type Source = () => readonly Problem[];
+
+/** Messages can quote user data, and travel in every dashboard report. */
+const MAX_MESSAGE_LENGTH = 2_000;
+
+/** Writes to the log that is attached to it. */
+export class ProblemList {
+  #sources: readonly Source[] = [];
+  #known: readonly Problem[] = [];
+  readonly #onChange: (() => void) | undefined;
+
+  /** @param onChange Called when a problem begins or ends. */
+  constructor(onChange?: () => void) {
+    this.#onChange = onChange;
+  }
+
+  /** As of the last review. */
+  get isEmpty(): boolean {
+    return this.#known.length === 0;
+  }
+
+  /** Returns a function that removes the source again. */
+  add(source: Source): () => void {
+    this.#sources = [...this.#sources, source];
+    return () => {
+      this.#sources = this.#sources.filter((other) => other !== source);
+      this.review();
+    };
+  }
+
+  /** Empties the list without logging its problems as resolved. */
+  close(): void {
+    this.#sources = this.#known = [];
+  }
+
+  /** Returns the current problems, and logs those that have begun or ended. */
+  review(): readonly Problem[] {
+    const found = this.#sources.flatMap((source) => source());
+    if (found.length === 0 && this.isEmpty) return this.#known;
+    const begun = subtract(found, this.#known);
+    const ended = subtract(this.#known, found);
+    this.#known = found.map(({ cause: _, ...problem }) => ({
+      ...problem,
+      message: problem.message.slice(0, MAX_MESSAGE_LENGTH),
+    }));
+    const log = logOf(this);
+    for (const { cause, code, message } of begun) {
+      log.write("warn", code, `${log.subject}: ${message}`, { cause });
+    }
+    for (const problem of ended) {
+      const line = `${log.subject}: resolved: ${identify(problem)}`;
+      log.write("info", problem.code, line);
+    }
+    if (begun.length + ended.length > 0) this.#onChange?.();
+    return this.#known;
+  }
+}
+
+function identify({ code, subject }: Problem): string {
+  return subject === undefined ? code : `${code} (${subject})`;
+}
+
+function subtract(
+  all: readonly Problem[],
+  some: readonly Problem[],
+): Problem[] {
+  const excluded = new Set(some.map(identify));
+  return all.filter((problem) => !excluded.has(identify(problem)));
+}
+
+/** The list of each host, member and machine. It is not part of their API. */
+const LISTS = new WeakMap<object, ProblemList>();
+
+export function attachProblems(owner: object, list: ProblemList): void {
+  LISTS.set(owner, list);
+}
+
+/** Returns `undefined` for a machine that runs without a member. */
+export function findProblemList(owner: object): ProblemList | undefined {
+  return LISTS.get(owner);
+}

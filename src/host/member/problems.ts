@@ -1,0 +1,49 @@
+/**
+ * Derives the problems of a member from its components.
+ *
+ * @module
+ */
+import type { Problem } from "../../contracts/problems.ts";
+import type { MemberContext } from "../context/context.ts";
+import type { StatusSources } from "./status.ts";
+
+export function findProblems(
+  { announcer, core, id, machineWatch, runner }: MemberContext,
+  { checks, snapshots }: Pick<StatusSources, "checks" | "snapshots">,
+): Problem[] {
+  const problems: Problem[] = [];
+  const add = (code: string, message: string | null) => {
+    if (message !== null) problems.push({ code, message });
+  };
+  if (machineWatch.isStalled) add("machineStalled", machineWatch.describe());
+  add("stateUnconfirmed", checks.problem);
+  const { own = 0, problem, stored = 0 } = runner.versions ?? {};
+  if (own < stored) add("releaseOutdated", describeOutdated(id, own, stored));
+  if (problem !== undefined) {
+    add(
+      "releaseRefused",
+      `the release of member ${id} cannot use the state: roll it back or correct it (${problem})`,
+    );
+  }
+  if (core.status().stalled) {
+    add(
+      "diskStalled",
+      `the disk of member ${id} does not complete a write: check whether it is overloaded or broken`,
+    );
+  }
+  if (announcer.snapshotProblem !== null) {
+    add(
+      "snapshotFailed",
+      `cannot take a snapshot, so the log grows until you fix the cause: ${announcer.snapshotProblem}`,
+    );
+  }
+  return [...problems, ...snapshots.problems(), ...runner.problems()];
+}
+
+export function describeOutdated(
+  id: number,
+  own: number,
+  stored: number,
+): string {
+  return `member ${id} runs version ${own} of the machine, but the state has version ${stored}: it refuses reads and writes until you upgrade it`;
+}

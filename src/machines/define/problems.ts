@@ -1,0 +1,157 @@
+/**
+ * Derives the problems of a defined machine from its state and its latest errors.
+ *
+ * @module
+ */
+import { messageOf } from "../../contracts/errors.ts";
+import { HandlerError } from "../../contracts/named_calls.ts";
+import { findProblemList } from "../../contracts/problem_list.ts";
+import type { Problem } from "../../contracts/problems.ts";
+import { decodeKey } from "./keys.ts";
+import { lacksFields } from "./migrations.ts";
+import type { Release } from "./release.ts";
+import { FIELDS, type Store } from "./store.ts";
+import { findFailedTimers } from "./timers.ts";
+
+const LARGE_FIELD_BYTES = 8 << 10;
+/** A bug leaves no trace in the state, so it is listed until it stops recurring. */
+const BUG_MS = 10 * 60_000;
+/** Caps distinct bugs per handler, because messages may vary with the input. */
+const MAX_BUGS = 5;
+const MAX_REASON_LENGTH = 500;
+
+interface Bug {
+  readonly name: string;
+  readonly problem: Problem;
+  seenAt: number;
+}
+
+export class MachineProblems {
+  readonly #release: Release;
+  readonly #machine: object;
+  #bugs: Bug[] = [];
+  /** Why the latest timer of each command failed on this member. */
+  readonly #timerFailures = new Map<string, string>();
+  #migrationError: Error | undefined;
+
+  constructor(release: Release, machine: object) {
+    this.#machine = machine;
+    this.#release = release;
+  }
+
+  list(store: Store): Problem[] {
+    this.#bugs = this.#bugs.filter(({ seenAt }) =>
+      Date.now() - seenAt < BUG_MS
+    );
+    return [
+      ...this.#checkMigration(store),
+      ...this.#checkTimers(store),
+      ...this.#bugs.map(({ problem }) => problem),
+      ...findUndeclared(store, this.#release),
+      ...findLargeFields(store),
+    ];
+  }
+
+  handlerThrew(name: string, cause: unknown): void {
+    if (cause instanceof HandlerError) return;
+    const subject = `${name}: ${summarize(cause)}`;
+    const seenAt = Date.now();
+    const own = this.#bugs.filter((bug) => bug.name === name);
+    const known = own.find(({ problem }) => problem.subject === subject) ??
+      own[MAX_BUGS - 1];
+    if (known !== undefined) {
+      known.seenAt = seenAt;
+      return;
+    }
+    const message = `the handler of ${name} failed: ${
+      summarize(cause)
+    }. Fix it, or throw a HandlerError to refuse a call on purpose`;
+    const problem = { code: "handlerBug", subject, message, cause };
+    this.#bugs.push({ name, problem, seenAt });
+    // A query does not wake a quiesced member, which would log the bug.
+    findProblemList(this.#machine)?.review();
+  }
+
+  timerFailed(name: string, cause: unknown): void {
+    this.#timerFailures.set(name, summarize(cause));
+    if (this.#release.commands.has(name)) this.handlerThrew(name, cause);
+  }
+
+  migrationFailed(error: Error): void {
+    this.#migrationError = error;
+  }
+
+  *#checkMigration(store: Store): Generator<Problem, void> {
+    if (this.#migrationError === undefined) return;
+    const isDone = store.versions[1] >= this.#release.version &&
+      !lacksFields(store, this.#release);
+    if (isDone) return;
+    const { cause, message } = this.#migrationError;
+    yield {
+      code: "migrationFailed",
+      message:
+        `the migration is stuck until you deploy a release that corrects it (${message})`,
+      cause,
+    };
+  }
+
+  *#checkTimers(store: Store): Generator<Problem, void> {
+    for (const name of findFailedTimers(store)) {
+      const reason = this.#timerFailures.get(name) ?? "the leader reports why";
+      yield {
+        code: "timerFailed",
+        subject: name,
+        message:
+          `a timer of the command ${name} has failed and is being retried: fix the command, or cancel the timer (${reason})`,
+      };
+    }
+  }
+}
+
+function summarize(error: unknown): string {
+  return messageOf(error).slice(0, MAX_REASON_LENGTH);
+}
+
+function* findLargeFields(store: Store): Generator<Problem, void> {
+  for (const [key, { value }] of store.tree(FIELDS)?.from("") ?? []) {
+    if (value.length <= LARGE_FIELD_BYTES) continue;
+    const subject = `state.${decodeKey(key)}`;
+    yield {
+      code: "largeField",
+      subject,
+      message:
+        `${subject} has more than ${LARGE_FIELD_BYTES} bytes, and every change replicates all of them. Keep data that grows in a Table`,
+    };
+  }
+}
+
+function* findUndeclared(
+  store: Store,
+  { defaults, tables, version }: Release,
+): Generator<Problem, void> {
+  // A pending migration may still rename or delete the data.
+  if (store.versions[0] !== version) return;
+  const describe = (kind: string, name: string, advice: string) => ({
+    code: "undeclaredData",
+    subject: `${kind} ${name}`,
+    message:
+      `the group stores the ${kind} ${name}, which this release does not declare as a ${kind}. Its data is kept. ${advice}`,
+  });
+  for (const [key] of store.tree(FIELDS)?.from("") ?? []) {
+    const name = String(decodeKey(key));
+    if (defaults.has(name)) continue;
+    yield describe(
+      "field",
+      name,
+      `To rename or delete it, or to move it into a table, migrate ${FIELDS}`,
+    );
+  }
+  for (const name of store.names) {
+    if (name.startsWith("$") || tables.includes(name)) continue;
+    yield describe(
+      "table",
+      name,
+      `To delete it, add the migration { ${name}: null }. To rename it, add { $rename: { ${name}: "newName" } }`,
+    );
+  }
+}
