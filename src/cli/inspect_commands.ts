@@ -49,7 +49,7 @@ function* describeGroup(found: GroupInspection): Generator<string> {
   const { conf, group, hardState, id, snapshot } = found;
   const { firstIndex, lastIndex, lastTerm } = found;
   if (group === TOMBSTONE_GROUP) {
-    yield `group ${group}, destroyed and diverged members: ${lastIndex} records`;
+    yield `group ${group}, host metadata: ${lastIndex} records`;
     return;
   }
   yield `group ${group}, member ${id}`;

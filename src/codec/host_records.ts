@@ -1,6 +1,7 @@
 /**
  * The records that a host stores about itself: tombstones of destroyed members,
- * results of state comparisons, and the set of its storages.
+ * results of state comparisons, lease durations, the release that last ran, and
+ * the set of its storages.
  *
  * @module
  */
@@ -65,10 +66,30 @@ export function storageSetEntry(index: LogIndex, set: StorageSet): Entry {
   return { type: "command", term: 1, index, data };
 }
 
+/** The longest lease that a member may have granted. */
+interface LeaseRecord {
+  readonly group: GroupId;
+  readonly leaseMs: number;
+}
+
+/** Creates the entry with the CBOR array `["lease", group, leaseMs]`. */
+export function leaseEntry(index: LogIndex, lease: LeaseRecord): Entry {
+  const data = encodeCbor(["lease", lease.group, lease.leaseMs]);
+  return { type: "command", term: 1, index, data };
+}
+
+/** Creates the entry with the CBOR array `["release", release]`. */
+export function releaseEntry(index: LogIndex, release: number): Entry {
+  const data = encodeCbor(["release", release]);
+  return { type: "command", term: 1, index, data };
+}
+
 /** The content of an entry of {@linkcode TOMBSTONE_GROUP}. */
 export type HostRecord =
   | { readonly group: GroupId; readonly id: MemberId }
   | { readonly group: GroupId; readonly divergence: Divergence }
+  | LeaseRecord
+  | { readonly release: number }
   | StorageSet;
 
 /**
@@ -83,6 +104,13 @@ export function parseHostRecord(entry: Entry): HostRecord | undefined {
     return undefined;
   }
   if (!Array.isArray(value)) return undefined;
+  const [tag, first, second] = value;
+  if (tag === "release" && Number.isSafeInteger(first)) {
+    return { release: first };
+  }
+  if (tag === "lease" && [first, second].every(Number.isSafeInteger)) {
+    return { group: first, leaseMs: second };
+  }
   const [own, all] = value;
   if (Array.isArray(all)) {
     const isValid = [own, ...all].every((id) => typeof id === "string");

@@ -13,7 +13,9 @@ import {
   describeSchemaError,
   MAX_FRAME_ENVELOPES,
   parseFrameItems,
+  type ProtocolRange,
 } from "./schema.ts";
+import { MINOR_RELEASE, protocolVersions } from "./minor_release.ts";
 import { Slab } from "./slab.ts";
 import {
   readEnvelope,
@@ -35,7 +37,7 @@ export const DEFAULT_MAX_FRAME_BYTES: number = 16 << 20;
 export const MAX_HANDSHAKE_BYTES = 4_096;
 
 /** The supported protocol versions. */
-export const PROTOCOL_VERSIONS = { min: 1, max: 1 } as const;
+export const PROTOCOL_VERSIONS: ProtocolRange = protocolVersions(MINOR_RELEASE);
 
 /**
  * The byte after the length, with the version in the upper half and the kind in

@@ -259,6 +259,7 @@ const LAYOUTS: {
     sentAt: natural,
     leaderCommit: optional,
     echoedTimestamp: optional,
+    minElectionMs: optional,
   }],
   heartbeatResponse: [8, {
     round: natural,

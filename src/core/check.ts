@@ -79,10 +79,10 @@ function assertRole(raft: Raft): void {
 /** Checks the state of leases, fast failover and quiescing. */
 function checkTime(raft: Raft): void {
   const { config, lease, log, quiescence, role, failureDetector } = raft;
+  const grantTicks = config.leaseMs > 0 ? config.electionTicks : 0;
   assertInvariant(
     lease.ignoreCandidateTicks >= 0 &&
-      lease.ignoreCandidateTicks <= config.electionTicks &&
-      (lease.ignoreCandidateTicks === 0 || config.leaseMs > 0),
+      lease.ignoreCandidateTicks <= Math.max(lease.initialTicks, grantTicks),
     `ignores candidates for ${lease.ignoreCandidateTicks} ticks`,
   );
   assertInvariant(

@@ -196,6 +196,11 @@ export interface Heartbeat extends MessageHeader {
    * acknowledged before that timestamp.
    */
   readonly echoedTimestamp?: number | undefined;
+  /**
+   * The shortest election timeout for which the leader's heartbeats are frequent
+   * enough. The host sets it, because the core does not know how long a tick is.
+   */
+  readonly minElectionMs?: number | undefined;
 }
 
 /**

@@ -217,7 +217,10 @@ export class Raft {
     // granted one (H95), unless it has no stored term.
     const mayHaveGranted = this.config.leaseMs > 0 && this.disk.holdsTerm;
     this.lease = new LeaderLease(
-      mayHaveGranted ? this.config.electionTicks : 0,
+      Math.max(
+        mayHaveGranted ? this.config.electionTicks : 0,
+        restored.grantedTicks ?? 0,
+      ),
     );
     this.drawElectionTimeout();
   }
@@ -406,8 +409,7 @@ export class Raft {
   /**
    * Draws an election timeout, uniform in [electionTicks, 2 * electionTicks).
    */
-  drawElectionTimeout(): void {
-    const { electionTicks } = this.config;
+  drawElectionTimeout(electionTicks: number = this.config.electionTicks): void {
     this.electionTimeout = electionTicks +
       Math.floor(this.#random() * electionTicks);
   }

@@ -360,6 +360,15 @@ export class RawNode {
   }
 
   /**
+   * Raises the election timeout to at least `ticks`, until the role or the term
+   * changes. Call it on a follower whose leader sends heartbeats too rarely.
+   */
+  extendElectionTimeout(ticks: number): void {
+    const raft = this.#raft;
+    if (raft.electionTimeout < ticks) raft.drawElectionTimeout(ticks);
+  }
+
+  /**
    * Makes a follower forget its leader, so that it responds to candidates
    * again. Has no effect if leases are on, because the follower may have
    * granted a lease.

@@ -179,7 +179,10 @@ export function broadcastHeartbeat(raft: Raft, round: number): void {
 export function grantLease(raft: Raft, leader: MemberId): number {
   const { checkQuorum, electionTicks, leaseMs } = raft.config;
   if (!checkQuorum || leaseMs === 0 || !raft.disk.holdsTerm) return 0;
-  raft.lease.ignoreCandidateTicks = electionTicks;
+  // A grant from before a restart may outlast this one.
+  if (raft.lease.ignoreCandidateTicks < electionTicks) {
+    raft.lease.ignoreCandidateTicks = electionTicks;
+  }
   raft.lease.grantedTo = leader;
   return leaseMs;
 }

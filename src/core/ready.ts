@@ -159,4 +159,9 @@ export interface RestoredState {
    * `snapshot.index`.
    */
   readonly appliedIndex: LogIndex;
+  /**
+   * Ticks for which a lease that this member granted before the restart may
+   * still last. Required if `leaseMs` has been lowered since.
+   */
+  readonly grantedTicks?: number | undefined;
 }

@@ -492,8 +492,13 @@ export class LocalHost implements RaftHost {
       await runner.open();
       checkMachineIndex(machine, initial);
       const restored = await restoreGroup(runner, storage, stored, clock);
+      await this.#tombstones.recordRelease();
+      const earlierLease = await this.#tombstones.loadLease(
+        settings,
+        this.#engine.tickMs,
+      );
       const parts = { hasMachine, stored, runner, restored, divergence };
-      const member = this.#createMember(settings, parts);
+      const member = this.#createMember(settings, { ...parts, earlierLease });
       // Create the data last: a failed start must leave no group behind.
       if (found === undefined) {
         const { group, id, snapshot } = stored;
@@ -547,6 +552,7 @@ export class LocalHost implements RaftHost {
       await this.#options.storage.destroyGroup(group);
       this.#stopped.delete(group);
       this.#receivedRequests.delete(group);
+      await this.#tombstones.recordLease(group, 0);
       if (options.wholeGroup === true) await this.#tombstones.clear(group);
     } finally {
       release();
@@ -604,9 +610,9 @@ export class LocalHost implements RaftHost {
     for (const group of remaining ?? []) this.#stopped.add(group);
     for (const stored of groups) this.#stored.set(stored.group, stored);
     const tombstoneLog = this.#stored.get(TOMBSTONE_GROUP);
-    if (tombstoneLog === undefined) return;
     this.#stored.delete(TOMBSTONE_GROUP);
-    await this.#tombstones.load(storage, tombstoneLog);
+    if (tombstoneLog) await this.#tombstones.load(storage, tombstoneLog);
+    if (this.#stored.size > 0) this.#tombstones.requireNoSkippedRelease();
     if (this.#use.isWorker !== true) this.#tombstones.requireOnlyStorage();
     for (const { group, id } of this.#stored.values()) {
       if (!this.#tombstones.has(group, id)) continue;
@@ -706,10 +712,10 @@ export class LocalHost implements RaftHost {
 
   #createMember<C, R, Q, A>(
     settings: GroupSettings,
-    { hasMachine, stored, restored, runner, divergence }:
+    { hasMachine, stored, restored, runner, divergence, earlierLease }:
       & Pick<
         MemberOptions<C, R, Q, A>,
-        "hasMachine" | "restored" | "runner" | "divergence"
+        "hasMachine" | "restored" | "runner" | "divergence" | "earlierLease"
       >
       & { readonly stored: StoredGroup },
   ): Member<C, R, Q, A> {
@@ -718,7 +724,11 @@ export class LocalHost implements RaftHost {
     const coreOptions = {
       id: settings.id,
       config: settings.core,
-      restored: { ...stored, appliedIndex: runner.appliedIndex },
+      restored: {
+        ...stored,
+        appliedIndex: runner.appliedIndex,
+        grantedTicks: earlierLease?.ticks,
+      },
       random: () => this.#engine.clock.random(),
       historyId: deriveHistoryId(this.#engine.storageId, [
         settings.group,
@@ -745,6 +755,7 @@ export class LocalHost implements RaftHost {
       }),
       receivedRequests,
       divergence,
+      earlierLease,
     });
     return member;
   }

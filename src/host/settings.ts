@@ -536,3 +536,8 @@ function leaseMs(
       : `Cannot start a group: leaseReads needs at least 3 electionTicks, found ${electionTicks}`,
   );
 }
+
+/** The inverse of {@linkcode leaseMs}: the ticks that outlast a lease. */
+export function leaseTicks(leaseMs: number, tickMs: number): number {
+  return Math.ceil(leaseMs / (1 - MAX_CLOCK_DRIFT) / tickMs) + 2;
+}

@@ -8,8 +8,8 @@
  * member could then vote twice in a term, or help to elect a leader that lacks
  * committed entries (H80).
  *
- * The same log records divergences and the storages of the other workers, so
- * storage backends need no special support for any of them.
+ * The same log holds the host's other records, so storage backends
+ * need no special support for any of them.
  *
  * @module
  */
@@ -25,13 +25,18 @@ import {
   type Divergence,
   divergenceEntry,
   type HostRecord,
+  leaseEntry,
   parseHostRecord,
+  releaseEntry,
   type StorageSet,
   storageSetEntry,
   TOMBSTONE_GROUP,
   tombstoneEntry,
 } from "../codec/host_records.ts";
 import { type DivergenceRecord, refuseDiverged } from "./member/divergence.ts";
+import { FIRST_RELEASE, MINOR_RELEASE } from "../codec/minor_release.ts";
+import { EarlierLease } from "./member/earlier_lease.ts";
+import { leaseTicks } from "./settings.ts";
 import type { GroupSettings } from "./options.ts";
 
 /** Largest number of bytes per read of the tombstone log. */
@@ -55,6 +60,8 @@ export class Tombstones {
   readonly #write: (write: GroupWrite) => Promise<void>;
   readonly #ids = new Map<GroupId, readonly MemberId[]>();
   readonly #divergences = new Map<GroupId, Divergence>();
+  readonly #leases = new Map<GroupId, number>();
+  #release = FIRST_RELEASE;
   #storages: StorageSet | undefined;
   /** Number of valid tombstones. */
   #count = 0;
@@ -156,6 +163,43 @@ export class Tombstones {
     return { stored, save };
   }
 
+  /**
+   * Records the lease duration of a member that is about to start. If the stored
+   * one is longer, keeps it and returns the lease that the member must honor.
+   */
+  async loadLease(
+    { core: { leaseMs }, group }: GroupSettings,
+    tickMs: number,
+  ): Promise<EarlierLease | undefined> {
+    const storedMs = this.#leases.get(group) ?? 0;
+    const save = () => this.recordLease(group, leaseMs);
+    if (storedMs <= leaseMs) return void await save();
+    return new EarlierLease(leaseTicks(storedMs, tickMs), save);
+  }
+
+  /** Resolves when the duration is durable. 0 deletes the record. */
+  async recordLease(group: GroupId, leaseMs: number): Promise<void> {
+    if (leaseMs === (this.#leases.get(group) ?? 0)) return;
+    // A start during the write must not rely on the record that it replaces.
+    this.#apply({ group, leaseMs });
+    await this.#append({ group, leaseMs });
+  }
+
+  /** @throws {RaftError} `unsupportedFormat`. */
+  requireNoSkippedRelease(release: number = MINOR_RELEASE): void {
+    const behind = release - this.#release;
+    if (behind <= 1) return;
+    throw new RaftError(
+      "unsupportedFormat",
+      `Cannot start a host: its data was last used ${behind} minor releases of Balsa ago, expected at most 1. Upgrade all members by one minor release at a time`,
+    );
+  }
+
+  /** Records the release that uses the data. Resolves when this is durable. */
+  async recordRelease(release: number = MINOR_RELEASE): Promise<void> {
+    if (release !== this.#release) await this.#append({ release });
+  }
+
   async #append(record: HostRecord): Promise<void> {
     const snapshot = { index: 0, term: 0, conf: EMPTY_CONF };
     const create = this.#lastIndex === null ? { id: 1, snapshot } : undefined;
@@ -163,7 +207,9 @@ export class Tombstones {
     // A rewrite would lose the record of a concurrent write, which is not in
     // memory yet.
     const isVoid = this.#writing === 0 &&
-      last >= 2 * (this.#count + this.#divergences.size) + MAX_VOID_COUNT;
+      last >=
+        2 * (this.#count + this.#divergences.size + this.#leases.size) +
+          MAX_VOID_COUNT;
     const kept = isVoid ? this.#all() : [];
     const from = isVoid ? 1 : last + 1;
     const entries = [...kept, record].map((one, position) =>
@@ -185,15 +231,21 @@ export class Tombstones {
         group,
         divergence,
       })),
+      ...[...this.#leases].map(([group, leaseMs]) => ({ group, leaseMs })),
+      ...this.#release === FIRST_RELEASE ? [] : [{ release: this.#release }],
       ...this.#storages === undefined ? [] : [this.#storages],
     ];
   }
 
   #apply(record: HostRecord): void {
     if ("own" in record) return void (this.#storages = record);
+    if ("release" in record) return void (this.#release = record.release);
     const { group } = record;
     if ("id" in record) this.#applyTombstone(group, record.id);
-    else if (record.divergence.index === 0) this.#divergences.delete(group);
+    else if ("leaseMs" in record) {
+      if (record.leaseMs === 0) this.#leases.delete(group);
+      else this.#leases.set(group, record.leaseMs);
+    } else if (record.divergence.index === 0) this.#divergences.delete(group);
     else this.#divergences.set(group, record.divergence);
   }
 
@@ -211,6 +263,8 @@ export class Tombstones {
 
 function toEntry(index: number, record: HostRecord): Entry {
   if ("own" in record) return storageSetEntry(index, record);
+  if ("release" in record) return releaseEntry(index, record.release);
+  if ("leaseMs" in record) return leaseEntry(index, record);
   return "id" in record
     ? tombstoneEntry(index, record)
     : divergenceEntry(index, record.group, record.divergence);

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
 import { allMembers } from "../../src/core/tracker.ts";
 import {
   type ConfState,
@@ -94,6 +95,20 @@ export async function copyGroup(
   const isLost = (stored.conf?.index ?? 0) > stored.lastIndex;
   const applied = isLost ? undefined : stored.conf;
   await storage.write([{ group, hardState, entries: [], conf: applied }]);
+}
+
+/** Appends to the host's own log, which it creates if necessary. */
+export async function appendHostRecord(
+  storage: Pick<Storage, "readGroup" | "write">,
+  toEntry: (index: number) => Entry,
+): Promise<void> {
+  const group = TOMBSTONE_GROUP;
+  const stored = await storage.readGroup(group);
+  if (stored === undefined) {
+    await createGroup(storage, { group, id: 1, conf: EMPTY_CONF });
+  }
+  const entries = [toEntry((stored?.lastIndex ?? 0) + 1)];
+  await storage.write([{ group, entries }]);
 }
 
 /** Creates a group with an empty log. */

@@ -291,11 +291,12 @@ async function copyHostRecords(
   const entries: Entry[] = [];
   for await (const entry of streamEntries(log.storage, stored, {})) {
     const record = parseHostRecord(entry);
-    if (record === undefined || "id" in record) continue;
+    if (record === undefined) continue;
     if ("own" in record) {
       entries.push(storageSetEntry(entries.length + 1, record));
       continue;
     }
+    if (!("divergence" in record)) continue;
     if (!groups.some((it) => it.group === record.group)) continue;
     const id = asGroup ?? record.group;
     entries.push(divergenceEntry(entries.length + 1, id, record.divergence));

@@ -11,7 +11,6 @@ import { dirname, resolve } from "node:path";
 import { allMembers } from "../../src/core/tracker.ts";
 import {
   type AppliedConf,
-  EMPTY_CONF,
   type GroupId,
   type LogIndex,
   type MemberId,
@@ -25,8 +24,8 @@ import { nodeFileSystem } from "../node/file_system.ts";
 import type { WalStorage } from "../wal/mod.ts";
 import { type GroupTrace, withConf } from "./check_segment.ts";
 import {
+  appendHostRecord,
   copyGroup,
-  createGroup,
   DEFAULT_SKIP,
   type GroupSource,
   type ProgressListener,
@@ -278,24 +277,10 @@ async function copyAll(
       },
     }]);
   }
-  if (lost.length > 0) await writeTombstones(storage, lost);
-}
-
-/** Prevents members from starting again without their data (H80). */
-async function writeTombstones(
-  storage: WalStorage,
-  members: readonly Pick<StoredGroup, "group" | "id">[],
-): Promise<void> {
-  const group = TOMBSTONE_GROUP;
-  const stored = await storage.readGroup(group);
-  if (stored === undefined) {
-    await createGroup(storage, { group, id: 1, conf: EMPTY_CONF });
+  // Members must not start again without their data (H80).
+  for (const member of lost) {
+    await appendHostRecord(storage, (index) => tombstoneEntry(index, member));
   }
-  const first = (stored?.lastIndex ?? 0) + 1;
-  const entries = members.map((member, at) =>
-    tombstoneEntry(first + at, member)
-  );
-  await storage.write([{ group, entries }]);
 }
 
 async function writeReport(

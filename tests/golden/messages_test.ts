@@ -8,7 +8,9 @@ import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import {
   divergenceEntry,
+  leaseEntry,
   parseHostRecord,
+  releaseEntry,
   storageSetEntry,
   tombstoneEntry,
 } from "../../src/codec/host_records.ts";
@@ -68,9 +70,12 @@ it("encodes the records of a host as the golden bytes, and decodes them", () => 
   const member = { group: 7, id: 2 };
   const divergence = { index: 9, message: "m" };
   const set = { own: "a", all: ["a", "b"] };
+  const lease = { group: 7, leaseMs: 360 };
   const records = [
     [tombstoneEntry(1, member), "820702", member],
     [divergenceEntry(1, 7, divergence), "830709616d", { group: 7, divergence }],
+    [leaseEntry(1, lease), "83656c6561736507190168", lease],
+    [releaseEntry(1, 2), "826772656c6561736502", { release: 2 }],
     [storageSetEntry(1, set), "8261618261616162", set],
   ] as const;
   for (const [entry, golden, record] of records) {

@@ -16,6 +16,9 @@ import { restore } from "@balsa/raft/tools";
 import { setChunks } from "../../src/codec/backup_set.ts";
 import { toHex } from "../../src/util/bytes.ts";
 import { present } from "../support/present.ts";
+import { releaseEntry } from "../../src/codec/host_records.ts";
+import { MINOR_RELEASE } from "../../src/codec/minor_release.ts";
+import { appendHostRecord } from "../../storage/tools/copy_group.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 /** Contains one folder per version. */
@@ -75,6 +78,7 @@ export function describeSample(sample: Sample): void {
       it("continues from its data directory", async () => {
         const directory = temporaryDirectory();
         await cp(join(folder, "member"), directory, { recursive: true });
+        await markAsUpgraded(createStorage(sample, directory));
         await withHost(
           createStorage(sample, directory),
           "golden",
@@ -104,6 +108,13 @@ export function describeSample(sample: Sample): void {
       });
     });
   }
+}
+
+/** Stands in for the releases between the data's and this one. */
+async function markAsUpgraded(storage: Storage): Promise<void> {
+  await storage.open({ deployment: "golden" });
+  await appendHostRecord(storage, (at) => releaseEntry(at, MINOR_RELEASE));
+  await storage.close();
 }
 
 async function withHost(

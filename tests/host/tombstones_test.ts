@@ -1,5 +1,5 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { toHex } from "../../src/util/bytes.ts";
 import { EMPTY_CONF } from "../../src/core/types.ts";
@@ -43,6 +43,18 @@ describe("Tombstones", () => {
     assert(last.has(7, 2) && last.has(8, 3) && !last.has(8, 2));
   });
 
+  it("refuses a release that skips a minor release, but allows single steps and rollbacks", async () => {
+    const storage = await openStorage();
+    for (const release of [1, 2, 3, 2, 1]) {
+      const before = await load(storage);
+      before.requireNoSkippedRelease(release);
+      await before.recordRelease(release);
+      const after = await load(storage);
+      const skip = () => after.requireNoSkippedRelease(release + 2);
+      assertEquals(assertThrows(skip, RaftError).code, "unsupportedFormat");
+    }
+  });
+
   it("stores each destroyed member as the CBOR array [group, id]", async () => {
     const storage = await openStorage();
     const tombstones = await load(storage);
@@ -67,6 +79,7 @@ describe("Tombstones", () => {
     const tombstones = await load(storage);
     await tombstones.add(7, 2);
     await tombstones.add(7, 4);
+    await tombstones.recordRelease(5);
     for (let round = 0; round < 3_000; round++) {
       await Promise.all([
         tombstones.add(8, 2 * round + 1),
@@ -80,6 +93,7 @@ describe("Tombstones", () => {
     const length = stored?.lastIndex ?? 0;
     assert(length < 1_100, `${length} entries for 3`);
     const again = await load(storage);
+    again.requireNoSkippedRelease(6);
     assert(again.has(7, 2) && again.has(7, 4) && again.has(10, 1));
     assert(!again.has(8, 5_999) && !again.has(9, 5_999));
   });

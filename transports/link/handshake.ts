@@ -304,7 +304,7 @@ function findRefusal(
     return {
       code: "wrongVersion",
       message:
-        `${hello.address} supports versions ${hello.versions.min} to ${hello.versions.max}, ${identity.address} supports ${versions.min} to ${versions.max}`,
+        `${hello.address} supports versions ${hello.versions.min} to ${hello.versions.max}, ${identity.address} supports ${versions.min} to ${versions.max}. Upgrade all members by one minor release of Balsa at a time`,
     };
   }
   if (hello.deployment !== identity.deployment) {

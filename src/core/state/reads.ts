@@ -149,8 +149,11 @@ export class LeaderLease {
    * even if their responses arrive later.
    */
   lowWaterMarkMs = 0;
+  /** The value of `ignoreCandidateTicks` when this member started. */
+  readonly initialTicks: number;
 
   constructor(ignoreCandidateTicks: number) {
+    this.initialTicks = ignoreCandidateTicks;
     this.ignoreCandidateTicks = ignoreCandidateTicks;
   }
 }

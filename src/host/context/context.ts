@@ -16,6 +16,7 @@ import type { GroupSettings } from "../options.ts";
 import { Announcer } from "./announcer.ts";
 import { Applier } from "./applier.ts";
 import { Executor } from "./executor.ts";
+import { HeartbeatPace } from "./heartbeat_pace.ts";
 import { IdleLinks } from "./idle_links.ts";
 import { MachineWatch } from "./machine_watch.ts";
 import type { Peers } from "./peers.ts";
@@ -41,6 +42,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
   readonly clock: Clock;
   readonly core: RawNode;
   readonly peers: Peers;
+  readonly pace: HeartbeatPace;
   readonly idleLinks: IdleLinks;
   readonly runner: MachineRunner<C, R, Q, A>;
   readonly applier: Applier<R>;
@@ -75,6 +77,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     this.clock = engine.clock;
     this.core = core;
     this.peers = peers;
+    this.pace = new HeartbeatPace(core, settings.core, engine.tickMs);
     this.idleLinks = new IdleLinks(core, engine, peers);
     this.runner = runner;
     this.applier = new Applier(runner, engine.clock);
@@ -152,6 +155,9 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
 
   /** Sends a message at the end of this turn. `Snapshots` sends snapshots. */
   send(message: Message): void {
+    if (message.type === "heartbeat") {
+      message = { minElectionMs: this.pace.minElectionMs, ...message };
+    }
     const clusterId = this.peers.clusterIdFor(message);
     for (const address of this.peers.addressesFor(message)) {
       this.engine.outbox.add(address, {

@@ -58,6 +58,7 @@ import { StateChecks } from "./state_checks.ts";
 import { describeMember, isJoining, isReady } from "./status.ts";
 import { removalReason, toStopReason } from "../context/stop_reasons.ts";
 import { Timeouts } from "./timeouts.ts";
+import type { EarlierLease } from "./earlier_lease.ts";
 import type { DivergenceRecord } from "./divergence.ts";
 import { assertNeedsNoMachine, hasCommands } from "./witness.ts";
 import { ProblemList } from "../../contracts/problem_list.ts";
@@ -80,6 +81,7 @@ export interface MemberOptions<C, R, Q, A> {
   readonly memberLocations: MemberLocations;
   readonly receivedRequests: ReceivedRequests;
   readonly divergence: DivergenceRecord;
+  readonly earlierLease?: EarlierLease | undefined;
 }
 
 /**
@@ -117,6 +119,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly #gate: MessageGate;
   readonly #forwarded: ForwardedProposals;
   readonly #durability: Durability;
+  readonly #earlierLease: EarlierLease | undefined;
   readonly #notices: CommitNotices;
   readonly #freshness: Freshness;
   readonly #activation: VersionActivation;
@@ -160,6 +163,7 @@ export class Member<C, R, Q, A> implements Participant {
     // After a repair, the log can end before the stored configuration.
     const confIndex = Math.min(memberLocations.index, core.lastIndex);
     this.#durability = new Durability(context, confIndex);
+    this.#earlierLease = options.earlierLease;
     this.#notices = new CommitNotices(context);
     this.#activation = new VersionActivation(context, calls.proposals);
     this.#timeouts = new Timeouts(context, calls.proposals);
@@ -299,6 +303,7 @@ export class Member<C, R, Q, A> implements Participant {
       this.#gate.appendRejected(message.from);
     }
     if (message.from === core.leader && message.term === core.term) {
+      if (message.type === "heartbeat") this.context.pace.heard(message);
       this.#freshness.heard(message, this.runner.appliedIndex, now);
       if (this.context.idleLinks.heardLeader()) this.proposals.unblock();
       // A quiesced member would stop redialing, and so stay unready.
@@ -341,6 +346,7 @@ export class Member<C, R, Q, A> implements Participant {
       registerMembers(this.context);
     }
     this.#durability.tick();
+    this.#earlierLease?.tick(this.context);
     this.#timeouts.tick(now);
     this.snapshots.tick(now);
     this.#shutdown?.check(now);

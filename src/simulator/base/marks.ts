@@ -269,6 +269,7 @@ const OTHER_MARKS = [
   "leaseRefused",
   "leaseElsewhere",
   "leaseRanOut",
+  "leaseDisabled",
   "clockJumped",
   "leaderStranded",
   "strandedInJoint",

@@ -536,7 +536,9 @@ export class SimGroup implements GroupContext, MemberProgram {
       },
       tuning: {
         ...tuning,
-        leaseReads: leaseReads && flags?.checkQuorum !== false,
+        // Every third start disables leases, while a grant may still run (H95).
+        leaseReads: leaseReads && flags?.checkQuorum !== false &&
+          (member.life >> 1) % 3 !== 1,
         stateCheckMs: STATE_CHECK_MS,
       },
       recovery: { recheck: this.states.recheckOf(member.id) },

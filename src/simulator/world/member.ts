@@ -167,6 +167,7 @@ export class SimMember implements CheckedMember {
         marks.hit("restartedFromTail");
       }
     }
+    if (restored.grantedTicks !== undefined) marks.hit("leaseDisabled");
     const own = { ...options, restored };
     const core = hooks.createCore?.(own) ?? new RawNode(own);
     this.#watch(core);

@@ -94,6 +94,7 @@ export const SAMPLES: {
     sentAt: 1_000,
     leaderCommit: 2 ** 32 + 1,
     echoedTimestamp: 2 ** 31 + 1,
+    minElectionMs: 100,
   },
   heartbeatResponse: {
     type: "heartbeatResponse",

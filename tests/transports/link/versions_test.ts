@@ -1,4 +1,5 @@
 /** Tests how hosts of different releases agree on a protocol version (H06). */
+import { readFileSync } from "node:fs";
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import {
@@ -7,6 +8,10 @@ import {
   type ProtocolRange,
 } from "../../../src/codec/schema.ts";
 import { decodeControl, FRAME_HEADER_BYTES } from "../../../src/codec/wire.ts";
+import {
+  MINOR_RELEASE,
+  protocolVersions,
+} from "../../../src/codec/minor_release.ts";
 import { checkHello, refuse } from "../../../transports/link/handshake.ts";
 
 /** Returns the version that the acceptor chooses, or the code of its refusal. */
@@ -35,6 +40,22 @@ describe("version negotiation", () => {
   it("chooses the newest version that both hosts support, whichever of them dials", () => {
     const [older, newer] = [{ min: 1, max: 3 }, { min: 2, max: 4 }];
     assertEquals([negotiate(older, newer), negotiate(newer, older)], [3, 3]);
+  });
+
+  it("accepts only the same and the adjacent minor releases", () => {
+    assertEquals(
+      [1, 2, 3, 4, 5].map((release) =>
+        negotiate(protocolVersions(release), protocolVersions(3))
+      ),
+      ["wrongVersion", 2, 3, 3, "wrongVersion"],
+    );
+  });
+
+  it("has a version for each minor release in the changelog", () => {
+    const headings = readFileSync("CHANGELOG.md", "utf8").match(
+      /^## \d+\.\d+/gm,
+    );
+    assertEquals(MINOR_RELEASE, new Set(headings).size);
   });
 
   it("refuses a host without a common version, whichever of them dials", () => {

@@ -81,7 +81,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "the tombstones of lost members replace those of destroyed members",
     tests: ["tests/storage/tools/salvage_test.ts"],
     patches: [{
-      file: "storage/tools/repair.ts",
+      file: "storage/tools/copy_group.ts",
       find: `(stored?.lastIndex ?? 0) + 1`,
       replace: `1`,
     }],

@@ -85,6 +85,39 @@ const LEASES: readonly Mutant[] = [
     }],
   },
   {
+    id: "earlier-lease-ignored",
+    hazard: "H95",
+    what: "a restart that disables leases ends a lease grant",
+    tests: ["tests/host/member/changed_timing_test.ts"],
+    patches: [{
+      file: RAFT,
+      find: `restored.grantedTicks ?? 0,`,
+      replace: `0,`,
+    }],
+  },
+  {
+    id: "earlier-lease-shortened",
+    hazard: "H95",
+    what: "a short lease grant replaces a longer one from before the restart",
+    tests: ["tests/host/member/changed_timing_test.ts"],
+    patches: [{
+      file: READS,
+      find: `raft.lease.ignoreCandidateTicks < electionTicks`,
+      replace: `electionTicks > 0`,
+    }],
+  },
+  {
+    id: "earlier-lease-forgotten",
+    hazard: "H95",
+    what: "a shorter lease duration is stored before the earlier lease ends",
+    tests: ["tests/host/member/changed_timing_test.ts"],
+    patches: [{
+      file: "src/host/tombstones.ts",
+      find: `if (storedMs <= leaseMs) return void await save();`,
+      replace: `await save(); if (storedMs <= leaseMs) return;`,
+    }],
+  },
+  {
     id: "lease-grant-not-kept",
     hazard: "H95",
     what: "a member breaks its lease grant",
