@@ -19,6 +19,7 @@ import {
   ReadChecks,
 } from "../checks/member_checks.ts";
 import { DiskLoss, type LossKind } from "../checks/member_view.ts";
+import { LeaseGrants } from "../checks/lease_grants.ts";
 import { checkCounted, checkHeard } from "../checks/message_checks.ts";
 import type { SimClock } from "../platform/process.ts";
 import type { GroupContext } from "./context.ts";
@@ -86,6 +87,7 @@ export class SimMember implements CheckedMember {
   newReadCount = 0;
   /** When the core last received a message from each member. */
   readonly #heardAt = new Map<MemberId, number>();
+  #grants = new LeaseGrants();
   readonly #team: GroupContext;
   readonly #reads: ReadChecks;
   /** Tells the host to process the next Ready of the core. */
@@ -151,6 +153,7 @@ export class SimMember implements CheckedMember {
   lostDisk(kind: LossKind): void {
     this.loss.record(kind, this.#team.oracle.committed.lastIndex);
     this.machineDisk = new Map();
+    this.#grants = new LeaseGrants();
     this.isDestroyed = false;
     this.#team.oracle.voteRegister.forget(this.id);
   }
@@ -174,6 +177,7 @@ export class SimMember implements CheckedMember {
     this.core = core;
     this.#wake = wake;
     this.#check(() => {
+      this.#grants.checkStart(own, this.#team.world.time.now);
       oracle.started(this, core);
       checks.stepped(this, core);
     });
@@ -239,7 +243,9 @@ export class SimMember implements CheckedMember {
     });
     around(core, "ready", (ready) => {
       hasHandedOut = true;
-      return this.#readyTaken(core, ready());
+      const taken = ready();
+      this.#grants.record(taken, this.#team.world.time.now);
+      return this.#readyTaken(core, taken);
     });
     this.#markCalls(core);
   }

@@ -252,6 +252,16 @@ describe("Simulator with a broken protocol", () => {
     );
   });
 
+  it("leaseSafety detects a grant that ends when a restart disables leases (H95)", () =>
+    assertFinds("leaseSafety", {
+      hooks: { onRestore: (_, restored) => ({ ...restored, grantedTicks: 0 }) },
+      overrides: {
+        ...BUSY,
+        faults: { kinds: ["bounce"], gapMs: 2_000 },
+        protocol: { leaseReads: true, kinds: [] },
+      },
+    }));
+
   it("linearizability detects a read that misses the newest write", async () => {
     class Forgetful extends RegisterMachine {
       override query(query: RegisterQuery): RegisterList {
