@@ -71,6 +71,7 @@ import {
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import { startReloadable } from "./hot_reload.ts";
 import { LeaderBalance } from "./leader_balance.ts";
+import type { EarlierLease } from "./member/earlier_lease.ts";
 import { LocalGroup } from "./local_group.ts";
 import type { AnyGroup, GroupHost, RaftGroup } from "./raft_group.ts";
 import { restoreGroup, type Snapshots } from "./snapshots/snapshots.ts";
@@ -492,11 +493,7 @@ export class LocalHost implements RaftHost {
       await runner.open();
       checkMachineIndex(machine, initial);
       const restored = await restoreGroup(runner, storage, stored, clock);
-      await this.#tombstones.recordRelease();
-      const earlierLease = await this.#tombstones.loadLease(
-        settings,
-        this.#engine.tickMs,
-      );
+      const earlierLease = await this.#recordStart(settings);
       const parts = { hasMachine, stored, runner, restored, divergence };
       const member = this.#createMember(settings, { ...parts, earlierLease });
       // Create the data last: a failed start must leave no group behind.
@@ -708,6 +705,14 @@ export class LocalHost implements RaftHost {
       );
     }
     return state;
+  }
+
+  /** Stores what the next start must know about this one. */
+  async #recordStart(
+    settings: GroupSettings,
+  ): Promise<EarlierLease | undefined> {
+    await this.#tombstones.recordRelease();
+    return await this.#tombstones.loadLease(settings, this.#engine.tickMs);
   }
 
   #createMember<C, R, Q, A>(

@@ -9,11 +9,11 @@
 import fs from "node:fs";
 import { dirname, resolve } from "node:path";
 import { allMembers } from "../../src/core/tracker.ts";
-import {
-  type AppliedConf,
-  type GroupId,
-  type LogIndex,
-  type MemberId,
+import type {
+  AppliedConf,
+  GroupId,
+  LogIndex,
+  MemberId,
 } from "../../src/core/types.ts";
 import { newestConf, type StoredGroup } from "../../src/contracts/storage.ts";
 import {
