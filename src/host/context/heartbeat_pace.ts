@@ -45,7 +45,7 @@ export class HeartbeatPace {
     if (this.#slow?.term !== this.#core.term) return [];
     const { from, minElectionMs } = this.#slow;
     return [{
-      code: "electionTimeoutTooShort",
+      code: "timeoutTooShort",
       message:
         `The election timeout of ${this.#electionMs} ms is too short for the heartbeats of leader ${from}, so this member uses ${minElectionMs} ms. Give all members the same tuning.tickMs, tuning.electionTicks and tuning.heartbeatTicks`,
     }];

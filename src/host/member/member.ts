@@ -176,6 +176,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.snapshots = new Snapshots(context, options.restored);
     this.problems = new ProblemList(() => context.engine.reportChange(this));
     this.problems.add(() => findProblems(context, this));
+    this.problems.add(() => context.pace.problems());
   }
 
   get isStopped(): boolean {

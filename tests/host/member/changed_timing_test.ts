@@ -81,7 +81,11 @@ describe("followers whose election timeout is shorter than the heartbeat interva
         await world.advance(TICK_MS);
         assert(followers.every((it) => it.status().leader === leader.id));
       }
+      const codes = () =>
+        followers.flatMap((it) => it.problems().map(({ code }) => code));
+      assertEquals(codes(), ["timeoutTooShort", "timeoutTooShort"]);
       isolate(world, leader);
       await world.leader(followers);
+      assertEquals(codes(), []);
     }));
 });
