@@ -107,18 +107,18 @@ describe("decodeFrame()", () => {
 
   it("rejects 0 as the id of a group or a member (H15)", () => {
     for (const at of [1, 2, 3]) {
-      const fields = [7, 1, 1, 2, 3, 0, 0, 0, 0, 0, 0];
+      const fields = [7, 1, 1, 2, 3, 0, 0, 0, 0, 0, 0, 0];
       fields[at] = 0;
       assertMalformed(framed([fields]));
     }
     assertEquals(
-      decodeFrame(framed([[7, 1, 1, 2, 3, 0, 0, 0, 0, 0, 0]])).length,
+      decodeFrame(framed([[7, 1, 1, 2, 3, 0, 0, 0, 0, 0, 0, 0]])).length,
       1,
     );
   });
 
   it("rejects unknown tags, missing or additional fields, and fields of the wrong type (H136)", () => {
-    const heartbeat = [7, 1, 1, 2, 3, 0, 0, 0, 0, 0, 0];
+    const heartbeat = [7, 1, 1, 2, 3, 0, 0, 0, 0, 0, 0, 0];
     assertMalformed(framed([[0, ...heartbeat.slice(1)]]));
     assertMalformed(framed([[99, ...heartbeat.slice(1)]]));
     assertMalformed(framed([heartbeat.slice(0, -1)]));
