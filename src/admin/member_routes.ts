@@ -266,6 +266,13 @@ function checkReady(view: HostView, group: number, needsAll: boolean): void {
   if (stopped !== null) {
     throw refuse("notReady", `the member has stopped: ${stopped.code}`);
   }
+  const percent = member.status().versions?.checkedPercent;
+  if (percent !== undefined) {
+    throw refuse(
+      "notReady",
+      `the member is checking its release against the stored data (${percent}% done)`,
+    );
+  }
   const problem = releaseProblem(member);
   if (problem !== null) {
     throw refuse(

@@ -178,6 +178,7 @@ export const statusSchema: z.ZodType<StatusBody> = z.object({
     stored: z.int(),
     oldest: z.int(),
     problem: z.string().optional(),
+    checkedPercent: z.int().optional(),
   }).optional(),
   members: z.array(member.extend({ state: z.string().nullable() })),
 });

@@ -339,6 +339,8 @@ const FORMS: readonly Form[] = Object.entries(LAYOUTS).map(
 const BY_TYPE = new Map(FORMS.map((form) => [form.type, form]));
 const BY_TAG = new Map<unknown, Form>(FORMS.map((form) => [form.tag, form]));
 
+const RELEASE_STATES = ["checking", "refused"] as const;
+
 /**
  * Appends an envelope.
  *
@@ -346,13 +348,14 @@ const BY_TAG = new Map<unknown, Form>(FORMS.map((form) => [form.tag, form]));
  */
 export function writeEnvelope(
   writer: CborWriter,
-  { group, clusterId = 0, machineVersion = 1, message }: Envelope,
+  { group, clusterId = 0, machineVersion = 1, releaseState, message }: Envelope,
 ): boolean {
   const form = BY_TYPE.get(message.type);
   if (form === undefined) fail(`unknown type ${message.type}`);
   // The cast is safe, because the layout has every field of the message.
   const values = message as unknown as Readonly<Record<string, unknown>>;
-  writer.array(form.width + (machineVersion > 1 ? 1 : 0));
+  const extra = releaseState !== undefined ? 2 : machineVersion > 1 ? 1 : 0;
+  writer.array(form.width + extra);
   writer.uint(form.tag);
   writer.uint(group);
   writer.uint(message.from);
@@ -360,7 +363,8 @@ export function writeEnvelope(
   writer.uint(message.term);
   writer.uint(clusterId);
   for (const [name, field] of form.fields) field.write(writer, values[name]);
-  if (machineVersion > 1) writer.uint(machineVersion);
+  if (extra > 0) writer.uint(machineVersion);
+  if (releaseState) writer.uint(RELEASE_STATES.indexOf(releaseState));
   if (message.type === "appendEntries") {
     return message.entries.length <= MAX_MESSAGE_ENTRIES;
   }
@@ -379,7 +383,7 @@ export function readEnvelope(items: readonly unknown[]): Envelope {
   const form = BY_TAG.get(items[0]);
   if (form === undefined) fail("its tag is unknown");
   const { fields, type, width } = form;
-  if (items.length !== width && items.length !== width + 1) {
+  if (items.length < width || items.length > width + 2) {
     fail(`${type} has ${items.length} items`);
   }
   const group = parseId(items[1]);
@@ -403,11 +407,17 @@ export function readEnvelope(items: readonly unknown[]): Envelope {
   }
   // The cast is safe, because the layout has every field of the message.
   const message = values as unknown as Message;
-  const envelope: Envelope = clusterId === 0
+  let envelope: Envelope = clusterId === 0
     ? { group, message }
     : { group, clusterId, message };
   if (items.length === width) return envelope;
   const machineVersion = parseNatural(items[width]);
+  if (items.length === width + 2) {
+    const releaseState = RELEASE_STATES[parseNatural(items[width + 1])];
+    if (releaseState === undefined) fail("its release state is unknown");
+    envelope = { ...envelope, releaseState };
+    if (machineVersion === 1) return envelope;
+  }
   if (machineVersion < 2) fail(`its machine version is ${machineVersion}`);
   return { ...envelope, machineVersion };
 }

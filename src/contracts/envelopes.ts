@@ -44,12 +44,22 @@ export function isUrgent(envelope: Envelope): boolean {
     envelopeBytes(envelope) === OVERHEAD_BYTES;
 }
 
-/** Returns the field `machineVersion` for the envelopes of a member. */
+/** Returns `undefined` for a release that has passed its check. */
+export function classifyRelease(
+  versions: MachineVersions | null,
+): Envelope["releaseState"] {
+  if (versions?.problem !== undefined) return "refused";
+  return versions?.checkedPercent === undefined ? undefined : "checking";
+}
+
+/** Returns the fields that describe a member's release in its envelopes. */
 export function versionField(
   versions: MachineVersions | null,
-): Pick<Envelope, "machineVersion"> | undefined {
+): Pick<Envelope, "machineVersion" | "releaseState"> | undefined {
   const { own = 1 } = versions ?? {};
-  return own === 1 ? undefined : { machineVersion: own };
+  const version = own === 1 ? undefined : { machineVersion: own };
+  const releaseState = classifyRelease(versions);
+  return releaseState === undefined ? version : { ...version, releaseState };
 }
 
 /** Returns a copy that shares no bytes with the sender's envelope (H121). */

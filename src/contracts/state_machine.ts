@@ -91,10 +91,15 @@ export interface MachineVersions {
   readonly oldest: number;
   /**
    * Why this release cannot use the state, such as a missing migration. The
-   * member is then not ready, which stops a rolling upgrade, and gives up
-   * leadership.
+   * member is then not ready, which stops a rolling upgrade. It executes no
+   * request, and gives up leadership.
    */
   readonly problem?: string | undefined;
+  /**
+   * Present while the release is being checked against the stored data, from 0 to
+   * 99. Meanwhile, the member is not ready and executes no request.
+   */
+  readonly checkedPercent?: number | undefined;
 }
 
 /** A captured state that can be streamed. */
@@ -367,6 +372,13 @@ export interface MachineHooks<Command, Event = Command> {
    * `defineMachine` sets this, because the machine must also execute batches.
    */
   readonly names?: CallNames | undefined;
+  /**
+   * Continues the check of this release for a few milliseconds. The host calls it
+   * after `apply`, and for as long as `versions` has `checkedPercent`.
+   *
+   * @internal
+   */
+  checkRelease?(maxEntryBytes: number): void;
   /**
    * True if `apply` itself refuses commands that it does not know, by throwing a
    * `RaftError` with the code `unsupportedFormat`. The schema then runs only when

@@ -38,6 +38,8 @@ export interface Envelope<M = Message | HostMessage> {
    * machine has no versions.
    */
   readonly machineVersion?: number | undefined;
+  /** Present if the sender's release has not passed the check of the stored data. */
+  readonly releaseState?: "checking" | "refused" | undefined;
   /**
    * Set by the sending host if it will not send the message again. A transport
    * with several connections to a peer sends such envelopes on the connection

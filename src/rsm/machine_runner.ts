@@ -41,7 +41,7 @@ import { readSessions, sessionFrames } from "./session_snapshot.ts";
 import { Speculation } from "./speculation.ts";
 import { StoredResults } from "./stored_results.ts";
 import { Sessions } from "./sessions.ts";
-import { isOutdated, outdatedError, readVersions } from "./versions.ts";
+import { isUnfit, outdatedError, readVersions } from "./versions.ts";
 import type {
   Entry,
   LogIndex,
@@ -347,6 +347,14 @@ export class MachineRunner<C, R, Q, A> {
     })());
   }
 
+  /** See `checkRelease` of `MachineHooks`. */
+  checkRelease(maxEntryBytes: number): void {
+    if (this.#machine.checkRelease === undefined) return;
+    if (this.#failure !== undefined) return;
+    this.#machine.checkRelease(maxEntryBytes);
+    this.#readVersions();
+  }
+
   /**
    * Forks the machine and the session table at `appliedIndex`.
    *
@@ -427,7 +435,7 @@ export class MachineRunner<C, R, Q, A> {
     if (machine.dueCommands === undefined) return undefined;
     const hasEnded = this.#failure !== undefined || this.isFenced;
     const isUnusable = this.#lacksCommands || this.checks?.isSuspect === true ||
-      isOutdated(this.#versions);
+      isUnfit(this.#versions);
     if (
       hasEnded || isUnusable || this.#pending !== undefined || this.isReplaying
     ) return undefined;

@@ -37,7 +37,7 @@ export function readVersions(
     );
   }
   const read = (
-    name: "own" | "stored" | "oldest",
+    name: "own" | "stored" | "oldest" | "checkedPercent",
     min: number,
     max = Infinity,
   ) => {
@@ -60,6 +60,8 @@ export function readVersions(
     stored: read("stored", 0),
     oldest: read("oldest", 0),
     ...versions?.problem !== undefined && { problem: String(versions.problem) },
+    ...versions?.checkedPercent !== undefined &&
+      { checkedPercent: read("checkedPercent", 0, 99) },
   };
 }
 
@@ -76,6 +78,19 @@ export function outdatedError(
     "outdated",
     `Cannot ${action}: the member runs version ${versions?.own} of the machine, but the state has version ${versions?.stored}. Upgrade the member`,
     options,
+  );
+}
+
+/** Returns the error for a release that cannot serve calls from the state. */
+export function unfitError(
+  action: string,
+  versions: MachineVersions | null,
+): RaftError | undefined {
+  if (isOutdated(versions)) return outdatedError(action, versions);
+  if (versions?.problem === undefined) return undefined;
+  return new RaftError(
+    "machineFailed",
+    `Cannot ${action}: the member's release cannot use the state. Roll it back or correct it (${versions.problem})`,
   );
 }
 

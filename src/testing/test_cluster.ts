@@ -361,9 +361,10 @@ class Cluster<NewMachine extends () => unknown>
       // Other calls may keep the log growing, and a new leader may shorten it.
       const { lastIndex } = leader.group.status();
       const wanted = index = Math.min(index ?? lastIndex, lastIndex);
-      return this.#reachedBy(leader).every(({ group }) =>
-        group.status().appliedIndex >= wanted
-      ) || undefined;
+      return this.#reachedBy(leader).every(({ group }) => {
+        const { appliedIndex, versions } = group.status();
+        return appliedIndex >= wanted && versions?.checkedPercent === undefined;
+      }) || undefined;
     });
   }
 

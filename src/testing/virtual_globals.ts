@@ -22,6 +22,7 @@ type Replacement = readonly [owner: object, name: string, value: unknown];
 
 /** The methods that may run handlers or read the clock, besides `fork`. */
 const WITH_HANDLERS: readonly PropertyKey[] = [
+  "checkRelease",
   "dueCommands",
   "inspect",
   "problems",

@@ -21,7 +21,7 @@ import { RaftError } from "../../contracts/errors.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { Chunk, Speculation } from "../../rsm/speculation.ts";
-import { outdatedError } from "../../rsm/versions.ts";
+import { unfitError } from "../../rsm/versions.ts";
 import type { Clock } from "../../util/clock.ts";
 import type { Upgrades } from "./upgrades.ts";
 
@@ -149,7 +149,7 @@ export class Executor {
     };
     const refusal = this.#runner.checks?.isSuspect
       ? suspectLeader()
-      : outdatedError(
+      : unfitError(
         "execute the command on the leader",
         this.#runner.versions,
       );

@@ -45,6 +45,7 @@ interface Peer {
   lastContactAt: number | null;
   /** The version of the member's machine, according to its last message. */
   version: number | null;
+  releaseState: Envelope["releaseState"];
   /**
    * The member's last entry according to its latest vote request, received
    * `at`.
@@ -149,6 +150,7 @@ export class Peers {
         ackedStorageId: before.get(id)?.ackedStorageId ?? null,
         lastContactAt: before.get(id)?.lastContactAt ?? null,
         version: before.get(id)?.version ?? null,
+        releaseState: before.get(id)?.releaseState,
         lastEntry: null,
       }]),
     );
@@ -283,10 +285,18 @@ export class Peers {
     return this.#peers.get(id)?.version ?? null;
   }
 
+  releaseState(id: MemberId): Envelope["releaseState"] {
+    return this.#peers.get(id)?.releaseState;
+  }
+
   /** Records the machine version in an accepted envelope. */
-  recordVersion({ machineVersion = 1, message }: Envelope<Message>): void {
+  recordVersion(
+    { machineVersion = 1, message, releaseState }: Envelope<Message>,
+  ): void {
     const peer = this.#peers.get(message.from);
-    if (peer !== undefined) peer.version = machineVersion;
+    if (peer === undefined) return;
+    peer.version = machineVersion;
+    peer.releaseState = releaseState;
   }
 
   /**

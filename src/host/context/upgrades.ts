@@ -5,10 +5,12 @@
  * A newer leader's first effect irreversibly raises the version of the state,
  * after which older members stop serving. The oldest release that can read the
  * state therefore leads as long as one of its voters is alive. Any other leader
- * holds its requests and hands over.
+ * holds its requests and hands over. So does a leader whose release has not
+ * passed the check of the stored data.
  *
  * @module
  */
+import { classifyRelease } from "../../contracts/envelopes.ts";
 import type { MachineVersions } from "../../contracts/state_machine.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import { jointVote } from "../../core/tracker.ts";
@@ -24,7 +26,7 @@ export const HANDOVER_TIMEOUTS = 20;
 
 export interface UpgradesOptions {
   readonly core: RawNode;
-  readonly peers: Pick<Peers, "versionOf">;
+  readonly peers: Pick<Peers, "releaseState" | "versionOf">;
   readonly runner: { readonly versions: MachineVersions | null };
   readonly electionTicks: number;
   readonly isAlive: (id: MemberId) => boolean;
@@ -65,18 +67,17 @@ export class Upgrades {
     const { core, electionTicks, runner } = this.#options;
     const { versions } = runner;
     if (versions === null || core.role !== "leader") return false;
-    const { own, problem, stored } = versions;
+    const { checkedPercent, own, problem, stored } = versions;
+    if (checkedPercent !== undefined) return true;
     if (own === Math.max(stored, 1) && problem === undefined) return false;
     const { heardAt, ticks } = this.#current;
     const isUnheard = (id: MemberId) => id !== core.id && !heardAt.has(id);
     if (ticks < electionTicks && this.#eligible.some(isUnheard)) return true;
-    const successors = this.#successors(versions);
+    const successors = this.#successors();
     // If no voter can take over, refuse requests rather than let them time out.
-    if (own < stored) return successors.length > 0;
+    if (isUnfit(versions)) return successors.length > 0;
     const hasTimeLeft = this.#spentTicks < HANDOVER_TIMEOUTS * electionTicks;
     if (successors.length > 0 && hasTimeLeft) return true;
-    // Limit the handovers, since every voter may have the same problem.
-    if (problem !== undefined) return false;
     // Require contact with a quorum: a partition may hide the older voters, and
     // the version bump could still commit after it heals.
     const { voters, votersOutgoing } = core.conf;
@@ -101,13 +102,19 @@ export class Upgrades {
 
   /**
    * Of two members, the one with the lower rank should lead. The rank is
-   * `Infinity` if the member is outdated or its version is unknown.
+   * `Infinity` if the member is outdated, refused or of an unknown version.
    */
   rankOf(id: MemberId): number {
     const { core, peers, runner: { versions } } = this.#options;
     if (versions === null) return 0;
     const version = id === core.id ? versions.own : peers.versionOf(id);
-    return version === null || version < versions.stored ? Infinity : version;
+    if (version === null || version < versions.stored) return Infinity;
+    const state = id === core.id
+      ? classifyRelease(versions)
+      : peers.releaseState(id);
+    if (state === "refused") return Infinity;
+    // Waiting for a check is better than raising the version.
+    return state === "checking" ? version + 0.5 : version;
   }
 
   /** Called for each accepted message, after its version was recorded. */
@@ -125,7 +132,7 @@ export class Upgrades {
     const leadership = this.#current;
     if (this.isHolding) {
       const isWaiting = leadership.target === null &&
-        this.#successors(versions).length > 0;
+        this.#successors().length > 0;
       if (isWaiting) this.#spentTicks++;
       // Resume heartbeats to find out which members are alive.
       core.wake();
@@ -137,13 +144,13 @@ export class Upgrades {
   updateHandover(): void {
     const { core, runner: { versions } } = this.#options;
     if (versions === null) return;
-    if (core.role === "leader") return this.#lead(versions);
+    if (core.role === "leader") return this.#lead();
     const hasSucceeded = core.leader !== null &&
-      this.rankOf(core.leader) < versions.own;
+      this.rankOf(core.leader) < this.rankOf(core.id);
     if (hasSucceeded) this.#spentTicks = 0;
   }
 
-  #lead(versions: MachineVersions): void {
+  #lead(): void {
     const { core, electionTicks } = this.#options;
     const leadership = this.#current;
     const { isHolding } = this;
@@ -163,7 +170,7 @@ export class Upgrades {
     // Back off after a failed transfer, because transfers block membership
     // changes, such as the removal of the stuck voter.
     if (ticks < Math.max(...triedAt.values()) + 2 * electionTicks) return;
-    const successors = this.#successors(versions);
+    const successors = this.#successors();
     const [target] = progress
       .filter(({ id, matchIndex }) =>
         successors.includes(id) && matchIndex === core.lastIndex
@@ -180,8 +187,8 @@ export class Upgrades {
   }
 
   /** Returns the live voters that should lead instead of this member. */
-  #successors(versions: MachineVersions): MemberId[] {
-    const rank = isUnfit(versions) ? Infinity : versions.own;
+  #successors(): MemberId[] {
+    const rank = this.rankOf(this.#options.core.id);
     return this.#eligible.filter((id) =>
       id !== this.#options.core.id && this.#responds(id) &&
       this.rankOf(id) < rank &&

@@ -212,6 +212,11 @@ function describeVersions(
     id !== self && version < stored
   )
     .map(({ id, version }) => describeOutdated(id, version, stored));
+  if (versions.checkedPercent !== undefined) {
+    reasons.push(
+      `member ${self} is checking its release against the stored data (${versions.checkedPercent}% done)`,
+    );
+  }
   const newest = Math.max(...known.map(({ version }) => version));
   const older = known.filter(({ role, version }) =>
     role === "voter" && version >= stored && version < newest
@@ -223,7 +228,7 @@ function describeVersions(
       }, and can still be rolled back`,
     );
   }
-  if (isHolding) {
+  if (isHolding && versions.checkedPercent === undefined) {
     reasons.push(
       `writes wait while member ${self} looks for a leader that keeps version ${stored} of the state`,
     );

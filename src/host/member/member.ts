@@ -53,6 +53,7 @@ import { MessageGate } from "./message_gate.ts";
 import { Peers } from "../context/peers.ts";
 import type { ReceivedRequests } from "../context/received_requests.ts";
 import { registerMembers } from "./registration.ts";
+import { ReleaseChecks } from "./release_checks.ts";
 import { cleanUp, GracefulShutdown } from "./shutdown.ts";
 import { StateChecks } from "./state_checks.ts";
 import { describeMember, isJoining, isReady } from "./status.ts";
@@ -124,6 +125,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly #freshness: Freshness;
   readonly #activation: VersionActivation;
   readonly #timeouts: Timeouts;
+  readonly #release: ReleaseChecks;
   /** Set by the first call of `stop`. After that, new calls are rejected. */
   #stopping: Promise<void> | null = null;
   #shutdown: GracefulShutdown | null = null;
@@ -167,6 +169,7 @@ export class Member<C, R, Q, A> implements Participant {
     this.#notices = new CommitNotices(context);
     this.#activation = new VersionActivation(context, calls.proposals);
     this.#timeouts = new Timeouts(context, calls.proposals);
+    this.#release = new ReleaseChecks(context, () => this.checkTimeouts());
     this.checks = runner.checks = new StateChecks(
       context,
       calls,
@@ -211,13 +214,15 @@ export class Member<C, R, Q, A> implements Participant {
 
   get hasApplies(): boolean {
     if (this.isStopped) return false;
-    return this.context.applier.hasWork || this.reads.canServe;
+    return this.context.applier.hasWork || this.reads.canServe ||
+      this.#release.isDue;
   }
 
   /** Returns the current status of the member. */
   status(): GroupStatus {
     const status = this.#describe();
-    const isHeld = isUnfit(status.versions) || isJoining(status.conf, this.id);
+    const isHeld = isUnfit(status.versions) || this.#release.isChecking ||
+      isJoining(status.conf, this.id);
     return isHeld ? { ...status, ready: false } : status;
   }
 
@@ -339,6 +344,7 @@ export class Member<C, R, Q, A> implements Participant {
       this.core.tick(now, machineWatch.isStalled || this.snapshots.isBlocked);
       idleLinks.ticked();
     }
+    this.#release.tick();
     this.context.upgrades.tick();
     this.#freshness.led(this.core, this.runner.appliedIndex, now);
     this.#calls.tick(now);
@@ -361,6 +367,7 @@ export class Member<C, R, Q, A> implements Participant {
     if (this.isStopped) return;
     this.#handleCompletedWork();
     if (this.isStopped) return;
+    this.#release.startTurn();
     this.#handleCoreChanges();
     this.#submitCalls(now);
     this.#dispatchReadys();
@@ -369,6 +376,7 @@ export class Member<C, R, Q, A> implements Participant {
 
   applySlice(now: number): void {
     if (this.isStopped) return;
+    if (this.#release.isDue) this.#release.runSlice();
     // The machine answers no queries while an asynchronous apply is running.
     if (this.reads.canServe) this.reads.serve();
     if (this.context.applier.hasWork) this.#applyNext();
@@ -474,7 +482,8 @@ export class Member<C, R, Q, A> implements Participant {
   #endTurn(now: number): void {
     const { context: { announcer }, core: { removal } } = this;
     this.#handleLeaderChange();
-    if (!announcer.isReady && this.#describe().ready) announcer.caughtUp();
+    const mayBecomeReady = !announcer.isReady && !this.#release.isChecking;
+    if (mayBecomeReady && this.#describe().ready) announcer.caughtUp();
     this.#shutdown?.check(now);
     // A quiesced member may not get another turn.
     if (now >= this.#reviewAt || this.isQuiesced) {
@@ -598,6 +607,7 @@ export class Member<C, R, Q, A> implements Participant {
       this.memberships.applied(entry, conf);
     }
     this.core.applied(last.index);
+    this.#release.runSlice();
     this.proposals.applied(entries, outcomes);
     this.snapshots.taker.applied(entries);
     this.context.announcer.applied(last);

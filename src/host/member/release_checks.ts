@@ -1,0 +1,60 @@
+/**
+ * Decides when a machine checks its release against the stored data.
+ *
+ * @module
+ */
+import { classifyRelease } from "../../contracts/envelopes.ts";
+import type { LogIndex } from "../../core/types.ts";
+import type { MemberContext } from "../context/context.ts";
+
+/** Calls `checkRelease` of the state machine; see `MachineHooks`. */
+export class ReleaseChecks {
+  /** True if this turn should call {@linkcode runSlice}. */
+  isDue = false;
+  readonly #context: MemberContext;
+  /** Earlier states are only replayed, and need not suit the release. */
+  readonly #startIndex: LogIndex;
+  readonly #onChange: () => void;
+
+  constructor(context: MemberContext, onChange: () => void) {
+    this.#onChange = onChange;
+    this.#context = context;
+    this.#startIndex = context.core.commitIndex;
+  }
+
+  get isChecking(): boolean {
+    return this.#context.runner.versions?.checkedPercent !== undefined;
+  }
+
+  /**
+   * Grants one slice per turn. The turn's time budget would not end a series of
+   * slices on Cloudflare, where the clock stands still while code runs.
+   */
+  startTurn(): void {
+    this.isDue = this.isChecking && this.#canRun;
+  }
+
+  /** Gives the machine a chance to repeat a slow trial that it has put off. */
+  tick(): void {
+    const { own = 0, stored = 0 } = this.#context.runner.versions ?? {};
+    if (stored > 0 && stored < own) this.runSlice();
+  }
+
+  runSlice(): void {
+    this.isDue = false;
+    if (!this.#canRun) return;
+    const { core, runner, settings } = this.#context;
+    const before = classifyRelease(runner.versions);
+    runner.checkRelease(settings.core.maxEntryBytes);
+    if (this.isChecking) this.#context.wake();
+    if (classifyRelease(runner.versions) === before) return;
+    // The other members learn the result from this member's messages.
+    if (core.quiesced) core.wake();
+    this.#onChange();
+  }
+
+  get #canRun(): boolean {
+    const { appliedIndex, pending } = this.#context.runner;
+    return pending === undefined && appliedIndex >= this.#startIndex;
+  }
+}
