@@ -16,7 +16,7 @@ export const KEYS = ["ascending", "random"] as const;
 /** Selects what a member runs. */
 export interface LargeSetup {
   readonly keys: typeof KEYS[number];
-  /** Version 2 renames a field of every row. */
+  /** Version 2 renames a field of every row, and adds schemas. */
   readonly version: 1 | 2;
 }
 
@@ -28,6 +28,10 @@ const CALLERS = 8;
 const SINGLE_ROW_CALLERS = 256;
 const POLL_MS = 50;
 const TEXT = "t".repeat(32);
+const SCHEMAS = {
+  key: z.union([z.int(), z.string()]),
+  row: z.object({ text: z.string(), addedAt: z.int(), tries: z.int() }),
+};
 
 function keyOf(keys: LargeSetup["keys"], position: number): number | string {
   return keys === "ascending" ? position : crypto.randomUUID();
@@ -48,7 +52,11 @@ export async function startLarge(
   { keys, version }: LargeSetup,
 ): Promise<Served> {
   const machine = defineMachine({
-    state: { rows: new Table<number | string, object>() },
+    state: {
+      rows: new Table<number | string, object>(
+        version === 1 ? undefined : SCHEMAS,
+      ),
+    },
     commands: {
       add: {
         input: z.int(),

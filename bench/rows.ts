@@ -102,13 +102,17 @@ async function measureLife(
     await askLeader("add", 1);
     await sleep(2 * STATE_CHECK_MS);
   });
-  // The last restart lets a new member lead, which begins the migration.
   const upgraded: LargeSetup = { keys, version: 2 };
-  for (const id of [follower, absent]) await cluster.restart(id, upgraded);
+  await step("restart and check a new release", async () => {
+    await cluster.restart(follower, upgraded);
+  });
+  await cluster.restart(absent, upgraded);
+  // Without the last old member, a new one leads and begins the migration.
   await step("migrate all rows", async () => {
-    await cluster.restart(leader, upgraded);
+    await cluster.stop(leader);
     await askAll("migrated");
   });
+  await step("restart and catch up", () => cluster.restart(leader, upgraded));
   await step("delete half as a range", () => askLeader("deleteHalf"));
   await step("`clear()`", () => askLeader("clear"));
   return { memory: [keys, rows, encoded, ...overheads], steps };

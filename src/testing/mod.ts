@@ -4,6 +4,7 @@
  * - {@linkcode startTestCluster} runs a cluster in one process, with a clock that
  *   the test controls. It is built from {@linkcode MemoryStorage} and
  *   {@linkcode MemoryNetwork}, which need no disks and sockets.
+ * - {@linkcode checkRelease} checks a new release against a backup.
  * - {@linkcode machineCases}, {@linkcode storageCases} and
  *   {@linkcode transportCases} return the rules of a contract as test cases. Run
  *   them on your own implementation with any test runner.
@@ -48,6 +49,9 @@ export {
   type MemoryNetworkOptions,
   type MemoryTransportOptions,
 } from "../../transports/memory.ts";
+
+// Releases
+export { checkRelease } from "./check_release.ts";
 
 // Contract suites
 export {

@@ -128,6 +128,14 @@ describe("Wire format", () => {
     assertEquals(decodeFrame(unhex(golden)), [envelope]);
   });
 
+  it("encodes the state of a release after its version, and decodes it", () => {
+    const message = SAMPLES.timeoutNow;
+    const envelope = { group: 1, releaseState: "refused", message } as const;
+    const golden = "0000000d11990001880a01010203000101";
+    assertEquals(toHex(encodeFrame([envelope])), golden);
+    assertEquals(decodeFrame(unhex(golden)), [envelope]);
+  });
+
   it("encodes a hello as the golden bytes, and decodes them", () => {
     const frame = encodeControlFrame(FRAME_KIND.hello, helloToArray(HELLO));
     assertEquals(toHex(frame), HELLO_HEX);

@@ -114,7 +114,7 @@ export class Fork implements MachineFork<unknown> {
 
   execute(request: unknown, { index, maxBytes, term }: NewEntry): Effect {
     const call = parseCall(request);
-    const store = this.#store ??= this.#upgraded();
+    const store = this.#store ??= this.#upgraded(maxBytes);
     const place = { id: index * MAX_BATCH_CALLS, maxBytes, term };
     const effect = call.name === BATCH
       ? this.#executeBatch(store, decodeBatch(call.input), place)
@@ -197,10 +197,10 @@ export class Fork implements MachineFork<unknown> {
     }
   }
 
-  #upgraded(): StagedStore {
+  #upgraded(maxBytes: number): StagedStore {
     const { release, store: applied, view } = this.#source;
     try {
-      const { writes } = upgrade(applied, release, view);
+      const { writes } = upgrade(applied, release, view, maxBytes);
       this.#upgrade = writes;
       const staged = new StagedStore(applied);
       for (const write of writes) staged.write(write);

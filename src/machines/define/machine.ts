@@ -5,7 +5,7 @@
  * @module
  */
 import { formatCursor } from "../../codec/cursor.ts";
-import { messageOf, RaftError } from "../../contracts/errors.ts";
+import { RaftError } from "../../contracts/errors.ts";
 import type {
   CallNames,
   NamedCall,
@@ -34,8 +34,9 @@ import {
   toErrorReply,
 } from "./calls.ts";
 import { Fork, type ForkSource } from "./fork.ts";
-import { assertReadable, lacksFields, upgrade } from "./migrations.ts";
+import { assertReadable, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
+import { ReleaseCheck } from "./release_check.ts";
 import { captureSnapshot, readSnapshot } from "./snapshot.ts";
 import { StateView, withoutPromise } from "./state_view.ts";
 import { Store } from "./store.ts";
@@ -67,11 +68,7 @@ export class TableMachine
    * upgrades.
    */
   #upgraded: Store | undefined;
-  /**
-   * The tables that have passed a trial upgrade since the last failure. Trials
-   * can be slow, so they are repeated only when a table is added.
-   */
-  readonly #triedTables = new Set<string>();
+  #check: ReleaseCheck;
   /** No migration is proposed before this time on the wall clock. */
   #migrateAt = 0;
   /** See `whenApplied` of {@linkcode ForkSource}. */
@@ -92,17 +89,21 @@ export class TableMachine
       whenApplied: (index, work) => this.#waiting = { index, work },
       migrationFailed: (error) => {
         this.#migrateAt = Date.now() + MIGRATION_RETRY_MS;
-        this.#triedTables.clear();
+        this.#check.repeatTrial();
         problems.migrationFailed(error);
       },
     };
+    this.#check = new ReleaseCheck(this.#own.store, release, this.#own.view);
   }
 
   get versions(): MachineVersions {
     const [stored, oldest] = this.#own.store.versions;
-    const versions = { own: this.#own.release.version, stored, oldest };
-    const problem = stored > versions.own ? undefined : this.#findProblem();
-    return problem === undefined ? versions : { ...versions, problem };
+    const own = this.#own.release.version;
+    return { own, stored, oldest, ...this.#check.status };
+  }
+
+  checkRelease(maxEntryBytes: number): void {
+    this.#check.runSlice(maxEntryBytes);
   }
 
   /** Polled on every member, so each entry must be cheap to derive. */
@@ -120,6 +121,7 @@ export class TableMachine
     const replies = entries.map(({ command, index }) => {
       const [reply, writes] = parseEffect(command);
       for (const write of writes) own.store.write(write);
+      this.#check.record(writes);
       own.lastIndex = index;
       return containsBytes(reply.value ?? reply.error)
         ? decodeOwnCbor(encodeCborBriefly(reply, Infinity)) as Reply
@@ -186,7 +188,7 @@ export class TableMachine
     const wallNow = Date.now();
     const commands: NamedCall[] = [];
     let wakeAt = Infinity;
-    if (oldest < own || lacksFields(store, release)) {
+    if (oldest < own || !this.#check.isStamped) {
       if (this.#migrateAt <= wallNow) commands.push({ name: MIGRATE });
       else wakeAt = this.#migrateAt;
     }
@@ -211,25 +213,9 @@ export class TableMachine
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
     this.#own.store = await readSnapshot(chunks);
+    const { release, store, view } = this.#own;
+    this.#check = new ReleaseCheck(store, release, view);
     this.#upgraded = undefined;
-  }
-
-  /** Detects a broken migration early, while a rollback is still possible. */
-  #findProblem(): string | undefined {
-    const { release, store } = this.#own;
-    try {
-      assertReadable(store, release);
-      const isTried = store.versions[0] === release.version ||
-        store.names.every((name) => this.#triedTables.has(name));
-      if (isTried) return undefined;
-      this.#readableStore();
-      // Discard the trial upgrade, so that a query reruns the migrations with
-      // the current time.
-      this.#upgraded = undefined;
-      return undefined;
-    } catch (error) {
-      return messageOf(error);
-    }
   }
 
   #beginRead(): Transaction {
@@ -242,15 +228,10 @@ export class TableMachine
   #readableStore(): Store {
     const { release, store, view } = this.#own;
     assertReadable(store, release);
+    const { problem } = this.#check.status;
+    if (problem !== undefined) throw new RaftError("machineFailed", problem);
     const [stored] = store.versions;
     if (stored === 0 || stored === release.version) return store;
-    try {
-      this.#upgraded ??= upgrade(store, release, view).store;
-    } catch (error) {
-      this.#triedTables.clear();
-      throw error;
-    }
-    for (const name of store.names) this.#triedTables.add(name);
-    return this.#upgraded;
+    return this.#upgraded ??= upgrade(store, release, view).store;
   }
 }

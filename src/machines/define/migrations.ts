@@ -13,6 +13,7 @@ import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { ALL, decodeKey, encodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
+import { assertNoneAbandoned, writeStamp } from "./stamp.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";
 import {
   FIELDS,
@@ -47,12 +48,13 @@ export interface Upgraded {
  * state.
  *
  * @throws {RaftError} `outdated` if the store is newer than the release, and
- * `machineFailed` if a migration is missing or throws.
+ * `machineFailed` if a migration is missing, throws or writes over `maxBytes`.
  */
 export function upgrade(
   original: Store,
   release: Release,
   view: StateView,
+  maxBytes = Infinity,
 ): Upgraded {
   const { migrations, version } = release;
   const [stored, oldest] = original.versions;
@@ -81,48 +83,22 @@ export function upgrade(
       const key = encodeKey(name);
       if (!fields.has(key)) fields.set(key, decodeOwnCbor(initial));
     }
+    assertNoneAbandoned(original, store, release);
+    writeStamp(original, release, transaction);
     if (stored === version) return;
     const hasOldRows = stored > 0 && tablesToRewrite(store, release).length > 0;
     const meta = transaction.rows(META);
     meta.set(VERSIONS_KEY, [version, hasOldRows ? oldest : version]);
     meta.delete(CURSOR_KEY);
   });
-  if (stored < version) tryRowMigrations(store, release);
-  return { store, writes };
-}
-
-/**
- * Rejects a migration that fails on both the first and the last row, because it
- * is then probably wrong for every row. One bad row among others must not stop
- * the group.
- */
-function tryRowMigrations(store: Store, release: Release): void {
-  const { migrations, version } = release;
-  const options = { migrations, version, isReadOnly: true };
-  const reader = new Transaction(store, options);
-  for (const table of tablesToRewrite(store, release)) {
-    const rows = reader.rows(table);
-    let cause: unknown;
-    const works = [rows.last(ALL), rows.first(ALL)].some((key) => {
-      try {
-        if (key !== undefined) rows.get(key);
-        return true;
-      } catch (error) {
-        cause = error;
-        return false;
-      }
-    });
-    if (!works) throw migrationFailed(version, messageOf(cause), cause);
+  const { length } = encodeCborBriefly(writes, Infinity);
+  if (stored === 0 || writes.length === 0 || length <= maxBytes) {
+    return { store, writes };
   }
-}
-
-/** Returns true if the release declares a field that the store lacks. */
-export function lacksFields(store: Store, { defaults }: Release): boolean {
-  const fields = store.tree(FIELDS);
-  for (const name of defaults.keys()) {
-    if (fields?.get(encodeKey(name)) === undefined) return true;
-  }
-  return false;
+  throw migrationFailed(
+    version,
+    `${FIELDS} and the new fields write ${length} bytes, expected at most ${maxBytes} (maxEntryBytes). Build large data with a command, in batches`,
+  );
 }
 
 /** @throws {RaftError} If the release cannot interpret all data of the store. */

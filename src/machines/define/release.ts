@@ -9,6 +9,7 @@ import { type Schema, toParser } from "../../contracts/state_machine.ts";
 import { copyBytes } from "../../util/bytes.ts";
 import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
+import { fingerprint } from "./fingerprint.ts";
 import { guardMigration } from "./row_migration.ts";
 import { createValidator, type RowValidator, SCHEMA } from "./row_schema.ts";
 import { FIELDS } from "./store.ts";
@@ -40,6 +41,8 @@ export interface VersionStep {
 /** A validated definition. */
 export interface Release {
   readonly version: number;
+  /** Changes with the version, a name or a schema. */
+  readonly fingerprint: () => string;
   /** The encoded initial value of each plain field. */
   readonly defaults: ReadonlyMap<string, Uint8Array>;
   readonly tables: readonly string[];
@@ -140,8 +143,11 @@ export function parseDefinition(given: unknown): Release {
       );
     }
   }
+  let hash: string | undefined;
   return {
     version,
+    // Deferred, because a lazy schema may refer to one that is declared later.
+    fingerprint: () => hash ??= fingerprint(listDemands(definition)),
     defaults,
     tables,
     validators,
@@ -150,6 +156,18 @@ export function parseDefinition(given: unknown): Release {
     parseEvent: event === undefined ? refuseEvent : toParser(event),
     ...parseMigrations(definition, tables),
   };
+}
+
+/** Returns the parts of a definition that stored data must agree with. */
+function listDemands({ commands, state, version }: Definition): unknown {
+  const data = Object.entries(state).map(([name, value]) => [
+    name,
+    value instanceof Table ? declaredSchemas.get(value) : "field",
+  ]);
+  const inputs = Object.entries(commands).map((
+    [name, { input }],
+  ) => [name, input]);
+  return [version, Object.fromEntries(data), Object.fromEntries(inputs)];
 }
 
 /** Like `Object.entries`, but validates the user-chosen names. */

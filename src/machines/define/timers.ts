@@ -11,7 +11,7 @@ import type { Transaction } from "./transaction.ts";
 import { decodeCbor } from "../../codec/cbor.ts";
 
 /** Maps `[dueAt, id]` to a {@linkcode Timer}. */
-const TIMERS = "$timers";
+export const TIMERS = "$timers";
 /** Maps the id of a failed timer to its new `dueAt`. */
 const POSTPONED = "$postponed";
 

@@ -129,7 +129,7 @@ export class Rows {
     const bytes = record.value;
     const steps = this.pendingMigrations(record);
     let value = decodeOwnCbor(bytes);
-    if (steps.length > 0) value = this.#migrated(key, value, steps);
+    if (steps.length > 0) value = this.migrate(key, value, steps);
     // Queries do not cache rows, because they may scan any number of them.
     if (!this.#options.isReadOnly || this.#name === FIELDS) {
       this.#copies.set(key, steps.length > 0 ? { value } : { value, bytes });
@@ -216,7 +216,7 @@ export class Rows {
   }
 
   /** @throws {TypeError} If a migration fails for the row. */
-  #migrated(
+  migrate(
     key: string,
     old: unknown,
     steps: readonly RowMigration[],
@@ -265,7 +265,7 @@ export class Rows {
 }
 
 /** Names a record as the user knows it, such as `state.jobs[7]`. */
-function describeRecord(table: string, key: string): string {
+export function describeRecord(table: string, key: string): string {
   return table === FIELDS
     ? `state.${decodeKey(key)}`
     : `state.${table}[${JSON.stringify(decodeKey(key))}]`;

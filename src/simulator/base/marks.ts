@@ -142,6 +142,7 @@ const OTHER_MARKS = [
   "batchChainBroken",
   "batchRetriedInNewTerm",
   "rolledBack",
+  "releaseRefused",
   "handedToOlderRelease",
   "handedOverByOutdated",
   "versionRaised",

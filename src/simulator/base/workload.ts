@@ -122,6 +122,11 @@ export interface AnyWorkload
    * Default: 1.
    */
   readonly releaseCount?: number | undefined;
+  /**
+   * Set if the release after the last one is faulty. Returns true if this state
+   * and all later ones must make a member refuse it.
+   */
+  readonly exposesFault?: ((state: unknown) => boolean) | undefined;
   /** See `SimulateOptions`. */
   readonly invariant?: ((state: unknown) => unknown) | undefined;
   /**

@@ -332,6 +332,7 @@ export class SimClients {
     const isBehind = consistency === "linearizable" &&
       (member.core?.appliedIndex ?? 0) <
         this.#group.oracle.committed.lastIndex;
+    const handlers = member.machine?.handlers;
     member.newReadCount++;
     const reply = await this.#connections.call(
       member,
@@ -342,7 +343,10 @@ export class SimClients {
           : sendQuery(handle, tracked, { consistency, forward, signal }),
     );
     const { marks, time } = this.#group;
-    if (reply.outcome !== "ok" && isRaftError(reply.error, "machineFailed")) {
+    if (
+      reply.outcome !== "ok" && isRaftError(reply.error, "machineFailed") &&
+      !handlers?.mayBeRefused
+    ) {
       const action = `answer the query ${describeData(tracked.query)}`;
       time.fail(machineError(member.id, action, reply.error.cause));
     }

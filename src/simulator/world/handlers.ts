@@ -71,6 +71,13 @@ interface Execution extends HandlerInputs, Untagged {
 export class Executions {
   /** The highest `versions.own` of a machine that has executed a request. */
   version = 0;
+  /**
+   * True if a later release has run on an empty state. The first one may then
+   * never have led, and so may rightly be refused.
+   */
+  hasSkippedFirst = false;
+  /** See `exposesFault` of the workload. */
+  isFaultExposed = false;
   /** Number of different times at which timers have fired. */
   firingCount = 0;
   /** True once a call has reached a handler. */
@@ -173,6 +180,33 @@ export class Handlers {
     this.machine = withVirtualGlobals(own, globals, this.#overrides());
   }
 
+  get isFaulty(): boolean {
+    return this.release > (this.#parts.world.workload.releaseCount ?? 1);
+  }
+
+  get mayBeRefused(): boolean {
+    return this.isFaulty ||
+      this.release === 1 && this.#parts.executions.hasSkippedFirst;
+  }
+
+  /** Continues the check of the release, which a sound release must pass. */
+  checkRelease(maxEntryBytes: number): void {
+    const { executions, world: { marks, options, time, workload } } =
+      this.#parts;
+    const { machine, release } = this;
+    machine.checkRelease?.(maxEntryBytes);
+    const { versions = null } = machine;
+    if (workload.exposesFault && !isUnfit(versions) && isInspectable(machine)) {
+      executions.isFaultExposed ||=
+        machine.inspect(workload.exposesFault) === true;
+    }
+    if (versions?.problem === undefined) return;
+    if (this.mayBeRefused) return marks.hit("releaseRefused");
+    const text =
+      `With seed ${options.seed}, release ${release} is refused. ${versions.problem}`;
+    time.fail(new Violation("handlerBug", text));
+  }
+
   /** True if a timer is due or a migration is unfinished. */
   get isBusy(): boolean {
     if (!this.isDefined) return false;
@@ -229,7 +263,7 @@ export class Handlers {
   checkInvariant(describe: () => string): void {
     const { invariant } = this.#parts.world.workload;
     if (invariant === undefined) return;
-    if (isUnfit(this.#own.versions ?? null)) return;
+    if (this.isFaulty || isUnfit(this.#own.versions ?? null)) return;
     let cause: unknown = "it returned false";
     try {
       const result = isInspectable(this.machine)
@@ -291,6 +325,14 @@ export class Handlers {
     const { executions, random, release } = this.#parts;
     return {
       execute: (given, place) => {
+        if (this.isFaulty) {
+          const text = `A faulty release executes entry ${place.index}`;
+          this.#parts.world.time.fail(
+            new Violation("stateMachineSafety", text),
+          );
+        }
+        executions.hasSkippedFirst ||= this.isDefined && release > 1 &&
+          this.#own.versions?.stored === 0;
         let untagged = this.isDefined
           ? removeTags(given)
           : { request: given, tags: [] };

@@ -68,6 +68,7 @@ export class WatchedMachine
   readonly close?: () => void | Promise<void>;
   readonly fork?: () => MachineFork<unknown>;
   readonly eventsOf?: (command: unknown) => readonly unknown[];
+  readonly checkRelease?: (maxEntryBytes: number) => void;
   readonly checksum?: () => number;
   readonly dueCommands?: (
     now: number,
@@ -149,6 +150,9 @@ export class WatchedMachine
     }
     const fork = machine.fork?.bind(machine);
     if (fork !== undefined) this.fork = () => this.#watchFork(fork());
+    if (handlers.isDefined) {
+      this.checkRelease = (maxBytes) => handlers.checkRelease(maxBytes);
+    }
     const eventsOf = machine.eventsOf?.bind(machine);
     if (eventsOf !== undefined) this.eventsOf = eventsOf;
     if (machine.dueCommands !== undefined) {

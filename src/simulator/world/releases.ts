@@ -29,14 +29,14 @@ export class Releases {
   /** The `commandVersion` of every release that has been started. */
   readonly commandVersions: Set<number> = new Set();
   readonly #world: Pick<RunContext, "isCalm" | "marks" | "workload">;
-  readonly #executions: Pick<Executions, "version">;
+  readonly #executions: Executions;
   readonly #random: SimRandom;
   readonly #installed = new Map<MemberId, number>();
   #chosen: number | undefined;
 
   constructor(
     world: Pick<RunContext, "isCalm" | "marks" | "workload">,
-    executions: Pick<Executions, "version">,
+    executions: Executions,
     random: SimRandom,
   ) {
     this.#world = world;
@@ -51,7 +51,7 @@ export class Releases {
       ? this.#final
       : before === undefined
       ? 1
-      : Math.min(Math.max(before + this.#step(), 1), this.#last);
+      : Math.min(Math.max(before + this.#step(), 1), this.#highest);
     this.#installed.set(id, release);
     return release;
   }
@@ -67,6 +67,7 @@ export class Releases {
     if (this.#chosen !== undefined) return this.#chosen;
     // An effect that is not committed yet may still raise the version.
     const isRolledBack = this.#executions.version <= this.firstVersion &&
+      !this.#executions.hasSkippedFirst &&
       [...this.#installed.values()].some((release) => release > 1) &&
       this.#random.chance(RETURN_RATE);
     if (isRolledBack) this.#world.marks.hit("rolledBack");
@@ -76,6 +77,11 @@ export class Releases {
   /** A new `commandVersion` may become active, which stops an old release. */
   get #isOneWay(): boolean {
     return this.commandVersions.size > 1;
+  }
+
+  /** Includes the faulty release, which is rolled back when the faults end. */
+  get #highest(): number {
+    return this.#last + (this.#executions.isFaultExposed ? 1 : 0);
   }
 
   get #last(): number {

@@ -98,11 +98,11 @@ describe("a release with the same version", () => {
     assertEquals(leader.ask("fields"), { a: 1 });
   });
 
-  it("warns about a renamed field and a renamed table, and keeps their data", async () => {
+  it("warns about a removed field and a removed table, and keeps their data", async () => {
     const leader = leaderWith(1, { done: 89 });
     await leader.restart(defineMachine({
-      state: { completed: 0, tasks: new Table() },
-      commands: { finish: { run: (state) => ++state.completed } },
+      state: {},
+      commands: { finish: { run: () => 1 } },
     }));
     assertEquals(leader.call("finish"), 1);
     assertEachMentions(
@@ -270,9 +270,13 @@ describe("a release that cannot migrate the state", () => {
   });
 
   it("transfers leadership even if it has the group's version", async () => {
-    const jobs = (job: Fields, id: number) => id === 1 ? undefined : job;
-    const failing = { 2: { jobs } };
     const cluster = await startTestCluster(release());
+    const hasSwitched = () =>
+      [1, 2, 3].some((id) =>
+        cluster.member(id).status().versions?.stored === 2
+      );
+    const jobs = (job: Fields) => hasSwitched() ? undefined : job;
+    const failing = { 2: { jobs } };
     try {
       await cluster.member(2).commands.fill(["jobs", 2]);
       // The rewrite fails, so the group keeps a row of version 1.
@@ -318,7 +322,7 @@ describe("a migration of fields", () => {
       const fields = { total: 0, kept: 0 };
       const migrations = { 2: { $fields } };
       await leader.restart(release({ fields, version: 2, migrations }));
-      assertMentions(leader.machine.versions.problem ?? "", fact);
+      assertMentions(leader.check() ?? "", fact);
       const error = assertThrows(() => leader.call("assign", {}));
       assertCode(error, "machineFailed", fact);
       assertEquals(versionsOf(leader), [1, 1]);
@@ -392,10 +396,6 @@ describe("a migration that fails", () => {
       { version: 2, migrations: { 2: { $fields: fail } } },
       "Oops",
     ],
-    "throws for every row": [
-      { version: 2, migrations: { 2: { jobs: fail } } },
-      "state.jobs[0]",
-    ],
     "returns no fields": [
       { version: 2, migrations: { 2: { $fields: () => undefined as never } } },
       "$fields returned undefined",
@@ -442,20 +442,9 @@ describe("a migration that fails", () => {
     }
   });
 
-  for (const badId of [0, 2]) {
-    it(`does not block the upgrade if only row ${badId} of 3 is bad`, async () => {
-      const leader = leaderWith(3);
-      const jobs = (job: Fields, id: number) => id === badId ? fail() : job;
-      await leader.restart(
-        release({ version: 2, migrations: { 2: { jobs } } }),
-      );
-      assertEquals(leader.call("change", [1, {}]), { body: 1 });
-    });
-  }
-
   const badRows = { "throws": fail, "returns nothing": () => {} };
   for (const [name, bad] of Object.entries(badRows)) {
-    it(`names the offending row if it ${name}, and completes under a fixed release`, async () => {
+    it(`names the offending row if it ${name} after the switch, and completes under a fixed release`, async () => {
       const leader = leaderWith(3);
       const jobs = (job: Fields, id: number) =>
         id === 1 ? bad() : TO_2.jobs?.(job, id);

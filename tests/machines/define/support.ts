@@ -114,6 +114,16 @@ export class Leader {
     return unwrapReply(this.#machine.query({ name, input }));
   }
 
+  /** Completes the check of the release, and returns its problem, if any. */
+  check(): string | undefined {
+    for (let slice = 0; slice < 10_000; slice++) {
+      this.#machine.checkRelease(this.maxBytes);
+      const { checkedPercent, problem } = this.#machine.versions;
+      if (checkedPercent === undefined) return problem;
+    }
+    throw new Error("The check does not end");
+  }
+
   /** Runs the commands that are due now, and returns their number. */
   runDue(): number {
     const commands = this.#machine.dueCommands(0)?.commands ?? [];

@@ -93,7 +93,7 @@ describe("The simulated bank", () => {
   it("has equal snapshots after an upgrade and after a rollback", async () => {
     await reachMarks(
       12,
-      ["effectRepeated", "requestDeclined", "rolledBack"],
+      ["effectRepeated", "releaseRefused", "requestDeclined", "rolledBack"],
       (seed) => runBuiltin({ seed, overrides: busyBank(2) }),
     );
   });

@@ -16,7 +16,7 @@ import {
   type SimResult,
 } from "../../../src/simulator/simulate.ts";
 import type { WorldExtras } from "../../../src/simulator/world/world.ts";
-import { BANK_ENTRY_BYTES, bankWorkload } from "./workloads/bank.ts";
+import { BANK_ENTRY_BYTES, bankWorkload, FAULTS } from "./workloads/bank.ts";
 import { forkingRegisters } from "./workloads/forking_registers.ts";
 import { drawRegisterShares, registerWorkload } from "./workloads/registers.ts";
 
@@ -69,7 +69,10 @@ export function resolveOptions(
 
 function createWorkload({ host, seed }: BuiltinOptions): AnyWorkload {
   const { releaseCount } = host;
-  if (host.definedMachine) return bankWorkload(releaseCount);
+  if (host.definedMachine) {
+    const fault = new SimRandom(seed).fork("fault").pick(FAULTS);
+    return bankWorkload(releaseCount, releaseCount === 2 ? fault : undefined);
+  }
   const random = new SimRandom(seed).fork("workload");
   const shares = drawRegisterShares(random, host.durableMachine);
   const workload = registerWorkload(shares);

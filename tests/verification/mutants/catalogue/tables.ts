@@ -10,6 +10,7 @@ const DEFINE = "src/machines/define";
 const TREE_TESTS = ["tests/machines/tree/fork_test.ts"];
 const MODEL_TESTS = ["tests/machines/define/model_test.ts"];
 const TIMER_TESTS = ["tests/machines/define/timers_test.ts"];
+const CHECK_TESTS = ["tests/machines/define/release_check_test.ts"];
 const MIGRATION_TESTS = ["tests/machines/define/migrations_test.ts"];
 
 /** All mutants of this file. */
@@ -103,6 +104,61 @@ export const TABLES: readonly Mutant[] = [
       find: `oldest : version]);
     meta.delete(CURSOR_KEY);`,
       replace: `oldest : version]);`,
+    }],
+  },
+  {
+    id: "check-ignores-new-rows",
+    hazard: "–",
+    what: "rows that the old leader writes after the scan are not checked",
+    tests: CHECK_TESTS,
+    patches: [{
+      file: `${DEFINE}/release_check.ts`,
+      find: `if (write.length === 4) this.#written.push([write[0], write[1]]);`,
+      replace: `void write;`,
+    }],
+  },
+  {
+    id: "check-ends-at-first-repair",
+    hazard: "–",
+    what: "repairing one bad row hides the others",
+    tests: CHECK_TESTS,
+    patches: [{
+      file: `${DEFINE}/release_check.ts`,
+      find: `if (!isClean) this.#scan = "due";`,
+      replace: `if (!isClean) this.#scan = "done";`,
+    }],
+  },
+  {
+    id: "rolled-back-release-stays-trusted",
+    hazard: "–",
+    what: "the second attempt at a release skips the check",
+    tests: CHECK_TESTS,
+    patches: [{
+      file: `${DEFINE}/stamp.ts`,
+      find: `own === previous ? "" : current`,
+      replace: `current`,
+    }],
+  },
+  {
+    id: "checking-leader-executes",
+    hazard: "–",
+    what: "a leader raises the version before its check has ended",
+    tests: CHECK_TESTS,
+    patches: [{
+      file: "src/host/context/upgrades.ts",
+      find: `if (checkedPercent !== undefined) return true;`,
+      replace: `void checkedPercent;`,
+    }],
+  },
+  {
+    id: "refused-leader-executes",
+    hazard: "–",
+    what: "a refused release runs commands if no other can lead",
+    tests: CHECK_TESTS,
+    patches: [{
+      file: "src/rsm/versions.ts",
+      find: `if (versions?.problem === undefined) return undefined;`,
+      replace: `if (versions?.problem !== "") return undefined;`,
     }],
   },
   {

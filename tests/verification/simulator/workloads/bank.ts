@@ -78,12 +78,46 @@ const TO_CENTS: Migration<Bank> = {
 const ACCOUNT = z.int().check(z.minimum(0), z.lt(ACCOUNT_COUNT));
 const AMOUNT = z.int().check(z.minimum(1));
 
+/** Mistakes in a release of version 1 or 2, which follows the second one. */
+export const FAULTS = ["migration", "rename", "schema"] as const;
+type Fault = typeof FAULTS[number];
+/** The only row that a faulty release fails for. Accounts are never deleted. */
+const BAD_ACCOUNT = 1;
+
+function defineFaulty(fault: Fault): () => AnyMachine {
+  const { accounts, ...rest } = STATE;
+  const key = z.int().check(z.refine((id) => id !== BAD_ACCOUNT));
+  const tables = {
+    migration: { accounts },
+    rename: { balances: accounts },
+    schema: { accounts: new Table({ key, row: z.unknown() }) },
+  };
+  const migration: Migration = {
+    accounts: (row, id) => ({ ...row, id: key.parse(id) }),
+  };
+  return defineMachine({
+    state: { ...rest, ...tables[fault], auditCount: 0 } as unknown as Bank,
+    event: z.object({ type: z.string(), at: z.date() }),
+    commands: commandsOf(2),
+    queries: { balance: () => 0, statement: () => [] },
+    ...(fault === "migration" &&
+      { version: 2, migrations: { 2: migration } }) as object,
+  });
+}
+
 /** Returns the workload. Releases after the third one are equal to it. */
-export function bankWorkload(releaseCount: number): AnyWorkload {
+export function bankWorkload(releaseCount: number, fault?: Fault): AnyWorkload {
   return {
     releaseCount,
     isRepeatable: true,
-    machine: (_, owner) => defineBank(owner?.release ?? 1)(),
+    machine(_, owner) {
+      const { release = 1 } = owner ?? {};
+      return fault && release > releaseCount
+        ? defineFaulty(fault)()
+        : defineBank(release)();
+    },
+    exposesFault: fault &&
+      ((state) => (state as Bank).accounts.has(BAD_ACCOUNT)),
     next: (random) => drawOperation(random, releaseCount),
     invariant: (state) => checkBank(state as ReadonlyState<Bank>),
   };

@@ -1,0 +1,56 @@
+/**
+ * Tells whether two definitions make the same demands on stored data.
+ *
+ * @module
+ */
+import { HashPair } from "../../codec/hash.ts";
+
+/** Ends the walk through a schema that generates new schemas without end. */
+const MAX_DEPTH = 100;
+const MAX_OBJECTS = 50_000;
+
+/** Parts of a Zod definition that vary without changing what is accepted. */
+const IRRELEVANT = /^(?:_.*|defaultValue|error|when)$/;
+
+/**
+ * Hashes names and schemas by their structure, and functions by their source.
+ * JSON Schema would omit refinements, and not every library generates it. A
+ * needless difference, such as from another bundler, only costs a check.
+ */
+export function fingerprint(parts: unknown): string {
+  const hash = new HashPair(1, 2);
+  const seen = new Map<unknown, number>();
+  const visit = (value: unknown, depth: number): void => {
+    if (value instanceof Date) return void hash.text(`Date ${value.getTime()}`);
+    if (Object(value) !== value || value instanceof RegExp) {
+      return void hash.text(`${typeof value} ${String(value)}`);
+    }
+    if (seen.has(value)) return void hash.text(`seen ${seen.get(value)}`);
+    if (depth > MAX_DEPTH || seen.size > MAX_OBJECTS) return;
+    seen.set(value, seen.size);
+    for (const [name, part] of listParts(value as object)) {
+      hash.text(name);
+      visit(part, depth + 1);
+    }
+    hash.text("end");
+  };
+  visit(parts, 0);
+  return [hash.low, hash.high].map((half) => (half >>> 0).toString(36)).join();
+}
+
+function listParts(value: object): [name: string, part: unknown][] {
+  if (value instanceof Map || value instanceof Set) {
+    return Object.entries([...value]);
+  }
+  // Zod documents `_zod.def` as the way for tools to traverse its schemas.
+  const definition = Reflect.get(value, "_zod")?.def;
+  const node = definition ?? value;
+  const parts = Object.keys(node).sort()
+    .filter((name) => definition === undefined || !IRRELEVANT.test(name))
+    .map((name): [string, unknown] => [name, node[name]]);
+  if (definition?.type === "lazy") parts.push(["", definition.getter()]);
+  // ArkType's schemas are functions that describe themselves.
+  if (typeof node.toJSON === "function") return [["", node.toJSON()]];
+  if (typeof node === "function") parts.push(["", String(node)]);
+  return parts;
+}
