@@ -5,7 +5,7 @@
  */
 import * as z from "zod/mini";
 import { readBackup } from "../codec/backup_set.ts";
-import { parseOptions, wholeNumber } from "../codec/options.ts";
+import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import { DEFAULT_CONFIG } from "../core/config.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
@@ -14,7 +14,7 @@ import { unfitError } from "../rsm/versions.ts";
 const ACTION = "Cannot check the release";
 
 const OPTIONS = z.strictObject({
-  group: z.optional(wholeNumber()),
+  filter: z.optional(callback<(group: number) => boolean>()),
   maxEntryBytes: z._default(wholeNumber(), DEFAULT_CONFIG.maxEntryBytes),
 });
 
@@ -33,16 +33,23 @@ export async function checkRelease(
   newMachine: () => unknown,
   backup: AsyncIterable<Uint8Array>,
   options: {
-    /** Selects one group, if the backup has several machines. Default: all. */
-    readonly group?: number | undefined;
+    /**
+     * Selects the groups that run this machine. For a catalog, which is itself
+     * group 1, pass `(group) => group > 1`. Default: all groups.
+     */
+    readonly filter?: ((group: number) => boolean) | undefined;
     /** Your members' `limits.maxEntryBytes`. Default: 8 MiB. */
     readonly maxEntryBytes?: number | undefined;
   } = {},
 ): Promise<void> {
-  const { group, maxEntryBytes } = parseOptions(ACTION, OPTIONS, options);
+  const { filter = () => true, maxEntryBytes } = parseOptions(
+    ACTION,
+    OPTIONS,
+    options,
+  );
   const { groups } = await readBackup(backup, async (reader) => {
     const { manifest } = reader;
-    if (group !== undefined && group !== manifest.group) {
+    if (!filter(manifest.group)) {
       for await (const _ of reader.chunks());
       return;
     }
@@ -64,8 +71,10 @@ export async function checkRelease(
     if (error !== undefined) throw error;
   });
   const found = groups.map((manifest) => manifest.group);
-  if (group === undefined || found.includes(group)) return;
+  if (found.some(filter)) return;
   throw new RangeError(
-    `${ACTION}: group is ${group}, expected one of ${found.join(", ")}`,
+    `${ACTION}: the filter selects no group, expected one of ${
+      found.join(", ")
+    }`,
   );
 }

@@ -258,15 +258,15 @@ describe("checkRelease()", () => {
     try {
       const member = await cluster.leader();
       await member.commands.fill(10);
-      const check = async (next: () => unknown, group?: number) =>
-        await checkRelease(next, (await member.backup()).chunks(), { group });
+      const check = async (next: () => unknown, filter?: () => boolean) =>
+        await checkRelease(next, (await member.backup()).chunks(), { filter });
       await check(strict);
       assertCode(
         await assertRejects(() => check(throwing)),
         "machineFailed",
         "seats[5]",
       );
-      await assertRejects(() => check(throwing, 9), RangeError);
+      await assertRejects(() => check(throwing, () => false), RangeError);
     } finally {
       await cluster.stop();
     }
