@@ -52,7 +52,7 @@ async function assertRefused(
 ) {
   const before = leader.ask("all");
   await leader.restart(next);
-  assertMentions(leader.machine.versions.problem ?? "", fact);
+  assertMentions(leader.check() ?? "", fact);
   await leader.restart(release(ANY));
   assertEquals(leader.call("all"), before);
 }

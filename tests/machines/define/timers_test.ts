@@ -208,7 +208,8 @@ describe("a timer whose command fails", () => {
       await leader.restart(
         defineMachine({ state: {}, commands: {} }),
       );
-      assertEquals(leader.runDue(), 1);
+      // The release stamps the state, and tries the timer.
+      assertEquals(leader.runDue(), 2);
       await leader.restart(alarms());
       runAfter(1_000, leader, clock);
       assertEquals(leader.events, ["a"]);
