@@ -8,8 +8,8 @@ import { HandlerError } from "../../contracts/named_calls.ts";
 import { findProblemList } from "../../contracts/problem_list.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { decodeKey } from "./keys.ts";
-import { lacksFields } from "./migrations.ts";
 import type { Release } from "./release.ts";
+import { isStamped } from "./stamp.ts";
 import { FIELDS, type Store } from "./store.ts";
 import { findFailedTimers } from "./timers.ts";
 
@@ -84,7 +84,7 @@ export class MachineProblems {
   *#checkMigration(store: Store): Generator<Problem, void> {
     if (this.#migrationError === undefined) return;
     const isDone = store.versions[1] >= this.#release.version &&
-      !lacksFields(store, this.#release);
+      isStamped(store, this.#release);
     if (isDone) return;
     const { cause, message } = this.#migrationError;
     yield {

@@ -54,7 +54,8 @@ function nameAfterUpgrade(
 ): string | undefined {
   const dropped: string[] = [];
   let name = storedName;
-  for (let at = storedVersion + 1, step; (step = steps.get(at)); at++) {
+  for (const [version, step] of [...steps].sort(([a], [b]) => a - b)) {
+    if (version <= storedVersion) continue;
     if (step.replacedTables.includes(name)) return undefined;
     name = step.renamedTables.get(name) ?? name;
     dropped.push(...step.droppedTables);

@@ -211,6 +211,7 @@ describe("a timer whose command fails", () => {
       // The release stamps the state, and tries the timer.
       assertEquals(leader.runDue(), 2);
       await leader.restart(alarms());
+      leader.runDue();
       runAfter(1_000, leader, clock);
       assertEquals(leader.events, ["a"]);
     }));
