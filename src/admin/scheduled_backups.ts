@@ -33,6 +33,7 @@ import { type Clock, systemClock } from "../util/clock.ts";
 import { logOf } from "../util/log.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
+import { BackupHandover } from "./backup_handover.ts";
 import { backUpGroups } from "./group_backup.ts";
 import { HostView } from "./host_view.ts";
 import type { Problem } from "../contracts/problems.ts";
@@ -134,7 +135,7 @@ type Settings = z.output<typeof OPTIONS>;
  * member with the same options. The leader takes a backup as soon as the
  * destination has none for the current period, so neither restarts nor elections
  * skip a period. A failed backup is retried, and is the problem `backupOverdue`
- * until it succeeds.
+ * until it succeeds. The leader also asks another member to take it.
  *
  * For a host, each backup contains all its groups, and the leader of the group
  * with the lowest number takes it. Passing a catalog or its member is the same
@@ -167,7 +168,7 @@ export function scheduleBackups(
   parseOptions(ACTION, TARGET, { member: target });
   return run(
     target,
-    new Schedule(createSourceFinder(target), settings),
+    new Schedule(target, settings),
     settings.signal,
   );
 }
@@ -215,22 +216,29 @@ async function run(
 
 class Schedule {
   readonly #find: () => BackupSource | undefined;
+  readonly #handover: BackupHandover;
   readonly #settings: Settings;
   /** The latest period that is known to have a backup. */
   #donePeriod: number | undefined;
 
-  constructor(find: () => BackupSource | undefined, settings: Settings) {
-    this.#find = find;
+  constructor(target: AnyGroup | GroupHost, settings: Settings) {
+    const [host, scope] = "groups" in target
+      ? [target, "host"]
+      : [target.host, target.group];
+    this.#handover = new BackupHandover(host, `${scope} ${settings.everyMs}`);
+    this.#find = createSourceFinder(target);
     this.#settings = settings;
   }
 
   async run(signal: AbortSignal): Promise<void> {
     const { clock, everyMs } = this.#settings;
+    this.#handover.listen(signal);
     while (!signal.aborted) {
       // A quiesced group stays asleep, because this only reads its status.
       await sleep(Math.min(everyMs / 4, CHECK_MS), { clock, signal });
       const source = this.#find();
-      if (source !== undefined && this.#isDue(source)) {
+      const isAsked = this.#handover.takeRequest();
+      if (source !== undefined && this.#isDue(source, isAsked)) {
         await this.#catchUp(source, signal);
       }
     }
@@ -247,7 +255,7 @@ class Schedule {
         ? []
         : [describeOverdue(failure)]
     );
-    for (let retryMs = 0; !signal.aborted && this.#isDue(source);) {
+    for (let retryMs = 0; !signal.aborted;) {
       try {
         await this.#attempt(source, signal);
         break;
@@ -255,17 +263,19 @@ class Schedule {
         if (signal.aborted) break;
         failure = messageOf(error);
         problems?.review();
+        await this.#handover.passOn(source.member, signal);
         retryMs = Math.min(Math.max(2 * retryMs, RETRY_MS), everyMs / 2);
         await sleep(retryMs, { clock, signal });
+        if (!this.#isDue(source)) break;
       }
     }
     withdraw?.();
   }
 
-  #isDue({ member }: BackupSource): boolean {
+  #isDue({ member }: BackupSource, isAsked = false): boolean {
     const { draining, role, stopped } = member.status();
     const period = this.#periodAt(this.#settings.clock.wallNow());
-    return role === "leader" && stopped === null && !draining &&
+    return (role === "leader" || isAsked) && stopped === null && !draining &&
       period !== this.#donePeriod;
   }
 

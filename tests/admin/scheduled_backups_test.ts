@@ -209,6 +209,27 @@ describe("scheduleBackups()", () => {
       }
     }, { realIo: true }));
 
+  it("finds a host that runs all groups if a member has stopped on the leader", () =>
+    withHosts(5, async (hosts) => {
+      const all = await hosts.startAll(() => ({
+        host: { tuning: { tickMs: 100 } },
+      }));
+      await all[0].catalog.create("orders");
+      await all[0].catalog.member.transferLeadership(1);
+      for (const { catalog } of all.slice(0, 2)) {
+        await (await catalog.open("orders"))?.stop();
+      }
+      const buckets = all.map(({ catalog }) => {
+        const to = new Bucket();
+        void scheduleBackups(catalog, { to, everyMs });
+        return to;
+      });
+      await until(() => buckets.some((it) => it.writeCount > 0), {
+        everyMs: 500,
+      });
+      assertEquals(buckets.map((it) => it.writeCount), [0, 0, 1, 0, 0]);
+    }));
+
   it("refuses a missing destination, and `keep` if the destination is a function", () =>
     withLoggedWorld(1, async (world) => {
       const { leader } = await world.ledGroup();
