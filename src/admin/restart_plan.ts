@@ -22,6 +22,7 @@ export interface GroupState {
    * or by address if the host has no such id.
    */
   readonly voters: readonly (number | string)[];
+  readonly hasWitness?: boolean | undefined;
 }
 
 /** With fewer voters, the cluster needs all of them for every write. */
@@ -35,6 +36,7 @@ const readinessSchema = z.object({
   groups: z.array(z.object({
     group: z.int(),
     voters: z.array(z.union([z.int(), z.string()])).readonly(),
+    hasWitness: z.boolean().optional(),
   })),
 });
 
@@ -132,28 +134,34 @@ async function runsMember(
 
 /**
  * Samples the groups that determine the plan, since a host can have thousands:
- * the first two, and one whose voters differ from the first group's.
+ * the first two, one whose voters differ from the first group's, and one without
+ * a witness.
  */
 function sampleGroups(view: HostView, first: AnyGroup): GroupState[] {
   const hosts = first.status().members;
   const groups = view.list().map(({ group, member }) => {
-    const voters = (member?.status().members ?? [])
+    const { members = [] } = member?.status() ?? {};
+    const voters = members
       .filter(({ role }) => role === "voter")
       .map(({ address, id }) =>
         hosts.find((host) => host.address === address)?.id ??
           `${id} at ${address}`
       );
-    return { group, voters: voters.sort((a, b) => Number(a) - Number(b) || 0) };
+    voters.sort((a, b) => Number(a) - Number(b) || 0);
+    const hasWitness = members.some(({ role }) => role === "witness");
+    return { group, voters, hasWitness };
   });
   const expected = groups[0]?.voters.join();
-  return groups
-    .filter(({ voters }, at) => at < 2 || voters.join() !== expected)
-    .slice(0, 3);
+  const unusual = [
+    groups.find(({ voters }) => voters.join() !== expected),
+    groups.find(({ hasWitness }) => !hasWitness),
+  ];
+  return groups.filter((one, at) => at < 2 || unusual.includes(one));
 }
 
 /**
  * Decides for each member whether it may stop. The leader is the last item of
- * the result. Witnesses count only for the quorum of the first group.
+ * the result.
  *
  * @param groups All groups. No member may stop until every group has the voters
  *   of the first group. Until then, a group can still need a voter that the
@@ -173,9 +181,10 @@ export function planRestart(
     if (voters.length < MIN_VOTERS) {
       return `a cluster of ${voters.length} voters needs all of them; ${ADVICE}`;
     }
-    const othersNeedAll = hasOthers && dataVoters.length < MIN_VOTERS;
+    const othersNeedAll = hasOthers && dataVoters.length < MIN_VOTERS &&
+      groups.some(({ hasWitness }) => !hasWitness);
     if (othersNeedAll && dataVoters.includes(member)) {
-      return `the other groups have no witness and need all ${dataVoters.length} voters; ${ADVICE}`;
+      return `some groups have no witness and need all ${dataVoters.length} voters; ${ADVICE}`;
     }
     if (!hasLeader) return "the cluster has no leader";
     const absent = voters.filter(({ id, ready }) => id !== member.id && !ready);

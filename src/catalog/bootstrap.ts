@@ -8,6 +8,7 @@
  * @module
  */
 import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
+import { witnessesIn } from "../host/initial_members.ts";
 import type { KvCommand } from "../machines/kv/types.ts";
 import {
   activation,
@@ -16,6 +17,7 @@ import {
   isEnding,
   removal,
 } from "./entries.ts";
+import { hasVote } from "./members.ts";
 
 /** Milliseconds of silence after which a member counts as down. */
 const SILENT_MS = 2_000;
@@ -37,21 +39,36 @@ export function nextStep(
     return activation(entry, entry.group);
   }
   if (catalog.role !== "leader") return undefined;
-  const voters = catalog.members.filter(({ role }) => role === "voter");
+  const voters = catalog.members.filter(hasVote);
   // Healthy members are silent while the catalog is quiesced, but the leader
   // keeps them in `replicate`.
   const isReachable = ({ id, lastContactMs, state }: MemberStatus) =>
     id === catalog.id || state === "replicate" ||
     (lastContactMs ?? Infinity) < SILENT_MS;
   const reachable = voters.filter(isReachable)
-    .map(({ id, address }) => ({ id, address }));
+    .map(({ id, address, role }) => ({
+      id,
+      address,
+      ...role === "witness" && { role },
+    }));
   const canSucceed = entry.stage === "bootstrapping" &&
     entry.members.every(({ id, address }) =>
       reachable.some((one) => one.id === id && one.address === address)
     );
   // Require a majority, so that a new group is as durable as the catalog.
-  const isMajority = reachable.length > voters.length / 2;
+  // The witnesses alone must not be a quorum of it.
+  const isMajority = reachable.length > voters.length / 2 &&
+    witnessesIn(reachable).length <= reachable.length / 2;
   return !canSucceed && isMajority ? attempt(entry, reachable) : undefined;
+}
+
+/**
+ * Returns true for the one member of a new group that need not wait for an
+ * election timeout. The cluster id is a hash, which spreads the leaders.
+ */
+export function campaignsFirst({ conf, id, term }: GroupStatus): boolean {
+  const eligible = conf.voters.filter((one) => !conf.witnesses.includes(one));
+  return term === 0 && eligible[conf.clusterId % eligible.length] === id;
 }
 
 /**

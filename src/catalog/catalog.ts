@@ -47,6 +47,7 @@ import type {
   CreateGroupOptions,
   DeleteGroupOptions,
 } from "./types.ts";
+import { CATCH_UP_MS, LIST, toPage } from "./witness_list.ts";
 
 /** Asks a host for the latest list revision that it has reconciled. */
 const FOLLOWED = "balsa.catalog.followed";
@@ -70,8 +71,9 @@ const DELETE_OPTIONS = { ...CHANGE_OPTIONS, force: z.boolean() };
 
 /**
  * Starts the catalog of a host: its member of group 1, and the groups that the
- * catalog lists. Call it on every host. The catalog numbers its groups from
- * 1,000,001, so the host can also run groups of your own with lower numbers.
+ * catalog lists. Call it on every host, including witnesses. The catalog numbers
+ * its groups from 1,000,001, so the host can also run groups of your own with
+ * lower numbers.
  *
  * Resolves like `host.startGroup`. `catalog.ready` resolves when the host runs
  * the current groups.
@@ -144,6 +146,14 @@ class LocalCatalog<C, R, Q, A, E, M>
     const groups = this.#groups = new LocalGroups(options);
     const stops = [
       this.#host.respond(FOLLOWED, () => groups.followed),
+      this.#host.respond(LIST, async (request) => {
+        const isCurrent = await groups.catchUp({ timeoutMs: CATCH_UP_MS })
+          .then(() => true, () => false);
+        return toPage(request, this.member.status(), {
+          entries: this.#entries(),
+          isCurrent,
+        });
+      }),
       this.#host.respond(
         OVERVIEW,
         () =>

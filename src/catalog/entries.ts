@@ -16,7 +16,8 @@
 import * as z from "zod/mini";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { parseWith } from "../codec/parse.ts";
-import type { GroupId, MemberAddress } from "../core/types.ts";
+import type { GroupId } from "../core/types.ts";
+import type { InitialMember } from "../host/options.ts";
 import { reservedKey } from "../machines/kv/key_order.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import type { KvCommand, KvItem, KvQuery } from "../machines/kv/types.ts";
@@ -41,16 +42,24 @@ export type Stage =
   | {
     readonly stage: "bootstrapping";
     readonly group: GroupId;
-    readonly members: readonly MemberAddress[];
+    readonly members: readonly InitialMember[];
   }
   | { readonly stage: "active"; readonly group: GroupId };
+
+export const INITIAL_MEMBERS: z.ZodMiniType<InitialMember[]> = z.array(
+  z.object({
+    id: z.int(),
+    address: z.string(),
+    role: z.optional(z.literal("witness")),
+  }),
+);
 
 const STAGE: z.ZodMiniType<Stage> = z.discriminatedUnion("stage", [
   z.object({ stage: z.literal("requested") }),
   z.object({
     stage: z.literal("bootstrapping"),
     group: z.int(),
-    members: z.array(z.object({ id: z.int(), address: z.string() })),
+    members: INITIAL_MEMBERS,
   }),
   z.object({ stage: z.literal("active"), group: z.int() }),
 ]);
@@ -216,7 +225,7 @@ export function removal({ name, revision }: Entry): KvCommand {
  * Issues a new group number. Deriving it from a revision keeps it unique across
  * a restore, which skips any revisions that the lost log tail used.
  */
-export function attempt(entry: Entry, members: MemberAddress[]): KvCommand {
+export function attempt(entry: Entry, members: InitialMember[]): KvCommand {
   const group = ISSUED_ABOVE + entry.revision;
   return {
     type: "txn",

@@ -19,7 +19,7 @@ import type { KvMachine } from "../machines/kv/machine.ts";
 import { logOf } from "../util/log.ts";
 import { inParallel, noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
-import { nextStep } from "./bootstrap.ts";
+import { campaignsFirst, nextStep } from "./bootstrap.ts";
 import {
   ANY_QUERY,
   Entries,
@@ -39,6 +39,7 @@ import type {
 } from "./types.ts";
 import type { Problem } from "../contracts/problems.ts";
 import { findProblemList } from "../contracts/problem_list.ts";
+import { followList, type GroupList } from "./witness_list.ts";
 
 /** Maximum number of groups starting or stopping concurrently. */
 const MAX_PARALLEL = 16;
@@ -100,6 +101,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
   /** Known peers, which this host asks for an overview after its removal. */
   readonly #peers = new Set<string>();
   #overview: Overview | undefined;
+  /** Set on a witness, whose own `entries` are always empty. */
+  #witnessList: GroupList | undefined;
   /** Names for which a proposal of this host is pending. */
   readonly #proposing = new Set<string>();
   readonly #starting = new Set<GroupId>();
@@ -124,6 +127,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
       group > ISSUED_ABOVE && !this.#starting.has(group);
     this.#members = new GroupMembers({
       address: options.host.address,
+      clock: options.host.clock,
       catalog: () => options.catalog.status(),
       overview: () => this.#overview,
       onError: (name, error) =>
@@ -213,7 +217,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
       const isCurrent = this.#isCurrent;
       if (isDue || all !== checked) {
         checked = all;
-        const waitMs = await this.#reconcile([...all.values()], isCurrent);
+        const waitMs = await this.#reconcile(
+          this.#witnessList ?? { entries: [...all.values()], isCurrent },
+        );
         nextAt = clock.now() + waitMs;
       }
       const follow = (revision: number) => {
@@ -278,8 +284,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
     const { catalog } = this.#options;
     for await (const { type } of catalog.events({ signal: this.ended })) {
       if (type !== "membership" && type !== "stopped") continue;
-      // A witness answers no reads, and its list is always empty.
-      this.#isCurrent ||= catalog.status().conf.witnesses.includes(catalog.id);
+      const isWitness = catalog.status().conf.witnesses.includes(catalog.id);
+      if (isWitness && !this.#witnessList) void this.#followAsWitness();
       this.#membersAt = 0;
       this.#waking.abort();
     }
@@ -300,6 +306,16 @@ export class LocalGroups<C, R, Q, A, E, M> {
     }
   }
 
+  async #followAsWitness(): Promise<void> {
+    // A witness answers no reads, and hands no groups to the application.
+    this.#isCurrent = true;
+    this.#witnessList = { entries: [], isCurrent: false };
+    for await (const list of followList(this.#options, this.ended)) {
+      this.#witnessList = list;
+      this.#waking.abort();
+    }
+  }
+
   async #untilCurrent(): Promise<void> {
     const { clock } = this.#options.host;
     const signal = this.ended;
@@ -312,10 +328,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
   /**
    * Reconciles one version of the list. Returns the delay until the next pass.
    */
-  async #reconcile(
-    entries: readonly Entry[],
-    isCurrent: boolean,
-  ): Promise<number> {
+  async #reconcile({ entries, isCurrent }: GroupList): Promise<number> {
     const { catalog, host } = this.#options;
     // Delete first, so that the program never has two groups with one name.
     this.#isDeleting = false;
@@ -336,6 +349,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
       (one) => this.#start(one),
     );
     if (this.ended.aborted) return 0;
+    const hasFailed = this.#isDeleting || this.#unstarted.size > 0;
+    const untilNext = hasFailed ? RETRY_MS : CHECK_MS;
+    if (this.#witnessList !== undefined) return untilNext;
     for (const entry of entries) this.#announce(entry);
     const untilMembers = this.#reconcileMembers(isCurrent);
     const pending = entries.filter(({ stage }) =>
@@ -345,8 +361,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
       for (const entry of pending) this.#advance(entry);
       return POLL_MS;
     }
-    const hasFailed = this.#isDeleting || this.#unstarted.size > 0;
-    return Math.min(untilMembers, hasFailed ? RETRY_MS : CHECK_MS);
+    return Math.min(untilMembers, untilNext);
   }
 
   /**
@@ -363,6 +378,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
       if (group <= ISSUED_ABOVE || listed.has(group)) return false;
       if (this.entries.wasIssued(group)) return true;
       if (!isCurrent) return false;
+      // A witness has no data from which a lost group could be recovered.
+      if (this.#witnessList !== undefined) return true;
       this.#report(
         `keep ${group}`,
         {
@@ -429,6 +446,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
       });
       this.#running.set(group, { name, member, machine });
       this.#unstarted.delete(group);
+      const isNew = members !== undefined && member instanceof LocalGroup;
+      if (isNew && campaignsFirst(member.status())) member.campaign();
     } catch (error) {
       this.#unstarted.set(group, host.clock.now());
       this.#reportFailure(

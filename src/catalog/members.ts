@@ -7,13 +7,13 @@ import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
 import type { MemberId } from "../core/types.ts";
 import type { MembershipChange } from "../host/calls/membership_change.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
+import type { Clock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
 
-/**
- * Maximum number of concurrent membership changes. A group cannot quiesce while
- * it waits for a new voter.
- */
+/** Maximum number of concurrent membership changes. */
 const MAX_PARALLEL = 16;
+/** A new voter that is silent for this long no longer delays a removal. */
+const SILENT_MS = 5_000;
 
 /** This host's member of a group of the catalog. */
 export interface NamedMember {
@@ -33,6 +33,7 @@ export interface WantedMembers {
 export interface GroupMembersOptions {
   /** The address of this host. */
   readonly address: string;
+  readonly clock: Pick<Clock, "now">;
   /** Returns the status of this host's member of the catalog's group. */
   readonly catalog: () => GroupStatus;
   /** Returns the membership learned from a peer after this host's removal. */
@@ -46,6 +47,8 @@ export class GroupMembers {
   readonly #changing = new Set<NamedMember>();
   /** Groups waiting for a free slot, in FIFO order. */
   readonly #waiting = new Set<NamedMember>();
+  /** When this host last added members to each group. */
+  readonly #addedAt = new WeakMap<NamedMember, number>();
 
   constructor(options: GroupMembersOptions) {
     this.#options = options;
@@ -56,9 +59,8 @@ export class GroupMembers {
    * group's leader acts, but the other members keep checking, because they may
    * become leader before the change completes.
    *
-   * The change runs in the background, since new voters must catch up first,
-   * and ends when the host stops at the latest. It is queued if too many are
-   * running.
+   * The change runs in the background, and ends when the host stops at the
+   * latest. It is queued if too many are running.
    *
    * @param group Must be the same object in all calls for this group.
    * @returns True if there is nothing to change.
@@ -70,11 +72,14 @@ export class GroupMembers {
     const own = { members: catalog.members, removed: catalog.conf.removed };
     const wanted = this.#options.overview?.() ??
       (this.#knowsMembers(catalog) ? own : undefined);
-    const change = wanted && changeBetween(status, wanted);
-    if (change === null) return true;
+    const addedMs = this.#options.clock.now() -
+      (this.#addedAt.get(group) ?? -Infinity);
+    const changes = wanted && planChanges(status, wanted, addedMs);
+    if (changes === null) return true;
+    if (changes?.length === 0) return false;
     if (status.role !== "leader" || this.#changing.has(group)) return false;
-    if (change === undefined && !isRemoved(catalog)) return false;
-    if (this.#changing.size < MAX_PARALLEL) void this.#change(group, change);
+    if (changes === undefined && !isRemoved(catalog)) return false;
+    if (this.#changing.size < MAX_PARALLEL) void this.#change(group, changes);
     else this.#waiting.add(group);
     return false;
   }
@@ -89,18 +94,25 @@ export class GroupMembers {
     return ready && own?.address === this.#options.address;
   }
 
+  /** Makes the first of the changes that the group accepts. */
   async #change(
     group: NamedMember,
-    change: MembershipChange | undefined,
+    changes: readonly MembershipChange[] = [],
   ): Promise<void> {
     const { member, name } = group;
-    const { catalog, onError } = this.#options;
+    const { catalog, clock, onError } = this.#options;
     this.#changing.add(group);
-    const isDone = change !== undefined &&
-      await member.changeMembership(change).then(() => true, (error) => {
+    let isDone = false;
+    for (const change of changes) {
+      try {
+        await member.changeMembership(change);
+        if (change.add) this.#addedAt.set(group, clock.now());
+        isDone = true;
+        break;
+      } catch (error) {
         onError(name, error);
-        return false;
-      });
+      }
+    }
     // This removed host may have a stale membership, so hand over to a leader
     // that can learn the current one.
     if (!isDone && isRemoved(catalog())) {
@@ -122,50 +134,71 @@ export function isRemoved({ conf, id, stopped }: GroupStatus): boolean {
   return stopped?.code === "removed" || conf.removed.includes(id);
 }
 
+export function hasVote({ role }: Pick<MemberStatus, "role">): boolean {
+  return role === "voter" || role === "witness";
+}
+
 /**
- * Returns the next change toward the members, roles and addresses of `to`, or
- * `null` if there is nothing to change.
+ * Returns the changes that are possible now, or `null` if none will be
+ * needed. They are independent, so that a server that never returns blocks
+ * only its own change. New voters are added as staging for the same reason.
  *
- * A new member that reuses a removed member's address is added in a later
- * change, because two members cannot share an address. Witnesses are skipped:
- * without the list of groups, they run only the catalog's group. Staging
- * members are added as staging, so that the change never waits for a server
- * that may not return.
+ * @param addedMs Time since members were added, which may not have responded yet.
  */
-function changeBetween(
-  from: GroupStatus,
-  to: WantedMembers,
-): MembershipChange | null {
-  const pairs = to.members.filter(({ role }) => role !== "witness")
-    .map(({ address, id, role }) => {
-      const own = from.members.find((member) => member.id === id);
-      return { id, address, role, own };
-    });
-  const known = pairs.filter(({ own }) => own !== undefined);
-  const toIds = (list: typeof pairs) => list.map(({ id }) => id);
-  const isFree = (address: string) =>
-    !from.members.some((member) => member.address === address);
-  const change = {
-    add: pairs.filter(({ address, own }) =>
-      own === undefined && isFree(address)
-    ).map(({ address, id, role }) => ({ id, address, role })),
-    remove: from.members.filter(({ id }) => to.removed.includes(id)).map((
-      { id },
-    ) => id),
-    promote: toIds(
-      known.filter(({ own, role }) =>
-        (own?.role === "learner" || own?.role === "staging") &&
-        role === "voter"
-      ),
-    ),
-    demote: toIds(
-      known.filter(({ own, role }) =>
-        own?.role === "voter" && role === "learner"
-      ),
-    ),
-    update: known.filter(({ address, own }) => own?.address !== address)
-      .map(({ address, id }) => ({ id, address })),
+function planChanges(
+  { members }: GroupStatus,
+  { members: listed, removed }: WantedMembers,
+  addedMs: number,
+): MembershipChange[] | null {
+  const to = {
+    members: listed.filter(({ id }) => !removed.includes(id)),
+    removed,
   };
-  const isEmpty = Object.values(change).every((list) => list.length === 0);
-  return isEmpty ? null : change;
+  const changes: MembershipChange[] = [];
+  for (const { address, id, role: wanted } of to.members) {
+    const role = wanted === "voter" ? "staging" : wanted;
+    const own = members.find((member) => member.id === id);
+    const holder = members.find((member) => member.address === address);
+    if (holder && holder !== own && to.removed.includes(holder.id)) {
+      // The server has lost its disk, so this member's vote is gone already.
+      changes.push({ remove: [holder.id] });
+    } else if (own ? own.role === "learner" && role === "staging" : !holder) {
+      changes.push({ add: [{ id, address, role }] });
+    }
+  }
+  // One change, because members may have swapped their addresses.
+  const update = to.members.filter(({ address, id }) =>
+    members.some((own) => own.id === id && own.address !== address)
+  ).map(({ address, id }) => ({ id, address }));
+  if (update.length > 0) changes.unshift({ update });
+
+  const remove = members.map(({ id }) => id).filter((id) =>
+    to.removed.includes(id)
+  );
+  const demote = to.members.filter(({ id, role }) =>
+    role === "learner" &&
+    members.some((own) => own.id === id && own.role !== role)
+  ).map(({ id }) => id);
+  if (changes.length + remove.length + demote.length === 0) return null;
+  const isShrinking = remove.length + demote.length > 0 &&
+    mayShrink(members, to, addedMs);
+  return isShrinking ? [...changes, { remove, demote }] : changes;
+}
+
+/**
+ * Returns true if a group can spare its old voters: a majority of the wanted
+ * ones vote in it, and none of the others is catching up.
+ */
+function mayShrink(
+  members: readonly MemberStatus[],
+  to: WantedMembers,
+  addedMs: number,
+): boolean {
+  const wanted = to.members.filter(hasVote).map(({ id }) => id);
+  const staying = members.filter(({ id }) => wanted.includes(id));
+  const isCatchingUp = ({ lastContactMs, role }: MemberStatus) =>
+    role === "staging" &&
+    Math.min(lastContactMs ?? Infinity, addedMs) < SILENT_MS;
+  return staying.filter(hasVote).length > wanted.length / 2 &&
+    !staying.some(isCatchingUp);
 }

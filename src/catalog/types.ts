@@ -144,7 +144,7 @@ export interface CreateGroupOptions extends CatalogChangeOptions {
 export interface Catalog<Member> {
   /**
    * This host's member of the catalog's own group, group 1. Change the members
-   * of this group, and all named groups follow. Witnesses run only this group.
+   * of this group, and all named groups follow.
    */
   readonly member: RaftGroup<KvCommand, KvResult, KvQuery, KvAnswer>;
 

@@ -253,6 +253,12 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
     return false;
   }
 
+  /** Starts an election without waiting for the timeout. */
+  campaign(): void {
+    const { context, core } = this.#member;
+    context.inTurn(() => core.campaign());
+  }
+
   status(): GroupStatus {
     const status = this.#member.status();
     return this.#isDraining ? drained(status) : status;

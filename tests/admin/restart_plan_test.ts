@@ -79,6 +79,16 @@ describe("planRestart() with a witness", () => {
     assertEquals(reasonsOf("V L W", 1), [null, null, null]);
   });
 
+  it("lets every member stop if all groups have the witness", () => {
+    const groups = [1, 2].map((group) => ({
+      group,
+      voters: [1, 2],
+      hasWitness: true,
+    }));
+    const plan = planRestart(membersOf("V L W"), groups);
+    assertEquals(plan.map(({ reason }) => reason), [null, null, null]);
+  });
+
   it("lets only the witness stop if the other groups have two voters", () => {
     const [voter, witness, leader] = reasonsOf("V L W", 2);
     assertEquals(witness, null);

@@ -62,3 +62,11 @@ it("a group becomes active only when all its initial members have data", () =>
     assertEquals(step(leader({ matchIndex: 0 })), undefined);
     assertEquals(step(leader({})), activation(entry, 9));
   }));
+
+it("a new group elects its leader without an election timeout", () =>
+  withHosts(3, async (hosts) => {
+    // The election timeout is longer than the timeout of the call.
+    const groupOptions = () => ({ tuning: { electionTicks: 10_000 } });
+    const [{ catalog }] = await hosts.startAll(() => ({ groupOptions }));
+    for (const name of ["a", "b", "c"]) await catalog.create(name);
+  }));

@@ -8,6 +8,10 @@ import { sleep, until } from "../support/waiting.ts";
 import { addressOf, has, put, untilMembers, withHosts } from "./hosts.ts";
 
 const FOURTH = { id: 4, address: addressOf(4) };
+const WITH_WITNESS = {
+  id: undefined,
+  members: ["host-1:1", "host-2:1", { address: "host-3:1", role: "witness" }],
+} as const;
 
 describe("the groups of a catalog", () => {
   it("add new members with their roles, and follow role changes", () =>
@@ -38,7 +42,7 @@ describe("the groups of a catalog", () => {
       assertEquals(await has(await returned.catalog.open("a"), "kept"), true);
     }));
 
-  it("exclude witnesses that join later", () =>
+  it("add witnesses that join later", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }] = await hosts.startAll();
       const group = await catalog.create("a");
@@ -46,24 +50,67 @@ describe("the groups of a catalog", () => {
       const { member } = catalog;
       await member.changeMembership({ add: [{ ...FOURTH, role: "witness" }] });
       await member.changeMembership({ demote: [3] });
-      await untilMembers(group, [1, 2], [3]);
-      await untilMembers(await catalog.create("b"), [1, 2], [3]);
+      await untilMembers(group, [1, 2, 4], [3]);
+      await untilMembers(await catalog.create("b"), [1, 2, 4], [3]);
       await witness.catalog.ready;
-      assertEquals(witness.host.groups(), [1]);
+      await catalog.delete("b");
+      await until(() => `${witness.host.groups()}` === `1,${group.group}`);
+      assertEquals(witness.catalog.get("a"), undefined);
     }));
 
-  it("exclude the catalog's initial witness", () =>
-    withHosts(3, async (hosts) => {
-      const members = ["host-1:1", "host-2:1", {
-        address: "host-3:1",
-        role: "witness",
-      }] as const;
-      const [{ catalog }, , witness] = await hosts.startAll(() => ({
-        members,
+  for (const lost of [2, 3]) {
+    it(`recover on two servers and a witness if host ${lost} gets a new disk`, () =>
+      withHosts(3, async (hosts) => {
+        const all = await hosts.startAll(() => WITH_WITNESS);
+        const group = await all[0].catalog.create("a");
+        await put(group, "kept");
+        await all[lost - 1]?.host.stop();
+        hosts.disks.delete(lost);
+        const late = await all[0].catalog.create("b");
+        await hosts.start(lost, WITH_WITNESS);
+        const voters = [1, 2, 3, 4].filter((id) => id !== lost);
+        for (const one of [group, late]) await untilMembers(one, voters);
+        assertEquals(await has(group, "kept"), true);
       }));
-      await untilMembers(await catalog.create("a"), [1, 2], []);
-      await witness?.catalog.ready;
-      assertEquals(witness?.host.groups(), [1]);
+  }
+
+  it("get the vote of a restarted witness while one server is down", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }, ...others] = await hosts.startAll(() => WITH_WITNESS);
+      const group = await catalog.create("a");
+      for (const { host } of others) await host.stop();
+      await hosts.start(3, WITH_WITNESS);
+      await put(group, "served");
+    }));
+
+  it("readmit and remove hosts while another one never returns", () =>
+    withHosts(5, async (hosts) => {
+      const [{ catalog }, , , fourth, fifth] = await hosts.startAll(() => ({
+        id: undefined,
+      }));
+      await catalog.ready;
+      await fifth?.host.stop();
+      const group = await catalog.create("a");
+      await fourth?.host.stop();
+      hosts.disks.delete(4);
+      await hosts.start(4, { id: undefined });
+      await untilMembers(group, [1, 2, 3, 6], [5]);
+      await catalog.member.changeMembership({ remove: [3] });
+      await untilMembers(group, [1, 2, 6], [5]);
+    }));
+
+  it("keep their old voters until a majority of the new ones vote", () =>
+    withHosts(2, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll();
+      const group = await catalog.create("a");
+      await hosts.start(4, {
+        newMachine() {
+          throw new Error("no memory");
+        },
+      });
+      await catalog.member.changeMembership({ add: [FOURTH], remove: [2] });
+      await assertRejects(() => catalog.untilRemoved({ timeoutMs: 8_000 }));
+      await untilMembers(group, [1, 2], [4]);
     }));
 
   it("keep following membership changes even if a new host never starts", () =>
@@ -204,7 +251,12 @@ function withStatuses(
 
 function membersFor(wanted: GroupStatus): GroupMembers {
   const address = addressOf(1);
-  return new GroupMembers({ address, catalog: () => wanted, onError() {} });
+  return new GroupMembers({
+    address,
+    clock: performance,
+    catalog: () => wanted,
+    onError() {},
+  });
 }
 
 describe("the leader of a group", () => {

@@ -19,6 +19,7 @@ export const SCENARIO_MARKS = [
   "catalogSnapshotInstalled",
   "catalogHostRemoved",
   "catalogDiskReplaced",
+  "catalogServerLost",
   // Hosts without ids.
   "hostJoined",
   "listedWitnessRejoined",

@@ -258,13 +258,58 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     }],
   },
   {
-    id: "catalog-adds-witnesses",
+    id: "catalog-witness-runs-no-groups",
     hazard: "§4.1",
-    what: "groups get the witnesses of the catalog",
+    what: "a witness does not start the named groups",
+    tests: ["tests/catalog/members_test.ts"],
+    patches: [{
+      file: GROUPS,
+      find: `this.#witnessList = list;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-witness-follows-stale-lists",
+    hazard: "§4.1",
+    what: "a witness returns to an older list",
+    tests: ["tests/catalog/witness_list_test.ts"],
+    patches: [{
+      file: "src/catalog/witness_list.ts",
+      find: `list && current === undefined`,
+      replace: `list`,
+    }],
+  },
+  {
+    id: "catalog-waits-for-a-lost-voter",
+    hazard: "§4.1",
+    what: "a change waits for a new voter that never returns",
+    tests: ["tests/catalog/members_test.ts"],
     patches: [{
       file: MEMBERS,
-      find: `role !== "witness"`,
-      replace: `role !== undefined`,
+      find: `wanted === "voter" ? "staging" : wanted`,
+      replace: `wanted`,
+    }],
+  },
+  {
+    id: "catalog-shrinks-early",
+    hazard: "§4.1",
+    what: "a group drops its old voters before it has new ones",
+    tests: ["tests/catalog/members_test.ts"],
+    patches: [{
+      file: MEMBERS,
+      find: `wanted.length / 2`,
+      replace: `0`,
+    }],
+  },
+  {
+    id: "catalog-backup-needs-the-leader",
+    hazard: "§4.1",
+    what: "no other host takes a backup that fails on the leader",
+    tests: ["tests/admin/scheduled_backups_test.ts"],
+    patches: [{
+      file: "src/admin/backup_handover.ts",
+      find: `this.#isAsked = !this.#hasFailed;`,
+      replace: ``,
     }],
   },
   {

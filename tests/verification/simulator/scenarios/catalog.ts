@@ -71,13 +71,23 @@ export class CatalogScenario implements Scenario {
       () =>
         this.#hosts.difference() ?? deployment.busy("the operator still waits"),
     );
-    this.deployment.spawnUser(() => this.#useAll());
+    await this.#expectProgress();
+    await this.#expectProgress(() => this.#hosts.loseServer());
+    await this.#expectProgress(() => this.#hosts.loseDisk());
+    this.#checks.checkHistories();
+  }
+
+  /** After a fault that leaves a quorum, all groups must serve and converge. */
+  async #expectProgress(fault?: () => Promise<boolean>): Promise<void> {
+    const { deployment } = this;
+    deployment.spawnUser(async () => {
+      if (await fault?.() !== false) await this.#useAll();
+    });
     await deployment.runUntil(
       "progress",
       CONVERGENCE_MS,
       () => deployment.busy("a call still fails") ?? this.#hosts.difference(),
     );
-    this.#checks.checkHistories();
   }
 
   async #runClient(random: SimRandom): Promise<void> {
@@ -104,7 +114,7 @@ export class CatalogScenario implements Scenario {
 
   /** Reads every group, and takes a new one through its whole life. */
   async #useAll(): Promise<void> {
-    const { members = [] } = this.#hosts.status ?? {};
+    const members = this.#hosts.survivors;
     const { id = 0 } = members.find(({ role }) => role === "voter") ?? {};
     const server = this.#hosts.serverOf(id);
     const steps = [
@@ -115,6 +125,8 @@ export class CatalogScenario implements Scenario {
       ["createIfMissing", "last"],
       ["write", "last"],
       ["delete", "last"],
+      // The next fault finds a group that was created after this one.
+      ["createIfMissing", "last"],
     ] as const;
     for (const [call, name] of steps) {
       while (!server || !await this.#call(server, call, name)) {

@@ -9,6 +9,7 @@ import {
   groupOf,
   ISSUED_ABOVE,
 } from "../../../../src/catalog/entries.ts";
+import { hasVote } from "../../../../src/catalog/members.ts";
 import type { Catalog, CatalogOptions } from "../../../../src/catalog/types.ts";
 import { isRaftError, RaftError } from "../../../../src/contracts/errors.ts";
 import type {
@@ -29,6 +30,8 @@ export type KvGroup = Catalog<unknown>["member"];
 /** Time limit of the calls of clients and operators. */
 export const CALL_MS = 6_000;
 const RETRY_MS = 300;
+/** Time in which all members receive the last write. */
+const SETTLE_MS = 3_000;
 const MAX_SERVERS = 9;
 const MAX_MEMBERS = 5;
 
@@ -46,6 +49,10 @@ export class CatalogHosts {
   readonly #machines: KvMachine[] = [];
   /** The id of a storage and the number of a group that it has deleted. */
   readonly #deleted = new Set<string>();
+  /** The initial member that is a witness. */
+  readonly #witness: Server | undefined;
+  /** The member whose server never returns, and which nobody removes. */
+  #lost: MemberId | undefined;
   #lastId = 0;
   /** The name of the deployment. */
   #name = "";
@@ -57,6 +64,13 @@ export class CatalogHosts {
     this.#isAutomatic = this.#random.chance(0.5);
     const length = Math.min(deployment.options.members, MAX_MEMBERS);
     this.#initial = Array.from({ length }, () => this.#addServer());
+    const hasWitness = !this.#isAutomatic && this.#random.chance(0.5);
+    this.#witness = hasWitness ? this.#initial[2] : undefined;
+  }
+
+  /** The members of the catalog whose servers still exist. */
+  get survivors(): MemberStatus[] {
+    return this.status?.members.filter(({ id }) => id !== this.#lost) ?? [];
   }
 
   /** The newest list that any host has applied. */
@@ -150,10 +164,36 @@ export class CatalogHosts {
     if (this.areFixed) return;
     for (;;) {
       await deployment.sleep(this.#random.below(2 * gapMs));
-      if (deployment.isCalm) return;
+      if (deployment.isCalm || this.#lost !== undefined) return;
       const status = await this.#retry(currentStatus);
       await this.#changeOne(status);
     }
+  }
+
+  /** May end a server for good, after the faults. Returns true if it has. */
+  async loseServer(): Promise<boolean> {
+    if (this.#lost !== undefined || this.#random.chance(0.3)) return false;
+    return await this.#strike((server, { id }) => this.#lose(server, id));
+  }
+
+  /** Like `loseServer`, but the server returns with an empty disk. */
+  loseDisk(): Promise<boolean> {
+    return this.#strike((server, member) => this.#wipe(server, member));
+  }
+
+  /** Applies a fault to a random voter, if the others are a quorum. */
+  async #strike(
+    fault: (server: Server, member: MemberStatus) => void | Promise<void>,
+  ): Promise<boolean> {
+    const voters = this.survivors.filter(hasVote);
+    const { length = 0 } = this.status?.conf.voters ?? {};
+    const member = this.#random.pick(voters);
+    const server = this.serverOf(member.id);
+    if (server === undefined || voters.length - 1 <= length / 2) return false;
+    // A witness does not vote for a server that lags behind it.
+    await this.#deployment.sleep(SETTLE_MS);
+    await fault(server, member);
+    return true;
   }
 
   /**
@@ -164,15 +204,22 @@ export class CatalogHosts {
     const { status } = this;
     if (status === undefined) return "no host runs";
     const entries = [...this.entries.all.values()];
-    const hosts = status.members.filter(({ role }) => role !== "witness");
+    const hosts = this.survivors;
     const wanted = describeMembers(hosts);
-    for (const { id } of hosts) {
+    for (const { id, role } of hosts) {
       const server = this.serverOf(id);
       const catalog = server && this.catalogOf(server);
       if (catalog === undefined) return `member ${id} does not run`;
-      for (const { name, stage } of entries) {
+      for (const entry of entries) {
+        const { name, stage } = entry;
+        if (role === "witness") {
+          const member = server?.host?.member(groupOf(entry) ?? 0);
+          if (member?.status().conf.witnesses.includes(id)) continue;
+          return `member ${id} is not a witness of the ${stage} group "${name}"`;
+        }
         const own = catalog.get(name)?.status();
-        const found = own && describeMembers(own.members);
+        const found = own &&
+          describeMembers(own.members.filter(({ id }) => id !== this.#lost));
         const isJoint = (own?.conf.votersOutgoing.length ?? 0) > 0;
         if (found === wanted && !isJoint && own?.ready) continue;
         return `the ${stage} group "${name}" has the members ${found} on member ${id}, expected ${wanted}: ${
@@ -220,9 +267,12 @@ export class CatalogHosts {
       return { members: known.map(({ address }) => address) };
     }
     const id = this.#ids.get(server) ?? 0;
-    return id <= initial.length
-      ? { id, members: initial.map(({ address }) => address) }
-      : { id, join: true };
+    const members = initial.map(({ address }) =>
+      address === this.#witness?.address
+        ? { address, role: "witness" as const }
+        : address
+    );
+    return id <= initial.length ? { id, members } : { id, join: true };
   }
 
   #watchStarts(host: LocalHost): void {
@@ -262,7 +312,7 @@ export class CatalogHosts {
   }
 
   async #changeOne({ conf, members }: GroupStatus): Promise<void> {
-    const { marks, servers } = this.#deployment;
+    const { servers } = this.#deployment;
     const random = this.#random;
     const { id, role } = random.pick(members);
     const server = this.serverOf(id);
@@ -270,7 +320,7 @@ export class CatalogHosts {
     const isNeeded = role === "voter" &&
       voterCount <= 1 + conf.witnesses.length;
     const mayAdd = servers.length < MAX_SERVERS && members.length < MAX_MEMBERS;
-    const kind = random.pick(["add", "remove", "replace", "role", "wipe"]);
+    const kind = random.pick(["add", "remove", "replace", "role", "fail"]);
     if (server === undefined) return;
     if (kind === "add" && mayAdd) {
       const mayWitness = voterCount >= 2 && conf.witnesses.length === 0;
@@ -286,20 +336,35 @@ export class CatalogHosts {
       const to = role === "voter" ? "learner" : "voter";
       const change = to === "voter" ? { promote: [id] } : { demote: [id] };
       await this.#change(change, id, (now) => now === to);
-    } else if (kind === "wipe" && voterCount >= 3 && this.#hasConverged) {
+    } else if (kind === "fail" && voterCount >= 3 && this.#hasConverged) {
       // Like the catalog, every group can now tolerate the loss of one of its
       // voters.
-      server.wipe();
-      this.#newId(server);
-      server.start();
-      if (this.#isAutomatic) {
-        await this.#untilJoined(server, role === "learner" ? role : "voter");
-      } else {
-        await this.#change({ remove: [id] }, id, (now) => now === undefined);
-        await this.#add(server, "voter");
-      }
-      marks.hit("catalogDiskReplaced");
+      if (random.chance(0.3)) this.#lose(server, id);
+      else await this.#wipe(server, { id, role });
     }
+  }
+
+  #lose(server: Server, id: MemberId): void {
+    this.#lost = id;
+    server.isRetired = true;
+    server.crash();
+    this.#deployment.marks.hit("catalogServerLost");
+  }
+
+  async #wipe(
+    server: Server,
+    { id, role }: Pick<MemberStatus, "id" | "role">,
+  ): Promise<void> {
+    server.wipe();
+    this.#newId(server);
+    server.start();
+    if (this.#isAutomatic) {
+      await this.#untilJoined(server, role === "learner" ? role : "voter");
+    } else {
+      await this.#change({ remove: [id] }, id, (now) => now === undefined);
+      await this.#add(server, "voter");
+    }
+    this.#deployment.marks.hit("catalogDiskReplaced");
   }
 
   async #add(server: Server, role: MemberStatus["role"]): Promise<void> {
