@@ -39,6 +39,11 @@ export type RaftErrorCode =
    */
   | "tooLarge"
   /**
+   * A handler or query ran for more than half the election timeout, and had no
+   * effect. Split the work into smaller calls.
+   */
+  | "tooSlow"
+  /**
    * This member has too many pending calls or bytes, or the leader has too much
    * uncommitted data. Back off and retry.
    */
@@ -328,6 +333,7 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   transferring: 503,
   rechecking: 503,
   tooLarge: 413,
+  tooSlow: 500,
   overloaded: 503,
   invalidCommand: 400,
   unknownCommand: 503,

@@ -55,8 +55,8 @@ export interface MachineFork<Command> {
    * next leader executes the request again.
    *
    * To decline a request, leave the fork unchanged and throw a `RaftError` with
-   * the code `invalidCommand`, `unknownCommand`, `outdated`, `tooLarge` or
-   * `unsupported`. The caller gets this code and message, and a session can use
+   * the code `invalidCommand`, `unknownCommand`, `outdated`, `tooLarge`, `tooSlow`
+   * or `unsupported`. The caller gets this code and message, and a session can use
    * the sequence again. Any other error fails the call with `machineFailed`. No
    * error stops the member.
    *
@@ -367,6 +367,12 @@ export interface MachineHooks<Command, Event = Command> {
    * store `index` as its `appliedIndex`.
    */
   skipRevisions?(count: number, index: LogIndex): void | Promise<void>;
+  /**
+   * Called once per start with the time for which a request or query may block
+   * the member without causing an election. The machine can fail a longer call
+   * with the code `tooSlow`.
+   */
+  limitCallTime?(ms: number): void;
   /**
    * The methods of `member.commands` and `member.queries`. Only
    * `defineMachine` sets this, because the machine must also execute batches.

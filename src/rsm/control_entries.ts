@@ -99,6 +99,7 @@ const DECLINED_CODES = [
   "outdated",
   "rechecking",
   "tooLarge",
+  "tooSlow",
   "unknownCommand",
   "unsupported",
 ] as const;

@@ -355,6 +355,10 @@ export class MachineRunner<C, R, Q, A> {
     this.#readVersions();
   }
 
+  limitCallTime(ms: number): void {
+    this.#machine.limitCallTime?.(ms);
+  }
+
   /**
    * Forks the machine and the session table at `appliedIndex`.
    *

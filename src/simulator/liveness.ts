@@ -12,6 +12,7 @@ import type { SimRandom } from "./base/prng.ts";
 import { type CheckName, fail } from "./base/violation.ts";
 import { votesIn } from "./checks/conf_model.ts";
 import { isWritten } from "./checks/confs_in_play.ts";
+import { HarmfulTimer } from "./faults/harmful_timer.ts";
 import type { SimOptions, TailShape } from "./options/options.ts";
 import { allLinks, CALM_NETWORK, linksOf } from "./platform/network.ts";
 import type { Simulation } from "./simulation.ts";
@@ -30,6 +31,10 @@ const MAX_TIMEOUT_MS = 25_000;
 const MAX_WRITE_TICKS = 20;
 /** Polling interval while waiting for responses. */
 const POLL_MS = 50;
+/** A step of the wall clocks that makes the pending timers due. */
+const TIMER_STEP_MS = 20_000;
+/** Runs of a harmful timer after which it must be set aside. */
+const HARMFUL_RUNS = 4;
 
 /**
  * Runs the recovery phase.
@@ -59,6 +64,7 @@ export async function runLiveness(
   marks.hit("tailConverged");
   await awaitAnswers(world);
   if (tailShape(options) === "hungLeader") await serveWithHungMachine(world);
+  if (world.workload.hasHarmfulTimer) await outlastHarmfulTimer(world, random);
   await converge(world, "after a write");
   await quiesceWithoutOne(world);
   await converge(world, "after quiescing, without a write");
@@ -257,6 +263,33 @@ async function serveWithHungMachine(world: Simulation): Promise<void> {
     await serve(world, "while the state machine of the old leader hangs");
   }
   machine.heal();
+}
+
+/** The timer must commit or be set aside, and all other due timers must run. */
+async function outlastHarmfulTimer(
+  world: Simulation,
+  random: SimRandom,
+): Promise<void> {
+  const group = random.pick(world.groups);
+  const timer = new HarmfulTimer(world, random);
+  const handlers = () => group.leader()?.machine?.handlers;
+  await converge(world, "before a harmful timer");
+  group.onTimer = (id, leader) => timer.ran(id, leader);
+  for (const { clock } of world.hosts) clock.step(TIMER_STEP_MS);
+  await until(world, () => {
+    const leader = group.leader();
+    if (leader === undefined || timer.hasHostDown) return false;
+    if (handlers()?.isBusy === false) return true;
+    // With a stopped wall clock, only a write makes a leader look for timers.
+    world.clientsOf(group).probe(leader);
+    return false;
+  }, {
+    limitMs: HARMFUL_RUNS * recoveryTimeoutMs(world),
+    describe: () => `a timer still takes leaders down: ${describe(group)}`,
+  });
+  group.onTimer = undefined;
+  if (handlers()?.hasTimerSetAside) world.marks.hit("timerSetAside");
+  await serve(world, "after a harmful timer");
 }
 
 /**

@@ -66,6 +66,7 @@ const E2E = matchPaths([
   "e2e/kv/secure_cluster",
   "e2e/kv/websocket",
   "e2e/leaks",
+  "e2e/machine/harmful_timers",
   "e2e/machine/operator",
   "e2e/machine/threads",
   "e2e/package",

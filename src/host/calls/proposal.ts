@@ -29,6 +29,12 @@ export interface ProposalWait extends ForwardableWait {
  */
 export const RESEND_MS = 2_000;
 
+/**
+ * A named call is given up after this many leaders were lost with it, because its
+ * handler may be what blocks or crashes them.
+ */
+export const MAX_LEADERS = 3;
+
 export class Proposal<R> extends PendingCall<Committed<R>> {
   /**
    * - `queued`: not sent yet. See `hasCopies`.
@@ -51,6 +57,12 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
   callCount = 1;
   /** True if the command was sent before and may be in a log. */
   hasCopies = false;
+  /** Number of terms whose leaders may have run the command, without a result. */
+  lostCount = 0;
+  /** The last of these terms. */
+  lostIn: Term = 0;
+  /** The term in which the command was last submitted. */
+  sentIn: Term = 0;
   /** `index` and `term` are valid only after the command was appended. */
   index: LogIndex = 0;
   term: Term = 0;
@@ -74,6 +86,11 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
     this.bytes = data.length;
     this.forward = wait.forward;
     this.resendMs = wait.isRetryable === true ? RESEND_MS : Infinity;
+  }
+
+  countLoss(): void {
+    if (this.sentIn > this.lostIn) this.lostCount++;
+    this.lostIn = this.sentIn;
   }
 
   /** True if the command is certainly in no log. */

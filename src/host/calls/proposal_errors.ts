@@ -82,6 +82,14 @@ export function noResponse(): RaftError {
   );
 }
 
+/** Returns the error for a command that is not sent to yet another leader. */
+export function leadersLost(count: number): RaftError {
+  return notAppended(
+    "leadershipLost",
+    `${count} leaders in a row were lost before they finished the command. Check whether a handler blocks or crashes the process`,
+  );
+}
+
 /** Returns the error for a committed proposal without a cached result. */
 export function resultGone(entry: EntryId): RaftError {
   return new RaftError(

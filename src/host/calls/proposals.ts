@@ -33,6 +33,7 @@ import {
   dropError,
   expired,
   isTransient,
+  leadersLost,
   noResponse,
   notLeader,
   resultGone,
@@ -49,6 +50,7 @@ import {
 import {
   type AppendListener,
   AppendNotices,
+  MAX_LEADERS,
   NO_BYTES,
   Proposal,
   type ProposalWait,
@@ -315,6 +317,9 @@ export class Proposals<R> {
     let bytes = 0;
     let takenCount = 0;
     for (const proposal of this.#queue) {
+      if (!proposal.isSettled && this.#isSuspect(proposal)) {
+        this.#refuse(proposal, leadersLost(proposal.lostCount));
+      }
       if (!proposal.isSettled && !this.#canSubmit(proposal)) {
         this.#redirect(proposal);
         if (this.#blocked) break;
@@ -330,6 +335,12 @@ export class Proposals<R> {
     }
     this.#queue.splice(0, takenCount);
     return chunk;
+  }
+
+  #isSuspect({ lostCount, lostIn }: Proposal<R>): boolean {
+    const { core, runner } = this.#context;
+    return lostCount >= MAX_LEADERS && core.term > lostIn &&
+      runner.names !== undefined;
   }
 
   #canSubmit({ forward }: Proposal<R>): boolean {
@@ -351,6 +362,7 @@ export class Proposals<R> {
     if (executor.isWaiting || executor.isPaused) {
       return this.#requeue(takeBack(chunk, "queued"));
     }
+    for (const proposal of chunk) proposal.sentIn = core.term;
     const requestId = this.newRequestId();
     const commands = chunk.map((proposal) => proposal.data);
     const [first] = commands;
@@ -524,7 +536,9 @@ export class Proposals<R> {
     }
     const superseded = this.#forwarded.takeSuperseded(term);
     if (superseded.length === 0) return;
-    this.#requeue(takeBack(superseded, "forwarded"));
+    const lost = takeBack(superseded, "forwarded");
+    for (const proposal of lost) proposal.countLoss();
+    this.#requeue(lost);
   }
 
   /** @param term The term of the entry applied at the proposal's index. */
@@ -553,6 +567,7 @@ export class Proposals<R> {
   }
 
   #retry(proposal: Proposal<R>): void {
+    if (proposal.stage !== "applied") proposal.countLoss();
     this.#untrack(proposal);
     proposal.stage = "queued";
     this.#queue.push(proposal);

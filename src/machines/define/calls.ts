@@ -27,6 +27,8 @@ export type Effect = readonly [
 
 /** The request that fires a timer. Its input is the timer's id. */
 export const FIRE = "$fire";
+/** The request that records that a timer is about to fire. Same input. */
+export const ATTEMPT = "$attempt";
 /** The request that upgrades the state or rewrites some of its rows. */
 export const MIGRATE = "$migrate";
 

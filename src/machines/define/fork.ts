@@ -20,6 +20,7 @@ import {
 } from "../../codec/batch.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import {
+  ATTEMPT,
   type Effect,
   FIRE,
   MIGRATE,
@@ -33,6 +34,7 @@ import type { Handler, Release } from "./release.ts";
 import { StagedStore } from "./staged_store.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";
 import type { Store, Tables, Write } from "./store.ts";
+import { TimeBudget } from "./time_budget.ts";
 import { Timers } from "./timers.ts";
 import { Transaction } from "./transaction.ts";
 import { copyValue } from "./values.ts";
@@ -44,6 +46,8 @@ export interface ForkSource {
   readonly release: Release;
   readonly view: StateView;
   readonly problems: MachineProblems;
+  /** See `limitCallTime` of `MachineHooks`. */
+  readonly budgetMs: number;
   /** The applied state. */
   readonly store: Store;
   /** Index of the last effect in `store`. */
@@ -126,7 +130,9 @@ export class Fork implements MachineFork<unknown> {
 
   #executeOne(store: StagedStore, call: NamedCall, place: Place): Effect {
     const { events, outcome, writes } = call.name === FIRE
-      ? this.#fire(store, call.input, place)
+      ? this.#fire(store, parseTimerId(call.input), place)
+      : call.name === ATTEMPT
+      ? this.#attempt(store, parseTimerId(call.input), place)
       : call.name === MIGRATE
       ? this.#migrate(store, place)
       : this.#call(store, call, place);
@@ -214,13 +220,13 @@ export class Fork implements MachineFork<unknown> {
   }
 
   #call(store: Tables, call: NamedCall, place: Place): Executed {
-    const handler = this.#handler(call.name);
-    const input = parseInput(handler, call);
+    const input = parseInput(this.#handler(call.name), call);
     let effect: Effect;
     try {
-      effect = this.#run(this.#begin(store), handler, input, place);
+      effect = this.#run(this.#begin(store), call.name, input, place);
     } catch (error) {
       if (error instanceof TooLargeError) throw tooLarge(call.name, error);
+      if (isRaftError(error, "tooSlow")) throw error;
       const reply = toErrorReply(
         error,
         (bug) => this.#source.problems.handlerThrew(call.name, bug),
@@ -232,29 +238,26 @@ export class Fork implements MachineFork<unknown> {
     return this.#complete(effect, call.name, place);
   }
 
-  #fire(store: Tables, id: unknown, place: Place): Executed {
-    if (typeof id !== "string") {
-      throw new RaftError(
-        "invalidCommand",
-        `Cannot fire a timer: the id is ${
-          describeFound(id)
-        }, expected a string`,
-      );
-    }
+  #attempt(store: Tables, id: string, place: Place): Executed {
+    const transaction = this.#begin(store);
+    new Timers(transaction).recordAttempt(id, Date.now(), place.term);
+    return this.#complete([NO_VALUE, transaction.writes(), []], ATTEMPT, place);
+  }
+
+  #fire(store: Tables, id: string, place: Place): Executed {
     const now = Date.now();
     const transaction = this.#begin(store);
     const timer = new Timers(transaction).takeDue(id, now);
     if (timer === undefined) {
-      return this.#complete([NO_VALUE, [], []], FIRE, place);
+      return this.#complete([NO_VALUE, transaction.writes(), []], FIRE, place);
     }
     const [name, raw] = timer;
     try {
-      const handler = this.#handler(name);
-      const input = parseInput(handler, { name, input: raw });
+      const input = parseInput(this.#handler(name), { name, input: raw });
       // The result is discarded, so it need not fit in the entry.
       const [, writes, events] = this.#run(
         transaction,
-        handler,
+        name,
         input,
         place,
         MAX_VALUE_BYTES,
@@ -263,7 +266,7 @@ export class Fork implements MachineFork<unknown> {
     } catch (error) {
       this.#source.problems.timerFailed(name, error);
       const retry = this.#begin(store);
-      new Timers(retry).postpone(id, now);
+      new Timers(retry).postpone(id, now, error);
       return this.#complete([NO_VALUE, retry.writes(), []], FIRE, place);
     }
   }
@@ -300,19 +303,20 @@ export class Fork implements MachineFork<unknown> {
 
   #run(
     transaction: Transaction,
-    { run }: Handler<object>,
+    name: string,
     input: unknown,
     place: Place,
     maxResultBytes = place.maxBytes,
   ): Effect {
-    const { release, view } = this.#source;
+    const { budgetMs, release, view } = this.#source;
+    const { run } = this.#handler(name);
     const context = new CallContext(release, new Timers(transaction), place);
     try {
       return view.run(transaction, (): Effect => {
         const result = withoutPromise(run(view.state, input, context.ctx));
         const value = copyValue(result, "the result", maxResultBytes);
         return [{ value }, transaction.writes(place.maxBytes), context.events];
-      });
+      }, new TimeBudget(name, budgetMs));
     } finally {
       context.end();
     }
@@ -346,6 +350,14 @@ export class Fork implements MachineFork<unknown> {
     // Amortize the replay: the longer it was, the later the next rebase.
     this.#rebaseCount = REBASE_WRITES + 5 * this.#recentCount;
   };
+}
+
+function parseTimerId(id: unknown): string {
+  if (typeof id === "string") return id;
+  throw new RaftError(
+    "invalidCommand",
+    `Cannot fire a timer: the id is ${describeFound(id)}, expected a string`,
+  );
 }
 
 function measure<Outcome>(

@@ -5,7 +5,7 @@
  * @module
  */
 import { formatCursor } from "../../codec/cursor.ts";
-import { RaftError } from "../../contracts/errors.ts";
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type {
   CallNames,
   NamedCall,
@@ -23,9 +23,8 @@ import type {
   SnapshotSource,
   StateMachine,
 } from "../../contracts/state_machine.ts";
-import type { LogIndex } from "../../core/types.ts";
+import type { LogIndex, Term } from "../../core/types.ts";
 import {
-  FIRE,
   MIGRATE,
   parseCall,
   parseEffect,
@@ -40,7 +39,8 @@ import { ReleaseCheck } from "./release_check.ts";
 import { captureSnapshot, readSnapshot } from "./snapshot.ts";
 import { StateView, withoutPromise } from "./state_view.ts";
 import { Store } from "./store.ts";
-import { scheduledTimers } from "./timers.ts";
+import { TimeBudget } from "./time_budget.ts";
+import { TimerPlanner } from "./timer_planner.ts";
 import { Transaction } from "./transaction.ts";
 import { containsBytes, copyValue } from "./values.ts";
 import { MachineProblems } from "./problems.ts";
@@ -48,8 +48,6 @@ import { MAX_VALUE_BYTES, TooLargeError } from "../../codec/value_size.ts";
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 
 const MAX_QUERY_BYTES = 8 << 20;
-/** Maximum number of timers proposed at once. */
-const MAX_DUE_TIMERS = 256;
 /** Backoff after a failed migration, which usually needs a new release. */
 const MIGRATION_RETRY_MS = 60_000;
 
@@ -62,6 +60,7 @@ export class TableMachine
   readonly command: Schema<unknown> = { parse: parseProposedCall };
   readonly copiesBytes = true;
   readonly names: CallNames;
+  readonly #planner = new TimerPlanner();
   readonly #own: { -readonly [Name in keyof ForkSource]: ForkSource[Name] };
   /**
    * A locally upgraded copy, which queries read until the group itself
@@ -86,6 +85,7 @@ export class TableMachine
       problems,
       store: new Store(),
       lastIndex: 0,
+      budgetMs: Infinity,
       whenApplied: (index, work) => this.#waiting = { index, work },
       migrationFailed: (error) => {
         this.#migrateAt = Date.now() + MIGRATION_RETRY_MS;
@@ -113,6 +113,10 @@ export class TableMachine
 
   fork(): MachineFork<unknown> {
     return new Fork(this.#own);
+  }
+
+  limitCallTime(ms: number): void {
+    this.#own.budgetMs = ms;
   }
 
   apply(entries: readonly CommittedCommand<unknown>[]): Reply[] {
@@ -160,8 +164,9 @@ export class TableMachine
       return view.run(transaction, () => {
         const answer = withoutPromise(handler.run(view.state, input, at));
         return { value: copyValue(answer, "the answer", MAX_VALUE_BYTES) };
-      });
+      }, new TimeBudget(call.name, this.#own.budgetMs));
     } catch (error) {
+      if (isRaftError(error, "tooSlow")) throw error;
       if (error instanceof TooLargeError) {
         throw new RaftError(
           "tooLarge",
@@ -180,12 +185,13 @@ export class TableMachine
     return view.run(this.#beginRead(), () => read(view.state));
   }
 
-  dueCommands(now: number): DueCommands<NamedCall> | undefined {
+  dueCommands(now: number, term: Term = 0): DueCommands<NamedCall> | undefined {
     const { release, store } = this.#own;
     const own = release.version;
     const [stored, oldest] = store.versions;
-    if (stored === 0 || stored > own) return undefined;
     const wallNow = Date.now();
+    this.#planner.enterTerm(term, wallNow);
+    if (stored === 0 || stored > own) return undefined;
     const commands: NamedCall[] = [];
     let wakeAt = Infinity;
     if (oldest < own || !this.#check.isStamped) {
@@ -194,10 +200,10 @@ export class TableMachine
     }
     // Timers wait for the upgrade, and for a release that has all migrations.
     const canRun = stored === own && oldest >= own - release.steps.size;
-    for (const [dueAt, id] of canRun ? scheduledTimers(store) : []) {
-      if (dueAt > wallNow) wakeAt = Math.min(wakeAt, dueAt);
-      if (dueAt > wallNow || commands.length >= MAX_DUE_TIMERS) break;
-      commands.push({ name: FIRE, input: id });
+    if (canRun) {
+      const timers = this.#planner.plan(store, wallNow);
+      commands.push(...timers.requests);
+      wakeAt = Math.min(wakeAt, timers.wakeAt);
     }
     if (wakeAt === Infinity) return { commands };
     return { commands, nextAt: now + (wakeAt - wallNow), isPersistent: true };

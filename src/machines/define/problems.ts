@@ -11,7 +11,7 @@ import { decodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
 import { isStamped } from "./stamp.ts";
 import { FIELDS, type Store } from "./store.ts";
-import { findFailedTimers } from "./timers.ts";
+import { findFailedTimers, listSetAside } from "./timers.ts";
 
 const LARGE_FIELD_BYTES = 8 << 10;
 /** A bug leaves no trace in the state, so it is listed until it stops recurring. */
@@ -96,7 +96,10 @@ export class MachineProblems {
   }
 
   *#checkTimers(store: Store): Generator<Problem, void> {
+    const setAside = [...listSetAside(store)];
+    yield* setAside;
     for (const name of findFailedTimers(store)) {
+      if (setAside.some(({ subject }) => subject === name)) continue;
       const reason = this.#timerFailures.get(name) ?? "the leader reports why";
       yield {
         code: "timerFailed",

@@ -7,6 +7,7 @@ import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { encodeKey } from "./keys.ts";
 import { FIELDS } from "./store.ts";
 import { boundTable, type Table } from "./table.ts";
+import type { TimeBudget } from "./time_budget.ts";
 import type { Transaction } from "./transaction.ts";
 
 /**
@@ -19,6 +20,7 @@ export class StateView {
   readonly state: object;
   readonly tables: Readonly<Record<string, Table>>;
   #transaction: Transaction | undefined;
+  #budget: TimeBudget | undefined;
 
   constructor({ defaults, tables }: {
     readonly defaults: ReadonlyMap<string, Uint8Array>;
@@ -39,13 +41,18 @@ export class StateView {
    *
    * @throws {TypeError} If the function returns a promise.
    */
-  run<T>(transaction: Transaction, work: () => T): T {
+  run<T>(transaction: Transaction, work: () => T, budget?: TimeBudget): T {
     const outer = this.#transaction;
+    const outerBudget = this.#budget;
     this.#transaction = transaction;
+    this.#budget = budget;
     try {
       return withoutPromise(work());
     } finally {
       this.#transaction = outer;
+      this.#budget = outerBudget;
+      // The handler may have caught the error, or replaced it with its own.
+      budget?.assertKept();
     }
   }
 
@@ -94,6 +101,7 @@ export class StateView {
         `Cannot write state.${name} in a query: use a command`,
       );
     }
+    this.#budget?.countAccess();
     return transaction;
   }
 }

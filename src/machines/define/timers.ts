@@ -5,21 +5,43 @@
  *
  * @module
  */
-import { decodeKey, encodeKey } from "./keys.ts";
-import type { Store } from "./store.ts";
-import type { Transaction } from "./transaction.ts";
 import { decodeCbor } from "../../codec/cbor.ts";
+import { isRaftError } from "../../contracts/errors.ts";
+import type { Problem } from "../../contracts/problems.ts";
+import type { Term } from "../../core/types.ts";
+import { decodeKey, encodeKey, toBounds } from "./keys.ts";
+import type { Store, Tables } from "./store.ts";
+import type { Transaction } from "./transaction.ts";
 
 /** Maps `[dueAt, id]` to a {@linkcode Timer}. */
 export const TIMERS = "$timers";
 /** Maps the id of a failed timer to its new `dueAt`. */
 const POSTPONED = "$postponed";
+/** Maps the id of a suspect timer to its {@linkcode Attempts}. */
+const ATTEMPTS = "$attempts";
+/** Maps `[name, dueAt, id]` of a timer that is set aside to the reason. */
+const SET_ASIDE = "$setAside";
 
 const MAX_ID_LENGTH = 100;
 const FIRST_RETRY_MS = 1_000;
 const LAST_RETRY_MS = 60_000;
 /** Keeps the list of problems cheap if thousands of timers fail. */
 const MAX_INSPECTED = 32;
+/** Ordinary failovers hardly ever interrupt the same timer this often. */
+const MAX_ATTEMPTS = 3;
+/** The retry may cost a failover, but it lets a fixed release recover unaided. */
+const SET_ASIDE_MS = 3_600_000;
+/** Shorter, because the server may only have been overloaded. */
+const FIRST_SLOW_RETRY_MS = 10_000;
+/**
+ * With this many timers set aside, the command itself is taken to be broken.
+ * Otherwise, each of its timers would cost several failovers.
+ */
+const MAX_CULPRITS = 3;
+
+/** How many leaders have begun to run a timer, and the term of the last one. */
+type Attempts = readonly [count: number, term: Term];
+type AsideKey = [name: string, dueAt: number, id: string];
 
 /** The command of a timer, its raw input, and how often it has failed. */
 export type Timer = readonly [name: string, input: unknown, failures: number];
@@ -45,6 +67,35 @@ export function findFailedTimers(store: Store): Set<string> {
   return new Set(names);
 }
 
+export function readAttempts(store: Tables, id: string): Attempts {
+  const record = store.get(ATTEMPTS, encodeKey(id));
+  return record === undefined ? [0, 0] : decodeCbor(record.value) as Attempts;
+}
+
+export function isStartedIn(id: string, term: Term): boolean {
+  return id.includes(`-${sortable(term)}`);
+}
+
+/** Yields one problem for each command that has timers set aside. */
+export function* listSetAside(store: Store): Generator<Problem, void> {
+  const tree = store.tree(SET_ASIDE);
+  let first = tree?.first("");
+  while (tree !== undefined && first !== undefined) {
+    const [name, dueAt, id] = decodeKey(first[0]) as AsideKey;
+    const { from, to } = toBounds({ prefix: [name] });
+    const count = tree.rank(to) - tree.rank(from);
+    const until = new Date(dueAt).toISOString();
+    const reason = decodeCbor(first[1].value);
+    yield {
+      code: "timerSetAside",
+      subject: name,
+      message:
+        `timer ${id} of the command ${name} is set aside until ${until} (${count} in all): fix the command, or cancel the timer (${reason})`,
+    };
+    first = tree.first(to);
+  }
+}
+
 /** Prefixes the digit count as a letter, so that "a9" sorts before "b10". */
 function sortable(whole: number): string {
   const digits = String(whole);
@@ -64,7 +115,7 @@ export class Timers {
    * can be found without an index.
    *
    * @param serial Whole numbers that increase with each timer of the group, and
-   * so order the timers of one millisecond.
+   * so order the timers of one millisecond. The first is the term.
    */
   add(
     dueAt: number,
@@ -81,27 +132,87 @@ export class Timers {
   remove(id: string): boolean {
     const dueAt = this.#dueAt(id);
     if (Number.isNaN(dueAt)) return false;
-    this.#transaction.rows(POSTPONED).delete(encodeKey(id));
+    this.#transaction.rows(ATTEMPTS).delete(encodeKey(id));
+    if (this.#transaction.rows(POSTPONED).delete(encodeKey(id))) {
+      const [name = ""] = this.#get(dueAt, id) ?? [];
+      this.#transaction.rows(SET_ASIDE).delete(encodeKey([name, dueAt, id]));
+    }
     return this.#transaction.rows(TIMERS).delete(encodeKey([dueAt, id]));
   }
 
-  /** Removes and returns a timer, if it exists and is due. */
+  /**
+   * Removes and returns a timer, if it exists and is due. If its command is
+   * broken, the timer is set aside instead.
+   */
   takeDue(id: string, now: number): Timer | undefined {
-    const dueAt = this.#dueAt(id);
-    if (!(dueAt <= now)) return undefined;
-    const timer = this.#transaction.rows(TIMERS).get(encodeKey([dueAt, id]));
+    const timer = this.#findDue(id, now);
+    if (timer === undefined) return undefined;
+    const [name] = timer;
+    const aside = this.#transaction.rows(SET_ASIDE);
+    const waiting = toBounds({ prefix: [name], from: [name, now + 1] });
+    const first = aside.first(waiting);
+    if (first !== undefined && aside.count(waiting) >= MAX_CULPRITS) {
+      const [, until] = decodeKey(first) as AsideKey;
+      this.#setAside(id, timer, until, String(aside.get(first)));
+      return undefined;
+    }
     this.remove(id);
-    return timer as Timer | undefined;
+    return timer;
+  }
+
+  /** Sets the timer aside if too many earlier attempts have never finished. */
+  recordAttempt(id: string, now: number, term: Term): void {
+    const timer = this.#findDue(id, now);
+    const attempts = this.#transaction.rows(ATTEMPTS);
+    if (timer === undefined) return;
+    const key = encodeKey(id);
+    const [count, lastTerm] = attempts.get(key) as Attempts ?? [0, 0];
+    if (lastTerm === term) return;
+    if (count < MAX_ATTEMPTS) return attempts.set(key, [count + 1, term]);
+    const reason = "it has blocked or crashed several leaders in a row";
+    this.#setAside(id, timer, now + SET_ASIDE_MS, reason);
+    // The retry gets a single attempt.
+    attempts.set(key, [MAX_ATTEMPTS - 1, 0]);
   }
 
   /** Reschedules a due timer with backoff, so that it blocks no others. */
-  postpone(id: string, now: number): void {
-    const timer = this.takeDue(id, now);
+  postpone(id: string, now: number, error: unknown): void {
+    const timer = this.#findDue(id, now);
     if (timer === undefined) return;
     const [name, input, failures] = timer;
+    const failed: Timer = [name, input, failures + 1];
+    if (isRaftError(error, "tooSlow")) {
+      const delayMs = Math.min(
+        FIRST_SLOW_RETRY_MS * 6 ** failures,
+        SET_ASIDE_MS,
+      );
+      return this.#setAside(id, failed, now + delayMs, error.message);
+    }
     const dueAt = now + Math.min(FIRST_RETRY_MS * 2 ** failures, LAST_RETRY_MS);
-    this.#put(dueAt, id, [name, input, failures + 1]);
+    this.#move(id, failed, dueAt);
+  }
+
+  #setAside(id: string, timer: Timer, until: number, reason: string): void {
+    this.#move(id, timer, until);
+    const key: AsideKey = [timer[0], until, id];
+    this.#transaction.rows(SET_ASIDE).set(encodeKey(key), reason);
+  }
+
+  #move(id: string, timer: Timer, dueAt: number): void {
+    this.remove(id);
+    this.#put(dueAt, id, timer);
     this.#transaction.rows(POSTPONED).set(encodeKey(id), dueAt);
+  }
+
+  #findDue(id: string, now: number): Timer | undefined {
+    const dueAt = this.#dueAt(id);
+    if (!(dueAt <= now)) return undefined;
+    return this.#get(dueAt, id);
+  }
+
+  #get(dueAt: number, id: string): Timer | undefined {
+    const key = encodeKey([dueAt, id]);
+    return this.#transaction.rows(TIMERS).get(key) as Timer | undefined;
   }
 
   #put(dueAt: number, id: string, timer: Timer): void {

@@ -127,6 +127,8 @@ export interface AnyWorkload
    * and all later ones must make a member refuse it.
    */
   readonly exposesFault?: ((state: unknown) => boolean) | undefined;
+  /** True to let one timer block or crash its leaders near the end of a run. */
+  readonly hasHarmfulTimer?: boolean | undefined;
   /** See `SimulateOptions`. */
   readonly invariant?: ((state: unknown) => unknown) | undefined;
   /**

@@ -13,6 +13,7 @@ import {
 } from "../../contracts/named_calls.ts";
 import type { CommandOptions } from "../../host/calls/named_calls.ts";
 import type { Session } from "../../host/calls/session.ts";
+import { MAX_LEADERS } from "../../host/calls/proposal.ts";
 import { SLICE_MS } from "../../host/context/executor.ts";
 import type { ReadOptions } from "../../host/options.ts";
 import type { SimRandom } from "../base/prng.ts";
@@ -79,6 +80,7 @@ export class CommandCaller {
       command.tagged.name in handle.commands;
     const wasStopping = this.#stopping.has(handle);
     const now = () => member.host.clock.mono(time.now);
+    const startedIn = member.core?.term ?? 0;
     const startedAt = now();
     command.sent();
     const reply = await this.#connections.call(
@@ -108,6 +110,9 @@ export class CommandCaller {
       if (error !== undefined) marks.hit("commandAborted");
     } else if (RETRIED.includes(error.code)) {
       if (hasTimeout) marks.hit("commandTimedOut");
+      const hasLostLeaders = error.code === "leadershipLost" &&
+        handle.status().term >= startedIn + MAX_LEADERS;
+      if (hasLostLeaders) return reply;
       checkDeadline(member, error, startedAt + timeoutMs - now());
     } else if (error.code === "stopped" && !wasStopping && isBatched) {
       // A shutdown gives the waiting calls one election timeout.

@@ -115,6 +115,7 @@ export class SimGroup implements GroupContext, MemberProgram {
   changeCount = 0;
   /** When `dueCommands` of any machine last returned commands. */
   dueAt: number = -Infinity;
+  onTimer: GroupContext["onTimer"];
   requestCount = 0;
   /** Workloads and faults fork their random numbers from this stream. */
   readonly random: SimRandom;

@@ -207,6 +207,11 @@ export class Handlers {
     time.fail(new Violation("handlerBug", text));
   }
 
+  get hasTimerSetAside(): boolean {
+    return this.#own instanceof TableMachine &&
+      this.#own.problems().some(({ code }) => code === "timerSetAside");
+  }
+
   /** True if a timer is due or a migration is unfinished. */
   get isBusy(): boolean {
     if (!this.isDefined) return false;

@@ -17,6 +17,8 @@ import {
   toParser,
 } from "../../contracts/state_machine.ts";
 import type { Entry, LogIndex, MemberId, Term } from "../../core/types.ts";
+import { FIRE } from "../../machines/define/calls.ts";
+import { isRecord } from "../base/records.ts";
 import { SLICE_MS } from "../../host/context/executor.ts";
 import { CommandCodec } from "../../rsm/command_codec.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
@@ -354,7 +356,11 @@ export class WatchedMachine
         if (entry.index % SLOW_EVERY === 0) {
           this.#process.spendCpuTime(SLICE_MS);
         }
-        return fork.execute(request, entry);
+        const effect = fork.execute(request, entry);
+        if (isRecord(request) && request.name === FIRE) {
+          this.#group.onTimer?.(request.input, this.#member.id);
+        }
+        return effect;
       },
     };
   }

@@ -57,6 +57,7 @@ export async function* toStream(
 export class Leader {
   /** Maximum size of an effect. */
   maxBytes = 1_000_000;
+  term = 1;
   /** The encoded effects. The first one has the index 1. */
   readonly log: Uint8Array[] = [];
   readonly events: unknown[] = [];
@@ -82,8 +83,8 @@ export class Leader {
 
   /** Executes a request, and appends its effect to the log. */
   execute(call: NamedCall): void {
-    const { log, maxBytes } = this;
-    const place = { index: log.length + 1, term: 1, maxBytes };
+    const { log, maxBytes, term } = this;
+    const place = { index: log.length + 1, term, maxBytes };
     log.push(
       encodeCbor(
         this.#fork.execute(copyValue(call, "the call", Infinity), place),
@@ -138,6 +139,13 @@ export class Leader {
       if (this.runDue() === 0) return;
     }
     throw new Error("The machine does not stop proposing commands");
+  }
+
+  /** Begins a new term, without the effects that are not applied. */
+  failOver(): void {
+    this.log.length = this.#appliedIndex;
+    this.#fork = this.#machine.fork();
+    this.#machine.dueCommands(0, ++this.term);
   }
 
   /** Continues with another machine, which restores a snapshot. */

@@ -90,6 +90,14 @@ describe("The simulated bank", () => {
     );
   });
 
+  it("outlasts a timer that blocks or crashes its leaders", async () => {
+    await reachMarks(
+      20,
+      ["timerBlockedLeader", "timerCrashedLeader", "timerSetAside"],
+      (seed) => runBuiltin({ seed, overrides: { ...busyBank(1), ticks: 60 } }),
+    );
+  });
+
   it("has equal snapshots after an upgrade and after a rollback", async () => {
     await reachMarks(
       12,

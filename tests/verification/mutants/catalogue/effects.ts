@@ -149,8 +149,10 @@ export class Proposals`,
     tests: bankTests,
     patches: [{
       file: "src/machines/define/timers.ts",
-      find: `    this.remove(id);`,
-      replace: `    if (id.startsWith(\`\${dueAt}-\`)) this.remove(id);`,
+      find: `this.remove(id);
+    return timer;`,
+      replace: `if (timer[2] === 0) this.remove(id);
+    return timer;`,
     }],
   },
   {

@@ -9,6 +9,7 @@ const TREE = "src/machines/tree/record_tree.ts";
 const DEFINE = "src/machines/define";
 const TREE_TESTS = ["tests/machines/tree/fork_test.ts"];
 const MODEL_TESTS = ["tests/machines/define/model_test.ts"];
+const HARM_TESTS = ["tests/machines/define/harmful_handlers_test.ts"];
 const TIMER_TESTS = ["tests/machines/define/timers_test.ts"];
 const CHECK_TESTS = ["tests/machines/define/release_check_test.ts"];
 const MIGRATION_TESTS = ["tests/machines/define/migrations_test.ts"];
@@ -80,6 +81,72 @@ export const TABLES: readonly Mutant[] = [
       file: `${DEFINE}/timers.ts`,
       find: `!(dueAt <= now)`,
       replace: `Number.isNaN(dueAt + now)`,
+    }],
+  },
+  {
+    id: "new-leader-trusts-timers",
+    hazard: "–",
+    what: "a timer that crashes its leader runs on every successor",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `${DEFINE}/timer_planner.ts`,
+      find: `this.#electedAt = now;`,
+      replace: `this.#electedAt = -now;`,
+    }],
+  },
+  {
+    id: "suspects-run-together",
+    hazard: "–",
+    what: "the neighbours of a crashing timer are set aside with it",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `${DEFINE}/timer_planner.ts`,
+      find: `count > (name === FIRE ? 1 : 0)`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "broken-command-keeps-running",
+    hazard: "–",
+    what: "each timer of a broken command costs several failovers",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `${DEFINE}/timers.ts`,
+      find: `MAX_CULPRITS = 3`,
+      replace: `MAX_CULPRITS = Infinity`,
+    }],
+  },
+  {
+    id: "handler-swallows-its-budget",
+    hazard: "–",
+    what: "a handler that catches `tooSlow` commits half of its work",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `${DEFINE}/state_view.ts`,
+      find: `budget?.assertKept();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "pause-counts-as-work",
+    hazard: "–",
+    what: "a pause of the process fails a small handler",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `${DEFINE}/time_budget.ts`,
+      find: `Math.min(gapMs, this.#longestGapMs)`,
+      replace: `gapMs`,
+    }],
+  },
+  {
+    id: "command-visits-every-leader",
+    hazard: "–",
+    what: "a command that deposes leaders is resent until its deadline",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `src/host/calls/proposal.ts`,
+      find: `MAX_LEADERS = 3`,
+      replace: `MAX_LEADERS = Infinity`,
     }],
   },
   {

@@ -110,6 +110,7 @@ export function bankWorkload(releaseCount: number, fault?: Fault): AnyWorkload {
   return {
     releaseCount,
     isRepeatable: true,
+    hasHarmfulTimer: true,
     machine(_, owner) {
       const { release = 1 } = owner ?? {};
       return fault && release > releaseCount
