@@ -11,6 +11,7 @@ import {
   Leader,
   snapshotBytes,
   toStream,
+  untyped,
   withTrio,
   withWallClock,
 } from "./support.ts";
@@ -240,12 +241,21 @@ describe("a group whose members all get a new release at once", () => {
     const cluster = await startTestCluster(release(), { size: 1 });
     try {
       const first = await cluster.leader();
-      await first.commands.fill(30_000);
-      await first.commands.put([30_000, -1]);
-      const next = release({ row: z.int().min(0), migration: {} });
-      const { ready, versions } = (await cluster.restart(1, next)).status();
+      await first.commands.fill(10);
+      const slow = () => {
+        const machine = untyped(throwing);
+        const check = machine.checkRelease.bind(machine);
+        let turnsAsLeader = 0;
+        machine.checkRelease = (maxBytes) => {
+          const member = cluster.member(1);
+          if (member === first || member.status().role !== "leader") return;
+          if (++turnsAsLeader > 200) check(maxBytes);
+        };
+        return machine as unknown as ReturnType<typeof throwing>;
+      };
+      const { ready, versions } = (await cluster.restart(1, slow)).status();
       assertEquals([ready, versions?.stored], [false, 1]);
-      assertMentions(versions?.problem ?? "", "seats[30000]");
+      assertMentions(versions?.problem ?? "", "seats[5]");
     } finally {
       await cluster.stop();
     }
