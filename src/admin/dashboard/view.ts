@@ -274,7 +274,6 @@ function summarizeHealth(
   const { advice, found } = findOutages(members);
   checkReleases(members, { found, advice });
   const problems = listProblems(members);
-  advice.push(...problems);
   const voters = members.filter(({ kind }) => isVoter(kind));
   const needed = Math.floor(voters.length / 2) + 1;
   const lost = PROBLEMS.flatMap(([state]) => idsIn(voters, state));
@@ -285,6 +284,7 @@ function summarizeHealth(
     ? observer.serving
     : members.some(({ isLeader }) => isLeader);
   if (!isServing) {
+    advice.push(...problems);
     return spare < 0
       ? describeLostQuorum(voters, observer, needed, { found, advice })
       : describeElection(members, observer, advice);
@@ -294,6 +294,7 @@ function summarizeHealth(
   }
   checkReadiness(members, { found, advice });
   checkGroups(groups, { found, advice });
+  advice.push(...problems);
   if (problems.length === 1) found.push("1 problem needs attention");
   if (problems.length > 1) {
     found.push(`${problems.length} problems need attention`);
