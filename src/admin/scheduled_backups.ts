@@ -38,6 +38,7 @@ import { backUpGroups } from "./group_backup.ts";
 import { HostView } from "./host_view.ts";
 import type { Problem } from "../contracts/problems.ts";
 import { findProblemList } from "../contracts/problem_list.ts";
+import { LocalGroup } from "../host/local_group.ts";
 
 /** A place for backups, such as a bucket. */
 export interface BackupStore {
@@ -216,7 +217,8 @@ async function run(
 
 class Schedule {
   readonly #find: () => BackupSource | undefined;
-  readonly #handover: BackupHandover;
+  /** A group in a worker thread cannot send requests to other hosts. */
+  readonly #handover: BackupHandover | undefined;
   readonly #settings: Settings;
   /** The latest period that is known to have a backup. */
   #donePeriod: number | undefined;
@@ -224,20 +226,21 @@ class Schedule {
   constructor(target: AnyGroup | GroupHost, settings: Settings) {
     const [host, scope] = "groups" in target
       ? [target, "host"]
-      : [target.host, target.group];
-    this.#handover = new BackupHandover(host, `${scope} ${settings.everyMs}`);
+      : [target instanceof LocalGroup ? target.host : undefined, target.group];
+    this.#handover = host &&
+      new BackupHandover(host, `${scope} ${settings.everyMs}`);
     this.#find = createSourceFinder(target);
     this.#settings = settings;
   }
 
   async run(signal: AbortSignal): Promise<void> {
     const { clock, everyMs } = this.#settings;
-    this.#handover.listen(signal);
+    this.#handover?.listen(signal);
     while (!signal.aborted) {
       // A quiesced group stays asleep, because this only reads its status.
       await sleep(Math.min(everyMs / 4, CHECK_MS), { clock, signal });
       const source = this.#find();
-      const isAsked = this.#handover.takeRequest();
+      const isAsked = this.#handover?.takeRequest();
       if (source !== undefined && this.#isDue(source, isAsked)) {
         await this.#catchUp(source, signal);
       }
@@ -263,7 +266,7 @@ class Schedule {
         if (signal.aborted) break;
         failure = messageOf(error);
         problems?.review();
-        await this.#handover.passOn(source.member, signal);
+        await this.#handover?.passOn(source.member, signal);
         retryMs = Math.min(Math.max(2 * retryMs, RETRY_MS), everyMs / 2);
         await sleep(retryMs, { clock, signal });
         if (!this.#isDue(source)) break;
