@@ -100,7 +100,9 @@ export class MachineProblems {
     yield* setAside;
     for (const name of findFailedTimers(store)) {
       if (setAside.some(({ subject }) => subject === name)) continue;
-      const reason = this.#timerFailures.get(name) ?? "the leader reports why";
+      const reason = this.#timerFailures.get(name);
+      // Only a member that has run the timer can say why it fails.
+      if (reason === undefined) continue;
       yield {
         code: "timerFailed",
         subject: name,
