@@ -36,7 +36,7 @@ export async function startCatalogMember(
     actions: {
       async create(): Promise<void> {
         await Promise.all(names.map(async (name) => {
-          const counter = await catalog.create(name);
+          const counter = await catalog.create(name, { timeoutMs: 60_000 });
           await counter.commands.increment();
         }));
       },

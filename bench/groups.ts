@@ -12,8 +12,8 @@ import type { Context } from "./servers.ts";
 import { type Cell, spread, sum, type Table } from "./stats.ts";
 import { sleep, until } from "../tests/support/waiting.ts";
 
-/** Time for the JIT compiler to finish, and for the groups to quiesce. */
-const REST_MS = 10_000;
+/** Outlasts the state check and the garbage collections after the last write. */
+const REST_MS = 35_000;
 
 /** Compares the default settings with groups that never quiesce. */
 export async function measureGroups(context: Context): Promise<Table[]> {
@@ -32,7 +32,8 @@ export async function measureGroups(context: Context): Promise<Table[]> {
         { groups, staysAwake },
       );
       await cluster.ask(await cluster.leader(), "create");
-      await sleep(isQuick ? REST_MS / 5 : REST_MS);
+      for (const id of IDS) await cluster.ask(id, "stopProbe");
+      await sleep(isQuick ? 2_000 : REST_MS);
       const usedMs = watchCpu(IDS.map((id) => cluster.pid(id)));
       await sleep(1_000 * seconds);
       loads.push(100 * sum(usedMs()) / (1_000 * seconds));

@@ -39,14 +39,15 @@ export async function serveMember(
   reply: (result: unknown) => void,
 ): Promise<void> {
   // This comes first, so that it also measures the start.
-  const takePause = watchPauses();
+  const pauses = watchPauses();
   const { actions, member } = await start();
   process.once("SIGTERM", () => member.stop().then(() => process.exit(0)));
   const all: Actions = {
     ready: () => member.ready,
     status: (): GroupStatus => member.status(),
     snapshot: () => member.snapshot({ timeoutMs: 120_000 }),
-    pause: takePause,
+    pause: pauses.take,
+    stopProbe: pauses.stop,
     memory: usedBytes,
     ...actions,
   };
@@ -59,14 +60,14 @@ export async function serveMember(
   process.exit(0);
 }
 
-/** Short enough to measure a pause, and too long to cost CPU time. */
+/** Short enough to measure a pause. It costs more than idle groups do. */
 const PROBE_MS = 5;
 
 /**
- * Returns a function that tells the longest time between two runs of a timer
+ * `take` returns the longest time between two runs of a timer
  * since its last call, in milliseconds.
  */
-function watchPauses(): () => number {
+function watchPauses(): { take(): number; stop(): void } {
   let last = performance.now();
   let longest = 0;
   const probe = () => {
@@ -74,13 +75,14 @@ function watchPauses(): () => number {
     longest = Math.max(longest, now - last);
     last = now;
   };
-  setInterval(probe, PROBE_MS);
-  return () => {
+  const timer = setInterval(probe, PROBE_MS);
+  const take = () => {
     probe();
     const result = longest;
     longest = 0;
     return result;
   };
+  return { take, stop: () => clearInterval(timer) };
 }
 
 /** Returns the size of all reachable objects and buffers. */
