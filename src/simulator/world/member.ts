@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { deriveHistoryId } from "../../codec/history_id.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type { CoreConfig } from "../../core/config.ts";
 import type { Message } from "../../core/message.ts";
@@ -171,7 +172,9 @@ export class SimMember implements CheckedMember {
       }
     }
     if (restored.grantedTicks !== undefined) marks.hit("leaseDisabled");
-    const own = { ...options, restored };
+    // The host's offer depends on the storage id, which no seed determines.
+    const historyId = deriveHistoryId(null, [id, this.#team.world.time.now]);
+    const own = { ...options, historyId, restored };
     const core = hooks.createCore?.(own) ?? new RawNode(own);
     this.#watch(core);
     this.core = core;
