@@ -222,6 +222,7 @@ class Schedule {
   readonly #settings: Settings;
   /** The latest period that is known to have a backup. */
   #donePeriod: number | undefined;
+  #withdrawFindings: (() => void) | undefined;
 
   constructor(target: AnyGroup | GroupHost, settings: Settings) {
     const [host, scope] = "groups" in target
@@ -245,6 +246,7 @@ class Schedule {
         await this.#catchUp(source, signal);
       }
     }
+    this.#withdrawFindings?.();
   }
 
   /** Retries until a backup is stored, or is no longer this member's task. */
@@ -323,32 +325,41 @@ class Schedule {
       });
       await upload(backup, store, name, signal);
       this.#donePeriod = period;
-      report(source, "info", `stored the backup ${name}`);
+      const log = logOf(source.member);
+      log.write("info", "backup", `${log.subject} stored the backup ${name}`);
       const lost = findLostHistory(name, () => names);
-      if (lost !== undefined) {
-        report(
-          source,
-          "warn",
-          `may have started empty after losing its data: the backup ${lost} is from an earlier and longer history of this deployment. Restore it, or move that history's backups away`,
-        );
-      }
+      let undeleted: Problem | undefined;
       // Never delete a backup with a later time or index: either a clock was
       // wrong, or all disks were rolled back.
       const older = stored.filter((it) => it.atMs < nowMs && it.index <= index);
       for (const old of older.slice(keep - 1)) {
         await unlessAborted(store.delete(old.name), signal).catch((error) => {
           signal.throwIfAborted();
-          report(
-            source,
-            "warn",
-            `cannot delete ${old.name}: ${messageOf(error)}`,
-          );
+          undeleted ??= describeUndeleted(old.name, error);
         });
       }
+      this.#listFindings(source, [
+        ...lost === undefined ? [] : [describeLostHistory(lost)],
+        ...undeleted === undefined ? [] : [undeleted],
+      ]);
     } finally {
       clock.clearTimer(timer);
       release();
     }
+  }
+
+  /**
+   * Lists what a backup has found in the destination, until the next one. That
+   * may be another member's, so the findings also expire.
+   */
+  #listFindings({ member }: BackupSource, found: readonly Problem[]): void {
+    const { clock, everyMs } = this.#settings;
+    const staleAt = clock.now() + 2 * everyMs;
+    const problems = findProblemList(member);
+    const withdraw = problems?.add(() => clock.now() < staleAt ? found : []);
+    this.#withdrawFindings?.();
+    this.#withdrawFindings = withdraw;
+    problems?.review();
   }
 
   #periodAt(timeMs: number): number {
@@ -364,6 +375,24 @@ function describeOverdue(reason = "it takes longer than a period"): Problem {
     code: "backupOverdue",
     subject: reason,
     message: `a backup is overdue, so check its destination: ${reason}`,
+  };
+}
+
+function describeLostHistory(name: string): Problem {
+  return {
+    code: "historyLost",
+    message:
+      `the cluster may have started empty after losing its data: the backup ${name} is from an earlier and longer history of this deployment. Restore it, or move that history's backups away`,
+  };
+}
+
+function describeUndeleted(name: string, error: unknown): Problem {
+  return {
+    code: "retentionFailed",
+    message:
+      `cannot delete the old backup ${name}, so the destination fills up: ${
+        messageOf(error)
+      }`,
   };
 }
 
@@ -413,13 +442,4 @@ async function upload(
     backup.release();
     chunks.return().catch(noop);
   }
-}
-
-function report(
-  { member }: BackupSource,
-  level: "info" | "warn",
-  text: string,
-): void {
-  const log = logOf(member);
-  log.write(level, "backup", `${log.subject} ${text}`);
 }

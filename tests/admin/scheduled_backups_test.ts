@@ -78,6 +78,10 @@ describe("scheduleBackups()", () => {
           clock: world.clock,
         });
         await world.advance(everyMs / 2);
+        assertEquals(
+          leader.problems().map(({ code }) => code),
+          isLost ? [] : ["historyLost"],
+        );
         await write(world, leader, lines("line", isLost ? 5 : 10));
         await world.advance(everyMs);
         assertEquals([...to.names].slice(0, -1), before);
@@ -85,6 +89,26 @@ describe("scheduleBackups()", () => {
       });
     }
   });
+
+  it("lists a failed deletion as a problem until one succeeds", () =>
+    withLoggedWorld(1, async (world) => {
+      const { leader } = await world.ledGroup();
+      const to = new Bucket();
+      to.delete = () => Promise.reject(new Error("access denied"));
+      void scheduleBackups(leader, {
+        to,
+        everyMs,
+        keep: 1,
+        clock: world.clock,
+      });
+      await world.advance(2.5 * everyMs);
+      assertEquals(leader.problems().map(({ code }) => code), [
+        "retentionFailed",
+      ]);
+      to.delete = Bucket.prototype.delete;
+      await world.advance(everyMs);
+      assertEquals([leader.problems(), to.names.size], [[], 1]);
+    }));
 
   it("shares a destination with other schedules", () =>
     withLoggedWorld(1, async (world) => {
