@@ -3,12 +3,14 @@
  *
  * A group needs all its initial members for its first election, so the
  * catalog's leader picks the reachable voters, and picks again if one of them
- * fails. The other hosts join the group later.
+ * fails or cannot start the group. The other hosts join the group later.
  *
  * @module
  */
 import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
+import type { MemberId } from "../core/types.ts";
 import { witnessesIn } from "../host/initial_members.ts";
+import type { InitialMember } from "../host/options.ts";
 import type { KvCommand } from "../machines/kv/types.ts";
 import {
   activation,
@@ -27,11 +29,13 @@ const SILENT_MS = 2_000;
  *
  * @param catalog The status of this host's member of the catalog's group.
  * @param own The status of this host's member of the entry's group.
+ * @param failed The initial members that cannot start the group.
  */
 export function nextStep(
   entry: Entry,
   catalog: GroupStatus,
   own: GroupStatus | undefined,
+  failed: readonly MemberId[] = [],
 ): KvCommand | undefined {
   if (entry.stage === "deleted") return removal(entry);
   if (entry.stage === "active" || isEnding(entry)) return undefined;
@@ -57,9 +61,17 @@ export function nextStep(
     );
   // Require a majority, so that a new group is as durable as the catalog.
   // The witnesses alone must not be a quorum of it.
-  const isMajority = reachable.length > voters.length / 2 &&
-    witnessesIn(reachable).length <= reachable.length / 2;
-  return !canSucceed && isMajority ? attempt(entry, reachable) : undefined;
+  const attemptWith = (chosen: InitialMember[]) =>
+    chosen.length > voters.length / 2 &&
+      witnessesIn(chosen).length <= chosen.length / 2
+      ? attempt(entry, chosen)
+      : undefined;
+  if (!canSucceed) return attemptWith(reachable);
+  if (failed.length === 0) return undefined;
+  // Each attempt uses up a group number, so never repeat a hopeless one.
+  const hasOthers = reachable.length > entry.members.length;
+  return attemptWith(entry.members.filter(({ id }) => !failed.includes(id))) ??
+    (hasOthers ? attemptWith(reachable) : undefined);
 }
 
 /**

@@ -40,6 +40,7 @@ import { LocalGroups, type LocalGroupsOptions } from "./local_groups.ts";
 import { isRemoved } from "./members.ts";
 import { register } from "./registry.ts";
 import { OVERVIEW, toOverview } from "./removed_host.ts";
+import { START_FAILED } from "./start_failures.ts";
 import type {
   Catalog,
   CatalogChangeOptions,
@@ -146,6 +147,10 @@ class LocalCatalog<C, R, Q, A, E, M>
     const groups = this.#groups = new LocalGroups(options);
     const stops = [
       this.#host.respond(FOLLOWED, () => groups.followed),
+      this.#host.respond(
+        START_FAILED,
+        (group) => groups.hasFailedToStart(Number(group)),
+      ),
       this.#host.respond(LIST, async (request) => {
         const isCurrent = await groups.catchUp({ timeoutMs: CATCH_UP_MS })
           .then(() => true, () => false);

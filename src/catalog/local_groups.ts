@@ -31,6 +31,7 @@ import {
 } from "./entries.ts";
 import { GroupMembers, isRemoved } from "./members.ts";
 import { askForOverview, type Overview } from "./removed_host.ts";
+import { StartFailures } from "./start_failures.ts";
 import type {
   Catalog,
   CatalogOptions,
@@ -89,6 +90,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
   readonly #options: LocalGroupsOptions<C, R, Q, A, E, M>;
   readonly #running = new Map<GroupId, Running<RaftGroup<C, R, Q, A, E>, M>>();
   readonly #members: GroupMembers;
+  readonly #startFailures: StartFailures;
   readonly #ending = new AbortController();
   /** Aborted to wake the reconciliation loop. */
   #waking = new AbortController();
@@ -121,7 +123,10 @@ export class LocalGroups<C, R, Q, A, E, M> {
   /** Call {@linkcode run} to start the groups. */
   constructor(options: LocalGroupsOptions<C, R, Q, A, E, M>) {
     this.#options = options;
-    findProblemList(options.host)?.add(() => this.#listProblems());
+    this.#startFailures = new StartFailures(options.host, options.catalog);
+    findProblemList(options.host)?.add(() =>
+      this.#listProblems().concat(this.#startFailures.problems())
+    );
     this.entries = new Entries(options.machine, options.host.deployment);
     options.host.isReserved = (group) =>
       group > ISSUED_ABOVE && !this.#starting.has(group);
@@ -162,6 +167,10 @@ export class LocalGroups<C, R, Q, A, E, M> {
   activeMemberAt(group: GroupId): RaftGroup<C, R, Q, A, E> | undefined {
     const running = this.#running.get(group);
     return running?.announced && running.member;
+  }
+
+  hasFailedToStart(group: GroupId): boolean {
+    return this.#unstarted.has(group);
   }
 
   /** Returns the name or number of a group that may need this removed host. */
@@ -497,8 +506,9 @@ export class LocalGroups<C, R, Q, A, E, M> {
   /** Returns false if the catalog is full. */
   async #proposeNext(entry: Entry): Promise<boolean> {
     const { catalog } = this.#options;
+    const failed = await this.#startFailures.find(entry);
     const member = this.findMember(entry);
-    let command = nextStep(entry, catalog.status(), member?.status());
+    let command = nextStep(entry, catalog.status(), member?.status(), failed);
     if (entry.stage === "deleting" && member instanceof LocalGroup) {
       // Only the group's own quorum can fence it. Its voters may differ from
       // the catalog's, and may be partitioned from them.
@@ -514,6 +524,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     const isGone = isRemoved(this.#options.catalog.status());
     if (!isCurrent && !isGone) return CHECK_MS;
     if (this.#now >= this.#membersAt) {
+      if (this.#running.size > 0) void this.#startFailures.checkWitnesses();
       // A removed host never learns that a group became active, so it
       // reconciles unannounced groups too.
       const unsettled = [...this.#running.values()]

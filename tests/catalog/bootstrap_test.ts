@@ -2,9 +2,17 @@
 import { assertEquals } from "@std/assert";
 import { it } from "node:test";
 import type { GroupStatus, MemberStatus } from "@balsa/raft";
+import { KvMachine } from "@balsa/raft/machines/kv";
 import { nextStep } from "../../src/catalog/bootstrap.ts";
 import { activation, attempt } from "../../src/catalog/entries.ts";
-import { addressOf, withHosts } from "./hosts.ts";
+import { until } from "../support/waiting.ts";
+import {
+  addressOf,
+  put,
+  untilMembers,
+  WITH_WITNESS,
+  withHosts,
+} from "./hosts.ts";
 
 const NAME = { name: "a", created: 1, revision: 2 };
 
@@ -69,4 +77,41 @@ it("a new group elects its leader without an election timeout", () =>
     const groupOptions = () => ({ tuning: { electionTicks: 10_000 } });
     const [{ catalog }] = await hosts.startAll(() => ({ groupOptions }));
     for (const name of ["a", "b", "c"]) await catalog.create(name);
+  }));
+
+it("a host that cannot start a new group joins it later, even if it leads the catalog", () =>
+  withHosts(3, async (hosts) => {
+    let broken = 0;
+    const all = await hosts.startAll((id) => ({
+      newMachine() {
+        if (id === broken) throw new Error("no memory");
+        return new KvMachine();
+      },
+    }));
+    for (const { catalog } of all) {
+      broken = catalog.member.id % 3 + 1;
+      const group = await catalog.create(`without-${broken}`);
+      await put(group, "served");
+      broken = 0;
+      await untilMembers(group, [1, 2, 3]);
+    }
+  }));
+
+it("a witness without a catalog is reported, and does not block a new group", () =>
+  withHosts(3, async (hosts) => {
+    const witness = await hosts.startHost(3);
+    const [first, second] = await Promise.all([
+      hosts.start(1, WITH_WITNESS),
+      hosts.start(2, WITH_WITNESS),
+      witness.startGroup({
+        ...WITH_WITNESS,
+        group: 1,
+        machine: new KvMachine(),
+      }),
+    ]);
+    await put(await first.catalog.create("a"), "served");
+    const isReported = () =>
+      [first, second].flatMap(({ catalog }) => catalog.member.problems())
+        .some(({ subject }) => subject === "witness 3");
+    await until(isReported);
   }));

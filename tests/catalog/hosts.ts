@@ -26,6 +26,11 @@ import {
 
 export type KvGroup = Catalog<unknown>["member"];
 
+export const WITH_WITNESS = {
+  id: undefined,
+  members: ["host-1:1", "host-2:1", { address: "host-3:1", role: "witness" }],
+} as const;
+
 /** Overrides for the default test options. */
 export interface StartOptions
   extends Partial<CatalogOptions<KvCommand, KvResult, KvQuery, KvAnswer>> {
@@ -51,9 +56,11 @@ export class Hosts {
     this.#size = size;
   }
 
-  /** Starts member `id`. It joins if it is not one of the initial members. */
-  async start(id: number, options: StartOptions = {}): Promise<TestHost> {
-    const { host: ofHost, ...ofCatalog } = options;
+  /** Starts a host without a catalog. */
+  async startHost(
+    id: number,
+    options?: StartOptions["host"],
+  ): Promise<RaftHost> {
     const storage = this.disks.get(id)?.attach() ?? new MemoryStorage();
     this.disks.set(id, storage);
     const host = await RaftHost.start({
@@ -63,9 +70,16 @@ export class Hosts {
       storage,
       transport: this.network.transport(),
       tuning: { tickMs: 10 },
-      ...ofHost,
+      ...options,
     });
     this.#hosts.push(host);
+    return host;
+  }
+
+  /** Starts member `id`. It joins if it is not one of the initial members. */
+  async start(id: number, options: StartOptions = {}): Promise<TestHost> {
+    const { host: ofHost, ...ofCatalog } = options;
+    const host = await this.startHost(id, ofHost);
     const problems: string[] = [];
     const members = this.#ids.map(addressOf);
     const catalog = await startCatalog(host, {

@@ -5,13 +5,16 @@ import { type GroupStatus, RaftError } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { GroupMembers, type NamedMember } from "../../src/catalog/members.ts";
 import { sleep, until } from "../support/waiting.ts";
-import { addressOf, has, put, untilMembers, withHosts } from "./hosts.ts";
+import {
+  addressOf,
+  has,
+  put,
+  untilMembers,
+  WITH_WITNESS,
+  withHosts,
+} from "./hosts.ts";
 
 const FOURTH = { id: 4, address: addressOf(4) };
-const WITH_WITNESS = {
-  id: undefined,
-  members: ["host-1:1", "host-2:1", { address: "host-3:1", role: "witness" }],
-} as const;
 
 describe("the groups of a catalog", () => {
   it("add new members with their roles, and follow role changes", () =>

@@ -221,8 +221,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "the leader keeps an initial member that has failed",
     patches: [{
       file: BOOTSTRAP,
-      find: `return !canSucceed && isMajority`,
-      replace: `return entry.stage === "requested" && isMajority`,
+      find: `if (!canSucceed) return`,
+      replace: `if (entry.stage === "requested") return`,
     }],
   },
   {
@@ -232,7 +232,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a new group stores its data on a minority of the voters",
     patches: [{
       file: BOOTSTRAP,
-      find: `reachable.length > voters.length / 2`,
+      find: `chosen.length > voters.length / 2`,
       replace: `true`,
     }],
   },
