@@ -19,8 +19,10 @@ export const TIMERS = "$timers";
 const POSTPONED = "$postponed";
 /** Maps the id of a suspect timer to its {@linkcode Attempts}. */
 const ATTEMPTS = "$attempts";
-/** Maps `[name, dueAt, id]` of a timer that is set aside to the reason. */
+/** Maps `[name, dueAt, id]` of a timer that is set aside to an {@linkcode Aside}. */
 const SET_ASIDE = "$setAside";
+/** Maps the name of a command with timers set aside to its {@linkcode Breaker}. */
+const BREAKERS = "$breakers";
 
 const MAX_ID_LENGTH = 100;
 const FIRST_RETRY_MS = 1_000;
@@ -29,19 +31,26 @@ const LAST_RETRY_MS = 60_000;
 const MAX_INSPECTED = 32;
 /** Ordinary failovers hardly ever interrupt the same timer this often. */
 const MAX_ATTEMPTS = 3;
-/** The retry may cost a failover, but it lets a fixed release recover unaided. */
-const SET_ASIDE_MS = 3_600_000;
-/** Shorter, because the server may only have been overloaded. */
-const FIRST_SLOW_RETRY_MS = 10_000;
+const HOUR_MS = 3_600_000;
 /**
- * With this many timers set aside, the command itself is taken to be broken.
- * Otherwise, each of its timers would cost several failovers.
+ * From this many harmful timers on, each new one pauses all timers of its
+ * command. Otherwise, a broken command would cost several failovers per timer.
  */
 const MAX_CULPRITS = 3;
 
 /** How many leaders have begun to run a timer, and the term of the last one. */
 type Attempts = readonly [count: number, term: Term];
 type AsideKey = [name: string, dueAt: number, id: string];
+/** `strikes` is 0 for a timer that only waits because its command is paused. */
+type Aside = readonly [reason: string, strikes: number];
+type Breaker = readonly [culprits: number, pausedUntil: number, reason: string];
+type Backoff = (retries: number) => number;
+
+/** Unbounded, because each retry costs a failover until the command is fixed. */
+const afterCrash: Backoff = (retries) => HOUR_MS * 2 ** retries;
+/** Starts low, because the server may only have been overloaded. */
+const afterSlowRun: Backoff = (retries) =>
+  Math.min(10_000 * 6 ** retries, HOUR_MS);
 
 /** The command of a timer, its raw input, and how often it has failed. */
 export type Timer = readonly [name: string, input: unknown, failures: number];
@@ -85,7 +94,7 @@ export function* listSetAside(store: Store): Generator<Problem, void> {
     const { from, to } = toBounds({ prefix: [name] });
     const count = tree.rank(to) - tree.rank(from);
     const until = new Date(dueAt).toISOString();
-    const reason = decodeCbor(first[1].value);
+    const [reason] = decodeCbor(first[1].value) as Aside;
     yield {
       code: "timerSetAside",
       subject: name,
@@ -135,26 +144,31 @@ export class Timers {
     this.#transaction.rows(ATTEMPTS).delete(encodeKey(id));
     if (this.#transaction.rows(POSTPONED).delete(encodeKey(id))) {
       const [name = ""] = this.#get(dueAt, id) ?? [];
-      this.#transaction.rows(SET_ASIDE).delete(encodeKey([name, dueAt, id]));
+      const aside = this.#transaction.rows(SET_ASIDE);
+      aside.delete(encodeKey([name, dueAt, id]));
+      if (aside.first(toBounds({ prefix: [name] })) === undefined) {
+        this.#transaction.rows(BREAKERS).delete(encodeKey(name));
+      }
     }
     return this.#transaction.rows(TIMERS).delete(encodeKey([dueAt, id]));
   }
 
   /**
    * Removes and returns a timer, if it exists and is due. If its command is
-   * broken, the timer is set aside instead.
+   * paused, the timer is set aside instead.
    */
   takeDue(id: string, now: number): Timer | undefined {
     const timer = this.#findDue(id, now);
     if (timer === undefined) return undefined;
     const [name] = timer;
-    const aside = this.#transaction.rows(SET_ASIDE);
-    const waiting = toBounds({ prefix: [name], from: [name, now + 1] });
-    const first = aside.first(waiting);
-    if (first !== undefined && aside.count(waiting) >= MAX_CULPRITS) {
-      const [, until] = decodeKey(first) as AsideKey;
-      this.#setAside(id, timer, until, String(aside.get(first)));
+    const [culprits, pausedUntil, reason] = this.#breaker(name);
+    if (now < pausedUntil && this.#strikes(id, name) === 0) {
+      this.#setAside(id, timer, pausedUntil, [reason, 0]);
       return undefined;
+    }
+    // This commits only if the command succeeds, and then resets its backoff.
+    if (culprits >= MAX_CULPRITS) {
+      this.#setBreaker(name, [MAX_CULPRITS - 1, 0, ""]);
     }
     this.remove(id);
     return timer;
@@ -170,7 +184,7 @@ export class Timers {
     if (lastTerm === term) return;
     if (count < MAX_ATTEMPTS) return attempts.set(key, [count + 1, term]);
     const reason = "it has blocked or crashed several leaders in a row";
-    this.#setAside(id, timer, now + SET_ASIDE_MS, reason);
+    this.#blame(id, timer, now, afterCrash, reason);
     // The retry gets a single attempt.
     attempts.set(key, [MAX_ATTEMPTS - 1, 0]);
   }
@@ -182,20 +196,49 @@ export class Timers {
     const [name, input, failures] = timer;
     const failed: Timer = [name, input, failures + 1];
     if (isRaftError(error, "tooSlow")) {
-      const delayMs = Math.min(
-        FIRST_SLOW_RETRY_MS * 6 ** failures,
-        SET_ASIDE_MS,
-      );
-      return this.#setAside(id, failed, now + delayMs, error.message);
+      return this.#blame(id, failed, now, afterSlowRun, error.message);
     }
     const dueAt = now + Math.min(FIRST_RETRY_MS * 2 ** failures, LAST_RETRY_MS);
     this.#move(id, failed, dueAt);
   }
 
-  #setAside(id: string, timer: Timer, until: number, reason: string): void {
+  #blame(
+    id: string,
+    timer: Timer,
+    now: number,
+    backoff: Backoff,
+    reason: string,
+  ): void {
+    const [name] = timer;
+    const strikes = this.#strikes(id, name);
+    this.#setAside(id, timer, now + backoff(strikes), [reason, strikes + 1]);
+    // If retries counted, a few bad timers would pause the others forever.
+    if (strikes > 0) return;
+    const culprits = this.#breaker(name)[0] + 1;
+    const excess = culprits - MAX_CULPRITS;
+    const pausedUntil = excess < 0 ? 0 : now + backoff(excess);
+    this.#setBreaker(name, [culprits, pausedUntil, reason]);
+  }
+
+  #strikes(id: string, name: string): number {
+    const key = encodeKey([name, this.#dueAt(id), id]);
+    const aside = this.#transaction.rows(SET_ASIDE).get(key);
+    return (aside as Aside | undefined)?.[1] ?? 0;
+  }
+
+  #breaker(name: string): Breaker {
+    const breaker = this.#transaction.rows(BREAKERS).get(encodeKey(name));
+    return breaker as Breaker ?? [0, 0, ""];
+  }
+
+  #setBreaker(name: string, breaker: Breaker): void {
+    this.#transaction.rows(BREAKERS).set(encodeKey(name), breaker);
+  }
+
+  #setAside(id: string, timer: Timer, until: number, aside: Aside): void {
     this.#move(id, timer, until);
     const key: AsideKey = [timer[0], until, id];
-    this.#transaction.rows(SET_ASIDE).set(encodeKey(key), reason);
+    this.#transaction.rows(SET_ASIDE).set(encodeKey(key), aside);
   }
 
   #move(id: string, timer: Timer, dueAt: number): void {

@@ -76,14 +76,17 @@ class Group {
 }
 
 describe("a timer that takes its leader down", () => {
-  it("is set aside without its neighbours, and retried hourly until it is fixed", () =>
+  it("is set aside without its neighbours, and retried ever more rarely until it is fixed", () =>
     withWallClock((clock) => {
       const group = new Group();
       const { leader } = group;
       leader.call("start", ["a", "bad", "b"]);
       assertEquals([group.drain().crashes, leader.events], [4, ["a", "b"]]);
-      clock.now += HOUR_MS;
-      assertEquals(group.drain().crashes, 1);
+      const crashes = Array.from({ length: 14 }, () => {
+        clock.now += HOUR_MS;
+        return group.drain().crashes;
+      });
+      assertEquals(crashes.join(""), "10100010000000");
       assertEachMentions(listSetAside(leader), ["work", "crashed"]);
       group.isFixed = true;
       clock.now += HOUR_MS;
@@ -92,6 +95,19 @@ describe("a timer that takes its leader down", () => {
         ["a", "b", "bad"],
         [],
       ]);
+    }));
+
+  it("does not starve the healthy timers of its command", () =>
+    withWallClock((clock) => {
+      const group = new Group();
+      const { leader } = group;
+      leader.call("start", ["bad", "bad", "bad", "a"]);
+      group.drain();
+      clock.now += HOUR_MS;
+      group.drain();
+      leader.call("start", ["b"]);
+      group.drain();
+      assertEquals(leader.events, ["a", "b"]);
     }));
 
   it("leaves nothing behind when it is cancelled", () =>
