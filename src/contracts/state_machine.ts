@@ -382,9 +382,11 @@ export interface MachineHooks<Command, Event = Command> {
    * Continues the check of this release for a few milliseconds. The host calls it
    * after `apply`, and for as long as `versions` has `checkedPercent`.
    *
+   * @param isForced Starts a full check, even if the release seems unchanged.
+   *
    * @internal
    */
-  checkRelease?(maxEntryBytes: number): void;
+  checkRelease?(maxEntryBytes: number, isForced?: boolean): void;
   /**
    * True if `apply` itself refuses commands that it does not know, by throwing a
    * `RaftError` with the code `unsupportedFormat`. The schema then runs only when

@@ -21,7 +21,7 @@ const OPTIONS = z.strictObject({
 /**
  * Checks a release against all rows, fields and timers of a backup, as a member
  * does before it becomes ready. Run it in CI to catch a bad migration or schema
- * before you deploy it.
+ * before you deploy it. Unlike a member, it also checks an unchanged release.
  *
  * @param newMachine The result of `defineMachine`.
  * @param backup The backup's bytes, such as `createReadStream(path)`.
@@ -64,9 +64,10 @@ export async function checkRelease(
     }
     const runner = new MachineRunner(machine);
     await runner.restore(manifest, reader.chunks());
-    while (runner.versions?.checkedPercent !== undefined) {
-      runner.checkRelease(maxEntryBytes);
-    }
+    machine.checkRelease(maxEntryBytes, true);
+    do runner.checkRelease(maxEntryBytes); while (
+      runner.versions?.checkedPercent !== undefined
+    );
     const error = unfitError(`serve group ${manifest.group}`, runner.versions);
     if (error !== undefined) throw error;
   });

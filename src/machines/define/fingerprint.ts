@@ -11,6 +11,8 @@ const MAX_OBJECTS = 50_000;
 
 /** Parts of a Zod definition that vary without changing what is accepted. */
 const IRRELEVANT = /^(?:_.*|defaultValue|error|when)$/;
+/** Where a class keeps its parser, and Zod 3 its inner schemas. */
+const INHERITED = ["parse", "schema", "shape"];
 
 /**
  * Hashes names and schemas by their structure, and functions by their source.
@@ -45,12 +47,22 @@ function listParts(value: object): [name: string, part: unknown][] {
   // Zod documents `_zod.def` as the way for tools to traverse its schemas.
   const definition = Reflect.get(value, "_zod")?.def;
   const node = definition ?? value;
-  const parts = Object.keys(node).sort()
-    .filter((name) => definition === undefined || !IRRELEVANT.test(name))
+  const names = Object.keys(node).sort()
+    .filter((name) => definition === undefined || !IRRELEVANT.test(name));
+  const parts = [...names, ...INHERITED.filter((name) => name in node)]
     .map((name): [string, unknown] => [name, node[name]]);
-  if (definition?.type === "lazy") parts.push(["", definition.getter()]);
+  if (node.type === "lazy") parts.push(["", resolveLazy(node)]);
   // ArkType's schemas are functions that describe themselves.
   if (typeof node.toJSON === "function") return [["", node.toJSON()]];
   if (typeof node === "function") parts.push(["", String(node)]);
   return parts;
+}
+
+function resolveLazy(schema: { getter(): unknown }): unknown {
+  try {
+    return schema.getter();
+  } catch {
+    // In Valibot, the getter may depend on the input.
+    return undefined;
+  }
 }

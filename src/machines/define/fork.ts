@@ -204,9 +204,12 @@ export class Fork implements MachineFork<unknown> {
   }
 
   #upgraded(maxBytes: number): StagedStore {
-    const { release, store: applied, view } = this.#source;
+    const { budgetMs, release, store: applied, view } = this.#source;
     try {
-      const { writes } = upgrade(applied, release, view, maxBytes);
+      const { writes } = upgrade(applied, release, view, {
+        budgetMs,
+        maxBytes,
+      });
       this.#upgrade = writes;
       const staged = new StagedStore(applied);
       for (const write of writes) staged.write(write);

@@ -102,8 +102,9 @@ export class TableMachine
     return { own, stored, oldest, ...this.#check.status };
   }
 
-  checkRelease(maxEntryBytes: number): void {
-    this.#check.runSlice(maxEntryBytes);
+  checkRelease(maxEntryBytes: number, isForced = false): void {
+    if (isForced) this.#check.force();
+    this.#check.runSlice(maxEntryBytes, this.#own.budgetMs);
   }
 
   /** Polled on every member, so each entry must be cheap to derive. */

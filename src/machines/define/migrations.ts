@@ -23,6 +23,7 @@ import {
   VERSIONS_KEY,
   type Write,
 } from "./store.ts";
+import { TimeBudget } from "./time_budget.ts";
 import { Transaction } from "./transaction.ts";
 
 /** The key in `META` of `[table, key]`, the row at which the rewrite continues. */
@@ -48,23 +49,24 @@ export interface Upgraded {
  * state.
  *
  * @throws {RaftError} `outdated` if the store is newer than the release, and
- * `machineFailed` if a migration is missing, throws or writes over `maxBytes`.
+ * `machineFailed` if a migration is missing, throws or exceeds a limit.
  */
 export function upgrade(
   original: Store,
   release: Release,
   view: StateView,
-  maxBytes = Infinity,
+  { budgetMs = Infinity, maxBytes = Infinity } = {},
 ): Upgraded {
   const { migrations, version } = release;
   const [stored, oldest] = original.versions;
   assertReadable(original, release);
   const store = original.fork();
   const writes = renameTables(store, release);
+  const budget = new TimeBudget(FIELDS, budgetMs);
   const commit = (version: number, work: (changes: Transaction) => void) => {
     const transaction = new Transaction(store, { migrations, version });
     try {
-      view.run(transaction, () => work(transaction));
+      view.run(transaction, () => work(transaction), budget);
       for (const write of transaction.writes()) {
         store.write(write);
         writes.push(write);

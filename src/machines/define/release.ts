@@ -41,7 +41,7 @@ export interface VersionStep {
 /** A validated definition. */
 export interface Release {
   readonly version: number;
-  /** Changes with the version, a name or a schema. */
+  /** Changes with the version, a name, a schema or a migration. */
   readonly fingerprint: () => string;
   /** The encoded initial value of each plain field. */
   readonly defaults: ReadonlyMap<string, Uint8Array>;
@@ -159,7 +159,9 @@ export function parseDefinition(given: unknown): Release {
 }
 
 /** Returns the parts of a definition that stored data must agree with. */
-function listDemands({ commands, state, version }: Definition): unknown {
+function listDemands(
+  { commands, migrations, state, version }: Definition,
+): unknown {
   const data = Object.entries(state).map(([name, value]) => [
     name,
     value instanceof Table ? declaredSchemas.get(value) : "field",
@@ -167,7 +169,12 @@ function listDemands({ commands, state, version }: Definition): unknown {
   const inputs = Object.entries(commands).map((
     [name, { input }],
   ) => [name, input]);
-  return [version, Object.fromEntries(data), Object.fromEntries(inputs)];
+  return [
+    version,
+    migrations,
+    Object.fromEntries(data),
+    Object.fromEntries(inputs),
+  ];
 }
 
 /** Like `Object.entries`, but validates the user-chosen names. */

@@ -6,12 +6,12 @@
  *
  * @module
  */
-import { messageOf } from "../../contracts/errors.ts";
+import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import type { MachineVersions } from "../../contracts/state_machine.ts";
 import { assertReadable, migrationFailed, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { createRowCheck, type RowCheck } from "./row_check.ts";
-import { isStamped, isTrusted } from "./stamp.ts";
+import { isPredecessor, isStamped } from "./stamp.ts";
 import type { StateView } from "./state_view.ts";
 import { META, type Row, type Store, type Write } from "./store.ts";
 
@@ -40,6 +40,7 @@ export class ReleaseCheck {
   readonly #view: StateView;
   /** False if the store is empty, too new, or written by this release. */
   #isNeeded = false;
+  #skipsRows = false;
   #storedVersion = 0;
   /** False while the log is replayed, when writes are left to the scan. */
   #hasRun = false;
@@ -96,12 +97,20 @@ export class ReleaseCheck {
     this.#trialAt = -Infinity;
   }
 
-  runSlice(maxEntryBytes: number): void {
+  /** Checks everything, even if the stamp names this release. */
+  force(): void {
+    this.#isNeeded ||= this.isStamped;
+    this.#skipsRows = false;
+    this.#scan = "due";
+  }
+
+  runSlice(maxEntryBytes: number, budgetMs: number): void {
     this.#hasRun = true;
     if (!this.#isNeeded) return;
     const maxBytes = maxEntryBytes - ENTRY_OVERHEAD;
-    this.#runTrial(maxBytes);
-    const checks = new Map(this.#store.names.map((name) => [
+    this.#runTrial(maxBytes, budgetMs);
+    const names = this.#skipsRows ? [] : this.#store.names;
+    const checks = new Map(names.map((name) => [
       name,
       createRowCheck(this.#store, this.#release, name, maxBytes),
     ]));
@@ -151,15 +160,18 @@ export class ReleaseCheck {
   }
 
   /** A stale result is safe, because a leader's upgrade makes the same checks. */
-  #runTrial(maxBytes: number): void {
+  #runTrial(maxBytes: number, budgetMs: number): void {
     const startedAt = performance.now();
     if (!this.#isTrialStale || startedAt < this.#trialAt) return;
     this.#isTrialStale = false;
     try {
-      upgrade(this.#store, this.#release, this.#view, maxBytes);
+      upgrade(this.#store, this.#release, this.#view, { budgetMs, maxBytes });
       this.#trialProblem = undefined;
     } catch (error) {
       this.#trialProblem = messageOf(error);
+      // The server may only have been overloaded.
+      this.#isTrialStale = isRaftError(error) &&
+        isRaftError(error.cause, "tooSlow");
     }
     const ms = performance.now() - startedAt;
     const isSlow = ms > SLICE_MS && this.#storedVersion < this.#release.version;
@@ -170,7 +182,10 @@ export class ReleaseCheck {
     const [stored] = this.#store.versions;
     this.isStamped = isStamped(this.#store, this.#release);
     this.#isNeeded = stored > 0 && stored <= this.#release.version &&
-      !isTrusted(this.#store, this.#release);
+      !this.isStamped;
+    const hasSkippedRows = this.#skipsRows;
+    this.#skipsRows = isPredecessor(this.#store, this.#release);
+    if (hasSkippedRows && !this.#skipsRows) this.#scan = "due";
     // Another release's upgrade may have renamed tables.
     const isRaised = this.#storedVersion > 0 && stored > this.#storedVersion;
     this.#storedVersion = stored;

@@ -22,15 +22,15 @@ export function createRowCheck(
   maxBytes: number,
 ): RowCheck | undefined {
   if (storedName === TIMERS) return (key, row) => checkTimer(release, key, row);
-  const [stored, oldest] = store.versions;
+  const [stored] = store.versions;
   const table = nameAfterUpgrade(release, stored, storedName);
   if (table === undefined) return undefined;
   const validate = release.validators.get(table);
-  const migratesTo = release.migrations.get(table)?.at(-1)?.version ?? 0;
-  if (validate === undefined && migratesTo <= oldest) return undefined;
+  if (!validate && !release.migrations.has(table)) return undefined;
   const rows = new Rows(table, store, release);
   return (key, row) => {
     const steps = rows.pendingMigrations(row);
+    if (!validate && steps.length === 0) return;
     const value = rows.migrate(key, decodeOwnCbor(row.value), steps);
     validate?.(key, value);
     if (steps.length === 0) return;

@@ -21,13 +21,12 @@ export function isStamped(store: Tables, release: Release): boolean {
 }
 
 /**
- * Returns true if a release needs no check. That includes the predecessor:
- * otherwise, the timer of a new command would take all old members out of service
- * in the middle of a rollout, and rule out the rollback.
+ * Returns true if a release is the one that the current release replaced. Its
+ * rows and timers are not checked: the timer of a new command would take all old
+ * members out of service in the middle of a rollout, and rule out the rollback.
  */
-export function isTrusted(store: Tables, { fingerprint }: Release): boolean {
-  const [current, previous] = readStamp(store);
-  return [current, previous].includes(fingerprint());
+export function isPredecessor(store: Tables, release: Release): boolean {
+  return readStamp(store)[1] === release.fingerprint();
 }
 
 export function writeStamp(
@@ -49,12 +48,16 @@ export function assertNoneAbandoned(
   migrated: Tables,
   release: Release,
 ): void {
-  if (isTrusted(original, release)) return;
+  if (isStamped(original, release)) return;
   const declared = declaredNames(release);
   const known = [...readStamp(original)[2], ...storedNames(original)];
   const added = declared.filter((name) => !known.includes(name));
   const gone = storedNames(migrated).filter((name) => !declared.includes(name));
-  if (added.length === 0 || gone.length === 0) return;
+  // Only an empty table can have been renamed without a migration.
+  const isHarmless = isPredecessor(original, release)
+    ? !gone.some((name) => name.startsWith("table "))
+    : gone.length === 0;
+  if (added.length === 0 || isHarmless) return;
   throw new TypeError(
     `This release adds the ${added.join(", ")}, and no longer declares the ${
       gone.join(", ")

@@ -1,6 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import * as z from "zod";
+import * as z3 from "zod/v3";
 import { defineMachine, Table } from "../../../mod.ts";
 import { fingerprint } from "../../../src/machines/define/fingerprint.ts";
 import { checkRelease, startTestCluster } from "../../../src/testing/mod.ts";
@@ -169,19 +170,69 @@ describe("the check of a release", () => {
     assertMentions(follower.check() ?? "", "seats[7]");
   });
 
-  it("is skipped by a restart and a rollback, but not by a second attempt", async () => {
+  it("is skipped by a restart, but not by a second attempt after a rollback", async () => {
     const leader = filled();
     await leader.restart(strict);
     assertEquals(leader.machine.versions.checkedPercent, 0);
     leader.runAllDue();
-    for (const next of [release({ row: z.int().min(0) }), release()]) {
-      await leader.restart(next);
-      assertEquals(leader.machine.versions, { own: 1, stored: 1, oldest: 1 });
-    }
+    await leader.restart(release({ row: z.int().min(0) }));
+    assertEquals(leader.machine.versions, { own: 1, stored: 1, oldest: 1 });
+    await leader.restart(release());
     leader.call("put", [7, -1]);
     await leader.restart(strict);
     assertMentions(leader.check() ?? "", "seats[7]");
   });
+
+  it("allows a rollback despite the timers of a new command", async () => {
+    const leader = new Leader(release({ commands: {} }));
+    leader.call("clear");
+    await leader.restart(release());
+    leader.call("later");
+    await leader.restart(release({ commands: {} }));
+    assertEquals(leader.check(), undefined);
+  });
+
+  it("refuses a rollback that would hide the rows of a renamed table", async () => {
+    const leader = new Leader(renamed());
+    leader.call("remind", 1);
+    await leader.restart(release());
+    assertEquals(leader.check(), undefined);
+    leader.call("fill", 1);
+    await leader.restart(renamed());
+    assertMentions(leader.check() ?? "", "table seats", "table places");
+  });
+
+  it("is repeated if a migration is changed or added after the switch", async () => {
+    const withoutSchema = (migration: object) =>
+      defineMachine({
+        state: { sold: 0, seats: new Table() },
+        commands: REMIND,
+        ...{ version: 2, migrations: { 2: migration } } as object,
+      });
+    for (const first of [{ seats: Number }, {}]) {
+      const leader = filled();
+      await leader.restart(withoutSchema(first));
+      leader.call("remind", 1);
+      await leader.restart(withoutSchema({ seats: () => JSON.parse("{") }));
+      assertMentions(leader.check() ?? "", "seats[0]");
+    }
+  });
+
+  it("fails for as long as $fields would block a leader", () =>
+    withWallClock(async (clock) => {
+      let rowMs = 15;
+      const $fields = (fields: object, { seats }: { seats: Table }) => {
+        for (let seat = 0; seats.has(seat); seat++) clock.now += rowMs;
+        return fields;
+      };
+      const leader = filled(100);
+      await leader.restart(release({ migration: { $fields } }));
+      leader.machine.limitCallTime(500);
+      assertMentions(leader.check() ?? "", "$fields", "500 ms");
+      rowMs = 1;
+      clock.now += 100_000;
+      assertEquals(leader.check(), undefined);
+    }));
 
   it("allows a rollback over several releases that only added data", async () => {
     const leader = new Leader(release());
@@ -190,6 +241,15 @@ describe("the check of a release", () => {
       await leader.restart(release({ state: { sold: 0, ...state } }));
       assertEquals(leader.check(), undefined);
     }
+  });
+
+  it("sees the inner schemas of Zod 3 and Valibot", () => {
+    const schemas = [z3.string(), z3.number()].flatMap((inner) => [
+      z3.object({ inner }),
+      z3.lazy(() => inner),
+      { type: "lazy", getter: () => inner },
+    ]);
+    assertEquals(new Set(schemas.map(fingerprint)).size, schemas.length);
   });
 
   it("tells schemas apart, whether or not they have been used", () => {
@@ -263,6 +323,21 @@ describe("a group whose members all get a new release at once", () => {
 });
 
 describe("checkRelease()", () => {
+  it("finds a change that the fingerprint misses", async () => {
+    const below = (max: number) =>
+      release({ row: z.int().refine((row) => row < max) });
+    const cluster = await startTestCluster(below(10), { size: 1 });
+    try {
+      const member = await cluster.leader();
+      await member.commands.fill(10);
+      const backup = (await member.backup()).chunks();
+      const error = await assertRejects(() => checkRelease(below(5), backup));
+      assertCode(error, "machineFailed", "seats[5]");
+    } finally {
+      await cluster.stop();
+    }
+  });
+
   it("checks a backup", async () => {
     const cluster = await startTestCluster(release(), { size: 1 });
     try {
