@@ -133,7 +133,7 @@ describe("the data of a defined machine", () => {
     });
     const afterDog2 = { sortKey: "tsdog\0n\f\0\0\0\0\0\0\0\0\0\0" };
     assertEquals(change, {
-      result: 1,
+      result: [{ value: 1 }],
       writes: [
         { type: "deleteRange", table, from: ["dog", 4] },
         { type: "deleteRange", table, from: afterDog2, to: ["eel"] },
