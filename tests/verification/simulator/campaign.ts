@@ -20,7 +20,7 @@ import { addMarks, ALL_MARKS, type Coverage, noMarks } from "./marks.ts";
 
 /** The result of one seed, as a worker reports it. */
 export type SeedReport =
-  & Omit<SimResult, "elapsedMs" | "failure" | "options" | "warnings">
+  & Omit<SimResult, "elapsedMs" | "failure" | "options" | "problems">
   & {
     /** The scenario that has failed, if it was not the main run. */
     readonly scenario?: ScenarioName | undefined;
@@ -36,7 +36,7 @@ const MARKED_CAMPAIGN_SEEDS = 2_000;
 
 /** Returns the part of a result that a campaign needs. */
 export function reportOf(
-  { elapsedMs: _, options: __, warnings: ___, failure, ...report }: SimResult,
+  { elapsedMs: _, options: __, problems: ___, failure, ...report }: SimResult,
 ): SeedReport {
   if (failure === undefined) return { ...report, failure };
   const { check, kind, message } = failure;

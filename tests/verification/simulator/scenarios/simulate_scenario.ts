@@ -54,6 +54,6 @@ export async function simulateScenario(
     okCount: counts.ok,
     unknownCount: counts.unknown,
     marks: deployment.marks.counts(),
-    warnings: [],
+    problems: [],
   };
 }
