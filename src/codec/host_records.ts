@@ -14,36 +14,12 @@ import type { Entry, GroupId, LogIndex, MemberId } from "../core/types.ts";
  */
 export const TOMBSTONE_GROUP: GroupId = Number.MAX_SAFE_INTEGER;
 
-/**
- * Creates the entry of {@linkcode TOMBSTONE_GROUP} that records a destroyed
- * member: the CBOR array `[group, id]`.
- */
-export function tombstoneEntry(
-  index: LogIndex,
-  { group, id }: { readonly group: GroupId; readonly id: MemberId },
-): Entry {
-  return { type: "command", term: 1, index, data: encodeCbor([group, id]) };
-}
-
 /** Whether a member's state has been found to diverge from its peers'. */
 export interface Divergence {
   /** On startup, state comparisons up to this log index are ignored. */
   readonly index: LogIndex;
   /** Why the member must not serve, or `null` if it may. */
   readonly message: string | null;
-}
-
-/**
- * Creates the entry of {@linkcode TOMBSTONE_GROUP} that records a divergence:
- * the CBOR array `[group, index, message]`.
- */
-export function divergenceEntry(
-  index: LogIndex,
-  group: GroupId,
-  divergence: Divergence,
-): Entry {
-  const data = encodeCbor([group, divergence.index, divergence.message]);
-  return { type: "command", term: 1, index, data };
 }
 
 /** The storages of a host with several workers. */
@@ -57,40 +33,28 @@ export interface StorageSet {
   readonly all: readonly string[];
 }
 
-/**
- * Creates the entry of {@linkcode TOMBSTONE_GROUP} that records a set of
- * storages: the CBOR array `[own, all]`.
- */
-export function storageSetEntry(index: LogIndex, set: StorageSet): Entry {
-  const data = encodeCbor([set.own, set.all]);
-  return { type: "command", term: 1, index, data };
-}
-
-/** The longest lease that a member may have granted. */
-interface LeaseRecord {
-  readonly group: GroupId;
-  readonly leaseMs: number;
-}
-
-/** Creates the entry with the CBOR array `["lease", group, leaseMs]`. */
-export function leaseEntry(index: LogIndex, lease: LeaseRecord): Entry {
-  const data = encodeCbor(["lease", lease.group, lease.leaseMs]);
-  return { type: "command", term: 1, index, data };
-}
-
-/** Creates the entry with the CBOR array `["release", release]`. */
-export function releaseEntry(index: LogIndex, release: number): Entry {
-  const data = encodeCbor(["release", release]);
-  return { type: "command", term: 1, index, data };
-}
-
 /** The content of an entry of {@linkcode TOMBSTONE_GROUP}. */
 export type HostRecord =
+  // The tombstone of a destroyed member.
   | { readonly group: GroupId; readonly id: MemberId }
   | { readonly group: GroupId; readonly divergence: Divergence }
-  | LeaseRecord
+  // The longest lease that a member may have granted.
+  | { readonly group: GroupId; readonly leaseMs: number }
   | { readonly release: number }
   | StorageSet;
+
+/** Encodes a record as an entry of {@linkcode TOMBSTONE_GROUP}. */
+export function hostRecordEntry(index: LogIndex, record: HostRecord): Entry {
+  return { type: "command", term: 1, index, data: encodeCbor(toArray(record)) };
+}
+
+function toArray(record: HostRecord): unknown[] {
+  if ("own" in record) return [record.own, record.all];
+  if ("release" in record) return ["release", record.release];
+  if ("leaseMs" in record) return ["lease", record.group, record.leaseMs];
+  if ("id" in record) return [record.group, record.id];
+  return [record.group, record.divergence.index, record.divergence.message];
+}
 
 /**
  * Decodes an entry of {@linkcode TOMBSTONE_GROUP}. Returns `undefined` if it is

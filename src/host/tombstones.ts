@@ -13,25 +13,16 @@
  *
  * @module
  */
-import {
-  EMPTY_CONF,
-  type Entry,
-  type GroupId,
-  type MemberId,
-} from "../core/types.ts";
+import { EMPTY_CONF, type GroupId, type MemberId } from "../core/types.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { GroupWrite, Storage, StoredGroup } from "../contracts/storage.ts";
 import {
   type Divergence,
-  divergenceEntry,
   type HostRecord,
-  leaseEntry,
+  hostRecordEntry,
   parseHostRecord,
-  releaseEntry,
   type StorageSet,
-  storageSetEntry,
   TOMBSTONE_GROUP,
-  tombstoneEntry,
 } from "../codec/host_records.ts";
 import { type DivergenceRecord, refuseDiverged } from "./member/divergence.ts";
 import { FIRST_RELEASE, MINOR_RELEASE } from "../codec/minor_release.ts";
@@ -213,7 +204,7 @@ export class Tombstones {
     const kept = isVoid ? this.#all() : [];
     const from = isVoid ? 1 : last + 1;
     const entries = [...kept, record].map((one, position) =>
-      toEntry(from + position, one)
+      hostRecordEntry(from + position, one)
     );
     this.#lastIndex = from + kept.length;
     this.#writing++;
@@ -259,15 +250,6 @@ export class Tombstones {
       this.#count++;
     }
   }
-}
-
-function toEntry(index: number, record: HostRecord): Entry {
-  if ("own" in record) return storageSetEntry(index, record);
-  if ("release" in record) return releaseEntry(index, record.release);
-  if ("leaseMs" in record) return leaseEntry(index, record);
-  return "id" in record
-    ? tombstoneEntry(index, record)
-    : divergenceEntry(index, record.group, record.divergence);
 }
 
 function unreadable(index: number): RaftError {

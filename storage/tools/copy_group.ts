@@ -3,7 +3,11 @@
  *
  * @module
  */
-import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
+import {
+  type HostRecord,
+  hostRecordEntry,
+  TOMBSTONE_GROUP,
+} from "../../src/codec/host_records.ts";
 import { allMembers } from "../../src/core/tracker.ts";
 import {
   type ConfState,
@@ -100,14 +104,14 @@ export async function copyGroup(
 /** Appends to the host's own log, which it creates if necessary. */
 export async function appendHostRecord(
   storage: Pick<Storage, "readGroup" | "write">,
-  toEntry: (index: number) => Entry,
+  record: HostRecord,
 ): Promise<void> {
   const group = TOMBSTONE_GROUP;
   const stored = await storage.readGroup(group);
   if (stored === undefined) {
     await createGroup(storage, { group, id: 1, conf: EMPTY_CONF });
   }
-  const entries = [toEntry((stored?.lastIndex ?? 0) + 1)];
+  const entries = [hostRecordEntry((stored?.lastIndex ?? 0) + 1, record)];
   await storage.write([{ group, entries }]);
 }
 

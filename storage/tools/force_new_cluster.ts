@@ -35,9 +35,8 @@ import {
   type StoredGroup,
 } from "../../src/contracts/storage.ts";
 import {
-  divergenceEntry,
+  hostRecordEntry,
   parseHostRecord,
-  storageSetEntry,
   TOMBSTONE_GROUP,
 } from "../../src/codec/host_records.ts";
 import {
@@ -293,13 +292,13 @@ async function copyHostRecords(
     const record = parseHostRecord(entry);
     if (record === undefined) continue;
     if ("own" in record) {
-      entries.push(storageSetEntry(entries.length + 1, record));
+      entries.push(hostRecordEntry(entries.length + 1, record));
       continue;
     }
     if (!("divergence" in record)) continue;
     if (!groups.some((it) => it.group === record.group)) continue;
-    const id = asGroup ?? record.group;
-    entries.push(divergenceEntry(entries.length + 1, id, record.divergence));
+    const moved = { ...record, group: asGroup ?? record.group };
+    entries.push(hostRecordEntry(entries.length + 1, moved));
   }
   if (entries.length === 0) return;
   await createGroup(storage, { group, id: 1, conf: EMPTY_CONF });

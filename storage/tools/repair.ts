@@ -16,10 +16,7 @@ import type {
   MemberId,
 } from "../../src/core/types.ts";
 import { newestConf, type StoredGroup } from "../../src/contracts/storage.ts";
-import {
-  TOMBSTONE_GROUP,
-  tombstoneEntry,
-} from "../../src/codec/host_records.ts";
+import { TOMBSTONE_GROUP } from "../../src/codec/host_records.ts";
 import { nodeFileSystem } from "../node/file_system.ts";
 import type { WalStorage } from "../wal/mod.ts";
 import { type GroupTrace, withConf } from "./check_segment.ts";
@@ -278,9 +275,7 @@ async function copyAll(
     }]);
   }
   // Members must not start again without their data (H80).
-  for (const member of lost) {
-    await appendHostRecord(storage, (index) => tombstoneEntry(index, member));
-  }
+  for (const member of lost) await appendHostRecord(storage, member);
 }
 
 async function writeReport(

@@ -7,7 +7,6 @@ import fs from "node:fs";
 import { basename, dirname, join } from "node:path";
 import process from "node:process";
 import { nodeFileSystem, resolveLinks } from "../node/file_system.ts";
-import { releaseEntry } from "../../src/codec/host_records.ts";
 import { FIRST_RELEASE, MINOR_RELEASE } from "../../src/codec/minor_release.ts";
 import { appendHostRecord } from "./copy_group.ts";
 import { WalStorage } from "../wal/mod.ts";
@@ -278,7 +277,7 @@ async function makeDirectory(
     const { storageId } = await storage.open({ deployment });
     await fill(storage, storageId);
     if (MINOR_RELEASE !== FIRST_RELEASE) {
-      await appendHostRecord(storage, (at) => releaseEntry(at, MINOR_RELEASE));
+      await appendHostRecord(storage, { release: MINOR_RELEASE });
     }
     await storage.close();
     await fileSystem.syncDirectory(part);

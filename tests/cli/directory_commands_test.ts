@@ -24,8 +24,8 @@ import {
   openLog,
 } from "../storage/tools/logs.ts";
 import {
+  hostRecordEntry,
   TOMBSTONE_GROUP,
-  tombstoneEntry,
 } from "../../src/codec/host_records.ts";
 import { encodeCbor } from "../../src/codec/cbor.ts";
 import { balsa, runAs } from "./run.ts";
@@ -353,7 +353,7 @@ describe("balsa repair", () => {
     withSite(async (site) => {
       const record = async (directory: string) => {
         const create = { id: 1, snapshot: { index: 0, term: 0, conf: CONF } };
-        const entries = [tombstoneEntry(1, { group: 7, id: 3 })];
+        const entries = [hostRecordEntry(1, { group: 7, id: 3 })];
         const storage = await openLog(directory);
         await storage.write([{ group: TOMBSTONE_GROUP, create, entries }]);
         await storage.close();

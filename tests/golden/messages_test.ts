@@ -7,12 +7,8 @@ import { assertEquals } from "@std/assert";
 import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import {
-  divergenceEntry,
-  leaseEntry,
+  hostRecordEntry,
   parseHostRecord,
-  releaseEntry,
-  storageSetEntry,
-  tombstoneEntry,
 } from "../../src/codec/host_records.ts";
 import { toHex } from "../../src/util/bytes.ts";
 import { withPeer } from "./peer.ts";
@@ -72,13 +68,14 @@ it("encodes the records of a host as the golden bytes, and decodes them", () => 
   const set = { own: "a", all: ["a", "b"] };
   const lease = { group: 7, leaseMs: 360 };
   const records = [
-    [tombstoneEntry(1, member), "820702", member],
-    [divergenceEntry(1, 7, divergence), "830709616d", { group: 7, divergence }],
-    [leaseEntry(1, lease), "83656c6561736507190168", lease],
-    [releaseEntry(1, 2), "826772656c6561736502", { release: 2 }],
-    [storageSetEntry(1, set), "8261618261616162", set],
+    ["820702", member],
+    ["830709616d", { group: 7, divergence }],
+    ["83656c6561736507190168", lease],
+    ["826772656c6561736502", { release: 2 }],
+    ["8261618261616162", set],
   ] as const;
-  for (const [entry, golden, record] of records) {
+  for (const [golden, record] of records) {
+    const entry = hostRecordEntry(1, record);
     assertEquals(entry.type === "command" && toHex(entry.data), golden);
     assertEquals(parseHostRecord(entry), record);
   }

@@ -16,7 +16,6 @@ import { restore } from "@balsa/raft/tools";
 import { setChunks } from "../../src/codec/backup_set.ts";
 import { toHex } from "../../src/util/bytes.ts";
 import { present } from "../support/present.ts";
-import { releaseEntry } from "../../src/codec/host_records.ts";
 import { MINOR_RELEASE } from "../../src/codec/minor_release.ts";
 import { appendHostRecord } from "../../storage/tools/copy_group.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
@@ -113,7 +112,7 @@ export function describeSample(sample: Sample): void {
 /** Stands in for the releases between the data's and this one. */
 async function markAsUpgraded(storage: Storage): Promise<void> {
   await storage.open({ deployment: "golden" });
-  await appendHostRecord(storage, (at) => releaseEntry(at, MINOR_RELEASE));
+  await appendHostRecord(storage, { release: MINOR_RELEASE });
   await storage.close();
 }
 

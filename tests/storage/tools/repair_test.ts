@@ -23,8 +23,8 @@ import { inspect } from "../../../storage/tools/inspect.ts";
 import { planRepair, repair } from "../../../storage/tools/repair.ts";
 import { verify } from "../../../storage/tools/verify.ts";
 import {
+  hostRecordEntry,
   TOMBSTONE_GROUP,
-  tombstoneEntry,
 } from "../../../src/codec/host_records.ts";
 import { FrozenFileSystem } from "../../../storage/tools/frozen_file_system.ts";
 import { waitForIdle } from "../wal/steps.ts";
@@ -479,7 +479,7 @@ describe("repair", () => {
       await storage.write([{
         group: TOMBSTONE_GROUP,
         create: { id: 1, snapshot: { index: 0, term: 0, conf: CONF } },
-        entries: [tombstoneEntry(1, { group: 7, id: 3 })],
+        entries: [hostRecordEntry(1, { group: 7, id: 3 })],
       }]);
       await storage.close();
       const { snapshots: [snapshot] } = await inspect(directory);

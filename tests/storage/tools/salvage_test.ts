@@ -17,8 +17,8 @@ import { verify } from "../../../storage/tools/verify.ts";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import {
+  hostRecordEntry,
   TOMBSTONE_GROUP,
-  tombstoneEntry,
 } from "../../../src/codec/host_records.ts";
 import {
   CONF,
@@ -288,7 +288,7 @@ describe("repair of tombstones", () => {
       const directory = site.path("log");
       const storage = await makeLog(directory);
       await create(storage, TOMBSTONE_GROUP);
-      const entries = [tombstoneEntry(1, { group: 11, id: 1 })];
+      const entries = [hostRecordEntry(1, { group: 11, id: 1 })];
       await storage.write([{ group: TOMBSTONE_GROUP, entries }]);
       await keepSnapshot(storage, 1, 90);
       await storage.compact(1, 80);
@@ -307,7 +307,7 @@ describe("repair of tombstones", () => {
       for (const group of [1, TOMBSTONE_GROUP]) await create(storage, group);
       await append(storage, 1, 1, 3);
       for (const index of [1, 2, 3]) {
-        const entries = [tombstoneEntry(index, { group: 10 + index, id: 1 })];
+        const entries = [hostRecordEntry(index, { group: 10 + index, id: 1 })];
         await storage.write([{ group: TOMBSTONE_GROUP, entries }]);
       }
       await storage.close();

@@ -21,8 +21,8 @@ import {
 import { inspect } from "../../../storage/tools/inspect.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import {
+  hostRecordEntry,
   TOMBSTONE_GROUP,
-  tombstoneEntry,
 } from "../../../src/codec/host_records.ts";
 import {
   addressOf,
@@ -255,7 +255,7 @@ describe("force-new-cluster", () => {
   it("ignores tombstones", () =>
     withSite(async (site) => {
       const others = new Map([[TOMBSTONE_GROUP, [
-        tombstoneEntry(1, { group: 9, id: 2 }),
+        hostRecordEntry(1, { group: 9, id: 2 }),
       ]]]);
       await write(site, "2", { id: 2, entries: noops(3), others });
       await write(site, "3", {
