@@ -228,5 +228,5 @@ export function releaseProblem(member: AnyGroup): string | null {
   }
   return versions.problem === undefined
     ? null
-    : "the member's release cannot migrate the stored data";
+    : "the member's release cannot use the stored data";
 }

@@ -10,8 +10,20 @@ import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import { DEFAULT_CONFIG } from "../core/config.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
 import { unfitError } from "../rsm/versions.ts";
+import { isObject } from "../util/is_object.ts";
 
 const ACTION = "Cannot check the release";
+
+const ARGUMENTS = z.object({
+  newMachine: callback(),
+  backup: z.custom(
+    (value) => isObject(value) && Symbol.asyncIterator in value,
+    {
+      error: "a stream of bytes, such as createReadStream(path)",
+      params: { isTypeError: true },
+    },
+  ),
+});
 
 const OPTIONS = z.strictObject({
   filter: z.optional(callback<(group: number) => boolean>()),
@@ -42,6 +54,7 @@ export async function checkRelease(
     readonly maxEntryBytes?: number | undefined;
   } = {},
 ): Promise<void> {
+  parseOptions(ACTION, ARGUMENTS, { newMachine, backup });
   const { filter = () => true, maxEntryBytes } = parseOptions(
     ACTION,
     OPTIONS,

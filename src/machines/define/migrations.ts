@@ -72,7 +72,9 @@ export function upgrade(
         writes.push(write);
       }
     } catch (cause) {
-      throw migrationFailed(version, messageOf(cause), cause);
+      throw stored < version
+        ? migrationFailed(version, messageOf(cause), cause)
+        : new RaftError("machineFailed", messageOf(cause), { cause });
     }
   };
   for (let next = stored + 1; stored > 0 && next <= version; next++) {

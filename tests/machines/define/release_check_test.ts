@@ -338,6 +338,16 @@ describe("checkRelease()", () => {
     }
   });
 
+  it("asks for a stream instead of calling a path or a buffer corrupt", async () => {
+    for (const backup of ["a.backup", new Uint8Array(8)]) {
+      await assertRejects(
+        () => checkRelease(strict, backup as never),
+        TypeError,
+        "createReadStream",
+      );
+    }
+  });
+
   it("checks a backup", async () => {
     const cluster = await startTestCluster(release(), { size: 1 });
     try {
@@ -346,6 +356,12 @@ describe("checkRelease()", () => {
       const check = async (next: () => unknown, filter?: () => boolean) =>
         await checkRelease(next, (await member.backup()).chunks(), { filter });
       await check(strict);
+      const { message } = await assertRejects(
+        () => check(renamed()),
+        Error,
+        "$rename",
+      );
+      assert(!message.includes("version 1"), message);
       assertCode(
         await assertRejects(() => check(throwing)),
         "machineFailed",
