@@ -146,7 +146,7 @@ export class Reads<Q, A> {
     { consistency = "linearizable", minIndex = 0 }: ReadOptions = {},
   ): Promise<A> {
     const answer = this.#admit({ value: query, minIndex }, wait, (read) => {
-      if (consistency === "stale") this.#addConfirmed(read, 0);
+      if (consistency === "stale") this.#addStale(read);
       else if (consistency === "lease" && this.#holdsLease()) {
         this.#addLeased(read);
       } else this.#enqueue(read);
@@ -394,6 +394,17 @@ export class Reads<Q, A> {
     round.contexts.push(context);
     round.requestedAt = now;
     core.readIndex(context);
+  }
+
+  /**
+   * A machine with its own disk can be ahead of the entry with the history id,
+   * which a cursor needs. The read then waits, but only for the local replay.
+   */
+  #addStale(read: Read<Q, A>): void {
+    const { core, runner } = this.#context;
+    const index = Math.min(core.commitIndex, runner.stateIndex);
+    const lacksId = runner.isReplaying && runner.historyId === null;
+    this.#addConfirmed(read, lacksId ? index : 0);
   }
 
   #drop(round: Round<Q, A>): void {

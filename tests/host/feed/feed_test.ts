@@ -28,6 +28,14 @@ class Words extends Journal {
   }
 }
 
+class OnDisk extends Journal {
+  appliedIndex = 0;
+  override apply(entries: readonly CommittedCommand<string>[]) {
+    this.appliedIndex = entries.at(-1)?.index ?? 0;
+    return super.apply(entries);
+  }
+}
+
 /** Runs a test with a group of `count` members whose machines are `Words`. */
 function withWords(
   count: number,
@@ -260,13 +268,6 @@ describe("watch() after a restart", () => {
 
   it("includes replayed events that a disk-backed machine skips", () =>
     withWorld(1, async (world) => {
-      class OnDisk extends Journal {
-        appliedIndex = 0;
-        override apply(entries: readonly CommittedCommand<string>[]) {
-          this.appliedIndex = entries.at(-1)?.index ?? 0;
-          return super.apply(entries);
-        }
-      }
       const machine = new OnDisk();
       const { leader } = await world.ledGroup({ machines: [machine] });
       await write(world, leader, ["a", "b"]);
@@ -275,6 +276,27 @@ describe("watch() after a restart", () => {
       await write(world, member, ["c"]);
       assertEquals(reader.events, ["a", "b", "c"]);
       assertEquals(machine.lines, reader.events);
+    }));
+
+  it("accepts the cursor of a stale query that arrives before the replay", () =>
+    withWorld(1, async (world) => {
+      const machine = new OnDisk();
+      machine.query = (_: null, at?: { cursor: string }) => [at?.cursor ?? ""];
+      const { leader } = await world.ledGroup({ machines: [machine] });
+      await write(world, leader, ["a"]);
+      await write(world, leader, ["b"]);
+      await world.crash(1);
+      await world.restartHost(1);
+      const { member, reader } = await world.value(
+        world.place(1).host.startGroup({ group: 1, id: 1, machine }).then(
+          async (member) => {
+            const [after] = await member.read(null, { consistency: "stale" });
+            return { member, reader: new FeedReader(member.watch({ after })) };
+          },
+        ),
+      );
+      await write(world, member, ["c"]);
+      assertEquals([reader.state, reader.events], ["open", ["c"]]);
     }));
 
   it("reports a gap only if the snapshot contains a later event", () =>
