@@ -98,7 +98,16 @@ const OPTIONS = z.strictObject(
     deployment: utf8Text(),
     group: z.optional(wholeNumber()),
     id: wholeNumber(),
-    members: z.array(z.object({ id: wholeNumber(), address: utf8Text() })),
+    members: z.array(z.object({
+      id: wholeNumber(),
+      address: utf8Text(),
+      // Otherwise a witness would silently become a voter with all the data.
+      role: z.optional(
+        z.literal("voter", {
+          error: '"voter": a witness or a learner joins after the restore',
+        }),
+      ),
+    })),
     sameDeployment: z.optional(z.boolean()),
     skipRevisions: z._default(wholeNumber(1, MAX_SKIP), DEFAULT_SKIP),
     progress: z.optional(callback<ProgressListener>()),
