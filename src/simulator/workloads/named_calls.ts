@@ -15,6 +15,7 @@ import type { CommandOptions } from "../../host/calls/named_calls.ts";
 import type { Session } from "../../host/calls/session.ts";
 import { MAX_LEADERS } from "../../host/calls/proposal.ts";
 import { SLICE_MS } from "../../host/context/executor.ts";
+import { LocalGroup } from "../../host/local_group.ts";
 import type { ReadOptions } from "../../host/options.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { fail } from "../base/violation.ts";
@@ -115,6 +116,8 @@ export class CommandCaller {
       if (hasLostLeaders) return reply;
       checkDeadline(member, error, startedAt + timeoutMs - now());
     } else if (error.code === "stopped" && !wasStopping && isBatched) {
+      // A diverged member must not answer anything, so it cannot wait.
+      if (LocalGroup.memberOf(handle)?.checks.hasDiverged) return reply;
       // A shutdown gives the waiting calls one election timeout.
       checkDeadline(member, error, startedAt + world.electionMs - now());
     }

@@ -19,9 +19,9 @@ import { runBuiltin } from "./run_builtin.ts";
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "a92e5417c39c3086"],
-  [11, "0091a3fd79522149"],
-  [23, "51c05155307a4085"],
+  [5, "cfcd82c2bdc598bd"],
+  [11, "14b9aa102e4b4472"],
+  [23, "4ada193af0bdb5f2"],
 ];
 
 function run(seed: number, realParts = true): Promise<SimResult> {

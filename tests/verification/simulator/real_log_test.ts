@@ -196,9 +196,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "6d737c7c58515959",
-      "6d737c7c58515959",
-      "18818a39cddcde7b",
+      "ece9b9018adc01b6",
+      "ece9b9018adc01b6",
+      "eb696859c2712305",
     ]);
   });
 });

@@ -13,10 +13,10 @@ const TICKS = 200;
  * change and then copy the new hashes from the failure.
  */
 const RECORDED: [seed: number, hash: string][] = [
-  [2, "dab595a358d53711"],
+  [2, "61fb65fb589a73c1"],
   [4, "9cc6809b586bb147"],
   [5, "b0cbe348d9964db0"],
-  [124, "39f6a9b4f8f33822"], // The bank, with a migration.
+  [124, "a42cf6530aea2986"], // The bank, with a migration.
 ];
 
 async function run(
