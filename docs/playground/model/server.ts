@@ -33,6 +33,16 @@ export function addressOf(id: number): string {
   return `s${id}:1`;
 }
 
+/** Messages carry a hash of this id, and a link must replay them exactly. */
+function withStorageId(
+  storage: MemoryStorage,
+  storageId: string,
+): MemoryStorage {
+  const open = storage.open.bind(storage);
+  storage.open = async (identity) => ({ ...await open(identity), storageId });
+  return storage;
+}
+
 export class Server {
   readonly #setup: Setup;
   #storage = new MemoryStorage();
@@ -74,7 +84,7 @@ export class Server {
     const host = await RaftHost.start({
       deployment: "playground",
       address: addressOf(id),
-      storage: this.#storage,
+      storage: withStorageId(this.#storage, `disk-${id}`),
       transport,
       clock,
       log: false,
