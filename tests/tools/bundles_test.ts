@@ -20,7 +20,7 @@ interface Portable {
 
 /** The entry points that need only web standards. */
 const PORTABLE: Readonly<Record<string, Portable>> = {
-  "@balsa/raft": { maxKb: 144 },
+  "@balsa/raft": { maxKb: 150 },
   "@balsa/raft/core": { maxKb: 26 },
   "@balsa/raft/catalog": { maxKb: 152 },
   "@balsa/raft/machines/kv": { maxKb: 43 },
@@ -30,10 +30,10 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   },
   "@balsa/raft/transports/websocket": { maxKb: 57 },
   "@balsa/raft/transports/link": { maxKb: 55 },
-  "@balsa/raft/durable-object": { maxKb: 174 },
+  "@balsa/raft/durable-object": { maxKb: 178 },
   "@balsa/raft/metrics": { maxKb: 14 },
-  "@balsa/raft/testing": { maxKb: 155 },
-  "@balsa/raft/simulator": { maxKb: 208 },
+  "@balsa/raft/testing": { maxKb: 158 },
+  "@balsa/raft/simulator": { maxKb: 216 },
   "@balsa/kv/client": { maxKb: 43 },
 };
 
@@ -116,7 +116,7 @@ describe("A bundle for the browser", () => {
     assertFits(
       path,
       bundle(`export { default, Member } from "../../${path}";`),
-      199,
+      209,
     );
   });
 

@@ -98,7 +98,7 @@ describe("Simulated hosts with several groups", () => {
 describe("Disks of simulated hosts", () => {
   it("stop the process after a failed write, and the process restarts (H44)", async () => {
     const { failure, marks, okCount } = await run(
-      3,
+      4,
       withFaults("failDisk"),
     );
     assertEquals(failure, undefined);
