@@ -144,7 +144,8 @@ export interface CoreConfig {
   readonly quiesceTicks: number;
   /**
    * A disk counts as stalled once a pending flush has made no progress for this
-   * many ticks. In a host, the state machine counts as stalled once a call of
+   * many ticks, or a read of committed entries for five times as many.
+   * In a host, the state machine counts as stalled once a call of
    * `apply` takes 5 times as long (up to 60 times if recent calls were also
    * slow). A stalled leader gives up leadership. 0 turns this off.
    *

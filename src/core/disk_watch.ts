@@ -4,7 +4,10 @@
  * @module
  */
 
-/** Measures how long this member has been waiting for a flush. */
+/** A read gets more time than a flush, because it may be large and uncached. */
+const LOAD_FACTOR = 5;
+
+/** Measures how long this member has been waiting for its disk. */
 export class DiskWatch {
   /**
    * Whether a term has been flushed to disk. Until then, a restart would make
@@ -25,6 +28,9 @@ export class DiskWatch {
    * pending.
    */
   #ticks = 0;
+  #loadId = 0;
+  /** Ticks for which the load `#loadId` has been pending. */
+  #loadTicks = 0;
   readonly #stallTicks: number;
 
   constructor(holdsTerm: boolean, stallTicks: number) {
@@ -32,9 +38,13 @@ export class DiskWatch {
     this.#stallTicks = stallTicks;
   }
 
-  /** Whether a flush is pending and none has completed for `stallTicks`. */
+  /**
+   * Whether a flush or a read of entries to apply is overdue. The read counts
+   * because callers may wait for it, and then never cause a flush.
+   */
   get isStalled(): boolean {
-    return this.#stallTicks > 0 && this.#ticks >= this.#stallTicks;
+    const ticks = Math.max(this.#ticks, this.#loadTicks / LOAD_FACTOR);
+    return this.#stallTicks > 0 && ticks >= this.#stallTicks;
   }
 
   /** Called when a Ready that must be flushed is handed out. */
@@ -50,7 +60,11 @@ export class DiskWatch {
     this.#ticks = 0;
   }
 
-  tick(): void {
+  /** @param loadId The pending load of entries to apply; 0 for none. */
+  tick(loadId: number): void {
+    const isWaiting = loadId !== 0 && loadId === this.#loadId;
+    this.#loadTicks = isWaiting ? this.#loadTicks + 1 : 0;
+    this.#loadId = loadId;
     if (this.#awaited > this.#durable) this.#ticks++;
   }
 }

@@ -384,6 +384,11 @@ export class RaftLog {
     this.#loaded = entries;
   }
 
+  /** 0 if no load of entries to apply is pending. */
+  get applyLoadId(): number {
+    return this.#loadId;
+  }
+
   /** Called when a load has failed. The entries can be requested again. */
   applyLoadFailed(load: Load): void {
     if (load.id === this.#loadId) this.#loadId = 0;

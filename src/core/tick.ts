@@ -28,7 +28,7 @@ export function tick(raft: Raft, now: number, isHostStalled: boolean): void {
   if (!raft.isStalled) raft.hasHandedOver = false;
   raft.isHostStalled = isHostStalled;
   if (raft.quiescence.isQuiesced) return;
-  raft.disk.tick();
+  raft.disk.tick(raft.log.applyLoadId);
   if (raft.lease.ignoreCandidateTicks > 0) raft.lease.ignoreCandidateTicks--;
   if (raft.role === "leader") tickLeader(raft);
   else tickElection(raft);

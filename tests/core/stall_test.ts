@@ -38,6 +38,21 @@ describe("a member whose disk hangs (H20)", () => {
     assert(leaders(cluster)[0] !== 1, "member 1 still leads");
   });
 
+  it("transfers the leadership if only a read of committed entries hangs", () => {
+    const config = { maxTailBytes: 0, maxCommittedBytes: 1 };
+    const cluster = new Cluster(3, { config });
+    cluster.elect(1);
+    cluster.member(1).load = () => {};
+    cluster.node(1).propose([bytes("a"), bytes("b"), bytes("c")]);
+    cluster.settle();
+    const time = new Timeline(cluster);
+    time.pass(100);
+    assertEquals(leaders(cluster), [1]);
+    time.pass(1);
+    assertEquals(leaders(cluster).length, 1);
+    assert(leaders(cluster)[0] !== 1, "member 1 still leads");
+  });
+
   it("transfers leadership to the live voter with the longest log", () => {
     for (const silent of [0, 4]) {
       const [cluster, time] = hanging(5, {
