@@ -188,7 +188,32 @@ describe("batches", () => {
     }, { snapshots: { trailing: 0 } }));
 });
 
+describe("calls that wait behind a batch", () => {
+  it("do not overtake those that a cut has returned", () =>
+    withTrio(newJournal, async ({ leader, world }) => {
+      // More batches than the window holds.
+      await world.value(addAll(leader, 400, { bytes: 3_000 }));
+      assertEquals(await world.value(leader.queries.values()), upTo(400));
+    }, { limits: { maxEntryBytes: 8_192 } }));
+});
+
 describe("the calls of one turn during a failover", () => {
+  it("leave their unsent batch when they expire", () =>
+    withTrio(newJournal, async ({ follower, leader, trio, world }) => {
+      const { add } = leader.commands;
+      await world.value(add({ value: 0 }));
+      await trio.crash(follower.id);
+      const transfer = settle(leader.transferLeadership(follower.id));
+      await world.settle();
+      const results = settle(
+        add({ value: 1 }, { timeoutMs: 50 }),
+        add({ value: 2 }),
+      );
+      assertEquals(await world.value(results), ["timeout notAppended", 2]);
+      await world.value(transfer);
+      assertEquals(await world.value(leader.queries.values()), [0, 2]);
+    }));
+
   it("run once and in order", () =>
     withTrio(newJournal, async ({ follower, leader, trio, world }) => {
       const added = addAll(follower, 250);
