@@ -83,7 +83,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     id: "returned-calls-go-last",
     hazard: "–",
     what: "newer calls overtake those that are resent",
-    tests,
+    tests: ["tests/machines/define/batches_test.ts"],
     patches: [{
       file: BATCHES,
       find: `this.#returned.concat(this.#queue)`,
@@ -105,7 +105,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     id: "expired-call-stays-in-batch",
     hazard: "H104",
     what: "a call that failed with notAppended is sent with its batch",
-    tests,
+    tests: ["tests/machines/define/batches_test.ts"],
     patches: [{
       file: BATCHES,
       find: `isAwaited && !proposal.isNotAppended`,
