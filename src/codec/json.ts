@@ -1,0 +1,117 @@
+/**
+ * Converts between a machine's plain data and JSON. As in MongoDB's Extended
+ * JSON, a value that JSON lacks is an object with one tag:
+ *
+ * `{"$date": "2030-01-31T12:00:00Z"}`, `{"$bigint": "7"}`, `{"$bytes": "AQI="}`,
+ * `{"$map": [[1, 2]]}`, `{"$set": [1]}`, `{"$number": "NaN"}`, `{"$undefined": true}`
+ *
+ * A property with the name of a tag is escaped with another `$`.
+ *
+ * @module
+ */
+import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
+
+const TAG = /^\$+(?:date|bigint|bytes|map|set|number|undefined)$/;
+/** Requires a time zone, so that all members read the same instant. */
+const DATE = /^[+-]?\d{4,6}-\d\d-\d\d(?:T[\d:.]{5,18}(?:Z|[+-]\d\d:\d\d))?$/;
+/** Bounded, because parsing takes more than linear time. */
+const BIGINT = /^-?\d{1,10000}$/;
+const NUMBER = /^(?:NaN|-?Infinity|-0)$/;
+
+/**
+ * Returns a copy for `JSON.stringify`, which omits `undefined` properties as
+ * usual. Bound an application's value with `checkSize` first.
+ *
+ * @throws {TypeError | RangeError} If the value is not plain data.
+ */
+export function toJson(value: unknown): unknown {
+  switch (typeof value) {
+    case "string":
+    case "boolean":
+      return value;
+    case "number":
+      if (Object.is(value, -0)) return { $number: "-0" };
+      return Number.isFinite(value) ? value : { $number: `${value}` };
+    case "bigint":
+      return { $bigint: `${value}` };
+    case "undefined":
+      return { $undefined: true };
+  }
+  if (value === null) return null;
+  if (Array.isArray(value)) return Array.from(value, toJson);
+  if (value instanceof Date) return { $date: value.toISOString() };
+  if (value instanceof Map) return { $map: Array.from(value, toJson) };
+  if (value instanceof Set) return { $set: Array.from(value, toJson) };
+  if (value instanceof Uint8Array) return { $bytes: toBase64(value) };
+  const prototype = Object.getPrototypeOf(value);
+  if (prototype !== Object.prototype && prototype !== null) {
+    throw new TypeError(
+      `Found an instance of ${prototype.constructor?.name}, expected plain data`,
+    );
+  }
+  const json: Record<string, unknown> = {};
+  for (const [key, item] of Object.entries(value as object)) {
+    if (item === undefined) continue;
+    json[TAG.test(key) ? `$${key}` : checkKey(key)] = toJson(item);
+  }
+  return json;
+}
+
+/**
+ * Takes a result of `JSON.parse`, which may be untrusted.
+ *
+ * @throws {Error} For a malformed tag, the key `__proto__`, or deep nesting.
+ */
+export function fromJson(json: unknown): unknown {
+  return revive(json, 0);
+}
+
+function revive(json: unknown, depth: number): unknown {
+  if (typeof json !== "object" || json === null) return json;
+  if (depth >= MAX_DEPTH) throw tooDeepError(MAX_DEPTH);
+  if (Array.isArray(json)) return json.map((it) => revive(it, depth + 1));
+  const value: Record<string, unknown> = {};
+  const entries = Object.entries(json);
+  for (const [key, item] of entries) {
+    const content = revive(item, depth + 1);
+    if (!TAG.test(key)) value[checkKey(key)] = content;
+    else if (key.startsWith("$$")) value[key.slice(1)] = content;
+    else if (entries.length === 1) return parseTag(key, content);
+    else throw new TypeError(`Found ${key} beside other keys`);
+  }
+  return value;
+}
+
+function parseTag(tag: string, content: unknown): unknown {
+  if (tag === "$undefined") return undefined;
+  if (Array.isArray(content)) {
+    if (tag === "$set") return new Set(content);
+    const isPair = (it: unknown) => Array.isArray(it) && it.length === 2;
+    if (tag === "$map" && content.every(isPair)) return new Map(content);
+  } else if (typeof content === "string") {
+    if (tag === "$bigint" && BIGINT.test(content)) return BigInt(content);
+    if (tag === "$number" && NUMBER.test(content)) return Number(content);
+    if (tag === "$date" && DATE.test(content) && !isNaN(Date.parse(content))) {
+      return new Date(content);
+    }
+    if (tag === "$bytes") {
+      const text = atob(content);
+      return new Uint8Array(text.length).map((_, at) => text.charCodeAt(at));
+    }
+  }
+  throw new TypeError(`Found a malformed ${tag}`);
+}
+
+function checkKey(key: string): string {
+  if (key !== "__proto__") return key;
+  throw new TypeError(`Found the key "__proto__", expected plain data`);
+}
+
+function toBase64(bytes: Uint8Array): string {
+  let text = "";
+  // The number of arguments is limited.
+  for (let at = 0; at < bytes.length; at += 8_192) {
+    text += String.fromCharCode(...bytes.subarray(at, at + 8_192));
+  }
+  return btoa(text);
+}
