@@ -172,7 +172,10 @@ export {
   type NamedCall,
   type Reply,
 } from "./src/contracts/named_calls.ts";
-export type { CommandOptions } from "./src/host/calls/named_calls.ts";
+export type {
+  CommandOptions,
+  QueryOptions,
+} from "./src/host/calls/named_calls.ts";
 export type {
   CommittedCommand,
   DiskMachine,

@@ -125,6 +125,17 @@ export type RaftErrorCode =
    */
   | "sequenceReused"
   /**
+   * The idempotency key was already used with another command or input, so this
+   * call had no effect. Retry with the original input, or use a new key.
+   */
+  | "keyReused"
+  /**
+   * The group has no room for another idempotency key of this caller, so the call
+   * had no effect. Wait for older keys to expire, or raise
+   * `idempotency.maxBytes`.
+   */
+  | "tooManyKeys"
+  /**
    * The key-value machine has reached `maxBytes`, so it refuses new locks.
    * Delete some keys, or raise the limit.
    */
@@ -349,6 +360,8 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   unknownMember: 409,
   sessionExpired: 409,
   sequenceReused: 422,
+  keyReused: 422,
+  tooManyKeys: 507,
   storeFull: 507,
   stopped: 503,
   removed: 503,

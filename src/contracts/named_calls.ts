@@ -6,6 +6,8 @@
  */
 import { brandClass } from "../util/brand.ts";
 
+export const MAX_CALLER_LENGTH = 256;
+
 /**
  * A command or query as data. `member.commands.add(5)` proposes
  * `{ name: "add", input: 5 }`.
@@ -14,6 +16,10 @@ export type NamedCall<Name = string, Input = unknown, Output = unknown> =
   & {
     /** Name of the command or query. */
     readonly name: Name;
+    /** Who makes the call. The handler sees it as `ctx.caller`. */
+    readonly caller?: string | undefined;
+    /** Makes a command safe to retry. Each caller has its own keys. */
+    readonly idempotencyKey?: string | undefined;
     /** Tells the compiler the type of the result. It has no value. */
     readonly "~output"?: () => Output;
   }

@@ -48,7 +48,7 @@ import {
   bindQueries,
   type CommandOptions,
   type Methods,
-  registerSession,
+  type QueryOptions,
 } from "./calls/named_calls.ts";
 import type { ProposalWait } from "./calls/proposal.ts";
 import { proposeAll } from "./calls/propose_all.ts";
@@ -96,7 +96,7 @@ export interface LocalGroupOptions<C, R, Q, A> {
  */
 export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   readonly commands: Methods<C, CommandOptions>;
-  readonly queries: Methods<Q, ReadOptions>;
+  readonly queries: Methods<Q, QueryOptions>;
   readonly #options: LocalGroupOptions<C, R, Q, A>;
   readonly #member: Member<C, R, Q, A>;
   #sessions: SessionContext<C, R> | undefined;
@@ -215,7 +215,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   session(...given: readonly [] | readonly [client: string]): Session<C, R> {
     this.#sessions ??= this.#newSessionContext();
     const client = parseClientName(given);
-    return registerSession(this, new MemberSession(client, this.#sessions));
+    return new MemberSession(client, this.#sessions);
   }
 
   async clearClient(

@@ -19,7 +19,11 @@ import type {
   MembershipOptions,
 } from "./calls/membership_change.ts";
 import type { MembershipOutcome } from "./calls/memberships.ts";
-import type { CommandOptions, Methods } from "./calls/named_calls.ts";
+import type {
+  CommandOptions,
+  Methods,
+  QueryOptions,
+} from "./calls/named_calls.ts";
 import type { Session } from "./calls/session.ts";
 import type { LeaderWork } from "./calls/while_leading.ts";
 import type { Responder } from "./engine/host_requests.ts";
@@ -109,7 +113,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * `member.queries.job(input, options)`. The options and errors are those of
    * {@linkcode RaftGroup.read}, and the handler's errors as in `commands`.
    */
-  readonly queries: Methods<Q, ReadOptions>;
+  readonly queries: Methods<Q, QueryOptions>;
 
   /**
    * Replicates a command. Resolves with the machine's result when a quorum has

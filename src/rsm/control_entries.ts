@@ -100,6 +100,8 @@ const DECLINED_CODES = [
   "rechecking",
   "tooLarge",
   "tooSlow",
+  "keyReused",
+  "tooManyKeys",
   "unknownCommand",
   "unsupported",
 ] as const;

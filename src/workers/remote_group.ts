@@ -31,7 +31,7 @@ import {
   bindQueries,
   type CommandOptions,
   type Methods,
-  registerSession,
+  type QueryOptions,
 } from "../host/calls/named_calls.ts";
 import { AppendNotices } from "../host/calls/proposal.ts";
 import { proposeAll } from "../host/calls/propose_all.ts";
@@ -110,7 +110,7 @@ const PROPOSALS: ReadonlySet<string> = new Set([
 export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   readonly closed: Promise<StopReason>;
   readonly commands: Methods<C, CommandOptions>;
-  readonly queries: Methods<Q, ReadOptions>;
+  readonly queries: Methods<Q, QueryOptions>;
   readonly #options: RemoteGroupOptions;
   /** The problems that arise on this thread, such as those of backups. */
   readonly ownProblems: ProblemList = new ProblemList();
@@ -212,10 +212,7 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   }
 
   session(...given: readonly [] | readonly [client: string]): Session<C, R> {
-    return registerSession(
-      this,
-      new RemoteSession<C, R>(parseClientName(given), this),
-    );
+    return new RemoteSession<C, R>(parseClientName(given), this);
   }
 
   /** Runs a call of `commands`. The worker batches it. */

@@ -6,6 +6,7 @@
  */
 import * as z from "zod/mini";
 import { type CallShape, checkOptions } from "../../codec/options.ts";
+import { RaftError } from "../../contracts/errors.ts";
 import {
   type CallNames,
   HandlerBugError,
@@ -14,23 +15,28 @@ import {
   type Reply,
 } from "../../contracts/named_calls.ts";
 import type { ProposeOptions, ReadOptions } from "../options.ts";
-import {
-  type Session,
-  SESSION_OPTIONS,
-  type SessionProposeOptions,
-} from "./session.ts";
+import { PROPOSE_OPTIONS } from "./pending_call.ts";
 
 /** Options of a method of `member.commands`. */
-export interface CommandOptions extends SessionProposeOptions {
+export interface CommandOptions extends ProposeOptions {
   /**
-   * A session from `session(client)` of the same member. Together with `sequence`,
-   * it lets the caller retry a command after a timeout or a crash, also in a
-   * session with the same name on another member. Such a call gets a log entry
-   * of its own, and may overtake concurrent calls.
-   *
-   * @default {a session of this member, which retries until the deadline}
+   * Makes the call safe to retry on any member: for 24 hours by default, a call
+   * with the same key gets the first result. `undefined` and `""` fail with
+   * `invalidCommand`, so that a missing header cannot turn the protection off.
    */
-  readonly session?: Session<never, unknown> | undefined;
+  readonly idempotencyKey?: string;
+  /**
+   * On whose behalf you call, in up to 256 characters. The handler sees it as
+   * `ctx.caller`, and each caller has its own idempotency keys. `undefined` and
+   * `""` fail with `invalidCommand`.
+   */
+  readonly caller?: string;
+}
+
+/** Options of a method of `member.queries`. */
+export interface QueryOptions extends ReadOptions {
+  /** On whose behalf you call, as in {@linkcode CommandOptions}. */
+  readonly caller?: string;
 }
 
 /**
@@ -56,18 +62,10 @@ interface Group {
 }
 
 const COMMAND_OPTIONS: CallShape<CommandOptions> = {
-  ...SESSION_OPTIONS,
-  session: z.unknown(),
+  ...PROPOSE_OPTIONS,
+  idempotencyKey: z.unknown(),
+  caller: z.unknown(),
 };
-
-/** The member that opened each session, and through which it proposes. */
-const owners = new WeakMap<object, Group>();
-
-/** Makes `session` valid as the `session` option of this member's commands. */
-export function registerSession<S extends object>(group: Group, session: S): S {
-  owners.set(session, group);
-  return session;
-}
 
 /**
  * Each method proposes through a session, so that it takes effect only once.
@@ -78,37 +76,41 @@ export function bindCommands<C>(
 ): Methods<C, CommandOptions> {
   return bindMethods(names?.commands, async (call, given?: CommandOptions) => {
     if (given === undefined) return unwrapReply(await group.command(call));
-    const action = "Cannot propose";
-    checkOptions(action, given, COMMAND_OPTIONS);
-    const { session, ...options } = given;
-    if (session === undefined) {
-      if ("sequence" in options) {
-        throw new TypeError(`${action}: sequence requires the option session`);
-      }
-      if (options.afterIndex !== undefined) {
-        throw new TypeError(
-          `${action}: afterIndex requires the option sequence`,
-        );
-      }
-      return unwrapReply(await group.command(call, options));
-    }
-    if (owners.get(session) !== group) {
-      throw new TypeError(
-        `${action}: session is not a session of this member, expected the result of member.session(client)`,
-      );
-    }
-    const chosen: Session<NamedCall, unknown> = session;
-    return unwrapReply((await chosen.propose(call, options)).result);
+    checkOptions("Cannot propose", given, COMMAND_OPTIONS);
+    refuseUndefined(call, given, "caller", "notAppended");
+    refuseUndefined(call, given, "idempotencyKey", "notAppended");
+    const { caller, idempotencyKey, ...options } = given;
+    const own = { ...call, caller, idempotencyKey };
+    return unwrapReply(await group.command(own, options));
   });
 }
 
 export function bindQueries<Q>(
   group: Group,
   names: CallNames | undefined,
-): Methods<Q, ReadOptions> {
-  return bindMethods(
-    names?.queries,
-    async (call, options) => unwrapReply(await group.read(call, options)),
+): Methods<Q, QueryOptions> {
+  return bindMethods(names?.queries, async (call, given?: QueryOptions) => {
+    if (given === undefined || !("caller" in Object(given))) {
+      return unwrapReply(await group.read(call, given));
+    }
+    refuseUndefined(call, given, "caller");
+    const { caller, ...options } = given;
+    return unwrapReply(await group.read({ ...call, caller }, options));
+  });
+}
+
+/** The value usually comes from a request, so its absence is the client's fault. */
+function refuseUndefined<Options extends object>(
+  { name }: NamedCall,
+  options: Options,
+  option: keyof Options & string,
+  outcome?: "notAppended",
+): void {
+  if (!(option in options) || options[option] !== undefined) return;
+  throw new RaftError(
+    "invalidCommand",
+    `Cannot call ${name}: ${option} is undefined, expected a non-empty string`,
+    { outcome },
   );
 }
 

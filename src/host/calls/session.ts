@@ -73,7 +73,7 @@ export interface SessionProposeOptions extends WaitOptions {
   readonly onAppended?: ProposeOptions["onAppended"];
 }
 
-export const SESSION_OPTIONS: CallShape<SessionProposeOptions> = {
+const SESSION_OPTIONS: CallShape<SessionProposeOptions> = {
   ...PROPOSE_OPTIONS,
   sequence: z.unknown(),
   afterIndex: z.unknown(),

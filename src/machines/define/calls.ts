@@ -7,6 +7,7 @@ import { BATCH } from "../../codec/batch.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import {
   HandlerError,
+  MAX_CALLER_LENGTH,
   type NamedCall,
   type Reply,
 } from "../../contracts/named_calls.ts";
@@ -41,14 +42,36 @@ const MAX_ERROR_DATA_BYTES = 64 << 10;
  * that a transform runs once.
  */
 export function parseCall(call: unknown): NamedCall {
-  const { name, input } = isObject(call) ? call : {};
-  if (typeof name === "string" && name.length <= MAX_NAME_LENGTH) {
-    return { name, input };
+  const { caller, idempotencyKey, input, name } = isObject(call) ? call : {};
+  if (typeof name !== "string" || name.length > MAX_NAME_LENGTH) {
+    throw new TypeError(
+      `The call is ${
+        describeFound(call)
+      }, expected { name, input }. Use member.commands or member.queries`,
+    );
   }
-  throw new TypeError(
-    `The call is ${
-      describeFound(call)
-    }, expected { name, input }. Use member.commands or member.queries`,
+  // Absent fields take no space on the wire.
+  const parsed: { -readonly [Part in keyof NamedCall]: NamedCall[Part] } = {
+    name,
+    input,
+  };
+  if (caller !== undefined) {
+    parsed.caller = parseText("caller", caller, MAX_CALLER_LENGTH);
+  }
+  if (idempotencyKey !== undefined) {
+    parsed.idempotencyKey = parseText("idempotency key", idempotencyKey);
+  }
+  return parsed;
+}
+
+function parseText(name: string, value: unknown, most = Infinity): string {
+  const isText = typeof value === "string" && value !== "";
+  if (isText && value.length <= most) return value;
+  throw new RaftError(
+    "invalidCommand",
+    `The ${name} is ${describeFound(value)}, expected ${
+      isText ? `at most ${most} characters` : "a non-empty string"
+    }`,
   );
 }
 

@@ -37,6 +37,7 @@ export class CallContext {
     release: Release,
     timers: Timers,
     { id, maxBytes, term }: Place,
+    caller: string | undefined,
   ) {
     this.#maxBytes = maxBytes;
     // Leave headroom: rescheduling a failed timer rewrites its input, and that
@@ -47,6 +48,7 @@ export class CallContext {
     this.ctx = {
       id,
       term,
+      caller,
       emit: (event) => this.#emit(event),
       after: (delayMs: number, name: string, input?: unknown) =>
         this.#after(delayMs, name, input, [term, id]),

@@ -226,7 +226,7 @@ export class Fork implements MachineFork<unknown> {
     const input = parseInput(this.#handler(call.name), call);
     let effect: Effect;
     try {
-      effect = this.#run(this.#begin(store), call.name, input, place);
+      effect = this.#run(this.#begin(store), call, input, place);
     } catch (error) {
       if (error instanceof TooLargeError) throw tooLarge(call.name, error);
       if (isRaftError(error, "tooSlow")) throw error;
@@ -260,7 +260,7 @@ export class Fork implements MachineFork<unknown> {
       // The result is discarded, so it need not fit in the entry.
       const [, writes, events] = this.#run(
         transaction,
-        name,
+        { name },
         input,
         place,
         MAX_VALUE_BYTES,
@@ -306,14 +306,15 @@ export class Fork implements MachineFork<unknown> {
 
   #run(
     transaction: Transaction,
-    name: string,
+    { caller, name }: NamedCall,
     input: unknown,
     place: Place,
     maxResultBytes = place.maxBytes,
   ): Effect {
     const { budgetMs, release, view } = this.#source;
     const { run } = this.#handler(name);
-    const context = new CallContext(release, new Timers(transaction), place);
+    const timers = new Timers(transaction);
+    const context = new CallContext(release, timers, place, caller);
     try {
       return view.run(transaction, (): Effect => {
         const result = withoutPromise(run(view.state, input, context.ctx));

@@ -161,9 +161,10 @@ export class TableMachine
     }
     const input = parseInput(handler, call, MAX_QUERY_BYTES);
     const transaction = this.#beginRead();
+    const ctx = { cursor: at.cursor, caller: call.caller };
     try {
       return view.run(transaction, () => {
-        const answer = withoutPromise(handler.run(view.state, input, at));
+        const answer = withoutPromise(handler.run(view.state, input, ctx));
         return { value: copyValue(answer, "the answer", MAX_VALUE_BYTES) };
       }, new TimeBudget(call.name, this.#own.budgetMs));
     } catch (error) {

@@ -70,7 +70,7 @@ export interface MachineDefinition<
    * The queries by name. A query is a function, or `{ input, run }` like a
    * command. It runs on the member that was asked, and returns plain data.
    * Pass `at.cursor` to `watch` as `after` to follow the changes since the state
-   * that the query saw.
+   * that the query saw. `at.caller` is like `ctx.caller` of a command.
    */
   readonly queries?:
     & {
@@ -116,6 +116,11 @@ export interface CommandContext<Inputs = unknown, Event = never> {
   readonly id: number;
   /** Term of the leader that runs the command. */
   readonly term: Term;
+  /**
+   * Who made the call: the identity of a remote client, or the option `caller`.
+   * It is `undefined` for timers and for calls without an identity.
+   */
+  readonly caller: string | undefined;
   /** Adds an event to the change feed of every member, if the command commits. */
   emit(event: Event): void;
   /**
@@ -276,7 +281,7 @@ export type TablesOf<State> = {
 export type QueryHandler<State, Input> = (
   state: ReadonlyState<State>,
   input: Input,
-  at: { readonly cursor: string },
+  at: { readonly cursor: string; readonly caller: string | undefined },
 ) => unknown;
 
 /**
