@@ -62,6 +62,11 @@ async function main(command: string, options: unknown): Promise<void> {
         .parse(options);
       return await serve(() => startLarge(setup.place, setup));
     }
+    case "rpcMember": {
+      const { startRpcMember } = await import("./rpc_member.ts");
+      const setup = z.object({ place }).parse(options);
+      return await serve(() => startRpcMember(setup.place));
+    }
     default:
       throw new Error(`Cannot run a benchmark: unknown command "${command}"`);
   }

@@ -20,6 +20,7 @@ import { describeMachine } from "./machine.ts";
 import { measureFailover, measureMemory } from "./members.ts";
 import { killAll, prepareRuntime, RUNTIMES } from "./processes.ts";
 import { measureRows } from "./rows.ts";
+import { measureRpc } from "./rpc.ts";
 import { measureRuntimes, measureSecret } from "./runtimes.ts";
 import { type Context, measureServers } from "./servers.ts";
 import { measureSqlite } from "./sqlite.ts";
@@ -28,7 +29,7 @@ import { formatTable, type Table } from "./stats.ts";
 import { messageOf } from "../src/contracts/errors.ts";
 
 const PARTS = [
-  ...["library", "machines", "rows", "groups"] as const,
+  ...["library", "machines", "rows", "rpc", "groups"] as const,
   ...["server", "memory", "failover", "runtimes", "secret"] as const,
 ] as const;
 /** Parts that run only if `--only` names them. */
@@ -39,6 +40,7 @@ const MEASURE: Record<Part, (context: Context) => Promise<Table[]>> = {
   library: measureLibrary,
   machines: measureMachines,
   rows: measureRows,
+  rpc: measureRpc,
   groups: measureGroups,
   server: measureServers,
   memory: measureMemory,

@@ -51,8 +51,14 @@ export type RaftErrorCode =
   /** The state machine rejected a command or query. Correct the input. */
   | "invalidCommand"
   /**
+   * `authorize` of `rpcApp`, or a middleware in front of it, has denied a remote
+   * call. Send valid credentials.
+   */
+  | "forbidden"
+  /**
    * The leader runs a release that does not know the command, so the call had
    * no effect. Try again when the rolling upgrade has reached the leader.
+   * A remote call also fails with this code if `rpcApp` does not expose it.
    */
   | "unknownCommand"
   /**
@@ -327,7 +333,7 @@ export class RaftError extends Error {
    * on another member, and 4xx if the request is invalid or conflicts with the
    * state.
    */
-  get httpStatus(): 400 | 409 | 410 | 413 | 422 | 500 | 502 | 503 | 507 {
+  get httpStatus(): 400 | 403 | 409 | 410 | 413 | 422 | 500 | 502 | 503 | 507 {
     return HTTP_STATUS[this.code];
   }
 }
@@ -347,6 +353,7 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   tooSlow: 500,
   overloaded: 503,
   invalidCommand: 400,
+  forbidden: 403,
   unknownCommand: 503,
   outdated: 503,
   leadershipLost: 503,

@@ -5,6 +5,7 @@
  * @module
  */
 import { brandClass } from "../util/brand.ts";
+import { RaftError } from "./errors.ts";
 
 export const MAX_CALLER_LENGTH = 256;
 
@@ -50,6 +51,8 @@ export type Reply<Value = unknown> =
 export interface CallNames {
   readonly commands: readonly string[];
   readonly queries: readonly string[];
+  /** The schema of each call's input. Absent outside the machine's thread. */
+  readonly inputs?: ReadonlyMap<string, object | "none" | "unchecked">;
 }
 
 /**
@@ -107,4 +110,29 @@ export class HandlerBugError extends Error {
     this.name = "HandlerBugError";
     this.code = code;
   }
+}
+
+/** @throws {HandlerError | HandlerBugError} If the reply has an error. */
+export function unwrapReply(reply: unknown): unknown {
+  const { error, value } = reply as Reply; // See `names` of `MachineHooks`.
+  if (error === undefined) return value;
+  const { code, data, isBug, message } = error;
+  throw isBug
+    ? new HandlerBugError(code, message)
+    : new HandlerError(code, message, data);
+}
+
+/** The value usually comes from a request, so its absence is the client's fault. */
+export function refuseUndefined<Options extends object>(
+  { name }: NamedCall,
+  options: Options,
+  option: keyof Options & string,
+  outcome?: "notAppended",
+): void {
+  if (!(option in options) || options[option] !== undefined) return;
+  throw new RaftError(
+    "invalidCommand",
+    `Cannot call ${name}: ${option} is undefined, expected a non-empty string`,
+    { outcome },
+  );
 }

@@ -17,13 +17,8 @@ import { Log, toLogSink } from "../util/log.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import { Alarm } from "./alarm.ts";
-import {
-  asRetryable,
-  type Call,
-  encodeFailure,
-  isWrite,
-  serveCall,
-} from "./calls.ts";
+import { asRetryable, type Call, isWrite } from "../rpc/calls.ts";
+import { encodeFailure, serveCall } from "./encoding.ts";
 import {
   acceptSocket,
   DurableObject,

@@ -28,7 +28,8 @@
  *
  * @module
  */
-export type { DurableClient, DurableWriteOptions } from "./client.ts";
+export type { DurableClient, DurableWriteOptions } from "./durable_client.ts";
+export type { RemoteCommandOptions } from "../rpc/failover.ts";
 export type {
   DurableGroupOptions,
   DurableOptions,

@@ -8,7 +8,7 @@ import { hasToken } from "../../transports/websocket/token.ts";
 import type { AnyGroup, RaftGroup } from "../host/raft_group.ts";
 import { systemClock } from "../util/clock.ts";
 import { describeFound } from "../util/describe_value.ts";
-import { type DurableClient, FailoverClient } from "./client.ts";
+import { createDurableClient, type DurableClient } from "./durable_client.ts";
 import { MemberObject } from "./member_object.ts";
 import type { DurableGroupOptions, DurableWitnessOptions } from "./options.ts";
 import { isUpgrade, type ObjectState, requestUpgrade } from "./platform.ts";
@@ -167,7 +167,7 @@ function defineMembers<Env, Group>(
 function createClient<C, R, Q, A>(
   { machine, member, objectAt, objects }: Settings,
 ): DurableClient<C, R, Q, A> {
-  return new FailoverClient({
+  return createDurableClient({
     clock: systemClock(),
     names: machine?.().names,
     timeoutMs: member.limits?.timeoutMs ?? 10_000,

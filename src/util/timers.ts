@@ -26,6 +26,35 @@ export function sleep(
   });
 }
 
+/** Settles like `work`, or rejects after `ms` or when the signal aborts. */
+export function within<T>(
+  work: Promise<T>,
+  ms: number,
+  { clock, signal }: {
+    readonly clock: TimerClock;
+    readonly signal?: AbortSignal | undefined;
+  },
+): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const timer = clock.setTimer(() => fail(new Error("timed out")), ms);
+    const abort = () => fail(signal?.reason);
+    const end = () => {
+      clock.clearTimer(timer);
+      if (signal !== undefined) removeOnAbort(signal, abort);
+    };
+    const fail = (reason: unknown) => {
+      end();
+      reject(reason);
+    };
+    work.then((value) => {
+      end();
+      resolve(value);
+    }, fail);
+    if (signal?.aborted === true) abort();
+    else if (signal !== undefined) addOnAbort(signal, abort);
+  });
+}
+
 /** Options of {@linkcode Ticker}. */
 export interface TickerOptions {
   readonly clock: TimerClock;

@@ -16,8 +16,9 @@ import {
 import { startCustomMember } from "../../src/service/start_member.ts";
 import { decodeOwnCbor } from "../../src/codec/cbor.ts";
 import { Alarm } from "../../src/edge/alarm.ts";
-import { type Call, serveCall } from "../../src/edge/calls.ts";
-import { FailoverClient } from "../../src/edge/client.ts";
+import { serveCall } from "../../src/edge/encoding.ts";
+import type { Call } from "../../src/rpc/calls.ts";
+import { createDurableClient } from "../../src/edge/durable_client.ts";
 import { LocalGroup } from "../../src/host/local_group.ts";
 import { withVirtualGlobals } from "../../src/testing/virtual_globals.ts";
 import { seededRandom } from "../../src/util/random.ts";
@@ -178,7 +179,7 @@ async function simulate(seed: number): Promise<(string | undefined)[]> {
   const world = new World();
   const { clock } = world;
   clock.random = seededRandom(seed);
-  const client = new FailoverClient({
+  const client = createDurableClient({
     clock,
     names: undefined,
     timeoutMs: 10_000,

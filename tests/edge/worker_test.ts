@@ -3,7 +3,7 @@ import { describe, it } from "node:test";
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, RaftError } from "../../mod.ts";
-import { encodeFailure } from "../../src/edge/calls.ts";
+import { encodeFailure } from "../../src/edge/encoding.ts";
 import { durableGroup, durableWitness } from "../../src/edge/mod.ts";
 import { withToken } from "../../transports/websocket/token.ts";
 import { assertMentions } from "../support/messages.ts";
@@ -57,9 +57,10 @@ describe("durableGroup", () => {
   }
 
   it("rejects non-plain input, and requires client and sequence together", async () => {
-    const { commands } = durableGroup(GROUP).connect(env);
-    await assertRejects(() => commands.add(1, { sequence: 1 }), TypeError);
-    await assertRejects(() => commands.add(1, { client: "c" }), TypeError);
+    const { commands, propose } = durableGroup(GROUP).connect(env);
+    const call = { name: "add", input: 1 } as const;
+    await assertRejects(() => propose(call, { sequence: 1 }), TypeError);
+    await assertRejects(() => propose(call, { client: "c" }), TypeError);
     const { code, outcome } = await assertRejects(
       () => commands.add(Object(() => 1)),
       RaftError,
@@ -90,7 +91,7 @@ describe("durableGroup", () => {
       MEMBER: { ...env.MEMBER, get },
     });
     const { code, outcome } = await assertRejects(
-      () => commands.add(1, { client: "c", sequence: 1 }),
+      () => commands.add(1, { idempotencyKey: "k" }),
       RaftError,
     );
     assertEquals([code, outcome], ["tooLarge", "unknown"]);

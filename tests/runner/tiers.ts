@@ -92,6 +92,7 @@ const RUNTIME_DEPENDENT = matchPaths([
   "host/engine/failing_disks",
   "host/snapshots/files",
   "host/snapshots/sockets",
+  "rpc",
   "security/certificates",
   "security/leaks",
   "sqlite",

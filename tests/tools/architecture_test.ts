@@ -80,10 +80,15 @@ const walls: Readonly<Record<string, Wall>> = {
     ],
     types: ["core"],
   },
+  rpc: {
+    code: [...common, "host", "npm:eventsource-parser", "npm:hono", "npm:zod"],
+    types: ["core"],
+  },
   edge: {
     code: [
       ...common,
       "host",
+      "rpc",
       "service",
       "storage/kv",
       "transports/link",
@@ -398,6 +403,19 @@ describe("A program", () => {
       );
       assertEquals(foreign, []);
     }
+  });
+
+  it("loads no server code if it imports the client", () => {
+    const loaded = [...loadedBy(graph, "src/rpc/client.ts")];
+    const shared = /^src\/(?:util|codec|contracts)\/|^npm:(?:zod|eventsource)/;
+    assertEquals(loaded.filter((name) => !shared.test(name)).sort(), [
+      "src/host/calls/proposal_errors.ts",
+      "src/rpc/calls.ts",
+      "src/rpc/client.ts",
+      "src/rpc/failover.ts",
+      "src/rpc/http_client.ts",
+      "src/rpc/protocol.ts",
+    ]);
   });
 
   it("does not load the simulator if it imports testing", () => {

@@ -21,6 +21,8 @@ interface Portable {
 /** The entry points that need only web standards. */
 const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft": { maxKb: 150 },
+  "@balsa/raft/client": { maxKb: 25 },
+  "@balsa/raft/rpc": { maxKb: 90 },
   "@balsa/raft/core": { maxKb: 26 },
   "@balsa/raft/catalog": { maxKb: 152 },
   "@balsa/raft/machines/kv": { maxKb: 43 },

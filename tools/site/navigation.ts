@@ -42,7 +42,8 @@ const LIBRARY: readonly Section[] = [{
 }, {
   text: "Guides",
   folder: /^docs\/guides\//,
-  order: "machines writes reads sessions leader-jobs testing upgrades " +
+  order:
+    "machines writes reads clients sessions leader-jobs testing upgrades " +
     "kv-machine sqlite sqlite-orms machine-classes hosts multi-raft storage",
   isOpen: true,
 }, {

@@ -6,13 +6,12 @@
  */
 import * as z from "zod/mini";
 import { type CallShape, checkOptions } from "../../codec/options.ts";
-import { RaftError } from "../../contracts/errors.ts";
 import {
   type CallNames,
-  HandlerBugError,
-  HandlerError,
   type NamedCall,
+  refuseUndefined,
   type Reply,
+  unwrapReply,
 } from "../../contracts/named_calls.ts";
 import type { ProposeOptions, ReadOptions } from "../options.ts";
 import { PROPOSE_OPTIONS } from "./pending_call.ts";
@@ -99,21 +98,6 @@ export function bindQueries<Q>(
   });
 }
 
-/** The value usually comes from a request, so its absence is the client's fault. */
-function refuseUndefined<Options extends object>(
-  { name }: NamedCall,
-  options: Options,
-  option: keyof Options & string,
-  outcome?: "notAppended",
-): void {
-  if (!(option in options) || options[option] !== undefined) return;
-  throw new RaftError(
-    "invalidCommand",
-    `Cannot call ${name}: ${option} is undefined, expected a non-empty string`,
-    { outcome },
-  );
-}
-
 /** Creates one method per name, each delegating to `send`. */
 export function bindMethods<Call, Options>(
   names: readonly string[] | undefined,
@@ -124,14 +108,4 @@ export function bindMethods<Call, Options>(
     (input: unknown, options?: Options) => send({ name, input }, options),
   ]);
   return Object.freeze(Object.fromEntries(methods));
-}
-
-/** @throws {HandlerError | HandlerBugError} If the reply has an error. */
-export function unwrapReply(reply: unknown): unknown {
-  const { error, value } = reply as Reply; // See `names` of `MachineHooks`.
-  if (error === undefined) return value;
-  const { code, data, isBug, message } = error;
-  throw isBug
-    ? new HandlerBugError(code, message)
-    : new HandlerError(code, message, data);
 }

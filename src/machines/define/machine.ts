@@ -77,6 +77,11 @@ export class TableMachine
     this.names = {
       commands: [...release.commands.keys()],
       queries: [...release.queries.keys()],
+      inputs: new Map(
+        [...release.commands, ...release.queries].map((
+          [name, { input }],
+        ) => [name, input]),
+      ),
     };
     const problems = new MachineProblems(release, this);
     this.#own = {

@@ -20,6 +20,8 @@ import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 
 /** A command or a query. */
 export interface Handler<Context> {
+  /** The schema, or why there is none. */
+  readonly input: object | "none" | "unchecked";
   /** Returns the input for `run`, or throws. */
   readonly parse: (input: unknown) => unknown;
   readonly run: (state: object, input: unknown, context: Context) => unknown;
@@ -194,6 +196,10 @@ function parseHandlers(
 ): Map<string, Handler<object>> {
   return new Map(
     checkedEntries(handlers).map(([name, { input, run }]) => [name, {
+      // A function with a third parameter may only be skipping the second.
+      input: input === ANYTHING
+        ? run.length === 2 ? "unchecked" : "none"
+        : input ?? "none",
       parse: input === undefined ? refuseInput : toParser(input),
       run,
     }]),

@@ -158,7 +158,7 @@ describe("a group of Durable Objects", () => {
       outcome: "notAppended",
     });
     for (const name of NAMES) await edge.json(`/object/${name}/down`);
-    const options = { client: "c", sequence: 1, timeoutMs: 300 };
+    const options = { idempotencyKey: "k", timeoutMs: 300 };
     assertObjectMatch(await failureOf(edge, "commands.add", 1, options), {
       isRaftError: true,
       code: "unreachable",

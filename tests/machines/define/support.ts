@@ -11,7 +11,7 @@ import type {
   ExtendedMachine,
   MachineFork,
 } from "../../../src/contracts/state_machine.ts";
-import { unwrapReply } from "../../../src/host/calls/named_calls.ts";
+import { unwrapReply } from "../../../src/contracts/named_calls.ts";
 import type { GroupOptions } from "../../../src/host/options.ts";
 import { TableMachine } from "../../../src/machines/define/machine.ts";
 import { copyValue } from "../../../src/machines/define/values.ts";

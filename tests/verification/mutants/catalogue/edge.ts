@@ -12,7 +12,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     hazard: "§6.3",
     what: "each attempt of a write has a session of its own",
     patches: [{
-      file: "src/edge/calls.ts",
+      file: "src/rpc/calls.ts",
       find: `member.session(call.client)`,
       replace: `member.session()`,
     }],
@@ -22,7 +22,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     hazard: "§6.3",
     what: "a refused retry hides an attempt that may have committed",
     patches: [{
-      file: "src/edge/client.ts",
+      file: "src/rpc/failover.ts",
       find: `outcome !== "unknown" && isWrite(operation)`,
       replace: `isWrite(operation)`,
     }],

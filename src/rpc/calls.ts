@@ -1,10 +1,8 @@
 /**
- * The calls from a Worker to a member. They travel as CBOR, because the
- * platform's RPC drops the fields of errors.
+ * The calls from a client to a member, independent of their encoding.
  *
  * @module
  */
-import { encodeCbor } from "../codec/cbor.ts";
 import {
   isRaftError,
   messageOf,
@@ -13,9 +11,9 @@ import {
 } from "../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";
 import type { SessionProposeOptions } from "../host/calls/session.ts";
+import type { LocalGroup } from "../host/local_group.ts";
 import type { ReadOptions } from "../host/options.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
-import { checkSize, MAX_VALUE_BYTES } from "../codec/value_size.ts";
 
 /** What a client asks for. Each of these can safely be retried on any member. */
 export type Operation =
@@ -31,38 +29,32 @@ export type Operation =
     readonly options: Pick<ReadOptions, "consistency" | "minIndex">;
   }
   | { readonly type: "remove"; readonly id: MemberId }
-  | { readonly type: "commitIndex" | "status" };
+  /** A named call. Only its idempotency key makes a retry safe. */
+  | { readonly type: "command"; readonly command: unknown }
+  /** Precedes `command`, which it carries only to be authorized. */
+  | { readonly type: "commitIndex"; readonly command: unknown }
+  | { readonly type: "status" };
 
 /** One attempt of an operation. */
 export type Call = Operation & { readonly timeoutMs: number };
 
 /** The response to a {@linkcode Call}. */
-export type CallResult =
+export type CallResult<Failure = Error> =
   | {
     readonly value: unknown;
-    /** The address of the leader, which gets the next call. */
-    readonly leader: string | undefined;
+    /** Gets the next call. `null` if a follower does not reveal the address. */
+    readonly leader: string | null | undefined;
   }
-  | { readonly error: SentError };
+  | { readonly error: Failure };
 
-type SentError =
-  | Pick<RaftError, "code" | "message" | "outcome" | "leader">
-  | { readonly name: string; readonly message: string };
+type AnyLocalGroup = LocalGroup<unknown, unknown, unknown, unknown, unknown>;
 
-/** Runs a call, and returns the encoded {@linkcode CallResult}. */
-export async function serveCall(
-  member: AnyGroup,
-  call: Call,
-): Promise<Uint8Array> {
+/** Runs a call that the member trusts, and returns its value. */
+export async function runCall(member: AnyGroup, call: Call): Promise<unknown> {
   try {
-    const value = await run(member, call);
-    checkSize(value, MAX_VALUE_BYTES);
-    const { leader, members } = member.status();
-    const address = members.find(({ id }) => id === leader)?.address;
-    return encodeCbor({ value, leader: address } satisfies CallResult);
+    return await run(member, call);
   } catch (error) {
-    const hasStopped = member.status().stopped !== null;
-    return encodeFailure(hasStopped ? asRetryable(error) : error);
+    throw member.status().stopped === null ? error : asRetryable(error);
   }
 }
 
@@ -72,6 +64,10 @@ async function run(member: AnyGroup, call: Call): Promise<unknown> {
     case "propose":
       return await member.session(call.client).propose(call.command, {
         ...call.options,
+        timeoutMs,
+      });
+    case "command":
+      return await (member as AnyLocalGroup).command(call.command, {
         timeoutMs,
       });
     case "read":
@@ -115,28 +111,7 @@ export function asRetryable(
   );
 }
 
-/** Returns the encoded {@linkcode CallResult} for an error. */
-export function encodeFailure(thrown: unknown): Uint8Array {
-  const message = messageOf(thrown);
-  const error: SentError = isRaftError(thrown)
-    ? {
-      message,
-      code: thrown.code,
-      outcome: thrown.outcome,
-      leader: thrown.leader,
-    }
-    : { message, name: thrown instanceof Error ? thrown.name : "Error" };
-  return encodeCbor({ error } satisfies CallResult);
-}
-
-/** Rebuilds the error of a {@linkcode CallResult}. */
-export function toError(sent: SentError): Error {
-  if ("code" in sent) return new RaftError(sent.code, sent.message, sent);
-  const known = [TypeError, RangeError].find(({ name }) => name === sent.name);
-  return new (known ?? Error)(sent.message);
-}
-
 /** Returns true if a failure of the operation has an `outcome`. */
 export function isWrite({ type }: Operation): boolean {
-  return type === "propose" || type === "remove";
+  return type === "propose" || type === "command" || type === "remove";
 }

@@ -1,0 +1,56 @@
+/**
+ * The results of calls travel to a Worker as CBOR, because the platform's RPC
+ * drops the fields of errors.
+ *
+ * @module
+ */
+import { decodeOwnCbor, encodeCbor } from "../codec/cbor.ts";
+import { checkSize, MAX_VALUE_BYTES } from "../codec/value_size.ts";
+import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import { type Call, type CallResult, runCall } from "../rpc/calls.ts";
+
+type SentError =
+  | Pick<RaftError, "code" | "message" | "outcome" | "leader">
+  | { readonly name: string; readonly message: string };
+
+/** Runs a call, and returns the encoded {@linkcode CallResult}. */
+export async function serveCall(
+  member: AnyGroup,
+  call: Call,
+): Promise<Uint8Array> {
+  try {
+    const value = await runCall(member, call);
+    checkSize(value, MAX_VALUE_BYTES);
+    const { leader, members } = member.status();
+    const address = members.find(({ id }) => id === leader)?.address;
+    return encodeCbor({ value, leader: address } satisfies CallResult);
+  } catch (error) {
+    return encodeFailure(error);
+  }
+}
+
+/** Returns the encoded {@linkcode CallResult} for an error. */
+export function encodeFailure(thrown: unknown): Uint8Array {
+  const message = messageOf(thrown);
+  const error: SentError = isRaftError(thrown)
+    ? {
+      message,
+      code: thrown.code,
+      outcome: thrown.outcome,
+      leader: thrown.leader,
+    }
+    : { message, name: thrown instanceof Error ? thrown.name : "Error" };
+  return encodeCbor({ error } satisfies CallResult<SentError>);
+}
+
+export function decodeResult(encoded: Uint8Array): CallResult {
+  const result = decodeOwnCbor(encoded) as CallResult<SentError>; // from `serveCall`
+  return "error" in result ? { error: toError(result.error) } : result;
+}
+
+function toError(sent: SentError): Error {
+  if ("code" in sent) return new RaftError(sent.code, sent.message, sent);
+  const known = [TypeError, RangeError].find(({ name }) => name === sent.name);
+  return new (known ?? Error)(sent.message);
+}

@@ -1,0 +1,171 @@
+/**
+ * Reads untrusted request bodies, and writes responses that reveal no internals.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { fromJson, toJson } from "../codec/json.ts";
+import { parseOptions, text, wholeNumber } from "../codec/options.ts";
+import {
+  isRaftError,
+  messageOf,
+  type ProposalOutcome,
+  RaftError,
+  type RaftErrorCode,
+} from "../contracts/errors.ts";
+import type { Reply } from "../contracts/named_calls.ts";
+import type { LogIndex } from "../core/types.ts";
+import type { ReadOptions } from "../host/options.ts";
+import type { Clock } from "../util/clock.ts";
+import { within } from "../util/timers.ts";
+import { MAX_BODY_BYTES, type ResponseBody, TIMEOUT_MS } from "./protocol.ts";
+
+export interface Fields extends Pick<ReadOptions, "consistency" | "timeoutMs"> {
+  readonly input?: unknown;
+  readonly idempotencyKey?: string | undefined;
+  /**
+   * Deduplicates the client's own retries without using up a key. `prepare` runs
+   * nothing, and only asks for `afterIndex`.
+   */
+  readonly once?: "prepare" | {
+    readonly nonce: string;
+    readonly afterIndex: LogIndex;
+  } | undefined;
+}
+
+const ACTION = "Cannot read the request";
+const SHARED = {
+  input: z.optional(z.unknown()),
+  timeoutMs: z.optional(z.number().check(z.positive())),
+};
+const FIELDS = {
+  command: z.strictObject({
+    ...SHARED,
+    idempotencyKey: z.optional(text()),
+    once: z.optional(z.union([
+      z.strictObject({ nonce: text(64), afterIndex: wholeNumber(0) }),
+      z.literal("prepare"),
+    ])),
+  }),
+  query: z.strictObject({
+    ...SHARED,
+    consistency: z.optional(z.enum(["linearizable", "lease", "stale"])),
+  }),
+};
+
+/** The messages of other errors can contain addresses, paths or stored data. */
+const EXPLAINED: readonly RaftErrorCode[] = [
+  "forbidden",
+  "invalidCommand",
+  "keyReused",
+  "tooLarge",
+  "tooManyKeys",
+  "unknownCommand",
+];
+
+/** @throws {RaftError} If the body is too large, too slow or malformed. */
+export async function readFields(
+  request: Request,
+  type: "command" | "query",
+  clock: Clock,
+): Promise<Fields> {
+  const { bodyUsed, headers } = request;
+  if (bodyUsed) {
+    throw new TypeError(`${ACTION}: a middleware has consumed its body`);
+  }
+  const body = await within(readText(request), TIMEOUT_MS, { clock }).catch(
+    (cause) => {
+      throw isRaftError(cause)
+        ? cause
+        : new RaftError("timeout", ACTION, { cause });
+    },
+  );
+  // Other sites cannot send this type without a CORS preflight, which stops CSRF.
+  if (
+    !/^application\/json\s*(?:;[^,]*)?$/i.test(
+      headers.get("content-type") ?? "",
+    )
+  ) {
+    throw invalid("expected the content type application/json");
+  }
+  let fields: Fields;
+  try {
+    const json = fromJson(JSON.parse(body || "{}"));
+    fields = FIELDS[type].safeParse(json).data ??
+      parseOptions(`expected { "input": … }`, FIELDS[type], json);
+  } catch (error) {
+    throw invalid(messageOf(error));
+  }
+  const idempotencyKey = headers.get("idempotency-key");
+  if (idempotencyKey === null || type === "query") return fields;
+  // In the client's `headers`, one key would apply to all of its calls.
+  if (fields.idempotencyKey ?? fields.once) {
+    throw invalid(
+      "the body already identifies the call, expected no Idempotency-Key header",
+    );
+  }
+  return { ...fields, idempotencyKey };
+}
+
+async function readText(request: Request): Promise<string> {
+  const length = request.headers.get("content-length");
+  // The HTTP server enforces a declared length, and streams are slow.
+  if (length !== null && !request.headers.has("transfer-encoding")) {
+    checkLength(Number(length));
+    return await request.text();
+  }
+  const decoder = new TextDecoder();
+  let [body, bytes] = ["", 0];
+  for await (const chunk of request.body ?? []) {
+    checkLength(bytes += chunk.length);
+    body += decoder.decode(chunk, { stream: true });
+  }
+  return body;
+}
+
+function checkLength(bytes: number): void {
+  if (bytes <= MAX_BODY_BYTES) return;
+  throw new RaftError(
+    "tooLarge",
+    `${ACTION}: it has more than ${MAX_BODY_BYTES} bytes`,
+  );
+}
+
+export function invalid(why: string): RaftError {
+  return new RaftError("invalidCommand", `${ACTION}: ${why}`);
+}
+
+export function describeReply({ error, value }: Reply): ResponseBody {
+  if (error === undefined) return { value };
+  if (!error.isBug) return { error: { ...error, handler: "refused" } };
+  const message = "The handler has failed. See the server's log";
+  return { error: { code: "internal", message, handler: "failed" } };
+}
+
+export function describeError(
+  error: RaftError,
+  outcome?: ProposalOutcome,
+): ResponseBody {
+  const { code } = error;
+  const message = EXPLAINED.includes(code)
+    ? error.message.slice(0, 1_000)
+    : `Cannot serve the call: ${code}`;
+  return { error: { code, message, outcome } };
+}
+
+export function respondToError(
+  error: RaftError,
+  outcome?: ProposalOutcome,
+): Response {
+  const status = error.code === "unknownCommand" ? 404 : error.httpStatus;
+  return respond(status, describeError(error, outcome));
+}
+
+export function respond(status: number, body: ResponseBody): Response {
+  const headers: Record<string, string> = {
+    "content-type": "application/json",
+  };
+  if (status !== 200) headers["cache-control"] = "no-store";
+  if (status === 503) headers["retry-after"] = "1";
+  return new Response(JSON.stringify(toJson(body)), { status, headers });
+}

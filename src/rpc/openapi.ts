@@ -1,0 +1,101 @@
+/**
+ * Describes the exposed calls. Results have no schemas, so only inputs are typed.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import type { Exposed } from "./server.ts";
+
+const STRING = { type: "string" };
+/** The forms of `codec/json.ts`, by the type of a Zod schema. */
+const TAGGED: Readonly<Record<string, object>> = {
+  date: object({ $date: { ...STRING, format: "date-time" } }),
+  bigint: object({ $bigint: STRING }),
+  map: object({ $map: { type: "array" } }),
+  set: object({ $set: { type: "array" } }),
+};
+const ERROR = json(
+  "An error",
+  object({
+    error: object({
+      code: { type: ["string", "number"] },
+      message: STRING,
+      outcome: { enum: ["notAppended", "unknown"] },
+      handler: { enum: ["refused", "failed"] },
+      data: {},
+    }, ["code", "message"]),
+  }),
+);
+const KEY = { name: "Idempotency-Key", in: "header", schema: STRING };
+const WATCH = {
+  parameters: [{ name: "after", in: "query", schema: STRING }],
+  responses: {
+    200: { description: "The feed", content: { "text/event-stream": {} } },
+    default: ERROR,
+  },
+};
+
+export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
+  const paths: Record<string, object> = {};
+  const schemas: Record<string, unknown> = {};
+  for (const [name, { schema, type }] of exposed) {
+    if (type === "watch") {
+      paths["/watch"] = { get: WATCH };
+      continue;
+    }
+    const id = name.replace(/\W/g, (it) => `-${it.charCodeAt(0)}-`);
+    const $ref = `#/components/schemas/${id}`;
+    // The references of a recursive schema start at its own root.
+    schemas[id] = schema && JSON.parse(
+      JSON.stringify(toJsonSchema(schema)).replaceAll(
+        `"$ref":"#`,
+        `"$ref":"${$ref}`,
+      ),
+    );
+    const post = {
+      operationId: name,
+      parameters: type === "command" ? [KEY] : [],
+      requestBody: {
+        required: true,
+        ...json("The call", object(schema ? { input: { $ref } } : {}, [])),
+      },
+      responses: {
+        200: json("The result", object({ value: {} }, [])),
+        default: ERROR,
+      },
+    };
+    const folder = type === "command" ? "commands" : "queries";
+    paths[`/${folder}/${encodeURIComponent(name)}`] = { post };
+  }
+  const info = { title: "Remote calls", version: "1" };
+  return { openapi: "3.1.0", info, paths, components: { schemas } };
+}
+
+/** Supports Zod, and the libraries that implement Standard JSON Schema. */
+function toJsonSchema(schema: object): object {
+  try {
+    return schema instanceof z.core.$ZodType
+      ? z.toJSONSchema(schema, {
+        io: "input",
+        unrepresentable: "any",
+        override: ({ jsonSchema, zodSchema }) =>
+          Object.assign(jsonSchema, TAGGED[zodSchema._zod.def.type]),
+      })
+      : Object(schema)["~standard"].jsonSchema.input({
+        target: "draft-2020-12",
+      });
+  } catch {
+    return { description: "This schema cannot be converted to JSON Schema" };
+  }
+}
+
+function object(
+  properties: object,
+  required = Object.keys(properties),
+): object {
+  return { type: "object", properties, required };
+}
+
+function json(description: string, schema: object): object {
+  return { description, content: { "application/json": { schema } } };
+}

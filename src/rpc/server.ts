@@ -1,0 +1,297 @@
+/**
+ * Turns untrusted requests into calls. It uses neither Hono nor the system
+ * clock, so it also runs in the simulator.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { sha256 } from "../codec/checksum.ts";
+import { formatCursor, parseCursor } from "../codec/cursor.ts";
+import { toJson } from "../codec/json.ts";
+import { callback, parseOptions } from "../codec/options.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
+import type { CallNames, NamedCall, Reply } from "../contracts/named_calls.ts";
+import type { LogIndex } from "../core/types.ts";
+import type { MemberContext } from "../host/context/context.ts";
+import { LocalGroup } from "../host/local_group.ts";
+import type { Committed } from "../host/options.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import { unlessAborted } from "../util/aborts.ts";
+import { noop } from "../util/tasks.ts";
+import { sleep } from "../util/timers.ts";
+import {
+  describeError,
+  describeReply,
+  type Fields,
+  invalid,
+  readFields,
+  respond,
+  respondToError,
+} from "./bodies.ts";
+import { asRetryable, type Operation, runCall } from "./calls.ts";
+import { PING_MS, type ResponseBody, TIMEOUT_MS } from "./protocol.ts";
+
+/** What `authorize` decides on. */
+export interface RpcCall<Name extends string = string> {
+  /** The HTTP request. Its body has been read. */
+  readonly request: Request;
+  /** Only a command can change the state. */
+  readonly type: "command" | "query" | "watch";
+  /** One of the names in `expose`. */
+  readonly name: Name | "$watch";
+  /** The input as it was sent. No schema has checked or transformed it yet. */
+  readonly input: unknown;
+}
+
+/** Options of `rpcApp`. */
+export interface RpcOptions<Name extends string = string> {
+  /** The commands and queries that clients may call, and `"$watch"` for the feed. */
+  readonly expose: readonly (Name | "$watch")[];
+  /**
+   * Returns the caller's identity, which handlers see as `ctx.caller`. Anything
+   * but a non-empty string denies the request. Retries are recognized per
+   * identity, so return something stable of up to 256 characters, such as a user
+   * id. One call can take several requests, and a feed makes one every minute.
+   */
+  readonly authorize: (
+    call: RpcCall<Name>,
+  ) =>
+    | string
+    | false
+    | null
+    | undefined
+    | Promise<string | false | null | undefined>;
+}
+
+export interface Exposed {
+  readonly type: RpcCall["type"];
+  /** Absent if the call takes no input. */
+  readonly schema?: object;
+}
+
+const ACTION = "Cannot create the RPC app";
+const OPTIONS = z.strictObject({
+  expose: z.array(z.string()),
+  authorize: callback<RpcOptions["authorize"]>(),
+});
+
+const WATCH = "$watch";
+/** A feed ends after this time, so its reader must show current credentials. */
+const FEED_MS = 60_000;
+export const MAX_READERS = 4_096;
+
+const utf8 = new TextEncoder();
+
+export class RpcServer {
+  readonly exposed: ReadonlyMap<string, Exposed>;
+  readonly #member: AnyGroup;
+  readonly #context: MemberContext;
+  readonly #authorize: RpcOptions["authorize"];
+  #readerCount = 0;
+
+  constructor(member: AnyGroup, options: RpcOptions) {
+    const { authorize, expose } = parseOptions(ACTION, OPTIONS, options);
+    const context = LocalGroup.memberOf(member)?.context;
+    const names = context?.runner.names;
+    if (context === undefined || names === undefined) {
+      throw new TypeError(
+        `${ACTION}: expected a member that runs a machine from defineMachine in this thread`,
+      );
+    }
+    this.exposed = new Map(expose.map((it) => [it, resolveName(names, it)]));
+    this.#member = member;
+    this.#context = context;
+    this.#authorize = authorize;
+  }
+
+  /** Rejects if `authorize` throws, which the application's `onError` handles. */
+  async call(
+    request: Request,
+    type: "command" | "query",
+    name: string,
+  ): Promise<Response> {
+    const { clock, core } = this.#context;
+    const isWrite = type === "command";
+    let hasStarted = false;
+    try {
+      // This comes first, because an unread body costs the connection.
+      const fields = await readFields(request, type, clock);
+      const { idempotencyKey, input } = fields;
+      const caller = await this.#admit({ request, type, name, input });
+      hasStarted = true;
+      const call = { name, input, caller, idempotencyKey };
+      const body = await this.#run(type, call, fields);
+      const status = body.error === undefined
+        ? 200
+        : body.error.handler === "refused"
+        ? 422
+        : 500;
+      return respond(status, { ...body, isLeader: core.role === "leader" });
+    } catch (error) {
+      if (!isRaftError(error)) throw error;
+      const outcome = hasStarted ? error.outcome ?? "unknown" : "notAppended";
+      return respondToError(error, isWrite ? outcome : undefined);
+    }
+  }
+
+  /** Responds with server-sent events. Rejects like `call`. */
+  async watch(request: Request): Promise<Response> {
+    const after = request.headers.get("last-event-id") ??
+      new URL(request.url).searchParams.get("after");
+    try {
+      await this.#admit({
+        request,
+        type: "watch",
+        name: WATCH,
+        input: undefined,
+      });
+      if (after !== null && parseCursor(after) === undefined) {
+        throw invalid("after is not the cursor of an event or a query");
+      }
+      if (this.#readerCount >= MAX_READERS) {
+        throw new RaftError("overloaded", "Cannot watch: too many readers");
+      }
+    } catch (error) {
+      if (!isRaftError(error)) throw error;
+      return respondToError(error);
+    }
+    const headers = {
+      "content-type": "text/event-stream",
+      "cache-control": "no-store, no-transform",
+      // Otherwise, nginx holds events back.
+      "x-accel-buffering": "no",
+    };
+    if (request.method === "HEAD") return new Response(null, { headers });
+    const { readable, writable } = new TransformStream<
+      Uint8Array,
+      Uint8Array
+    >();
+    void this.#stream(writable.getWriter(), after);
+    return new Response(readable, { headers });
+  }
+
+  /** Returns the identity of the caller. */
+  async #admit(call: RpcCall): Promise<string> {
+    const { input, name, type } = call;
+    const exposed = this.exposed.get(name);
+    if (exposed?.type !== type) {
+      throw new RaftError(
+        "unknownCommand",
+        `Cannot call ${name}: rpcApp exposes no ${type} with this name`,
+      );
+    }
+    const caller = await this.#authorize(call);
+    if (typeof caller !== "string" || caller === "") {
+      throw new RaftError("forbidden", `Cannot call ${name}: access is denied`);
+    }
+    if (exposed.schema === undefined && input !== undefined) {
+      throw invalid(`${name} has no input schema, so it takes no input`);
+    }
+    return caller;
+  }
+
+  async #run(
+    type: "command" | "query",
+    command: NamedCall,
+    fields: Fields,
+  ): Promise<ResponseBody> {
+    const { consistency, once } = fields;
+    const timeoutMs = Math.min(fields.timeoutMs ?? Infinity, TIMEOUT_MS);
+    // The type of the value follows from the operation.
+    const run = <T>(operation: Operation) =>
+      runCall(this.#member, { timeoutMs, ...operation }) as Promise<T>;
+    if (type === "query") {
+      return describeReply(
+        await run({ type: "read", query: command, options: { consistency } }),
+      );
+    }
+    if (once === undefined) return describeReply(await run({ type, command }));
+    if (once === "prepare") {
+      return { index: await run<LogIndex>({ type: "commitIndex", command }) };
+    }
+    // The caller chooses neither the name nor the sequence, and the session table
+    // refuses a wrong `afterIndex` without recording it.
+    const digest = sha256(
+      utf8.encode(JSON.stringify([command.caller, once.nonce])),
+    );
+    const { index, result } = await run<Committed<Reply>>({
+      type: "propose",
+      command,
+      client: btoa(String.fromCharCode(...digest.subarray(0, 15))),
+      options: { sequence: 0, afterIndex: once.afterIndex },
+    });
+    return { index, ...describeReply(result) };
+  }
+
+  /** Waits for each write, so a slow reader has no queue. Never rejects. */
+  async #stream(
+    writer: WritableStreamDefaultWriter<Uint8Array>,
+    given: string | null,
+  ): Promise<void> {
+    const [member, { clock, runner }] = [this.#member, this.#context];
+    const ending = new AbortController();
+    const { signal } = ending;
+    const end = () => ending.abort();
+    const send = (head: string, data: unknown) => {
+      const text = `${head}\ndata: ${JSON.stringify(toJson(data))}\n\n`;
+      return unlessAborted(writer.write(utf8.encode(text)), signal);
+    };
+    // A partitioned member would otherwise look like an idle group.
+    const confirm = () => member.barrier({ signal, timeoutMs: PING_MS });
+    const ping = async () => {
+      // An open feed would hold up the shutdown of the HTTP server.
+      while (!member.status().draining) {
+        await sleep(PING_MS, { clock, signal });
+        await confirm();
+        await send("event: ping", null);
+      }
+    };
+    const forward = async (after: string) => {
+      for await (const { cursor, event } of member.watch({ after, signal })) {
+        await send(`id: ${cursor}`, event);
+      }
+    };
+    const timer = clock.setTimer(end, FEED_MS);
+    writer.closed.catch(end);
+    this.#readerCount++;
+    try {
+      await confirm();
+      const after = given ?? formatCursor(runner.historyId, runner.stateIndex);
+      await send(`event: start\nid: ${after}`, null);
+      await Promise.race([forward(after), ping()]);
+    } catch (thrown) {
+      const error = member.status().stopped ? asRetryable(thrown) : thrown;
+      if (isRaftError(error)) {
+        send("event: failure", describeError(error)).catch(noop);
+      }
+    } finally {
+      this.#readerCount--;
+      clock.clearTimer(timer);
+      end();
+      writer.close().catch(noop);
+    }
+  }
+}
+
+function resolveName(
+  { commands, inputs, queries }: CallNames,
+  name: string,
+): Exposed {
+  if (name === WATCH) return { type: "watch" };
+  const refuse = (why: string) =>
+    new RangeError(`${ACTION}: expose has "${name}", ${why}`);
+  const schema = inputs?.get(name);
+  if (schema === undefined) {
+    throw refuse(
+      `expected one of ${[...commands, ...queries, WATCH].join(", ")}`,
+    );
+  }
+  if (schema === "unchecked") {
+    throw refuse("whose input has no schema. Define it as { input, run }");
+  }
+  const type = commands.includes(name) ? "command" : "query";
+  if (type === "command" && queries.includes(name)) {
+    throw refuse("which is both a command and a query. Rename one of them");
+  }
+  return schema === "none" ? { type } : { type, schema };
+}
