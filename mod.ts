@@ -63,8 +63,8 @@
  *    member that has lost its directory. Remove this member, and add a new one.
  * 4. **Check `outcome` when a proposal fails.** `notAppended` means that the
  *    command will never be applied, so you can propose it again. `unknown` means
- *    that it may still be applied. A {@linkcode Session} makes retries safe, and
- *    `member.commands` uses one by default.
+ *    that it may still be applied. An `idempotencyKey` makes retries safe, as
+ *    does a {@linkcode Session} for a machine class.
  * 5. **Stop the member before the process ends.** Then pending proposals can
  *    finish, and another member becomes leader immediately.
  *
@@ -174,7 +174,7 @@ export {
 } from "./src/contracts/named_calls.ts";
 export type {
   CommandOptions,
-  QueryOptions,
+  NamedQueryOptions,
 } from "./src/host/calls/named_calls.ts";
 export type {
   CommittedCommand,

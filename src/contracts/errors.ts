@@ -69,14 +69,14 @@ export type RaftErrorCode =
   | "outdated"
   /**
    * The leader changed during the call. If `outcome` is `unknown`, the command
-   * may still commit. Retry it only in a session, with the `sequence` of the
-   * first attempt.
+   * may still commit. Retry it only with the `idempotencyKey`, or the session and
+   * `sequence`, of the first attempt.
    */
   | "leadershipLost"
   /**
    * The deadline passed. If `outcome` is `unknown`, the command may still
-   * commit. Retry it only in a session, with the `sequence` of the first
-   * attempt.
+   * commit. Retry it only with the `idempotencyKey`, or the session and
+   * `sequence`, of the first attempt.
    */
   | "timeout"
   /**
@@ -256,7 +256,8 @@ export type RaftErrorCode =
  * - `notAppended`: this attempt will never be applied. You can safely propose the
  *   command again, unless an earlier attempt may have been applied.
  * - `unknown`: the command may still commit. Propose it again only if it is
- *   idempotent, or in a session, with the `sequence` of the first attempt.
+ *   idempotent, or with the `idempotencyKey`, or the session and `sequence`, of
+ *   the first attempt.
  */
 export type ProposalOutcome = "notAppended" | "unknown";
 

@@ -48,7 +48,7 @@ import {
   bindQueries,
   type CommandOptions,
   type Methods,
-  type QueryOptions,
+  type NamedQueryOptions,
 } from "./calls/named_calls.ts";
 import type { ProposalWait } from "./calls/proposal.ts";
 import { proposeAll } from "./calls/propose_all.ts";
@@ -96,7 +96,7 @@ export interface LocalGroupOptions<C, R, Q, A> {
  */
 export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   readonly commands: Methods<C, CommandOptions>;
-  readonly queries: Methods<Q, QueryOptions>;
+  readonly queries: Methods<Q, NamedQueryOptions>;
   readonly #options: LocalGroupOptions<C, R, Q, A>;
   readonly #member: Member<C, R, Q, A>;
   #sessions: SessionContext<C, R> | undefined;

@@ -22,7 +22,7 @@ import type { MembershipOutcome } from "./calls/memberships.ts";
 import type {
   CommandOptions,
   Methods,
-  QueryOptions,
+  NamedQueryOptions,
 } from "./calls/named_calls.ts";
 import type { Session } from "./calls/session.ts";
 import type { LeaderWork } from "./calls/while_leading.ts";
@@ -97,8 +97,8 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * has applied it. The command takes effect exactly once, even if the leader
    * fails during the call.
    *
-   * The successful calls of one member take effect in call order, unless they
-   * have the option `session`.
+   * The successful calls of one member take effect in call order. To retry a
+   * call yourself, give every attempt the same `idempotencyKey`.
    *
    * The call rejects with a `HandlerError` or a `HandlerBugError` if the
    * handler throws, in which case
@@ -113,7 +113,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * `member.queries.job(input, options)`. The options and errors are those of
    * {@linkcode RaftGroup.read}, and the handler's errors as in `commands`.
    */
-  readonly queries: Methods<Q, QueryOptions>;
+  readonly queries: Methods<Q, NamedQueryOptions>;
 
   /**
    * Replicates a command. Resolves with the machine's result when a quorum has

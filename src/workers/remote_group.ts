@@ -31,7 +31,7 @@ import {
   bindQueries,
   type CommandOptions,
   type Methods,
-  type QueryOptions,
+  type NamedQueryOptions,
 } from "../host/calls/named_calls.ts";
 import { AppendNotices } from "../host/calls/proposal.ts";
 import { proposeAll } from "../host/calls/propose_all.ts";
@@ -110,7 +110,7 @@ const PROPOSALS: ReadonlySet<string> = new Set([
 export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   readonly closed: Promise<StopReason>;
   readonly commands: Methods<C, CommandOptions>;
-  readonly queries: Methods<Q, QueryOptions>;
+  readonly queries: Methods<Q, NamedQueryOptions>;
   readonly #options: RemoteGroupOptions;
   /** The problems that arise on this thread, such as those of backups. */
   readonly ownProblems: ProblemList = new ProblemList();

@@ -33,7 +33,7 @@ export interface CommandOptions extends ProposeOptions {
 }
 
 /** Options of a method of `member.queries`. */
-export interface QueryOptions extends ReadOptions {
+export interface NamedQueryOptions extends ReadOptions {
   /** On whose behalf you call, as in {@linkcode CommandOptions}. */
   readonly caller?: string;
 }
@@ -87,15 +87,18 @@ export function bindCommands<C>(
 export function bindQueries<Q>(
   group: Group,
   names: CallNames | undefined,
-): Methods<Q, QueryOptions> {
-  return bindMethods(names?.queries, async (call, given?: QueryOptions) => {
-    if (given === undefined || !("caller" in Object(given))) {
-      return unwrapReply(await group.read(call, given));
-    }
-    refuseUndefined(call, given, "caller");
-    const { caller, ...options } = given;
-    return unwrapReply(await group.read({ ...call, caller }, options));
-  });
+): Methods<Q, NamedQueryOptions> {
+  return bindMethods(
+    names?.queries,
+    async (call, given?: NamedQueryOptions) => {
+      if (given === undefined || !("caller" in Object(given))) {
+        return unwrapReply(await group.read(call, given));
+      }
+      refuseUndefined(call, given, "caller");
+      const { caller, ...options } = given;
+      return unwrapReply(await group.read({ ...call, caller }, options));
+    },
+  );
 }
 
 /** Creates one method per name, each delegating to `send`. */

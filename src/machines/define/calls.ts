@@ -32,6 +32,8 @@ export const FIRE = "$fire";
 export const ATTEMPT = "$attempt";
 /** The request that upgrades the state or rewrites some of its rows. */
 export const MIGRATE = "$migrate";
+/** The request that deletes expired idempotency keys. */
+export const EXPIRE = "$expire";
 
 /** Errors are stored in the log, so their code and message are truncated. */
 const MAX_ERROR_LENGTH = 10_000;

@@ -22,6 +22,7 @@ import { describeFound } from "../../util/describe_value.ts";
 import {
   ATTEMPT,
   type Effect,
+  EXPIRE,
   FIRE,
   MIGRATE,
   parseCall,
@@ -29,6 +30,7 @@ import {
   toErrorReply,
 } from "./calls.ts";
 import { CallContext, type Place } from "./command_context.ts";
+import { expireKeys, KeyedCall } from "./idempotency.ts";
 import { migrationFailed, rewriteSome, upgrade } from "./migrations.ts";
 import type { Handler, Release } from "./release.ts";
 import { StagedStore } from "./staged_store.ts";
@@ -135,6 +137,8 @@ export class Fork implements MachineFork<unknown> {
       ? this.#attempt(store, parseTimerId(call.input), place)
       : call.name === MIGRATE
       ? this.#migrate(store, place)
+      : call.name === EXPIRE
+      ? this.#expire(store, place)
       : this.#call(store, call, place);
     this.#stage(store, writes);
     return [outcome, writes, events];
@@ -223,10 +227,27 @@ export class Fork implements MachineFork<unknown> {
   }
 
   #call(store: Tables, call: NamedCall, place: Place): Executed {
+    const effect = call.idempotencyKey === undefined
+      ? this.#handle(store, call, place)
+      : this.#handleOnce(store, call, place);
+    return this.#complete(effect, call.name, place);
+  }
+
+  #handleOnce(store: Tables, call: NamedCall, place: Place): Effect {
+    const keyed = new KeyedCall(store, this.#source.release, call);
+    // This comes first, because a later release may refuse the name or input.
+    const first = keyed.findFirstReply();
+    if (first !== undefined) return [first, [], []];
+    const [reply, writes, events] = this.#handle(store, call, place);
+    // A bug has changed nothing, and the retry should work once it is fixed.
+    const stored = reply.error?.isBug ? [] : keyed.record(reply);
+    return [reply, [...writes, ...stored], events];
+  }
+
+  #handle(store: Tables, call: NamedCall, place: Place): Effect {
     const input = parseInput(this.#handler(call.name), call);
-    let effect: Effect;
     try {
-      effect = this.#run(this.#begin(store), call, input, place);
+      return this.#run(this.#begin(store), call, input, place);
     } catch (error) {
       if (error instanceof TooLargeError) throw tooLarge(call.name, error);
       if (isRaftError(error, "tooSlow")) throw error;
@@ -236,9 +257,13 @@ export class Fork implements MachineFork<unknown> {
       );
       // Errors are replicated as results, so a session's retry gets the same
       // one.
-      effect = [reply, [], []];
+      return [reply, [], []];
     }
-    return this.#complete(effect, call.name, place);
+  }
+
+  #expire(store: Tables, place: Place): Executed {
+    const writes = expireKeys(store, this.#source.release, place.maxBytes);
+    return this.#complete([NO_VALUE, writes, []], EXPIRE, place);
   }
 
   #attempt(store: Tables, id: string, place: Place): Executed {

@@ -25,6 +25,7 @@ import type {
 } from "../../contracts/state_machine.ts";
 import type { LogIndex, Term } from "../../core/types.ts";
 import {
+  EXPIRE,
   MIGRATE,
   parseCall,
   parseEffect,
@@ -33,6 +34,7 @@ import {
   toErrorReply,
 } from "./calls.ts";
 import { Fork, type ForkSource } from "./fork.ts";
+import { planExpiry } from "./idempotency.ts";
 import { assertReadable, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
 import { ReleaseCheck } from "./release_check.ts";
@@ -211,6 +213,9 @@ export class TableMachine
       const timers = this.#planner.plan(store, wallNow);
       commands.push(...timers.requests);
       wakeAt = Math.min(wakeAt, timers.wakeAt);
+      const expireAt = planExpiry(store, release, wallNow);
+      if (expireAt <= wallNow) commands.push({ name: EXPIRE });
+      else wakeAt = Math.min(wakeAt, expireAt);
     }
     if (wakeAt === Infinity) return { commands };
     return { commands, nextAt: now + (wakeAt - wallNow), isPersistent: true };

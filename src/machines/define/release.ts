@@ -53,6 +53,7 @@ export interface Release {
   readonly commands: ReadonlyMap<string, Handler<object>>;
   readonly queries: ReadonlyMap<string, Handler<{ readonly cursor: string }>>;
   readonly parseEvent: (event: unknown) => unknown;
+  readonly idempotency: Readonly<Record<"retentionMs" | "maxBytes", number>>;
   /** Keyed by consecutive versions, ending at `version`. */
   readonly steps: ReadonlyMap<number, VersionStep>;
   /** By the name that the table has after all renames, in ascending order. */
@@ -102,6 +103,13 @@ const DEFINITION = z.strictObject({
     {},
   ),
   event: z.optional(SCHEMA),
+  idempotency: z.prefault(
+    z.strictObject({
+      retentionMs: z._default(wholeNumber(1_000), 24 * 3_600_000),
+      maxBytes: z._default(wholeNumber(1_024), 256 << 20),
+    }),
+    {},
+  ),
   version: z._default(wholeNumber(), 1),
   migrations: z._default(
     byName(
@@ -129,7 +137,7 @@ const ANYTHING: Schema<unknown> = { parse: (input) => input };
 /** @throws {TypeError | RangeError} If a part of the definition is wrong. */
 export function parseDefinition(given: unknown): Release {
   const definition = parseOptions(ACTION, DEFINITION, given, CLASS_FORM);
-  const { event, version } = definition;
+  const { event, idempotency, version } = definition;
   const defaults = new Map<string, Uint8Array>();
   const tables: string[] = [];
   const validators = new Map<string, RowValidator>();
@@ -156,6 +164,7 @@ export function parseDefinition(given: unknown): Release {
     commands: parseHandlers(definition.commands),
     queries: parseHandlers(definition.queries),
     parseEvent: event === undefined ? refuseEvent : toParser(event),
+    idempotency,
     ...parseMigrations(definition, tables),
   };
 }

@@ -86,6 +86,24 @@ export interface MachineDefinition<
     & Checked<Queries>;
   /** The schema of the events that commands emit. Without it, there are none. */
   readonly event?: EventSchema;
+  /** How the group keeps the results of calls with an `idempotencyKey`. */
+  readonly idempotency?: {
+    /**
+     * How long a retry gets the first result, at least. A change applies only
+     * to new keys.
+     *
+     * @default {24 hours}
+     */
+    readonly retentionMs?: number | undefined;
+    /**
+     * The memory for keys on each member. A key takes about 250 bytes plus its
+     * result. At the limit, new keys fail with `tooManyKeys`, as do those of a
+     * caller that would hold more than remains free.
+     *
+     * @default {256 MiB}
+     */
+    readonly maxBytes?: number | undefined;
+  } | undefined;
   /**
    * The schema version of the state. Raise it only together with a migration:
    * new commands, changed handlers, new tables and new fields need none. The

@@ -127,6 +127,10 @@ export interface AnyWorkload
    * and all later ones must make a member refuse it.
    */
   readonly exposesFault?: ((state: unknown) => boolean) | undefined;
+  /** The limits of all releases, whose schemas must refuse the input `null`. */
+  readonly idempotency?:
+    | Readonly<Record<"retentionMs" | "maxBytes", number>>
+    | undefined;
   /** True to let one timer block or crash its leaders near the end of a run. */
   readonly hasHarmfulTimer?: boolean | undefined;
   /** See `SimulateOptions`. */

@@ -8,6 +8,7 @@ import type { LogIndex, MemberId } from "../../core/types.ts";
 import { describeBoth, describeData } from "../../util/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 import { fail } from "../base/violation.ts";
+import type { KeyChecks } from "./key_checks.ts";
 import { addTag, splitReply, type Untagged } from "./tagged_requests.ts";
 
 /** The result of a command, and the index of an entry that contains it. */
@@ -23,10 +24,19 @@ interface Effect extends Applied {
 
 /** The commands that the clients of a defined machine have sent. */
 export class CommandChecks {
+  readonly keys: KeyChecks;
   readonly #byTag: TrackedCommand[] = [];
 
-  track(call: NamedCall): TrackedCommand {
-    const command = new TrackedCommand(call, this.#byTag.length);
+  constructor(keys: KeyChecks) {
+    this.keys = keys;
+  }
+
+  track(call: NamedCall, idempotencyKey?: string): TrackedCommand {
+    const command = new TrackedCommand(
+      call,
+      this.#byTag.length,
+      idempotencyKey,
+    );
     this.#byTag.push(command);
     return command;
   }
@@ -34,9 +44,11 @@ export class CommandChecks {
   /** Called the first time that any machine applies an entry. */
   applied(request: Untagged, { index, result: reply }: Applied): void {
     for (const [position, result] of splitReply(request, reply).entries()) {
-      const tag = request.tags[position];
-      if (tag === undefined || result.declined !== undefined) continue;
-      this.#byTag[tag]?.applied({ index, position, result });
+      const command = this.#byTag[request.tags[position] ?? -1];
+      const isKnown = command?.keyed &&
+        this.keys.applied(command.keyed, result);
+      if (isKnown || result.declined !== undefined) continue;
+      command?.applied({ index, position, result });
     }
   }
 }
@@ -54,23 +66,29 @@ export class CallOrder {
   }
 }
 
-/** One command, which its client may retry with the same sequence number. */
+/** One command, which its client may retry if it has an idempotency key. */
 export class TrackedCommand {
   /** Increases with each command. */
   readonly tag: number;
   readonly tagged: NamedCall;
+  /** Set if the simulator has given the call a key. */
+  readonly keyed: NamedCall | undefined;
+  sentCount = 0;
   readonly #call: NamedCall;
   /** Number of attempts that have not failed with `notAppended`. */
   #possibleCount = 0;
-  #effect: Effect | undefined;
+  /** A keyed command runs again after a bug, and after its key has expired. */
+  readonly #effects: Effect[] = [];
 
-  constructor(call: NamedCall, tag: number) {
+  constructor(call: NamedCall, tag: number, idempotencyKey?: string) {
     this.#call = call;
     this.tag = tag;
-    this.tagged = addTag(call, tag);
+    this.keyed = idempotencyKey ? { ...call, idempotencyKey } : undefined;
+    this.tagged = addTag(this.keyed ?? call, tag);
   }
 
   sent(): void {
+    this.sentCount++;
     this.#possibleCount++;
   }
 
@@ -80,23 +98,24 @@ export class TrackedCommand {
   }
 
   applied(effect: Effect): void {
-    if (this.#effect !== undefined) {
+    if (this.#effect !== undefined && this.keyed === undefined) {
       fail(
         "exactlyOnce",
         `The command ${this.#text} took effect at index ${this.#effect.index} and again at ${effect.index}`,
       );
     }
-    this.#effect = effect;
+    this.#effects.push(effect);
     this.#assertPossible();
   }
 
   /** Checks the result that a caller got, and returns the command's effect. */
   acknowledged(id: MemberId, result: unknown): Applied {
+    const own = this.#effects.find((effect) => isSame(result, effect.result));
+    if (own !== undefined) return own;
     const effect = this.#effect ?? fail(
       "acknowledgedDurable",
       `Member ${id} acknowledged the command ${this.#text}, which has not taken effect`,
     );
-    if (isSame(result, effect.result)) return effect;
     const [found, wanted] = describeBoth(result, effect.result);
     fail(
       "exactlyOnce",
@@ -115,12 +134,18 @@ export class TrackedCommand {
     );
   }
 
+  get #effect(): Effect | undefined {
+    return this.#effects[0];
+  }
+
   get #text(): string {
     return describeData(this.#call);
   }
 
   #assertPossible(): void {
-    if (this.#effect === undefined || this.#possibleCount > 0) return;
+    if (
+      this.#effect === undefined || this.#possibleCount >= this.#effects.length
+    ) return;
     fail(
       "acknowledgedDurable",
       `The command ${this.#text} failed with the outcome notAppended, but took effect at index ${this.#effect.index}`,

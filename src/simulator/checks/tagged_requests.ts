@@ -24,14 +24,14 @@ export interface Untagged {
   readonly batch?: Batch<unknown>;
 }
 
-export function addTag({ input, name }: NamedCall, tag: number): NamedCall {
-  return { name, input: { $tag: tag, input } };
+export function addTag({ input, ...call }: NamedCall, tag: number): NamedCall {
+  return { ...call, input: { $tag: tag, input } };
 }
 
 /** Recovers the workload's original calls. */
 export function removeTags(request: unknown): Untagged {
-  const { input, name } = isRecord(request) ? request : {};
-  if (name === BATCH) {
+  const { input, ...call } = isRecord(request) ? request : {};
+  if (call.name === BATCH) {
     const tagged = decodeBatch(input);
     const calls = tagged.calls.map(removeTags);
     const batch = { ...tagged, calls: calls.map((call) => call.request) };
@@ -39,7 +39,7 @@ export function removeTags(request: unknown): Untagged {
     return { request: toRequest(batch), tags, batch };
   }
   return isRecord(input) && typeof input.$tag === "number"
-    ? { request: { name, input: input.input }, tags: [input.$tag] }
+    ? { request: { ...call, input: input.input }, tags: [input.$tag] }
     : { request, tags: [undefined] };
 }
 

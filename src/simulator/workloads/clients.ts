@@ -9,13 +9,14 @@ import { isRaftError } from "../../contracts/errors.ts";
 import type { EntryId, LogIndex } from "../../core/types.ts";
 import type { Session } from "../../host/calls/session.ts";
 import type { Committed, ReadConsistency } from "../../host/options.ts";
+import type { Reply as HandlerReply } from "../../contracts/named_calls.ts";
 import { parseCall } from "../../machines/define/calls.ts";
 import { describeData } from "../../util/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { fail } from "../base/violation.ts";
 import type { HistoryEntry, Operation, Outcome } from "../base/workload.ts";
-import type { Applied } from "../checks/command_checks.ts";
+import type { Applied, CommandChecks } from "../checks/command_checks.ts";
 import type { TrackedQuery } from "../checks/machine_checks.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
@@ -53,7 +54,7 @@ export interface Probe {
 }
 
 interface Client {
-  /** Whether the client opens its own sessions. */
+  /** Whether the client opens its own sessions, or uses idempotency keys. */
   readonly isNumbered: boolean;
   /** Whether the client chooses the sequence numbers itself. */
   readonly isCounting: boolean;
@@ -93,6 +94,7 @@ export class SimClients {
   readonly #caller: CommandCaller;
   #serial = 0;
   #names = 0;
+  #keyCount = 0;
   #order = 0;
   /** Highest index that any operation has returned, except stale reads. */
   seenIndex: LogIndex = 0;
@@ -278,10 +280,11 @@ export class SimClients {
     const commands = requests.flatMap(({ operation }) =>
       operation.type === "command" ? [operation.command] : []
     );
-    const isDefined = this.#group.commands !== undefined;
+    const checks = this.#group.commands;
     await Promise.all(requests.map((request, at) => {
       const call = { request, command: commands[at] };
-      return client.isNumbered || isDefined
+      if (checks) return this.#sendNamed(client, member, call, checks);
+      return client.isNumbered
         ? this.#sendNumbered(client, member, call)
         : this.#sendOnce(client, member, call);
     }));
@@ -368,6 +371,48 @@ export class SimClients {
     });
   }
 
+  /** Calls a defined machine. A client with keys retries on any member. */
+  async #sendNamed(
+    client: Client,
+    member: SimMember,
+    { command, request }: { command: unknown; request: Request },
+    checks: CommandChecks,
+  ): Promise<void> {
+    const { forgetRate, sendCount } = this.#group.options.sessions;
+    const call = parseCall(command);
+    const addsKey = client.isNumbered && call.idempotencyKey === undefined;
+    const key = addsKey ? `$key ${++this.#keyCount}` : undefined;
+    const tracked = checks.track(call, key);
+    const sendLater = async (next = tracked) => {
+      await this.#pause();
+      return await this.#caller.call(this.#chooseMember(), next);
+    };
+    let mayBeThere = false;
+    let reply = await this.#caller.call(member, tracked);
+    for (let sent = 1; reply.outcome !== "ok"; sent++) {
+      mayBeThere ||= reply.outcome === "unknown";
+      request.isServed = reply.isServed === true;
+      if (!addsKey || this.#isStopped || sent >= sendCount) {
+        return this.#end(
+          client,
+          request,
+          mayBeThere ? "unknown" : "notAppended",
+        );
+      }
+      reply = await sendLater();
+    }
+    // A bug is not stored, so another attempt can still succeed.
+    const isBug = (reply.value.result as HandlerReply).error?.isBug;
+    if (isBug && mayBeThere) return this.#end(client, request, "unknown");
+    this.#end(client, request, "ok", reply.value);
+    if (!addsKey || isBug || !this.#random.chance(forgetRate)) return;
+    const reuses = this.#group.world.workload.idempotency !== undefined &&
+      this.#random.chance(0.3);
+    await sendLater(
+      reuses ? checks.track({ ...call, input: null }, key) : tracked,
+    );
+  }
+
   /**
    * Sends a command of a session. If the client chose the sequence number, it
    * may retry after an error. It makes at most `sendCount` attempts.
@@ -382,7 +427,7 @@ export class SimClients {
   ): Promise<void> {
     const { forgetRate, sendCount } = this.#group.options.sessions;
     const { marks } = this.#group;
-    const sequence = client.isNumbered ? this.#number(client) : undefined;
+    const sequence = this.#number(client);
     const key = `${sequence} ${digestValue(command)}`;
     const isRetry = sequence !== undefined && client.numbered.has(key);
     client.numbered.add(key);
@@ -433,16 +478,6 @@ export class SimClients {
     const { name } = client;
     const afterIndex = client.isAnchoring ? this.seenIndex : undefined;
     const numbered = sequence === undefined ? {} : { sequence, afterIndex };
-    const tracked = this.#group.commands?.track(parseCall(command));
-    if (tracked !== undefined) {
-      const sessionOptions = client.isNumbered
-        ? (handle: GroupHandle) => ({
-          ...numbered,
-          session: this.#sessionAt(client, handle, name),
-        })
-        : undefined;
-      return (target) => this.#caller.call(target, tracked, sessionOptions);
-    }
     return (target) =>
       this.#connections.call(
         target,
@@ -559,8 +594,6 @@ export class SimClients {
 
   /** Index at which a session command took effect. */
   #findEffectIndex(member: SimMember, { index, result }: Applied): LogIndex {
-    // `CommandChecks` has found the index by the tag.
-    if (this.#group.commands !== undefined) return index;
     return this.#group.sessions?.acknowledged(member.id, index, result) ??
       index;
   }

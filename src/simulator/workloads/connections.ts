@@ -27,8 +27,13 @@ export type Reply<T> =
 /** Fraction of calls that the member must not forward to the leader. */
 export const DIRECT_RATE = 0.05;
 
-/** The schemas of a defined machine refuse a call with these codes. */
-const DECLINED: readonly string[] = ["invalidCommand", "unknownCommand"];
+/** A defined machine refuses a call with these codes. */
+const DECLINED: readonly string[] = [
+  "invalidCommand",
+  "unknownCommand",
+  "keyReused",
+  "tooManyKeys",
+];
 
 interface CallLimits {
   readonly timeoutMs: number;

@@ -12,7 +12,6 @@ import {
   type NamedCall,
 } from "../../contracts/named_calls.ts";
 import type { CommandOptions } from "../../host/calls/named_calls.ts";
-import type { Session } from "../../host/calls/session.ts";
 import { MAX_LEADERS } from "../../host/calls/proposal.ts";
 import { SLICE_MS } from "../../host/context/executor.ts";
 import { LocalGroup } from "../../host/local_group.ts";
@@ -66,7 +65,6 @@ export class CommandCaller {
   async call(
     member: SimMember,
     command: TrackedCommand,
-    sessionOptions?: (handle: GroupHandle) => CommandOptions,
   ): Promise<Reply<Applied>> {
     const { handle } = member;
     if (handle === undefined) return { outcome: "notAppended" };
@@ -77,8 +75,7 @@ export class CommandCaller {
     const hasSignal = aborts || this.#random.chance(SIGNAL_RATE);
     const isDirect = member.config.forwardProposals === false ||
       !world.isCalm && this.#random.chance(DIRECT_RATE);
-    const isBatched = sessionOptions === undefined &&
-      command.tagged.name in handle.commands;
+    const isBatched = command.tagged.name in handle.commands;
     const wasStopping = this.#stopping.has(handle);
     const now = () => member.host.clock.mono(time.now);
     const startedIn = member.core?.term ?? 0;
@@ -89,7 +86,6 @@ export class CommandCaller {
       "propose",
       (_, signal) =>
         sendCommand(handle, command.tagged, {
-          ...sessionOptions?.(handle),
           ...isDirect && { forward: false },
           ...hasTimeout && { timeoutMs },
           ...hasSignal && { signal },
@@ -102,7 +98,9 @@ export class CommandCaller {
         marks.hit("commandAcknowledgedWhileStopping");
       }
       const value = command.acknowledged(member.id, reply.value);
-      if (isBatched) this.#checkOrder(handle, command);
+      if (isBatched && command.sentCount === 1) {
+        this.#checkOrder(handle, command);
+      }
       return { ...reply, value };
     }
     const { error, outcome } = reply;
@@ -155,11 +153,14 @@ async function sendCommand(
   options: CommandOptions,
 ): Promise<unknown> {
   const commands: Methods<CommandOptions> = handle.commands;
-  const method = commands[call.name];
-  if (method !== undefined) return await toReply(method(call.input, options));
-  const { session: given, ...rest } = options;
-  const session: Session<NamedCall, unknown> = given ?? handle.session();
-  return (await session.propose(call, rest)).result;
+  const { input, name, ...identity } = call;
+  const method = commands[name];
+  if (method === undefined) {
+    return (await handle.session().propose(call, options)).result;
+  }
+  return await toReply(
+    method(input, { ...options, ...identity as CommandOptions }),
+  );
 }
 
 /** Sends `tracked` as the input. `WatchedMachine` unwraps the query from it. */

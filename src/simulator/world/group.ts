@@ -29,6 +29,7 @@ import type { MarkCounter } from "../base/marks.ts";
 import { SimRandom } from "../base/prng.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
 import { CommandChecks } from "../checks/command_checks.ts";
+import { KeyChecks } from "../checks/key_checks.ts";
 import { ChangeChecks } from "../checks/conf_checks.ts";
 import {
   type ConfRoles,
@@ -151,7 +152,9 @@ export class SimGroup implements GroupContext, MemberProgram {
     this.changes = new ChangeChecks(this.oracle.committed);
     const machine = world.workload.machine(new Map());
     const isDefined = machine instanceof TableMachine;
-    this.commands = isDefined ? new CommandChecks() : undefined;
+    this.commands = isDefined
+      ? new CommandChecks(new KeyChecks(marks, world.workload.idempotency))
+      : undefined;
     this.sessions = createSessionChecks(options, marks, isDefined);
     this.#messages = new MessageChecks(this.oracle, members, marks);
     this.checks = new MemberChecks(this);

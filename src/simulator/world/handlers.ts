@@ -11,7 +11,7 @@ import type {
   MachineFork,
 } from "../../contracts/state_machine.ts";
 import type { Entry, EntryId, LogIndex, Term } from "../../core/types.ts";
-import { FIRE, parseEffect } from "../../machines/define/calls.ts";
+import { EXPIRE, FIRE, parseEffect } from "../../machines/define/calls.ts";
 import { BATCH_MS } from "../../machines/define/fork.ts";
 import { TableMachine } from "../../machines/define/machine.ts";
 import { withoutPromise } from "../../machines/define/state_view.ts";
@@ -78,7 +78,7 @@ export class Executions {
   hasSkippedFirst = false;
   /** See `exposesFault` of the workload. */
   isFaultExposed = false;
-  /** Number of different times at which timers have fired. */
+  /** Number of different times at which timers have fired or keys aged. */
   firingCount = 0;
   /** True once a call has reached a handler. */
   #hasAccepted = false;
@@ -97,7 +97,8 @@ export class Executions {
     const { place, request, wallNow } = execution;
     this.#byEntry.set(`${place.term} ${place.index}`, execution);
     this.version = Math.max(this.version, version);
-    const isTimer = isRecord(request) && request.name === FIRE;
+    const isTimer = isRecord(request) &&
+      (request.name === FIRE || request.name === EXPIRE);
     if (!isTimer || wallNow === this.#firedAt) return;
     this.#firedAt = wallNow;
     this.firingCount++;
@@ -248,7 +249,7 @@ export class Handlers {
   }
 
   /** Returns the request that produced an entry. */
-  requestAt(entry: EntryId): Untagged | undefined {
+  requestAt(entry: EntryId): Execution | undefined {
     return this.#parts.executions.at(entry);
   }
 

@@ -17,10 +17,10 @@ import {
   toParser,
 } from "../../contracts/state_machine.ts";
 import type { Entry, LogIndex, MemberId, Term } from "../../core/types.ts";
-import { FIRE } from "../../machines/define/calls.ts";
+import { FIRE, parseEffect } from "../../machines/define/calls.ts";
 import { isRecord } from "../base/records.ts";
 import { SLICE_MS } from "../../host/context/executor.ts";
-import { CommandCodec } from "../../rsm/command_codec.ts";
+import { CommandCodec, decodeEntry } from "../../rsm/command_codec.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import { isOutdated } from "../../rsm/versions.ts";
 import type { SimRandom } from "../base/prng.ts";
@@ -544,7 +544,10 @@ export class WatchedMachine
     const { index } = entry;
     writes.applied(index);
     const request = this.handlers.requestAt(entry);
-    if (request) commands?.applied(request, { index, result: effect.result });
+    if (!request || !commands || entry.type !== "command") return;
+    const [, written] = parseEffect(decodeEntry(entry.data).command);
+    commands.keys.advance(request.wallNow, written);
+    commands.applied(request, { index, result: effect.result });
   }
 
   #compareSessions(runner: AnyRunner): void {

@@ -16,7 +16,7 @@ const PAUSE_MS = 5;
 
 /**
  * Has two clients for each command, which call the serving members in turn. One
- * has a session, and retries a call until it has a result. The other relies on the
+ * uses keys, and retries a call until it has a result. The other relies on the
  * member's own session, and never retries.
  */
 export class Load implements AsyncDisposable {
@@ -81,7 +81,9 @@ export class Load implements AsyncDisposable {
     let sequence = 0;
     for (let turn = 0; this.#isRunning; turn++) {
       const order = { ref: `${client}/${sequence}`, amount: 1 + sequence % 9 };
-      const attempt = kind === "retries" ? { client, sequence } : undefined;
+      const attempt = kind === "retries"
+        ? { idempotencyKey: order.ref }
+        : undefined;
       const isSettled = await this.#call(command, order, attempt, turn);
       if (isSettled) this.#unknown.delete(order.ref);
       if (isSettled || kind === "givesUp") sequence++;

@@ -88,8 +88,7 @@ export type StartOptions =
 
 /** Identifies a command, so that its caller can retry it on any member. */
 export interface Attempt {
-  readonly client: string;
-  readonly sequence: number;
+  readonly idempotencyKey: string;
 }
 
 /** A notification from the service. */

@@ -40,8 +40,10 @@ export async function useQueue(
   const refusal = await commands.ack(first).catch((error) =>
     error instanceof HandlerError && [error.code, error.message]
   );
-  const numbered = { session: member.session("worker"), sequence: id };
-  await commands.ack({ id, token: second.token }, numbered);
+  const once = { idempotencyKey: `ack ${id}`, caller: "worker" };
+  await commands.ack({ id, token: second.token }, once);
+  // Without its key, this retry would be refused.
+  await commands.ack({ id, token: second.token }, once);
   await see("done");
   await feed.return?.();
   const claimedTags = [...second.tags];

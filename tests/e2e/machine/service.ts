@@ -6,7 +6,6 @@
  */
 import { writeFile } from "node:fs/promises";
 import process from "node:process";
-import type { CommandOptions } from "../../../mod.ts";
 import { notify, serveCalls } from "../support/rpc.ts";
 import type {
   Attempt,
@@ -40,9 +39,7 @@ function call(member: Member, name: string, args: unknown[]): unknown {
     ...member.queries,
     ...operationsOf(member),
   };
-  const options: CommandOptions | undefined = attempt &&
-    { session: member.session(attempt.client), sequence: attempt.sequence };
-  return Reflect.get(api, name)(input, options);
+  return Reflect.get(api, name)(input, attempt ?? undefined);
 }
 
 async function report(member: Member): Promise<void> {

@@ -29,7 +29,7 @@ describe("a release with a new command", () => {
     await cluster.roll([1], "refunding");
     const order = { ref: "refund", amount: 30 };
     const refund = () =>
-      cluster.member(1).call("refund", order, { client: "c", sequence: 1 });
+      cluster.member(1).call("refund", order, { idempotencyKey: "refund" });
 
     await bookWith(scene, 2, "first");
     const refusal = await assertRejects(refund, CallError);

@@ -148,11 +148,12 @@ for (const role of ["leader", "follower"] as const) {
 describe("batches", () => {
   it("do not evict the results of other sessions", () =>
     withTrio(newJournal, async ({ leader, world }) => {
-      const options = { session: leader.session("billing"), sequence: 1 };
-      const add = () => leader.commands.add({ value: 7 }, options);
+      const call = { name: "add", input: { value: 7 } } as const;
+      const add = () =>
+        leader.session("billing").propose(call, { sequence: 1 });
       await world.value(add());
       for (const _ of upTo(200)) await world.value(addAll(leader, 2));
-      assertEquals(await world.value(add()), 7);
+      assertEquals((await world.value(add())).result, { value: 7 });
     }, { sessions: { maxResultBytes: 3_000 } }));
 
   it("announce the session limits even if they fill maxPendingCount", () =>

@@ -85,18 +85,17 @@ describe("member.commands", () => {
       await trio.assertEqualStates();
     }));
 
-  it("returns the original result or error for a session retry, even after a failover", () =>
+  it("returns the original result or error for a retry with a key, even after a failover", () =>
     withTrio(newLedger, async ({ follower, leader, trio, world }) => {
       const outcomesOn = async (member: typeof leader) => {
         const { book, refuse } = member.commands;
-        const session = member.session("ada");
-        const result = await world.value(book(1, { session, sequence: 1 }));
+        const result = await world.value(book(1, { idempotencyKey: "a" }));
         const error = await world.error(
-          refuse(undefined, { session, sequence: 2 }),
+          refuse(undefined, { idempotencyKey: "b" }),
         );
         assertInstanceOf(error, HandlerError);
-        const reuse = await world.error(book(2, { session, sequence: 1 }));
-        assertCode(reuse, "sequenceReused");
+        const reuse = await world.error(book(2, { idempotencyKey: "a" }));
+        assertCode(reuse, "keyReused");
         return [result, error.code, error.message];
       };
       const first = await outcomesOn(leader);
@@ -124,18 +123,9 @@ describe("member.commands", () => {
     }));
 
   it("rejects invalid options before proposing", () =>
-    withTrio(newLedger, async ({ follower, leader, world }) => {
-      const session = leader.session("ada");
+    withTrio(newLedger, async ({ leader, world }) => {
       const mistakes: [options: unknown, fact: string][] = [
-        [{ sequence: 1 }, "session"],
-        [{ session: undefined, sequence: 1 }, "session"],
-        [{ session, sequence: undefined }, "sequence"],
-        [{ session: "ada", sequence: 1 }, "member.session"],
-        [{ session: null }, "member.session"],
-        // That member might belong to another group, which would get the
-        // command.
-        [{ session: follower.session("ada"), sequence: 1 }, "this member"],
-        [{ afterIndex: 1 }, "sequence"],
+        [{ sequence: 1 }, "sequence"],
         [{ timeout: 5 }, "timeoutMs"],
         [{ consistency: "stale" }, "consistency"],
         [0, "options"],
@@ -301,10 +291,10 @@ describe("a group with two releases", () => {
   const newOld = defineMachine(release("old", { add }));
   const newNext = defineMachine(release("next", { add, bump: add }));
 
-  it("rejects a new command on an old leader without consuming its sequence number", () =>
+  it("rejects a new command on an old leader without consuming its key", () =>
     withTrio(newOld, async ({ follower, leader, trio, world }) => {
       const upgraded = await trio.restart(follower.id, newNext);
-      const options = { session: upgraded.session("ada"), sequence: 1 };
+      const options = { idempotencyKey: "a" };
       const bump = () => upgraded.commands.bump(undefined, options);
       assertCode(await world.error(bump()), "unknownCommand", "bump");
       await world.value(leader.transferLeadership(upgraded.id));

@@ -90,6 +90,19 @@ describe("The simulated bank", () => {
     );
   });
 
+  it("replays, refuses and expires idempotency keys", async () => {
+    const overrides = {
+      ...busyBank(1),
+      clients: { count: 4, thinkMs: 300, batchCount: 12 },
+      sessions: { clientRate: 1, forgetRate: 0.3, sendCount: 3 },
+    };
+    await reachMarks(
+      12,
+      ["keyReplayed", "keyReused", "keyRefused", "keyExpired"],
+      (seed) => runBuiltin({ seed, overrides }),
+    );
+  });
+
   it("outlasts a timer that blocks or crashes its leaders", async () => {
     await reachMarks(
       20,

@@ -493,9 +493,92 @@ const COMMAND_MUTANTS: readonly Mutant[] = [
     tests: BANK_TESTS,
     patches: [{
       file: NAMED_CALLS,
-      find: `group.command(call, options)`,
-      replace: `group.command(call, options).catch((error) =>
-        error.code === "timeout" ? group.command(call, options) : Promise.reject(error))`,
+      find: `group.command(own, options)`,
+      replace: `group.command(own, options).catch((error) =>
+        error.code === "timeout" ? group.command(own, options) : Promise.reject(error))`,
+    }],
+  },
+];
+
+const IDEMPOTENCY = "src/machines/define/idempotency.ts";
+const KEY_TESTS = ["tests/machines/define/idempotency_test.ts"];
+
+const KEY_MUTANTS: readonly Mutant[] = [
+  {
+    id: "key-shared-by-callers",
+    hazard: "H102",
+    what: "a caller gets the stored result of another",
+    tests: KEY_TESTS,
+    patches: [{
+      file: IDEMPOTENCY,
+      find: `digest([caller, idempotencyKey])`,
+      replace: `digest([idempotencyKey])`,
+    }],
+  },
+  {
+    id: "key-ignores-input",
+    hazard: "H102",
+    what: "a key returns its result for any input",
+    tests: BANK_TESTS,
+    patches: [{
+      file: IDEMPOTENCY,
+      find: `[call.name, canonicalize(call.input)]`,
+      replace: `[call.name]`,
+    }],
+  },
+  {
+    id: "key-expires-early",
+    hazard: "H102",
+    what: "a key is not kept for its retention",
+    tests: BANK_TESTS,
+    patches: [{
+      file: IDEMPOTENCY,
+      find: `(time + retentionMs) / step`,
+      replace: `time / step`,
+    }],
+  },
+  {
+    id: "key-follows-clock-jump",
+    hazard: "H102",
+    what: "a leader whose clock is ahead expires all keys",
+    tests: KEY_TESTS,
+    patches: [{
+      file: IDEMPOTENCY,
+      find: `Math.min(now - wallTime, step)`,
+      replace: `now - wallTime`,
+    }],
+  },
+  {
+    id: "key-clock-never-returns",
+    hazard: "H102",
+    what: "each term of a leader whose clock is ahead ages the keys",
+    tests: KEY_TESTS,
+    patches: [{
+      file: IDEMPOTENCY,
+      find: `Math.max(-step,`,
+      replace: `Math.max(0,`,
+    }],
+  },
+  {
+    id: "key-room-taken-by-one",
+    hazard: "H102",
+    what: "one caller can take all the room for keys",
+    tests: KEY_TESTS,
+    patches: [{
+      file: IDEMPOTENCY,
+      find: `if (held > free)`,
+      replace: `if (free < 0)`,
+    }],
+  },
+  {
+    id: "key-room-not-freed",
+    hazard: "H102",
+    what: "expired keys still count against the limit",
+    tests: KEY_TESTS,
+    patches: [{
+      file: IDEMPOTENCY,
+      find: `used -= bytes;`,
+      replace: ``,
     }],
   },
 ];
@@ -505,6 +588,7 @@ export const CALLS: readonly Mutant[] = [
   ...PROPOSAL_MUTANTS,
   ...SESSION_MUTANTS,
   ...COMMAND_MUTANTS,
+  ...KEY_MUTANTS,
   ...HOST_READ_MUTANTS,
   ...CHANGE_MUTANTS,
   ...NOTICE_MUTANTS,

@@ -34,6 +34,8 @@ const CENTS = 100;
 const MAX_LEDGER_ROWS = 12;
 const MAX_NOTES = 60;
 const INTEREST_MS = 3_000;
+/** Low enough for a busy run to reach both limits. */
+const IDEMPOTENCY = { retentionMs: 6_000, maxBytes: 5_000 };
 
 /** Money that has left an account, and returns unless it is captured in time. */
 interface Hold {
@@ -111,6 +113,7 @@ export function bankWorkload(releaseCount: number, fault?: Fault): AnyWorkload {
     releaseCount,
     isRepeatable: true,
     hasHarmfulTimer: true,
+    idempotency: IDEMPOTENCY,
     machine(_, owner) {
       const { release = 1 } = owner ?? {};
       return fault && release > releaseCount
@@ -134,6 +137,7 @@ function defineBank(release: number): () => AnyMachine {
       ...release > 1 && { auditCount: 0 },
     },
     event: z.object({ type: z.string(), at: z.date() }),
+    idempotency: IDEMPOTENCY,
     commands: release > 1 ? commands : firstCommands,
     queries: {
       balance: { input: ACCOUNT, run: balanceOf },
@@ -301,5 +305,6 @@ function drawOperation(
     random.chance(0.05) ? ["payInterest", false] : transfer,
     releaseCount > 1 ? ["audit", random.between(1, 3)] : transfer,
   ]);
-  return { type: "command", command: { name, input } };
+  const caller = account === 0 ? undefined : `owner ${account}`;
+  return { type: "command", command: { name, input, caller } };
 }

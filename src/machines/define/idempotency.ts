@@ -1,0 +1,233 @@
+/**
+ * The idempotency keys of a defined machine. They are rows, which a call writes
+ * in its own effect.
+ *
+ * Keys age on a replicated clock that follows the leader's wall clock, but moves
+ * by at most one *step* at a time, in either direction. Each key is kept for an
+ * extra step, so one wrong clock cannot expire it early, however far off it is.
+ *
+ * @module
+ */
+import {
+  decodeCbor,
+  decodeOwnCbor,
+  encodeCbor,
+  encodeCborBriefly,
+} from "../../codec/cbor.ts";
+import { sha256 } from "../../codec/checksum.ts";
+import { RaftError } from "../../contracts/errors.ts";
+import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
+import type { Problem } from "../../contracts/problems.ts";
+import { isSameBytes } from "../../util/bytes.ts";
+import { decodeKey, encodeKey } from "./keys.ts";
+import type { Release } from "./release.ts";
+import type { Tables, Write } from "./store.ts";
+import { Transaction } from "./transaction.ts";
+import { isPlainObject } from "./values.ts";
+
+/** Maps the digest of a key to a {@linkcode FirstCall}. */
+export const KEYS = "$keys";
+/** Maps `[expiresAt, digest of the key]` to a {@linkcode Charge}. */
+const EXPIRY = "$keyExpiry";
+/** Maps a caller to the bytes that it holds. */
+const USAGE = "$keyUsage";
+/** Has one row, the {@linkcode Totals}. */
+const TOTALS = "$keyTotals";
+const TOTALS_KEY = encodeKey("");
+
+/** The measured memory of a key's rows, without its reply and its caller. */
+export const KEY_BYTES = 240;
+/** More steps free the memory sooner, but wake an idle group more often. */
+const STEPS_PER_RETENTION = 12;
+const WARNING_RATIO = 0.8;
+/** Expiring this many bytes of keys takes a few milliseconds. */
+const SLICE_BYTES = 64 << 10;
+/** Stands for the application's own calls, which may use all the room. */
+const NO_CALLER = "";
+
+type FirstCall = readonly [digest: Uint8Array, reply: Uint8Array];
+type Charge = readonly [caller: string, bytes: number];
+/** `time` is what the keys' clock showed at `wallTime`. */
+type Totals = readonly [
+  time: number,
+  wallTime: number,
+  bytes: number,
+  largestCaller: string,
+];
+
+/** A call that has an idempotency key. */
+export class KeyedCall {
+  readonly #store: Tables;
+  readonly #release: Release;
+  readonly #call: NamedCall;
+  readonly #id: string;
+  readonly #digest: Uint8Array;
+
+  /** Must precede the schema and the handler, which may change the input. */
+  constructor(store: Tables, release: Release, call: NamedCall) {
+    this.#store = store;
+    this.#release = release;
+    this.#call = call;
+    this.#id = digestKey(call);
+    this.#digest = digest([call.name, canonicalize(call.input)]);
+  }
+
+  /** @throws {RaftError} `keyReused` if the first call was a different one. */
+  findFirstReply(): Reply | undefined {
+    const first = read<FirstCall>(this.#store, KEYS, encodeKey(this.#id));
+    if (first === undefined) return undefined;
+    const [digest, reply] = first;
+    if (isSameBytes(digest, this.#digest)) return decodeOwnCbor(reply) as Reply;
+    throw new RaftError(
+      "keyReused",
+      `Cannot call ${this.#call.name}: its idempotency key was already used with another command or input`,
+    );
+  }
+
+  /**
+   * Returns the writes that store the key.
+   *
+   * @throws {RaftError} `tooManyKeys`.
+   */
+  record(reply: Reply): Write[] {
+    const [store, release] = [this.#store, this.#release];
+    const { maxBytes, retentionMs } = release.idempotency;
+    const { caller = NO_CALLER, name } = this.#call;
+    const [time, wallTime, used, largest] = advanceClock(store, release);
+    const encoded = encodeCbor(reply);
+    const bytes = measureKey(caller) + encoded.length;
+    const free = maxBytes - used - bytes;
+    const held = caller === NO_CALLER ? 0 : readUsage(store, caller) + bytes;
+    if (held > free) {
+      const whose = free < 0 ? "the group" : "this caller";
+      throw new RaftError(
+        "tooManyKeys",
+        `Cannot call ${name}: ${whose} has no room for another idempotency key until older ones expire (idempotency.maxBytes)`,
+      );
+    }
+    const step = stepMs(release);
+    // Rounded up, so that keys expire together and not in an entry each.
+    const expiresAt = (Math.ceil((time + retentionMs) / step) + 1) * step;
+    const changes = new Transaction(store, release);
+    changes.rows(KEYS).set(encodeKey(this.#id), [this.#digest, encoded]);
+    changes.rows(EXPIRY).set(encodeKey([expiresAt, this.#id]), [caller, bytes]);
+    if (held > 0) changes.rows(USAGE).set(encodeKey(caller), held);
+    const top = held > readUsage(store, largest) ? caller : largest;
+    changes.rows(TOTALS).set(TOTALS_KEY, [time, wallTime, used + bytes, top]);
+    return changes.writes();
+  }
+}
+
+/** Returns the writes that advance the clock and delete some expired keys. */
+export function expireKeys(
+  store: Tables,
+  release: Release,
+  maxBytes: number,
+): Write[] {
+  const changes = new Transaction(store, release);
+  const usage = changes.rows(USAGE);
+  let [time, wallTime, used, largest] = advanceClock(store, release);
+  let bytesLeft = Math.min(SLICE_BYTES, maxBytes / 2);
+  for (const [key, { value }] of store.tree(EXPIRY)?.from("") ?? []) {
+    const [expiresAt, id] = decodeKey(key) as [number, string];
+    if (expiresAt > time || bytesLeft <= 0) break;
+    const [caller, bytes] = decodeCbor(value) as Charge;
+    changes.rows(KEYS).delete(encodeKey(id));
+    changes.rows(EXPIRY).delete(key);
+    const held = Number(usage.get(encodeKey(caller)) ?? 0) - bytes;
+    if (held > 0) usage.set(encodeKey(caller), held);
+    else usage.delete(encodeKey(caller));
+    used -= bytes;
+    bytesLeft -= measureKey(caller);
+  }
+  if (used === 0) changes.rows(TOTALS).delete(TOTALS_KEY);
+  else changes.rows(TOTALS).set(TOTALS_KEY, [time, wallTime, used, largest]);
+  return changes.writes();
+}
+
+/** Returns when {@linkcode expireKeys} is due, on the wall clock. */
+export function planExpiry(
+  store: Tables,
+  release: Release,
+  now: number,
+): number {
+  const [first] = store.tree(EXPIRY)?.first("") ?? [];
+  if (first === undefined) return Infinity;
+  const [expiresAt] = decodeKey(first) as [number, string];
+  const [time, wallTime] = readTotals(store);
+  const step = stepMs(release);
+  // Waiting for the time of a leader that was far ahead would stop all expiry.
+  const wasAhead = wallTime > now + step;
+  return expiresAt <= time || wasAhead ? now : wallTime + step;
+}
+
+export function* checkKeyRoom(
+  store: Tables,
+  { idempotency: { maxBytes } }: Release,
+): Generator<Problem, void> {
+  const [, , used, largest] = readTotals(store);
+  if (used + readUsage(store, largest) < maxBytes * WARNING_RATIO) return;
+  const whose = used < maxBytes * WARNING_RATIO
+    ? `the caller ${JSON.stringify(largest)}`
+    : "the group";
+  yield {
+    code: "keysNearLimit",
+    message:
+      `${whose} is running out of room for idempotency keys, after which new keys are refused. Raise idempotency.maxBytes (${maxBytes}), shorten retentionMs or return smaller results`,
+  };
+}
+
+/** Returns 132 bits as text. */
+export function digestKey(
+  { caller = NO_CALLER, idempotencyKey }: NamedCall,
+): string {
+  const bytes = digest([caller, idempotencyKey]);
+  return btoa(String.fromCharCode(...bytes)).slice(0, 22);
+}
+
+function digest(value: unknown): Uint8Array {
+  return sha256(encodeCborBriefly(value, Infinity));
+}
+
+/** Sorts properties and drops undefined ones, as a retry may differ in these. */
+function canonicalize(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(canonicalize);
+  if (value instanceof Set) return new Set(Array.from(value, canonicalize));
+  if (value instanceof Map) {
+    return new Map(Array.from(value, canonicalize) as [unknown, unknown][]);
+  }
+  if (!isPlainObject(value)) return value;
+  return Object.fromEntries(
+    Object.keys(value).filter((name) => value[name] !== undefined).sort()
+      .map((name) => [name, canonicalize(value[name])]),
+  );
+}
+
+/** The caller counts twice, because each key may have its own row of usage. */
+function measureKey(caller: string): number {
+  return KEY_BYTES + 2 * encodeCborBriefly(caller, Infinity).length;
+}
+
+function stepMs({ idempotency }: Release): number {
+  return Math.ceil(idempotency.retentionMs / STEPS_PER_RETENTION);
+}
+
+function advanceClock(store: Tables, release: Release): Totals {
+  const [time, wallTime, ...rest] = readTotals(store);
+  const now = Date.now();
+  const step = stepMs(release);
+  return [time + Math.max(-step, Math.min(now - wallTime, step)), now, ...rest];
+}
+
+function readTotals(store: Tables): Totals {
+  return read(store, TOTALS, TOTALS_KEY) ?? [0, 0, 0, NO_CALLER];
+}
+
+function readUsage(store: Tables, caller: string): number {
+  return read(store, USAGE, encodeKey(caller)) ?? 0;
+}
+
+function read<T>(store: Tables, table: string, key: string): T | undefined {
+  const row = store.get(table, key);
+  return row && decodeCbor(row.value) as T;
+}
