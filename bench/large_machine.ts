@@ -4,8 +4,11 @@
  * @module
  */
 import { defineMachine, Table } from "@balsa/raft";
+import { adminApp } from "@balsa/raft/admin";
 import { startMember } from "@balsa/raft/member";
 import * as z from "zod";
+import { pageSchema } from "../src/admin/tables/schemas.ts";
+import type { AnyGroup } from "../src/host/raft_group.ts";
 import type { Place, Served } from "./member_process.ts";
 import { encodeCbor } from "../src/codec/cbor.ts";
 import { sleep } from "../tests/support/waiting.ts";
@@ -44,6 +47,19 @@ function newRow(): object {
 /** Returns the size in CBOR of the key and the value of the last row. */
 export function encodedBytes(keys: LargeSetup["keys"], rows: number): number {
   return encodeCbor(keyOf(keys, rows)).length + encodeCbor(newRow()).length;
+}
+
+/** Pages through the table as `balsa data --json` does. */
+async function browse(member: AnyGroup, rows: number): Promise<void> {
+  const app = adminApp(member, { insecure: true });
+  let count = 0;
+  for (let after: string | undefined = ""; after !== undefined;) {
+    const response = await app.request(`/data/rows?table=rows&after=${after}`);
+    const page = pageSchema.parse(await response.json());
+    count += page.rows.length;
+    after = page.next;
+  }
+  if (count < rows) throw new Error(`Found ${count} rows, expected ${rows}`);
 }
 
 /** Starts a member with actions that fill and empty the table. */
@@ -117,6 +133,7 @@ export async function startLarge(
       add,
       putTenth,
       migrated,
+      browse: (rows) => browse(member, z.int().parse(rows)),
       deleteHalf: () => member.commands.deleteHalf(),
       clear: () => member.commands.clear(),
     },

@@ -98,6 +98,7 @@ async function measureLife(
   await step("restart", () => cluster.restart(follower, setup));
   overheads.push(await overheadOf(follower));
   await step("write single rows", () => askLeader("putTenth", rows));
+  await step("browse all rows", () => askLeader("browse", rows));
   await step("compare the states", async () => {
     await askLeader("add", 1);
     await sleep(2 * STATE_CHECK_MS);

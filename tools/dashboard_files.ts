@@ -8,15 +8,20 @@
 import { readFileSync, writeFileSync } from "node:fs";
 
 const FOLDER = "src/admin/dashboard";
-const FILES = { template: "page.html", style: "page.css", script: "page.js" };
+const FILES = {
+  template: ["page.html"],
+  style: ["page.css"],
+  script: ["page.js", "data_page.js"],
+};
 
 /** The generated module, relative to the root. */
 export const MODULE: string = `${FOLDER}/page_files.ts`;
 
 /** Returns the content that {@linkcode MODULE} must have. */
 export function renderModule(): string {
-  const lines = Object.entries(FILES).map(([name, file]) => {
-    const text = JSON.stringify(readFileSync(`${FOLDER}/${file}`, "utf8"));
+  const lines = Object.entries(FILES).map(([name, files]) => {
+    const parts = files.map((it) => readFileSync(`${FOLDER}/${it}`, "utf8"));
+    const text = JSON.stringify(parts.join("\n"));
     return `export const ${name}: string = ${text};\n`;
   });
   return `// deno-fmt-ignore-file

@@ -34,6 +34,7 @@ import { otherMethod, Problem } from "./problem.ts";
 import { processMetrics } from "./process_metrics.ts";
 import { restartPlanner } from "./restart_plan.ts";
 import { type GroupsBody, groupsSchema, restartPlanSchema } from "./schemas.ts";
+import { addDataRoutes } from "./tables/routes.ts";
 
 /** Internal options, set by whatever embeds the app. */
 export interface AppUse extends GuardUse {
@@ -41,6 +42,8 @@ export interface AppUse extends GuardUse {
   readonly changes?: GroupChanges | undefined;
   /** If it is set, the app serves only this member and the groups of its catalog. */
   readonly member?: AnyGroup | undefined;
+  /** Omits the data routes, for a program without a defined machine. */
+  readonly lacksTables?: boolean | undefined;
   /** True if the app has its own server. */
   readonly isStandalone?: boolean | undefined;
 }
@@ -51,7 +54,7 @@ const PROMETHEUS = "text/plain; version=0.0.4";
 export function createApp(
   host: GroupHost,
   settings: AdminSettings,
-  { changes, isStandalone, member, ...guardUse }: AppUse,
+  { changes, isStandalone, lacksTables, member, ...guardUse }: AppUse,
 ): Hono {
   const first = member?.group ?? settings.group ?? 1;
   const view = new HostView(host, first, {
@@ -63,6 +66,7 @@ export function createApp(
   const parts = { guard, operations, settings, view };
   const app = new OpenAPIHono({ defaultHook: refuseInvalid });
   const ofMember = memberRoutes(parts);
+  if (!lacksTables) addDataRoutes(ofMember, parts);
   app.route("/", ofMember);
   app.route(`/groups/:${GROUP_PARAMETER}`, ofMember);
   addHostRoutes(app, parts);

@@ -212,6 +212,11 @@ function settledRole(member: AnyGroup): string | undefined {
     : members.find((it) => it.id === id)?.role;
 }
 
+/** Only a machine from `defineMachine` has named calls. */
+export function hasTables({ commands, queries }: AnyGroup): boolean {
+  return Object.keys(commands).length + Object.keys(queries).length > 0;
+}
+
 export function isWitness(member: AnyGroup): boolean {
   return member.status().conf.witnesses.includes(member.id);
 }

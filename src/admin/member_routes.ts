@@ -67,7 +67,7 @@ export function memberRoutes(parts: Parts): OpenAPIHono {
   return app;
 }
 
-function resolveGroup(context: Context, view: HostView): number {
+export function resolveGroup(context: Context, view: HostView): number {
   const text = context.req.param(GROUP_PARAMETER);
   return text === undefined ? view.first : view.resolve(text);
 }

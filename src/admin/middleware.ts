@@ -59,6 +59,7 @@ export function route<const Method extends string, const Path extends string>(
   path: Path,
   guard: Guard,
   access: Access,
+  maxBodyBytes: number = MAX_BODY_BYTES,
 ): {
   method: Method;
   path: Path;
@@ -73,7 +74,9 @@ export function route<const Method extends string, const Path extends string>(
     "x-access": access,
     async middleware(context, next) {
       guard.check(context.req, access);
-      if (context.req.method === "POST") await readAsJson(context);
+      if (context.req.method === "POST") {
+        await readAsJson(context, maxBodyBytes);
+      }
       context.header("cache-control", NOT_CACHED);
       await next();
       const { headers } = context.res;
@@ -89,14 +92,16 @@ export function route<const Method extends string, const Path extends string>(
  * Limits the size of a body, and lets the validator accept it with any content
  * type, because `curl -d` labels it as a form. An empty body counts as `{}`.
  */
-async function readAsJson({ req: request }: Context): Promise<void> {
+async function readAsJson(
+  { req: request }: Context,
+  maxBytes: number,
+): Promise<void> {
   const chunks: Uint8Array[] = [];
   let size = 0;
   for await (const chunk of request.raw.body ?? []) {
     chunks.push(chunk);
-    if ((size += chunk.length) <= MAX_BODY_BYTES) continue;
-    const message =
-      `Cannot read the body: it has more than ${MAX_BODY_BYTES} bytes`;
+    if ((size += chunk.length) <= maxBytes) continue;
+    const message = `Cannot read the body: it has more than ${maxBytes} bytes`;
     throw new Problem(413, "tooLarge", message);
   }
   const headers = { ...request.header(), "content-type": "application/json" };

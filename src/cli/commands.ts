@@ -26,6 +26,13 @@ import {
   untilReady,
 } from "./cluster_commands.ts";
 import type { Command, Commands, FlagSpec, Program } from "./command.ts";
+import {
+  repairRow,
+  repairTimer,
+  runCall,
+  showData,
+  showTimers,
+} from "./data_commands.ts";
 import { planRestart } from "./restart_plan.ts";
 import type { ToolName } from "./tool_commands.ts";
 
@@ -469,6 +476,90 @@ const DIRECTORY_COMMANDS: Commands = {
   },
 };
 
+const CONNECTION = [ENDPOINT, TOKEN_FILE, ...TLS_FILES];
+const WRITE_FLAGS = [ANY_GROUP, JSON_FORM, ...CONNECTION];
+const ROW_FLAGS = [{
+  name: "expect",
+  value: "ETAG",
+  help: "the row's etag, which data --key prints; required",
+}, ...WRITE_FLAGS];
+const BROWSE_FLAGS = [
+  {
+    name: "limit",
+    value: "N",
+    help: "most rows to print (50; all with --json)",
+  },
+  { name: "backup", value: "FILE", help: "read a backup instead of a cluster" },
+  ANY_GROUP,
+  { ...JSON_FORM, help: "print JSON Lines" },
+  ...CONNECTION,
+];
+
+const TABLE_COMMANDS: Commands = {
+  data: {
+    takes: "[TABLE]",
+    help: "print the tables and fields, or the rows of a table",
+    flags: [
+      { name: "key", value: "KEY", help: "print one row in full" },
+      {
+        name: "prefix",
+        value: "PREFIX",
+        help: "start of a string key, or first parts of a tuple",
+      },
+      ...BROWSE_FLAGS,
+    ],
+    examples: ["", "jobs --key 7", "jobs --json --backup monday.backup"],
+    notes: "KEY and PREFIX are JSON, or a string without quotes.",
+    run: showData,
+  },
+  call: {
+    takes: "NAME [JSON]",
+    help: "run a query or command",
+    flags: [{
+      name: "kind",
+      value: "command|query",
+      help: "which one to run, if both have this name",
+    }, ...WRITE_FLAGS],
+    examples: ["stats", `hold '{"seat":"A1"}'`],
+    run: runCall,
+  },
+  "row set": {
+    takes: "TABLE KEY JSON",
+    help: "correct a row, unless it has changed",
+    flags: ROW_FLAGS,
+    examples: [`jobs 7 '{"tries":0}' --expect 1-9f86d081884c7d65`],
+    run: repairRow,
+  },
+  "row delete": {
+    takes: "TABLE KEY",
+    help: "delete a row, unless it has changed",
+    flags: ROW_FLAGS,
+    examples: ["jobs 7 --expect 1-9f86d081884c7d65"],
+    run: repairRow,
+  },
+  timers: {
+    takes: "",
+    help: "print the pending timers and their last errors",
+    flags: BROWSE_FLAGS,
+    examples: [""],
+    run: showTimers,
+  },
+  "timers retry": {
+    takes: "TIMER",
+    help: "run a failed timer now",
+    flags: WRITE_FLAGS,
+    examples: ["1893456000000-a2c700a0"],
+    run: repairTimer,
+  },
+  "timers cancel": {
+    takes: "TIMER",
+    help: "delete a timer without running it",
+    flags: WRITE_FLAGS,
+    examples: ["1893456000000-a2c700a0"],
+    run: repairTimer,
+  },
+};
+
 const SQLITE_COMMANDS: Commands = {
   "export-sqlite": {
     takes: "BACKUP FILE",
@@ -487,7 +578,8 @@ export const BALSA: Program = {
   version: manifest.version,
   about: "Operates a cluster through its admin app, and works on its data.",
   sections: {
-    ...adminSections([ENDPOINT, TOKEN_FILE, ...TLS_FILES]),
+    ...adminSections(CONNECTION),
+    "Tables and timers": TABLE_COMMANDS,
     "Replicated SQLite": SQLITE_COMMANDS,
   },
 };

@@ -171,12 +171,16 @@ export class Servers {
   }
 
   /**
-   * Returns the body of the response to a GET request.
+   * Returns the body of the response to a request, by default a GET.
    *
    * @throws {ExitError} Code 1, if the response is an error or has another form.
    */
-  async read<T>(path: string, schema: z.ZodType<T>): Promise<T> {
-    const response = await this.call(path);
+  async read<T>(
+    path: string,
+    schema: z.ZodType<T>,
+    init?: CallInit,
+  ): Promise<T> {
+    const response = await this.call(path, init);
     const text = await response.text();
     const { data, success } = schema.safeParse(parseOrNull(text));
     if (response.ok && success) return data;

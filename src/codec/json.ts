@@ -25,6 +25,15 @@ const NUMBER = /^(?:NaN|-?Infinity|-0)$/;
  * @throws {TypeError | RangeError} If the value is not plain data.
  */
 export function toJson(value: unknown): unknown {
+  return convert(value, toJson);
+}
+
+/** Also keeps `undefined` properties, for a value that may be written back. */
+export function toExactJson(value: unknown): unknown {
+  return convert(value, toExactJson);
+}
+
+function convert(value: unknown, recurse: typeof toJson): unknown {
   switch (typeof value) {
     case "string":
     case "boolean":
@@ -38,10 +47,10 @@ export function toJson(value: unknown): unknown {
       return { $undefined: true };
   }
   if (value === null) return null;
-  if (Array.isArray(value)) return Array.from(value, toJson);
+  if (Array.isArray(value)) return Array.from(value, recurse);
   if (value instanceof Date) return { $date: value.toISOString() };
-  if (value instanceof Map) return { $map: Array.from(value, toJson) };
-  if (value instanceof Set) return { $set: Array.from(value, toJson) };
+  if (value instanceof Map) return { $map: Array.from(value, recurse) };
+  if (value instanceof Set) return { $set: Array.from(value, recurse) };
   if (value instanceof Uint8Array) return { $bytes: toBase64(value) };
   const prototype = Object.getPrototypeOf(value);
   if (prototype !== Object.prototype && prototype !== null) {
@@ -51,8 +60,8 @@ export function toJson(value: unknown): unknown {
   }
   const json: Record<string, unknown> = {};
   for (const [key, item] of Object.entries(value as object)) {
-    if (item === undefined) continue;
-    json[TAG.test(key) ? `$${key}` : checkKey(key)] = toJson(item);
+    if (item === undefined && recurse === toJson) continue;
+    json[TAG.test(key) ? `$${key}` : checkKey(key)] = recurse(item);
   }
   return json;
 }

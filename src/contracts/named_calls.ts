@@ -7,6 +7,9 @@
 import { brandClass } from "../util/brand.ts";
 import { RaftError } from "./errors.ts";
 
+/** An operator's write. It is the only request that a refused release executes. */
+export const REPAIR = "$repair";
+
 export const MAX_CALLER_LENGTH = 256;
 
 /**

@@ -11,6 +11,7 @@
  */
 import { digestValue } from "../codec/value_hash.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import { REPAIR } from "../contracts/named_calls.ts";
 import type { MachineFork } from "../contracts/state_machine.ts";
 import type { EntryId, Term } from "../core/types.ts";
 import {
@@ -75,7 +76,8 @@ export class Speculation<C> {
    * Adds the entry for a request to a chunk. If the chunk is not appended at its
    * place, this object must not be used again.
    *
-   * @param refusal If set, the request is declined with this error.
+   * @param refusal If set, the request is declined with this error, unless it
+   * repairs the data for a refused release.
    */
   execute(data: Uint8Array, chunk: Chunk, refusal?: RaftError): void {
     const { entries, first: { index, term }, maxEntryBytes } = chunk;
@@ -104,7 +106,9 @@ export class Speculation<C> {
     maxEntryBytes: number,
     refusal: RaftError | undefined,
   ): Uint8Array {
-    if (refusal !== undefined) return decline(refusal);
+    const isExempt = refusal?.code === "machineFailed" &&
+      Object(command).name === REPAIR;
+    if (refusal !== undefined && !isExempt) return decline(refusal);
     const { digest, session } = request;
     const isNew = session === undefined ||
       this.#sessions.isNew(session, index);

@@ -10,14 +10,12 @@ import type {
   BackupReader,
 } from "../../src/codec/backup_format.ts";
 import { readBackup } from "../../src/codec/backup_set.ts";
-import { SnapshotFrameReader } from "../../src/codec/snapshot_frames.ts";
 import { isRaftError } from "../../src/contracts/errors.ts";
 import type { GroupId } from "../../src/core/types.ts";
 import { readSnapshot } from "../../src/codec/sqlite_format.ts";
-import { readSessions } from "../../src/rsm/session_snapshot.ts";
 import type { ProgressListener } from "./copy_group.ts";
 import { createFile } from "./create_file.ts";
-import { readFile, verifyBackup } from "./restore.ts";
+import { readFile, readMachineBytes, verifyBackup } from "./restore.ts";
 import { ToolError } from "./tool_error.ts";
 
 interface ExportOptions {
@@ -97,9 +95,8 @@ async function extract(
 }
 
 async function* readBlocks(reader: BackupReader): AsyncGenerator<Uint8Array> {
-  const frames = new SnapshotFrameReader(reader.chunks());
-  await readSessions(frames);
-  for await (const [kind, content] of readSnapshot(frames.rest())) {
+  const bytes = await readMachineBytes(reader);
+  for await (const [kind, content] of readSnapshot(bytes)) {
     if (kind === "blocks") yield content;
   }
 }

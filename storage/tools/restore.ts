@@ -12,6 +12,8 @@ import type {
 } from "../../src/codec/backup_format.ts";
 import { findLostHistory } from "../../src/codec/backup_name.ts";
 import { type BackupContents, readBackup } from "../../src/codec/backup_set.ts";
+import { SnapshotFrameReader } from "../../src/codec/snapshot_frames.ts";
+import { readSessions } from "../../src/rsm/session_snapshot.ts";
 import { deriveClusterId } from "../../src/codec/hash.ts";
 import type {
   ConfState,
@@ -310,4 +312,13 @@ export async function* readFile(
       { cause },
     );
   }
+}
+
+/** Skips the library's section of a group's snapshot. */
+export async function readMachineBytes(
+  reader: BackupReader,
+): Promise<AsyncIterable<Uint8Array>> {
+  const frames = new SnapshotFrameReader(reader.chunks());
+  await readSessions(frames);
+  return frames.rest();
 }

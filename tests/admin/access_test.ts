@@ -23,6 +23,10 @@ const OPERATE = [
   "GET /backup",
   "GET /groups/1/backup",
   "DELETE /clients/:client",
+  "GET /data",
+  "GET /groups/1/data/rows",
+  "POST /data/repair",
+  "POST /data/call",
   "POST /groups",
   "DELETE /groups/:name",
 ];

@@ -115,6 +115,7 @@ const walls: Readonly<Record<string, Wall>> = {
       "storage/tools",
       "transports/node",
       "catalog",
+      "machines",
       "node:",
       "npm:@hono/",
       "npm:hono",

@@ -49,7 +49,7 @@ const LIBRARY: readonly Section[] = [{
 }, {
   text: "Deployment",
   folder: /^docs\/deployment\//,
-  order: "production clustering security admin monitoring",
+  order: "production clustering security admin data monitoring",
 }, {
   text: "Runbooks",
   folder: /^docs\/runbooks\//,

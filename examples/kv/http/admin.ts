@@ -54,6 +54,7 @@ export function createAdmin(
   });
   return createApp(host, settings, {
     changes: groupChanges(groups),
+    lacksTables: true,
     noTokenMessage: NO_ADMIN_TOKEN,
   });
 }

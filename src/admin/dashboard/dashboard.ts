@@ -5,7 +5,7 @@
  */
 import * as z from "zod";
 import type { AnyGroup } from "../../host/raft_group.ts";
-import type { HostView } from "../host_view.ts";
+import { hasTables, type HostView } from "../host_view.ts";
 import type { AdminSettings } from "../options.ts";
 import { type Operation, shareOperation } from "../peers.ts";
 import { NOT_CACHED, unavailable } from "../problem.ts";
@@ -170,7 +170,9 @@ export class Dashboard {
     const member = this.#view.find();
     const reports = this.#keep(member ? await this.#askAll(member) : []);
     const own = member && reports.get(member.id);
-    const groups = this.#view.list().flatMap(({ group, member }) =>
+    const listed = this.#view.list();
+    const withData = listed.find(({ member }) => member && hasTables(member));
+    const groups = listed.flatMap(({ group, member }) =>
       member === undefined ? [] : {
         group,
         leader: member.status().leader,
@@ -179,6 +181,7 @@ export class Dashboard {
     this.#state = eventText("state", {
       title,
       hasLinks,
+      dataGroup: withData?.group,
       id: own?.id ?? null,
       at: Date.now(),
       version: member?.status().conf.version,

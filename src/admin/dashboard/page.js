@@ -68,7 +68,7 @@ const BASE = location.pathname.replace(/\/$/, "");
 
 const $ = (selector, parent = document) => parent.querySelector(selector);
 const dialog = $("dialog");
-const form = $("form");
+const form = $("dialog form");
 const tokenField = $("#token");
 const newMember = $("#new-member");
 /** The token of the user. It is stored nowhere else. */
@@ -316,7 +316,7 @@ function showEvents(events) {
 function show(state) {
   cluster = state;
   const { groupCount, groups, members, id: self, verdict } = state;
-  $("#cluster").hidden = self === null;
+  showView();
   const viewer = self === null ? "" : `, seen by member ${self}`;
   write($("#name"), state.title + viewer);
   write($("#live"), `Live: ${formatTime(state.at)}`);
@@ -414,7 +414,9 @@ async function check(response) {
 async function post(path, content, signal) {
   const body = content === undefined ? null : JSON.stringify(content);
   const options = { method: "POST", headers: headers(), body, signal };
-  await check(await fetch(BASE + path, options));
+  const response = await fetch(BASE + path, options);
+  await check(response);
+  return response;
 }
 
 /**
@@ -428,6 +430,7 @@ function ask(title, text, run, fields) {
   write($("#outcome"), "");
   tokenField.hidden = fields !== tokenField;
   newMember.hidden = newMember.disabled = fields !== newMember;
+  $("#editor").hidden = fields !== $("#editor");
   $("#confirm").disabled = false;
   form.reset();
   dialog.showModal();

@@ -8,7 +8,11 @@
  */
 import { encodeCborBriefly } from "../../codec/cbor.ts";
 import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
-import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
+import {
+  type NamedCall,
+  REPAIR,
+  type Reply,
+} from "../../contracts/named_calls.ts";
 import type { MachineFork } from "../../contracts/state_machine.ts";
 import type { LogIndex } from "../../core/types.ts";
 import {
@@ -33,6 +37,8 @@ import { CallContext, type Place } from "./command_context.ts";
 import { expireKeys, KeyedCall } from "./idempotency.ts";
 import { migrationFailed, rewriteSome, upgrade } from "./migrations.ts";
 import type { Handler, Release } from "./release.ts";
+import { executeRepair, suggestRepair } from "./repair.ts";
+import { RowError } from "./row_schema.ts";
 import { StagedStore } from "./staged_store.ts";
 import { type StateView, withoutPromise } from "./state_view.ts";
 import type { Store, Tables, Write } from "./store.ts";
@@ -58,6 +64,8 @@ export interface ForkSource {
   whenApplied(index: LogIndex, work: () => void): void;
   /** Called if a migration has failed, and would fail again. */
   migrationFailed(error: RaftError): void;
+  /** Called after a repair, which may have unblocked a migration. */
+  retryMigration(): void;
 }
 
 type NewEntry = Parameters<MachineFork<unknown>["execute"]>[1];
@@ -101,7 +109,7 @@ const IDLE_REBASE_WRITES = 256;
 /** See `ForkingMachine`. */
 export class Fork implements MachineFork<unknown> {
   readonly #source: ForkSource;
-  /** The state after all effects so far. `undefined` before the first request. */
+  /** The state after all effects so far. `undefined` before the upgrade. */
   #store: StagedStore | undefined;
   /** The upgrade's writes, held until the next effect carries them. */
   #upgrade: readonly Write[] = [];
@@ -120,6 +128,7 @@ export class Fork implements MachineFork<unknown> {
 
   execute(request: unknown, { index, maxBytes, term }: NewEntry): Effect {
     const call = parseCall(request);
+    if (call.name === REPAIR) return this.#repair(call, index, maxBytes);
     const store = this.#store ??= this.#upgraded(maxBytes);
     const place = { id: index * MAX_BATCH_CALLS, maxBytes, term };
     const effect = call.name === BATCH
@@ -127,6 +136,22 @@ export class Fork implements MachineFork<unknown> {
       : this.#executeOne(store, call, place);
     const [, writes] = effect;
     if (writes.length > 0) this.#remember(index, writes);
+    return effect;
+  }
+
+  #repair(call: NamedCall, index: LogIndex, maxBytes: number): Effect {
+    // An upgrade that no effect has carried yet must be redone after the repair.
+    if (this.#upgrade.length > 0) this.#store = undefined;
+    this.#upgrade = [];
+    const store = this.#store ?? this.#withRecent(this.#source.store.fork());
+    const effect = executeRepair(store, this.#source.release, call, maxBytes);
+    const { writes } = this.#complete(effect, "the repair", { maxBytes });
+    if (writes.length === 0) return effect;
+    for (const write of writes) store.write(write);
+    // A rebase would create `#store`, and so skip the upgrade.
+    if (this.#store === undefined) this.#recent.push({ index, writes });
+    else this.#remember(index, writes);
+    this.#source.retryMigration();
     return effect;
   }
 
@@ -210,12 +235,13 @@ export class Fork implements MachineFork<unknown> {
   #upgraded(maxBytes: number): StagedStore {
     const { budgetMs, release, store: applied, view } = this.#source;
     try {
-      const { writes } = upgrade(applied, release, view, {
+      const repaired = this.#withRecent(applied.fork());
+      const { writes } = upgrade(repaired, release, view, {
         budgetMs,
         maxBytes,
       });
       this.#upgrade = writes;
-      const staged = new StagedStore(applied);
+      const staged = this.#withRecent(new StagedStore(applied));
       for (const write of writes) staged.write(write);
       return staged;
     } catch (error) {
@@ -294,7 +320,7 @@ export class Fork implements MachineFork<unknown> {
     } catch (error) {
       this.#source.problems.timerFailed(name, error);
       const retry = this.#begin(store);
-      new Timers(retry).postpone(id, now, error);
+      new Timers(retry).postpone(id, now, error, place.maxBytes);
       return this.#complete([NO_VALUE, retry.writes(), []], FIRE, place);
     }
   }
@@ -310,7 +336,11 @@ export class Fork implements MachineFork<unknown> {
       const effect = [NO_VALUE, transaction.writes(), []] as const;
       return this.#complete(effect, "the migration", place);
     } catch (cause) {
-      const error = migrationFailed(release.version, messageOf(cause), cause);
+      const advice = cause instanceof RowError
+        ? suggestRepair(...cause.row)
+        : "";
+      const why = messageOf(cause) + advice;
+      const error = migrationFailed(release.version, why, cause);
       this.#source.migrationFailed(error);
       throw error;
     }
@@ -357,7 +387,11 @@ export class Fork implements MachineFork<unknown> {
    * @throws {RaftError} `tooLarge`. The host would check this too, but only
    * after the fork has changed, and would then have to wait for a new fork.
    */
-  #complete(own: Effect, name: string, { maxBytes }: Place): Executed {
+  #complete(
+    own: Effect,
+    name: string,
+    { maxBytes }: Pick<Place, "maxBytes">,
+  ): Executed {
     const [reply, writes, events] = own;
     const all = this.#upgrade.length === 0
       ? writes
@@ -367,15 +401,20 @@ export class Fork implements MachineFork<unknown> {
     throw tooLarge(name, new TooLargeError(executed.bytes, maxBytes));
   }
 
-  readonly #rebase = (): void => {
-    const { lastIndex, store: applied } = this.#source;
-    const store = this.#store = new StagedStore(applied);
+  /** Adds the effects that are not applied yet to a view of the applied state. */
+  #withRecent<View extends Pick<Store, "write">>(store: View): View {
+    const { lastIndex } = this.#source;
     this.#recent = this.#recent.filter(({ index }) => index > lastIndex);
     this.#recentCount = 0;
     for (const { writes } of this.#recent) {
       for (const write of writes) store.write(write);
       this.#recentCount += 1 + writes.length;
     }
+    return store;
+  }
+
+  readonly #rebase = (): void => {
+    this.#store = this.#withRecent(new StagedStore(this.#source.store));
     // Amortize the replay: the longer it was, the later the next rebase.
     this.#rebaseCount = REBASE_WRITES + 5 * this.#recentCount;
   };

@@ -25,6 +25,13 @@ import type {
 } from "../../contracts/state_machine.ts";
 import type { LogIndex, Term } from "../../core/types.ts";
 import {
+  LIST_TABLES,
+  listTables,
+  type PageRange,
+  SCAN_TABLE,
+  scanTable,
+} from "./browse.ts";
+import {
   EXPIRE,
   MIGRATE,
   parseCall,
@@ -50,7 +57,7 @@ import { MAX_VALUE_BYTES, TooLargeError } from "../../codec/value_size.ts";
 import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 
 const MAX_QUERY_BYTES = 8 << 20;
-/** Backoff after a failed migration, which usually needs a new release. */
+/** Backoff after a failed migration, which needs a repair or a new release. */
 const MIGRATION_RETRY_MS = 60_000;
 
 /** See `DefinedMachine`, which adds the types of one definition. */
@@ -99,6 +106,7 @@ export class TableMachine
         this.#check.repeatTrial();
         problems.migrationFailed(error);
       },
+      retryMigration: () => this.#migrateAt = 0,
     };
     this.#check = new ReleaseCheck(this.#own.store, release, this.#own.view);
   }
@@ -157,8 +165,14 @@ export class TableMachine
       cursor: formatCursor(null, this.#own.lastIndex),
     },
   ): Reply {
-    const { release, view, problems } = this.#own;
+    const { release, store, view, problems } = this.#own;
     const call = parseCall(query);
+    if (call.name === LIST_TABLES) {
+      return { value: listTables(store, release.tables) };
+    }
+    if (call.name === SCAN_TABLE) {
+      return { value: scanTable(store, call.input as PageRange) };
+    }
     const handler = release.queries.get(call.name);
     if (handler === undefined) {
       throw new RaftError(

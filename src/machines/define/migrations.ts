@@ -106,7 +106,7 @@ export function upgrade(
 }
 
 /** @throws {RaftError} If the release cannot interpret all data of the store. */
-export function assertReadable(store: Store, release: Release): void {
+export function assertReadable(store: Tables, release: Release): void {
   const { steps, version } = release;
   const [stored, oldest] = store.versions;
   if (stored > version) {

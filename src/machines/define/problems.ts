@@ -31,8 +31,6 @@ export class MachineProblems {
   readonly #release: Release;
   readonly #machine: object;
   #bugs: Bug[] = [];
-  /** Why the latest timer of each command failed on this member. */
-  readonly #timerFailures = new Map<string, string>();
   #migrationError: Error | undefined;
 
   constructor(release: Release, machine: object) {
@@ -75,7 +73,6 @@ export class MachineProblems {
   }
 
   timerFailed(name: string, cause: unknown): void {
-    this.#timerFailures.set(name, summarize(cause));
     if (this.#release.commands.has(name)) this.handlerThrew(name, cause);
   }
 
@@ -92,7 +89,7 @@ export class MachineProblems {
     yield {
       code: "migrationFailed",
       message:
-        `the migration is stuck until you deploy a release that corrects it (${message})`,
+        `the migration is stuck until you correct the data or the release (${message})`,
       cause,
     };
   }
@@ -100,16 +97,13 @@ export class MachineProblems {
   *#checkTimers(store: Store): Generator<Problem, void> {
     const setAside = [...listSetAside(store)];
     yield* setAside;
-    for (const name of findFailedTimers(store)) {
+    for (const [name, [id, reason]] of findFailedTimers(store)) {
       if (setAside.some(({ subject }) => subject === name)) continue;
-      const reason = this.#timerFailures.get(name);
-      // Only a member that has run the timer can say why it fails.
-      if (reason === undefined) continue;
       yield {
         code: "timerFailed",
         subject: name,
         message:
-          `a timer of the command ${name} has failed and is being retried: fix the command, or cancel the timer (${reason})`,
+          `a timer of the command ${name} has failed and is being retried: fix the command, or run "balsa timers cancel ${id}" (${reason})`,
       };
     }
   }

@@ -10,6 +10,7 @@ import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import type { MachineVersions } from "../../contracts/state_machine.ts";
 import { assertReadable, migrationFailed, upgrade } from "./migrations.ts";
 import type { Release } from "./release.ts";
+import { suggestRepair } from "./repair.ts";
 import { createRowCheck, type RowCheck } from "./row_check.ts";
 import { isPredecessor, isStamped } from "./stamp.ts";
 import type { StateView } from "./state_view.ts";
@@ -154,7 +155,7 @@ export class ReleaseCheck {
       const problem = this.#storedVersion < version
         ? migrationFailed(version, messageOf(error)).message
         : messageOf(error);
-      this.#badRow = { id, problem };
+      this.#badRow = { id, problem: problem + suggestRepair(...id) };
       return false;
     }
   }

@@ -7,7 +7,7 @@ import { decodeOwnCbor, encodeCborBriefly } from "../../codec/cbor.ts";
 import { describeRefusal } from "../../contracts/state_machine.ts";
 import { decodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
-import type { Row, Store } from "./store.ts";
+import type { Row, Tables } from "./store.ts";
 import { type Timer, TIMERS } from "./timers.ts";
 import { describeRecord, Rows } from "./transaction.ts";
 
@@ -16,7 +16,7 @@ export type RowCheck = (key: string, row: Row) => void;
 
 /** Returns `undefined` if the release accepts any row of this stored table. */
 export function createRowCheck(
-  store: Store,
+  store: Tables,
   release: Release,
   storedName: string,
   maxBytes: number,
@@ -47,7 +47,7 @@ export function createRowCheck(
 }
 
 /** Returns `undefined` if the upgrade deletes the table. */
-function nameAfterUpgrade(
+export function nameAfterUpgrade(
   { steps }: Release,
   storedVersion: number,
   storedName: string,

@@ -16,7 +16,7 @@ import {
 } from "../../contracts/state_machine.ts";
 import { isSame } from "../../util/is_same.ts";
 import { isObject } from "../../util/is_object.ts";
-import { decodeKey } from "./keys.ts";
+import { decodeKey, encodeKey } from "./keys.ts";
 import { isPlainObject } from "./values.ts";
 
 /** Accepts the schemas that users can pass. */
@@ -28,7 +28,17 @@ export const SCHEMA: z.ZodMiniType<Schema<unknown>> = z.custom(
   },
 );
 
-/** @throws {TypeError} With the table, the key and the reason. */
+/** A row that fails its schema or its migration. */
+export class RowError extends TypeError {
+  readonly row: readonly [table: string, sortKey: string];
+
+  constructor(row: RowError["row"], message: string, options: ErrorOptions) {
+    super(message, options);
+    this.row = row;
+  }
+}
+
+/** @throws {RowError} With the table, the key and the reason. */
 export type RowValidator = (sortKey: string, row: unknown) => void;
 
 export type TableSchemas = Readonly<Record<"key" | "row", Schema<unknown>>>;
@@ -48,7 +58,8 @@ export function createValidator(
         }, but tables apply no defaults or transforms. Write the final value, and convert stored rows with a migration`,
       );
     } catch (cause) {
-      throw new TypeError(
+      throw new RowError(
+        [table, encodeKey(key)],
         `Invalid ${part} at state.${table}[${JSON.stringify(key)}]: ${
           describeRefusal(cause)
         }`,

@@ -6,7 +6,7 @@
  * @module
  */
 import { decodeCbor } from "../../codec/cbor.ts";
-import { isRaftError } from "../../contracts/errors.ts";
+import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import type { Term } from "../../core/types.ts";
 import { decodeKey, encodeKey, toBounds } from "./keys.ts";
@@ -19,12 +19,16 @@ export const TIMERS = "$timers";
 const POSTPONED = "$postponed";
 /** Maps the id of a suspect timer to its {@linkcode Attempts}. */
 const ATTEMPTS = "$attempts";
-/** Maps `[name, dueAt, id]` of a timer that is set aside to an {@linkcode Aside}. */
+/**
+ * Maps `[name, dueAt, id]` of a timer that is set aside to its strikes, which are
+ * 0 if it only waits because its command is paused.
+ */
 const SET_ASIDE = "$setAside";
 /** Maps the name of a command with timers set aside to its {@linkcode Breaker}. */
 const BREAKERS = "$breakers";
 
 const MAX_ID_LENGTH = 100;
+const MAX_ERROR_LENGTH = 500;
 const FIRST_RETRY_MS = 1_000;
 const LAST_RETRY_MS = 60_000;
 /** Keeps the list of problems cheap if thousands of timers fail. */
@@ -41,7 +45,6 @@ const MAX_CULPRITS = 3;
 /** How many leaders have begun to run a timer, and the term of the last one. */
 type Attempts = readonly [count: number, term: Term];
 type AsideKey = [name: string, dueAt: number, id: string];
-/** `strikes` is 0 for a timer that only waits because its command is paused. */
 type Aside = readonly [reason: string, strikes: number];
 type Breaker = readonly [culprits: number, pausedUntil: number, reason: string];
 type Backoff = (retries: number) => number;
@@ -52,8 +55,13 @@ const afterCrash: Backoff = (retries) => HOUR_MS * 2 ** retries;
 const afterSlowRun: Backoff = (retries) =>
   Math.min(10_000 * 6 ** retries, HOUR_MS);
 
-/** The command of a timer, its raw input, and how often it has failed. */
-export type Timer = readonly [name: string, input: unknown, failures: number];
+/** The command of a timer, its raw input, how often it has failed, and why. */
+export type Timer = readonly [
+  name: string,
+  input: unknown,
+  failures: number,
+  lastError?: string,
+];
 
 /** Yields the time and the id of each timer, the earliest first. */
 export function* scheduledTimers(
@@ -64,16 +72,28 @@ export function* scheduledTimers(
   }
 }
 
-/** Returns the commands of the oldest timers that wait for a retry. */
-export function findFailedTimers(store: Store): Set<string> {
-  const names: string[] = [];
-  for (const [id, { value }] of store.tree(POSTPONED)?.from("") ?? []) {
-    const key = encodeKey([Number(decodeCbor(value)), String(decodeKey(id))]);
-    const row = store.get(TIMERS, key);
-    if (row !== undefined) names.push((decodeCbor(row.value) as Timer)[0]);
-    if (names.length === MAX_INSPECTED) break;
+/** Returns the oldest timers that wait for a retry, one for each command. */
+export function findFailedTimers(
+  store: Store,
+): Map<string, [id: string, error: string]> {
+  const found = new Map<string, [string, string]>();
+  let count = 0;
+  for (const [key, { value }] of store.tree(POSTPONED)?.from("") ?? []) {
+    const id = String(decodeKey(key));
+    const [name, , , error = ""] = readTimer(
+      store,
+      Number(decodeCbor(value)),
+      id,
+    );
+    if (name !== undefined && !found.has(name)) found.set(name, [id, error]);
+    if (++count === MAX_INSPECTED) break;
   }
-  return new Set(names);
+  return found;
+}
+
+function readTimer(store: Store, dueAt: number, id: string): Partial<Timer> {
+  const row = store.get(TIMERS, encodeKey([dueAt, id]));
+  return row === undefined ? [] : decodeCbor(row.value) as Timer;
 }
 
 export function readAttempts(store: Tables, id: string): Attempts {
@@ -94,12 +114,12 @@ export function* listSetAside(store: Store): Generator<Problem, void> {
     const { from, to } = toBounds({ prefix: [name] });
     const count = tree.rank(to) - tree.rank(from);
     const until = new Date(dueAt).toISOString();
-    const [reason] = decodeCbor(first[1].value) as Aside;
+    const [, , , reason] = readTimer(store, dueAt, id);
     yield {
       code: "timerSetAside",
       subject: name,
       message:
-        `timer ${id} of the command ${name} is set aside until ${until} (${count} in all): fix the command, or cancel the timer (${reason})`,
+        `timer ${id} of the command ${name} is set aside until ${until} (${count} in all): fix the command and run "balsa timers retry ${id}", or cancel the timer (${reason})`,
     };
     first = tree.first(to);
   }
@@ -189,12 +209,35 @@ export class Timers {
     attempts.set(key, [MAX_ATTEMPTS - 1, 0]);
   }
 
+  /** Ends the backoff of a failed timer. Returns false if there is none. */
+  retry(id: string, now: number): boolean {
+    const oldDueAt = this.#dueAt(id);
+    const timer = Number.isNaN(oldDueAt) ? undefined : this.#get(oldDueAt, id);
+    if (timer?.[3] === undefined) return false;
+    const [name, , , reason] = timer;
+    const attempts = this.#transaction.rows(ATTEMPTS);
+    const attempted = attempts.get(encodeKey(id));
+    // This leader's clock may be behind the one on which the timer was due.
+    const dueAt = Math.max(now, Number.parseInt(id));
+    // A strike lets the timer run although its command is paused.
+    const isPaused = now < this.#breaker(name)[1];
+    const strikes = this.#strikes(id, name) || Number(isPaused);
+    if (strikes === 0) this.#move(id, timer, dueAt);
+    else this.#setAside(id, timer, dueAt, [reason, strikes]);
+    // If it still crashes its leader, it must cost only one more failover.
+    if (attempted !== undefined) attempts.set(encodeKey(id), attempted);
+    return true;
+  }
+
   /** Reschedules a due timer with backoff, so that it blocks no others. */
-  postpone(id: string, now: number, error: unknown): void {
+  postpone(id: string, now: number, error: unknown, maxBytes: number): void {
     const timer = this.#findDue(id, now);
     if (timer === undefined) return;
     const [name, input, failures] = timer;
-    const failed: Timer = [name, input, failures + 1];
+    // The effect must fit, and the input may already fill half of it.
+    const length = Math.min(MAX_ERROR_LENGTH, maxBytes / 16);
+    const reason = messageOf(error).slice(0, length);
+    const failed: Timer = [name, input, failures + 1, reason];
     if (isRaftError(error, "tooSlow")) {
       return this.#blame(id, failed, now, afterSlowRun, error.message);
     }
@@ -222,8 +265,7 @@ export class Timers {
 
   #strikes(id: string, name: string): number {
     const key = encodeKey([name, this.#dueAt(id), id]);
-    const aside = this.#transaction.rows(SET_ASIDE).get(key);
-    return (aside as Aside | undefined)?.[1] ?? 0;
+    return this.#transaction.rows(SET_ASIDE).get(key) as number ?? 0;
   }
 
   #breaker(name: string): Breaker {
@@ -236,9 +278,11 @@ export class Timers {
   }
 
   #setAside(id: string, timer: Timer, until: number, aside: Aside): void {
-    this.#move(id, timer, until);
-    const key: AsideKey = [timer[0], until, id];
-    this.#transaction.rows(SET_ASIDE).set(encodeKey(key), aside);
+    const [name, input, failures] = timer;
+    const [reason, strikes] = aside;
+    this.#move(id, [name, input, failures, reason], until);
+    const key: AsideKey = [name, until, id];
+    this.#transaction.rows(SET_ASIDE).set(encodeKey(key), strikes);
   }
 
   #move(id: string, timer: Timer, dueAt: number): void {

@@ -11,7 +11,7 @@ import { messageOf } from "../../contracts/errors.ts";
 import { isSameBytes } from "../../util/bytes.ts";
 import { RecordTree } from "../tree/record_tree.ts";
 import { type Bounds, decodeKey, type TableKey } from "./keys.ts";
-import type { RowValidator } from "./row_schema.ts";
+import { RowError, type RowValidator } from "./row_schema.ts";
 import {
   FIELDS,
   putRecord,
@@ -235,9 +235,8 @@ export class Rows {
       );
     } catch (cause) {
       const row = describeRecord(this.#name, key);
-      throw new TypeError(`Cannot convert ${row}: ${messageOf(cause)}`, {
-        cause,
-      });
+      const message = `Cannot convert ${row}: ${messageOf(cause)}`;
+      throw new RowError([this.#name, key], message, { cause });
     }
   }
 

@@ -150,6 +150,8 @@ const OTHER_MARKS = [
   "batchRetriedInNewTerm",
   "rolledBack",
   "releaseRefused",
+  "dataRepaired",
+  "staleRepairRefused",
   "handedToOlderRelease",
   "handedOverByOutdated",
   "versionRaised",

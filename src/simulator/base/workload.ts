@@ -133,6 +133,8 @@ export interface AnyWorkload
     | undefined;
   /** True to let one timer block or crash its leaders near the end of a run. */
   readonly hasHarmfulTimer?: boolean | undefined;
+  /** If set, an operator repairs data, and may delete the rows of this table. */
+  readonly spareTable?: string | undefined;
   /** See `SimulateOptions`. */
   readonly invariant?: ((state: unknown) => unknown) | undefined;
   /**

@@ -6,6 +6,7 @@
  */
 import type { Batch, CallOutcome } from "../../codec/batch.ts";
 import { messageOf } from "../../contracts/errors.ts";
+import { REPAIR } from "../../contracts/named_calls.ts";
 import type {
   CommittedCommand,
   MachineFork,
@@ -331,7 +332,9 @@ export class Handlers {
     const { executions, random, release } = this.#parts;
     return {
       execute: (given, place) => {
-        if (this.isFaulty) {
+        // Any release may execute a repair, which must not raise the version.
+        const isRepair = isRecord(given) && given.name === REPAIR;
+        if (this.isFaulty && !isRepair) {
           const text = `A faulty release executes entry ${place.index}`;
           this.#parts.world.time.fail(
             new Violation("stateMachineSafety", text),
@@ -364,7 +367,7 @@ export class Handlers {
           this.#call = undefined;
           executions.add(
             { ...inputs, ...untagged, place, release, isRepeated: false },
-            this.#own.versions?.own ?? 0,
+            isRepair ? 0 : this.#own.versions?.own ?? 0,
           );
         }
       },
@@ -407,7 +410,7 @@ export class Handlers {
     }
     // Ignore numbers when deduplicating, since members report the same problem
     // with different sizes and ids.
-    const key = message.replace(/\b\d+\b/g, "0");
+    const key = message.replace(/\b\d+(-\w+)?\b/g, "0");
     if (!problems.has(key)) problems.set(key, { code, message, cause });
   }
 }

@@ -97,6 +97,19 @@ describe("a timer that takes its leader down", () => {
       ]);
     }));
 
+  it("gets one attempt when an operator retries it, even if its command is paused", () =>
+    withWallClock(() => {
+      const group = new Group();
+      const { leader } = group;
+      const ids = leader.call("start", ["bad", "bad", "bad", "a"]) as string[];
+      group.drain();
+      assertEquals(leader.events, []);
+      for (const id of ids.slice(2)) {
+        leader.call("$repair", { action: "retry", id });
+      }
+      assertEquals([group.drain().crashes, leader.events], [1, ["a"]]);
+    }));
+
   it("does not starve the healthy timers of its command", () =>
     withWallClock((clock) => {
       const group = new Group();

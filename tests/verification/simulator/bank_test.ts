@@ -103,6 +103,14 @@ describe("The simulated bank", () => {
     );
   });
 
+  it("keeps its invariant while an operator repairs rows", async () => {
+    await reachMarks(
+      12,
+      ["dataRepaired", "staleRepairRefused"],
+      (seed) => runBuiltin({ seed, overrides: busyBank(3) }),
+    );
+  });
+
   it("outlasts a timer that blocks or crashes its leaders", async () => {
     await reachMarks(
       20,

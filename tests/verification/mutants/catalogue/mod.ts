@@ -22,6 +22,7 @@ import { LINKS } from "./links.ts";
 import { LOGS } from "./logs.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership.ts";
 import { RECOVERY_BUGS } from "./recovery.ts";
+import { REPAIRS } from "./repairs.ts";
 import { REPLICATION_MUTANTS } from "./replication.ts";
 import { RUNNER_MUTANTS } from "./runner.ts";
 import { WITNESS_MUTANTS } from "./witnesses.ts";
@@ -48,6 +49,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...EFFECTS,
   ...FEED_BUGS,
   ...TABLES,
+  ...REPAIRS,
   ...CALLS,
   ...BATCH_BUGS,
   ...HOSTS,

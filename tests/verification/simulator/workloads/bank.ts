@@ -113,6 +113,7 @@ export function bankWorkload(releaseCount: number, fault?: Fault): AnyWorkload {
     releaseCount,
     isRepeatable: true,
     hasHarmfulTimer: true,
+    spareTable: "notes",
     idempotency: IDEMPOTENCY,
     machine(_, owner) {
       const { release = 1 } = owner ?? {};

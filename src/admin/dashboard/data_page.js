@@ -1,0 +1,233 @@
+// The Data page. This file is appended to page.js, and shares its scope.
+
+const PAGE_ROWS = 20;
+const MAX_CELL_LENGTH = 300;
+const TITLES = new Map([["$fields", "Fields"], ["$timers", "Timers"]]);
+
+/** For each repair: label and explanation. */
+const REPAIRS = {
+  set: [
+    "Edit",
+    "This is the row as stored, before any pending migration. No handler runs, so related rows stay as they are.",
+  ],
+  delete: [
+    "Delete",
+    "This cannot be undone. No handler runs, so related rows stay as they are.",
+  ],
+  retry: ["Retry", "The timer's command runs now."],
+  cancel: ["Cancel", "The timer is deleted, and its command does not run."],
+};
+
+const groupField = $("#data-group select");
+const prefixField = $("#filter input");
+const callField = $("#call select");
+/** What is shown. `previous` is the place of the preceding page. */
+let place = {};
+let loading;
+
+function showView() {
+  if (cluster === undefined) return;
+  const hasData = cluster.dataGroup !== undefined;
+  const isData = hasData && location.hash === "#data";
+  const isOpening = isData && $("#data").hidden;
+  $("nav").hidden = !hasData;
+  for (const link of $("nav").children) {
+    link.ariaCurrent = (link.hash === "#data") === isData;
+  }
+  $("#cluster").hidden = isData || cluster.id === null;
+  $("#data").hidden = !isData;
+  if (isOpening) browse({ group: cluster.dataGroup, ...place });
+}
+
+/** Escapes what could hide or reorder text. JSON keeps its meaning. */
+function escapeText(text) {
+  return text.replace(
+    /(?!\n)[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu,
+    (it) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`,
+  );
+}
+
+function stringify(json, indent) {
+  return escapeText(JSON.stringify(json, null, indent) ?? "");
+}
+
+/** Shows a page of rows, and abandons any that is still loading. */
+async function browse(wanted) {
+  loading?.abort();
+  const { signal } = loading = new AbortController();
+  const get = async (path) => {
+    const response = await fetch(BASE + path, { headers: headers(), signal });
+    if (response.status === 401 || response.status === 403) askForAdminToken();
+    await check(response);
+    return await response.json();
+  };
+  place = wanted;
+  const { after = "", group, prefix = "" } = wanted;
+  prefixField.value = prefix;
+  try {
+    showGroups(await get("/groups"));
+    const overview = await get(`/groups/${group}/data`);
+    const table = wanted.table ??= overview.tables[0].name;
+    showOverview(overview);
+    const query = new URLSearchParams({
+      table,
+      prefix,
+      after,
+      limit: PAGE_ROWS,
+    });
+    showRows(await get(`/groups/${group}/data/rows?${query}`), wanted);
+    write($("#data-error"), "");
+  } catch ({ message }) {
+    if (signal.aborted) return;
+    if (wanted.table === undefined) showOverview({});
+    showRows({ actions: [], columns: [], rows: [] }, wanted);
+    write($("#range"), "");
+    write($("#data-error"), message);
+  }
+}
+
+function askForAdminToken() {
+  // An open dialog asks for the token itself, and may hold an unsaved edit.
+  if (dialog.open) return;
+  const text = "Only the admin token gives access to the data.";
+  ask("Enter the admin token", text, async (signal) => {
+    const url = `${BASE}/groups/${cluster.dataGroup}/data`;
+    await check(await fetch(url, { headers: headers(), signal }));
+    browse(place);
+  }, tokenField);
+}
+
+function showGroups({ groups }) {
+  $("#data-group").hidden = groups.length === 1;
+  groupField.replaceChildren(
+    ...groups.map(({ group, name = group }) => new Option(name, group)),
+  );
+  groupField.value = place.group;
+}
+
+function showOverview({ commands = [], queries = [], tables = [] }) {
+  const hadFocus = $("#tables").contains(document.activeElement);
+  $("#tables").replaceChildren(...tables.map(({ name, rowCount }) => {
+    const button = create("button", TITLES.get(name) ?? name, {
+      className: "row",
+      ariaCurrent: name === place.table,
+      onclick: () => browse({ group: place.group, table: name }),
+    });
+    button.append(create("span", format(rowCount)));
+    return button;
+  }));
+  if (hadFocus) $("#tables [aria-current=true]")?.focus();
+  const chosen = callField.value;
+  const toOption = (kind) => (name) => {
+    const value = JSON.stringify({ kind, name });
+    return new Option(`${name} (${kind})`, value, false, value === chosen);
+  };
+  callField.replaceChildren(
+    ...queries.map(toOption("query")),
+    ...commands.map(toOption("command")),
+  );
+}
+
+function showRows({ actions, columns, next, remaining, rows }, shown) {
+  const { previous, start = 0, table = "Rows" } = shown;
+  write($("#rows-title"), TITLES.get(table) ?? table);
+  prefixField.hidden = table === "$timers";
+  $("#rows").hidden = rows.length === 0;
+  const head = create("tr", "");
+  head.append(...columns.map((name) => create("th", name)));
+  if (actions.length > 0) {
+    head.append(create("th", "actions", { className: "actions" }));
+  }
+  $("thead").replaceChildren(head);
+  $("tbody").replaceChildren(...rows.map((row) => {
+    const line = create("tr", "");
+    line.append(...columns.map((name) => createCell(name, row[name])));
+    if (actions.length === 0) return line;
+    line.appendChild(create("td", "", { className: "actions" })).append(
+      ...actions.filter((action) => action !== "retry" || "error" in row)
+        .map((action) => createRepairButton(action, row, shown)),
+    );
+    return line;
+  }));
+  const end = start + rows.length;
+  const range = `${format(start + 1)}–${format(end)} of ${
+    format(end + remaining)
+  }`;
+  write($("#range"), rows.length === 0 ? "No rows" : range);
+  $("#previous").disabled = previous === undefined;
+  $("#previous").onclick = () => browse(previous);
+  $("#next").disabled = next === undefined;
+  $("#next").onclick = () =>
+    browse({ ...shown, after: next, start: end, previous: shown });
+}
+
+function createCell(column, value) {
+  // Only the application's own values need quotes to show their type.
+  const isText = typeof value === "string" &&
+    !/^(key|value|input)$/.test(column);
+  const text = isText ? escapeText(value) : stringify(value);
+  const cell = create("td", text.slice(0, MAX_CELL_LENGTH));
+  cell.dataset.column = column;
+  cell.classList.toggle("long", text.length > 16);
+  if (text.length > MAX_CELL_LENGTH) {
+    const onclick = () => write(cell, text);
+    cell.append(create("a", "… show all", { href: "#data", onclick }));
+  }
+  return cell;
+}
+
+function createRepairButton(
+  action,
+  { etag, id, key, value },
+  { group, table },
+) {
+  const [label, text] = REPAIRS[action];
+  const title = `${label} ${
+    id ? `timer ${id}` : `${table}[${stringify(key)}]`
+  }`;
+  const editor = $("#editor textarea");
+  const send = async (signal) => {
+    const repair = id ? { action, id } : { action, table, key, etag };
+    if (action === "set") repair.value = JSON.parse(editor.value);
+    // Also reload after a conflict, so that the next edit starts from the new row.
+    await post(`/groups/${group}/data/repair`, repair, signal)
+      .finally(() => browse(place));
+  };
+  const onclick = () => {
+    editor.defaultValue = stringify(value, 2);
+    ask(title, text, send, action === "set" ? $("#editor") : undefined);
+  };
+  return create("button", label, { ariaLabel: title, onclick });
+}
+
+$("#call").onsubmit = (event) => {
+  event.preventDefault();
+  if (callField.value === "") return;
+  const { kind, name } = JSON.parse(callField.value);
+  const showResult = (text, className = "") => {
+    write($("#result"), text);
+    $("#result").className = className;
+  };
+  const run = async (signal) => {
+    showResult("");
+    const text = $("#call textarea").value.trim();
+    const input = text === "" ? undefined : JSON.parse(text);
+    const path = `/groups/${place.group}/data/call`;
+    const response = await post(path, { kind, name, input }, signal);
+    showResult(stringify((await response.json()).result, 2) || "Done");
+    if (kind === "command") browse(place);
+  };
+  if (kind === "query") {
+    run().catch(({ message }) => showResult(message, "problem"));
+  } else ask(`Run ${name}`, "This command may change data.", run);
+};
+
+$("#filter").onsubmit = (event) => {
+  event.preventDefault();
+  const { group, prefix = "", table } = place;
+  const { value } = prefixField;
+  browse(value === prefix ? place : { group, table, prefix: value });
+};
+
+groupField.onchange = () => browse({ group: groupField.value });
+addEventListener("hashchange", showView);

@@ -1,0 +1,127 @@
+/**
+ * Presents the stored rows of a defined machine as JSON.
+ *
+ * @module
+ */
+import { Buffer } from "node:buffer";
+import { decodeOwnCbor } from "../../codec/cbor.ts";
+import { fromJson, toExactJson } from "../../codec/json.ts";
+import { messageOf } from "../../contracts/errors.ts";
+import {
+  MAX_PAGE_ROWS,
+  type PageRange,
+  type StoredPage,
+  type TableSize,
+} from "../../machines/define/browse.ts";
+import {
+  ALL,
+  type Bounds,
+  decodeKey,
+  encodeKey,
+  successor,
+  type TableKey,
+  toBounds,
+} from "../../machines/define/keys.ts";
+import { computeEtag } from "../../machines/define/repair.ts";
+import { FIELDS, type Row, versionOf } from "../../machines/define/store.ts";
+import { type Timer, TIMERS } from "../../machines/define/timers.ts";
+import { Problem } from "../problem.ts";
+import { type PageBody, type PageQuery, parseKeyText } from "./schemas.ts";
+
+/** A running member, or a backup. */
+export interface TableSource {
+  list(): TableSize[] | Promise<TableSize[]>;
+  scan(range: PageRange): StoredPage | Promise<StoredPage>;
+}
+
+interface Layout extends Pick<PageBody, "actions" | "columns"> {
+  describe(key: TableKey, value: unknown, row: Row): Record<string, unknown>;
+}
+
+const ROWS: Layout = {
+  columns: ["key", "version", "value"],
+  actions: ["set", "delete"],
+  describe: (key, value, row) => ({
+    key: toExactJson(key),
+    value: toExactJson(value),
+    version: versionOf(row),
+    etag: computeEtag(row),
+  }),
+};
+
+const LAYOUTS = new Map<string, Layout>().set(FIELDS, {
+  columns: ["field", "value"],
+  actions: [],
+  describe: (field, value) => ({ field, value: toExactJson(value) }),
+}).set(TIMERS, {
+  columns: ["id", "due", "command", "input", "failures", "error"],
+  actions: ["retry", "cancel"],
+  describe(key, timer) {
+    const [dueAt, id] = key as [number, string];
+    const [command, raw, failures, error] = timer as Timer;
+    const input = raw === undefined ? raw : toExactJson(raw);
+    // Unlike `toISOString`, this does not throw beyond the range of dates.
+    const due = new Date(dueAt).toJSON();
+    return { id, due, command, input, failures, error };
+  },
+});
+
+/** @throws {Problem} 404 for an unknown table, and 400 for a malformed key. */
+export async function readPage(
+  source: TableSource,
+  query: PageQuery,
+): Promise<PageBody> {
+  const { after = "", limit = MAX_PAGE_ROWS, table } = query;
+  const names = (await source.list()).map(({ name }) => name);
+  if (!names.includes(table)) {
+    const message = `Cannot find the table ${table}: expected one of ${
+      names.join(", ")
+    }`;
+    throw new Problem(404, "noSuchTable", message);
+  }
+  const { from, to } = await findBounds(source, query);
+  // UTF-8 could not represent a key with a lone surrogate.
+  const start = successor(Buffer.from(after, "base64url").toString("utf16le"));
+  const range = { table, from: start > from ? start : from, to, limit };
+  const { remaining, rows } = await source.scan(range);
+  const { describe, ...layout } = LAYOUTS.get(table) ?? ROWS;
+  const last = Buffer.from(rows.at(-1)?.[0] ?? "", "utf16le");
+  return {
+    ...layout,
+    rows: rows.map(([key, row]) =>
+      describe(decodeKey(key), decodeOwnCbor(row.value), row)
+    ),
+    remaining,
+    next: remaining > 0 ? last.toString("base64url") : undefined,
+  };
+}
+
+async function findBounds(
+  source: TableSource,
+  { key, prefix = "", table }: PageQuery,
+): Promise<Bounds> {
+  if (key !== undefined) {
+    const from = parseOrRefuse(() => encodeKey(fromJson(parseKeyText(key))));
+    return { from, to: successor(from) };
+  }
+  if (prefix === "") return ALL;
+  // Whether 12 means 12, "12" or [12] depends on the keys of the table.
+  const { rows: [first] } = await source.scan({ table, ...ALL, limit: 1 });
+  const sample = decodeKey(first?.[0] ?? "");
+  return parseOrRefuse(() => {
+    const start = fromJson(parseKeyText(prefix));
+    if (Array.isArray(start)) return toBounds({ prefix: start });
+    const isText = typeof [sample].flat()[0] === "string";
+    const part = isText && typeof start !== "string" ? prefix : start as string;
+    return toBounds({ prefix: Array.isArray(sample) ? [part] : part });
+  });
+}
+
+/** @throws {Problem} 400, if `parse` throws. */
+export function parseOrRefuse<T>(parse: () => T): T {
+  try {
+    return parse();
+  } catch (error) {
+    throw new Problem(400, "badRequest", messageOf(error));
+  }
+}

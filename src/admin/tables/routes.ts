@@ -1,0 +1,201 @@
+/**
+ * The routes that show and repair the data of a defined machine.
+ *
+ * @module
+ */
+import { createHash } from "node:crypto";
+import type { OpenAPIHono } from "@hono/zod-openapi";
+import type { Context } from "hono";
+import * as z from "zod";
+import { fromJson, toExactJson } from "../../codec/json.ts";
+import {
+  HandlerBugError,
+  HandlerError,
+  REPAIR,
+  type Reply,
+  unwrapReply,
+} from "../../contracts/named_calls.ts";
+import type { AnyGroup } from "../../host/raft_group.ts";
+import { LIST_TABLES, SCAN_TABLE } from "../../machines/define/browse.ts";
+import { logOf } from "../../util/log.ts";
+import { hasTables, type HostView } from "../host_view.ts";
+import { type Parts, resolveGroup } from "../member_routes.ts";
+import { json, NO_PARAMETERS, returns, route } from "../middleware.ts";
+import { describeFailure, Problem } from "../problem.ts";
+import { parseOrRefuse, readPage, type TableSource } from "./pages.ts";
+import { pageSchema, tablesSchema } from "./schemas.ts";
+
+/** Fits a row of the default `maxEntryBytes`, which grows as JSON. */
+const MAX_BODY_BYTES = 4 << 20;
+const REPAIR_STATUS = new Map([["rowChanged", 409], ["noSuchTimer", 404]]);
+
+const pageQuery = z.strictObject({
+  table: z.string(),
+  key: z.string().optional(),
+  prefix: z.string().optional(),
+  after: z.base64url().optional(),
+  limit: z.coerce.number().int().min(1).optional(),
+});
+
+const required = z.unknown().refine((it) => it !== undefined, "is missing");
+const row = { table: z.string(), key: required, etag: z.string() };
+const repairSchema = z.discriminatedUnion("action", [
+  z.strictObject({ action: z.literal("set"), ...row, value: required }),
+  z.strictObject({ action: z.literal("delete"), ...row }),
+  z.strictObject({ action: z.enum(["retry", "cancel"]), id: z.string() }),
+]);
+
+const callSchema = z.strictObject({
+  name: z.string(),
+  kind: z.enum(["command", "query"]).optional(),
+  input: z.unknown().optional(),
+});
+
+export function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
+  addReadRoutes(app, parts);
+  addWriteRoutes(app, parts);
+}
+
+function findMember(context: Context, view: HostView): AnyGroup {
+  const member = view.get(resolveGroup(context, view));
+  if (hasTables(member)) return member;
+  const message =
+    `Cannot use group ${member.group}: its machine is not from defineMachine(). If there are other groups, choose one`;
+  throw new Problem(404, "noTables", message);
+}
+
+function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
+  const { guard, settings: { timeoutMs }, view } = parts;
+  const toSource = (member: AnyGroup): TableSource => {
+    const ask = async <T>(name: string, input?: unknown) =>
+      unwrapReply(await member.read({ name, input }, { timeoutMs })) as T;
+    return { list: () => ask(LIST_TABLES), scan: (it) => ask(SCAN_TABLE, it) };
+  };
+  app.openapi({
+    ...route("get", "/data", guard, "operate"),
+    summary: "Lists the tables, commands and queries of a defined machine",
+    request: NO_PARAMETERS,
+    responses: returns(tablesSchema),
+  }, async (c) => {
+    const member = findMember(c, view);
+    return c.json({
+      tables: await toSource(member).list(),
+      commands: Object.keys(member.commands),
+      queries: Object.keys(member.queries),
+    }, 200);
+  });
+  app.openapi({
+    ...route("get", "/data/rows", guard, "operate"),
+    summary:
+      "Returns a page of a table, `$fields` or `$timers`. To continue, pass its `next` as `after`",
+    request: { query: pageQuery },
+    responses: returns(pageSchema),
+  }, async (c) => {
+    const source = toSource(findMember(c, view));
+    return c.json(await readPage(source, c.req.valid("query")), 200);
+  });
+}
+
+function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
+  const { guard, settings: { timeoutMs }, view } = parts;
+  app.openapi({
+    ...route("post", "/data/repair", guard, "operate", MAX_BODY_BYTES),
+    summary:
+      "Sets or deletes a row if it still has this `etag`, or retries or cancels a timer",
+    request: { ...NO_PARAMETERS, body: json(repairSchema, "The repair") },
+    responses: returns(z.object({ index: z.int() })),
+  }, async (c) => {
+    const member = findMember(c, view);
+    const repair = c.req.valid("json");
+    const input = parseOrRefuse(() => fromJson(repair));
+    const target = "id" in repair
+      ? `timer ${repair.id}`
+      : `state.${repair.table}[${JSON.stringify(repair.key)}]`;
+    const index = await audit(
+      c,
+      member,
+      `${repair.action} ${target}`,
+      async () => {
+        const call = { name: REPAIR, input, caller: identify(c) };
+        const { index, result } = await member.propose(call, { timeoutMs });
+        const { error } = result as Reply;
+        if (error === undefined) return index;
+        const code = `${error.code}`;
+        throw new Problem(REPAIR_STATUS.get(code) ?? 422, code, error.message);
+      },
+    );
+    return c.json({ index }, 200);
+  });
+  app.openapi({
+    ...route("post", "/data/call", guard, "operate", MAX_BODY_BYTES),
+    summary: "Runs a command or query. `kind` is needed if both have the name",
+    request: { ...NO_PARAMETERS, body: json(callSchema, "The call") },
+    responses: returns(z.object({ result: z.unknown().optional() })),
+  }, async (c) => {
+    const member = findMember(c, view);
+    const call = c.req.valid("json");
+    const input = parseOrRefuse(() => fromJson(call.input));
+    const methods = findMethods(member, call);
+    const run = (): Promise<unknown> =>
+      Reflect.get(methods, call.name)(input, { timeoutMs }).catch(refuseCall);
+    const result = methods === member.queries
+      ? await run()
+      : await audit(c, member, `call ${call.name}`, run);
+    return c.json(
+      result === undefined ? {} : { result: toExactJson(result) },
+      200,
+    );
+  });
+}
+
+function findMethods(
+  { commands, queries }: AnyGroup,
+  { kind, name }: z.infer<typeof callSchema>,
+): object {
+  const all = kind
+    ? [kind === "query" ? queries : commands]
+    : [queries, commands];
+  const [found, other] = all.filter((methods) => Object.hasOwn(methods, name));
+  if (found !== undefined && other === undefined) return found;
+  const reason = found === undefined
+    ? `expected one of ${all.flatMap(Object.keys).join(", ")}`
+    : "it is both a command and a query, so specify the kind";
+  throw new Problem(400, "badRequest", `Cannot call ${name}: ${reason}`);
+}
+
+function refuseCall(error: unknown): never {
+  const isBug = error instanceof HandlerBugError;
+  if (!isBug && !(error instanceof HandlerError)) throw error;
+  const message = `The handler threw ${error.code}: ${error.message}`;
+  throw new Problem(422, isBug ? "handlerBug" : "handlerError", message);
+}
+
+/** Logs a write and its outcome. Error messages stay out: they can quote values. */
+async function audit<T>(
+  context: Context,
+  { group, host, id }: AnyGroup,
+  action: string,
+  write: () => Promise<T>,
+): Promise<T> {
+  let outcome = "done";
+  try {
+    return await write();
+  } catch (thrown) {
+    const { error } = describeFailure(thrown, "POST").body;
+    const verdict = error.outcome === "unknown" ? "outcome unknown" : "refused";
+    outcome = `${verdict} (${error.code})`;
+    throw thrown;
+  } finally {
+    const log = logOf(host).ofMember(group, id);
+    const line = `${identify(context)} asked to ${action}: ${outcome}`;
+    log.write("warn", "operatorWrite", `${log.subject}: ${line}`);
+  }
+}
+
+/** The hash tells tokens apart, but is too short to confirm a guess. */
+function identify({ req }: Context): string {
+  const token = req.header("authorization")?.split(" ").at(-1);
+  if (token === undefined) return "an operator without a token";
+  const hash = createHash("sha256").update(token).digest("hex");
+  return `the operator with token ${hash.slice(0, 4)}`;
+}

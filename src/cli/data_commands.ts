@@ -1,0 +1,218 @@
+/**
+ * The commands that show and repair the data of a defined machine.
+ *
+ * @module
+ */
+import * as z from "zod";
+import {
+  type PageBody,
+  type PageQuery,
+  pageSchema,
+  parseKeyText,
+  type TablesBody,
+  tablesSchema,
+} from "../admin/tables/schemas.ts";
+import { messageOf } from "../contracts/errors.ts";
+import { quoteWords } from "../util/quote_words.ts";
+import type { Call } from "./command.ts";
+import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
+import { formatTable, writeOutput } from "./output.ts";
+import { jsonPost } from "./servers.ts";
+
+const DEFAULT_ROWS = 50;
+const MAX_CELL_LENGTH = 200;
+
+interface Reader {
+  list(): Promise<TablesBody["tables"]>;
+  page(query: PageQuery): Promise<PageBody>;
+}
+
+/** `data [TABLE]` */
+export async function showData(call: Call): Promise<ExitCode> {
+  const [table] = call.args;
+  const isSingle = call.flags.has("key");
+  if (table === undefined && (isSingle || call.flags.has("prefix"))) {
+    throw usage("Cannot select rows: TABLE is missing");
+  }
+  const reader = await openReader(call);
+  if (table !== undefined) {
+    return await (isSingle ? printRow : printRows)(call, reader, table);
+  }
+  const tables = (await reader.list()).filter(({ name }) => name !== "$fields")
+    .map(({ name, rowCount }) => ({ table: name, rows: rowCount }));
+  call.io.out(
+    call.form === "json"
+      ? tables.map((table) => stringify(table)).join("\n")
+      : `${formatRows(["table", "rows"], tables)}\n`,
+  );
+  return await printRows(call, reader, "$fields");
+}
+
+/** `timers` */
+export async function showTimers(call: Call): Promise<ExitCode> {
+  return await printRows(call, await openReader(call), "$timers");
+}
+
+/** `row set` and `row delete` */
+export function repairRow(call: Call): Promise<ExitCode> {
+  const [table, key = "", value] = call.args;
+  return sendRepair(call, {
+    table,
+    key: parseKeyText(key),
+    etag: call.required("expect"),
+    value: parseJson(value),
+  });
+}
+
+/** `timers retry` and `timers cancel` */
+export function repairTimer(call: Call): Promise<ExitCode> {
+  return sendRepair(call, { id: call.args[0] });
+}
+
+/** `call NAME [JSON]` */
+export async function runCall(call: Call): Promise<ExitCode> {
+  const [name, input] = call.args;
+  const { result } = await call.servers.read(
+    "/data/call",
+    z.object({ result: z.unknown().optional() }),
+    jsonPost({ name, kind: call.flags.get("kind"), input: parseJson(input) }),
+  );
+  if (call.form === "json") call.io.out(stringify({ result }));
+  else call.io.out(result === undefined ? "done" : stringify(result, 2));
+  return EXIT.ok;
+}
+
+async function sendRepair(call: Call, target: object): Promise<ExitCode> {
+  const [, action] = call.name.split(" ");
+  const body = await call.servers.read(
+    "/data/repair",
+    z.object({ index: z.int() }),
+    jsonPost({ action, ...target }),
+  );
+  call.print(body, [`committed as entry ${body.index}`]);
+  return EXIT.ok;
+}
+
+async function openReader(call: Call): Promise<Reader> {
+  const file = call.flags.get("backup");
+  if (file === undefined) {
+    return {
+      list: async () => (await call.servers.read("/data", tablesSchema)).tables,
+      page(query) {
+        const given = Object.entries(query).filter(([, it]) =>
+          it !== undefined
+        );
+        const path = `/data/rows?${new URLSearchParams(given)}`;
+        return call.servers.read(path, pageSchema);
+      },
+    };
+  }
+  const { openBackup } = await import("../admin/tables/backup_source.ts");
+  const { readPage } = await import("../admin/tables/pages.ts");
+  const fail = (error: unknown) => {
+    throw new ExitError(EXIT.failed, escapeText(messageOf(error)), error);
+  };
+  const source = await openBackup(file, call.flags.get("group")).catch(fail);
+  return {
+    list: async () => await source.list(),
+    page: (query) => readPage(source, query).catch(fail),
+  };
+}
+
+async function printRows(
+  call: Call,
+  reader: Reader,
+  table: string,
+): Promise<ExitCode> {
+  const isJson = call.form === "json";
+  const prefix = call.flags.get("prefix");
+  let limit = call.number("limit") ??
+    (isJson ? Number.MAX_SAFE_INTEGER : DEFAULT_ROWS);
+  const rows: PageBody["rows"] = [];
+  let page: PageBody | undefined;
+  do {
+    page = await reader.page({ table, prefix, limit, after: page?.next });
+    limit -= page.rows.length;
+    if (isJson) {
+      const text = page.rows.map((row) => `${stringify(row)}\n`).join("");
+      if (!await writeOutput(new TextEncoder().encode(text), call.io)) break;
+    } else rows.push(...page.rows);
+  } while (page.next !== undefined && limit > 0);
+  if (isJson) return EXIT.ok;
+  call.io.out(formatRows(page.columns, rows));
+  if (page.remaining > 0) {
+    call.io.out(`${page.remaining} more: use --limit, or --json for all`);
+  }
+  return EXIT.ok;
+}
+
+async function printRow(
+  call: Call,
+  reader: Reader,
+  table: string,
+): Promise<ExitCode> {
+  const { flags, form, io } = call;
+  const key = call.required("key");
+  const { actions, rows: [row] } = await reader.page({ table, key });
+  if (row === undefined) {
+    throw new ExitError(EXIT.failed, `Cannot find the key ${key} in ${table}`);
+  }
+  io.out(stringify(row, form === "json" ? 0 : 2));
+  if (form === "json" || flags.has("backup") || !actions.includes("set")) {
+    return EXIT.ok;
+  }
+  const kept = [...flags].filter(([name]) =>
+    !/^(key|limit|prefix)$/.test(name)
+  );
+  const target = escapeText(quoteWords([
+    ...kept.map(([name, value]) => `--${name}=${value}`),
+    `--expect=${row.etag}`,
+    "--", // A negative key would look like a flag.
+    table,
+    stringify(row.key),
+  ]));
+  io.out(`\nTo correct its value: balsa row set ${target} JSON`);
+  io.out(`To delete it:         balsa row delete ${target}`);
+  return EXIT.ok;
+}
+
+function formatRows(columns: string[], rows: PageBody["rows"]): string {
+  const format = (column: string, cell: unknown) => {
+    if (cell === undefined) return "";
+    // Only the application's own values need quotes to show their type.
+    const isText = typeof cell === "string" &&
+      !/^(key|value|input)$/.test(column);
+    const text = isText
+      ? escapeText(cell).replaceAll("\n", "\\n")
+      : stringify(cell);
+    return text.length > MAX_CELL_LENGTH
+      ? `${text.slice(0, MAX_CELL_LENGTH)}…`
+      : text;
+  };
+  return formatTable([
+    columns.map((name) => format("", name).toUpperCase()),
+    ...rows.map((row) => columns.map((name) => format(name, row[name]))),
+  ]);
+}
+
+function stringify(json: unknown, indent = 0): string {
+  return escapeText(JSON.stringify(json, null, indent));
+}
+
+/** Escapes what could drive a terminal or reorder text. JSON keeps its meaning. */
+function escapeText(text: string): string {
+  return text.replace(
+    /(?!\n)[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu,
+    (it) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`,
+  );
+}
+
+function parseJson(text: string | undefined): unknown {
+  try {
+    return text === undefined ? undefined : JSON.parse(text);
+  } catch (error) {
+    throw usage(
+      `Cannot use JSON: ${messageOf(error)}. Quote a string as '"text"'`,
+    );
+  }
+}

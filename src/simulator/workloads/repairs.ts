@@ -1,0 +1,68 @@
+/**
+ * An operator who reads a row on any member, and later writes the same value
+ * back. That breaks the workload's invariant if the repair overwrites a newer row
+ * or skips a migration.
+ *
+ * @module
+ */
+import { decodeOwnCbor } from "../../codec/cbor.ts";
+import {
+  REPAIR,
+  type Reply,
+  unwrapReply,
+} from "../../contracts/named_calls.ts";
+import {
+  LIST_TABLES,
+  SCAN_TABLE,
+  type StoredPage,
+  type TableSize,
+} from "../../machines/define/browse.ts";
+import { ALL, decodeKey } from "../../machines/define/keys.ts";
+import { computeEtag } from "../../machines/define/repair.ts";
+import { TIMERS } from "../../machines/define/timers.ts";
+import type { SimGroup } from "../world/group.ts";
+import { Connections } from "./connections.ts";
+
+const MAX_THINK_MS = 1_000;
+
+export function startRepairs(group: SimGroup, isStopped: () => boolean): void {
+  const { marks, time, world: { links, workload: { spareTable } } } = group;
+  if (spareTable === undefined) return;
+  const random = group.random.fork("repairs");
+  const connections = new Connections(group, random);
+  const draw = () => {
+    const machine = random.pick(group.members).machine?.handlers.machine;
+    if (machine === undefined) return undefined;
+    const ask = <T>(name: string, input?: unknown) =>
+      unwrapReply(machine.query({ name, input })) as T;
+    const { name: table } = random.pick(ask<TableSize[]>(LIST_TABLES));
+    const { rows } = ask<StoredPage>(SCAN_TABLE, { table, ...ALL, limit: 4 });
+    if (rows.length === 0) return undefined;
+    const [sortKey, row] = random.pick(rows);
+    const key = decodeKey(sortKey);
+    if (table === TIMERS) return { action: "retry", id: [key].flat()[1] };
+    const action = table === spareTable ? "delete" : "set";
+    const value = decodeOwnCbor(row.value);
+    return { action, table, key, etag: computeEtag(row), value };
+  };
+  const send = async (input: unknown) => {
+    const member = random.pick(group.members);
+    if (links.wake(member.id, () => {})) return;
+    const reply = await connections.call(
+      member,
+      "propose",
+      (handle, signal) => handle.propose({ name: REPAIR, input }, { signal }),
+    );
+    if (reply.outcome !== "ok") return;
+    const { error } = reply.value.result as Reply;
+    if (error === undefined) marks.hit("dataRepaired");
+    else if (error.code === "rowChanged") marks.hit("staleRepairRefused");
+  };
+  const think = (input?: unknown) =>
+    time.later(random.below(MAX_THINK_MS), { type: "client" }, () => {
+      if (isStopped()) return;
+      if (input !== undefined) send(input).catch((error) => time.fail(error));
+      think(draw());
+    });
+  think();
+}
