@@ -97,6 +97,9 @@ const READ_OPTIONS = {
  */
 export class FailoverClient {
   readonly #context: ClientContext;
+  /** Drawn at the first call, because a Worker has no entropy while it loads. */
+  #name: string | undefined;
+  #count = 0;
   readonly #failedAt = new Map<string, number>();
   /** The address that is tried first. */
   #preferred = "";
@@ -141,7 +144,7 @@ export class FailoverClient {
     const committed = await this.call<Committed<R>>({
       type: "propose",
       command,
-      client: draw() + draw(),
+      client: `${this.#name ??= draw() + draw()}-${this.#count++}`,
       options: { sequence: 0, afterIndex },
     }, wait);
     this.#anchor = { index: committed.index, at: clock.now() };
@@ -216,7 +219,7 @@ export class FailoverClient {
           // The type of the value follows from the operation.
           return await this.#attempt(
             address,
-            { ...operation, timeoutMs },
+            { timeoutMs, ...operation },
             signal,
           ) as T;
         } catch (error) {

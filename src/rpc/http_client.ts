@@ -245,13 +245,13 @@ class HttpTransport {
     fields?: object,
   ): Promise<Response> {
     const { fetch = globalThis.fetch, headers: given } = this.#options;
-    const headers = new Headers(
-      typeof given === "function" ? await given() : given,
-    );
+    const own = typeof given === "function" ? await given() : given;
+    // `fetch` copies a plain object faster than `Headers`.
+    const headers = own ? Object.fromEntries(new Headers(own)) : {};
     // A redirect would turn a POST into a GET, or carry credentials elsewhere.
     const init: RequestInit = { headers, redirect: "manual", signal };
     if (fields !== undefined) {
-      headers.set("content-type", "application/json");
+      headers["content-type"] = "application/json";
       init.method = "POST";
       init.body = JSON.stringify(fields);
     }

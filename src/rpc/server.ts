@@ -126,7 +126,7 @@ export class RpcServer {
         : body.error.handler === "refused"
         ? 422
         : 500;
-      return respond(status, { ...body, isLeader: core.role === "leader" });
+      return respond(status, { isLeader: core.role === "leader", ...body });
     } catch (error) {
       if (!isRaftError(error)) throw error;
       const outcome = hasStarted ? error.outcome ?? "unknown" : "notAppended";
