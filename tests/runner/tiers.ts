@@ -92,7 +92,7 @@ const RUNTIME_DEPENDENT = matchPaths([
   "host/engine/failing_disks",
   "host/snapshots/files",
   "host/snapshots/sockets",
-  "rpc",
+  "rpc/sockets",
   "security/certificates",
   "security/leaks",
   "sqlite",

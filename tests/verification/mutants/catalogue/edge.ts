@@ -1,5 +1,5 @@
 /**
- * Bugs in the client and the alarms of Durable Objects.
+ * Bugs in remote calls, and in the alarms of Durable Objects.
  *
  * @module
  */
@@ -11,6 +11,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     id: "edge-retry-is-a-new-command",
     hazard: "§6.3",
     what: "each attempt of a write has a session of its own",
+    tests: ["tests/edge/simulation_test.ts"],
     patches: [{
       file: "src/rpc/calls.ts",
       find: `member.session(call.client)`,
@@ -21,6 +22,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     id: "edge-forgets-unknown-outcome",
     hazard: "§6.3",
     what: "a refused retry hides an attempt that may have committed",
+    tests: ["tests/edge/worker_test.ts"],
     patches: [{
       file: "src/rpc/failover.ts",
       find: `outcome !== "unknown" && isWrite(operation)`,
@@ -45,6 +47,39 @@ export const EDGE_BUGS: readonly Mutant[] = [
       file: "src/edge/alarm.ts",
       find: `isLate || isEarly && !isProvisional`,
       replace: `isLate`,
+    }],
+  },
+  {
+    id: "rpc-shares-nonces",
+    hazard: "§6.3",
+    what: "two callers with the same nonce share a session",
+    tests: ["tests/rpc/rpc_test.ts"],
+    patches: [{
+      file: "src/rpc/server.ts",
+      find: `[command.caller, once.nonce]`,
+      replace: `[once.nonce]`,
+    }],
+  },
+  {
+    id: "rpc-trusts-one-copy",
+    hazard: "H104",
+    what: "one copy of a repeated request vouches for all",
+    tests: ["tests/rpc/rpc_test.ts"],
+    patches: [{
+      file: "src/rpc/http_client.ts",
+      find: `status === 503 ? "unknown" : error?.outcome`,
+      replace: `error?.outcome`,
+    }],
+  },
+  {
+    id: "rpc-feed-forgets-its-start",
+    hazard: "§6.4",
+    what: "a feed that fails before its first event skips events",
+    tests: ["tests/rpc/rpc_test.ts"],
+    patches: [{
+      file: "src/rpc/http_client.ts",
+      find: `after = id ?? after;`,
+      replace: `if (event === undefined) after = id;`,
     }],
   },
 ];

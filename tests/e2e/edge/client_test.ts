@@ -1,0 +1,16 @@
+import { it } from "node:test";
+import { assertEquals } from "@std/assert";
+import { withCounter } from "../../rpc/served.ts";
+import { EXPECTED } from "../../rpc/story.ts";
+import { bundleWorker } from "../bundle_worker.ts";
+import { Workerd } from "./workerd.ts";
+
+it("calls and watches a server from a stateless Worker", async () => {
+  const script = await bundleWorker(
+    new URL("./client_worker.ts", import.meta.url),
+  );
+  await withCounter(async (url) => {
+    await using edge = new Workerd(script, { URL: url });
+    assertEquals(await edge.json("/"), EXPECTED);
+  });
+});

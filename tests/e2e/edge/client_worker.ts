@@ -1,0 +1,10 @@
+import { useCounter } from "../../rpc/story.ts";
+
+/** The configuration binds this class, but the Worker is stateless. */
+export class Member {}
+
+export default {
+  async fetch(_: Request, env: { URL: string }): Promise<Response> {
+    return Response.json(await useCounter(env.URL));
+  },
+};
