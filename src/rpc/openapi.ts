@@ -3,7 +3,7 @@
  *
  * @module
  */
-import * as z from "zod/mini";
+import { $ZodType, toJSONSchema } from "zod/v4/core";
 import type { Exposed } from "./server.ts";
 
 const STRING = { type: "string" };
@@ -74,8 +74,8 @@ export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
 /** Supports Zod, and the libraries that implement Standard JSON Schema. */
 function toJsonSchema(schema: object): object {
   try {
-    return schema instanceof z.core.$ZodType
-      ? z.toJSONSchema(schema, {
+    return schema instanceof $ZodType
+      ? toJSONSchema(schema, {
         io: "input",
         unrepresentable: "any",
         override: ({ jsonSchema, zodSchema }) =>

@@ -36,7 +36,7 @@ export function within<T>(
   },
 ): Promise<T> {
   return new Promise((resolve, reject) => {
-    const timer = clock.setTimer(() => fail(new Error("timed out")), ms);
+    const timer = clock.setTimer(() => fail(new Error("Timed out")), ms);
     const abort = () => fail(signal?.reason);
     const end = () => {
       clock.clearTimer(timer);
