@@ -2,6 +2,32 @@
  * A typed client for a service whose members serve `rpcApp`. It needs only
  * `fetch`, so it runs in browsers, Workers, Deno, Bun and Node.
  *
+ * @example
+ * ```ts
+ * import { defineMachine } from "@balsa/raft";
+ * import { connect } from "@balsa/raft/client";
+ * import { rpcApp } from "@balsa/raft/rpc";
+ * import { startTestCluster } from "@balsa/raft/testing";
+ * import { assertEquals } from "@std/assert";
+ * import * as z from "zod";
+ *
+ * const newCounter = defineMachine({
+ *   state: { total: 0 },
+ *   commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
+ * });
+ * const cluster = await startTestCluster(newCounter);
+ * const app = rpcApp(cluster.member(1), {
+ *   expose: ["add"],
+ *   authorize: () => "anyone",
+ * });
+ *
+ * const counter = connect<typeof newCounter>("http://localhost", {
+ *   fetch: app.request,
+ * });
+ * assertEquals(await counter.commands.add(5), 5);
+ * await cluster.stop();
+ * ```
+ *
  * @module
  */
 import * as z from "zod/mini";

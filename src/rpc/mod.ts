@@ -5,7 +5,6 @@
  * @example
  * ```ts
  * import { defineMachine } from "@balsa/raft";
- * import { connect } from "@balsa/raft/client";
  * import { rpcApp } from "@balsa/raft/rpc";
  * import { startTestCluster } from "@balsa/raft/testing";
  * import { assertEquals } from "@std/assert";
@@ -21,10 +20,12 @@
  *   authorize: () => "anyone",
  * });
  *
- * const counter = connect<typeof newCounter>("http://localhost", {
- *   fetch: app.request,
+ * const response = await app.request("/commands/add", {
+ *   method: "POST",
+ *   headers: { "content-type": "application/json" },
+ *   body: JSON.stringify({ input: 5 }),
  * });
- * assertEquals(await counter.commands.add(5), 5);
+ * assertEquals((await response.json()).value, 5);
  * await cluster.stop();
  * ```
  *

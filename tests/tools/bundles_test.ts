@@ -22,7 +22,7 @@ interface Portable {
 const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft": { maxKb: 150 },
   "@balsa/raft/client": { maxKb: 25 },
-  "@balsa/raft/rpc": { maxKb: 90 },
+  "@balsa/raft/rpc": { maxKb: 58 },
   "@balsa/raft/core": { maxKb: 26 },
   "@balsa/raft/catalog": { maxKb: 152 },
   "@balsa/raft/machines/kv": { maxKb: 43 },
