@@ -154,8 +154,11 @@ function toGraph(
 ): ModuleGraph {
   const imports: Import[] = [];
   const errors: string[] = [];
+  // Build output is not a source, and may not exist yet.
+  const isBuilt = (url: string) => url.startsWith(`${root}dist/`);
   for (const module of info.modules) {
     if (!module.specifier.startsWith(root)) continue;
+    if (isBuilt(module.specifier)) continue;
     const from = module.specifier.slice(root.length);
     if (module.error !== undefined) errors.push(`${from}: ${module.error}`);
     for (const dependency of module.dependencies ?? []) {
@@ -164,6 +167,7 @@ function toGraph(
         errors.push(`${from}: cannot resolve ${dependency.specifier}`);
         continue;
       }
+      if (isBuilt(target.specifier)) continue;
       const isLocal = target.specifier.startsWith(root);
       imports.push({
         from,

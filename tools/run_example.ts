@@ -7,6 +7,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import process from "node:process";
+import { run } from "./programs.ts";
 
 interface Program {
   readonly command: readonly string[];
@@ -57,12 +58,14 @@ function cluster(member: (id: number) => Program): Example {
 
 function service(name: string, data: string, basePort: number): Example {
   const address = (id: number) => `127.0.0.1:${basePort + id}`;
+  const url = (id: number) => `http://${address(1000 + id)}`;
   return cluster((id) => ({
     command: [...DENO, `examples/${name}/main.ts`],
     env: {
       MEMBERS: IDS.map(address).join(),
       RAFT_ADDRESS: address(id),
-      HTTP_URL: `http://127.0.0.1:${basePort + 1000 + id}`,
+      HTTP_URL: url(id),
+      PUBLIC_URLS: IDS.map(url).join(),
       DATA_DIRECTORY: `${data}/${id}`,
       RAFT_SECRET,
       ADMIN_TOKEN: "local-token",
@@ -118,5 +121,6 @@ if (import.meta.main) {
     console.error(`Usage: deno task example NAME\n\nExamples: ${names}`);
     process.exit(2);
   }
+  if (name === "job_queue") run(process.execPath, ["task", "build:queue:page"]);
   process.exit(await runAll(example(args)) ? 0 : 1);
 }

@@ -5,24 +5,11 @@
  *
  * @module
  */
-import {
-  type DefinedMachine,
-  defineMachine,
-  type GroupOf,
-  HandlerError,
-  Table,
-} from "@balsa/raft";
+import { defineMachine, HandlerError, Table } from "@balsa/raft";
 import * as z from "zod";
 
 const DAY_MS = 86_400_000;
 const PAGE_SIZE = 100;
-
-export interface Job {
-  readonly id: number;
-  readonly body: string;
-  readonly maxAttempts: number;
-  attempts: number;
-}
 
 const JOB = z.object({
   id: z.int(),
@@ -31,32 +18,11 @@ const JOB = z.object({
   attempts: z.int(),
 });
 
+export type Job = z.infer<typeof JOB>;
 /** A claimed job. Only the worker with the token can acknowledge it. */
-export interface Claim extends Job {
-  readonly token: string;
-}
+export type Claim = Job & { token: string };
 
-export interface QueueEvent {
-  readonly type: "added" | "claimed" | "expired" | "done" | "dead";
-  readonly id: number;
-}
-
-/** The number of jobs in each stage, and the cursor for later events. */
-export type Stats = Record<"ready" | "claimed" | "done" | "dead", number> & {
-  cursor: string;
-};
-
-// The compiler infers this type. It is written out only because this repository
-// uses `isolatedDeclarations`.
-export const newQueue: () => DefinedMachine<
-  {
-    add(job: { body: string; maxAttempts?: number | undefined }): number;
-    claim(options: { visibilityMs?: number | undefined }): Claim | null;
-    ack(claim: { id: number; token: string }): void;
-  },
-  { stats(): Stats; deadLetters(after?: number): Job[] },
-  QueueEvent
-> = defineMachine({
+export const newQueue = defineMachine({
   state: {
     // Ids increase, so the first row is the oldest job.
     ready: new Table({ key: z.int(), row: JOB }),
@@ -141,6 +107,3 @@ export const newQueue: () => DefinedMachine<
     },
   },
 });
-
-/** A member of the queue's group. */
-export type Queue = GroupOf<typeof newQueue>;

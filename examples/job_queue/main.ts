@@ -1,18 +1,24 @@
 /** One member of a replicated job queue. README.md says how to run it. */
 import process from "node:process";
-import { HandlerError, isRaftError } from "@balsa/raft";
 import { adminApp, refuseForeignPages } from "@balsa/raft/admin";
 import {
   exitWithError,
   shutDownOnSignal,
   startMember,
 } from "@balsa/raft/member";
+import { rpcApp } from "@balsa/raft/rpc";
 import { serve } from "@hono/node-server";
 import { Hono } from "hono";
-import { bodyLimit } from "hono/body-limit";
+import { except } from "hono/combine";
+import { cors } from "hono/cors";
 import * as z from "zod";
 import { newQueue } from "./machine.ts";
-import { claimNext, streamEvents } from "./waiting.ts";
+import page from "./page.html" with { type: "text" };
+
+// This import is dynamic so that a type check needs no `build:queue:page`.
+const script = await import("../../dist/queue_page.js", {
+  with: { type: "text" },
+});
 
 const { data: env, error } = z.object({
   // Only these two differ between the servers.
@@ -23,7 +29,8 @@ const { data: env, error } = z.object({
   EXPECT: z.coerce.number().optional(),
   RAFT_SECRET: z.string(),
   ADMIN_TOKEN: z.string(),
-  HOST_NAMES: z.string().optional(),
+  PUBLIC_URLS: z.string().transform((list) => list.split(","))
+    .pipe(z.array(z.url({ protocol: /^https?$/ }))).optional(),
   DEPLOYMENT: z.string().default("queue"),
   DATA_DIRECTORY: z.string().default("data"),
   DRAIN_MS: z.coerce.number().optional(),
@@ -46,47 +53,29 @@ const queue = await startMember({
 }).catch(exitWithError);
 
 const { hostname, port } = new URL(env.HTTP_URL);
+const urls = (env.PUBLIC_URLS ?? [env.HTTP_URL]).map((url) => new URL(url));
+const origins = urls.map((url) => url.origin);
+const rpc = rpcApp(queue, {
+  expose: ["add", "claim", "ack", "stats", "deadLetters", "$watch"],
+  authorize: () => "anyone",
+});
+
 const app = new Hono();
 app.route("/admin", adminApp(queue, { token: env.ADMIN_TOKEN, title: "Jobs" }));
-app.use(refuseForeignPages([hostname, ...env.HOST_NAMES?.split(",") ?? []]));
-app.use(bodyLimit({ maxSize: 1 << 20 }));
-
-// The machine's schemas check the bodies.
-app.post("/jobs", async (c) => {
-  const id = await queue.commands.add(await c.req.json());
-  return c.json({ id }, 201);
-});
-app.post("/claims", async (c) => {
-  const job = await claimNext(queue, await c.req.json(), c.req.raw.signal);
-  return job === null ? c.body(null, 204) : c.json(job);
-});
-app.post("/acks", async (c) => {
-  await queue.commands.ack(await c.req.json());
-  return c.body(null, 204);
-});
-app.get("/stats", async (c) => c.json(await queue.queries.stats()));
-app.get("/dead", async (c) => {
-  const after = Number(c.req.query("after") ?? 0);
-  return c.json(await queue.queries.deadLetters(after));
-});
-app.get("/events", (c) => streamEvents(queue, c));
-
-app.onError((error, c) => {
-  const { message } = error;
-  if (error instanceof HandlerError && error.code === "lost") {
-    return c.json({ message }, 409);
-  }
-  if (error instanceof SyntaxError || error instanceof z.ZodError) {
-    return c.json({ message }, 400);
-  }
-  if (isRaftError(error)) {
-    return c.json({ message, outcome: error.outcome }, error.httpStatus);
-  }
-  if ("getResponse" in error) return error.getResponse();
-  console.error(error);
-  return c.body(null, 500);
-});
+// The pages of all members may call this one, but other websites may not.
+app.use(cors({ origin: origins, maxAge: 600 }));
+app.use(except(
+  (c) => origins.includes(c.req.header("origin") ?? ""),
+  refuseForeignPages([hostname, ...urls.map((url) => url.hostname)]),
+));
+app.route("/rpc", rpc);
+app.get("/", (c) => c.html(page));
+app.get(
+  "/page.js",
+  (c) => c.body(script.default, 200, { "content-type": "text/javascript" }),
+);
+app.get("/origins", (c) => c.json(origins));
 
 const server = serve({ fetch: app.fetch, hostname, port: Number(port || 80) });
-console.log(`Member ${queue.id}: the dashboard is at ${env.HTTP_URL}/admin`);
+console.log(`Member ${queue.id}: ${env.HTTP_URL}, dashboard at /admin`);
 shutDownOnSignal(queue, { close: () => server.close(), drainMs: env.DRAIN_MS });

@@ -1,50 +1,39 @@
 import { afterEach, describe, it } from "node:test";
-import { HandlerError, RaftError } from "@balsa/raft";
+import { type ClientFor, connect, HandlerError } from "@balsa/raft/client";
+import { rpcApp } from "@balsa/raft/rpc";
 import { startTestCluster, type TestClusterOptions } from "@balsa/raft/testing";
-import { assert, assertEquals, assertExists, assertRejects } from "@std/assert";
-import { Hono } from "hono";
-import { newQueue, type Queue } from "../../examples/job_queue/machine.ts";
-import { claimNext, streamEvents } from "../../examples/job_queue/waiting.ts";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { newQueue } from "../../examples/job_queue/machine.ts";
+import { claimNext } from "../../examples/job_queue/worker.ts";
+
+type Queue = ClientFor<typeof newQueue>;
 
 const running: { stop(): Promise<void> }[] = [];
 
 async function startService(options?: TestClusterOptions) {
   const cluster = await startTestCluster(newQueue, options);
   running.push(cluster);
-  return { cluster, one: cluster.member(1), two: cluster.member(2) };
-}
-
-function claim(queue: Queue, options: Parameters<typeof claimNext>[1] = {}) {
-  return claimNext(queue, options, new AbortController().signal);
-}
-
-async function claimJob(...args: Parameters<typeof claim>) {
-  const job = await claim(...args);
-  assertExists(job);
-  return job;
+  const connectTo = (id: number) => {
+    const app = rpcApp(cluster.member(id), {
+      expose: ["add", "claim", "ack", "stats", "deadLetters", "$watch"],
+      authorize: () => "anyone",
+    });
+    return connect<typeof newQueue>("http://queue", { fetch: app.request });
+  };
+  return { cluster, one: connectTo(1), two: connectTo(2) };
 }
 
 function assertLost(ack: Promise<void>) {
   return assertRejects(() => ack, HandlerError, "has ended");
 }
 
-/**
- * Opens the feed. Returns a function that reads some messages and closes it.
- */
-async function openFeed(queue: Queue, lastId?: string) {
-  const app = new Hono().get("/events", (c) => streamEvents(queue, c));
-  const headers = lastId === undefined ? {} : { "last-event-id": lastId };
-  const { body } = await app.request("/events", { headers });
-  assertExists(body);
-  return async (count: number) => {
-    let text = "";
-    for await (const bytes of body) {
-      text += new TextDecoder().decode(bytes);
-      if (text.split("\n\n").length > count) break;
-    }
-    return [...text.matchAll(/event: (.*)\ndata: (.*)\nid: (.*)\n/g)]
-      .map(([, type, data = "", id]) => ({ type, data: JSON.parse(data), id }));
-  };
+async function readFeed(queue: Queue, after: string, count: number) {
+  const items = [];
+  const signal = AbortSignal.timeout(60_000);
+  for await (const item of queue.watch({ after, signal })) {
+    if (items.push(item) === count) break;
+  }
+  return items;
 }
 
 describe("the job queue", () => {
@@ -55,7 +44,7 @@ describe("the job queue", () => {
     const id = await one.commands.add({ body: "first" });
     await one.commands.add({ body: "second" });
 
-    const job = await claimJob(two);
+    const job = await claimNext(two);
 
     assertEquals([job.id, job.body, job.attempts], [id, "first", 1]);
     await assertLost(one.commands.ack({ id, token: "x" }));
@@ -65,15 +54,13 @@ describe("the job queue", () => {
     assertEquals(counts, { ready: 1, claimed: 0, done: 1, dead: 0 });
   });
 
-  it("gives each waiting worker a different job, or null on timeout", async () => {
+  it("gives each waiting worker a different job", async () => {
     const { one, two } = await startService();
-    assertEquals(await claim(one, { waitMs: 20 }), null);
-    const waiting = [one, two, two]
-      .map((queue) => claim(queue, { waitMs: 60_000 }));
+    const waiting = [one, two, two].map((queue) => claimNext(queue));
 
     for (const body of ["a", "b", "c"]) await one.commands.add({ body });
 
-    const bodies = (await Promise.all(waiting)).map((job) => job?.body);
+    const bodies = (await Promise.all(waiting)).map((job) => job.body);
     assertEquals(bodies.sort(), ["a", "b", "c"]);
   });
 
@@ -81,19 +68,19 @@ describe("the job queue", () => {
     const { cluster, one, two } = await startService();
     const start = (await one.queries.stats()).cursor;
     await one.commands.add({ body: "hard", maxAttempts: 2 });
-    const options = { visibilityMs: 5_000, waitMs: 60_000 };
+    const options = { visibilityMs: 5_000 };
 
-    const first = await claimJob(one, options);
-    const waiting = claimJob(two, options);
+    const first = await claimNext(one, options);
+    const waiting = claimNext(two, options);
     await cluster.advance(4_999);
     assertEquals((await one.queries.stats()).claimed, 1);
     await cluster.advance(1);
     const { token, ...job } = await waiting;
     await cluster.advance(5_000);
 
-    const messages = await (await openFeed(two, start))(5);
+    const messages = await readFeed(two, start, 5);
     assertEquals(
-      messages.map(({ type }) => type),
+      messages.map(({ event }) => event.type),
       ["added", "claimed", "expired", "claimed", "dead"],
     );
     assert(token !== first.token);
@@ -105,7 +92,7 @@ describe("the job queue", () => {
   it("cancels the timer of an acknowledged job", async () => {
     const { cluster, one } = await startService();
     await one.commands.add({ body: "easy" });
-    await one.commands.ack(await claimJob(one));
+    await one.commands.ack(await claimNext(one));
 
     await cluster.advance(0);
 
@@ -113,57 +100,32 @@ describe("the job queue", () => {
     assertEquals(due, { commands: [] });
   });
 
-  it("resumes the feed on another member", async () => {
-    const { cluster, one, two } = await startService();
-    const [stats] = await (await openFeed(one))(1);
-    assertEquals(stats?.type, "stats");
-    const a = await one.commands.add({ body: "a" });
-    const [first] = await (await openFeed(one, stats?.id))(1);
-    await cluster.stop(1);
-
-    const read = await openFeed(two, first?.id);
-    const b = await two.commands.add({ body: "b" });
-
-    const [second] = await read(1);
-    assertEquals([first?.data.id, second?.data.id], [a, b]);
-  });
-
   it("resumes between the events of calls that share a log entry", async () => {
-    const { one, two } = await startService();
-    let after: string | undefined = (await one.queries.stats()).cursor;
+    const { cluster, two } = await startService();
+    const one = cluster.member(1);
+    let after = (await one.queries.stats()).cursor;
     const ids = await Promise.all(
       ["a", "b", "c"].map((body) => one.commands.add({ body })),
     );
     assertEquals(new Set(ids).size, 3);
 
     for (const id of ids) {
-      const read = await openFeed(two, after);
-      const [message] = await read(1);
-      assertEquals(message?.data.id, id);
-      after = message?.id;
+      const [item] = await readFeed(two, after, 1);
+      assertEquals(item?.event.id, id);
+      after = item?.cursor ?? "";
     }
   });
 
-  it("sends fresh stats after a gap in the feed or an invalid cursor", async () => {
+  it("gives a worker a job that was added during a gap in the feed", async () => {
     const { one } = await startService({ limits: { maxFeedEvents: 1 } });
-    const { cursor } = await one.queries.stats();
-    for (const body of ["a", "b"]) await one.commands.add({ body });
+    const late: Queue = {
+      ...one,
+      async *watch(options) {
+        for (const body of ["a", "b"]) await one.commands.add({ body });
+        yield* one.watch(options);
+      },
+    };
 
-    for (const lastId of [cursor, "no cursor"]) {
-      const [message] = await (await openFeed(one, lastId))(1);
-      assertEquals([message?.type, message?.data.ready], ["stats", 2]);
-    }
-  });
-
-  it("ends a long poll when its member stops", async () => {
-    const { cluster, one } = await startService();
-    const waiting = assertRejects(
-      () => claim(one, { waitMs: 60_000 }),
-      RaftError,
-    );
-
-    await cluster.stop(1);
-
-    assertEquals((await waiting).httpStatus, 503);
+    assertEquals((await claimNext(late)).body, "a");
   });
 });

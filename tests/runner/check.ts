@@ -13,16 +13,21 @@ import { CORES, denoRun, finish, refuse, runJobs } from "./jobs.ts";
 const deno = process.execPath;
 const config = `--config=${chooseConfig()}`;
 
+/** The DOM's types are global, so these are checked separately. */
+const PAGES = ["docs/playground/view/main.tsx", "examples/job_queue/page.ts"];
+const examples = globSync("examples/**/*.ts", { exclude: ["**/node_modules"] })
+  .filter((path) => !PAGES.includes(path.replaceAll("\\", "/")));
+
 /** The slowest come first, so that the cores finish together. */
 const CHECKS: Readonly<Record<string, readonly string[]>> = {
   "docs:examples": [deno, "test", "-A", "--doc", config, ...DOCUMENTED_PATHS],
   "types": [
     ...[deno, "check", "-q", config, "mod.ts", "src", "storage", "transports"],
-    ...["tools", "tests", "examples", "bench", ...globSync("docs/*/*.ts")],
+    ...["tools", "tests", ...examples, "bench", ...globSync("docs/*/*.ts")],
   ],
   "lint": [deno, "lint"],
   "publish": [deno, "publish", "--dry-run", "--allow-dirty"],
-  "types:playground": [deno, "check", "docs/playground/view/main.tsx"],
+  "types:pages": [deno, "check", ...PAGES],
   // This configuration declares no runtime's API.
   "types:core": [deno, "check", "--config=tools/core.json", "src/core/mod.ts"],
   "docs:reference": denoRun("tools/reference/main.ts", "--check"),

@@ -59,6 +59,7 @@ const E2E = matchPaths([
   "e2e/examples",
   "e2e/hot_reload",
   "e2e/job_queue/history",
+  "e2e/job_queue/page",
   "e2e/job_queue/program",
   "e2e/kv/client_failover",
   "e2e/kv/groups/groups",

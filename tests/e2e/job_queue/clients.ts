@@ -1,14 +1,20 @@
 /**
  * Producers and workers that use the job queue over HTTP, and record what they
- * see. They never send a request twice.
+ * see. They send plain JSON, and never twice: the retries of `connect` would
+ * hide the failed requests that these tests look for.
  *
  * @module
  */
-import type { Claim, Stats } from "../../../examples/job_queue/machine.ts";
+import type { Claim } from "../../../examples/job_queue/machine.ts";
 import { Random } from "../../support/random.ts";
 import { sleep } from "../../support/waiting.ts";
 import { Connection } from "../kv/balancer.ts";
-import { type Call, QueueHistory, type SeenJob } from "./history.ts";
+import {
+  type Call,
+  QueueHistory,
+  type SeenJob,
+  type Stats,
+} from "./history.ts";
 import type { Server, Servers } from "./servers.ts";
 
 const CLIENTS = 3;
@@ -76,8 +82,9 @@ export class Clients {
   }
 
   /** Reads until it succeeds, and leaves this out of the history. */
-  read<T>(path: string): Promise<T> {
-    return this.#servers.until(`read ${path}`, () => this.#send<T>(path));
+  read<T>(query: string, input?: unknown): Promise<T> {
+    const send = () => this.#send<T>(`queries/${query}`, input);
+    return this.#servers.until(`read ${query}`, send);
   }
 
   /** Stops the clients, empties the queue, and returns the dead letters. */
@@ -89,8 +96,7 @@ export class Clients {
       return stats?.ready === 0 && stats.claimed === 0;
     });
     for (const dead: SeenJob[] = [];;) {
-      const path = `/dead?after=${dead.at(-1)?.id ?? 0}`;
-      const page = await this.read<SeenJob[]>(path);
+      const page = await this.read<SeenJob[]>("deadLetters", dead.at(-1)?.id);
       if (page.length === 0) return dead;
       dead.push(...page);
     }
@@ -109,22 +115,22 @@ export class Clients {
   async #add(): Promise<void> {
     const call: Call = { type: "add", body: `job-${++this.#jobs}` };
     const body = { body: call.body, maxAttempts: 1 };
-    const added = await this.#send<{ id: number }>("/jobs", body, call);
-    if (added !== undefined) call.result = added.id;
+    const added = await this.#send<number>("commands/add", body, call);
+    if (added !== undefined) call.result = added;
   }
 
   async #work(): Promise<void> {
     const job = await this.#claim(VISIBILITY_MS);
     if (!job) return;
     const call: Call = { type: "ack", id: job.id };
-    const refusal = await this.#send<object | null>("/acks", job, call);
+    const refusal = await this.#send<object | null>("commands/ack", job, call);
     if (refusal !== undefined) call.result = refusal === null;
   }
 
   async #claim(visibilityMs: number): Promise<Claim | null | undefined> {
     const call: Call = { type: "claim" };
     const job = await this.#send<Claim | null>(
-      "/claims",
+      "commands/claim",
       { visibilityMs },
       call,
     );
@@ -134,15 +140,15 @@ export class Clients {
 
   async #stats(): Promise<Stats | undefined> {
     const call: Call = { type: "stats" };
-    const stats = await this.#send<Stats>("/stats", undefined, call);
+    const stats = await this.#send<Stats>("queries/stats", undefined, call);
     if (stats !== undefined) call.result = stats;
     return stats;
   }
 
-  /** Returns the response, `null` if it is empty, or `undefined` after a failure. */
+  /** Returns the value or refusal, `null` for neither, or `undefined` after a failure. */
   async #send<T>(
     path: string,
-    body?: object,
+    input: unknown,
     call?: Call,
   ): Promise<T | undefined> {
     const server = await this.#choose();
@@ -150,11 +156,16 @@ export class Clients {
     const begun = call && this.history.begin(call);
     const what = `${path} on server ${server.id}`;
     try {
-      const { body: text, status } = await this.#exchange(server, path, body);
-      if (status < 300 || status === 409 && call?.type === "ack") {
+      const { body: text, status } = await this.#exchange(
+        server,
+        `/rpc/${path}`,
+        { input },
+      );
+      if (status < 300 || status === 422 && call?.type === "ack") {
         begun?.returned();
         this.successes++;
-        return JSON.parse(text || "null");
+        const { error, value = null } = JSON.parse(text);
+        return error ?? value;
       }
       const list = status === 503 ? this.failures : this.violations;
       list.push(`${what}: ${status} ${text}`);
@@ -210,7 +221,7 @@ export class Clients {
     const text = body ? JSON.stringify(body) : "";
     const head = `${body ? "POST" : "GET"} ${path} HTTP/1.1\r\nHost: ${host}`;
     const sent = connection.send(
-      `${head}\r\nContent-Length: ${text.length}\r\n\r\n${text}`,
+      `${head}\r\nContent-Type: application/json\r\nContent-Length: ${text.length}\r\n\r\n${text}`,
     );
     const timer = setTimeout(() => {
       this.violations.push(`${path} on server ${server.id} has no response`);

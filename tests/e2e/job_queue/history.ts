@@ -14,7 +14,9 @@ import {
   type SequentialModel,
   type TimedOperation,
 } from "@balsa/raft/simulator";
-import type { Job, Stats } from "../../../examples/job_queue/machine.ts";
+import type { Job } from "../../../examples/job_queue/machine.ts";
+
+export type Stats = Record<"ready" | "claimed" | "done" | "dead", number>;
 
 /** What identifies a job. */
 export type SeenJob = Pick<Job, "id" | "body">;
@@ -24,7 +26,7 @@ export type Call =
   | { readonly type: "add"; readonly body: string; result?: number }
   | { readonly type: "claim"; result?: SeenJob | null }
   | { readonly type: "ack"; readonly id: number; result?: boolean }
-  | { readonly type: "stats"; result?: Omit<Stats, "cursor"> };
+  | { readonly type: "stats"; result?: Stats };
 
 type Recorded = Call & { readonly invokedAt: number; returnedAt: number };
 
@@ -100,7 +102,7 @@ export class QueueHistory {
   /** Returns the history of a deployment that has these numbers from a backup. */
   restore(
     dead: readonly SeenJob[],
-    stats: Omit<Stats, "cursor">,
+    stats: Stats,
   ): QueueHistory {
     const { added, claimed } = countsOf(stats);
     return new QueueHistory(this.#jobs(dead).slice(0, added), claimed);
@@ -121,7 +123,7 @@ function claimedJobs(calls: readonly Call[]): SeenJob[] {
   return calls.flatMap((call) => call.type === "claim" && call.result || []);
 }
 
-function countsOf(stats: Omit<Stats, "cursor">): Counts {
+function countsOf(stats: Stats): Counts {
   const claimed = stats.claimed + stats.done + stats.dead;
   return { added: claimed + stats.ready, claimed };
 }

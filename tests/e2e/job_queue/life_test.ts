@@ -1,12 +1,12 @@
-/** Operates real processes of the compiled job queue. */
+/** Operates real processes of examples/job_queue, compiled. */
 import { cpSync, renameSync, rmSync } from "node:fs";
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import type { Stats } from "../../../examples/job_queue/machine.ts";
 import { bundleOf } from "../../../tools/programs.ts";
 import { present } from "../../support/present.ts";
 import { TestProcess } from "../support/process.ts";
 import { commandFor } from "../support/runtimes.ts";
+import type { Stats } from "./history.ts";
 import { withCluster } from "./operator.ts";
 import type { Balsa } from "./servers.ts";
 
@@ -64,7 +64,7 @@ describe("the client history checker", () => {
       clients.start();
       await servers.until(
         "finish a job",
-        async () => (await clients.read<Stats>("/stats")).done > 0,
+        async () => (await clients.read<Stats>("stats")).done > 0,
       );
       await clients.stop();
 

@@ -6,14 +6,13 @@
  */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import type { Stats } from "../../../examples/job_queue/machine.ts";
 import {
   type MembersBody,
   membersSchema,
   restartPlanSchema,
 } from "../../../src/admin/schemas.ts";
 import { present } from "../../support/present.ts";
-import type { Call, SeenJob } from "./history.ts";
+import type { Call, SeenJob, Stats } from "./history.ts";
 import { Clients } from "./clients.ts";
 import { type Server, Servers, type ServersOptions } from "./servers.ts";
 
@@ -126,7 +125,7 @@ export class Operator {
       servers.start(server);
     }
     await this.settle();
-    read.result = await clients.read<Stats>("/stats");
+    read.result = await clients.read<Stats>("stats");
     this.#check(dead);
     clients.history = clients.history.restore(dead, read.result);
     clients.start();

@@ -1,8 +1,12 @@
 /** Tests the routes and the settings of the job queue on all runtimes. */
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertMatch } from "@std/assert";
+import { connect, HandlerError } from "@balsa/raft/client";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import type { newQueue } from "../../../examples/job_queue/machine.ts";
+import { claimNext } from "../../../examples/job_queue/worker.ts";
 import { bundleOf } from "../../../tools/programs.ts";
 import { present } from "../../support/present.ts";
+import { askAsForeignHost } from "../support/foreign_host.ts";
 import { TestProcess } from "../support/process.ts";
 import { commandFor, RUNTIMES } from "../support/runtimes.ts";
 import { withCluster } from "./operator.ts";
@@ -11,10 +15,13 @@ import { SOURCE } from "./servers.ts";
 const file = bundleOf(SOURCE);
 const programs = RUNTIMES.map((runtime) => commandFor(runtime, file));
 
-/** Sends a GET request, or a POST request if there is a body. */
-async function ask(url: string, body?: object | string) {
-  const text = typeof body === "string" ? body : JSON.stringify(body);
-  const response = await fetch(url, body ? { method: "POST", body: text } : {});
+/** Sends a GET request, or a POST request if there is input. */
+async function ask(url: string, input?: unknown, origin?: string) {
+  const response = await fetch(url, {
+    headers: { "content-type": "application/json", ...origin && { origin } },
+    ...input !== undefined &&
+      { method: "POST", body: JSON.stringify({ input }) },
+  });
   return { status: response.status, text: await response.text() };
 }
 
@@ -23,27 +30,30 @@ describe("the job queue server", () => {
     withCluster({ programs }, async ({ operator, servers }) => {
       await operator.grow(servers.all.slice(0, 3));
       for (const { url } of servers.members) {
-        const status = async (path: string, body?: object | string) =>
-          (await ask(url + path, body)).status;
-        const feed = await fetch(`${url}/events`);
-        const events = present(feed.body ?? undefined)
-          .pipeThrough(new TextDecoderStream()).getReader();
-        assertMatch(`${(await events.read()).value}`, /^event: stats\n/);
-
-        const waiting = ask(`${url}/claims`, { waitMs: 60_000 });
-        assertEquals(await status("/jobs", { body: url }), 201);
-        const job = JSON.parse((await waiting).text);
+        const queue = connect<typeof newQueue>(`${url}/rpc`);
+        const { cursor: after } = await queue.queries.stats();
+        const id = await queue.commands.add({ body: url });
+        const signal = AbortSignal.timeout(60_000);
+        const feed = queue.watch({ after, signal })[Symbol.asyncIterator]();
+        assertEquals((await feed.next()).value?.event, { type: "added", id });
+        await feed.return?.();
+        const job = await claimNext(queue);
         assertEquals(job.body, url);
-        assertEquals(await status("/acks", job), 204);
-        assertEquals(await status("/acks", job), 409);
-        assertEquals(await status("/claims", { waitMs: 20 }), 204);
-        assertMatch(`${(await events.read()).value}`, /^event: added\n/);
-        await events.cancel();
+        await queue.commands.ack(job);
+        await assertRejects(() => queue.commands.ack(job), HandlerError);
 
-        assertEquals(await status("/jobs", "{"), 400);
-        assertEquals(await status("/jobs", { body: 7 }), 400);
-        assertEquals(await status("/claims", { waitMs: -1 }), 400);
-        assertEquals(await status("/dead?after=x"), 400);
+        assertMatch((await ask(url)).text, /<h1>Job queue/);
+        assertMatch((await ask(`${url}/page.js`)).text, /idempotencyKey/);
+
+        const status = async (path: string, input?: unknown, origin?: string) =>
+          (await ask(url + path, input, origin)).status;
+        const claimFrom = (origin: string) =>
+          status("/rpc/commands/claim", {}, origin);
+        assertEquals(await claimFrom(servers.url(1)), 200);
+        assertEquals(await claimFrom("http://evil.example"), 403);
+        assertEquals(await askAsForeignHost(`${url}/rpc/watch`), 403);
+        assertEquals(await status("/rpc/commands/add", { body: 7 }), 400);
+        assertEquals(await status("/rpc/commands/expire", id), 404);
         assertEquals(await status("/admin/members"), 401);
       }
       for (const server of servers.members) {
@@ -58,8 +68,8 @@ describe("the job queue server", () => {
       Object.assign(servers.env, { MEMBERS: name, EXPECT: "1" });
       await operator.grow([server]);
       assertEquals(
-        (await ask(`${server.url}/jobs`, { body: "a" })).status,
-        201,
+        (await ask(`${server.url}/rpc/commands/add`, { body: "a" })).status,
+        200,
       );
     }));
 

@@ -7,7 +7,7 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { BALSA } from "../../../src/cli/commands.ts";
 import { runProgram } from "../../../src/cli/program.ts";
-import { executableOf } from "../../../tools/programs.ts";
+import { executableOf, run } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
 import { type Layout, ProcessCluster } from "../support/cluster.ts";
 import type { Command, Ended } from "../support/process.ts";
@@ -15,6 +15,9 @@ import type { Command, Ended } from "../support/process.ts";
 export const SOURCE = "examples/job_queue/main.ts";
 export const TOKEN = "token-of-the-operator";
 export const MAX_SERVERS = 5;
+
+// Every build of `SOURCE` embeds the result.
+run(Deno.execPath(), ["task", "build:queue:page"]);
 
 /** One machine. Its directory is the working directory of its process. */
 export interface Server {
@@ -97,6 +100,7 @@ export class Servers extends ProcessCluster {
       RAFT_ADDRESS: server.address,
       HTTP_URL: server.url,
       MEMBERS: this.members.map(({ address }) => address).join(),
+      PUBLIC_URLS: this.members.map(({ url }) => url).join(),
       RAFT_SECRET: "the-secret-of-all-servers-in-this-test",
       ADMIN_TOKEN: TOKEN,
       DEPLOYMENT: this.deployment,

@@ -2,7 +2,9 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import process from "node:process";
 import { describe, it } from "node:test";
+import { connect } from "@balsa/raft/client";
 import { assertEquals } from "@std/assert";
+import type { newQueue } from "../../../examples/job_queue/machine.ts";
 import { run } from "../../../tools/programs.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
@@ -41,9 +43,9 @@ describe("deno task build:queue", () => {
         await response?.body?.cancel();
         return response?.ok;
       }, { what: "see the queue become ready", everyMs: 100 });
-      const body = JSON.stringify({ body: "a job" });
-      const response = await fetch(`${url}/jobs`, { method: "POST", body });
-      assertEquals(response.status, 201, await response.text());
+      const queue = connect<typeof newQueue>(`${url}/rpc`);
+      await queue.commands.add({ body: "a job" });
+      assertEquals((await queue.queries.stats()).ready, 1);
     } finally {
       child.kill("SIGKILL");
       await exited;
