@@ -14,7 +14,7 @@ import {
 } from "../codec/options.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { MemberStatus } from "../contracts/status.ts";
-import { WAIT_OPTIONS } from "../host/calls/pending_call.ts";
+import { WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { Session } from "../host/calls/session.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { WaitOptions } from "../host/options.ts";

@@ -9,6 +9,7 @@
  *
  * @module
  */
+import { toBase64 } from "../util/bytes.ts";
 import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
 
 const TAG = /^\$+(?:date|bigint|bytes|map|set|number|undefined)$/;
@@ -114,13 +115,4 @@ function parseTag(tag: string, content: unknown): unknown {
 function checkKey(key: string): string {
   if (key !== "__proto__") return key;
   throw new TypeError(`Found the key "__proto__", expected plain data`);
-}
-
-function toBase64(bytes: Uint8Array): string {
-  let text = "";
-  // The number of arguments is limited.
-  for (let at = 0; at < bytes.length; at += 8_192) {
-    text += String.fromCharCode(...bytes.subarray(at, at + 8_192));
-  }
-  return btoa(text);
 }

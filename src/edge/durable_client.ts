@@ -8,13 +8,13 @@ import { decodeOwnCbor, encodeCbor, encodeCborBriefly } from "../codec/cbor.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { CallNames } from "../contracts/named_calls.ts";
 import type { GroupStatus } from "../contracts/status.ts";
+import { WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import { bindMethods, type Methods } from "../host/calls/named_calls.ts";
 import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
 import {
   type ClientContext,
   FailoverClient,
   type RemoteCommandOptions,
-  WAIT_OPTIONS,
 } from "../rpc/failover.ts";
 import { decodeResult } from "./encoding.ts";
 
@@ -112,20 +112,12 @@ export function createDurableClient<C, R, Q, A>(
     },
 
     async status(options = {}): Promise<GroupStatus> {
-      const wait = failover.toWait(
-        "Cannot get the status",
-        options,
-        WAIT_OPTIONS,
-      );
+      const wait = failover.toWait("Cannot get the status", options);
       return await failover.call({ type: "status" }, wait);
     },
 
     async removeMember(member, options = {}): Promise<void> {
-      const wait = failover.toWait(
-        "Cannot remove a member",
-        options,
-        WAIT_OPTIONS,
-      );
+      const wait = failover.toWait("Cannot remove a member", options);
       const { members } = await failover.call<GroupStatus>(
         { type: "status" },
         wait,

@@ -38,11 +38,11 @@ import {
   BACKUP_OPTIONS,
   EVENT_OPTIONS,
   FORWARD_OPTIONS,
-  type ForwardableWait,
   PROPOSE_OPTIONS,
   READ_OPTIONS,
   WAIT_OPTIONS,
-} from "./calls/pending_call.ts";
+} from "./calls/call_options.ts";
+import type { ForwardableWait } from "./calls/pending_call.ts";
 import {
   bindCommands,
   bindQueries,

@@ -36,7 +36,7 @@ import {
   withUncommitted,
 } from "./first_start.ts";
 import { assertAddress } from "./calls/membership_change.ts";
-import { EVENT_OPTIONS, WAIT_OPTIONS } from "./calls/pending_call.ts";
+import { EVENT_OPTIONS, WAIT_OPTIONS } from "./calls/call_options.ts";
 import type { Transfers } from "./calls/transfers.ts";
 import { Discovery } from "./discovery/discovery.ts";
 import type { Responder } from "./engine/host_requests.ts";

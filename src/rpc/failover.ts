@@ -5,13 +5,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import {
-  abortSignal,
-  type CallShape,
-  checkOptions,
-  numberWhere,
-  wholeNumber,
-} from "../codec/options.ts";
+import { type CallShape, checkOptions } from "../codec/options.ts";
 import { classifyRefusal } from "../codec/value_size.ts";
 import {
   isRaftError,
@@ -25,6 +19,7 @@ import {
   unwrapReply,
 } from "../contracts/named_calls.ts";
 import type { LogIndex } from "../core/types.ts";
+import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import { withOutcome } from "../host/calls/proposal_errors.ts";
 import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
 import type { Clock } from "../util/clock.ts";
@@ -80,16 +75,8 @@ const ANCHOR_MS = 5_000;
 /** How long the search for the leader skips a member that has failed. */
 const AVOID_MS = 60_000;
 
-export const WAIT_OPTIONS: CallShape<WaitOptions> = {
-  signal: abortSignal(),
-  timeoutMs: numberWhere((ms) => ms > 0, "a number above 0"),
-};
 const COMMAND_OPTIONS = { ...WAIT_OPTIONS, idempotencyKey: z.unknown() };
-const READ_OPTIONS = {
-  ...WAIT_OPTIONS,
-  consistency: z.enum(["linearizable", "lease", "stale"]),
-  minIndex: wholeNumber(0),
-};
+const { forward: _, ...QUERY_OPTIONS } = READ_OPTIONS;
 
 /**
  * Its calls share no promises or timers, because Workers tie those to the
@@ -152,36 +139,26 @@ export class FailoverClient {
   }
 
   async read<A>(
-    query: unknown,
-    given: Omit<ReadOptions, "forward"> = {},
+    given: unknown,
+    options: Omit<ReadOptions, "forward"> = {},
   ): Promise<A> {
-    const wait = this.toWait("Cannot read", given, READ_OPTIONS);
-    const options = {
-      consistency: given.consistency,
-      minIndex: given.minIndex,
+    const wait = this.toWait("Cannot read", options, QUERY_OPTIONS);
+    const { consistency, minIndex } = options;
+    const read = {
+      query: this.copy(given),
+      options: { consistency, minIndex },
     };
-    return await this.call(
-      {
-        type: "read",
-        query: this.copy(query),
-        options,
-      },
-      wait,
-    );
+    return await this.call({ type: "read", ...read }, wait);
   }
 
-  toWait<Options extends WaitOptions>(
+  toWait(
     action: string,
-    options: Options,
-    shape: CallShape<Options>,
+    options: WaitOptions,
+    shape: CallShape<WaitOptions> = WAIT_OPTIONS,
   ): Wait {
     checkOptions(action, options, shape);
-    const { signal } = options;
-    const { clock, timeoutMs } = this.#context;
-    return {
-      signal,
-      deadline: clock.now() + (options.timeoutMs ?? timeoutMs),
-    };
+    const { signal, timeoutMs = this.#context.timeoutMs } = options;
+    return { signal, deadline: this.#context.clock.now() + timeoutMs };
   }
 
   /** Keeps retries identical, even if the caller mutates its input. */

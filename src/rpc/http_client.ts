@@ -293,8 +293,8 @@ function toError(
   { error }: ResponseBody,
   isWrite = false,
 ): RaftError {
-  // Browsers and proxies repeat requests unasked, so a member that is unavailable
-  // cannot vouch for all copies. Status 408 and 499 report a broken connection.
+  // Browsers and proxies resend requests on their own, so another copy may have
+  // succeeded despite a 503. Statuses 408 and 499 mean a broken connection.
   const isRefusal = status >= 400 && status < 499 && status !== 408;
   const stated = status === 503 ? "unknown" : error?.outcome;
   const outcome = isWrite

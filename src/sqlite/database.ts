@@ -7,7 +7,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import * as z from "zod/mini";
 import { checkOptions, wholeNumber } from "../codec/options.ts";
 import { messageOf } from "../contracts/errors.ts";
-import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/pending_call.ts";
+import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
 import { sleep } from "../util/timers.ts";
 import type { Result } from "./connection.ts";

@@ -107,3 +107,12 @@ function requireSafe(value: number): number {
   if (Number.isSafeInteger(value)) return value;
   throw new Error(`Cannot read an integer: ${value} is not a safe integer`);
 }
+
+export function toBase64(bytes: Uint8Array): string {
+  let text = "";
+  // The number of arguments is limited.
+  for (let at = 0; at < bytes.length; at += 8_192) {
+    text += String.fromCharCode(...bytes.subarray(at, at + 8_192));
+  }
+  return btoa(text);
+}

@@ -6,13 +6,15 @@
 import { addOnAbort, removeOnAbort } from "./aborts.ts";
 import { systemClock, type TimerClock } from "./clock.ts";
 
+interface TimerOptions {
+  readonly clock?: TimerClock | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
 /** Resolves after `ms` milliseconds, or as soon as the signal aborts. */
 export function sleep(
   ms: number,
-  { clock = systemClock(), signal }: {
-    readonly clock?: TimerClock | undefined;
-    readonly signal?: AbortSignal | undefined;
-  } = {},
+  { clock = systemClock(), signal }: TimerOptions = {},
 ): Promise<void> {
   return new Promise((resolve) => {
     const end = () => {
@@ -30,13 +32,12 @@ export function sleep(
 export function within<T>(
   work: Promise<T>,
   ms: number,
-  { clock, signal }: {
-    readonly clock: TimerClock;
-    readonly signal?: AbortSignal | undefined;
-  },
+  { clock = systemClock(), signal }: TimerOptions = {},
 ): Promise<T> {
   return new Promise((resolve, reject) => {
-    const timer = clock.setTimer(() => fail(new Error("Timed out")), ms);
+    const expire = () =>
+      fail(new Error(`No response for ${Math.round(ms) / 1000} s`));
+    const timer = clock.setTimer(expire, ms);
     const abort = () => fail(signal?.reason);
     const end = () => {
       clock.clearTimer(timer);

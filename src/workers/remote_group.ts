@@ -25,7 +25,7 @@ import type {
   MembershipOptions,
 } from "../host/calls/membership_change.ts";
 import type { MembershipOutcome } from "../host/calls/memberships.ts";
-import { EVENT_OPTIONS } from "../host/calls/pending_call.ts";
+import { EVENT_OPTIONS } from "../host/calls/call_options.ts";
 import {
   bindCommands,
   bindQueries,

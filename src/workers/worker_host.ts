@@ -10,7 +10,7 @@ import { ping } from "../core/quiesce.ts";
 import type { GroupId } from "../core/types.ts";
 import { copyEnvelope, versionField } from "../contracts/envelopes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
-import { EVENT_OPTIONS } from "../host/calls/pending_call.ts";
+import { EVENT_OPTIONS } from "../host/calls/call_options.ts";
 import { systemClock } from "../util/clock.ts";
 import { attachLog, Log, toLogSink } from "../util/log.ts";
 import { Outbox } from "../host/engine/outbox.ts";

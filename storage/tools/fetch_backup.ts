@@ -18,6 +18,7 @@ import { createFile } from "./create_file.ts";
 import { fetchWithCa } from "./fetch_with_ca.ts";
 import type { CheckedBackup } from "./restore.ts";
 import { checkHeaderValue, redactUrls } from "../../src/util/redact.ts";
+import { within } from "../../src/util/timers.ts";
 
 /** Options of {@linkcode fetchBackup}. */
 export interface FetchBackupOptions {
@@ -148,18 +149,8 @@ async function* readChunks(
 }
 
 /** Needed because a server that loses power never closes the connection. */
-async function withIdleTimeout<T>(next: Promise<T>): Promise<T> {
-  let timer: ReturnType<typeof setTimeout> | undefined;
-  const silence = new Promise<never>((_, reject) => {
-    const fail = () =>
-      reject(new Error(`Received no data for ${IDLE_TIMEOUT_MS / 1000} s`));
-    timer = setTimeout(fail, IDLE_TIMEOUT_MS);
-  });
-  try {
-    return await Promise.race([next, silence]);
-  } finally {
-    clearTimeout(timer);
-  }
+function withIdleTimeout<T>(next: Promise<T>): Promise<T> {
+  return within(next, IDLE_TIMEOUT_MS);
 }
 
 async function readNext(

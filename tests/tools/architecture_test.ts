@@ -410,6 +410,7 @@ describe("A program", () => {
     const loaded = [...loadedBy(graph, "src/rpc/client.ts")];
     const shared = /^src\/(?:util|codec|contracts)\/|^npm:(?:zod|eventsource)/;
     assertEquals(loaded.filter((name) => !shared.test(name)).sort(), [
+      "src/host/calls/call_options.ts",
       "src/host/calls/proposal_errors.ts",
       "src/rpc/calls.ts",
       "src/rpc/client.ts",

@@ -26,7 +26,7 @@ import {
   type RaftErrorCode,
 } from "../../contracts/errors.ts";
 import type { ProposeOptions } from "../options.ts";
-import { FORWARD_OPTIONS } from "./pending_call.ts";
+import { FORWARD_OPTIONS } from "./call_options.ts";
 import { isUtf8Text } from "../../util/utf8_text.ts";
 
 /** A new member of a group. */

@@ -14,7 +14,7 @@ import {
   unwrapReply,
 } from "../../contracts/named_calls.ts";
 import type { ProposeOptions, ReadOptions } from "../options.ts";
-import { PROPOSE_OPTIONS } from "./pending_call.ts";
+import { PROPOSE_OPTIONS } from "./call_options.ts";
 
 /** Options of a method of `member.commands`. */
 export interface CommandOptions extends ProposeOptions {

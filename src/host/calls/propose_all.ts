@@ -6,7 +6,7 @@
 import { checkOptions } from "../../codec/options.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import type { ProposeOptions } from "../options.ts";
-import { PROPOSE_OPTIONS } from "./pending_call.ts";
+import { PROPOSE_OPTIONS } from "./call_options.ts";
 
 /** Proposes all commands before the next turn, which batches them. */
 export async function proposeAll<C, T>(

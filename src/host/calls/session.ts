@@ -18,7 +18,7 @@ import type { GroupStatus } from "../../contracts/status.ts";
 import type { Clock } from "../../util/clock.ts";
 import { uniqueInteger } from "../../util/random.ts";
 import type { Committed, ProposeOptions, WaitOptions } from "../options.ts";
-import { PROPOSE_OPTIONS } from "./pending_call.ts";
+import { PROPOSE_OPTIONS } from "./call_options.ts";
 import type { ProposalWait } from "./proposal.ts";
 import { withOutcome } from "./proposal_errors.ts";
 import type { Proposals } from "./proposals.ts";

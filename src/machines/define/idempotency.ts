@@ -18,7 +18,7 @@ import { sha256 } from "../../codec/checksum.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
-import { isSameBytes } from "../../util/bytes.ts";
+import { isSameBytes, toBase64 } from "../../util/bytes.ts";
 import { decodeKey, encodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
 import type { Tables, Write } from "./store.ts";
@@ -42,7 +42,7 @@ const STEPS_PER_RETENTION = 12;
 const WARNING_RATIO = 0.8;
 /** Expiring this many bytes of keys takes a few milliseconds. */
 const SLICE_BYTES = 64 << 10;
-/** Stands for the application's own calls, which may use all the room. */
+/** The application's own calls, which have no per-caller quota. */
 const NO_CALLER = "";
 
 type FirstCall = readonly [digest: Uint8Array, reply: Uint8Array];
@@ -161,7 +161,7 @@ export function planExpiry(
   return expiresAt <= time || wasAhead ? now : wallTime + step;
 }
 
-export function* checkKeyRoom(
+export function* checkKeyCapacity(
   store: Tables,
   { idempotency: { maxBytes } }: Release,
 ): Generator<Problem, void> {
@@ -181,8 +181,7 @@ export function* checkKeyRoom(
 export function digestKey(
   { caller = NO_CALLER, idempotencyKey }: NamedCall,
 ): string {
-  const bytes = digest([caller, idempotencyKey]);
-  return btoa(String.fromCharCode(...bytes)).slice(0, 22);
+  return toBase64(digest([caller, idempotencyKey])).slice(0, 22);
 }
 
 function digest(value: unknown): Uint8Array {

@@ -7,7 +7,7 @@ import { messageOf } from "../../contracts/errors.ts";
 import { HandlerError } from "../../contracts/named_calls.ts";
 import { findProblemList } from "../../contracts/problem_list.ts";
 import type { Problem } from "../../contracts/problems.ts";
-import { checkKeyRoom } from "./idempotency.ts";
+import { checkKeyCapacity } from "./idempotency.ts";
 import { decodeKey } from "./keys.ts";
 import type { Release } from "./release.ts";
 import { isStamped } from "./stamp.ts";
@@ -46,7 +46,7 @@ export class MachineProblems {
       ...this.#checkMigration(store),
       ...this.#checkTimers(store),
       ...this.#bugs.map(({ problem }) => problem),
-      ...checkKeyRoom(store, this.#release),
+      ...checkKeyCapacity(store, this.#release),
       ...findUndeclared(store, this.#release),
       ...findLargeFields(store),
     ];
