@@ -51,7 +51,7 @@ export type ClientFor<NewMachine extends () => unknown> =
     StateMachine<infer C, infer _R, infer Q, infer _A>
     ? ReturnType<NewMachine> extends MachineHooks<C, infer E> ? Client<C, Q, E>
     : never
-    : never;
+    : "Pass the type of your machine: connect<typeof newMachine>(urls)";
 
 const OPTIONS = z.strictObject({
   headers: z.optional(z.unknown()),

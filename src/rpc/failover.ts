@@ -101,7 +101,8 @@ export class FailoverClient {
     call: NamedCall,
     options: RemoteCommandOptions = {},
   ): Promise<unknown> => {
-    const wait = this.toWait("Cannot propose", options, COMMAND_OPTIONS);
+    const action = `Cannot call ${call.name}`;
+    const wait = this.toWait(action, options, COMMAND_OPTIONS);
     refuseUndefined(call, options, "idempotencyKey", "notAppended");
     const { idempotencyKey } = options;
     if (idempotencyKey === undefined) {

@@ -4,6 +4,7 @@
  * @module
  */
 import { $ZodType, toJSONSchema } from "zod/v4/core";
+import { type Schema, toParser } from "../contracts/state_machine.ts";
 import type { Exposed } from "./server.ts";
 
 const STRING = { type: "string" };
@@ -52,12 +53,16 @@ export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
         `"$ref":"${$ref}`,
       ),
     );
+    const required = schema && isRequired(schema) ? ["input"] : [];
     const post = {
       operationId: name,
       parameters: type === "command" ? [KEY] : [],
       requestBody: {
         required: true,
-        ...json("The call", object(schema ? { input: { $ref } } : {}, [])),
+        ...json(
+          "The call",
+          object(schema ? { input: { $ref } } : {}, required),
+        ),
       },
       responses: {
         200: json("The result", object({ value: {} }, [])),
@@ -69,6 +74,16 @@ export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
   }
   const info = { title: "Remote calls", version: "1" };
   return { openapi: "3.1.0", info, paths, components: { schemas } };
+}
+
+/** JSON Schema cannot say whether a schema accepts `undefined`. */
+function isRequired(schema: object): boolean {
+  try {
+    toParser(schema as Schema<unknown>)(undefined);
+    return false;
+  } catch {
+    return true;
+  }
 }
 
 /** Supports Zod, and the libraries that implement Standard JSON Schema. */

@@ -96,6 +96,16 @@ describe("balsa data", () => {
       assert(!log.join().includes("secret"));
     }));
 
+  it("takes digits for a string key, unless the table has numeric keys", () =>
+    withGroup(async ({ member, run }) => {
+      const find = async () =>
+        JSON.parse(await run("data", "misc", "--key", "12", "--json")).key;
+      await member.commands.put([["12", null]]);
+      assertEquals(await find(), "12");
+      await member.commands.put([[12, null]]);
+      assertEquals(await find(), 12);
+    }));
+
   it("reads bounded pages, and prints the same from a backup", () =>
     withGroup(async ({ app, member, run }) => {
       const keys = Array.from({ length: 1_200 }, (_, at) => [`${at % 2}`, at]);

@@ -206,6 +206,10 @@ describe("rpcApp", () => {
       add: { type: "integer" },
       echo: { required: ["$date"] },
     });
+    const required = ["/commands/add", "/queries/total"].map((path) =>
+      paths[path].post.requestBody.content["application/json"].schema.required
+    );
+    assertEquals(required, [["input"], []]);
   });
 
   test("limits the readers, and drops those that have stalled", async ({ fetch }) => {

@@ -100,20 +100,22 @@ async function findBounds(
   source: TableSource,
   { key, prefix = "", table }: PageQuery,
 ): Promise<Bounds> {
-  if (key !== undefined) {
-    const from = parseOrRefuse(() => encodeKey(fromJson(parseKeyText(key))));
-    return { from, to: successor(from) };
-  }
-  if (prefix === "") return ALL;
+  if (key === undefined && prefix === "") return ALL;
   // Whether 12 means 12, "12" or [12] depends on the keys of the table.
   const { rows: [first] } = await source.scan({ table, ...ALL, limit: 1 });
   const sample = decodeKey(first?.[0] ?? "");
+  const hasStrings = typeof [sample].flat()[0] === "string";
   return parseOrRefuse(() => {
-    const start = fromJson(parseKeyText(prefix));
-    if (Array.isArray(start)) return toBounds({ prefix: start });
-    const isText = typeof [sample].flat()[0] === "string";
-    const part = isText && typeof start !== "string" ? prefix : start as string;
-    return toBounds({ prefix: Array.isArray(sample) ? [part] : part });
+    const text = key ?? prefix;
+    const parsed = fromJson(parseKeyText(text));
+    const isUnquoted = hasStrings && typeof parsed === "number";
+    const start = isUnquoted ? text : parsed as string;
+    if (key !== undefined) {
+      const from = encodeKey(start);
+      return { from, to: successor(from) };
+    }
+    const isPart = Array.isArray(sample) && !Array.isArray(start);
+    return toBounds({ prefix: isPart ? [start] : start });
   });
 }
 

@@ -75,7 +75,7 @@ export function bindCommands<C>(
 ): Methods<C, CommandOptions> {
   return bindMethods(names?.commands, async (call, given?: CommandOptions) => {
     if (given === undefined) return unwrapReply(await group.command(call));
-    checkOptions("Cannot propose", given, COMMAND_OPTIONS);
+    checkOptions(`Cannot call ${call.name}`, given, COMMAND_OPTIONS);
     refuseUndefined(call, given, "caller", "notAppended");
     refuseUndefined(call, given, "idempotencyKey", "notAppended");
     const { caller, idempotencyKey, ...options } = given;
