@@ -8,7 +8,7 @@ import {
   type NamedCall,
   RaftError,
 } from "../../../mod.ts";
-import { unwrapReply } from "../../../src/host/calls/named_calls.ts";
+import { unwrapReply } from "../../../src/contracts/named_calls.ts";
 import {
   accepting,
   assertCode,
