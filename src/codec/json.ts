@@ -15,8 +15,9 @@ import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
 const TAG = /^\$+(?:date|bigint|bytes|map|set|number|undefined)$/;
 /** Requires a time zone, so that all members read the same instant. */
 const DATE = /^[+-]?\d{4,6}-\d\d-\d\d(?:T[\d:.]{5,18}(?:Z|[+-]\d\d:\d\d))?$/;
-/** Bounded, because parsing takes more than linear time. */
-const BIGINT = /^-?\d{1,10000}$/;
+/** Parsing a bigint takes more than linear time. */
+const INPUT_LIMITS = { depth: MAX_DEPTH, bigint: /^-?\d{1,10000}$/ };
+type Limits = typeof INPUT_LIMITS;
 const NUMBER = /^(?:NaN|-?Infinity|-0)$/;
 
 /**
@@ -73,33 +74,42 @@ function convert(value: unknown, recurse: typeof toJson): unknown {
  * @throws {Error} For a malformed tag, the key `__proto__`, or deep nesting.
  */
 export function fromJson(json: unknown): unknown {
-  return revive(json, 0);
+  return revive(json, 0, INPUT_LIMITS);
 }
 
-function revive(json: unknown, depth: number): unknown {
+/** Reads whatever {@linkcode toJson} wrote, without the limits on input. */
+export function fromOwnJson(json: unknown): unknown {
+  return revive(json, 0, { depth: Infinity, bigint: /^-?\d+$/ });
+}
+
+function revive(json: unknown, depth: number, limits: Limits): unknown {
   if (typeof json !== "object" || json === null) return json;
-  if (depth >= MAX_DEPTH) throw tooDeepError(MAX_DEPTH);
-  if (Array.isArray(json)) return json.map((it) => revive(it, depth + 1));
+  if (depth >= limits.depth) throw tooDeepError(depth);
+  if (Array.isArray(json)) {
+    return json.map((it) => revive(it, depth + 1, limits));
+  }
   const value: Record<string, unknown> = {};
   const entries = Object.entries(json);
   for (const [key, item] of entries) {
-    const content = revive(item, depth + 1);
+    const content = revive(item, depth + 1, limits);
     if (!TAG.test(key)) value[checkKey(key)] = content;
     else if (key.startsWith("$$")) value[key.slice(1)] = content;
-    else if (entries.length === 1) return parseTag(key, content);
+    else if (entries.length === 1) return parseTag(key, content, limits);
     else throw new TypeError(`Found ${key} beside other keys`);
   }
   return value;
 }
 
-function parseTag(tag: string, content: unknown): unknown {
+function parseTag(tag: string, content: unknown, limits: Limits): unknown {
   if (tag === "$undefined") return undefined;
   if (Array.isArray(content)) {
     if (tag === "$set") return new Set(content);
     const isPair = (it: unknown) => Array.isArray(it) && it.length === 2;
     if (tag === "$map" && content.every(isPair)) return new Map(content);
   } else if (typeof content === "string") {
-    if (tag === "$bigint" && BIGINT.test(content)) return BigInt(content);
+    if (tag === "$bigint" && limits.bigint.test(content)) {
+      return BigInt(content);
+    }
     if (tag === "$number" && NUMBER.test(content)) return Number(content);
     if (tag === "$date" && DATE.test(content) && !isNaN(Date.parse(content))) {
       return new Date(content);

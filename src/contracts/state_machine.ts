@@ -374,6 +374,12 @@ export interface MachineHooks<Command, Event = Command> {
    */
   limitCallTime?(ms: number): void;
   /**
+   * Replaces the default of `idempotency.maxBytes`, where memory is scarce.
+   *
+   * @internal
+   */
+  setDefaultKeyBytes?(bytes: number): void;
+  /**
    * The methods of `member.commands` and `member.queries`. Only
    * `defineMachine` sets this, because the machine must also execute batches.
    */
@@ -470,8 +476,15 @@ export function toParser<T>(schema: Schema<T>): (input: unknown) => T {
       );
     }
     if (result.issues === undefined) return result.value;
-    throw new TypeError(result.issues.map(describeIssue).join("; "));
+    const { issues } = result;
+    const message = issues.map(describeIssue).join("; ");
+    throw Object.assign(new TypeError(message), { issues });
   };
+}
+
+/** A Standard Schema refuses with issues. Other errors come from its callbacks. */
+export function isSchemaBug(schema: unknown, thrown: unknown): boolean {
+  return "~standard" in Object(schema) && !("issues" in Object(thrown));
 }
 
 /**

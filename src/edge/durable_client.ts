@@ -75,12 +75,24 @@ const WRITE_OPTIONS = {
   sequence: z.unknown(),
 };
 
+function copyInput(
+  input: unknown,
+  names: CallNames | undefined,
+  maxBytes: number,
+): unknown {
+  // A Worker may pass on a request's JSON, which must not reach `$repair`.
+  if (names !== undefined && `${Object(input).name}`.startsWith("$")) {
+    throw new TypeError('Names that start with "$" are reserved');
+  }
+  return decodeOwnCbor(encodeCborBriefly(input, maxBytes));
+}
+
 export function createDurableClient<C, R, Q, A>(
   { maxInputBytes, names, send, ...context }: DurableContext,
 ): DurableClient<C, R, Q, A> {
   const failover = new FailoverClient({
     ...context,
-    copy: (input) => decodeOwnCbor(encodeCborBriefly(input, maxInputBytes)),
+    copy: (input) => copyInput(input, names, maxInputBytes),
     send: async (address, call) =>
       decodeResult(await send(address, encodeCbor(call))),
   });

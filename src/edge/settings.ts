@@ -10,6 +10,7 @@ import {
   parseOptions,
   text,
 } from "../codec/options.ts";
+import type { MachineHooks } from "../contracts/state_machine.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { MEMBER_OPTIONS, type MemberOptions } from "../service/start_member.ts";
 import {
@@ -173,7 +174,11 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
     },
     ...url === undefined ? PRIVATE_ACCESS : publicAccess(options, action),
     registry: toObjectRef(namespace, "registry", undefined),
-    machine,
+    machine() {
+      const created = machine();
+      (created as MachineHooks<unknown>).setDefaultKeyBytes?.(16 * MIB);
+      return created;
+    },
     whileLeading,
     objectAt(address) {
       if (members.includes(address)) return undefined;

@@ -7,7 +7,6 @@ import * as z from "zod/mini";
 import { fromJson, toJson } from "../codec/json.ts";
 import { parseOptions, text, wholeNumber } from "../codec/options.ts";
 import {
-  isRaftError,
   messageOf,
   type ProposalOutcome,
   RaftError,
@@ -16,11 +15,10 @@ import {
 import type { Reply } from "../contracts/named_calls.ts";
 import type { LogIndex } from "../core/types.ts";
 import type { ReadOptions } from "../host/options.ts";
-import type { Clock } from "../util/clock.ts";
-import { within } from "../util/timers.ts";
-import { MAX_BODY_BYTES, type ResponseBody, TIMEOUT_MS } from "./protocol.ts";
+import type { ResponseBody } from "./protocol.ts";
 
 export interface Fields extends Pick<ReadOptions, "consistency" | "timeoutMs"> {
+  /** Still JSON, see {@linkcode reviveInput}. */
   readonly input?: unknown;
   readonly idempotencyKey?: string | undefined;
   /**
@@ -34,6 +32,8 @@ export interface Fields extends Pick<ReadOptions, "consistency" | "timeoutMs"> {
 }
 
 const ACTION = "Cannot read the request";
+/** A schema spends microseconds on each wrong value, and cannot be interrupted. */
+const MAX_VALUES = 10_000;
 const SHARED = {
   input: z.optional(z.unknown()),
   timeoutMs: z.optional(z.number().check(z.positive())),
@@ -63,23 +63,12 @@ const EXPLAINED: readonly RaftErrorCode[] = [
   "unknownCommand",
 ];
 
-/** @throws {RaftError} If the body is too large, too slow or malformed. */
-export async function readFields(
-  request: Request,
+/** @throws {RaftError} If the body is too large or malformed. */
+export function parseFields(
+  { headers }: Request,
+  body: string,
   type: "command" | "query",
-  clock: Clock,
-): Promise<Fields> {
-  const { bodyUsed, headers } = request;
-  if (bodyUsed) {
-    throw new TypeError(`${ACTION}: a middleware has consumed its body`);
-  }
-  const body = await within(readText(request), TIMEOUT_MS, { clock }).catch(
-    (cause) => {
-      throw isRaftError(cause)
-        ? cause
-        : new RaftError("timeout", ACTION, { cause });
-    },
-  );
+): Fields {
   // Other sites cannot send this type without a CORS preflight, which stops CSRF.
   if (
     !/^application\/json\s*(?:;[^,]*)?$/i.test(
@@ -88,9 +77,10 @@ export async function readFields(
   ) {
     throw invalid("expected the content type application/json");
   }
+  if (body.length > MAX_VALUES) checkValueCount(body);
   let fields: Fields;
   try {
-    const json = fromJson(JSON.parse(body || "{}"));
+    const json = JSON.parse(body || "{}");
     fields = FIELDS[type].safeParse(json).data ??
       parseOptions(`expected { "input": … }`, FIELDS[type], json);
   } catch (error) {
@@ -107,28 +97,30 @@ export async function readFields(
   return { ...fields, idempotencyKey };
 }
 
-async function readText(request: Request): Promise<string> {
-  const length = request.headers.get("content-length");
-  // The HTTP server enforces a declared length, and streams are slow.
-  if (length !== null && !request.headers.has("transfer-encoding")) {
-    checkLength(Number(length));
-    return await request.text();
+/** Works on the text, because even `JSON.parse` would take too long. */
+function checkValueCount(json: string): void {
+  let [count, isInString] = [0, false];
+  for (let at = 0; at < json.length && count <= MAX_VALUES; at++) {
+    const char = json[at];
+    if (char === "\\") at++;
+    else if (char === '"') isInString = !isInString;
+    else if (isInString) continue;
+    else if (char === "," || char === "[" || char === "{") count++;
   }
-  const decoder = new TextDecoder();
-  let [body, bytes] = ["", 0];
-  for await (const chunk of request.body ?? []) {
-    checkLength(bytes += chunk.length);
-    body += decoder.decode(chunk, { stream: true });
-  }
-  return body;
-}
-
-function checkLength(bytes: number): void {
-  if (bytes <= MAX_BODY_BYTES) return;
+  if (count <= MAX_VALUES) return;
   throw new RaftError(
     "tooLarge",
-    `${ACTION}: it has more than ${MAX_BODY_BYTES} bytes`,
+    `${ACTION}: it has more than ${MAX_VALUES} values`,
   );
+}
+
+/** Returns a new copy. Tags are costly, so a denied request should not get here. */
+export function reviveInput(json: unknown): unknown {
+  try {
+    return fromJson(json);
+  } catch (error) {
+    throw invalid(messageOf(error));
+  }
 }
 
 export function invalid(why: string): RaftError {

@@ -5,7 +5,7 @@
  */
 import { createParser, type EventSourceMessage } from "eventsource-parser";
 import * as z from "zod/mini";
-import { fromJson, toJson } from "../codec/json.ts";
+import { fromOwnJson, toJson } from "../codec/json.ts";
 import { abortSignal, checkOptions } from "../codec/options.ts";
 import { checkSize } from "../codec/value_size.ts";
 import {
@@ -179,7 +179,7 @@ class HttpTransport {
           if (signal.aborted) return;
           if (event === "failure") throw toError(address, 200, parseBody(data));
           if (event === undefined && id !== undefined) {
-            yield { event: fromJson(JSON.parse(data)) as E, cursor: id };
+            yield { event: fromOwnJson(JSON.parse(data)) as E, cursor: id };
           }
           after = id ?? after;
           deadline = Infinity;
@@ -281,7 +281,7 @@ function toRequest(call: Call): [path: string, fields: object] {
 /** A proxy or a middleware may respond with anything. */
 function parseBody(text: string): ResponseBody {
   try {
-    return Object(fromJson(JSON.parse(text)));
+    return Object(fromOwnJson(JSON.parse(text)));
   } catch {
     return {};
   }

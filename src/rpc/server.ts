@@ -10,7 +10,18 @@ import { formatCursor, parseCursor } from "../codec/cursor.ts";
 import { toJson } from "../codec/json.ts";
 import { callback, parseOptions } from "../codec/options.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
-import type { CallNames, NamedCall, Reply } from "../contracts/named_calls.ts";
+import {
+  type CallNames,
+  MAX_CALLER_LENGTH,
+  type NamedCall,
+  type Reply,
+} from "../contracts/named_calls.ts";
+import {
+  describeRefusal,
+  isSchemaBug,
+  type Schema,
+  toParser,
+} from "../contracts/state_machine.ts";
 import type { LogIndex } from "../core/types.ts";
 import type { MemberContext } from "../host/context/context.ts";
 import { LocalGroup } from "../host/local_group.ts";
@@ -18,18 +29,20 @@ import type { Committed } from "../host/options.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { unlessAborted } from "../util/aborts.ts";
 import { noop } from "../util/tasks.ts";
-import { sleep } from "../util/timers.ts";
+import { sleep, within } from "../util/timers.ts";
 import {
   describeError,
   describeReply,
   type Fields,
   invalid,
-  readFields,
+  parseFields,
   respond,
   respondToError,
+  reviveInput,
 } from "./bodies.ts";
 import { asRetryable, type Operation, runCall } from "./calls.ts";
 import { PING_MS, type ResponseBody, TIMEOUT_MS } from "./protocol.ts";
+import { Uploads } from "./uploads.ts";
 
 /** What `authorize` decides on. */
 export interface RpcCall<Name extends string = string> {
@@ -39,7 +52,10 @@ export interface RpcCall<Name extends string = string> {
   readonly type: "command" | "query" | "watch";
   /** One of the names in `expose`. */
   readonly name: Name | "$watch";
-  /** The input as it was sent. No schema has checked or transformed it yet. */
+  /**
+   * The input as the handler will see it. The first access runs the schema, and
+   * fails the call with `invalidCommand` if the input is wrong.
+   */
   readonly input: unknown;
 }
 
@@ -87,6 +103,8 @@ export class RpcServer {
   readonly #member: AnyGroup;
   readonly #context: MemberContext;
   readonly #authorize: RpcOptions["authorize"];
+  readonly #uploads: Uploads;
+  readonly #readersByCaller = new Map<string, number>();
   #readerCount = 0;
 
   constructor(member: AnyGroup, options: RpcOptions) {
@@ -102,6 +120,7 @@ export class RpcServer {
     this.#member = member;
     this.#context = context;
     this.#authorize = authorize;
+    this.#uploads = new Uploads(context.clock);
   }
 
   /** Rejects if `authorize` throws, which the application's `onError` handles. */
@@ -110,14 +129,16 @@ export class RpcServer {
     type: "command" | "query",
     name: string,
   ): Promise<Response> {
-    const { clock, core } = this.#context;
+    const { core } = this.#context;
     const isWrite = type === "command";
     let hasStarted = false;
     try {
       // This comes first, because an unread body costs the connection.
-      const fields = await readFields(request, type, clock);
-      const { idempotencyKey, input } = fields;
-      const caller = await this.#admit({ request, type, name, input });
+      const text = await this.#uploads.read(request);
+      const fields = parseFields(request, text, type);
+      const { idempotencyKey, input: json } = fields;
+      const caller = await this.#admit(request, type, name, json);
+      const input = reviveInput(json);
       hasStarted = true;
       const call = { name, input, caller, idempotencyKey };
       const body = await this.#run(type, call, fields);
@@ -138,17 +159,15 @@ export class RpcServer {
   async watch(request: Request): Promise<Response> {
     const after = request.headers.get("last-event-id") ??
       new URL(request.url).searchParams.get("after");
+    let caller: string;
     try {
-      await this.#admit({
-        request,
-        type: "watch",
-        name: WATCH,
-        input: undefined,
-      });
+      caller = await this.#admit(request, "watch", WATCH);
       if (after !== null && parseCursor(after) === undefined) {
         throw invalid("after is not the cursor of an event or a query");
       }
-      if (this.#readerCount >= MAX_READERS) {
+      // No caller may hold more than remains free.
+      const held = this.#readersByCaller.get(caller) ?? 0;
+      if (held >= MAX_READERS - this.#readerCount) {
         throw new RaftError("overloaded", "Cannot watch: too many readers");
       }
     } catch (error) {
@@ -162,17 +181,35 @@ export class RpcServer {
       "x-accel-buffering": "no",
     };
     if (request.method === "HEAD") return new Response(null, { headers });
-    const { readable, writable } = new TransformStream<
-      Uint8Array,
-      Uint8Array
-    >();
-    void this.#stream(writable.getWriter(), after);
+    let drop = noop;
+    const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>({
+      start: (stream) =>
+        void (drop = () => stream.error("The reader of a feed has stalled")),
+    });
+    const writer = writable.getWriter();
+    const { clock } = this.#context;
+    this.#countReader(caller, 1);
+    void this.#stream(writer, after)
+      .then(() => within(writer.close(), PING_MS, { clock }))
+      .catch(drop)
+      .finally(() => this.#countReader(caller, -1));
     return new Response(readable, { headers });
   }
 
+  #countReader(caller: string, change: 1 | -1): void {
+    const held = (this.#readersByCaller.get(caller) ?? 0) + change;
+    if (held === 0) this.#readersByCaller.delete(caller);
+    else this.#readersByCaller.set(caller, held);
+    this.#readerCount += change;
+  }
+
   /** Returns the identity of the caller. */
-  async #admit(call: RpcCall): Promise<string> {
-    const { input, name, type } = call;
+  async #admit(
+    request: Request,
+    type: RpcCall["type"],
+    name: string,
+    json?: unknown,
+  ): Promise<string> {
     const exposed = this.exposed.get(name);
     if (exposed?.type !== type) {
       throw new RaftError(
@@ -180,11 +217,26 @@ export class RpcServer {
         `Cannot call ${name}: rpcApp exposes no ${type} with this name`,
       );
     }
-    const caller = await this.#authorize(call);
+    const { schema } = exposed;
+    let parsed: unknown;
+    const caller = await this.#authorize({
+      request,
+      type,
+      name,
+      get input() {
+        return parsed ??= schema && previewInput(schema, json);
+      },
+    });
     if (typeof caller !== "string" || caller === "") {
       throw new RaftError("forbidden", `Cannot call ${name}: access is denied`);
     }
-    if (exposed.schema === undefined && input !== undefined) {
+    if (caller.length > MAX_CALLER_LENGTH) {
+      throw new RaftError(
+        "forbidden",
+        `Cannot call ${name}: authorize returned an identity of more than ${MAX_CALLER_LENGTH} characters`,
+      );
+    }
+    if (schema === undefined && json !== undefined) {
       throw invalid(`${name} has no input schema, so it takes no input`);
     }
     return caller;
@@ -243,7 +295,8 @@ export class RpcServer {
       while (!member.status().draining) {
         await sleep(PING_MS, { clock, signal });
         await confirm();
-        await send("event: ping", null);
+        // A stalled reader must not keep this loop from noticing a shutdown.
+        send("event: ping", null).catch(noop);
       }
     };
     const forward = async (after: string) => {
@@ -253,7 +306,6 @@ export class RpcServer {
     };
     const timer = clock.setTimer(end, FEED_MS);
     writer.closed.catch(end);
-    this.#readerCount++;
     try {
       await confirm();
       const after = given ?? formatCursor(runner.historyId, runner.stateIndex);
@@ -265,11 +317,19 @@ export class RpcServer {
         send("event: failure", describeError(error)).catch(noop);
       }
     } finally {
-      this.#readerCount--;
       clock.clearTimer(timer);
       end();
-      writer.close().catch(noop);
     }
+  }
+}
+
+/** The leader parses its own copy, so that no transform is applied twice. */
+function previewInput(schema: object, json: unknown): unknown {
+  const input = reviveInput(json);
+  try {
+    return toParser(schema as Schema<unknown>)(input);
+  } catch (error) {
+    throw isSchemaBug(schema, error) ? error : invalid(describeRefusal(error));
   }
 }
 

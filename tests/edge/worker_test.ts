@@ -68,6 +68,19 @@ describe("durableGroup", () => {
     assertEquals([code, outcome], ["invalidCommand", "notAppended"]);
   });
 
+  it("refuses the calls of operators", async () => {
+    const { propose, read } = durableGroup(GROUP).connect(env);
+    for (
+      const [send, name] of [[propose, "$repair"], [read, "$scan"]] as const
+    ) {
+      const { code } = await assertRejects(
+        () => send({ name } as never),
+        RaftError,
+      );
+      assertEquals(code, "invalidCommand");
+    }
+  });
+
   it("stops input with shared references at the size limit", async () => {
     const { commands } = durableGroup(GROUP).connect(env);
     const { code, outcome } = await assertRejects(

@@ -1,6 +1,13 @@
 import * as z from "zod";
 import { defineMachine, HandlerError } from "../../mod.ts";
 
+/** Valid as a result, but too long and too deep as an input. */
+export function createExtreme(depth = 100): unknown {
+  return depth === 0
+    ? 10n ** 10_000n
+    : new Map([[0, createExtreme(depth - 1)]]);
+}
+
 export const newCounter = defineMachine({
   state: { total: 0 },
   event: z.int(),
@@ -21,6 +28,14 @@ export const newCounter = defineMachine({
           : new HandlerError("timeout", "No", 1n);
       },
     },
+    greet: {
+      input: z.string().trim().transform((name) => {
+        if (name === "") throw new Error("secret");
+        return `${name}!`;
+      }),
+      run: (_, greeting) => greeting,
+    },
+    grow: { run: () => createExtreme() },
     reset: { run: (state) => state.total = 0 },
   },
   queries: {
@@ -31,6 +46,6 @@ export const newCounter = defineMachine({
 });
 
 export const OPTIONS = {
-  expose: ["add", "echo", "fail", "total", "at", "$watch"],
+  expose: ["add", "echo", "fail", "greet", "grow", "total", "at", "$watch"],
   authorize: ({ request }: { request: Request }) => request.headers.get("user"),
 } as const;

@@ -9,6 +9,7 @@ import {
 } from "@std/assert";
 import { Hono } from "hono";
 import { cors } from "hono/cors";
+import { toJson } from "../../src/codec/json.ts";
 import {
   connect,
   type ConnectOptions,
@@ -24,7 +25,7 @@ import { withVirtualTime } from "../host/support/virtual_time.ts";
 import { assertMentions } from "../support/messages.ts";
 import { present } from "../support/present.ts";
 import { sleep, withTimeout } from "../support/waiting.ts";
-import { newCounter, OPTIONS } from "./machine.ts";
+import { createExtreme, newCounter, OPTIONS } from "./machine.ts";
 
 const HOSTS = ["raft-a:1", "raft-b:1", "raft-c:1"];
 const URLS = ["http://a/rpc", "http://b/rpc", "http://c/rpc"];
@@ -119,7 +120,7 @@ describe("rpcApp", () => {
     for (const name of ["reset", "total", "$batch", "$watch", "__proto__"]) {
       assertEquals((await post(`commands/${name}`, {})).status, 404);
     }
-    for (const identity of [true, "", {}, 1, undefined]) {
+    for (const identity of [true, "", {}, 1, undefined, "x".repeat(257)]) {
       const app = rpcApp(member, {
         expose: ["add"],
         authorize: () => identity as never,
@@ -144,6 +145,8 @@ describe("rpcApp", () => {
       [{ input: 1, once: { nonce: "n" } }, 400],
       [{ input: 1, once: { nonce: "n", afterIndex: 2 ** 52 } }, 409],
       [" ".repeat(2 << 20), 413],
+      [{ input: ["\\", ...Array(10_000).fill(0)] }, 413],
+      [{ input: '",'.repeat(30_000) }, 400],
       [new ReadableStream(), 503],
     ];
     for (const [body, status] of bodies) {
@@ -161,6 +164,38 @@ describe("rpcApp", () => {
     }
     assertEquals((await post("queries/at", { input: 1 })).status, 400);
     assertEquals(await member.queries.total(), 0);
+  });
+
+  test("drops the oldest of too many unfinished bodies", async ({ post }) => {
+    const chunk = new Uint8Array(1 << 20);
+    const stalled = Array.from(
+      { length: 32 },
+      () =>
+        post(
+          "commands/add",
+          new ReadableStream({ start: (it) => it.enqueue(chunk) }),
+        ),
+    );
+    await sleep(1_000);
+    assertEquals((await post("commands/add", { input: 1 })).value, 1);
+    assertEquals(
+      (await Promise.all(stalled)).map(({ error }) => error.code),
+      ["overloaded", ...Array(31).fill("timeout")],
+    );
+  });
+
+  test("authorizes the input that the handler sees", async ({ client, member }) => {
+    const app = rpcApp(member, {
+      expose: ["greet"],
+      authorize: ({ input }) => !(input as string).startsWith("root") && "ada",
+    });
+    const { greet } = client({ fetch: app.request }, ["http://a"]).commands;
+    assertEquals(await failure(greet(" root")), "forbidden notAppended");
+    assertEquals(
+      await failure(greet(null as never)),
+      "invalidCommand notAppended",
+    );
+    assertEquals(await greet(" ada"), "ada!");
   });
 
   test("keeps the nonces and keys of callers apart", async ({ client, post }) => {
@@ -184,8 +219,16 @@ describe("rpcApp", () => {
   });
 
   test("reveals neither bugs nor the cluster", async ({ members, post }) => {
-    const bug = await post("commands/fail", { input: true });
-    assert(bug.status === 500 && !JSON.stringify(bug).includes("secret"));
+    for (const [name, input] of [["fail", true], ["greet", ""]]) {
+      const bug = await post(`commands/${name}`, { input });
+      assert(bug.status === 500 && !JSON.stringify(bug).includes("secret"));
+    }
+    assertEquals(
+      members.flatMap((it) => it.problems()).filter(({ code }) =>
+        code === "handlerBug"
+      ).length,
+      2,
+    );
     await Promise.all(members.slice(1).map((it) => it.stop()));
     const { error, status } = await post("commands/add", {
       input: 1,
@@ -213,13 +256,28 @@ describe("rpcApp", () => {
   });
 
   test("limits the readers, and drops those that have stalled", async ({ fetch }) => {
-    const watch = async () => (await fetch(`${URLS[0]}/watch`)).status;
-    for (let count = 0; count < MAX_READERS; count++) {
-      assertEquals(await watch(), 200);
+    const watch = (user: string) =>
+      fetch(`${URLS[0]}/watch`, { headers: { user } });
+    for (let count = 0; count < MAX_READERS / 2; count++) {
+      assertEquals((await watch("ada")).status, 200);
     }
-    assertEquals(await watch(), 503);
-    await sleep(61_000);
-    assertEquals(await watch(), 200);
+    assertEquals((await watch("ada")).status, 503);
+    const stalled = await watch("bob");
+    assertEquals(stalled.status, 200);
+    await sleep(64_000);
+    await assertRejects(() => stalled.text());
+    assertEquals((await watch("ada")).status, 200);
+  });
+
+  test("drops a stalled reader when its member stops", async ({ fetch, member }) => {
+    const { body } = await fetch(`${URLS[0]}/watch`);
+    const reader = present(body ?? undefined).getReader();
+    await reader.read();
+    await member.commands.add(1);
+    await sleep(4_000);
+    await member.stop();
+    await sleep(10_000);
+    await assertRejects(() => reader.read());
   });
 });
 
@@ -236,6 +294,7 @@ describe("A client", () => {
     const { commands, queries } = client();
     const at = new Date();
     assertEquals(await commands.echo(at), { at, caller: "ada" });
+    assertEquals(toJson(await commands.grow()), toJson(createExtreme()));
     assertEquals((await queries.at()).caller, "ada");
     const { code, data } = await assertRejects(
       () => commands.fail(false),

@@ -154,12 +154,13 @@ export const STEPS: readonly Step[] = [
   }),
   campaign({
     name: "hostile",
-    description: "Attack the Raft ports of servers and of a Durable Object",
+    description: "Attack Raft ports, remote calls and the data routes",
     requires: ["procps"],
     program: "tests/e2e/hostile/main.ts",
     runs: (seed) => [
       `--seed ${seed} --frames 40000 --connections 1000`,
       `--seed ${seed} --frames 4000 --connections 400 --transport websocket --runtime workerd`,
+      `--seed ${seed} --routes`,
     ],
   }),
   campaign({

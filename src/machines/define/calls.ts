@@ -11,9 +11,10 @@ import {
   type NamedCall,
   type Reply,
 } from "../../contracts/named_calls.ts";
-import { describeRefusal } from "../../contracts/state_machine.ts";
+import { describeRefusal, isSchemaBug } from "../../contracts/state_machine.ts";
 import { isObject } from "../../util/is_object.ts";
 import { describeFound } from "../../util/describe_value.ts";
+import type { MachineProblems } from "./problems.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./release.ts";
 import type { Write } from "./store.ts";
 import { checkSize, classifyRefusal } from "../../codec/value_size.ts";
@@ -89,18 +90,24 @@ export function parseProposedCall(proposed: unknown): NamedCall {
 /**
  * @param maxBytes Omitted for decoded input, which has no shared references.
  * @throws {RaftError} `tooLarge`, or `invalidCommand` if the schema refuses it.
+ * A bug in the schema is `machineFailed`, whose message no remote caller sees.
  */
 export function parseInput(
   handler: Handler<never>,
   { input, name }: NamedCall,
+  problems?: MachineProblems,
   maxBytes?: number,
 ): unknown {
+  let schema: unknown;
   try {
     if (maxBytes !== undefined) checkSize(input, maxBytes);
+    schema = handler.input;
     return handler.parse(input);
   } catch (cause) {
+    const isBug = isSchemaBug(schema, cause);
+    if (isBug) problems?.handlerThrew(name, cause);
     throw new RaftError(
-      classifyRefusal(cause),
+      isBug ? "machineFailed" : classifyRefusal(cause),
       `Cannot call ${name}: ${describeRefusal(cause)}`,
       { cause },
     );

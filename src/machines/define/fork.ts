@@ -271,7 +271,11 @@ export class Fork implements MachineFork<unknown> {
   }
 
   #handle(store: Tables, call: NamedCall, place: Place): Effect {
-    const input = parseInput(this.#handler(call.name), call);
+    const input = parseInput(
+      this.#handler(call.name),
+      call,
+      this.#source.problems,
+    );
     try {
       return this.#run(this.#begin(store), call, input, place);
     } catch (error) {

@@ -91,7 +91,8 @@ export class KeyedCall {
    */
   record(reply: Reply): Write[] {
     const [store, release] = [this.#store, this.#release];
-    const { maxBytes, retentionMs } = release.idempotency;
+    const { maxBytes = release.defaultKeyBytes, retentionMs } =
+      release.idempotency;
     const { caller = NO_CALLER, name } = this.#call;
     const [time, wallTime, used, largest] = advanceClock(store, release);
     const encoded = encodeCbor(reply);
@@ -163,17 +164,21 @@ export function planExpiry(
 
 export function* checkKeyCapacity(
   store: Tables,
-  { idempotency: { maxBytes } }: Release,
+  { defaultKeyBytes, idempotency: { maxBytes = defaultKeyBytes } }: Release,
 ): Generator<Problem, void> {
   const [, , used, largest] = readTotals(store);
   if (used + readUsage(store, largest) < maxBytes * WARNING_RATIO) return;
   const whose = used < maxBytes * WARNING_RATIO
-    ? `the caller ${JSON.stringify(largest)}`
+    ? "one caller, whom the log names,"
     : "the group";
   yield {
     code: "keysNearLimit",
     message:
       `${whose} is running out of room for idempotency keys, after which new keys are refused. Raise idempotency.maxBytes (${maxBytes}), shorten retentionMs or return smaller results`,
+    // The message needs no admin token, and an identity may be private.
+    cause: largest === NO_CALLER
+      ? undefined
+      : new Error(`The caller ${JSON.stringify(largest)} holds the most`),
   };
 }
 

@@ -82,7 +82,8 @@ export class TableMachine
   /** See `whenApplied` of {@linkcode ForkSource}. */
   #waiting: { readonly index: LogIndex; readonly work: () => void } | undefined;
 
-  constructor(release: Release) {
+  constructor(shared: Release) {
+    const release = { ...shared }; // See `setDefaultKeyBytes`.
     this.names = {
       commands: [...release.commands.keys()],
       queries: [...release.queries.keys()],
@@ -135,6 +136,10 @@ export class TableMachine
     this.#own.budgetMs = ms;
   }
 
+  setDefaultKeyBytes(bytes: number): void {
+    this.#own.release.defaultKeyBytes = bytes;
+  }
+
   apply(entries: readonly CommittedCommand<unknown>[]): Reply[] {
     const own = this.#own;
     this.#upgraded = undefined;
@@ -180,7 +185,7 @@ export class TableMachine
         `Cannot call ${call.name}: this release has no query with this name`,
       );
     }
-    const input = parseInput(handler, call, MAX_QUERY_BYTES);
+    const input = parseInput(handler, call, problems, MAX_QUERY_BYTES);
     const transaction = this.#beginRead();
     const ctx = { cursor: at.cursor, caller: call.caller };
     try {

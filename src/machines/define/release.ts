@@ -53,7 +53,11 @@ export interface Release {
   readonly commands: ReadonlyMap<string, Handler<object>>;
   readonly queries: ReadonlyMap<string, Handler<{ readonly cursor: string }>>;
   readonly parseEvent: (event: unknown) => unknown;
-  readonly idempotency: Readonly<Record<"retentionMs" | "maxBytes", number>>;
+  readonly idempotency: {
+    readonly retentionMs: number;
+    readonly maxBytes?: number | undefined;
+  };
+  defaultKeyBytes: number;
   /** Keyed by consecutive versions, ending at `version`. */
   readonly steps: ReadonlyMap<number, VersionStep>;
   /** By the name that the table has after all renames, in ascending order. */
@@ -106,7 +110,7 @@ const DEFINITION = z.strictObject({
   idempotency: z.prefault(
     z.strictObject({
       retentionMs: z._default(wholeNumber(1_000), 24 * 3_600_000),
-      maxBytes: z._default(wholeNumber(1_024), 256 << 20),
+      maxBytes: z.optional(wholeNumber(1_024)),
     }),
     {},
   ),
@@ -165,6 +169,7 @@ export function parseDefinition(given: unknown): Release {
     queries: parseHandlers(definition.queries),
     parseEvent: event === undefined ? refuseEvent : toParser(event),
     idempotency,
+    defaultKeyBytes: 256 << 20,
     ...parseMigrations(definition, tables),
   };
 }

@@ -14,12 +14,14 @@ import { isTransport } from "../kv/cluster.ts";
 import { buildProgram, isForm } from "../kv/program.ts";
 import { runHostile } from "./hostile.ts";
 import { startObject } from "./object_member.ts";
+import { attackRoutes } from "./routes.ts";
 import type { Work } from "./thread.ts";
 
 const USAGE = `deno task verify hostile -- [--runtime deno|bun|node|exe|workerd]
   [--transport tcp|http|websocket] [--tls] [--frames N] [--rate FRAMES_PER_SECOND]
-  [--connections N] [--seed N]
+  [--connections N] [--seed N] [--routes]
 
+--routes attacks rpcApp and the data routes instead, on deno, bun or node.
 --runtime workerd needs --transport websocket. It attacks a witness in a Durable
 Object beside two servers on Deno. --tls is only for tcp and http.`;
 
@@ -45,6 +47,7 @@ async function main(): Promise<number> {
       rate: { type: "string", default: "1000000" },
       connections: { type: "string", default: "10000" },
       seed: { type: "string", default: `${Date.now() % 1_000_000}` },
+      routes: { type: "boolean", default: false },
       help: { type: "boolean", default: false },
     },
   });
@@ -64,6 +67,13 @@ async function main(): Promise<number> {
   if (values.help || !isValid) {
     console.error(USAGE);
     return values.help ? 0 : 2;
+  }
+  if (values.routes) {
+    if (hasObject || form === "exe") throw new Error(USAGE);
+    console.log(`runtime ${runtime}, seed ${seed}`);
+    const violations = await attackRoutes(form, seed);
+    for (const it of violations) console.error(`violation: ${it}`);
+    return violations.length === 0 ? 0 : 1;
   }
   if (hasObject && requires("procps").skip) return 1;
   const security = values.tls ? " with TLS" : "";

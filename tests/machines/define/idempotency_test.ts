@@ -9,6 +9,7 @@ import {
   RaftError,
 } from "../../../mod.ts";
 import { unwrapReply } from "../../../src/contracts/named_calls.ts";
+import { groupSettings } from "../../../src/edge/settings.ts";
 import {
   accepting,
   assertCode,
@@ -186,11 +187,32 @@ describe("idempotency keys", () => {
         if (at < count / 2) assertEquals(leader.problems, []);
         send(leader, `k${at}`, { caller });
       }
-      assert(leader.problems.join().includes(caller ?? "keysNearLimit"));
+      assert(leader.problems.join().includes("keysNearLimit"));
+      assert(!leader.machine.problems()[0]?.message.includes("ada"));
       fill(leader, caller);
       assertEquals(send(leader, "k0", { caller }), 1);
       assertEquals(leader.call("sell"), count + 1);
     }
+  });
+
+  it("get less room in a Durable Object, unless the definition sets it", () => {
+    const env = { MEMBER: { idFromName: String } };
+    const input = "x".repeat(17 << 20);
+    const store = (maxBytes?: number) => {
+      const machine = defineMachine({
+        state: {},
+        idempotency: { maxBytes },
+        commands: { sell: { run: () => input } },
+      });
+      const options = { machine, members: ["weur"], binding: "MEMBER" };
+      const leader = new Leader(
+        groupSettings(options, env).machine as typeof machine,
+      );
+      leader.maxBytes = 64 << 20;
+      leader.execute({ name: "sell", idempotencyKey: "k" });
+    };
+    assertCode(assertThrows(store), "tooManyKeys", "maxBytes");
+    store(32 << 20);
   });
 
   it("leave room for other callers, and expire in slices without a trace", () =>
