@@ -85,6 +85,17 @@ export interface Exposed {
   readonly schema?: object;
 }
 
+type FeedWriter = Pick<
+  WritableStreamDefaultWriter<Uint8Array>,
+  "close" | "closed" | "write"
+>;
+
+/** A `TransformStream`, or a simulated one whose timing is the same on all runtimes. */
+export interface FeedPipe {
+  readonly readable: ReadableStream<Uint8Array>;
+  readonly writable: { getWriter(): FeedWriter };
+}
+
 const ACTION = "Cannot create the RPC app";
 const OPTIONS = z.strictObject({
   expose: z.array(z.string()),
@@ -156,7 +167,7 @@ export class RpcServer {
   }
 
   /** Responds with server-sent events. Rejects like `call`. */
-  async watch(request: Request): Promise<Response> {
+  async watch(request: Request, pipe?: FeedPipe): Promise<Response> {
     const after = request.headers.get("last-event-id") ??
       new URL(request.url).searchParams.get("after");
     let caller: string;
@@ -182,7 +193,7 @@ export class RpcServer {
     };
     if (request.method === "HEAD") return new Response(null, { headers });
     let drop = noop;
-    const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>({
+    const { readable, writable } = pipe ?? new TransformStream({
       start: (stream) =>
         void (drop = () => stream.error("The reader of a feed has stalled")),
     });
@@ -277,7 +288,7 @@ export class RpcServer {
 
   /** Waits for each write, so a slow reader has no queue. Never rejects. */
   async #stream(
-    writer: WritableStreamDefaultWriter<Uint8Array>,
+    writer: FeedWriter,
     given: string | null,
   ): Promise<void> {
     const [member, { clock, runner }] = [this.#member, this.#context];

@@ -277,6 +277,7 @@ export async function runWorkload(
   options: SimOptions,
   workload: AnyWorkload,
   extras: WorldExtras,
+  addActors?: (simulation: Simulation) => void,
 ): Promise<SimResult> {
   for (const flags of [{}, ...options.flags.flat()]) {
     resolveConfig({ ...options.core, ...flags });
@@ -284,6 +285,7 @@ export async function runWorkload(
   const simulation = new Simulation(options, workload, extras);
   let failure: SimFailure | undefined;
   try {
+    addActors?.(simulation);
     await simulation.runFaults();
     await runLiveness(simulation, simulation.random.fork("liveness"));
     for (const { executions } of simulation.groups) executions.assertAccepted();

@@ -135,6 +135,8 @@ export interface AnyWorkload
   readonly hasHarmfulTimer?: boolean | undefined;
   /** If set, an operator repairs data, and may delete the rows of this table. */
   readonly spareTable?: string | undefined;
+  /** The command whose timers that operator may cancel. */
+  readonly spareTimer?: string | undefined;
   /** See `SimulateOptions`. */
   readonly invariant?: ((state: unknown) => unknown) | undefined;
   /**

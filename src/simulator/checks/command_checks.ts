@@ -109,8 +109,14 @@ export class TrackedCommand {
   }
 
   /** Checks the result that a caller got, and returns the command's effect. */
-  acknowledged(id: MemberId, result: unknown): Applied {
-    const own = this.#effects.find((effect) => isSame(result, effect.result));
+  acknowledged(
+    id: MemberId,
+    result: unknown,
+    redact = (result: unknown) => result,
+  ): Applied {
+    const own = this.#effects.find((effect) =>
+      isSame(redact(result), redact(effect.result))
+    );
     if (own !== undefined) return own;
     const effect = this.#effect ?? fail(
       "acknowledgedDurable",

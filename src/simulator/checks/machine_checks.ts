@@ -23,6 +23,8 @@ import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 export interface TrackedQuery {
   readonly query: unknown;
   readAt: LogIndex;
+  /** Set by a remote client, which gets `readAt` in place of the answer. */
+  readonly isRemote?: boolean;
 }
 
 export type EntryEffect =

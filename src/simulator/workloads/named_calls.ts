@@ -37,7 +37,7 @@ const SIGNAL_RATE = 0.2;
 /** A session reports these errors only after it has retried until the deadline. */
 const RETRIED = ["timeout", "noLeader", "leadershipLost"];
 
-type Methods<Options> = Readonly<
+export type Methods<Options> = Readonly<
   Record<string, (input: unknown, options: Options) => Promise<unknown>>
 >;
 
@@ -178,7 +178,7 @@ export function sendQuery(
 }
 
 /** Converts the outcome of a method back to the reply of the machine. */
-async function toReply(outcome: Promise<unknown>): Promise<unknown> {
+export async function toReply(outcome: Promise<unknown>): Promise<unknown> {
   try {
     return { value: await outcome };
   } catch (error) {

@@ -19,14 +19,15 @@ import {
 } from "../../machines/define/browse.ts";
 import { ALL, decodeKey } from "../../machines/define/keys.ts";
 import { computeEtag } from "../../machines/define/repair.ts";
-import { TIMERS } from "../../machines/define/timers.ts";
+import { type Timer, TIMERS } from "../../machines/define/timers.ts";
 import type { SimGroup } from "../world/group.ts";
 import { Connections } from "./connections.ts";
 
 const MAX_THINK_MS = 1_000;
 
 export function startRepairs(group: SimGroup, isStopped: () => boolean): void {
-  const { marks, time, world: { links, workload: { spareTable } } } = group;
+  const { marks, time, world: { links, workload } } = group;
+  const { spareTable, spareTimer } = workload;
   if (spareTable === undefined) return;
   const random = group.random.fork("repairs");
   const connections = new Connections(group, random);
@@ -40,9 +41,12 @@ export function startRepairs(group: SimGroup, isStopped: () => boolean): void {
     if (rows.length === 0) return undefined;
     const [sortKey, row] = random.pick(rows);
     const key = decodeKey(sortKey);
-    if (table === TIMERS) return { action: "retry", id: [key].flat()[1] };
-    const action = table === spareTable ? "delete" : "set";
     const value = decodeOwnCbor(row.value);
+    if (table === TIMERS) {
+      const action = (value as Timer)[0] === spareTimer ? "cancel" : "retry";
+      return { action, id: [key].flat()[1] };
+    }
+    const action = table === spareTable ? "delete" : "set";
     return { action, table, key, etag: computeEtag(row), value };
   };
   const send = async (input: unknown) => {
@@ -54,8 +58,9 @@ export function startRepairs(group: SimGroup, isStopped: () => boolean): void {
       (handle, signal) => handle.propose({ name: REPAIR, input }, { signal }),
     );
     if (reply.outcome !== "ok") return;
-    const { error } = reply.value.result as Reply;
-    if (error === undefined) marks.hit("dataRepaired");
+    const { error, value } = reply.value.result as Reply<{ repair: string }>;
+    if (value?.repair === "cancel") marks.hit("timerCancelled");
+    else if (error === undefined) marks.hit("dataRepaired");
     else if (error.code === "rowChanged") marks.hit("staleRepairRefused");
   };
   const think = (input?: unknown) =>

@@ -46,7 +46,7 @@ export const CI_SEEDS = 60;
 
 /** The sources that any main run of the simulator may execute. */
 const SIMULATED =
-  /^src\/(codec|contracts|core|host|machines\/(define|tree)|member|rsm|util)\//;
+  /^src\/(codec|contracts|core|host|machines\/(define|tree)|member|rpc|rsm|util)\//;
 
 /** The sources that most main runs replace with models. */
 const REAL_PARTS = /^(storage\/(common|wal)|transports\/link)\//;

@@ -103,10 +103,10 @@ describe("The simulated bank", () => {
     );
   });
 
-  it("keeps its invariant while an operator repairs rows", async () => {
+  it("keeps its invariant while an operator repairs rows and cancels timers", async () => {
     await reachMarks(
       12,
-      ["dataRepaired", "staleRepairRefused"],
+      ["dataRepaired", "staleRepairRefused", "timerCancelled"],
       (seed) => runBuiltin({ seed, overrides: busyBank(3) }),
     );
   });

@@ -19,6 +19,7 @@ import type { WorldExtras } from "../../../src/simulator/world/world.ts";
 import { BANK_ENTRY_BYTES, bankWorkload, FAULTS } from "./workloads/bank.ts";
 import { forkingRegisters } from "./workloads/forking_registers.ts";
 import { drawRegisterShares, registerWorkload } from "./workloads/registers.ts";
+import { startRemoteClient } from "./workloads/remote_client.ts";
 
 interface BuiltinOptions extends SimOptions {
   readonly host: SimOptions["host"] & {
@@ -40,7 +41,12 @@ export interface BuiltinRun extends WorldExtras {
 
 export async function runBuiltin(run: BuiltinRun): Promise<SimResult> {
   const options = resolveOptions(run);
-  return await runWorkload(options, createWorkload(options), run);
+  return await runWorkload(
+    options,
+    createWorkload(options),
+    run,
+    startRemoteClient,
+  );
 }
 
 /** Draws the options of the seed, and applies the overrides. */

@@ -82,4 +82,39 @@ export const EDGE_BUGS: readonly Mutant[] = [
       replace: `if (event === undefined) after = id;`,
     }],
   },
+  {
+    id: "rpc-reads-stale",
+    hazard: "§6.4",
+    what: "a remote query is not linearizable by default",
+    tests: ["tests/verification/simulator/remote_client_test.ts"],
+    patches: [{
+      file: "src/rpc/server.ts",
+      find: `const { consistency, once } = fields;`,
+      replace: `const { consistency = "stale", once } = fields;`,
+    }],
+  },
+  {
+    id: "rpc-renews-anchor",
+    hazard: "H104",
+    what: "a late copy of a forgotten call runs again",
+    tests: ["tests/verification/simulator/remote_client_test.ts"],
+    patches: [{
+      file: "src/rpc/server.ts",
+      find: `afterIndex: once.afterIndex`,
+      replace:
+        `afterIndex: Math.max(once.afterIndex, this.#context.core.commitIndex)`,
+    }],
+  },
+  {
+    id: "rpc-denies-unanswered-call",
+    hazard: "H104",
+    what: "a call whose response is lost fails with notAppended",
+    tests: ["tests/verification/simulator/remote_client_test.ts"],
+    patches: [{
+      file: "src/rpc/http_client.ts",
+      find: `path, signal, fields)`,
+      replace:
+        `path, signal, fields).catch(() => new Response(null, { status: 404 }))`,
+    }],
+  },
 ];

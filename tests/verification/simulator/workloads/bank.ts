@@ -114,6 +114,7 @@ export function bankWorkload(releaseCount: number, fault?: Fault): AnyWorkload {
     isRepeatable: true,
     hasHarmfulTimer: true,
     spareTable: "notes",
+    spareTimer: "note",
     idempotency: IDEMPOTENCY,
     machine(_, owner) {
       const { release = 1 } = owner ?? {};
@@ -142,10 +143,17 @@ function defineBank(release: number): () => AnyMachine {
     commands: release > 1 ? commands : firstCommands,
     queries: {
       balance: { input: ACCOUNT, run: balanceOf },
-      statement: (state, account: number) => [
-        Date.now(),
-        ...state.ledger.values({ prefix: [account], reverse: true, limit: 3 }),
-      ],
+      statement: {
+        input: ACCOUNT,
+        run: (state, account) => [
+          Date.now(),
+          ...state.ledger.values({
+            prefix: [account],
+            reverse: true,
+            limit: 3,
+          }),
+        ],
+      },
     },
     ...release > 2 && { version: 2, migrations: { 2: TO_CENTS } },
   });
@@ -185,6 +193,7 @@ function commandsOf(release: number) {
     note: command(z.object({ count: z.int() }), ({ notes }, { count }, ctx) => {
       const [last = 0] = notes.last() ?? [];
       for (let at = 1; at <= count; at++) notes.set(last + at, ctx.id);
+      if (count % 2 === 1) ctx.after(5_000, "note", { count: 0 });
       return notes.deleteRange({ to: last + count - MAX_NOTES });
     }),
     payInterest: command(z.boolean(), (state, isTimer, ctx) => {
