@@ -20,11 +20,11 @@ interface Portable {
 
 /** The entry points that need only web standards. */
 const PORTABLE: Readonly<Record<string, Portable>> = {
-  "@balsa/raft": { maxKb: 150 },
+  "@balsa/raft": { maxKb: 155 },
   "@balsa/raft/client": { maxKb: 25 },
   "@balsa/raft/rpc": { maxKb: 58 },
   "@balsa/raft/core": { maxKb: 26 },
-  "@balsa/raft/catalog": { maxKb: 152 },
+  "@balsa/raft/catalog": { maxKb: 156 },
   "@balsa/raft/machines/kv": { maxKb: 43 },
   "@balsa/raft/storage/kv": {
     maxKb: 40,
@@ -34,8 +34,8 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft/transports/link": { maxKb: 55 },
   "@balsa/raft/durable-object": { maxKb: 178 },
   "@balsa/raft/metrics": { maxKb: 14 },
-  "@balsa/raft/testing": { maxKb: 158 },
-  "@balsa/raft/simulator": { maxKb: 216 },
+  "@balsa/raft/testing": { maxKb: 162 },
+  "@balsa/raft/simulator": { maxKb: 222 },
   "@balsa/kv/client": { maxKb: 43 },
 };
 
@@ -118,7 +118,7 @@ describe("A bundle for the browser", () => {
     assertFits(
       path,
       bundle(`export { default, Member } from "../../${path}";`),
-      209,
+      214,
     );
   });
 

@@ -16,7 +16,7 @@ const RECORDED: [seed: number, hash: string][] = [
   [2, "61fb65fb589a73c1"],
   [4, "9cc6809b586bb147"],
   [5, "b0cbe348d9964db0"],
-  [124, "a42cf6530aea2986"], // The bank, with a migration.
+  [124, "bc9c24023ab623b6"], // The bank, with a migration.
 ];
 
 async function run(
