@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { AsyncLocalStorage } from "node:async_hooks";
 import * as z from "zod/mini";
 import { checkOptions, wholeNumber } from "../codec/options.ts";
 import { messageOf } from "../contracts/errors.ts";
@@ -54,8 +53,6 @@ interface Context extends WriterSettings {
   readonly group: SqliteGroup;
   readonly machine: SqliteMachine;
   readonly writer: Writer;
-  /** The transaction whose callback is currently running. */
-  readonly scopes: AsyncLocalStorage<Scope>;
 }
 
 /** Returns the database of a member that was started with `machine`. */
@@ -65,17 +62,16 @@ export function createDatabase(
   settings: WriterSettings,
 ): Database & { importOnce(path: string, wait: WaitOptions): Promise<void> } {
   const writer = new Writer(group, machine, settings);
-  const scopes = new AsyncLocalStorage<Scope>();
-  return new MemberDatabase({ ...settings, group, machine, writer, scopes });
+  return new MemberDatabase({ ...settings, group, machine, writer });
 }
 
 class Handle implements Transaction {
   readonly #context: Context;
-  readonly #own: Scope | undefined;
+  readonly #scope: Scope | undefined;
 
   constructor(context: Context, scope?: Scope) {
     this.#context = context;
-    this.#own = scope;
+    this.#scope = scope;
   }
 
   async run<T>(
@@ -143,13 +139,8 @@ class Handle implements Transaction {
     const action = "Cannot run the transaction";
     checkOptions(action, options, TRANSACTION);
     const context = this.#context;
-    // Without `bind`, the callback would see the async context of another
-    // caller.
-    const enter = AsyncLocalStorage.bind((scope: Scope) =>
-      context.scopes.run(scope, callback, new Handle(context, scope))
-    );
-    const outer = this.#enclosing;
-    if (outer !== undefined) return await outer.nest(enter, options);
+    const enter = (scope: Scope) => callback(new Handle(context, scope));
+    if (this.#scope) return await this.#scope.nest(enter, options);
     const {
       // Halved, so that writes queued behind a hung callback still have time.
       timeoutMs = context.timeoutMs / 2,
@@ -172,29 +163,8 @@ class Handle implements Transaction {
     }, { ...options, timeoutMs, turnMs }) as T;
   }
 
-  /** The transaction or savepoint inside which this handle is being used. */
-  get #enclosing(): Scope | undefined {
-    const current = this.#context.scopes.getStore();
-    if (!this.#own) return current?.root.isRunning ? current : undefined;
-    return current?.isWithin(this.#own) ? current : this.#own;
-  }
-
-  /**
-   * A statement on `db` cannot wait for the enclosing transaction, which would
-   * deadlock. Nor can it join it: the statement may belong to an unrelated
-   * request, and must not be lost in a rollback.
-   */
-  get #scope(): Scope | undefined {
-    const scope = this.#enclosing;
-    if (this.#own || !scope) return scope;
-    throw new TypeError(
-      "Cannot use the database inside its own transaction. Use the callback's argument, or start independent work outside the callback",
-    );
-  }
-
   #write(statements: Statement[], options: ExecOptions): Promise<Result[]> {
-    const scope = this.#scope;
-    if (scope !== undefined) return scope.run(statements, options);
+    if (this.#scope) return this.#scope.run(statements, options);
     const { foreignKeys = !statements.some(dropsTable) } = options;
     return this.#context.writer.submit(statements, {
       ...options,
@@ -218,20 +188,20 @@ class MemberDatabase extends Handle implements Database {
     options: ExecOptions = {},
   ): Promise<void> {
     checkOptions("Cannot migrate", options, WRITE);
-    await migrate(this, scripts, this.#longCallOptions("migrate", options));
+    await migrate(this, scripts, withLongTimeout(options));
   }
 
   async vacuum(options: WaitOptions = {}): Promise<void> {
     checkOptions("Cannot vacuum", options, WAIT_OPTIONS);
     const { machine: { scratch }, writer } = this.#context;
     const vacuum = () => scratch.connection.control("VACUUM");
-    await writer.submit(vacuum, this.#longCallOptions("vacuum", options));
+    await writer.submit(vacuum, withLongTimeout(options));
   }
 
   /** Must be the member's first call, because an import replaces the scratch copy. */
   async importOnce(path: string, wait: WaitOptions): Promise<void> {
     const { group, machine, writer } = this.#context;
-    const options = this.#longCallOptions("import", wait);
+    const options = withLongTimeout(wait);
     if (!machine.summary.wasImported) await group.barrier(options);
     if (machine.summary.wasImported) return;
     await writer.submit(async () => {
@@ -259,13 +229,10 @@ class MemberDatabase extends Handle implements Database {
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
+}
 
-  #longCallOptions(name: string, options: ExecOptions): ExecOptions {
-    if (this.#context.scopes.getStore()?.root.isRunning) {
-      throw new TypeError(`Cannot ${name} inside a transaction`);
-    }
-    return { ...options, timeoutMs: options.timeoutMs ?? LONG_TIMEOUT_MS };
-  }
+function withLongTimeout(options: ExecOptions): ExecOptions {
+  return { ...options, timeoutMs: options.timeoutMs ?? LONG_TIMEOUT_MS };
 }
 
 function toRunResult<T>(

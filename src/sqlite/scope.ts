@@ -20,7 +20,6 @@ export class Scope {
   /** Savepoints form a stack, so everything else waits for a nested transaction. */
   #queue: Promise<void> = Promise.resolve();
   #hasEnded = false;
-  #isRunning = true;
 
   constructor(connection: Connection, caller: Caller, parent?: Scope) {
     this.#connection = connection;
@@ -28,35 +27,18 @@ export class Scope {
     this.#parent = parent;
   }
 
-  get root(): Scope {
-    return this.#parent?.root ?? this;
-  }
-
-  get isOpen(): boolean {
-    return !this.#hasEnded && (this.#parent?.isOpen ?? true);
-  }
-
-  /** True until the callback returns, which may be long after a timeout. */
-  get isRunning(): boolean {
-    return this.#isRunning;
-  }
-
-  isWithin(other: Scope): boolean {
-    return this === other || this.#parent?.isWithin(other) === true;
+  get #isOpen(): boolean {
+    return !this.#hasEnded && (!this.#parent || this.#parent.#isOpen);
   }
 
   /** Runs the scope's callback. If this resolves, the scope may commit. */
   async enter<T>(callback: (scope: Scope) => T | Promise<T>): Promise<T> {
     const complete = async () => {
-      try {
-        const value = await callback(this);
-        // Statements that the callback has not awaited are part of the
-        // transaction.
-        await this.#enqueue(() => this.#hasEnded = true);
-        return value;
-      } finally {
-        this.#isRunning = false;
-      }
+      const value = await callback(this);
+      // Statements that the callback has not awaited are part of the
+      // transaction.
+      await this.#enqueue(() => this.#hasEnded = true);
+      return value;
     };
     try {
       return await Promise.race([complete(), this.#caller.promise as never]);
@@ -119,13 +101,13 @@ export class Scope {
   }
 
   #rollBack(savepoint: string): void {
-    if (!this.isOpen || !this.#connection.isInTransaction) return;
+    if (!this.#isOpen || !this.#connection.isInTransaction) return;
     this.#connection.control(`ROLLBACK TO ${savepoint}`);
     this.#connection.control(`RELEASE ${savepoint}`);
   }
 
   #check(): void {
-    if (!this.isOpen) {
+    if (!this.#isOpen) {
       throw new SqlError(
         SQLITE.misuse,
         "Cannot run the statement: its transaction has ended. Await all work in the callback of transaction()",

@@ -161,8 +161,9 @@ export interface Transaction {
    * default).
    *
    * The callback may run more than once, and its reads are confirmed only when
-   * the call resolves, so act on them afterwards. Inside the callback,
-   * statements must run on `tx`, and a nested transaction is a savepoint.
+   * the call resolves, so act on them afterwards. Only calls on `tx` belong to
+   * the transaction, and `tx.transaction` opens a savepoint. Writes on the
+   * database and calls on an outer `tx` wait until the callback has returned.
    */
   transaction<T>(
     callback: (tx: Transaction) => T | Promise<T>,

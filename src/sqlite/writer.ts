@@ -18,6 +18,7 @@ import type { Clock } from "../util/clock.ts";
 import { uniqueInteger } from "../util/random.ts";
 import type { Outcome } from "./connection.ts";
 import { type Batch, Coordinator, type SqliteGroup } from "./coordinator.ts";
+import { DeadlockGuard } from "./deadlock_guard.ts";
 import { closedError, pause } from "./files.ts";
 import {
   BLOCK_BYTES,
@@ -70,6 +71,9 @@ export class Writer {
   readonly #session: Session<Part, boolean>;
   readonly #coordinator: Coordinator;
   readonly #quick = new QuickStatements();
+  readonly #deadlocks = new DeadlockGuard<Call>((blocked, why) =>
+    this.#fail(blocked, notWritten("timeout", why))
+  );
   /** The unsettled calls, oldest first. */
   readonly #calls = new Set<Call>();
   /** The calls that the current round has run. */
@@ -127,9 +131,11 @@ export class Writer {
       if (clock.now() > deadline) expire();
       if (!this.#calls.has(call)) throw this.#timeoutError();
     };
+    if (typeof work === "function") work = this.#deadlocks.watch(work);
     const call = { work, options, deadline, turnMs, promise, check, settle };
     if (signal !== undefined) addOnAbort(signal, abort);
     this.#calls.add(call);
+    this.#deadlocks.add(call);
     this.#run();
     return promise;
   }
@@ -388,7 +394,9 @@ export class Writer {
     const { reasons } = this.#group.explain();
     return notWritten(
       "timeout",
-      ["timeoutMs has passed", ...reasons].join("; "),
+      ["timeoutMs has passed", ...this.#deadlocks.reasons, ...reasons].join(
+        "; ",
+      ),
     );
   }
 

@@ -273,7 +273,7 @@ describe("A transaction", () => {
         await tx.run(INSERT, [1]);
         controller.abort();
         await aborted.promise;
-        nested.resolve(db.transaction((inner) => inner.run(INSERT, [2])));
+        nested.resolve(tx.transaction((inner) => inner.run(INSERT, [2])));
       }, { signal: controller.signal })
     );
     await db.run(INSERT, [3]);
@@ -282,33 +282,58 @@ describe("A transaction", () => {
     await assertValues(db, [3]);
   });
 
-  it("never rolls back a statement issued on db instead of tx", async () => {
+  it("does not capture the calls of a request that inherits its context", async () => {
     await using db = await open();
-    const ended = Promise.withResolvers<void>();
-    const later = Promise.withResolvers();
+    const jobs = Promise.withResolvers();
     await assertRejects(() =>
-      db.transaction(async () => {
-        await assertRejects(() => db.run(INSERT, [1]), TypeError, "argument");
-        await assertRejects(() => db.get("SELECT 1"), TypeError, "argument");
-        later.resolve(ended.promise.then(() => db.run(INSERT, [2])));
+      db.transaction(async (tx) => {
+        await tx.run(INSERT, [1]);
+        // A job queue starts the next job in the context of the previous one.
+        jobs.resolve(Promise.all([
+          db.transaction((other) => other.run(INSERT, [2])),
+          db.run(INSERT, [3]),
+        ]));
+        assertEquals(await db.get("SELECT * FROM t"), undefined);
         throw new URIError();
       }), URIError);
-    ended.resolve();
-    await later.promise;
-    await assertValues(db, [2]);
+    await jobs.promise;
+    await assertValues(db, [2, 3]);
   });
 
-  it("becomes a savepoint when nested", async () => {
+  it("names a deadlock with itself, and commits only unrelated writes", async () => {
     await using db = await open();
-    await db.transaction(async () => {
-      await db.transaction((tx) => tx.run(INSERT, [1]));
+    const mistakes: ((tx: Transaction) => Promise<unknown>)[] = [
+      () => db.run(INSERT, [7]),
+      () => db.transaction((other) => other.run(INSERT, [8])),
+      (tx) => tx.transaction(() => tx.run(INSERT, [9])),
+    ];
+    for (const [at, mistake] of mistakes.entries()) {
+      const entered = Promise.withResolvers<void>();
+      const unrelated = entered.promise.then(() => db.run(INSERT, [at]));
+      const stuck = db.transaction((tx) => {
+        entered.resolve();
+        return mistake(tx);
+      }, { timeoutMs: 500 });
+      await assertRejects(() => stuck, RaftError, "deadlock");
+      await unrelated;
+    }
+    await assertValues(db, [0, 1, 2]);
+  });
+
+  it("rolls back only the calls on a savepoint's own handle", async () => {
+    await using db = await open();
+    await db.transaction(async (tx) => {
+      const outer = Promise.withResolvers();
+      await tx.transaction((inner) => inner.run(INSERT, [1]));
       await assertRejects(() =>
-        db.transaction(async (tx) => {
-          await tx.run(INSERT, [2]);
+        tx.transaction(async (inner) => {
+          outer.resolve(tx.run(INSERT, [2]));
+          await inner.run(INSERT, [3]);
           throw new URIError();
         }), URIError);
+      await outer.promise;
     });
-    await assertValues(db, [1]);
+    await assertValues(db, [1, 2]);
   });
 
   it("is rolled back at its deadline", async () => {

@@ -83,8 +83,7 @@ export async function perform(
           ]);
           await think();
         }
-        // Inside the callback, a transaction on `db` is a savepoint.
-        return (await db.transaction((it) => it.run(APPEND, [id]))).rows[0];
+        return (await tx.transaction((it) => it.run(APPEND, [id]))).rows[0];
       }, { ...wait, retry: kind === "transaction" });
     case "insert":
       return (await db.run(APPEND, [id], wait)).rows[0];
