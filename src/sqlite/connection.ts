@@ -9,6 +9,7 @@ import { DatabaseSync, type StatementSync } from "node:sqlite";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import { isObject } from "../util/is_object.ts";
 import { closedError } from "./files.ts";
+import { type Effects, ForeignKeys } from "./foreign_keys.ts";
 import { guardFunctions, narrow } from "./functions.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
@@ -49,6 +50,7 @@ const AUTH = {
   OK: 0,
   DENY: 1,
   DELETE: 9,
+  DROP_TABLE: 11,
   INSERT: 18,
   PRAGMA: 19,
   READ: 20,
@@ -69,17 +71,18 @@ const WRITER_PRAGMAS = [
   "wal_autocheckpoint = 0",
   `journal_size_limit = ${16 << 20}`,
 ];
+const WRITES: readonly number[] = [AUTH.INSERT, AUTH.UPDATE, AUTH.DELETE];
 const PLAIN_ACTIONS: ReadonlySet<number> = new Set([
   AUTH.SELECT,
   AUTH.READ,
   AUTH.FUNCTION,
-  AUTH.INSERT,
-  AUTH.UPDATE,
-  AUTH.DELETE,
+  ...WRITES,
 ]);
 /** Allowed PRAGMAs: those that leave no state on the connection. */
 const PRAGMAS =
   /^(?:\w+_(?:list|x?info|check|count)|user_version|application_id|optimize|incremental_vacuum|defer_foreign_keys)$/i;
+/** Statements that may return rows and also write, so they must run to the end. */
+const MAY_WRITE = /^pragma\b|^(?!select\b)[^]*\breturning\b/i;
 const COUNTERS = /^(?:last_insert_rowid|(?:total_)?changes)$/i;
 const READABLE_PRAGMAS =
   /^(?:page_size|encoding|auto_vacuum|foreign_keys|compile_options|(?:data|schema)_version)$/i;
@@ -99,7 +102,8 @@ export class Connection {
   readonly #own = new Map<string, StatementSync>();
   #rules: Rules = {};
   #hasWritten = false;
-  #mustCheckKeys = false;
+  #keys: ForeignKeys | undefined;
+  #effects: Effects = { written: new Set() };
   #isRunningUserSql = false;
   /**
    * The statement's first error, such as one from the authorizer or a function.
@@ -133,6 +137,7 @@ export class Connection {
       database.setAuthorizer((action, first, second, schema, trigger) => {
         if (!this.#isRunningUserSql) return AUTH.OK;
         this.isPlain &&= PLAIN_ACTIONS.has(action);
+        this.#recordEffect(action, first ?? "", second);
         const why = this.#denialReason(
           action,
           first ?? "",
@@ -153,6 +158,12 @@ export class Connection {
   /** Also false after an automatic rollback, as with `OR ROLLBACK`. */
   get isInTransaction(): boolean {
     return this.#database.isOpen && this.#database.isTransaction;
+  }
+
+  /** True if the latest transaction may succeed with its foreign keys off. */
+  get needsKeysOff(): boolean {
+    return this.#keys?.mustBeOff === true &&
+      this.#rules.foreignKeys === undefined;
   }
 
   /** Runs one of the application's statements. */
@@ -192,47 +203,51 @@ export class Connection {
     statements: readonly Statement[],
     rules: Rules,
     beforeCommit: (results: readonly Result[]) => void,
+    areKeysOn?: boolean,
   ): Result[] {
     try {
-      this.begin(rules);
+      this.begin(rules, areKeysOn);
       const results = this.runEach(statements);
       beforeCommit(results);
       this.commit();
       return results;
+    } catch (error) {
+      // A PRAGMA on its own is meant for later calls, which it cannot affect.
+      if (!this.needsKeysOff || statements.length === 1) throw error;
     } finally {
       this.end();
     }
+    return this.runAll(statements, rules, beforeCommit, false);
   }
 
   /** Begins a transaction. {@linkcode end} must follow. */
-  begin(rules: Rules): void {
+  begin(rules: Rules, areKeysOn: boolean = rules.foreignKeys ?? true): void {
     this.#rules = rules;
     this.#hasWritten = false;
-    this.#mustCheckKeys = rules.foreignKeys === false;
-    this.isPlain = rules.foreignKeys !== false;
-    if (!this.isPlain) this.#database.exec("PRAGMA foreign_keys = OFF");
+    this.isPlain = areKeysOn;
+    // Reset first, because counting the orphans below can fail.
+    this.#keys = undefined;
+    if (!areKeysOn) {
+      this.#prepared.clear();
+      this.#database.exec("PRAGMA foreign_keys = OFF");
+    }
     this.control("BEGIN");
+    this.#keys = new ForeignKeys(
+      this.#query,
+      areKeysOn,
+      rules.foreignKeys ?? true,
+    );
   }
 
   commit(): void {
-    if (this.#mustCheckKeys) {
-      const [table, , parent] = this.control(
-        "SELECT * FROM pragma_foreign_key_check LIMIT 1",
-      );
-      if (table !== undefined) {
-        throw new SqlError(
-          SQLITE.foreignKey,
-          `FOREIGN KEY constraint failed: a row of ${table} has no parent in ${parent}`,
-        );
-      }
-    }
+    this.#keys?.checkCommit();
     this.control("COMMIT");
   }
 
   /** Rolls the transaction back, unless it has committed. */
   end(): void {
     if (this.isInTransaction) this.control("ROLLBACK");
-    if (this.#rules.foreignKeys === false && this.#database.isOpen) {
+    if (!this.#keys?.areOn && this.#database.isOpen) {
       this.#database.exec("PRAGMA foreign_keys = ON");
     }
   }
@@ -247,33 +262,36 @@ export class Connection {
 
   /** Runs an internal statement, and returns its first row. */
   control(sql: string): readonly SqlValue[] {
-    if (!this.#database.isOpen) throw closedError();
-    try {
-      const statement = this.#own.get(sql) ?? this.#prepare(sql);
-      this.#own.set(sql, statement);
-      return (statement.all() as unknown as SqlValue[][])[0] ?? [];
-    } catch (error) {
-      throw this.#translate(error);
-    }
+    return this.#query(sql)[0] ?? [];
   }
 
   close(): void {
     this.#database.close();
   }
 
-  #execute([sql, positional, named]: Statement): [string[], SqlValue[][]] {
-    this.#isRunningUserSql = true;
+  readonly #query = (sql: string, ...values: string[]): SqlValue[][] => {
+    if (!this.#database.isOpen) throw closedError();
+    try {
+      if (this.#own.size > MAX_PREPARED) this.#own.clear();
+      const statement = this.#own.get(sql) ?? this.#prepare(sql);
+      this.#own.set(sql, statement);
+      return statement.all(...values) as unknown as SqlValue[][];
+    } catch (error) {
+      throw this.#translate(error);
+    }
+  };
+
+  #execute(
+    [sql, positional, named, needsOneRow]: Statement,
+  ): [string[], SqlValue[][]] {
     this.#thrown = undefined;
     let outcome: [string[], SqlValue[][]] = [[], []];
     try {
-      let prepared = this.#prepared.get(sql);
-      if (prepared === undefined) {
-        const statement = this.#prepare(sql);
-        prepared = [statement, statement.columns().map(({ name }) => name)];
-        this.#prepared.set(sql, prepared);
-      }
-      const [statement, columns] = prepared;
-      const rows: unknown = statement.all(named, ...positional);
+      const [statement, columns] = this.#prepared.get(sql) ?? this.#admit(sql);
+      this.#isRunningUserSql = true;
+      const rows: unknown = needsOneRow && !MAY_WRITE.test(sql)
+        ? [statement.get(named, ...positional)].filter(Boolean)
+        : statement.all(named, ...positional);
       outcome = [columns, (rows as SqlValue[][]).map((row) => row.map(narrow))];
     } catch (cause) {
       const error = this.#translate(cause);
@@ -285,6 +303,26 @@ export class Connection {
     }
     if (this.#thrown !== undefined) throw this.#thrown.error;
     return outcome;
+  }
+
+  /** Prepares and checks one of the application's statements. */
+  #admit(sql: string): [StatementSync, string[]] {
+    this.#effects = { written: new Set() };
+    this.#isRunningUserSql = true;
+    const statement = this.#prepare(sql);
+    this.#isRunningUserSql = false;
+    this.#keys?.checkStatement(this.#effects);
+    const columns = statement.columns().map(({ name }) => name);
+    this.#prepared.set(sql, [statement, columns]);
+    return [statement, columns];
+  }
+
+  #recordEffect(action: number, name: string, value: Name): void {
+    if (WRITES.includes(action)) this.#effects.written.add(name);
+    else if (action === AUTH.DROP_TABLE) this.#effects.dropped = name;
+    else if (action === AUTH.PRAGMA && value !== null) {
+      this.#effects.pragma = [name.toLowerCase(), value];
+    }
   }
 
   #prepare(sql: string): StatementSync {
@@ -321,22 +359,19 @@ export class Connection {
         if (this.#hasWritten) return undefined;
         return `Cannot call ${second}() before the same transaction has written, because it would describe another caller's write. Use the result of run(), or RETURNING`;
       case AUTH.PRAGMA:
-        // Switching this PRAGMA off makes SQLite forget the deferred
-        // violations.
-        this.#mustCheckKeys ||= /^defer_/i.test(first);
         if (PRAGMAS.test(first) && !/^max_/i.test(first)) return undefined;
         if (second === null && READABLE_PRAGMAS.test(first)) return undefined;
         if (first.toLowerCase() !== "foreign_keys") {
           return `Cannot run PRAGMA ${first}: Balsa manages the settings of the connection. Remove the statement`;
         }
-        // Generated migrations set this PRAGMA. It is a no-op in a transaction.
-        if (this.#rules.foreignKeys === false) return undefined;
-        return "Cannot set PRAGMA foreign_keys: the keys are enforced unless a call has the option { foreignKeys: false }";
+        if (!this.#isReader) return undefined;
+        return "Cannot set PRAGMA foreign_keys in a query. Put it in a script, or pass { foreignKeys: false } to a write";
     }
     return undefined;
   }
 
   #translate(cause: unknown): unknown {
+    if (cause instanceof SqlError) return cause;
     const errcode = isObject(cause) ? cause["errcode"] : undefined;
     if (typeof errcode !== "number") return cause;
     let message = messageOf(cause);

@@ -14,12 +14,8 @@ import type { SqliteGroup } from "./coordinator.ts";
 import type { SqliteMachine } from "./machine.ts";
 import { migrate } from "./migrations.ts";
 import { Scope } from "./scope.ts";
-import {
-  dropsTable,
-  parseScript,
-  parseStatement,
-  type Statement,
-} from "./statements.ts";
+import { withCallerStack } from "./sql_error.ts";
+import { parseScript, parseStatement, type Statement } from "./statements.ts";
 import type {
   Database,
   ExecOptions,
@@ -30,7 +26,7 @@ import type {
   Transaction,
   TransactionOptions,
 } from "./types.ts";
-import { Writer, type WriterSettings } from "./writer.ts";
+import { type Caller, Writer, type WriterSettings } from "./writer.ts";
 
 /** Default timeout of the calls that can rewrite the whole database. */
 const LONG_TIMEOUT_MS = 600_000;
@@ -89,21 +85,17 @@ class Handle implements Transaction {
     values?: SqlValues,
     options: QueryOptions = {},
   ): Promise<T[]> {
-    checkOptions("Cannot run the query", options, QUERY);
-    const { arrays, ...read } = options;
-    if (this.#scope) return (await this.run<T>(sql, values, { arrays })).rows;
-    const answer = await this.#context.group
-      .read(parseStatement(sql, values), read);
-    if ("error" in answer) throw answer.error;
-    return toRunResult<T>(answer.value as Result, options).rows;
+    return await withCallerStack(this.#query<T>(sql, values, options, false));
   }
 
   async get<T>(
     sql: string,
     values?: SqlValues,
-    options?: QueryOptions,
+    options: QueryOptions = {},
   ): Promise<T | undefined> {
-    return (await this.all<T>(sql, values, options))[0];
+    return (await withCallerStack(this.#query<T>(sql, values, options, true)))[
+      0
+    ];
   }
 
   async batch<T>(
@@ -149,27 +141,49 @@ class Handle implements Transaction {
         options.retry === false ? SINGLE_TURN_MS : 0,
       ),
     } = options;
-    return await context.writer.submit(async (caller) => {
+    const attempt = async (caller: Caller, areKeysOn?: boolean): Promise<T> => {
       const { connection } = context.machine.scratch;
       try {
-        connection.begin(options);
+        connection.begin(options, areKeysOn);
         const value = await new Scope(connection, caller).enter(enter);
         caller.check();
         connection.commit();
         return value;
+      } catch (error) {
+        if (!connection.needsKeysOff || options.retry === false) throw error;
+        caller.check();
       } finally {
         connection.end();
       }
-    }, { ...options, timeoutMs, turnMs }) as T;
+      return await attempt(caller, false);
+    };
+    return await withCallerStack(
+      context.writer.submit(attempt, { ...options, timeoutMs, turnMs }),
+    ) as T;
+  }
+
+  async #query<T>(
+    sql: string,
+    values: SqlValues | undefined,
+    options: QueryOptions,
+    needsOneRow: boolean,
+  ): Promise<T[]> {
+    checkOptions("Cannot run the query", options, QUERY);
+    const { arrays, ...read } = options;
+    const [text, positional, named] = parseStatement(sql, values);
+    const statement: Statement = [text, positional, named, needsOneRow];
+    const answer = this.#scope
+      ? { value: (await this.#scope.run([statement], {}))[0] }
+      : await this.#context.group.read(statement, read);
+    if ("error" in answer) throw answer.error;
+    return toRunResult<T>(answer.value as Result, { arrays }).rows;
   }
 
   #write(statements: Statement[], options: ExecOptions): Promise<Result[]> {
-    if (this.#scope) return this.#scope.run(statements, options);
-    const { foreignKeys = !statements.some(dropsTable) } = options;
-    return this.#context.writer.submit(statements, {
-      ...options,
-      foreignKeys,
-    }) as Promise<Result[]>;
+    return withCallerStack(
+      this.#scope?.run(statements, options) ??
+        this.#context.writer.submit(statements, options) as Promise<Result[]>,
+    );
   }
 }
 
@@ -188,7 +202,7 @@ class MemberDatabase extends Handle implements Database {
     options: ExecOptions = {},
   ): Promise<void> {
     checkOptions("Cannot migrate", options, WRITE);
-    await migrate(this, scripts, withLongTimeout(options));
+    await withCallerStack(migrate(this, scripts, withLongTimeout(options)));
   }
 
   async vacuum(options: WaitOptions = {}): Promise<void> {

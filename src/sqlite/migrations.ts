@@ -6,12 +6,10 @@
 import { messageOf } from "../contracts/errors.ts";
 import { describeFound } from "../util/describe_value.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
-import { dropsTable, normalize, parseScript } from "./statements.ts";
+import { normalize } from "./statements.ts";
 import type { ExecOptions, Transaction } from "./types.ts";
 
 const TABLE = "balsa_migrations";
-/** Generated migrations disable foreign keys themselves. */
-const SETS_KEYS = /^PRAGMA\s+foreign_keys\b/i;
 
 /** See `migrate` of `Database`. */
 export async function migrate(
@@ -41,19 +39,15 @@ export async function migrate(
   };
   const appliedCount = await countApplied(db);
   for (const [at, script] of [...scripts.entries()].slice(appliedCount)) {
-    const isRebuild = parseScript(script).some((it) =>
-      dropsTable(it) || SETS_KEYS.test(it[0])
-    );
     await db.transaction(async (tx) => {
       if (await countApplied(tx) > at) return;
       await tx.exec(`CREATE TABLE IF NOT EXISTS ${TABLE} (
         number INTEGER PRIMARY KEY, sql TEXT NOT NULL, applied_at TEXT NOT NULL
       )`);
-      await tx.exec(script);
-      if (isRebuild) await checkParents(tx);
+      await runScript(tx, script);
       const insert = `INSERT INTO ${TABLE} VALUES (?, ?, CURRENT_TIMESTAMP)`;
       await tx.run(insert, [at + 1, script]);
-    }, { ...wait, foreignKeys: foreignKeys ?? !isRebuild }).catch((error) => {
+    }, { ...wait, foreignKeys }).catch((error) => {
       if (!(error instanceof SqlError)) throw error;
       const message = `Cannot apply migration ${at + 1}: ${messageOf(error)}`;
       throw new SqlError(error.errcode, message);
@@ -62,11 +56,17 @@ export async function migrate(
 }
 
 /** SQLite's own check overlooks a missing parent table while the child is empty. */
-async function checkParents(tx: Transaction): Promise<void> {
-  const broken = await tx.get<{ child: string; parent: string }>(`
-    SELECT name AS child, "table" AS parent
-    FROM sqlite_schema, pragma_foreign_key_list(name)
-    WHERE "table" COLLATE NOCASE NOT IN (SELECT name FROM sqlite_schema)`);
+async function runScript(tx: Transaction, script: string): Promise<void> {
+  const listKeys = () =>
+    tx.all<{ child: string; parent: string; isIntact: number }>(`
+      SELECT name AS child, "table" AS parent,
+        min("table" COLLATE NOCASE IN (SELECT name FROM sqlite_schema)) AS isIntact
+      FROM sqlite_schema, pragma_foreign_key_list(name) GROUP BY name`);
+  const intact = (await listKeys()).filter((it) => it.isIntact);
+  await tx.exec(script);
+  const broken = (await listKeys()).find(({ child, isIntact }) =>
+    !isIntact && intact.some((it) => it.child === child)
+  );
   if (broken === undefined) return;
   throw new SqlError(
     SQLITE.foreignKey,

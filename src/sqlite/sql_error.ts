@@ -51,3 +51,19 @@ export class SqlError extends Error {
     this.errcode = errcode;
   }
 }
+
+/** An error keeps the stack of the innermost call that it has passed through. */
+const traced = new WeakSet<SqlError>();
+
+/** SQL runs in a queue, so the original stack of its errors lacks the caller. */
+export async function withCallerStack<T>(call: Promise<T>): Promise<T> {
+  try {
+    return await call;
+  } catch (error) {
+    if (error instanceof SqlError && !traced.has(error)) {
+      traced.add(error);
+      Error.captureStackTrace(error);
+    }
+    throw error;
+  }
+}

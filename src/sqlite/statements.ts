@@ -15,6 +15,7 @@ export type Statement = readonly [
   sql: string,
   positional: readonly SqlValue[],
   named: Readonly<Record<string, SqlValue>>,
+  needsOneRow?: boolean,
 ];
 
 const COMMENT = /--[^\n]*|\/\*[^]*?(?:\*\/|$)/;
@@ -41,11 +42,6 @@ export function parseStatement(sql: string, values: SqlValues = []): Statement {
 /** Returns the statements of a script, which has no parameters. */
 export function parseScript(sql: string): Statement[] {
   return Array.from(split(sql), (statement) => bind(...statement, []));
-}
-
-/** With foreign keys on, rebuilding a table would cascade to its child rows. */
-export function dropsTable([sql]: Statement): boolean {
-  return /^drop\b/i.test(sql) && /^drop table\b/i.test(normalize(sql));
 }
 
 /** Strips a script's comments and normalizes its whitespace. */

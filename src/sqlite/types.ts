@@ -60,10 +60,10 @@ export interface DatabaseOptions extends
  */
 export interface ExecOptions extends WaitOptions {
   /**
-   * If `false`, foreign keys do not cascade, and all of them are checked before
-   * the commit. Rebuilding a table needs this.
+   * If `false`, foreign keys do not cascade, and are checked only before the
+   * commit. Rebuilding a table with `retry: false` needs this.
    *
-   * @default {true, unless a call other than `transaction` drops a table}
+   * @default {true, unless the SQL switches them off or drops a table that rows refer to}
    */
   readonly foreignKeys?: boolean | undefined;
 }
@@ -142,7 +142,7 @@ export interface Transaction {
     values?: SqlValues,
     options?: QueryOptions,
   ): Promise<T[]>;
-  /** Returns the first row that {@linkcode Transaction.all} would return. */
+  /** Returns the first row of a query, without reading the others. */
   get<T = Row>(
     sql: string,
     values?: SqlValues,
@@ -179,8 +179,7 @@ export interface Database extends Transaction, AsyncDisposable {
    * Applies the scripts that the database has not seen yet, each in a
    * transaction. Call it on every member at every start, and only ever append
    * to the list; a release with a shorter list still starts. The default
-   * timeout is 10 minutes, and a script that drops a table defaults to
-   * `foreignKeys: false`.
+   * timeout is 10 minutes.
    *
    * @throws {RangeError} If a script differs from the one that was applied.
    */

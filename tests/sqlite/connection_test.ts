@@ -2,6 +2,7 @@ import { after, before, describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { type Database, openDatabase, SqlError } from "../../src/sqlite/mod.ts";
 import { MemoryNetwork } from "../../src/testing/mod.ts";
+import { assertMentions } from "../support/messages.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 describe("The shared connections of a database", () => {
@@ -52,9 +53,45 @@ describe("The shared connections of a database", () => {
     await db.exec(`CREATE TABLE a (id INTEGER PRIMARY KEY);
       CREATE TABLE b (id REFERENCES a ON DELETE CASCADE);
       INSERT INTO a VALUES (1); INSERT INTO b VALUES (1)`);
-    await db.exec(`CREATE TABLE new (id INTEGER PRIMARY KEY);
-      INSERT INTO new SELECT * FROM a; DROP TABLE a; ALTER TABLE new RENAME TO a`);
+    const rebuild = `CREATE TABLE new (id INTEGER PRIMARY KEY);
+      INSERT INTO new SELECT * FROM a; DROP TABLE a; ALTER TABLE new RENAME TO a`;
+    await db.exec(rebuild);
+    await db.transaction((tx) => tx.transaction((it) => it.exec(rebuild)));
+    await assertRejects(
+      () => db.transaction((tx) => tx.exec(rebuild), { retry: false }),
+      SqlError,
+      "foreignKeys",
+    );
     assertEquals(await db.all("SELECT id FROM b"), [{ id: 1 }]);
+  });
+
+  it("stop a query at the first row for get, but finish a write", async () => {
+    const select = "SELECT iif(key, huge(), value) a FROM json_each('[1, 2]')";
+    await assertRejects(() => db.all(select), RangeError);
+    assertEquals(await db.get(select), { a: 1 });
+    await db.transaction(async (tx) => {
+      assertEquals(await tx.get(select), { a: 1 });
+      await tx.run("CREATE TABLE three (a)");
+      await tx.get("INSERT INTO three VALUES (1), (2), (3) RETURNING a");
+    });
+    assertEquals(await db.get("SELECT count(*) n FROM three"), { n: 3 });
+  });
+
+  it("name the caller in the stack of an error", async () => {
+    for (const method of ["run", "all", "get", "exec"] as const) {
+      const faultyCaller = async (handle: Pick<Database, typeof method>) => {
+        await handle[method]("SELEC 1");
+      };
+      for (
+        const call of [
+          () => faultyCaller(db),
+          () => db.transaction(faultyCaller),
+        ]
+      ) {
+        const { stack = "" } = await assertRejects(call, SqlError);
+        assertMentions(stack, "faultyCaller", "syntax error");
+      }
+    }
   });
 
   it("refuse a migration that leaves a foreign key without its parent table", async () => {

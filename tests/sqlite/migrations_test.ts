@@ -57,6 +57,37 @@ describe("migrate", () => {
     await db.run("DELETE FROM p");
     await assertValues(db, []);
   });
+
+  it("cascades after PRAGMA foreign_keys = ON, or refuses the script", async () => {
+    await using db = await openDatabase(alone());
+    const schema =
+      `CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE other (a);
+      CREATE TABLE t (a REFERENCES p ON DELETE CASCADE);
+      INSERT INTO p VALUES (1); ${ROW}`;
+    const script = `PRAGMA foreign_keys = ON; DROP TABLE other;
+      DELETE FROM p; INSERT INTO p DEFAULT VALUES`;
+    await assertRejects(
+      () => db.migrate([schema, `PRAGMA foreign_keys = OFF; ${script}`]),
+      SqlError,
+      "not cascade",
+    );
+    await db.migrate([schema, script]);
+    await assertValues(db, []);
+  });
+
+  it("tolerates the broken keys of an imported file, but adds none", async () => {
+    const importFrom = fileWith(`foreign_keys = OFF;
+      CREATE TABLE p (a); CREATE TABLE mismatched (a REFERENCES p (a));
+      CREATE TABLE orphans (a REFERENCES gone); INSERT INTO orphans VALUES (1)`);
+    await using db = await openDatabase(alone({ importFrom }));
+    const off = "PRAGMA foreign_keys = OFF;";
+    await db.migrate([
+      "DROP TABLE t",
+      `${off} ALTER TABLE orphans RENAME TO t`,
+    ]);
+    await assertRejects(() => db.exec(off + ROW), SqlError, "no parent");
+    await assertValues(db, [1]);
+  });
 });
 
 /** Returns a database file as a crash would leave it. */
