@@ -509,7 +509,7 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
       runner: member.runner,
       status: () => member.progress(),
       encode: (command) => this.#encode(command),
-      hold: (bytes, prepare) => member.proposals.hold(bytes, prepare),
+      hold: (...args) => member.proposals.hold(...args),
       propose: (data, wait) => {
         try {
           return this.#proposeEntry(data, wait);

@@ -199,7 +199,18 @@ export class FailoverClient {
             address,
             { timeoutMs, ...operation },
             signal,
-          ) as T;
+          ).catch((error) => {
+            const restMs = deadline - clock.now();
+            const isShed = isRaftError(error, "overloaded") &&
+              error.outcome !== "unknown";
+            if (!isShed || restMs <= timeoutMs || signal?.aborted) throw error;
+            // The member is alive, and may accept a call that can wait longer.
+            return this.#attempt(
+              address,
+              { timeoutMs: restMs, ...operation },
+              signal,
+            );
+          }) as T;
         } catch (error) {
           signal?.throwIfAborted();
           if (!isRaftError(error)) throw error;
@@ -208,12 +219,14 @@ export class FailoverClient {
           }
           // The index may be from before a restore.
           if (error.code === "sessionExpired") this.#anchor.at = -Infinity;
-          if (error.retryable) {
+          // All members share the leader's capacity, so retries only add load.
+          const failsOver = error.retryable && error.code !== "overloaded";
+          if (failsOver) {
             this.#failedAt.set(address, clock.now());
             // Otherwise, calls with a short timeout would never pass a silent member.
             this.#preferred = order[(at + 1) % order.length] ?? "";
           }
-          if (error.retryable && clock.now() < deadline) continue;
+          if (failsOver && clock.now() < deadline) continue;
           throw outcome === undefined ? error : withOutcome(error, outcome);
         }
       }

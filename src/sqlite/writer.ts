@@ -11,6 +11,7 @@
  */
 import { encodeCbor } from "../codec/cbor.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import { LoadShedder } from "../host/calls/load_shedder.ts";
 import { withOutcome } from "../host/calls/proposal_errors.ts";
 import type { Session } from "../host/calls/session.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
@@ -53,10 +54,12 @@ interface Call extends Caller {
   readonly work: Work;
   readonly options: TransactionOptions;
   readonly deadline: number;
+  readonly ticket: number;
   turnMs: number;
   settle(outcome: Outcome): void;
 }
 
+const ACTION = "Cannot write to the database";
 /** Each member's time slice within a round. */
 const SLICE_MS = 20;
 const MAX_CALLS = 65_536;
@@ -70,6 +73,7 @@ export class Writer {
   readonly #clock: Clock;
   readonly #session: Session<Part, boolean>;
   readonly #coordinator: Coordinator;
+  readonly #shedder: LoadShedder;
   readonly #quick = new QuickStatements();
   readonly #deadlocks = new DeadlockGuard<Call>((blocked, why) =>
     this.#fail(blocked, notWritten("timeout", why))
@@ -99,6 +103,7 @@ export class Writer {
     this.#settings = settings;
     this.#clock = settings.clock;
     this.#session = group.session();
+    this.#shedder = new LoadShedder(this.#clock, () => this.#calls.size);
     const take = (batch: Batch) => this.#take(batch);
     this.#coordinator = new Coordinator(group, machine, this.#clock, take);
     group.closed.then(() => this.#failIfStopped());
@@ -114,9 +119,15 @@ export class Writer {
     if (this.#calls.size >= MAX_CALLS) {
       throw notWritten("overloaded", `${MAX_CALLS} writes are already waiting`);
     }
+    const refusal = this.#shedder.check(deadline, ACTION, "notAppended");
+    if (refusal !== null) throw refusal;
+    const ticket = this.#shedder.admit(deadline);
     const { promise, reject, resolve } = Promise.withResolvers();
     const abort = () => settle({ error: signal?.reason });
-    const expire = () => this.#fail([call], this.#timeoutError());
+    const expire = () => {
+      this.#shedder.expired();
+      this.#fail([call], this.#timeoutError());
+    };
     const timer = clock.setTimer(expire, deadline - clock.now());
     const settle = (outcome: Outcome) => {
       if (!this.#calls.delete(call)) return;
@@ -132,7 +143,16 @@ export class Writer {
       if (!this.#calls.has(call)) throw this.#timeoutError();
     };
     if (typeof work === "function") work = this.#deadlocks.watch(work);
-    const call = { work, options, deadline, turnMs, promise, check, settle };
+    const call = {
+      work,
+      options,
+      deadline,
+      ticket,
+      turnMs,
+      promise,
+      check,
+      settle,
+    };
     if (signal !== undefined) addOnAbort(signal, abort);
     this.#calls.add(call);
     this.#deadlocks.add(call);
@@ -163,12 +183,15 @@ export class Writer {
     while (this.#calls.size + this.#batches.size > 0) {
       // Yield, so that the previous round's callers can join the next one.
       await pause(this.#clock);
+      if (this.#group.status().leader === null) this.#shedder.reset();
+      this.#shedder.sample(this.#clock.now());
       try {
         await this.#step();
       } catch (cause) {
         this.#abandon(cause);
       }
     }
+    this.#shedder.sample(this.#clock.now());
     this.#isRunning = false;
   }
 
@@ -241,7 +264,7 @@ export class Writer {
     const { calls } = this.#forwarded;
     this.#forwarded = undefined;
     const outcomes = decodeOutcomes(receipt.results);
-    outcomes.forEach((outcome, at) => calls[at]?.settle(outcome));
+    outcomes.forEach((outcome, at) => this.#deliver(calls[at], outcome));
     return outcomes.length > 0;
   }
 
@@ -265,9 +288,15 @@ export class Writer {
       scratch.confirm();
     }
     this.#forwarded = undefined;
-    for (const [call, outcome] of this.#outcomes) call.settle(outcome);
+    for (const [call, outcome] of this.#outcomes) this.#deliver(call, outcome);
     this.#respond(batches);
     return true;
+  }
+
+  #deliver(call: Call | undefined, outcome: Outcome): void {
+    if (!call || !this.#calls.has(call)) return this.#shedder.progressed();
+    this.#shedder.served(call.ticket);
+    call.settle(outcome);
   }
 
   async #execute(call: Call): Promise<Outcome> {
@@ -360,7 +389,7 @@ export class Writer {
     this.#turnEndsAt = Infinity;
     this.#respond([...this.#batches.keys()]);
     if (this.#failIfStopped()) return;
-    const message = `Cannot write to the database: ${messageOf(cause)}`;
+    const message = `${ACTION}: ${messageOf(cause)}`;
     this.#fail(this.#calls, new RaftError("storageFailed", message, { cause }));
     this.#machine.scratch.discard();
   }
@@ -412,7 +441,7 @@ export class Writer {
 }
 
 function notWritten(code: RaftError["code"], why: string): RaftError {
-  return new RaftError(code, `Cannot write to the database: ${why}`, {
+  return new RaftError(code, `${ACTION}: ${why}`, {
     outcome: "notAppended",
   });
 }

@@ -89,6 +89,7 @@ export class Batches<R> {
     this.#context = context;
     this.#parts = parts;
     this.#calls = new PendingCalls({
+      shedder: parts.proposals.shedder,
       onSettled: (call) => this.#release(call),
       measured: { kind: "write", engine: context.engine },
     });
@@ -104,7 +105,8 @@ export class Batches<R> {
     wait: ProposalWait,
     listener?: AppendListener,
   ): Promise<Reply> {
-    const refusal = this.#parts.proposals.reserve(data.length);
+    const { proposals } = this.#parts;
+    const refusal = proposals.reserve(data.length, wait.deadline);
     if (refusal !== null) return this.#calls.refuse(refusal);
     const notices = wait.onAppended && new AppendNotices(wait.onAppended);
     const replied = new Promise<Reply>((resolve, reject) => {
@@ -112,6 +114,7 @@ export class Batches<R> {
       call.data = data;
       call.forward = wait.forward;
       call.number = ++this.#totalCount;
+      call.ticket = proposals.shedder.admit(wait.deadline);
       call.notices = notices;
       call.listener = listener;
       this.#queue.push(call);
@@ -259,7 +262,7 @@ export class Batches<R> {
       if (outcome === undefined) return;
       const code = outcome.declined;
       if (code === undefined) this.#calls.resolve(call, outcome);
-      else this.#calls.reject(call, declined(code, outcome.message));
+      else this.#calls.fail(call, declined(code, outcome.message));
     });
     this.#finish(calls);
   }

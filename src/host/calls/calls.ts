@@ -11,6 +11,7 @@ import {
 import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
 import { Batches } from "./batches.ts";
+import { EXEMPT } from "./load_shedder.ts";
 import { Memberships } from "./memberships.ts";
 import { Proposals } from "./proposals.ts";
 import { Reads } from "./reads.ts";
@@ -74,7 +75,7 @@ export class Calls<R, Q, A> {
     // The member may have stopped earlier in this turn.
     if (isStopped) return;
     const deadline = clock.now() + settings.timeoutMs;
-    const wait = { deadline, forward: true, signal: undefined };
+    const wait = { deadline, forward: true, signal: undefined, ticket: EXEMPT };
     this.proposals.add(encodeControlEntry(entry), wait).catch(noop);
     this.#context.wake();
   }
@@ -82,6 +83,7 @@ export class Calls<R, Q, A> {
   /** Continues or settles the calls that depend on who leads. */
   leaderChanged(): void {
     this.proposals.unblock();
+    this.proposals.shedder.reset();
     this.reads.leaderChanged();
     this.transfers.leaderChanged();
     this.memberships.leaderChanged();
@@ -92,6 +94,7 @@ export class Calls<R, Q, A> {
     this.proposals.unblock();
     this.batches.expire(now);
     this.proposals.expire(now);
+    this.proposals.shedder.sample(now);
     this.reads.tick(now);
     this.transfers.tick(now);
     this.memberships.tick(now);

@@ -7,6 +7,7 @@
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { HostEngine } from "../engine/turns.ts";
+import { EXEMPT, type LoadShedder } from "./load_shedder.ts";
 
 /** Creates the error for one caller when the member stops. */
 export type StopError = (outcome?: ProposalOutcome) => RaftError;
@@ -42,6 +43,8 @@ export class PendingCall<T> {
   isSettled = false;
   /** Limits and metrics count the calls in a batch, and not the batch itself. */
   isBatch = false;
+  /** See {@linkcode LoadShedder.admit}. */
+  ticket: number = EXEMPT;
   /** The listener on `signal`. Removed when the call is settled. */
   onAbort: (() => void) | null = null;
   /** Position of this call in the list of {@linkcode PendingCalls}. */
@@ -64,6 +67,7 @@ export class PendingCall<T> {
 export interface PendingCallsOptions<Call> {
   /** Called for each call before its promise is settled. */
   readonly onSettled?: (call: Call) => void;
+  readonly shedder?: LoadShedder;
   /** Reports the end of each call to the metrics of this host. */
   readonly measured?: {
     readonly kind: "write" | "read";
@@ -75,14 +79,18 @@ export interface PendingCallsOptions<Call> {
 export class PendingCalls<Call extends PendingCall<never>> {
   readonly #onSettled: ((call: Call) => void) | undefined;
   readonly #measured: PendingCallsOptions<Call>["measured"];
+  readonly #shedder: LoadShedder | undefined;
   /** Invariant: `#calls[i].position === i`. */
   readonly #calls: Call[] = [];
   /** A lower bound on the deadlines of all unsettled calls. */
   #earliestDeadline = Infinity;
 
-  constructor({ measured, onSettled }: PendingCallsOptions<Call> = {}) {
+  constructor(
+    { measured, onSettled, shedder }: PendingCallsOptions<Call> = {},
+  ) {
     this.#onSettled = onSettled;
     this.#measured = measured;
+    this.#shedder = shedder;
   }
 
   get count(): number {
@@ -110,6 +118,7 @@ export class PendingCalls<Call extends PendingCall<never>> {
   /** Resolves the promise of a call, unless it is settled. */
   resolve<T>(call: Call & PendingCall<T>, value: T): void {
     if (!this.#settle(call)) return;
+    if (!call.isBatch) this.#shedder?.served(call.ticket);
     if (call.startedAt !== null && this.#measured !== undefined) {
       const { engine: { clock, metrics }, kind } = this.#measured;
       metrics?.succeeded?.(kind, clock.now() - call.startedAt);
@@ -122,6 +131,12 @@ export class PendingCalls<Call extends PendingCall<never>> {
     if (!this.#settle(call)) return;
     if (!call.isBatch) this.#countFailure(error);
     call.onError(error);
+  }
+
+  /** Rejects a call that has got through the queue, and whose result is an error. */
+  fail(call: Call, error: unknown): void {
+    if (!call.isSettled && !call.isBatch) this.#shedder?.served(call.ticket);
+    this.reject(call, error);
   }
 
   /** Removes a call without notifying its owner. */
@@ -146,8 +161,10 @@ export class PendingCalls<Call extends PendingCall<never>> {
     this.#earliestDeadline = Infinity;
     for (const call of this) {
       const { deadline } = call;
-      if (deadline <= now) this.reject(call, toError(call));
-      else if (deadline < this.#earliestDeadline) {
+      if (deadline <= now) {
+        this.#shedder?.expired();
+        this.reject(call, toError(call));
+      } else if (deadline < this.#earliestDeadline) {
         this.#earliestDeadline = deadline;
       }
     }

@@ -16,6 +16,8 @@ export interface ProposalWait extends ForwardableWait {
   readonly onAppended?: ProposeOptions["onAppended"];
   /** Exempts the proposal from the limits on pending proposals. */
   readonly isUnlimited?: boolean;
+  /** Set if the load shedder has already admitted the command. */
+  readonly ticket?: number | undefined;
   /**
    * True if the group deduplicates the command, which makes it safe to resend
    * when no result arrives.

@@ -25,9 +25,10 @@ import type {
 import type { RaftError } from "../../contracts/errors.ts";
 import type { ApplyOutcome } from "../../rsm/machine_runner.ts";
 import type { Committed } from "../options.ts";
-import { PendingCalls, type StopError } from "./pending_call.ts";
+import { PendingCalls, type StopError, type Wait } from "./pending_call.ts";
 import { AppendedProposals } from "./appended_proposals.ts";
 import { ForwardedRequests } from "./forwarding.ts";
+import { EXEMPT, LoadShedder } from "./load_shedder.ts";
 import {
   declined,
   dropError,
@@ -62,6 +63,7 @@ const NONE_PENDING = { count: 0, bytes: 0 };
 
 /** All unsettled proposals of one member. */
 export class Proposals<R> {
+  readonly shedder: LoadShedder;
   readonly #context: MemberContext;
   readonly #limits: ProposalLimits;
   readonly #calls: PendingCalls<Proposal<R>>;
@@ -99,7 +101,12 @@ export class Proposals<R> {
       maxPendingBytes,
       maxPendingCount,
     };
+    this.shedder = new LoadShedder(
+      clock,
+      () => this.pendingCount + this.#heldCount,
+    );
     this.#calls = new PendingCalls({
+      shedder: this.shedder,
       onSettled: (proposal) => this.#release(proposal),
       measured: { kind: "write", engine },
     });
@@ -128,19 +135,23 @@ export class Proposals<R> {
    *
    * @param bytes Size of the encoded command.
    */
-  async hold<T>(bytes: number, prepare: () => Promise<T>): Promise<T> {
-    const refusal = this.reserve(bytes);
+  async hold<T>(
+    bytes: number,
+    { deadline }: Wait,
+    prepare: (ticket: number) => Promise<T>,
+  ): Promise<T> {
+    const refusal = this.reserve(bytes, deadline);
     if (refusal !== null) return await this.#calls.refuse(refusal);
     try {
-      return await prepare();
+      return await prepare(this.shedder.admit(deadline));
     } finally {
       this.unreserve(bytes);
     }
   }
 
   /** Counts a command toward the limits, or returns why it exceeds one. */
-  reserve(bytes: number): RaftError | null {
-    const refusal = this.#checkLimits(bytes);
+  reserve(bytes: number, deadline: number): RaftError | null {
+    const refusal = this.#checkLimits(bytes) ?? this.#checkLoad(deadline);
     if (refusal !== null) return refusal;
     this.#heldCount++;
     this.#bytes += bytes;
@@ -172,13 +183,16 @@ export class Proposals<R> {
     wait: ProposalWait,
     listener?: AppendListener,
   ): Promise<Committed<R>> {
-    const { isUnlimited, onAppended, signal } = wait;
+    const { deadline, isUnlimited, onAppended, signal } = wait;
+    const ticket = isUnlimited ? EXEMPT : wait.ticket;
     if (signal?.aborted) return this.#calls.refuse(signal.reason);
-    const refusal = this.#checkLimits(data.length, isUnlimited);
+    const refusal = this.#checkLimits(data.length, isUnlimited) ??
+      (ticket === undefined ? this.#checkLoad(deadline) : null);
     if (refusal !== null) return this.#calls.refuse(refusal);
     const notices = onAppended && new AppendNotices(onAppended);
     const committed = new Promise<Committed<R>>((resolve, reject) => {
       const proposal = new Proposal<R>(data, wait, resolve, reject);
+      proposal.ticket = ticket ?? this.shedder.admit(deadline);
       proposal.notices = notices;
       proposal.listener = listener;
       this.#enqueue(proposal);
@@ -222,6 +236,7 @@ export class Proposals<R> {
   ): void {
     const last = entries.at(-1);
     if (last === undefined) return;
+    this.shedder.progressed();
     if (this.#calls.count > 0) this.#settleApplied(entries, outcomes);
     this.#appliedIndex = last.index;
     this.#appliedTerm = last.term;
@@ -288,6 +303,10 @@ export class Proposals<R> {
       ? NONE_PENDING
       : { count: this.pendingCount + this.#heldCount, bytes: this.#bytes };
     return limitError(bytes, pending, this.#limits);
+  }
+
+  #checkLoad(deadline: number): RaftError | null {
+    return this.shedder.check(deadline, "Cannot propose", "notAppended");
   }
 
   /** True if further commands have to wait for the next storage write. */
@@ -552,7 +571,7 @@ export class Proposals<R> {
     this.#untrack(proposal);
     proposal.stage = "applied";
     if (outcome.type === "refused") {
-      this.#calls.reject(proposal, outcome.error);
+      this.#calls.fail(proposal, outcome.error);
     } else if (outcome.type === "declined") {
       this.#refuse(proposal, declined(outcome.code, outcome.message));
     } else if (outcome.type === "deferred") this.#retry(proposal);

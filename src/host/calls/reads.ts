@@ -12,6 +12,7 @@ import type { LogIndex, MemberId, Term } from "../../core/types.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { ReadOptions } from "../options.ts";
+import { LoadShedder } from "./load_shedder.ts";
 import {
   type ForwardableWait,
   PendingCall,
@@ -78,6 +79,9 @@ interface Confirmed<Q, A> {
 export class Reads<Q, A> {
   readonly #context: MemberContext<unknown, unknown, Q, A>;
   readonly #calls: PendingCalls<Read<Q, A>>;
+  readonly #shedder: LoadShedder;
+  /** Asynchronous queries that the machine has not answered yet. */
+  #runningCount = 0;
   /**
    * Reads that wait for the next round of heartbeats, oldest first. Some may be
    * settled already.
@@ -108,7 +112,9 @@ export class Reads<Q, A> {
 
   constructor(context: MemberContext<unknown, unknown, Q, A>) {
     this.#context = context;
+    this.#shedder = new LoadShedder(context.clock, () => this.#countRunnable());
     this.#calls = new PendingCalls({
+      shedder: this.#shedder,
       onSettled: (read) => this.#parked?.delete(read),
       measured: { kind: "read", engine: context.engine },
     });
@@ -221,6 +227,7 @@ export class Reads<Q, A> {
    */
   tick(now: number): void {
     this.leaderChanged();
+    this.#shedder.sample(now);
     if (this.#calls.count === 0) return;
     for (const round of this.#rounds) {
       if (now - round.requestedAt < this.#context.electionMs / 2) continue;
@@ -282,6 +289,7 @@ export class Reads<Q, A> {
     if (refusal !== null) return this.#calls.refuse(refusal);
     return new Promise((resolve, reject) => {
       const read = new Read<Q, A>(query, wait, resolve, reject);
+      read.ticket = this.#shedder.admit(wait.deadline);
       enqueue(read);
       this.#calls.add(read);
     });
@@ -354,12 +362,23 @@ export class Reads<Q, A> {
     }
   }
 
+  /** Reads that wait for an index cost nothing, so they are no reason to shed. */
+  #countRunnable(): number {
+    let count = this.#runningCount;
+    for (const { index, reads } of this.#confirmed) {
+      if (index <= this.#context.runner.appliedIndex) count += reads.length;
+    }
+    return count;
+  }
+
   /** Returns the error if no further read is accepted, or `null`. */
-  #checkLimits({ signal }: ForwardableWait): unknown {
+  #checkLimits({ deadline, signal }: ForwardableWait): unknown {
     if (signal?.aborted === true) return signal.reason;
     const { count } = this.#calls;
     const { maxPendingReads } = this.#context.settings.core;
-    if (count < maxPendingReads) return null;
+    if (count < maxPendingReads) {
+      return this.#shedder.check(deadline, "Cannot read");
+    }
     return new RaftError(
       "overloaded",
       `Cannot read: ${count} reads are waiting already, the limit is ${maxPendingReads} (maxPendingReads)`,
@@ -423,12 +442,13 @@ export class Reads<Q, A> {
     try {
       const result = runner.query(query);
       if (!(result instanceof Promise)) return this.#finish(read, result);
+      this.#runningCount++;
       result.then(
         (value) => this.#finish(read, value),
-        (error) => this.#calls.reject(read, error),
-      );
+        (error) => this.#calls.fail(read, error),
+      ).then(() => this.#runningCount--);
     } catch (error) {
-      this.#calls.reject(read, error);
+      this.#calls.fail(read, error);
     }
   }
 

@@ -19,6 +19,7 @@ import type { Clock } from "../../util/clock.ts";
 import { uniqueInteger } from "../../util/random.ts";
 import type { Committed, ProposeOptions, WaitOptions } from "../options.ts";
 import { PROPOSE_OPTIONS } from "./call_options.ts";
+import { EXEMPT } from "./load_shedder.ts";
 import type { ProposalWait } from "./proposal.ts";
 import { withOutcome } from "./proposal_errors.ts";
 import type { Proposals } from "./proposals.ts";
@@ -218,7 +219,13 @@ export class MemberSession<C, R> implements Session<C, R> {
     const { clock, encode, hold, status, timeoutMs } = this.#context;
     const deadline = clock.now() + (options.timeoutMs ?? timeoutMs);
     const { forward = true, onAppended, signal } = options;
-    const wait = { deadline, forward, signal, onAppended, isRetryable: true };
+    let wait: ProposalWait = {
+      deadline,
+      forward,
+      signal,
+      onAppended,
+      isRetryable: true,
+    };
     // Encode now, in case the caller mutates the command later.
     const encoded = encode(command);
     const { client } = this;
@@ -233,7 +240,10 @@ export class MemberSession<C, R> implements Session<C, R> {
     const { commitIndex, ready } = status();
     const free = ready ? this.#takeSequence() : undefined;
     const sequence = free ??
-      await hold(encoded.length, () => this.#prepare(wait));
+      await hold(encoded.length, wait, (ticket) => {
+        wait = { ...wait, ticket };
+        return this.#prepare(wait);
+      });
     try {
       const afterIndex = free === undefined
         ? status().commitIndex
@@ -329,6 +339,7 @@ export class MemberSession<C, R> implements Session<C, R> {
     await this.#context.propose(encodeControlEntry(control), {
       ...wait,
       onAppended: undefined,
+      ticket: EXEMPT,
     }).catch(noop);
   }
 }

@@ -5,6 +5,7 @@
  * @module
  */
 import { encodeControlEntry } from "../../rsm/control_entries.ts";
+import { EXEMPT } from "../calls/load_shedder.ts";
 import type { Proposals } from "../calls/proposals.ts";
 import type { MemberContext } from "../context/context.ts";
 
@@ -44,6 +45,7 @@ export class VersionActivation {
       deadline: now + settings.timeoutMs,
       forward: false,
       signal: undefined,
+      ticket: EXEMPT,
     }).then(settled, settled);
   }
 }

@@ -25,7 +25,7 @@ function contextWith(
     },
     status: () => ({ commitIndex: 1, ready: true }),
     encode: (command) => codec.encode(command),
-    hold: (_, prepare) => prepare(),
+    hold: (_bytes, _wait, prepare) => prepare(1),
     propose: () => Promise.resolve({ index: 1, term: 1, result: null }),
     catchUp: () => Promise.resolve(),
     ...changes,

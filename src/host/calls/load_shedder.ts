@@ -1,0 +1,144 @@
+/**
+ * Admission control for a queue of calls. Under sustained overload, a queue grows
+ * until every call reaches its front with no time left, and all work is wasted.
+ * An appended command cannot be taken back, so the excess is refused on arrival.
+ *
+ * By Little's law, a new call will wait for the queue's length divided by its
+ * throughput. But batching makes throughput rise with the load, so it shows the
+ * capacity only behind a *standing queue*. As in CoDel, a queue is standing once
+ * no new call has got through it for a whole interval.
+ *
+ * @module
+ */
+import { type ProposalOutcome, RaftError } from "../../contracts/errors.ts";
+import type { Clock } from "../../util/clock.ts";
+
+const INTERVALS_PER_TIMEOUT = 16;
+/** How much of its time a call may expect to wait. The rest absorbs variance. */
+const MAX_WAIT_SHARE = 0.7;
+/** The weight that earlier intervals keep when another one ends. */
+const DECAY = 0.85;
+
+/** The ticket of the library's own calls, which are never shed. */
+export const EXEMPT = 0;
+
+interface Throughput {
+  ms: number;
+  served: number;
+}
+
+class Interval implements Throughput {
+  readonly startedAt: number;
+  /** Calls with a higher ticket have arrived during the interval. */
+  readonly lastTicket: number;
+  ms = 0;
+  served = 0;
+  /** True if its time is up, and it only waits for progress. */
+  isOverdue = false;
+  hasExpired = false;
+  hasRefused = false;
+
+  constructor(startedAt: number, lastTicket: number) {
+    this.startedAt = startedAt;
+    this.lastTicket = lastTicket;
+  }
+}
+
+export class LoadShedder {
+  readonly #clock: Pick<Clock, "now">;
+  readonly #countWaiting: () => number;
+  #lastTicket = EXEMPT;
+  #lastDeadline = 0;
+  #hasProgressed = false;
+  #interval: Interval | undefined;
+  /**
+   * The first interval of a standing queue. It may have been a mere stall, so it
+   * counts only while the second one is overdue too.
+   */
+  #first: Throughput | undefined;
+  /** Decaying sums of the later intervals. */
+  #sums: Throughput | undefined;
+
+  constructor(clock: Pick<Clock, "now">, countWaiting: () => number) {
+    this.#clock = clock;
+    this.#countWaiting = countWaiting;
+  }
+
+  /** Returns the error for a new call that is likely to miss its deadline. */
+  check(
+    deadline: number,
+    action: string,
+    outcome?: ProposalOutcome,
+  ): RaftError | null {
+    const interval = this.#interval;
+    if (this.#first === undefined || interval === undefined) return null;
+    const now = this.#clock.now();
+    const leftMs = Math.round(deadline - now);
+    const count = this.#countWaiting();
+    const idleMs = count > 0 ? 0 : now - interval.startedAt - interval.ms;
+    if (idleMs * INTERVALS_PER_TIMEOUT > leftMs) this.reset();
+    const rate = this.#sums ?? (interval.isOverdue ? this.#first : undefined);
+    if (rate === undefined) return null;
+    const waitMs = Math.round(count * rate.ms / Math.max(rate.served, 1));
+    if (waitMs <= leftMs * MAX_WAIT_SHARE) return null;
+    interval.hasRefused = true;
+    return new RaftError(
+      "overloaded",
+      `${action}: ${count} waiting calls need about ${waitMs} ms, which is too long for a timeout of ${leftMs} ms`,
+      { outcome },
+    );
+  }
+
+  /** Returns the ticket of a call that joins the queue. */
+  admit(deadline: number): number {
+    this.#lastDeadline = deadline;
+    return ++this.#lastTicket;
+  }
+
+  served(ticket: number): void {
+    const interval = this.#interval;
+    if (interval === undefined) return;
+    interval.served++;
+    this.progressed();
+    const wasQuick = ticket > interval.lastTicket && !interval.isOverdue;
+    const isDrained = ticket === this.#lastTicket && !interval.hasRefused;
+    if (wasQuick || isDrained) this.reset();
+  }
+
+  expired(): void {
+    if (this.#interval !== undefined) this.#interval.hasExpired = true;
+  }
+
+  /** Notes that work was done, if only for callers that have given up. */
+  progressed(): void {
+    this.#hasProgressed = true;
+  }
+
+  /** Must be called regularly while calls wait. It spares them a clock reading. */
+  sample(now: number): void {
+    const hasProgressed = this.#hasProgressed;
+    this.#hasProgressed = false;
+    if (this.#countWaiting() === 0) {
+      // A standing queue may still be full of work whose callers have given up.
+      if (this.#first === undefined) this.reset();
+      return;
+    }
+    const interval = this.#interval ??= new Interval(now, this.#lastTicket);
+    const { hasExpired, served, startedAt } = interval;
+    const ms = interval.ms = now - startedAt;
+    if (ms * INTERVALS_PER_TIMEOUT <= this.#lastDeadline - startedAt) return;
+    interval.isOverdue = true;
+    if (!hasProgressed || served === 0 && !hasExpired) return;
+    if (this.#first === undefined) this.#first = interval;
+    else {
+      const sums = this.#sums ??= { ms: 0, served: 0 };
+      sums.ms = sums.ms * DECAY + ms;
+      sums.served = sums.served * DECAY + served;
+    }
+    this.#interval = new Interval(now, this.#lastTicket);
+  }
+
+  reset(): void {
+    this.#interval = this.#first = this.#sums = undefined;
+  }
+}

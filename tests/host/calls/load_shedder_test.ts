@@ -1,0 +1,150 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { defineMachine } from "../../../src/machines/define/define_machine.ts";
+import { runCall } from "../../../src/rpc/calls.ts";
+import { FailoverClient } from "../../../src/rpc/failover.ts";
+import { present } from "../../support/present.ts";
+import { assertSheds, delay, offer, run } from "../support/overload.ts";
+import {
+  type LedGroup,
+  lines,
+  memberAt,
+  type TestMachine,
+  withWorld,
+} from "../support/world.ts";
+import { Journal } from "../support/machines.ts";
+
+const limits = { timeoutMs: 4_000 };
+const LOAD = { costMs: 20, factor: 2, durationMs: 16_000 };
+
+/** Each command and each query takes `LOAD.costMs`. */
+function withSlowGroup(
+  test: (group: LedGroup) => Promise<void>,
+): Promise<void> {
+  return withWorld(3, async (world) => {
+    const machines = world.places.map((): TestMachine => {
+      const journal = new Journal();
+      const apply = journal.apply.bind(journal);
+      let queue = Promise.resolve();
+      const work = (count: number) =>
+        queue = queue.then(() => delay(world, count * LOAD.costMs));
+      return Object.assign(journal, {
+        apply: (...args: Parameters<typeof apply>) =>
+          work(args[0].length).then(() => apply(...args)),
+        query: () => work(1).then(() => []),
+      });
+    });
+    await test(
+      await world.ledGroup({
+        limits,
+        machines,
+        sessions: { maxResultsPerClient: 8 },
+      }),
+    );
+  });
+}
+
+describe("Sustained overload is shed", () => {
+  it("for proposals on all members", () =>
+    withSlowGroup(({ members, world }) =>
+      assertSheds(world, {
+        ...LOAD,
+        call: (at) => present(members[at % 3]).propose("a"),
+      })
+    ));
+
+  it("for commands that wait for their session's window", () =>
+    withSlowGroup(({ follower, world }) => {
+      const session = follower.session();
+      return assertSheds(world, { ...LOAD, call: () => session.propose("a") });
+    }));
+
+  it("for queries", () =>
+    withSlowGroup(({ leader, world }) =>
+      assertSheds(world, { ...LOAD, call: () => leader.read(null) })
+    ));
+
+  it("for named calls on a follower", () =>
+    withWorld(3, async (world) => {
+      const newMachine = defineMachine({
+        state: {},
+        commands: { work: { run: () => world.clock.skip(5) } },
+      });
+      const members = [1, 2, 3].map(memberAt);
+      const all = await world.value(Promise.all(members.map(({ id }) =>
+        world.place(id).host.startGroup({
+          group: 1,
+          id,
+          members,
+          machine: newMachine(),
+        })
+      )));
+      await world.until("all are ready", () =>
+        all.every((it) =>
+          it.status().ready
+        ));
+      const follower = present(all.find((it) =>
+        it.status().role !== "leader"
+      ));
+      const call = () =>
+        follower.commands.work(undefined, { timeoutMs: 2_000 });
+      await assertSheds(world, {
+        costMs: 5,
+        factor: 2,
+        durationMs: 8_000,
+        call,
+      });
+    }));
+
+  it("for a remote client, which sends a call at most twice", () =>
+    withSlowGroup(async ({ leader, world }) => {
+      let spare = 0;
+      const client = new FailoverClient({
+        ...limits,
+        clock: world.clock,
+        addresses: ["a", "b", "c"],
+        copy: (input) => input,
+        send: (_, call) => {
+          spare--;
+          return runCall(leader, call).then(
+            (value) => ({ value, leader: "a" }),
+            (error) => ({ error }),
+          );
+        },
+      });
+      const call = () => {
+        spare += 2;
+        return client.proposeOnce("a", client.toWait("Cannot propose", {}));
+      };
+      await assertSheds(world, { ...LOAD, call });
+      assert(spare >= 0);
+    }));
+});
+
+describe("Nothing is shed", () => {
+  it("from consecutive bursts that fit their deadline", () =>
+    withSlowGroup(async ({ leader, world }) => {
+      const burst = () =>
+        Promise.all(lines("a", 180).map((it) => leader.propose(it)));
+      await run(world, burst().then(burst));
+    }));
+
+  for (const pause of ["an election", "a stall of the disks"]) {
+    it(`because of ${pause}`, () =>
+      withWorld(3, async (world) => {
+        const { follower, leader } = await world.ledGroup({ limits });
+        const session = follower.session();
+        const call = () => session.propose("a");
+        const tally = offer(world, { ...LOAD, durationMs: 4_000, call });
+        await world.advance(500);
+        if (pause === "an election") await world.crash(leader.id);
+        else {
+          for (const { disk } of world.places) disk.hold = true;
+          await world.advance(2_000);
+          for (const { disk } of world.places) disk.release();
+        }
+        const { failed, refused } = await run(world, tally);
+        assertEquals([failed, refused], [0, 0]);
+      }));
+  }
+});
