@@ -3,14 +3,15 @@ import process from "node:process";
 import { isRaftError } from "@balsa/raft";
 import { adminApp, refuseForeignPages } from "@balsa/raft/admin";
 import { exitWithError, shutDownOnSignal } from "@balsa/raft/member";
-import { openDatabase, SqlError } from "@balsa/raft/sqlite";
+import { connectDrizzle, openDatabase, SqlError } from "@balsa/raft/sqlite";
 import { serve } from "@hono/node-server";
 import { DrizzleQueryError, eq, sql } from "drizzle-orm";
+import { readMigrationFiles } from "drizzle-orm/migrator";
+import { drizzle } from "drizzle-orm/sqlite-proxy";
 import { Hono } from "hono";
 import { bodyLimit } from "hono/body-limit";
 import { HTTPException } from "hono/http-exception";
 import * as z from "zod";
-import { drizzleOf, readMigrations } from "./drizzle.ts";
 import { items, orders, products } from "./schema.ts";
 
 const env = z.object({
@@ -33,11 +34,10 @@ const db = await openDatabase({
   deployment: env.DEPLOYMENT,
   directory: env.DATA_DIRECTORY,
 }).catch(exitWithError);
+const migrationsFolder = `${import.meta.dirname}/migrations`;
 // Every member does this at each start, and each migration takes effect once.
-await db.migrate(readMigrations(`${import.meta.dirname}/migrations`)).catch(
-  exitWithError,
-);
-const orm = drizzleOf(db);
+await db.migrate(readMigrationFiles({ migrationsFolder })).catch(exitWithError);
+const orm = connectDrizzle(db, drizzle);
 
 const newProduct = z.object({
   name: z.string().regex(/^\P{C}+$/u),

@@ -18,6 +18,7 @@ import { withCallerStack } from "./sql_error.ts";
 import { parseScript, parseStatement, type Statement } from "./statements.ts";
 import type {
   Database,
+  DrizzleMigration,
   ExecOptions,
   QueryOptions,
   RunOptions,
@@ -29,10 +30,10 @@ import type {
 import { type Caller, Writer, type WriterSettings } from "./writer.ts";
 
 /** Default timeout of the calls that can rewrite the whole database. */
-const LONG_TIMEOUT_MS = 600_000;
+export const LONG_TIMEOUT_MS = 600_000;
 /** Default turn length for a transaction with `retry: false`. */
 const SINGLE_TURN_MS = 2_000;
-const IMPORT_TURN_MS = 30_000;
+export const LONG_TURN_MS = 30_000;
 const DRAIN_MS = 1_000;
 
 const WRITE = { ...WAIT_OPTIONS, foreignKeys: z.boolean() };
@@ -198,7 +199,7 @@ class MemberDatabase extends Handle implements Database {
   }
 
   async migrate(
-    scripts: readonly string[],
+    scripts: readonly string[] | readonly DrizzleMigration[],
     options: ExecOptions = {},
   ): Promise<void> {
     checkOptions("Cannot migrate", options, WRITE);
@@ -229,7 +230,7 @@ class MemberDatabase extends Handle implements Database {
       await machine.scratch.import(path).catch((cause) => {
         throw new RangeError(`${action}: ${messageOf(cause)}`, { cause });
       });
-    }, { ...options, turnMs: IMPORT_TURN_MS });
+    }, { ...options, turnMs: LONG_TURN_MS });
   }
 
   async close(): Promise<void> {

@@ -7,52 +7,108 @@ import { messageOf } from "../contracts/errors.ts";
 import { describeFound } from "../util/describe_value.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import { normalize } from "./statements.ts";
-import type { ExecOptions, Transaction } from "./types.ts";
+import type {
+  DrizzleMigration,
+  ExecOptions,
+  Row,
+  Transaction,
+} from "./types.ts";
 
-const TABLE = "balsa_migrations";
+/** A list of migrations, and the table that records the applied ones. */
+interface History {
+  readonly table: string;
+  readonly columns: string;
+  readonly scripts: readonly string[];
+  countApplied(rows: Row[]): number;
+  record(tx: Transaction, at: number): Promise<unknown>;
+}
 
 /** See `migrate` of `Database`. */
 export async function migrate(
   db: Transaction,
-  scripts: readonly string[],
+  migrations: readonly string[] | readonly DrizzleMigration[],
   { foreignKeys, ...wait }: ExecOptions,
 ): Promise<void> {
-  if (!Array.isArray(scripts)) {
+  if (!Array.isArray(migrations)) {
     throw new TypeError(
-      `Cannot migrate: found ${describeFound(scripts)}, expected an array`,
+      `Cannot migrate: found ${describeFound(migrations)}, expected an array`,
     );
   }
-  const texts = scripts.map(normalize);
+  const history = migrations.every((it) => Array.isArray(it?.sql))
+    ? drizzleHistory(migrations)
+    : scriptHistory(migrations);
+  const { columns, scripts, table } = history;
   const countApplied = async (view: Transaction) => {
     const schema = "SELECT 1 FROM sqlite_schema WHERE name = ?";
-    if (await view.get(schema, [TABLE], wait) === undefined) return 0;
-    const select = `SELECT sql FROM ${TABLE} ORDER BY number`;
-    const rows = await view.all<{ sql: string }>(select, [], wait);
-    const edited = rows.slice(0, texts.length)
-      .findIndex(({ sql }, at) => normalize(sql) !== texts[at]);
-    if (edited === -1) return rows.length;
-    throw new RangeError(
-      `Cannot migrate: migration ${
-        edited + 1
-      } differs from the applied one in the table ${TABLE}. Restore it, and append a new migration`,
-    );
+    if (await view.get(schema, [table], wait) === undefined) return 0;
+    const select = `SELECT * FROM ${table} ORDER BY rowid`;
+    return history.countApplied(await view.all(select, [], wait));
   };
   const appliedCount = await countApplied(db);
   for (const [at, script] of [...scripts.entries()].slice(appliedCount)) {
     await db.transaction(async (tx) => {
       if (await countApplied(tx) > at) return;
-      await tx.exec(`CREATE TABLE IF NOT EXISTS ${TABLE} (
-        number INTEGER PRIMARY KEY, sql TEXT NOT NULL, applied_at TEXT NOT NULL
-      )`);
+      await tx.exec(`CREATE TABLE IF NOT EXISTS ${table} (${columns})`);
       await runScript(tx, script);
-      const insert = `INSERT INTO ${TABLE} VALUES (?, ?, CURRENT_TIMESTAMP)`;
-      await tx.run(insert, [at + 1, script]);
+      await history.record(tx, at);
     }, { ...wait, foreignKeys }).catch((error) => {
       if (!(error instanceof SqlError)) throw error;
       const message = `Cannot apply migration ${at + 1}: ${messageOf(error)}`;
       throw new SqlError(error.errcode, message);
     });
   }
+}
+
+function scriptHistory(scripts: readonly string[]): History {
+  const table = "balsa_migrations";
+  const texts = scripts.map(normalize);
+  const insert = `INSERT INTO ${table} VALUES (?, ?, CURRENT_TIMESTAMP)`;
+  return {
+    table,
+    columns:
+      "number INTEGER PRIMARY KEY, sql TEXT NOT NULL, applied_at TEXT NOT NULL",
+    scripts,
+    countApplied(rows) {
+      const edited = rows.slice(0, texts.length)
+        .findIndex(({ sql }, at) => normalize(String(sql)) !== texts[at]);
+      if (edited === -1) return rows.length;
+      throw new RangeError(
+        `Cannot migrate: migration ${
+          edited + 1
+        } differs from the applied one in the table ${table}. Restore it, and append a new migration`,
+      );
+    },
+    record: (tx, at) => tx.run(insert, [at + 1, scripts[at] as string]),
+  };
+}
+
+/** Uses Drizzle's own table, so that a database can move to and from Balsa. */
+function drizzleHistory(migrations: readonly DrizzleMigration[]): History {
+  const table = "__drizzle_migrations";
+  const times = migrations.map((it) => it.folderMillis);
+  if (new Set(times).size < times.length) {
+    throw new RangeError(
+      'Cannot migrate: two migrations have the same timestamp. Change "when" of the later one in _journal.json',
+    );
+  }
+  return {
+    table,
+    columns: "id SERIAL PRIMARY KEY, hash text NOT NULL, created_at numeric",
+    scripts: migrations.map((it) => it.sql.join("\n;")),
+    countApplied(rows) {
+      const applied = rows.map((row) => Number(row["created_at"]));
+      // Merging branches can leave the timestamps out of order.
+      const last = times.findLastIndex((time) => applied.includes(time));
+      if (last !== -1) return last + 1;
+      // Squashing leaves none that match.
+      return times.findLastIndex((time) => time < Math.max(...applied)) + 1;
+    },
+    record(tx, at) {
+      const { folderMillis, hash } = migrations[at] as DrizzleMigration;
+      const insert = `INSERT INTO ${table} (hash, created_at) VALUES (?, ?)`;
+      return tx.run(insert, [hash, folderMillis]);
+    },
+  };
 }
 
 /** SQLite's own check overlooks a missing parent table while the child is empty. */

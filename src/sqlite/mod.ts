@@ -30,6 +30,12 @@ import { createDatabase } from "./database.ts";
 import { SqliteMachine } from "./machine.ts";
 import type { Database, DatabaseOptions } from "./types.ts";
 
+export {
+  connectDrizzle,
+  type DrizzleDriver,
+  type DrizzleMethods,
+} from "./drizzle.ts";
+export { createKyselyDialect } from "./kysely.ts";
 export { SqlError } from "./sql_error.ts";
 export type * from "./types.ts";
 

@@ -44,6 +44,12 @@ export function parseScript(sql: string): Statement[] {
   return Array.from(split(sql), (statement) => bind(...statement, []));
 }
 
+/** Returns true if the statement only reads, and false when in doubt. */
+export function isQuery(sql: string): boolean {
+  return /^\s*select\b/i.test(sql) ||
+    /^\s*with\b/i.test(sql) && !/\b(?:into|update|delete)\b/i.test(sql);
+}
+
 /** Strips a script's comments and normalizes its whitespace. */
 export function normalize(sql: string): string {
   return Array.from(split(sql), ([, tokens]) => tokens.join(" ")).join("; ");

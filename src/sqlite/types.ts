@@ -171,6 +171,16 @@ export interface Transaction {
   ): Promise<T>;
 }
 
+/** A migration as `readMigrationFiles` from `drizzle-orm/migrator` returns it. */
+export interface DrizzleMigration {
+  /** The statements. */
+  readonly sql: readonly string[];
+  /** When it was generated, which identifies it. */
+  readonly folderMillis: number;
+  /** The SHA-256 of its file. */
+  readonly hash: string;
+}
+
 /** This process's member of a replicated SQLite database. */
 export interface Database extends Transaction, AsyncDisposable {
   /** The member, for its status, backups, membership changes and the admin app. */
@@ -181,9 +191,15 @@ export interface Database extends Transaction, AsyncDisposable {
    * to the list; a release with a shorter list still starts. The default
    * timeout is 10 minutes.
    *
-   * @throws {RangeError} If a script differs from the one that was applied.
+   * Drizzle's migrations are tracked by timestamp in `__drizzle_migrations`, so
+   * an imported database continues where it left off.
+   *
+   * @throws {RangeError} If a plain script differs from the one that was applied.
    */
-  migrate(scripts: readonly string[], options?: ExecOptions): Promise<void>;
+  migrate(
+    scripts: readonly string[] | readonly DrizzleMigration[],
+    options?: ExecOptions,
+  ): Promise<void>;
   /**
    * Rebuilds the database without its free pages, which blocks this process and
    * sends most of the file through the log. The default timeout is 10 minutes.

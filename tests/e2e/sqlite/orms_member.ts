@@ -1,12 +1,15 @@
 /** The program of `orms_test.ts`. Its assertions run on the member's runtime. */
 import { deepStrictEqual, rejects } from "node:assert";
-import type { Database } from "@balsa/raft/sqlite";
+import {
+  connectDrizzle,
+  createKyselyDialect,
+  type Database,
+} from "@balsa/raft/sqlite";
 import { eq, TransactionRollbackError } from "drizzle-orm";
 import { integer, sqliteTable } from "drizzle-orm/sqlite-core";
-import { Kysely } from "kysely";
+import { drizzle as proxy } from "drizzle-orm/sqlite-proxy";
+import * as k from "kysely";
 import { type Migration, Migrator } from "kysely/migration";
-import { drizzleOf } from "../../../examples/sqlite/drizzle.ts";
-import { dialectOf } from "../../../examples/sqlite/kysely.ts";
 import { serve } from "./serve.ts";
 
 export type Calls = ReturnType<typeof callsOf>;
@@ -19,21 +22,21 @@ const first: Migration = {
 };
 
 function callsOf(db: Database) {
-  const drizzle = drizzleOf(db);
-  const kysely = new Kysely<{ t: { n: number } }>({ dialect: dialectOf(db) });
+  const drizzle = connectDrizzle(db, proxy);
+  const kysely = new k.Kysely<{ t: { n: number } }>({
+    dialect: createKyselyDialect(db, k),
+  });
   const paused = Promise.withResolvers<void>();
   const resumed = Promise.withResolvers<void>();
   return {
     /** Returns the number of migrations that this member has applied. */
-    runMigrator: () =>
-      db.transaction(async (tx) => {
-        const provider = { getMigrations: () => Promise.resolve({ first }) };
-        const inner = new Kysely({ dialect: dialectOf(tx) });
-        const migrator = new Migrator({ db: inner, provider });
-        const { error, results } = await migrator.migrateToLatest();
-        if (error !== undefined) throw error;
-        return results?.length;
-      }, { foreignKeys: false }),
+    async runMigrator() {
+      const provider = { getMigrations: () => Promise.resolve({ first }) };
+      const migrator = new Migrator({ db: kysely, provider });
+      const { error, results } = await migrator.migrateToLatest();
+      if (error !== undefined) throw error;
+      return results?.length;
+    },
     countDrizzle: () =>
       drizzle.transaction(async (tx) => {
         const { n } = await tx.select().from(t).get() ?? tx.rollback();

@@ -1,4 +1,4 @@
-/** Tests the adapters of examples/sqlite on Deno, Bun and Node. */
+/** Tests the ORM adapters on Deno, Bun and Node. */
 import { assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 import { IDS, startCluster } from "./cluster.ts";
