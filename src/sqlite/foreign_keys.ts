@@ -37,13 +37,16 @@ export class ForeignKeys {
   readonly #query: Query;
   /** The setting that the application's SQL expects at this point. */
   #areExpected: boolean;
-  /** Set once SQLite may miss a violation. An imported file can have old ones. */
+  /** True if SQLite may have missed a violation. */
+  #mustCheck: boolean;
+  /** Violations that are not this transaction's fault, as in an imported file. */
   #oldOrphans: Orphans[] | undefined;
 
   constructor(query: Query, areOn: boolean, areExpected: boolean) {
     this.#query = query;
     this.areOn = areOn;
     this.#areExpected = areExpected;
+    this.#mustCheck = !areOn;
     if (!areOn) this.#oldOrphans = this.#countOrphans();
   }
 
@@ -57,8 +60,8 @@ export class ForeignKeys {
   }
 
   checkCommit(): void {
-    const old = this.#oldOrphans;
-    if (old === undefined) return;
+    if (!this.#mustCheck) return;
+    const old = this.#oldOrphans ?? [];
     for (const [table, rootPage, count] of this.#countOrphans()) {
       // A rebuilt table keeps its name, and a renamed one its root page.
       const before = old.find(([name]) => name === table) ??
@@ -74,9 +77,10 @@ export class ForeignKeys {
   }
 
   #checkPragma(name: string, value: string): void {
-    // Switching this PRAGMA off makes SQLite forget the deferred violations.
     if (name === "defer_foreign_keys") {
       this.#oldOrphans ??= this.#countOrphans();
+      // Switching this PRAGMA off makes SQLite forget the deferred violations.
+      this.#mustCheck ||= !TRUE.test(value);
     }
     if (name !== "foreign_keys") return;
     this.#areExpected = TRUE.test(value);

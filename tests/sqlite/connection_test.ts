@@ -1,6 +1,11 @@
 import { after, before, describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { type Database, openDatabase, SqlError } from "../../src/sqlite/mod.ts";
+import {
+  type Database,
+  openDatabase,
+  SqlError,
+  type Transaction,
+} from "../../src/sqlite/mod.ts";
 import { MemoryNetwork } from "../../src/testing/mod.ts";
 import { assertMentions } from "../support/messages.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
@@ -78,14 +83,18 @@ describe("The shared connections of a database", () => {
   });
 
   it("name the caller in the stack of an error", async () => {
-    for (const method of ["run", "all", "get", "exec"] as const) {
-      const faultyCaller = async (handle: Pick<Database, typeof method>) => {
-        await handle[method]("SELEC 1");
-      };
+    const methods = ["run", "all", "get", "exec"] as const;
+    async function faultyCaller(
+      handle: Transaction,
+      method: (typeof methods)[number],
+    ) {
+      await handle[method]("SELEC 1");
+    }
+    for (const method of methods) {
       for (
         const call of [
-          () => faultyCaller(db),
-          () => db.transaction(faultyCaller),
+          () => faultyCaller(db, method),
+          () => db.transaction((tx) => faultyCaller(tx, method)),
         ]
       ) {
         const { stack = "" } = await assertRejects(call, SqlError);

@@ -12,6 +12,7 @@ import {
 } from "@balsa/raft/sqlite";
 import { present } from "../support/present.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
+import { withVirtualTime } from "../host/support/virtual_time.ts";
 import { until } from "../support/waiting.ts";
 import { alone, assertValues, openThree } from "./members.ts";
 
@@ -300,25 +301,26 @@ describe("A transaction", () => {
     await assertValues(db, [2, 3]);
   });
 
-  it("names a deadlock with itself, and commits only unrelated writes", async () => {
-    await using db = await open();
-    const mistakes: ((tx: Transaction) => Promise<unknown>)[] = [
-      () => db.run(INSERT, [7]),
-      () => db.transaction((other) => other.run(INSERT, [8])),
-      (tx) => tx.transaction(() => tx.run(INSERT, [9])),
-    ];
-    for (const [at, mistake] of mistakes.entries()) {
-      const entered = Promise.withResolvers<void>();
-      const unrelated = entered.promise.then(() => db.run(INSERT, [at]));
-      const stuck = db.transaction((tx) => {
-        entered.resolve();
-        return mistake(tx);
-      }, { timeoutMs: 500 });
-      await assertRejects(() => stuck, RaftError, "deadlock");
-      await unrelated;
-    }
-    await assertValues(db, [0, 1, 2]);
-  });
+  it("names a deadlock with itself, and commits only unrelated writes", () =>
+    withVirtualTime(async () => {
+      await using db = await open();
+      const mistakes: ((tx: Transaction) => Promise<unknown>)[] = [
+        () => db.run(INSERT, [7]),
+        () => db.transaction((other) => other.run(INSERT, [8])),
+        (tx) => tx.transaction(() => tx.run(INSERT, [9])),
+      ];
+      for (const [at, mistake] of mistakes.entries()) {
+        const entered = Promise.withResolvers<void>();
+        const unrelated = entered.promise.then(() => db.run(INSERT, [at]));
+        const stuck = db.transaction((tx) => {
+          entered.resolve();
+          return mistake(tx);
+        }, { timeoutMs: 200 });
+        await assertRejects(() => stuck, RaftError, "deadlock");
+        await unrelated;
+      }
+      await assertValues(db, [0, 1, 2]);
+    }, { realIo: true }));
 
   it("rolls back only the calls on a savepoint's own handle", async () => {
     await using db = await open();

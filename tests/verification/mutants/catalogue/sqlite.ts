@@ -31,6 +31,28 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "sqlite-keys-on-means-off",
+    hazard: "–",
+    what: "PRAGMA foreign_keys = ON switches cascades off",
+    tests: ["tests/sqlite/differential_test.ts"],
+    patches: [{
+      file: "src/sqlite/foreign_keys.ts",
+      find: `this.#areExpected = TRUE.test(value);`,
+      replace: `this.#areExpected = false;`,
+    }],
+  },
+  {
+    id: "sqlite-blames-old-orphans",
+    hazard: "–",
+    what: "an imported orphan row fails an unrelated call",
+    tests: ["tests/sqlite/differential_test.ts"],
+    patches: [{
+      file: "src/sqlite/foreign_keys.ts",
+      find: `(before?.[2] ?? 0)`,
+      replace: `0`,
+    }],
+  },
+  {
     id: "sqlite-mixes-rounds",
     hazard: "–",
     what: "a part continues the staged parts of another round",
