@@ -203,10 +203,10 @@ export class Connection {
     statements: readonly Statement[],
     rules: Rules,
     beforeCommit: (results: readonly Result[]) => void,
-    areKeysOn?: boolean,
+    keys?: "off",
   ): Result[] {
     try {
-      this.begin(rules, areKeysOn);
+      this.begin(rules, keys);
       const results = this.runEach(statements);
       beforeCommit(results);
       this.commit();
@@ -217,11 +217,13 @@ export class Connection {
     } finally {
       this.end();
     }
-    return this.runAll(statements, rules, beforeCommit, false);
+    return this.runAll(statements, rules, beforeCommit, "off");
   }
 
   /** Begins a transaction. {@linkcode end} must follow. */
-  begin(rules: Rules, areKeysOn: boolean = rules.foreignKeys ?? true): void {
+  begin(rules: Rules, keys?: "off"): void {
+    const { foreignKeys = true } = rules;
+    const areKeysOn = foreignKeys && keys !== "off";
     this.#rules = rules;
     this.#hasWritten = false;
     this.isPlain = areKeysOn;
@@ -232,11 +234,7 @@ export class Connection {
       this.#database.exec("PRAGMA foreign_keys = OFF");
     }
     this.control("BEGIN");
-    this.#keys = new ForeignKeys(
-      this.#query,
-      areKeysOn,
-      rules.foreignKeys ?? true,
-    );
+    this.#keys = new ForeignKeys(this.#query, areKeysOn, foreignKeys);
   }
 
   commit(): void {

@@ -86,7 +86,7 @@ class Handle implements Transaction {
     values?: SqlValues,
     options: QueryOptions = {},
   ): Promise<T[]> {
-    return await withCallerStack(this.#query<T>(sql, values, options, false));
+    return await withCallerStack(this.#query<T>(sql, values, options, "all"));
   }
 
   async get<T>(
@@ -94,9 +94,8 @@ class Handle implements Transaction {
     values?: SqlValues,
     options: QueryOptions = {},
   ): Promise<T | undefined> {
-    return (await withCallerStack(this.#query<T>(sql, values, options, true)))[
-      0
-    ];
+    const query = this.#query<T>(sql, values, options, "first");
+    return (await withCallerStack(query))[0];
   }
 
   async batch<T>(
@@ -142,10 +141,10 @@ class Handle implements Transaction {
         options.retry === false ? SINGLE_TURN_MS : 0,
       ),
     } = options;
-    const attempt = async (caller: Caller, areKeysOn?: boolean): Promise<T> => {
+    const attempt = async (caller: Caller, keys?: "off"): Promise<T> => {
       const { connection } = context.machine.scratch;
       try {
-        connection.begin(options, areKeysOn);
+        connection.begin(options, keys);
         const value = await new Scope(connection, caller).enter(enter);
         caller.check();
         connection.commit();
@@ -156,7 +155,7 @@ class Handle implements Transaction {
       } finally {
         connection.end();
       }
-      return await attempt(caller, false);
+      return await attempt(caller, "off");
     };
     return await withCallerStack(
       context.writer.submit(attempt, { ...options, timeoutMs, turnMs }),
@@ -167,12 +166,12 @@ class Handle implements Transaction {
     sql: string,
     values: SqlValues | undefined,
     options: QueryOptions,
-    needsOneRow: boolean,
+    rows: "all" | "first",
   ): Promise<T[]> {
     checkOptions("Cannot run the query", options, QUERY);
     const { arrays, ...read } = options;
     const [text, positional, named] = parseStatement(sql, values);
-    const statement: Statement = [text, positional, named, needsOneRow];
+    const statement: Statement = [text, positional, named, rows === "first"];
     const answer = this.#scope
       ? { value: (await this.#scope.run([statement], {}))[0] }
       : await this.#context.group.read(statement, read);

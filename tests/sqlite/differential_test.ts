@@ -54,7 +54,7 @@ async function performAll(
   return outcomes;
 }
 
-function summarize(sql = "", result: { rows: unknown; changes: unknown }) {
+function summarize(sql: string, result: { rows: unknown; changes: unknown }) {
   return [result.rows, CHANGES_ROWS.test(sql) && result.changes];
 }
 
@@ -67,7 +67,7 @@ async function performOnBalsa(db: Transaction, call: Call): Promise<unknown> {
       return await db[call.kind](call.sql);
     case "batch":
       return (await db.batch(call.script.map((sql) => [sql])))
-        .map((result, at) => summarize(call.script[at], result));
+        .map((result, at) => summarize(call.script[at] ?? "", result));
     case "transaction":
       return await db.transaction((tx) =>
         performAll(call, (it) => performOnBalsa(tx, it))
