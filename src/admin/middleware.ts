@@ -7,7 +7,6 @@ import type { Context, MiddlewareHandler, ValidationTargets } from "hono";
 import type { HTTPException } from "hono/http-exception";
 import type { StatusCode } from "hono/utils/http-status";
 import * as z from "zod";
-import { joinBytes } from "../util/bytes.ts";
 import type { Access, Guard } from "./guard.ts";
 import { describeFailure, NOT_CACHED, Problem } from "./problem.ts";
 import { type ErrorBody, errorSchema } from "./schemas.ts";
@@ -59,7 +58,7 @@ export function route<const Method extends string, const Path extends string>(
   path: Path,
   guard: Guard,
   access: Access,
-  maxBodyBytes: number = MAX_BODY_BYTES,
+  maxBodyBytes: number | "unread" = MAX_BODY_BYTES,
 ): {
   method: Method;
   path: Path;
@@ -74,7 +73,7 @@ export function route<const Method extends string, const Path extends string>(
     "x-access": access,
     async middleware(context, next) {
       guard.check(context.req, access);
-      if (context.req.method === "POST") {
+      if (context.req.method === "POST" && maxBodyBytes !== "unread") {
         await readAsJson(context, maxBodyBytes);
       }
       context.header("cache-control", NOT_CACHED);
@@ -96,17 +95,39 @@ async function readAsJson(
   { req: request }: Context,
   maxBytes: number,
 ): Promise<void> {
-  const chunks: Uint8Array[] = [];
-  let size = 0;
-  for await (const chunk of request.raw.body ?? []) {
-    chunks.push(chunk);
-    if ((size += chunk.length) <= maxBytes) continue;
-    const message = `Cannot read the body: it has more than ${maxBytes} bytes`;
-    throw new Problem(413, "tooLarge", message);
-  }
   const headers = { ...request.header(), "content-type": "application/json" };
-  const body = new TextDecoder().decode(joinBytes(chunks)) || "{}";
+  const body = await readText(request.raw, maxBytes) || "{}";
   request.raw = new Request(request.url, { method: "POST", headers, body });
+}
+
+/** @throws {Problem} 413 if the body is too large, and 400 if it is not UTF-8. */
+export async function readText(
+  { body }: Request,
+  maxBytes: number,
+): Promise<string> {
+  const decoder = new TextDecoder("utf-8", { fatal: true });
+  const decode = (chunk?: Uint8Array) => {
+    try {
+      return decoder.decode(chunk, { stream: chunk !== undefined });
+    } catch {
+      throw new Problem(
+        400,
+        "badRequest",
+        "Cannot read the body: it is not UTF-8",
+      );
+    }
+  };
+  let text = "";
+  let size = 0;
+  for await (const chunk of body ?? []) {
+    if ((size += chunk.length) > maxBytes) {
+      const message =
+        `Cannot read the body: it has more than ${maxBytes} bytes`;
+      throw new Problem(413, "tooLarge", message);
+    }
+    text += decode(chunk);
+  }
+  return text + decode();
 }
 
 /** What an error message calls the parts of a request and their items. */

@@ -561,6 +561,16 @@ const TABLE_COMMANDS: Commands = {
 };
 
 const SQLITE_COMMANDS: Commands = {
+  sql: {
+    takes: "[SQL]",
+    help: "run SQL from the argument, standard input or a prompt",
+    flags: WRITE_FLAGS,
+    examples: ["", `"SELECT * FROM users"`, "< dump.sql"],
+    notes:
+      `A script, such as a .dump of the sqlite3 shell, runs atomically. At the prompt,
+statements after BEGIN are queued, and run when you enter COMMIT or ROLLBACK.`,
+    run: async (call) => (await import("./sql_command.ts")).runSql(call),
+  },
   "export-sqlite": {
     takes: "BACKUP FILE",
     help: "write a backup's database to a new SQLite file",

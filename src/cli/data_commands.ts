@@ -1,15 +1,14 @@
 /**
- * The commands that show and repair the data of a defined machine.
+ * The commands that show and repair a group's tables.
  *
  * @module
  */
 import * as z from "zod";
 import {
   type PageBody,
-  type PageQuery,
   pageSchema,
   parseKeyText,
-  type TablesBody,
+  type TableReader,
   tablesSchema,
 } from "../admin/tables/schemas.ts";
 import { messageOf } from "../contracts/errors.ts";
@@ -22,11 +21,6 @@ import { jsonPost } from "./servers.ts";
 const DEFAULT_ROWS = 50;
 const MAX_CELL_LENGTH = 200;
 
-interface Reader {
-  list(): Promise<TablesBody["tables"]>;
-  page(query: PageQuery): Promise<PageBody>;
-}
-
 /** `data [TABLE]` */
 export async function showData(call: Call): Promise<ExitCode> {
   const [table] = call.args;
@@ -38,13 +32,18 @@ export async function showData(call: Call): Promise<ExitCode> {
   if (table !== undefined) {
     return await (isSingle ? printRow : printRows)(call, reader, table);
   }
-  const tables = (await reader.list()).filter(({ name }) => name !== "$fields")
-    .map(({ name, rowCount }) => ({ table: name, rows: rowCount }));
+  const all = await reader.list();
+  const tables = all.filter(({ name }) => name !== "$fields")
+    .map(({ isCapped, name, rowCount }) => ({
+      table: name,
+      rows: isCapped ? `${rowCount}+` : rowCount,
+    }));
   call.io.out(
     call.form === "json"
       ? tables.map((table) => stringify(table)).join("\n")
       : `${formatRows(["table", "rows"], tables)}\n`,
   );
+  if (tables.length === all.length) return EXIT.ok;
   return await printRows(call, reader, "$fields");
 }
 
@@ -93,7 +92,7 @@ async function sendRepair(call: Call, target: object): Promise<ExitCode> {
   return EXIT.ok;
 }
 
-async function openReader(call: Call): Promise<Reader> {
+async function openReader(call: Call): Promise<TableReader> {
   const file = call.flags.get("backup");
   if (file === undefined) {
     return {
@@ -121,7 +120,7 @@ async function openReader(call: Call): Promise<Reader> {
 
 async function printRows(
   call: Call,
-  reader: Reader,
+  reader: TableReader,
   table: string,
 ): Promise<ExitCode> {
   const isJson = call.form === "json";
@@ -141,14 +140,15 @@ async function printRows(
   if (isJson) return EXIT.ok;
   call.io.out(formatRows(page.columns, rows));
   if (page.remaining > 0) {
-    call.io.out(`${page.remaining} more: use --limit, or --json for all`);
+    const count = `${page.remaining}${page.isCapped ? "+" : ""}`;
+    call.io.out(`${count} more: use --limit, or --json for all`);
   }
   return EXIT.ok;
 }
 
 async function printRow(
   call: Call,
-  reader: Reader,
+  reader: TableReader,
   table: string,
 ): Promise<ExitCode> {
   const { flags, form, io } = call;
@@ -176,31 +176,32 @@ async function printRow(
   return EXIT.ok;
 }
 
+export function formatCell(column: string, cell: unknown): string {
+  if (cell === undefined) return "";
+  // Only the application's own values need quotes to show their type.
+  const isText = typeof cell === "string" &&
+    !/^(key|value|input)$/.test(column);
+  const text = isText
+    ? escapeText(cell).replaceAll("\n", "\\n")
+    : stringify(cell);
+  return text.length > MAX_CELL_LENGTH
+    ? `${text.slice(0, MAX_CELL_LENGTH)}…`
+    : text;
+}
+
 function formatRows(columns: string[], rows: PageBody["rows"]): string {
-  const format = (column: string, cell: unknown) => {
-    if (cell === undefined) return "";
-    // Only the application's own values need quotes to show their type.
-    const isText = typeof cell === "string" &&
-      !/^(key|value|input)$/.test(column);
-    const text = isText
-      ? escapeText(cell).replaceAll("\n", "\\n")
-      : stringify(cell);
-    return text.length > MAX_CELL_LENGTH
-      ? `${text.slice(0, MAX_CELL_LENGTH)}…`
-      : text;
-  };
   return formatTable([
-    columns.map((name) => format("", name).toUpperCase()),
-    ...rows.map((row) => columns.map((name) => format(name, row[name]))),
+    columns.map((name) => formatCell("", name).toUpperCase()),
+    ...rows.map((row) => columns.map((name) => formatCell(name, row[name]))),
   ]);
 }
 
-function stringify(json: unknown, indent = 0): string {
+export function stringify(json: unknown, indent = 0): string {
   return escapeText(JSON.stringify(json, null, indent));
 }
 
 /** Escapes what could drive a terminal or reorder text. JSON keeps its meaning. */
-function escapeText(text: string): string {
+export function escapeText(text: string): string {
   return text.replace(
     /(?!\n)[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu,
     (it) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`,

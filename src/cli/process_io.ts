@@ -4,6 +4,7 @@
  * @module
  */
 import { writeSync } from "node:fs";
+import type { Readable } from "node:stream";
 import { isatty } from "node:tty";
 import {
   createStreamWriter,
@@ -15,6 +16,8 @@ import { sleep } from "../util/timers.ts";
 
 /** The output of a command. Tests replace it. */
 export interface CommandIo {
+  /** Replaces standard input. */
+  readonly input?: Readable & { readonly isTTY?: boolean };
   /** Writes a line to standard output. Lines are never dropped. */
   readonly out: (line: string) => void;
   /** Writes raw bytes to standard output, after the earlier lines of `out`. */

@@ -90,11 +90,13 @@ export function jsonPost(body: unknown): CallInit {
 export class ResponseError extends ExitError {
   /** The HTTP status of the response. */
   readonly status: number;
+  readonly code: string;
 
   constructor(status: number, code: string, message: string, body?: string) {
     const json = body ?? JSON.stringify({ error: { code, message } });
     super(EXIT.failed, message, undefined, json);
     this.status = status;
+    this.code = code;
   }
 }
 

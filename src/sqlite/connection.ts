@@ -6,11 +6,13 @@
  * @module
  */
 import { DatabaseSync, type StatementSync } from "node:sqlite";
+import { quoteName } from "../codec/sql_text.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import { isObject } from "../util/is_object.ts";
 import { closedError } from "./files.ts";
 import { type Effects, ForeignKeys } from "./foreign_keys.ts";
 import { guardFunctions, narrow } from "./functions.ts";
+import { readPreview } from "./preview.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { DatabaseOptions, SqlValue } from "./types.ts";
@@ -23,6 +25,8 @@ export type Result = readonly [
 ];
 
 export type Outcome = { readonly value: unknown } | { readonly error: unknown };
+
+export type ConnectionOptions = Pick<DatabaseOptions, "extensions" | "setup">;
 
 /** How one transaction runs. */
 export interface Rules {
@@ -96,7 +100,7 @@ export class Connection {
   isPlain = true;
   /** Set after an error that leaves the file in an unknown state. */
   failure: SqlError | undefined;
-  readonly #database: DatabaseSync;
+  readonly #database: DatabaseSync & NewerMethods;
   readonly #isReader: boolean;
   readonly #prepared = new Map<string, [StatementSync, string[]]>();
   readonly #own = new Map<string, StatementSync>();
@@ -113,11 +117,13 @@ export class Connection {
   constructor(
     path: string,
     mode: "read" | "write",
-    setup: DatabaseOptions["setup"],
+    { extensions = [], setup }: ConnectionOptions,
   ) {
     this.#isReader = mode === "read";
     const database: DatabaseSync & NewerMethods = new DatabaseSync(path, {
       readOnly: this.#isReader,
+      // This enables only the C function, not `load_extension()` in SQL.
+      allowExtension: extensions.length > 0,
     });
     this.#database = database;
     try {
@@ -133,6 +139,7 @@ export class Connection {
       if (mode === "write") {
         for (const pragma of WRITER_PRAGMAS) database.exec(`PRAGMA ${pragma}`);
       }
+      for (const path of extensions) database.loadExtension(path);
       setup?.(guardFunctions(database, (error) => this.#thrown ??= { error }));
       database.setAuthorizer((action, first, second, schema, trigger) => {
         if (!this.#isRunningUserSql) return AUTH.OK;
@@ -250,6 +257,26 @@ export class Connection {
     }
   }
 
+  /** Adds a virtual table whose shadow tables already exist, as in a dump. */
+  declareVirtualTable(name: string, sql: string): void {
+    // The placeholder refuses a duplicate name, and raises the schema version.
+    this.control(`CREATE VIEW ${quoteName(name)} AS SELECT 1`);
+    this.#database.enableDefensive?.(false);
+    try {
+      this.#database.exec("PRAGMA writable_schema = ON");
+      this.#query(
+        "UPDATE sqlite_schema SET type = 'table', sql = ? WHERE type = 'view' AND name = ?",
+        sql,
+        name,
+      );
+    } finally {
+      this.#database.enableDefensive?.(true);
+      this.#database.exec("PRAGMA writable_schema = RESET");
+    }
+    // Fails if the module is missing, or rejects the definition.
+    this.#query("SELECT * FROM pragma_table_info(?)", name);
+  }
+
   /** Writes the WAL to the file, and returns its number of frames. */
   checkpoint(): number {
     // TRUNCATE would be several times slower, and erase the page numbers.
@@ -280,17 +307,14 @@ export class Connection {
   };
 
   #execute(
-    [sql, positional, named, needsOneRow]: Statement,
+    statement: Statement,
   ): [string[], SqlValue[][]] {
     this.#thrown = undefined;
     let outcome: [string[], SqlValue[][]] = [[], []];
     try {
-      const [statement, columns] = this.#prepared.get(sql) ?? this.#admit(sql);
-      this.#isRunningUserSql = true;
-      const rows: unknown = needsOneRow && !MAY_WRITE.test(sql)
-        ? [statement.get(named, ...positional)].filter(Boolean)
-        : statement.all(named, ...positional);
-      outcome = [columns, (rows as SqlValue[][]).map((row) => row.map(narrow))];
+      const [sql, , , extent] = statement;
+      if (extent === "none") this.#runOnce(sql);
+      else outcome = this.#readRows(statement);
     } catch (cause) {
       const error = this.#translate(cause);
       this.#thrown ??= { error };
@@ -301,6 +325,31 @@ export class Connection {
     }
     if (this.#thrown !== undefined) throw this.#thrown.error;
     return outcome;
+  }
+
+  #readRows(
+    [sql, positional, named, extent]: Statement,
+  ): [string[], SqlValue[][]] {
+    const [statement, columns] = this.#prepared.get(sql) ?? this.#admit(sql);
+    this.#isRunningUserSql = true;
+    const rows: unknown = extent === "first" && !MAY_WRITE.test(sql)
+      ? [statement.get(named, ...positional)].filter(Boolean)
+      : extent === "preview" && columns.length > 0 && !MAY_WRITE.test(sql)
+      ? readPreview(statement)
+      : statement.all(named, ...positional);
+    return [columns, (rows as SqlValue[][]).map((row) => row.map(narrow))];
+  }
+
+  /**
+   * Only garbage collection frees a prepared statement, so those of a dump would
+   * take gigabytes. The check comes last here: roll back if it fails.
+   */
+  #runOnce(sql: string): void {
+    this.#effects = { written: new Set() };
+    this.#isRunningUserSql = true;
+    this.#database.exec(sql);
+    this.#isRunningUserSql = false;
+    this.#keys?.checkStatement(this.#effects);
   }
 
   /** Prepares and checks one of the application's statements. */
@@ -375,6 +424,9 @@ export class Connection {
     let message = messageOf(cause);
     if (errcode === SQLITE.readOnly) message += ". Use run() for writes";
     if (message.startsWith("cannot VACUUM")) message += ". Use vacuum()";
+    if (message.startsWith("no such module")) {
+      message += ". Add it to the option extensions of this member";
+    }
     if (message.startsWith("too many attached")) {
       message += ". On Deno, VACUUM needs unrestricted permissions (-A)";
     }

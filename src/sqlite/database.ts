@@ -6,6 +6,7 @@
 import * as z from "zod/mini";
 import { checkOptions, wholeNumber } from "../codec/options.ts";
 import { messageOf } from "../contracts/errors.ts";
+import { DATABASES } from "../contracts/sql_access.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
 import { sleep } from "../util/timers.ts";
@@ -13,9 +14,15 @@ import type { Result } from "./connection.ts";
 import type { SqliteGroup } from "./coordinator.ts";
 import type { SqliteMachine } from "./machine.ts";
 import { migrate } from "./migrations.ts";
+import { createSqlAccess } from "./operator.ts";
 import { Scope } from "./scope.ts";
 import { withCallerStack } from "./sql_error.ts";
-import { parseScript, parseStatement, type Statement } from "./statements.ts";
+import {
+  type Extent,
+  parseScript,
+  parseStatement,
+  type Statement,
+} from "./statements.ts";
 import type {
   Database,
   DrizzleMigration,
@@ -27,7 +34,12 @@ import type {
   Transaction,
   TransactionOptions,
 } from "./types.ts";
-import { type Caller, Writer, type WriterSettings } from "./writer.ts";
+import {
+  type Caller,
+  type Context,
+  Writer,
+  type WriterSettings,
+} from "./writer.ts";
 
 /** Default timeout of the calls that can rewrite the whole database. */
 export const LONG_TIMEOUT_MS = 600_000;
@@ -45,13 +57,6 @@ const QUERY = {
 };
 const TRANSACTION = { ...WRITE, retry: z.boolean(), turnMs: wholeNumber() };
 
-/** What a database shares with its transactions. */
-interface Context extends WriterSettings {
-  readonly group: SqliteGroup;
-  readonly machine: SqliteMachine;
-  readonly writer: Writer;
-}
-
 /** Returns the database of a member that was started with `machine`. */
 export function createDatabase(
   group: SqliteGroup,
@@ -59,7 +64,9 @@ export function createDatabase(
   settings: WriterSettings,
 ): Database & { importOnce(path: string, wait: WaitOptions): Promise<void> } {
   const writer = new Writer(group, machine, settings);
-  return new MemberDatabase({ ...settings, group, machine, writer });
+  const context = { ...settings, group, machine, writer };
+  DATABASES.set(group, createSqlAccess(context));
+  return new MemberDatabase(context);
 }
 
 class Handle implements Transaction {
@@ -166,12 +173,12 @@ class Handle implements Transaction {
     sql: string,
     values: SqlValues | undefined,
     options: QueryOptions,
-    rows: "all" | "first",
+    extent: Extent,
   ): Promise<T[]> {
     checkOptions("Cannot run the query", options, QUERY);
     const { arrays, ...read } = options;
     const [text, positional, named] = parseStatement(sql, values);
-    const statement: Statement = [text, positional, named, rows === "first"];
+    const statement: Statement = [text, positional, named, extent];
     const answer = this.#scope
       ? { value: (await this.#scope.run([statement], {}))[0] }
       : await this.#context.group.read(statement, read);

@@ -23,7 +23,11 @@ import type {
 } from "../contracts/state_machine.ts";
 import { copyBytes, viewOf } from "../util/bytes.ts";
 import type { Clock } from "../util/clock.ts";
-import { Connection, type Outcome } from "./connection.ts";
+import {
+  Connection,
+  type ConnectionOptions,
+  type Outcome,
+} from "./connection.ts";
 import {
   CacheDirectory,
   type CacheFile,
@@ -43,13 +47,12 @@ import {
 } from "../codec/sqlite_format.ts";
 import { Scratch } from "./scratch.ts";
 import type { Statement } from "./statements.ts";
-import type { DatabaseOptions } from "./types.ts";
 
 /** Offset of the schema cookie in SQLite's file header. */
 const SCHEMA_COOKIE = 40;
 
-export interface MachineOptions
-  extends Pick<DatabaseOptions, "directory" | "setup"> {
+export interface MachineOptions extends ConnectionOptions {
+  readonly directory: string;
   readonly clock: Clock;
 }
 
@@ -81,18 +84,18 @@ export class SqliteMachine
   /** Called after each applied part, and with no arguments after a restore. */
   onApplied: ((part?: Part, isAccepted?: boolean) => void) | undefined;
   readonly #directory: CacheDirectory;
-  readonly #setup: MachineOptions["setup"];
+  readonly #options: ConnectionOptions;
   #state: StateFile | undefined;
   #staged: Staged | undefined;
   #reader: Connection | undefined;
 
-  constructor({ clock, directory, setup }: MachineOptions) {
+  constructor({ clock, directory, ...options }: MachineOptions) {
     this.#directory = new CacheDirectory(
       join(directory, "sqlite-cache"),
       clock,
     );
-    this.#setup = setup;
-    this.scratch = new Scratch(this, this.#directory, setup);
+    this.#options = options;
+    this.scratch = new Scratch(this, this.#directory, options);
   }
 
   get state(): StateFile {
@@ -144,7 +147,7 @@ export class SqliteMachine
       this.#reader ??= new Connection(
         this.state.file.path,
         "read",
-        this.#setup,
+        this.#options,
       );
       return { value: this.#reader.run(statement) };
     } catch (error) {

@@ -46,6 +46,7 @@ const OPTIONS = z.object({
   directory: text(),
   machine: z.optional(z.never("no machine, because the database has its own")),
   importFrom: z.optional(text()),
+  extensions: z.optional(z.array(text())),
   setup: z.optional(callback()),
   turnMs: z.optional(wholeNumber(0)),
   limits: z.optional(z.object({
@@ -67,12 +68,12 @@ export async function openDatabase(
   options: DatabaseOptions,
 ): Promise<Database> {
   parseOptions("Cannot open the database", OPTIONS, options);
-  const { importFrom, setup, turnMs = 200, ...member } = options;
+  const { extensions, importFrom, setup, turnMs = 200, ...member } = options;
   const { clock = systemClock(), directory, limits, signal, transport } =
     member;
-  // Fail fast on an old runtime or a faulty `setup`.
-  new Connection(":memory:", "read", setup).close();
-  const machine = new SqliteMachine({ clock, directory, setup });
+  // Fail fast on an old runtime, a missing extension or a faulty `setup`.
+  new Connection(":memory:", "read", options).close();
+  const machine = new SqliteMachine({ clock, directory, extensions, setup });
   const group = await startMember({ ...member, clock, machine });
   const entryBytes = limits?.maxEntryBytes ?? transport?.maxCommandBytes;
   const db = createDatabase(group, machine, {

@@ -10,7 +10,7 @@
 import { closeSync, openSync } from "node:fs";
 import { backup, DatabaseSync } from "node:sqlite";
 import { viewOf } from "../util/bytes.ts";
-import { Connection } from "./connection.ts";
+import { Connection, type ConnectionOptions } from "./connection.ts";
 import {
   type CacheDirectory,
   type CacheFile,
@@ -24,7 +24,6 @@ import {
   type Patch,
   RUN_BLOCKS,
 } from "../codec/sqlite_format.ts";
-import type { DatabaseOptions } from "./types.ts";
 
 const HEADER = { journalMode: 18, changeCounter: 24, validFor: 92 } as const;
 const JOURNAL_MODE = { rollback: 0x0101, wal: 0x0202 } as const;
@@ -41,7 +40,7 @@ export class Scratch {
   isImport = false;
   readonly #source: { readonly state: StateFile };
   readonly #directory: CacheDirectory;
-  readonly #setup: DatabaseOptions["setup"];
+  readonly #options: ConnectionOptions;
   #created: CacheFile | undefined;
   #connection: Connection | undefined;
   /** Blocks below this number match the state, except those in `#stale`. */
@@ -56,15 +55,19 @@ export class Scratch {
   constructor(
     source: { readonly state: StateFile },
     directory: CacheDirectory,
-    setup: DatabaseOptions["setup"],
+    options: ConnectionOptions,
   ) {
     this.#source = source;
     this.#directory = directory;
-    this.#setup = setup;
+    this.#options = options;
   }
 
   get connection(): Connection {
-    this.#connection ??= new Connection(this.#file.path, "write", this.#setup);
+    this.#connection ??= new Connection(
+      this.#file.path,
+      "write",
+      this.#options,
+    );
     return this.#connection;
   }
 

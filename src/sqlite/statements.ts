@@ -5,27 +5,23 @@
  *
  * @module
  */
+import { splitSql } from "../codec/sql_text.ts";
 import { copyBytes } from "../util/bytes.ts";
 import { isObject } from "../util/is_object.ts";
 import { describeFound } from "../util/describe_value.ts";
 import type { SqlValue, SqlValues } from "./types.ts";
+
+/** Which rows the caller needs. */
+export type Extent = "all" | "first" | "preview" | "none";
 
 /** One statement with all its values. Integers are bigints. */
 export type Statement = readonly [
   sql: string,
   positional: readonly SqlValue[],
   named: Readonly<Record<string, SqlValue>>,
-  needsOneRow?: boolean,
+  extent?: Extent,
 ];
 
-const COMMENT = /--[^\n]*|\/\*[^]*?(?:\*\/|$)/;
-const QUOTED = /'[^']*'?|"[^"]*"?|`[^`]*`?|\[[^\]]*\]?/;
-const WORD = /\?\d*|[:@]?[\w$\x80-\ufefe\uff00-\uffff]+|\S/;
-const TOKEN = new RegExp(
-  `${COMMENT.source}|(${QUOTED.source}|${WORD.source})`,
-  "g",
-);
-const TRIGGER = /^(?:explain )?create (?:temp\w* )?trigger\b/i;
 const ACTION = "Cannot run the statement";
 
 /** @throws {TypeError | RangeError} Unless `sql` is one statement that fits `values`. */
@@ -55,32 +51,21 @@ export function normalize(sql: string): string {
   return Array.from(split(sql), ([, tokens]) => tokens.join(" ")).join("; ");
 }
 
-/** Yields the text and the tokens of each statement, as `sqlite3_complete` would. */
-function* split(sql: string): Generator<[string, string[]]> {
+export function split(sql: string): Generator<[string, string[]]> {
   if (typeof sql !== "string") {
     throw new TypeError(
       `${ACTION}: the SQL is ${describeFound(sql)}, expected a string`,
     );
   }
   checkText(sql, "the SQL");
-  let tokens: string[] = [];
-  let start = 0;
-  const isInTrigger = () =>
-    TRIGGER.test(tokens.slice(0, 4).join(" ")) &&
-    tokens.slice(-2).join("").toUpperCase() !== ";END";
-  for (const { 1: token, index } of sql.matchAll(TOKEN)) {
-    if (token === undefined) continue;
-    if (tokens.length === 0) start = index;
-    if (token !== ";" || isInTrigger()) tokens.push(token);
-    else if (tokens.length > 0) {
-      yield [sql.slice(start, index), tokens];
-      tokens = [];
-    }
-  }
-  if (tokens.length > 0) yield [sql.slice(start), tokens];
+  return splitSql(sql);
 }
 
-function bind(sql: string, tokens: string[], values: SqlValues): Statement {
+export function bind(
+  sql: string,
+  tokens: string[],
+  values: SqlValues,
+): Statement {
   if (!isObject(values) || ArrayBuffer.isView(values)) {
     throw new TypeError(
       `${ACTION}: the values are ${

@@ -40,6 +40,11 @@ export interface DatabaseOptions extends
    */
   readonly importFrom?: string | undefined;
   /**
+   * Paths of loadable extensions, such as sqlite-vec, for every connection. List
+   * the same ones on all members. Deno needs `--allow-ffi`.
+   */
+  readonly extensions?: readonly string[] | undefined;
+  /**
    * Defines your own SQL functions; called for each new connection. They need
    * not be deterministic, but a write outside a transaction may use those of
    * the leader.

@@ -39,6 +39,13 @@ export interface WriterSettings {
   readonly partBytes: number;
 }
 
+/** What a database shares with its transactions. */
+export interface Context extends WriterSettings {
+  readonly group: SqliteGroup;
+  readonly machine: SqliteMachine;
+  readonly writer: Writer;
+}
+
 /** Lets running work detect that its caller has given up. */
 export interface Caller {
   /** Rejects when the caller has given up. */

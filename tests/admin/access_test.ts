@@ -27,6 +27,7 @@ const OPERATE = [
   "GET /groups/1/data/rows",
   "POST /data/repair",
   "POST /data/call",
+  "POST /sql",
   "POST /groups",
   "DELETE /groups/:name",
 ];

@@ -129,7 +129,7 @@ for (const [program, folder] of [[BALSA, "."], [KV, "examples/kv"]] as const) {
         for (const example of examples) {
           // Leave out what the shell evaluates.
           const [own = ""] = example.split(/(?:^| )(?:[<>|]|&&)/);
-          const args = `${name} ${own}`.trim().split(" ");
+          const args = `${name} ${own}`.match(/(?:"[^"]*"|\S)+/g) ?? [];
           assertEquals(parseCommand(program, args, () => {})?.name, name);
         }
       }

@@ -4,6 +4,7 @@
  * @module
  */
 import * as z from "zod";
+import { DATABASES } from "../../contracts/sql_access.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { hasTables, type HostView } from "../host_view.ts";
 import type { AdminSettings } from "../options.ts";
@@ -171,7 +172,9 @@ export class Dashboard {
     const reports = this.#keep(member ? await this.#askAll(member) : []);
     const own = member && reports.get(member.id);
     const listed = this.#view.list();
-    const withData = listed.find(({ member }) => member && hasTables(member));
+    const withData = listed.find(({ member }) =>
+      member && (hasTables(member) || DATABASES.has(member))
+    );
     const groups = listed.flatMap(({ group, member }) =>
       member === undefined ? [] : {
         group,

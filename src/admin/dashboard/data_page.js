@@ -67,8 +67,9 @@ async function browse(wanted) {
   try {
     showGroups(await get("/groups"));
     const overview = await get(`/groups/${group}/data`);
-    const table = wanted.table ??= overview.tables[0].name;
+    const table = wanted.table ??= overview.tables[0]?.name;
     showOverview(overview);
+    if (table === undefined) throw new Error("There are no tables yet.");
     const query = new URLSearchParams({
       table,
       prefix,
@@ -107,16 +108,19 @@ function showGroups({ groups }) {
 
 function showOverview({ commands = [], queries = [], tables = [] }) {
   const hadFocus = $("#tables").contains(document.activeElement);
-  $("#tables").replaceChildren(...tables.map(({ name, rowCount }) => {
-    const button = create("button", TITLES.get(name) ?? name, {
+  $("#tables").replaceChildren(...tables.map(({ isCapped, name, rowCount }) => {
+    const button = create("button", TITLES.get(name) ?? escapeText(name), {
       className: "row",
       ariaCurrent: name === place.table,
       onclick: () => browse({ group: place.group, table: name }),
     });
-    button.append(create("span", format(rowCount)));
+    button.append(create("span", formatCount(rowCount, isCapped)));
     return button;
   }));
   if (hadFocus) $("#tables [aria-current=true]")?.focus();
+  const isSql = commands.length + queries.length === 0;
+  $("#call").hidden = $("#call-title").hidden = isSql;
+  prefixField.hidden = isSql || place.table === "$timers";
   const chosen = callField.value;
   const toOption = (kind) => (name) => {
     const value = JSON.stringify({ kind, name });
@@ -128,13 +132,17 @@ function showOverview({ commands = [], queries = [], tables = [] }) {
   );
 }
 
-function showRows({ actions, columns, next, remaining, rows }, shown) {
+function formatCount(count, isCapped) {
+  return format(count) + (isCapped ? "+" : "");
+}
+
+function showRows(page, shown) {
+  const { actions, columns, isCapped, next, remaining, rows } = page;
   const { previous, start = 0, table = "Rows" } = shown;
-  write($("#rows-title"), TITLES.get(table) ?? table);
-  prefixField.hidden = table === "$timers";
+  write($("#rows-title"), TITLES.get(table) ?? escapeText(table));
   $("#rows").hidden = rows.length === 0;
   const head = create("tr", "");
-  head.append(...columns.map((name) => create("th", name)));
+  head.append(...columns.map((name) => create("th", escapeText(name))));
   if (actions.length > 0) {
     head.append(create("th", "actions", { className: "actions" }));
   }
@@ -151,7 +159,7 @@ function showRows({ actions, columns, next, remaining, rows }, shown) {
   }));
   const end = start + rows.length;
   const range = `${format(start + 1)}–${format(end)} of ${
-    format(end + remaining)
+    formatCount(end + remaining, isCapped)
   }`;
   write($("#range"), rows.length === 0 ? "No rows" : range);
   $("#previous").disabled = previous === undefined;

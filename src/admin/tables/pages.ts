@@ -72,13 +72,7 @@ export async function readPage(
   query: PageQuery,
 ): Promise<PageBody> {
   const { after = "", limit = MAX_PAGE_ROWS, table } = query;
-  const names = (await source.list()).map(({ name }) => name);
-  if (!names.includes(table)) {
-    const message = `Cannot find the table ${table}: expected one of ${
-      names.join(", ")
-    }`;
-    throw new Problem(404, "noSuchTable", message);
-  }
+  requireTable((await source.list()).map(({ name }) => name), table);
   const { from, to } = await findBounds(source, query);
   // UTF-8 could not represent a key with a lone surrogate.
   const start = successor(Buffer.from(after, "base64url").toString("utf16le"));
@@ -94,6 +88,16 @@ export async function readPage(
     remaining,
     next: remaining > 0 ? last.toString("base64url") : undefined,
   };
+}
+
+export function requireTable(names: string[], table: string): void {
+  if (names.includes(table)) return;
+  const expected = `expected one of ${names.join(", ")}`;
+  throw new Problem(
+    404,
+    "noSuchTable",
+    `Cannot find the table ${table}: ${expected}`,
+  );
 }
 
 async function findBounds(

@@ -1,5 +1,5 @@
 /**
- * The routes that show and repair the data of a defined machine.
+ * The routes that show and repair the data of a defined machine or a database.
  *
  * @module
  */
@@ -15,18 +15,32 @@ import {
   type Reply,
   unwrapReply,
 } from "../../contracts/named_calls.ts";
+import { DATABASES, type SqlOutput } from "../../contracts/sql_access.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { LIST_TABLES, SCAN_TABLE } from "../../machines/define/browse.ts";
 import { logOf } from "../../util/log.ts";
 import { hasTables, type HostView } from "../host_view.ts";
 import { type Parts, resolveGroup } from "../member_routes.ts";
-import { json, NO_PARAMETERS, returns, route } from "../middleware.ts";
-import { describeFailure, Problem } from "../problem.ts";
+import {
+  json,
+  NO_PARAMETERS,
+  readText,
+  returns,
+  route,
+} from "../middleware.ts";
+import { describeFailure, Problem, requireQuorum } from "../problem.ts";
 import { parseOrRefuse, readPage, type TableSource } from "./pages.ts";
-import { pageSchema, tablesSchema } from "./schemas.ts";
+import {
+  pageSchema,
+  sqlOutputSchema,
+  type TableReader,
+  tablesSchema,
+} from "./schemas.ts";
+import { readSqlTables } from "./sql_tables.ts";
 
 /** Fits a row of the default `maxEntryBytes`, which grows as JSON. */
 const MAX_BODY_BYTES = 4 << 20;
+const MAX_SQL_BYTES = 128 << 20;
 const REPAIR_STATUS = new Map([["rowChanged", 409], ["noSuchTimer", 404]]);
 
 const pageQuery = z.strictObject({
@@ -54,6 +68,7 @@ const callSchema = z.strictObject({
 export function addDataRoutes(app: OpenAPIHono, parts: Parts): void {
   addReadRoutes(app, parts);
   addWriteRoutes(app, parts);
+  addSqlRoute(app, parts);
 }
 
 function findMember(context: Context, view: HostView): AnyGroup {
@@ -66,20 +81,25 @@ function findMember(context: Context, view: HostView): AnyGroup {
 
 function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
   const { guard, settings: { timeoutMs }, view } = parts;
-  const toSource = (member: AnyGroup): TableSource => {
+  const openReader = (context: Context): TableReader => {
+    const db = DATABASES.get(view.get(resolveGroup(context, view)));
+    if (db !== undefined) return readSqlTables(db, timeoutMs);
+    const member = findMember(context, view);
     const ask = async <T>(name: string, input?: unknown) =>
       unwrapReply(await member.read({ name, input }, { timeoutMs })) as T;
-    return { list: () => ask(LIST_TABLES), scan: (it) => ask(SCAN_TABLE, it) };
+    const list: TableReader["list"] = () => ask(LIST_TABLES);
+    const source: TableSource = { list, scan: (it) => ask(SCAN_TABLE, it) };
+    return { list, page: (query) => readPage(source, query) };
   };
   app.openapi({
     ...route("get", "/data", guard, "operate"),
-    summary: "Lists the tables, commands and queries of a defined machine",
+    summary: "Lists the tables, commands and queries of a group",
     request: NO_PARAMETERS,
     responses: returns(tablesSchema),
   }, async (c) => {
-    const member = findMember(c, view);
+    const member = view.get(resolveGroup(c, view));
     return c.json({
-      tables: await toSource(member).list(),
+      tables: await openReader(c).list(),
       commands: Object.keys(member.commands),
       queries: Object.keys(member.queries),
     }, 200);
@@ -91,8 +111,7 @@ function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
     request: { query: pageQuery },
     responses: returns(pageSchema),
   }, async (c) => {
-    const source = toSource(findMember(c, view));
-    return c.json(await readPage(source, c.req.valid("query")), 200);
+    return c.json(await openReader(c).page(c.req.valid("query")), 200);
   });
 }
 
@@ -146,6 +165,42 @@ function addWriteRoutes(app: OpenAPIHono, parts: Parts): void {
       200,
     );
   });
+}
+
+function addSqlRoute(app: OpenAPIHono, { guard, settings, view }: Parts): void {
+  app.openapi({
+    // Parsing a large script as JSON would block the member.
+    ...route("post", "/sql", guard, "operate", "unread"),
+    summary: "Runs the body, which is plain SQL, as one transaction",
+    request: NO_PARAMETERS,
+    responses: returns(sqlOutputSchema),
+  }, async (c) => {
+    const member = view.get(resolveGroup(c, view));
+    const db = DATABASES.get(member);
+    if (db === undefined) {
+      const message =
+        `Cannot run SQL: group ${member.group} is not from openDatabase()`;
+      throw new Problem(404, "noTables", message);
+    }
+    const sql = await readText(c.req.raw, MAX_SQL_BYTES);
+    const write = async () => {
+      await requireQuorum(member, "run SQL", settings.timeoutMs);
+      return await db.runScript(sql, c.req.raw.signal).catch(refuseSql);
+    };
+    const output = await db.query(sql, settings.timeoutMs).catch(refuseSql) ??
+      await audit(c, member, `run ${sql.length} characters of SQL`, write);
+    return c.json(toExactJson(output) as SqlOutput, 200);
+  });
+}
+
+function refuseSql(error: Error & { code?: string }): never {
+  if (!/^(?:Sql|Type|Range)Error$/.test(error.name)) throw error;
+  // SQLite quotes an unterminated string up to the end of the script.
+  throw new Problem(
+    422,
+    error.code ?? "badRequest",
+    error.message.slice(0, 1_000),
+  );
 }
 
 function findMethods(

@@ -5,15 +5,27 @@
  * @module
  */
 import * as z from "zod";
+import type { SqlOutput } from "../../contracts/sql_access.ts";
+
+export interface TableReader {
+  list(): Promise<TablesBody["tables"]>;
+  page(query: PageQuery): Promise<PageBody>;
+}
 
 export interface TablesBody {
-  tables: { name: string; rowCount: number }[];
+  tables: { name: string; rowCount: number; isCapped?: boolean | undefined }[];
   commands: string[];
   queries: string[];
 }
 
 export const tablesSchema: z.ZodType<TablesBody> = z.object({
-  tables: z.array(z.object({ name: z.string(), rowCount: z.int() })),
+  tables: z.array(
+    z.object({
+      name: z.string(),
+      rowCount: z.int(),
+      isCapped: z.boolean().optional(),
+    }),
+  ),
   commands: z.array(z.string()),
   queries: z.array(z.string()),
 });
@@ -34,6 +46,8 @@ export interface PageBody {
   actions: string[];
   rows: Record<string, unknown>[];
   remaining: number;
+  /** True if counting has stopped early, so that there may be more rows. */
+  isCapped?: boolean | undefined;
   next?: string | undefined;
 }
 
@@ -42,7 +56,17 @@ export const pageSchema: z.ZodType<PageBody> = z.object({
   actions: z.array(z.string()),
   rows: z.array(z.record(z.string(), z.unknown())),
   remaining: z.int(),
+  isCapped: z.boolean().optional(),
   next: z.string().optional(),
+});
+
+export const sqlOutputSchema: z.ZodType<SqlOutput> = z.object({
+  results: z.array(z.object({
+    columns: z.array(z.string()),
+    rows: z.array(z.array(z.unknown())),
+  })),
+  isTruncated: z.boolean(),
+  changes: z.int().optional(),
 });
 
 /** Parses a key as a person types it: as JSON, or a string without quotes. */

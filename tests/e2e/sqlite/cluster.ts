@@ -71,10 +71,13 @@ export class Cluster<More = Calls> extends ProcessCluster {
   }
 
   /** Starts members, and waits until they are ready. Adds those that are new. */
-  async start(ids: readonly number[]): Promise<void> {
+  async start(
+    ids: readonly number[],
+    overrides: Partial<DatabaseOptions> = {},
+  ): Promise<void> {
     await Promise.all(ids.map(async (id) => {
       const isNew = !IDS.includes(id) && !this.#clients.has(id);
-      this.#spawn(id);
+      this.#spawn(id, overrides);
       const add = [{ id, address: this.address(id) }];
       if (isNew) await this.member(1).changeMembership({ add });
       const isReady = async () => (await this.member(id).status()).ready;
@@ -123,8 +126,8 @@ export class Cluster<More = Calls> extends ProcessCluster {
     assertEquals(hashes, hashes.map(() => hashes[0]));
   }
 
-  #spawn(id: number): void {
-    const { limits, ...rest } = this.#options;
+  #spawn(id: number, overrides: Partial<DatabaseOptions>): void {
+    const { limits, ...rest } = { ...this.#options, ...overrides };
     const options: DatabaseOptions = {
       id,
       directory: this.memberDirectory(id),

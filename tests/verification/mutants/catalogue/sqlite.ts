@@ -8,6 +8,17 @@ import type { Mutant } from "../mutant.ts";
 /** All mutants of this file. */
 export const SQLITE_BUGS: readonly Mutant[] = [
   {
+    id: "sqlite-prompt-autocommits",
+    hazard: "–",
+    what: "the prompt sends the statements of a transaction one by one",
+    tests: ["tests/sqlite/operator_test.ts"],
+    patches: [{
+      file: "src/cli/sql_command.ts",
+      find: `isOpen ? "queued" : state`,
+      replace: `state`,
+    }],
+  },
+  {
     id: "sqlite-ignores-base",
     hazard: "–",
     what: "a round is accepted although it ran on an old version",

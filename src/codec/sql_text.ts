@@ -1,0 +1,51 @@
+/**
+ * Splits and quotes SQL text, without SQLite.
+ *
+ * @module
+ */
+
+const COMMENT = /--[^\n]*|\/\*[^]*?(?:\*\/|$)/;
+const QUOTED = /'[^']*'?|"[^"]*"?|`[^`]*`?|\[[^\]]*\]?/;
+const WORD = /\?\d*|[:@]?[\w$\x80-\ufefe\uff00-\uffff]+|\S/;
+const TOKEN = new RegExp(
+  `${COMMENT.source}|(${QUOTED.source}|${WORD.source})`,
+  "g",
+);
+const TRIGGER = /^(?:explain )?create (?:temp\w* )?trigger\b/i;
+const CONTROL =
+  /^(begin|commit|end|rollback)(?: deferred| immediate| exclusive)?(?: transaction)?$/;
+
+export type Control = "begin" | "commit" | "rollback";
+
+/** Yields the text and the tokens of each statement, as `sqlite3_complete` would. */
+export function* splitSql(sql: string): Generator<[string, string[]]> {
+  let tokens: string[] = [];
+  let start = 0;
+  const isInTrigger = () =>
+    TRIGGER.test(tokens.slice(0, 4).join(" ")) &&
+    tokens.slice(-2).join("").toUpperCase() !== ";END";
+  for (const { 1: token, index } of sql.matchAll(TOKEN)) {
+    if (token === undefined) continue;
+    if (tokens.length === 0) start = index;
+    if (token !== ";" || isInTrigger()) tokens.push(token);
+    else if (tokens.length > 0) {
+      yield [sql.slice(start, index), tokens];
+      tokens = [];
+    }
+  }
+  if (tokens.length > 0) yield [sql.slice(start), tokens];
+}
+
+/** Recognizes a statement that begins or ends a transaction. */
+export function findControl(tokens: readonly string[]): Control | undefined {
+  const word = CONTROL.exec(tokens.slice(0, 4).join(" ").toLowerCase())?.[1];
+  return word === "end" ? "commit" : word as Control | undefined;
+}
+
+export function quoteName(name: string): string {
+  return `"${name.replaceAll('"', '""')}"`;
+}
+
+export function quoteText(text: string): string {
+  return `'${text.replaceAll("'", "''")}'`;
+}

@@ -1,0 +1,207 @@
+/**
+ * Runs an operator's SQL. Unlike `exec`, it yields between statements, and
+ * accepts all that the sqlite3 shell writes into a `.dump`.
+ *
+ * @module
+ */
+import { type Control, findControl } from "../codec/sql_text.ts";
+import { messageOf } from "../contracts/errors.ts";
+import type { SqlAccess, SqlOutput } from "../contracts/sql_access.ts";
+import type { Clock } from "../util/clock.ts";
+import { sleep } from "../util/timers.ts";
+import type { Connection, Result } from "./connection.ts";
+import { Preview } from "./preview.ts";
+import { SqlError, SQLITE } from "./sql_error.ts";
+import { bind, type Extent, split, type Statement } from "./statements.ts";
+import type { Caller, Context } from "./writer.ts";
+
+const SLICE_MS = 10;
+const TIMEOUT_MS = 600_000;
+/** A low estimate of the speed of a script, to size its turn. */
+const CHARACTERS_PER_MS = 1_000;
+const QUERY = /^(?:select|with|values|explain|pragma)\b/i;
+const WRITE = /^(?:insert|replace|update|delete)\b/i;
+const DUMP_START = "PRAGMA foreign_keys=OFF";
+const DUMP_REST =
+  /^(?:CREATE|INSERT INTO|ANALYZE|BEGIN|COMMIT|PRAGMA writable_|DELETE FROM sqlite_)/;
+const VIRTUAL_TABLE =
+  /^INSERT INTO sqlite_\w+\(type,name,tbl_name,rootpage,sql\)VALUES\('table','(.*?)','\1',0,'(CREATE VIRTUAL TABLE .*)'\)$/s;
+const UNNEEDED =
+  /^PRAGMA writable_schema=O(?:N|FF)$|^CREATE TABLE IF NOT EXISTS sqlite_sequence\(/;
+/** SQLite creates these tables only if the schema or its build uses them. */
+const OPTIONAL_TABLE =
+  /^(?:INSERT INTO|DELETE FROM) (sqlite_(?:sequence|stat4))\b/;
+
+type Step = readonly [
+  sql: string,
+  extent: Extent,
+  control: Control | undefined,
+];
+
+export function createSqlAccess(context: Context): SqlAccess {
+  return {
+    async query(text, timeoutMs) {
+      const [first, second] = split(text);
+      if (!first || second || !QUERY.test(first[0])) return undefined;
+      // A caller may run many queries in a row.
+      await sleep(1, { clock: context.clock });
+      const statement: Statement = [bind(...first, [])[0], [], {}, "preview"];
+      const answer = await context.group.read(statement, { timeoutMs });
+      if ("value" in answer) {
+        return new Output().add(answer.value as Result).body;
+      }
+      if ((answer.error as SqlError).errcode !== SQLITE.readOnly) {
+        throw answer.error;
+      }
+    },
+    async runScript(text, signal) {
+      const steps: Step[] = [];
+      await forEach(context.clock, split(text), ([sql, tokens]) => {
+        const isSilent = WRITE.test(sql) &&
+          !tokens.some((it) => /^returning$/i.test(it));
+        const extent = isSilent ? "none" : "preview";
+        steps.push([bind(sql, tokens, [])[0], extent, findControl(tokens)]);
+      });
+      const turnMs = context.turnMs + text.length / CHARACTERS_PER_MS;
+      return await context.writer.submit(
+        (caller) => attempt(context, steps, caller),
+        { signal, timeoutMs: TIMEOUT_MS, turnMs },
+      ) as SqlOutput;
+    },
+  };
+}
+
+async function attempt(
+  context: Context,
+  steps: Step[],
+  caller: Caller,
+  keys?: "off",
+): Promise<SqlOutput> {
+  const { connection } = context.machine.scratch;
+  const script = new Script(connection);
+  try {
+    connection.begin({}, keys);
+    let isDump = true;
+    await forEach(
+      context.clock,
+      steps.entries(),
+      ([at, [sql, extent, control]]) => {
+        caller.check();
+        isDump &&= at === 0 ? sql === DUMP_START : DUMP_REST.test(sql);
+        try {
+          if (control === undefined) script.run(sql, extent);
+          else script.control(control);
+        } catch (error) {
+          if (!(error instanceof SqlError) || steps.length === 1) throw error;
+          const place = `statement ${at + 1} of ${steps.length}`;
+          throw new SqlError(error.errcode, `${error.message} (${place})`);
+        }
+      },
+    );
+    const output = script.finish();
+    caller.check();
+    // Like an imported file, a dump may contain rows without a parent.
+    if (isDump) connection.control("COMMIT");
+    else connection.commit();
+    return output;
+  } catch (error) {
+    if (!connection.needsKeysOff || steps.length === 1) throw error;
+  } finally {
+    connection.end();
+  }
+  return await attempt(context, steps, caller, "off");
+}
+
+/** Runs inside a transaction, so the script's own become savepoints. */
+class Script {
+  readonly #connection: Connection;
+  readonly #output = new Output();
+  /** Declared at COMMIT, because that makes their shadow tables read-only. */
+  readonly #virtualTables: string[][] = [];
+  #changes = 0;
+  #changesAtBegin: number | undefined;
+
+  constructor(connection: Connection) {
+    this.#connection = connection;
+  }
+
+  run(sql: string, extent: Extent): void {
+    if (UNNEEDED.test(sql)) return;
+    const virtual = VIRTUAL_TABLE.exec(sql)?.map((it) =>
+      it.replaceAll("''", "'")
+    );
+    if (virtual && this.#changesAtBegin !== undefined) {
+      return void this.#virtualTables.push(virtual);
+    }
+    try {
+      const result = this.#connection.run([sql, [], {}, extent]);
+      this.#output.add(result);
+      this.#changes += result[2];
+    } catch (error) {
+      const table = OPTIONAL_TABLE.exec(sql)?.[1];
+      if (!table || messageOf(error) !== `no such table: ${table}`) throw error;
+    }
+  }
+
+  control(control: Control): void {
+    const before = this.#changesAtBegin;
+    if ((control === "begin") !== (before === undefined)) {
+      const state = before === undefined
+        ? "no transaction is"
+        : "a transaction is already";
+      throw new SqlError(SQLITE.misuse, `Cannot ${control}: ${state} open`);
+    }
+    this.#changesAtBegin = before === undefined ? this.#changes : undefined;
+    if (before === undefined) {
+      return void this.#connection.control("SAVEPOINT script");
+    }
+    for (const [, name = "", sql = ""] of this.#virtualTables.splice(0)) {
+      this.#connection.declareVirtualTable(name, sql);
+    }
+    if (control === "rollback") {
+      this.#connection.control("ROLLBACK TO script");
+      this.#changes = before;
+    }
+    this.#connection.control("RELEASE script");
+  }
+
+  finish(): SqlOutput {
+    if (this.#changesAtBegin === undefined) {
+      return { ...this.#output.body, changes: this.#changes };
+    }
+    throw new SqlError(
+      SQLITE.misuse,
+      "Cannot run the script: its BEGIN has no COMMIT. Nothing has changed",
+    );
+  }
+}
+
+class Output {
+  readonly body: SqlOutput = { results: [], isTruncated: false };
+  readonly #preview = new Preview();
+
+  add([columns, all]: Result): this {
+    const rows = all.filter((row) => this.#preview.add(row));
+    if (rows.length > 0) {
+      this.body.results.push({ columns: [...columns], rows });
+    }
+    this.body.isTruncated = this.#preview.isTruncated;
+    return this;
+  }
+}
+
+/** Yields now and then, so that the member keeps sending heartbeats. */
+async function forEach<T>(
+  clock: Clock,
+  items: Iterable<T>,
+  visit: (item: T) => void,
+): Promise<void> {
+  let pausedAt = clock.now();
+  for (const item of items) {
+    visit(item);
+    if (clock.now() - pausedAt < SLICE_MS) continue;
+    // Without a timer, Deno would starve its sockets.
+    await sleep(1, { clock });
+    pausedAt = clock.now();
+  }
+}
