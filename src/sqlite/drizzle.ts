@@ -69,7 +69,12 @@ export function connectDrizzle<Orm extends DrizzleMethods>(
         return create(filter, batch).transaction(async (inner) => {
           isInCallback = true;
           try {
-            return await callback(adapt(inner, tx));
+            const result = callback(adapt(inner, tx));
+            if (typeof result?.then === "function") return await result;
+            // Code written for a synchronous driver would commit despite a failed query.
+            throw new TypeError(
+              "Cannot run the transaction: its callback is synchronous. Make it async, and await every query",
+            );
           } finally {
             isInCallback = false;
           }

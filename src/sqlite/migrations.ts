@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { messageOf } from "../contracts/errors.ts";
 import { describeFound } from "../util/describe_value.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import { normalize } from "./statements.ts";
@@ -53,7 +52,11 @@ export async function migrate(
       await history.record(tx, at);
     }, { ...wait, foreignKeys }).catch((error) => {
       if (!(error instanceof SqlError)) throw error;
-      const message = `Cannot apply migration ${at + 1}: ${messageOf(error)}`;
+      let message = `Cannot apply migration ${at + 1}: ${error.message}`;
+      if (at === 0 && message.includes("already exists")) {
+        message +=
+          `. No applied migration is recorded in ${table}. To adopt an existing schema, move its history there, or use CREATE ... IF NOT EXISTS`;
+      }
       throw new SqlError(error.errcode, message);
     });
   }

@@ -7,7 +7,7 @@
  *
  * @module
  */
-import { closeSync, openSync } from "node:fs";
+import { closeSync, existsSync, openSync } from "node:fs";
 import { backup, DatabaseSync } from "node:sqlite";
 import { viewOf } from "../util/bytes.ts";
 import { Connection, type ConnectionOptions } from "./connection.ts";
@@ -115,12 +115,20 @@ export class Scratch {
   /** Imports an SQLite file into the copy. The database must be empty. */
   async import(path: string): Promise<void> {
     this.discard();
+    if (!existsSync(path)) {
+      throw new Error("The file does not exist. Copy it to every member");
+    }
     const source = new DatabaseSync(path, { readOnly: true });
     try {
       const { quick_check: result } = {
         ...source.prepare("PRAGMA quick_check(1)").get(),
       };
       if (result !== "ok") throw new Error(`The file is damaged: ${result}`);
+      if (source.prepare("SELECT 1 FROM sqlite_schema").all().length === 0) {
+        throw new Error(
+          "The file has no tables. If you copied it without its -wal file, use .backup in the sqlite3 shell instead",
+        );
+      }
       // Unlike a file copy, a backup includes the content of the source's WAL.
       await backup(source, this.#file.path);
       this.isImport = true;

@@ -38,7 +38,8 @@ async function settle(action: () => unknown): Promise<Outcome> {
     return { value: await action() };
   } catch (error) {
     assert(error instanceof Error);
-    const place = /^Cannot apply migration \d+: | \(statement \d+ of \d+\)$/g;
+    const place =
+      /^Cannot apply migration \d+: | \(statement \d+ of \d+\)|\. No applied migration .*/g;
     return { error: error.message.replace(place, "") };
   }
 }

@@ -131,7 +131,7 @@ describe("importFrom", () => {
     assert(before.equals(readFileSync(importFrom)));
   });
 
-  it("refuses a missing file, another format, and a group with data", async () => {
+  it("refuses a missing or empty file, another format, and a group with data", async () => {
     const directory = temporaryDirectory();
     const refuses = (importFrom: string, why: string) =>
       assertRejects(
@@ -140,7 +140,8 @@ describe("importFrom", () => {
         why,
       );
     const path = `${temporaryDirectory()}/text`;
-    await refuses(path, path);
+    await refuses(path, `${path}": The file does not exist`);
+    await refuses(fileWith("journal_mode = WAL"), "without its -wal file");
     writeFileSync(path, TABLE.repeat(100));
     await refuses(path, "not a database");
     {

@@ -77,6 +77,28 @@ describe("Drizzle", () => {
     await assertValues(db, [2]);
   });
 
+  it("rolls back a callback that was written for a synchronous driver", async () => {
+    await using db = await openDatabase(alone());
+    await db.exec(FAMILY);
+    const orm = connectDrizzle(db, drizzle);
+    // @ts-expect-error: Only TypeScript users get this warning.
+    const outcome = orm.transaction((tx) => {
+      Promise.allSettled([1, 2].map((a) => tx.insert(t).values({ a }).run()));
+    });
+    await assertRejects(() => outcome, TypeError, "Make it async");
+    await assertValues(db, [1]);
+  });
+
+  it("explains a schema that has no migration history", async () => {
+    await using db = await openDatabase(alone());
+    await db.exec(FAMILY);
+    await assertRejects(
+      () => db.migrate([file(10, FAMILY)]),
+      SqlError,
+      "recorded in __drizzle_migrations",
+    );
+  });
+
   it("applies only the new migrations of an imported database, once", async () => {
     const importFrom = `${temporaryDirectory()}/app.db`;
     const plain = new DatabaseSync(importFrom);
