@@ -26,5 +26,5 @@ export interface SqlAccess {
   runScript(sql: string, signal: AbortSignal): Promise<SqlOutput>;
 }
 
-/** The keys are members. */
+/** Maps each member that `openDatabase` has started to its database. */
 export const DATABASES: WeakMap<object, SqlAccess> = new WeakMap();

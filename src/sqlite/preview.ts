@@ -22,7 +22,7 @@ export class Preview {
   }
 }
 
-/** Runs a query, and includes the first row that does not fit as a sign of more. */
+/** Reads one row past the limit, so that the caller can detect truncation. */
 export function readPreview(query: StatementSync): unknown[] {
   const preview = new Preview();
   const rows: unknown[] = [];
