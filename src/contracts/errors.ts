@@ -44,8 +44,8 @@ export type RaftErrorCode =
    */
   | "tooSlow"
   /**
-   * This member has too many pending calls or bytes, or the leader has too much
-   * uncommitted data. Back off and retry.
+   * Too many calls or bytes are pending, or the queue is too long for the
+   * timeout of the call. Back off and retry.
    */
   | "overloaded"
   /** The state machine rejected a command or query. Correct the input. */

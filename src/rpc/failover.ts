@@ -188,29 +188,22 @@ export class FailoverClient {
     const { addresses, clock } = this.#context;
     const first = Math.max(0, addresses.indexOf(this.#preferred));
     const order = [...addresses.slice(first), ...addresses.slice(0, first)];
+    let overloads = 0;
     for (let round = 0;; round++) {
       for (const [at, address] of order.entries()) {
         signal?.throwIfAborted();
         const leftMs = Math.max(1, deadline - clock.now());
-        const timeoutMs = Math.min(leftMs, ATTEMPT_MS * (round + 1));
+        // A long queue admits only calls that can wait.
+        const timeoutMs = overloads > 0
+          ? leftMs
+          : Math.min(leftMs, ATTEMPT_MS * (round + 1));
         try {
           // The type of the value follows from the operation.
           return await this.#attempt(
             address,
             { timeoutMs, ...operation },
             signal,
-          ).catch((error) => {
-            const restMs = deadline - clock.now();
-            const isShed = isRaftError(error, "overloaded") &&
-              error.outcome !== "unknown";
-            if (!isShed || restMs <= timeoutMs || signal?.aborted) throw error;
-            // The member is alive, and may accept a call that can wait longer.
-            return this.#attempt(
-              address,
-              { timeoutMs: restMs, ...operation },
-              signal,
-            );
-          }) as T;
+          ) as T;
         } catch (error) {
           signal?.throwIfAborted();
           if (!isRaftError(error)) throw error;
@@ -219,13 +212,14 @@ export class FailoverClient {
           }
           // The index may be from before a restore.
           if (error.code === "sessionExpired") this.#anchor.at = -Infinity;
-          // All members share the leader's capacity, so retries only add load.
-          const failsOver = error.retryable && error.code !== "overloaded";
-          if (failsOver) {
+          if (error.code === "overloaded") overloads++;
+          else if (error.retryable) {
             this.#failedAt.set(address, clock.now());
             // Otherwise, calls with a short timeout would never pass a silent member.
             this.#preferred = order[(at + 1) % order.length] ?? "";
           }
+          // One member may just be slow. If two are overloaded, retries only add load.
+          const failsOver = error.retryable && overloads < 2;
           if (failsOver && clock.now() < deadline) continue;
           throw outcome === undefined ? error : withOutcome(error, outcome);
         }

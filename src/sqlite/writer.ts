@@ -110,7 +110,11 @@ export class Writer {
     this.#settings = settings;
     this.#clock = settings.clock;
     this.#session = group.session();
-    this.#shedder = new LoadShedder(this.#clock, () => this.#calls.size);
+    this.#shedder = new LoadShedder(
+      this.#clock,
+      settings.timeoutMs,
+      () => this.#calls.size,
+    );
     const take = (batch: Batch) => this.#take(batch);
     this.#coordinator = new Coordinator(group, machine, this.#clock, take);
     group.closed.then(() => this.#failIfStopped());

@@ -14,8 +14,15 @@ import { type ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { Clock } from "../../util/clock.ts";
 
 const INTERVALS_PER_TIMEOUT = 16;
-/** How much of its time a call may expect to wait. The rest absorbs variance. */
-const MAX_WAIT_SHARE = 0.7;
+/** Shorter intervals would mistake ordinary latency for a standing queue. */
+const MIN_TIMEOUT_MS = 1_000;
+/**
+ * How much of its time a call may expect to wait. It is well below two thirds,
+ * which is all that the renewal of a lease has if its TTL equals the timeout.
+ */
+const MAX_WAIT_SHARE = 0.5;
+/** The measured throughput says nothing about a much longer queue. */
+const MAX_GROWTH = 2;
 /** The weight that earlier intervals keep when another one ends. */
 const DECAY = 0.85;
 
@@ -31,6 +38,8 @@ class Interval implements Throughput {
   readonly startedAt: number;
   /** Calls with a higher ticket have arrived during the interval. */
   readonly lastTicket: number;
+  /** The number of waiting calls at its start. */
+  readonly backlog: number;
   ms = 0;
   served = 0;
   /** True if its time is up, and it only waits for progress. */
@@ -38,18 +47,21 @@ class Interval implements Throughput {
   hasExpired = false;
   hasRefused = false;
 
-  constructor(startedAt: number, lastTicket: number) {
+  constructor(startedAt: number, lastTicket: number, backlog: number) {
     this.startedAt = startedAt;
     this.lastTicket = lastTicket;
+    this.backlog = backlog;
   }
 }
 
 export class LoadShedder {
   readonly #clock: Pick<Clock, "now">;
+  readonly #timeoutMs: number;
   readonly #countWaiting: () => number;
   #lastTicket = EXEMPT;
   #lastDeadline = 0;
   #hasProgressed = false;
+  #isShedding = false;
   #interval: Interval | undefined;
   /**
    * The first interval of a standing queue. It may have been a mere stall, so it
@@ -59,8 +71,13 @@ export class LoadShedder {
   /** Decaying sums of the later intervals. */
   #sums: Throughput | undefined;
 
-  constructor(clock: Pick<Clock, "now">, countWaiting: () => number) {
+  constructor(
+    clock: Pick<Clock, "now">,
+    timeoutMs: number,
+    countWaiting: () => number,
+  ) {
     this.#clock = clock;
+    this.#timeoutMs = timeoutMs;
     this.#countWaiting = countWaiting;
   }
 
@@ -74,13 +91,16 @@ export class LoadShedder {
     if (this.#first === undefined || interval === undefined) return null;
     const now = this.#clock.now();
     const leftMs = Math.round(deadline - now);
-    const count = this.#countWaiting();
+    const count = Math.min(this.#countWaiting(), MAX_GROWTH * interval.backlog);
     const idleMs = count > 0 ? 0 : now - interval.startedAt - interval.ms;
     if (idleMs * INTERVALS_PER_TIMEOUT > leftMs) this.reset();
     const rate = this.#sums ?? (interval.isOverdue ? this.#first : undefined);
     if (rate === undefined) return null;
     const waitMs = Math.round(count * rate.ms / Math.max(rate.served, 1));
     if (waitMs <= leftMs * MAX_WAIT_SHARE) return null;
+    // Callers that wait for their results keep the queue at a constant length.
+    this.#isShedding ||= count > interval.backlog || interval.hasExpired;
+    if (!this.#isShedding) return null;
     interval.hasRefused = true;
     return new RaftError(
       "overloaded",
@@ -118,15 +138,24 @@ export class LoadShedder {
   sample(now: number): void {
     const hasProgressed = this.#hasProgressed;
     this.#hasProgressed = false;
-    if (this.#countWaiting() === 0) {
+    const count = this.#countWaiting();
+    if (count === 0) {
       // A standing queue may still be full of work whose callers have given up.
       if (this.#first === undefined) this.reset();
       return;
     }
-    const interval = this.#interval ??= new Interval(now, this.#lastTicket);
+    const interval = this.#interval ??= new Interval(
+      now,
+      this.#lastTicket,
+      count,
+    );
     const { hasExpired, served, startedAt } = interval;
     const ms = interval.ms = now - startedAt;
-    if (ms * INTERVALS_PER_TIMEOUT <= this.#lastDeadline - startedAt) return;
+    // Any caller can set the last deadline, so its influence is bounded.
+    const askedMs = Math.max(this.#lastDeadline - startedAt, MIN_TIMEOUT_MS);
+    if (ms * INTERVALS_PER_TIMEOUT <= Math.min(askedMs, this.#timeoutMs)) {
+      return;
+    }
     interval.isOverdue = true;
     if (!hasProgressed || served === 0 && !hasExpired) return;
     if (this.#first === undefined) this.#first = interval;
@@ -135,10 +164,11 @@ export class LoadShedder {
       sums.ms = sums.ms * DECAY + ms;
       sums.served = sums.served * DECAY + served;
     }
-    this.#interval = new Interval(now, this.#lastTicket);
+    this.#interval = new Interval(now, this.#lastTicket, count);
   }
 
   reset(): void {
     this.#interval = this.#first = this.#sums = undefined;
+    this.#isShedding = false;
   }
 }

@@ -103,6 +103,7 @@ export class Proposals<R> {
     };
     this.shedder = new LoadShedder(
       clock,
+      settings.timeoutMs,
       () => this.pendingCount + this.#heldCount,
     );
     this.#calls = new PendingCalls({

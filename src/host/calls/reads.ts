@@ -112,7 +112,11 @@ export class Reads<Q, A> {
 
   constructor(context: MemberContext<unknown, unknown, Q, A>) {
     this.#context = context;
-    this.#shedder = new LoadShedder(context.clock, () => this.#countRunnable());
+    this.#shedder = new LoadShedder(
+      context.clock,
+      context.settings.timeoutMs,
+      () => this.#countRunnable(),
+    );
     this.#calls = new PendingCalls({
       shedder: this.#shedder,
       onSettled: (read) => this.#parked?.delete(read),
@@ -285,11 +289,13 @@ export class Reads<Q, A> {
     wait: ForwardableWait,
     enqueue: (read: Read<Q, A>) => void,
   ): Promise<A> {
-    const refusal = this.#checkLimits(wait);
+    // Barriers cost the machine nothing, and health checks and feeds rely on them.
+    const refusal = this.#checkLimits(wait) ??
+      (query && this.#shedder.check(wait.deadline, "Cannot read"));
     if (refusal !== null) return this.#calls.refuse(refusal);
     return new Promise((resolve, reject) => {
       const read = new Read<Q, A>(query, wait, resolve, reject);
-      read.ticket = this.#shedder.admit(wait.deadline);
+      if (query !== null) read.ticket = this.#shedder.admit(wait.deadline);
       enqueue(read);
       this.#calls.add(read);
     });
@@ -372,13 +378,11 @@ export class Reads<Q, A> {
   }
 
   /** Returns the error if no further read is accepted, or `null`. */
-  #checkLimits({ deadline, signal }: ForwardableWait): unknown {
+  #checkLimits({ signal }: ForwardableWait): unknown {
     if (signal?.aborted === true) return signal.reason;
     const { count } = this.#calls;
     const { maxPendingReads } = this.#context.settings.core;
-    if (count < maxPendingReads) {
-      return this.#shedder.check(deadline, "Cannot read");
-    }
+    if (count < maxPendingReads) return null;
     return new RaftError(
       "overloaded",
       `Cannot read: ${count} reads are waiting already, the limit is ${maxPendingReads} (maxPendingReads)`,

@@ -66,7 +66,10 @@ export interface LockGroup {
   /** Proposes a command, see `RaftGroup`. */
   propose(
     command: KvSingleCommand,
-    options?: { readonly signal?: AbortSignal | undefined },
+    options?: {
+      readonly signal?: AbortSignal | undefined;
+      readonly timeoutMs?: number | undefined;
+    },
   ): Promise<{ readonly result: KvResult }>;
   /**
    * Creates the error for a lost lock or lease.
@@ -367,11 +370,11 @@ export class KeptLease {
   }
 
   /** Renews the lease. Returns false if the lease has ended. */
-  async renew(signal?: AbortSignal): Promise<boolean> {
+  async renew(signal?: AbortSignal, timeoutMs?: number): Promise<boolean> {
     const sentAt = now();
     const { result } = await this.#group.propose(
       { type: "renew", lease: this.id },
-      { signal },
+      { signal, timeoutMs },
     );
     if (result.type !== "lease") {
       this.hasEnded = true;
@@ -410,7 +413,8 @@ export class KeptLease {
   async #renewAgain(): Promise<void> {
     this.#askedAt = now();
     try {
-      const exists = await this.renew();
+      // An overloaded member sheds calls that would wait for half their timeout.
+      const exists = await this.renew(undefined, 2 * this.#ttlMs);
       // The lease may have been revoked after the renewal was sent.
       if (!exists && !this.#isRevoked) this.#lose(ENDED);
     } catch {

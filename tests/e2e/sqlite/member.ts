@@ -4,6 +4,7 @@
  * @module
  */
 import { readdirSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Database } from "../../../src/sqlite/mod.ts";
 import { until } from "../../support/waiting.ts";
 import { serve } from "./serve.ts";
@@ -34,6 +35,12 @@ function callsOf(db: Database) {
         const { lastInsertRowid } = await tx.run(sql, order);
         return { position: Number(lastInsertRowid), balance };
       }, { timeoutMs }),
+    /** Runs a statement in a transaction that lasts for `ms`. */
+    runSlowly: (sql: string, ms: number) =>
+      db.transaction(async (tx) => {
+        await tx.run(sql);
+        await sleep(ms);
+      }),
     /** Runs a statement `count` times in each of `width` concurrent loops. */
     async repeat(sql: string, width: number, count: number) {
       await Promise.all(Array.from({ length: width }, async () => {

@@ -1,5 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
+import { RaftError } from "../../../src/contracts/errors.ts";
 import { defineMachine } from "../../../src/machines/define/define_machine.ts";
 import { runCall } from "../../../src/rpc/calls.ts";
 import { FailoverClient } from "../../../src/rpc/failover.ts";
@@ -58,6 +59,25 @@ describe("Sustained overload is shed", () => {
       const session = follower.session();
       return assertSheds(world, { ...LOAD, call: () => session.propose("a") });
     }));
+
+  for (const timeoutMs of [1, Infinity]) {
+    it(`although some calls have a timeout of ${timeoutMs} ms`, () =>
+      withSlowGroup(({ leader, world }) =>
+        assertSheds(world, {
+          ...LOAD,
+          call: () => {
+            const answer = leader.read(null);
+            // It waits for an index, so it adds no work.
+            leader.read(null, {
+              consistency: "stale",
+              minIndex: 1e9,
+              timeoutMs,
+            }).catch(() => {});
+            return answer;
+          },
+        })
+      ));
+  }
 
   it("for queries", () =>
     withSlowGroup(({ leader, world }) =>
@@ -121,7 +141,71 @@ describe("Sustained overload is shed", () => {
     }));
 });
 
+describe("A remote client", () => {
+  it("leaves a member that alone is overloaded", () =>
+    withSlowGroup(async ({ leader, world }) => {
+      // Over HTTP, the outcome of a 503 is never certain.
+      const error = new RaftError("overloaded", "Slow", { outcome: "unknown" });
+      const asked: string[] = [];
+      const client = new FailoverClient({
+        ...limits,
+        clock: world.clock,
+        addresses: ["a", "b"],
+        copy: (input) => input,
+        send: async (address, call) => {
+          asked.push(address);
+          return address === "a"
+            ? { error }
+            : { value: await runCall(leader, call), leader: address };
+        },
+      });
+      await run(
+        world,
+        client.proposeOnce("a", client.toWait("Cannot propose", {})),
+      );
+      assertEquals(asked, ["a", "b", "b"]);
+    }));
+});
+
 describe("Nothing is shed", () => {
+  it("from barriers while queries are", () =>
+    withSlowGroup(async ({ leader, world }) => {
+      const queries = offer(world, { ...LOAD, call: () => leader.read(null) });
+      const call = () => leader.barrier();
+      const barriers = await run(
+        world,
+        offer(world, { ...LOAD, factor: 0.1, call }),
+      );
+      assert((await run(world, queries)).refused > 0);
+      assertEquals([barriers.refused, barriers.failed], [0, 0]);
+    }));
+
+  it("from loops whose calls take most of their timeout", () =>
+    withSlowGroup(async ({ leader, world }) => {
+      const loop = async () => {
+        for (let count = 0; count < 4; count++) await leader.read(null);
+      };
+      await run(world, Promise.all(Array.from({ length: 160 }, loop)));
+    }));
+
+  it("from a burst behind a few slow calls", () =>
+    withWorld(3, async (world) => {
+      const query = () => delay(world, 600).then(() => []);
+      const machines = world.places.map(() =>
+        Object.assign(new Journal(), { query })
+      );
+      const { leader } = await world.ledGroup({ limits, machines });
+      const call = () => leader.read(null);
+      const trickle = offer(world, {
+        costMs: 600,
+        factor: 6,
+        durationMs: 4_000,
+        call,
+      });
+      await run(world, delay(world, 3_000));
+      await run(world, Promise.all([trickle, ...lines("a", 100).map(call)]));
+    }));
+
   it("from consecutive bursts that fit their deadline", () =>
     withSlowGroup(async ({ leader, world }) => {
       const burst = () =>

@@ -140,6 +140,24 @@ describe("KeptLease", () => {
       assertEquals(lost.aborted, true);
     }));
 
+  it("is renewed by a member that sheds calls with the default timeout", () =>
+    withSleep(async (sleep) => {
+      const ttlMs = 10_000;
+      let queueMs = 0;
+      const propose: LockGroup["propose"] = (_, { timeoutMs = 10_000 } = {}) =>
+        queueMs > timeoutMs / 2
+          ? Promise.reject(new RaftError("overloaded", "Shed"))
+          : Promise.resolve({ result: { type: "lease", lease: 1, ttlMs } });
+      const options = { id: 1, ttlMs, what: "the lease" };
+      const lost = await new KeptLease({ propose }, options).keep();
+      queueMs = 5_500;
+      for (let count = 0; count < 3; count++) {
+        sleep(4_000);
+        await microtasks();
+      }
+      assertEquals(lost.aborted, false);
+    }));
+
   it("says why it was lost", () =>
     withSleep(async (sleep) => {
       const ttlMs = 3_600_000;

@@ -23,6 +23,28 @@ const PROPOSAL_TESTS: readonly string[] = [
 /** Proposals and their outcomes. */
 const PROPOSAL_MUTANTS: readonly Mutant[] = [
   {
+    id: "long-timeout-stops-shedding",
+    hazard: "H36",
+    what: "a caller with a long timeout switches load shedding off",
+    tests: ["tests/host/calls/load_shedder_test.ts"],
+    patches: [{
+      file: "src/host/calls/load_shedder.ts",
+      find: `Math.min(askedMs, this.#timeoutMs)`,
+      replace: `askedMs`,
+    }],
+  },
+  {
+    id: "burst-is-shed",
+    hazard: "H36",
+    what: "a burst is judged by the throughput of a few slow calls",
+    tests: ["tests/host/calls/load_shedder_test.ts"],
+    patches: [{
+      file: "src/host/calls/load_shedder.ts",
+      find: `MAX_GROWTH * interval.backlog`,
+      replace: `Infinity`,
+    }],
+  },
+  {
     id: "deadline-says-not-appended",
     hazard: "H104",
     what: "a timeout reports an appended proposal as not appended",
