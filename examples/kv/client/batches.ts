@@ -7,6 +7,7 @@
 import { KV_LIMITS } from "@balsa/raft/machines/kv";
 import {
   addOnAbort,
+  LoadShedder,
   messageOf,
   removeOnAbort,
   uniqueWords,
@@ -86,6 +87,7 @@ interface Call {
   isLarge: boolean;
   /** When the call times out, on the `performance.now()` clock. */
   readonly deadline: number;
+  readonly ticket: number;
   readonly resolve: (outcome: Result) => void;
   readonly reject: (error: unknown) => void;
   /** Removes the listener from the signal of the caller. */
@@ -151,6 +153,7 @@ export class Batches {
   /** Caps the first attempt's timeout, to leave time for another member. */
   readonly #longestMs: number;
   readonly #isWrite: boolean;
+  readonly #shedder: LoadShedder;
   /** Pending calls, ordered by deadline. */
   readonly #waiting = new Set<Call>();
   #waitingBytes = 0;
@@ -184,6 +187,11 @@ export class Batches {
     this.#pace = pace;
     this.#longestMs = Math.min(8 * attemptMs, timeoutMs / 2);
     this.#isWrite = type === "writes";
+    this.#shedder = new LoadShedder(
+      performance,
+      timeoutMs,
+      () => this.#waiting.size,
+    );
   }
 
   /**
@@ -200,7 +208,10 @@ export class Batches {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
       const bytes = this.#encode(operation);
-      this.#checkRoom(bytes.length);
+      const now = performance.now();
+      const deadline = now + this.#timeoutMs;
+      this.#shedder.sample(now);
+      this.#checkRoom(bytes.length, deadline);
       const abort = () => this.#end(call, () => reject(signal?.reason));
       if (signal !== undefined) addOnAbort(signal, abort);
       const call: Call = {
@@ -210,7 +221,8 @@ export class Batches {
             .every(({ type }) => type === "get"),
         once,
         isLarge: once !== null,
-        deadline: performance.now() + this.#timeoutMs,
+        deadline,
+        ticket: this.#shedder.admit(deadline),
         resolve,
         reject,
         release: signal && (() => removeOnAbort(signal, abort)),
@@ -243,7 +255,7 @@ export class Batches {
     return this.#isWrite ? "notAppended" : undefined;
   }
 
-  #checkRoom(bytes: number): void {
+  #checkRoom(bytes: number, deadline: number): void {
     const { size } = this.#waiting;
     const outcome = this.#noEffect;
     if (bytes > MAX_CALL_BYTES) {
@@ -257,7 +269,8 @@ export class Batches {
     }
     if (
       size >= MAX_WAITING_COUNT ||
-      this.#waitingBytes + bytes > MAX_WAITING_BYTES
+      this.#waitingBytes + bytes > MAX_WAITING_BYTES ||
+      this.#shedder.check(deadline, "Cannot send the call") !== null
     ) {
       throw new KvError({
         code: "overloaded",
@@ -402,6 +415,7 @@ export class Batches {
     const rest: Call[] = [];
     for (const [at, call] of calls.entries()) {
       const outcome = outcomes[at] ?? null;
+      if (outcome !== null) this.#shedder.served(call.ticket);
       if (outcome === null) {
         // The server did not execute the call, because the response was full.
         call.sentCount = 0;
@@ -534,6 +548,7 @@ export class Batches {
         this.#timer = setTimeout(this.#expire, Math.ceil(call.deadline - now));
         return;
       }
+      this.#shedder.expired();
       const reason = this.#failure ||
         `The member at ${this.#asked} has not responded`;
       this.#fail(

@@ -25,6 +25,7 @@ export {
 export { parseWith } from "../../../src/codec/parse.ts";
 export { Slab } from "../../../src/codec/slab.ts";
 export { messageOf } from "../../../src/contracts/errors.ts";
+export { LoadShedder } from "../../../src/host/calls/load_shedder.ts";
 export { toSortKey } from "../../../src/machines/kv/key_order.ts";
 export {
   parseKvCommand,
