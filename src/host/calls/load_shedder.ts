@@ -91,7 +91,10 @@ export class LoadShedder {
     if (this.#first === undefined || interval === undefined) return null;
     const now = this.#clock.now();
     const leftMs = Math.round(deadline - now);
-    const count = Math.min(this.#countWaiting(), MAX_GROWTH * interval.backlog);
+    const maxCount = this.#isShedding
+      ? Infinity
+      : MAX_GROWTH * interval.backlog;
+    const count = Math.min(this.#countWaiting(), maxCount);
     const idleMs = count > 0 ? 0 : now - interval.startedAt - interval.ms;
     if (idleMs * INTERVALS_PER_TIMEOUT > leftMs) this.reset();
     const rate = this.#sums ?? (interval.isOverdue ? this.#first : undefined);

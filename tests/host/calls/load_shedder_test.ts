@@ -108,12 +108,15 @@ describe("Sustained overload is shed", () => {
       ));
       const call = () =>
         follower.commands.work(undefined, { timeoutMs: 2_000 });
+      // The leader ends a batch by this clock, so it must see the handlers' cost.
+      const { now } = performance;
+      performance.now = () => world.clock.now();
       await assertSheds(world, {
         costMs: 5,
         factor: 2,
         durationMs: 8_000,
         call,
-      });
+      }).finally(() => performance.now = now);
     }));
 
   it("for a remote client, which sends a call at most twice", () =>
@@ -195,7 +198,7 @@ describe("Nothing is shed", () => {
         Object.assign(new Journal(), { query })
       );
       const { leader } = await world.ledGroup({ limits, machines });
-      const call = () => leader.read(null);
+      const call = () => leader.read(null, { consistency: "stale" });
       const trickle = offer(world, {
         costMs: 600,
         factor: 6,
