@@ -5,7 +5,7 @@
  * @module
  */
 import { entropicRandom } from "./random.ts";
-import { scheduler, type Timers } from "./scheduler.ts";
+import { afterMicrotasks, scheduler, type Timers } from "./scheduler.ts";
 
 /**
  * The clock of a host. Applications use {@linkcode systemClock}. Tests pass a
@@ -111,6 +111,7 @@ export class SystemClock implements Clock {
   #isRunning = false;
   /** When the first callback of the current burst was scheduled. */
   #burstSince = 0;
+  #restingCount = 0;
   /** Number of the newest timer. */
   #lastTimer = 0;
 
@@ -151,20 +152,38 @@ export class SystemClock implements Clock {
     const now = this.now();
     if (!this.#isRunning) this.#burstSince = now;
     if (now - this.#burstSince < MAX_BURST_MS) this.#schedule(this.#runNext);
-    else {
-      this.#burstSince = now;
-      this.#globals.setTimeout(this.#runNext, 0);
-    }
+    else this.#schedule(this.#rest);
   }
 
   readonly random = (): number => (this.#random ??= entropicRandom())();
+
+  /**
+   * Chains share one timer, set after their work. Deno does not poll its sockets
+   * for a timer that has expired in the meantime.
+   */
+  readonly #rest = (): void => {
+    if (this.#restingCount++ === 0) this.#globals.setTimeout(this.#resume, 0);
+  };
+
+  readonly #resume = (): void => {
+    this.#burstSince = this.now();
+    for (; this.#restingCount > 0; this.#restingCount--) {
+      this.#schedule?.(this.#runNext);
+    }
+  };
+
+  readonly #finish = (): void => {
+    this.#isRunning = false;
+  };
 
   readonly #runNext = (): void => {
     this.#isRunning = true;
     try {
       this.#scheduled.shift()?.();
     } finally {
-      this.#isRunning = false;
+      // A loop that awaits its callbacks continues the chain in a microtask.
+      if ("Deno" in globalThis) afterMicrotasks(this.#finish);
+      else this.#finish();
     }
   };
 }

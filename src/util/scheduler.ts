@@ -47,6 +47,13 @@ export function scheduler(
   };
 }
 
+/** Calls `callback` when no microtasks are left. Not for browsers. */
+export function afterMicrotasks(callback: () => void): void {
+  Promise.resolve().then(() =>
+    Reflect.get(globalThis, "process").nextTick(callback)
+  );
+}
+
 /** Schedules with a message channel, for browsers. */
 function channelScheduler(): (callback: () => void) => void {
   const { port1, port2 } = new MessageChannel();

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { systemClock } from "../../src/util/clock.ts";
+import { SystemClock, systemClock } from "../../src/util/clock.ts";
 
 describe("systemClock()", () => {
   it("runs scheduled callbacks in order, after all microtasks", async () => {
@@ -42,5 +42,27 @@ describe("systemClock()", () => {
     await new Promise<void>((resolve) => clock.setTimer(resolve, 5));
     clock.clearTimer(timer);
     assertEquals(fired, 0);
+  });
+
+  it("interrupts a busy loop of awaits with timers, which only Deno needs", async () => {
+    let now = 0;
+    let timerCount = 0;
+    const clock = new SystemClock({
+      Date,
+      performance: { now: () => now },
+      clearTimeout,
+      setImmediate: (callback) => setTimeout(callback),
+      setTimeout(callback) {
+        timerCount++;
+        return setTimeout(callback);
+      },
+    });
+    const pause = async () =>
+      await new Promise<void>((it) => clock.schedule(it));
+    for (; now <= 30; now += 10) await pause();
+    // Being idle ends the burst.
+    await new Promise((it) => setTimeout(it));
+    await pause();
+    assertEquals(timerCount, "Deno" in globalThis ? 3 : 0);
   });
 });
