@@ -54,6 +54,7 @@ const AUTH = {
   OK: 0,
   DENY: 1,
   DELETE: 9,
+  DROP_INDEX: 10,
   DROP_TABLE: 11,
   INSERT: 18,
   PRAGMA: 19,
@@ -63,6 +64,7 @@ const AUTH = {
   UPDATE: 23,
   ATTACH: 24,
   DETACH: 25,
+  ALTER_TABLE: 26,
   FUNCTION: 31,
   SAVEPOINT: 32,
   RECURSIVE: 33,
@@ -234,7 +236,7 @@ export class Connection {
     this.#rules = rules;
     this.#hasWritten = false;
     this.isPlain = areKeysOn;
-    // Reset first, because counting the orphans below can fail.
+    // Reset first, because the queries below can fail.
     this.#keys = undefined;
     if (!areKeysOn) {
       this.#prepared.clear();
@@ -345,6 +347,7 @@ export class Connection {
    * take gigabytes. The check comes last here: roll back if it fails.
    */
   #runOnce(sql: string): void {
+    this.#keys?.recordOrphans();
     this.#effects = { written: new Set() };
     this.#isRunningUserSql = true;
     this.#database.exec(sql);
@@ -367,7 +370,9 @@ export class Connection {
   #recordEffect(action: number, name: string, value: Name): void {
     if (WRITES.includes(action)) this.#effects.written.add(name);
     else if (action === AUTH.DROP_TABLE) this.#effects.dropped = name;
-    else if (action === AUTH.PRAGMA && value !== null) {
+    else if (action === AUTH.ALTER_TABLE || action === AUTH.DROP_INDEX) {
+      this.#effects.altered = value ?? "";
+    } else if (action === AUTH.PRAGMA && value !== null) {
       this.#effects.pragma = [name.toLowerCase(), value];
     }
   }

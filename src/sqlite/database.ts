@@ -150,14 +150,19 @@ class Handle implements Transaction {
     } = options;
     const attempt = async (caller: Caller, keys?: "off"): Promise<T> => {
       const { connection } = context.machine.scratch;
+      const mustRestart = () =>
+        connection.needsKeysOff && options.retry !== false;
       try {
         connection.begin(options, keys);
         const value = await new Scope(connection, caller).enter(enter);
         caller.check();
-        connection.commit();
-        return value;
+        // The callback may have caught the refusal.
+        if (!mustRestart()) {
+          connection.commit();
+          return value;
+        }
       } catch (error) {
-        if (!connection.needsKeysOff || options.retry === false) throw error;
+        if (!mustRestart()) throw error;
         caller.check();
       } finally {
         connection.end();

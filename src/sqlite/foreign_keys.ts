@@ -13,13 +13,16 @@ import type { SqlValue } from "./types.ts";
 /** What the authorizer has reported about a statement. */
 export interface Effects {
   readonly written: Set<string>;
+  altered?: string;
   dropped?: string;
   pragma?: readonly [name: string, value: string];
 }
 
 type Query = (sql: string, ...values: string[]) => SqlValue[][];
-type Orphans = readonly [table: string, rootPage: unknown, count: number];
+/** The number of rows for each missing parent key. */
+type Orphans = Map<unknown, unknown> | "mismatch";
 
+const TABLES = "SELECT name, rootpage FROM sqlite_schema WHERE type = 'table'";
 const TRUE = /^(?:on|yes|true|0*[1-9]\d*)$/i;
 /** For each key that refers to a table: a query for a row that uses the key. */
 const REFERENCES = `
@@ -29,6 +32,17 @@ const REFERENCES = `
     k.on_delete <> 'NO ACTION' OR k.on_update <> 'NO ACTION'
   FROM sqlite_schema s, pragma_foreign_key_list(s.name) k
   WHERE s.type = 'table' AND k."table" = ? COLLATE NOCASE GROUP BY s.name, k.id`;
+/**
+ * For each key of a table: a query for its values that have no parent. SQLite's
+ * own check reports only rowids, which a rebuild changes.
+ */
+const MISSING_KEYS = `
+  SELECT format('SELECT %s AS value FROM "%w" c',
+      group_concat(format('c."%w"', k."from"), ' || '','' || '), ?) ||
+    iif(count(p.name), format(' WHERE NOT EXISTS (SELECT 1 FROM "%w" p WHERE %s)', k."table",
+      group_concat(format('p."%w" = +c."%w"', p.name, k."from"), ' AND ')), '')
+  FROM pragma_foreign_key_list(?) k LEFT JOIN pragma_table_xinfo(k."table") p
+    ON ifnull(p.name = k."to" COLLATE NOCASE, p.pk = k.seq + 1) GROUP BY k.id`;
 
 export class ForeignKeys {
   /** True if a statement was refused only because the keys are on. */
@@ -40,18 +54,28 @@ export class ForeignKeys {
   /** True if SQLite may have missed a violation. */
   #mustCheck: boolean;
   /** Violations that are not this transaction's fault, as in an imported file. */
-  #oldOrphans: Orphans[] | undefined;
+  readonly #oldOrphans: [table: unknown, rootPage: unknown, Orphans][] = [];
+  /** The root pages of the tables that need no scan, which would block the member. */
+  #unaffected: Map<unknown, unknown> | undefined;
+  readonly #changed = new Set<string>();
 
   constructor(query: Query, areOn: boolean, areExpected: boolean) {
     this.#query = query;
     this.areOn = areOn;
     this.#areExpected = areExpected;
     this.#mustCheck = !areOn;
-    if (!areOn) this.#oldOrphans = this.#countOrphans();
+    if (!areOn) this.#unaffected = this.#queryMap(TABLES);
   }
 
   /** Must be called between preparing a statement and running it. */
-  checkStatement({ dropped, pragma, written }: Effects): void {
+  checkStatement({ altered, dropped, pragma, written }: Effects): void {
+    for (const table of [altered, dropped, ...written]) {
+      if (table === undefined || !this.#unaffected?.size) continue;
+      if (this.#changed.has(table)) continue;
+      this.#changed.add(table);
+      const children = this.#query(REFERENCES, table).map(([it]) => it);
+      this.recordOrphans([table, ...children]);
+    }
     if (pragma !== undefined) this.#checkPragma(...pragma);
     else if (dropped !== undefined) this.#checkDrop(dropped);
     else if (this.#areExpected && !this.areOn) {
@@ -59,17 +83,37 @@ export class ForeignKeys {
     }
   }
 
+  /** Must be called before the tables or their parents change. */
+  recordOrphans(
+    tables: Iterable<unknown> = this.#unaffected?.keys() ?? [],
+  ): void {
+    for (const table of tables) {
+      const rootPage = this.#unaffected?.get(table);
+      if (!this.#unaffected?.delete(table)) continue;
+      this.#oldOrphans.push([
+        table,
+        rootPage,
+        this.#findOrphans(String(table)),
+      ]);
+    }
+  }
+
   checkCommit(): void {
     if (!this.#mustCheck) return;
-    const old = this.#oldOrphans ?? [];
-    for (const [table, rootPage, count] of this.#countOrphans()) {
+    const old = this.#oldOrphans;
+    for (const [table, rootPage] of this.#query(TABLES)) {
+      if (this.#unaffected?.has(table)) continue;
       // A rebuilt table keeps its name, and a renamed one its root page.
-      const before = old.find(([name]) => name === table) ??
-        old.find(([, page]) => page === rootPage);
-      if (count <= (before?.[2] ?? 0)) continue;
+      const [, , before] = old.find(([name]) => name === table) ??
+        old.find(([, page]) => page === rootPage) ?? [];
+      if (before === "mismatch") continue;
+      const after = this.#findOrphans(String(table));
+      const isOld = ([key, count]: unknown[]) =>
+        Number(count) <= Number(before?.get(key) ?? 0);
+      if (after !== "mismatch" && [...after].every(isOld)) continue;
       throw new SqlError(
         SQLITE.foreignKey,
-        count === Infinity
+        after === "mismatch"
           ? `FOREIGN KEY constraint failed: ${table} refers to columns that are not a unique key`
           : `FOREIGN KEY constraint failed: a row of ${table} has no parent`,
       );
@@ -78,7 +122,7 @@ export class ForeignKeys {
 
   #checkPragma(name: string, value: string): void {
     if (name === "defer_foreign_keys") {
-      this.#oldOrphans ??= this.#countOrphans();
+      this.#unaffected ??= this.#queryMap(TABLES);
       // Switching this PRAGMA off makes SQLite forget the deferred violations.
       this.#mustCheck ||= !TRUE.test(value);
     }
@@ -120,18 +164,21 @@ export class ForeignKeys {
       .filter(([, select]) => this.#query(String(select)).length > 0);
   }
 
-  #countOrphans(): Orphans[] {
-    const tables =
-      "SELECT name, rootpage FROM sqlite_schema WHERE type = 'table'";
-    const count = "SELECT count(*) FROM pragma_foreign_key_check(?)";
-    return this.#query(tables).map(([name, rootPage]) => {
-      const table = String(name);
-      try {
-        return [table, rootPage, Number(this.#query(count, table)[0]?.[0])];
-      } catch (error) {
-        if (!/foreign key mismatch/.test(String(error))) throw error;
-        return [table, rootPage, Infinity];
-      }
-    });
+  #findOrphans(table: string): Orphans {
+    try {
+      const check = "SELECT 1 FROM pragma_foreign_key_check(?) LIMIT 1";
+      if (this.#query(check, table).length === 0) return new Map();
+    } catch (error) {
+      if (!/foreign key mismatch/.test(String(error))) throw error;
+      return "mismatch";
+    }
+    const keys = this.#query(MISSING_KEYS, table, table).join(" UNION ALL ");
+    return this.#queryMap(
+      `SELECT hex(value), count(value) FROM (${keys}) GROUP BY 1`,
+    );
+  }
+
+  #queryMap(sql: string): Map<unknown, unknown> {
+    return new Map(this.#query(sql).map(([key, value]) => [key, value]));
   }
 }

@@ -101,10 +101,23 @@ function drizzleHistory(migrations: readonly DrizzleMigration[]): History {
     countApplied(rows) {
       const applied = rows.map((row) => Number(row["created_at"]));
       // Merging branches can leave the timestamps out of order.
-      const last = times.findLastIndex((time) => applied.includes(time));
-      if (last !== -1) return last + 1;
-      // Squashing leaves none that match.
-      return times.findLastIndex((time) => time < Math.max(...applied)) + 1;
+      const isApplied = times.map((time) => applied.includes(time));
+      const count = isApplied.lastIndexOf(true) + 1;
+      // Squashing replaces all or the oldest migrations with unrecorded ones.
+      if (count === 0) {
+        return times.findLastIndex((time) => time < Math.max(...applied)) + 1;
+      }
+      const isSquashed = !times.includes(applied[0] as number);
+      const start = isSquashed ? isApplied.indexOf(true) : 0;
+      const skipped = isApplied.slice(0, count).indexOf(false, start);
+      if (skipped === -1) return count;
+      throw new RangeError(
+        `Cannot migrate: migration ${
+          skipped + 1
+        } was never applied, but a later one was. Move it to the end of _journal.json or, if the database has its changes, add a row with created_at = ${
+          times[skipped]
+        } to ${table}`,
+      );
     },
     record(tx, at) {
       const { folderMillis, hash } = migrations[at] as DrizzleMigration;

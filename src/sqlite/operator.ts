@@ -8,8 +8,8 @@ import { type Control, findControl } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { SqlAccess, SqlOutput } from "../contracts/sql_access.ts";
 import type { Clock } from "../util/clock.ts";
-import { sleep } from "../util/timers.ts";
 import type { Connection, Result } from "./connection.ts";
+import { pause } from "./files.ts";
 import { Preview } from "./preview.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import { bind, type Extent, split, type Statement } from "./statements.ts";
@@ -21,7 +21,7 @@ const TIMEOUT_MS = 600_000;
 const CHARACTERS_PER_MS = 1_000;
 const QUERY = /^(?:select|with|values|explain|pragma)\b/i;
 const WRITE = /^(?:insert|replace|update|delete)\b/i;
-const DUMP_START = "PRAGMA foreign_keys=OFF";
+const DUMP_START = ["PRAGMA foreign_keys=OFF", "BEGIN TRANSACTION"];
 const DUMP_REST =
   /^(?:CREATE|INSERT INTO|ANALYZE|BEGIN|COMMIT|PRAGMA writable_|DELETE FROM sqlite_)/;
 const VIRTUAL_TABLE =
@@ -44,7 +44,7 @@ export function createSqlAccess(context: Context): SqlAccess {
       const [first, second] = split(text);
       if (!first || second || !QUERY.test(first[0])) return undefined;
       // A caller may run many queries in a row.
-      await sleep(1, { clock: context.clock });
+      await pause(context.clock);
       const statement: Statement = [bind(...first, [])[0], [], {}, "preview"];
       const answer = await context.group.read(statement, { timeoutMs });
       if ("value" in answer) {
@@ -87,7 +87,9 @@ async function attempt(
       steps.entries(),
       ([at, [sql, extent, control]]) => {
         caller.check();
-        isDump &&= at === 0 ? sql === DUMP_START : DUMP_REST.test(sql);
+        isDump &&= at < DUMP_START.length
+          ? sql === DUMP_START[at]
+          : DUMP_REST.test(sql);
         try {
           if (control === undefined) script.run(sql, extent);
           else script.control(control);
@@ -200,8 +202,7 @@ async function forEach<T>(
   for (const item of items) {
     visit(item);
     if (clock.now() - pausedAt < SLICE_MS) continue;
-    // Without a timer, Deno would starve its sockets.
-    await sleep(1, { clock });
+    await pause(clock);
     pausedAt = clock.now();
   }
 }

@@ -138,16 +138,21 @@ async function performOnPlain(db: DatabaseSync, call: Call): Promise<unknown> {
 /** Makes a call on the file at `path`, and describes what it did. */
 async function predict(path: string, call: Call) {
   using db = openPlain(path);
-  const countOrphans = () =>
-    TABLES.map((it) =>
-      selectPlain(db, `PRAGMA foreign_key_check(${it})`).length
+  const listOrphans = () =>
+    TABLES.flatMap((it) =>
+      selectPlain(
+        db,
+        `
+      SELECT t.parent, row_number() OVER (PARTITION BY t.parent) n
+      FROM pragma_foreign_key_check('${it}') k JOIN ${it} t ON t.rowid = k.rowid`,
+      ).map((row) => it + JSON.stringify(row))
     );
-  const before = countOrphans();
+  const before = listOrphans();
   const script = "script" in call ? call.script : [];
   const hasKeysOff = script.some((sql) => sql === KEYS_OFF || DROP.test(sql));
   return {
     outcome: await settle(() => performOnPlain(db, call)),
-    addsOrphans: countOrphans().some((count, at) => count > (before[at] ?? 0)),
+    addsOrphans: listOrphans().some((it) => !before.includes(it)),
     hasKeysOff,
     isMixed: hasKeysOff &&
       (script[0] !== KEYS_OFF || script.at(-1) !== KEYS_ON),

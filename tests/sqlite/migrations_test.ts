@@ -152,3 +152,68 @@ describe("importFrom", () => {
     await refuses(fileWith("user_version = 1"), "already has a database");
   });
 });
+
+describe("A call with foreign keys off", () => {
+  it("does not let an old orphan excuse a new one", async () => {
+    const importFrom = fileWith(`foreign_keys = OFF;
+      CREATE TABLE p (a, b, PRIMARY KEY (b, a)); INSERT INTO p VALUES (1, 2);
+      CREATE TABLE c (b PRIMARY KEY, a, FOREIGN KEY (b, a) REFERENCES P) WITHOUT ROWID;
+      INSERT INTO c VALUES (2, 1), (3, 4)`);
+    await using db = await openDatabase(alone({ importFrom }));
+    for (
+      const loss of [
+        "DROP TABLE p",
+        "DELETE FROM p",
+        "ALTER TABLE p RENAME TO q; DELETE FROM q",
+      ]
+    ) {
+      const script = `DELETE FROM c WHERE b = 3; ${loss}`;
+      await assertRejects(
+        () => db.exec(script, { foreignKeys: false }),
+        SqlError,
+        "no parent",
+      );
+    }
+    await db.exec("INSERT INTO p VALUES (5, 6); INSERT INTO c VALUES (6, 5)", {
+      foreignKeys: false,
+    });
+  });
+
+  it("looks for orphans only in the tables that a call can affect", async () => {
+    let readCount = 0;
+    await using db = await openDatabase(
+      alone({
+        setup: (it) =>
+          it.function(
+            "spy",
+            { deterministic: true },
+            () => (readCount++, null),
+          ),
+      }),
+    );
+    await db.exec(`${TABLE}; CREATE TABLE p (a); CREATE UNIQUE INDEX i ON p (a);
+      CREATE TABLE big (a, b AS (spy()) REFERENCES p (a)); INSERT INTO big VALUES (1)`);
+    const off = "PRAGMA foreign_keys = OFF;";
+    readCount = 0;
+    await db.migrate([off + ROW, `PRAGMA defer_foreign_keys = ON; ${ROW}`]);
+    assertEquals(readCount, 0);
+    await assertRejects(
+      () => db.exec(`${off} DROP INDEX i`),
+      SqlError,
+      "unique key",
+    );
+  });
+
+  it("starts over with the keys off even if the callback catches the refusal", async () => {
+    await using db = await openDatabase(alone());
+    await db.exec(`CREATE TABLE p (a PRIMARY KEY); INSERT INTO p VALUES (1);
+      CREATE TABLE t (a REFERENCES p ON DELETE CASCADE); ${ROW}`);
+    await db.transaction((tx) =>
+      Promise.allSettled([
+        tx.run("PRAGMA foreign_keys = OFF"),
+        tx.run("REPLACE INTO p VALUES (1)"),
+      ])
+    );
+    await assertValues(db, [1]);
+  });
+});

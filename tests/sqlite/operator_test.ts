@@ -91,6 +91,7 @@ describe("balsa sql", () => {
           const sql of [
             "PRAGMA writable_schema=ON; DELETE FROM sqlite_schema",
             "DELETE FROM search_data",
+            "PRAGMA foreign_keys=OFF; INSERT INTO posts (author) VALUES ('unknown')",
             "INSERT INTO posts (author) VALUES ('unknown')",
           ]
         ) {

@@ -124,6 +124,22 @@ describe("Drizzle", () => {
     await assertValues(three.follower, [10, 30, 20], times);
   });
 
+  it("refuses a migration that a merge has put before an applied one", async () => {
+    await using db = await openDatabase(alone());
+    const [first, merged, last] = [
+      file(10, FAMILY),
+      file(20, ROW),
+      file(30, ROW),
+    ];
+    await db.migrate([first, last]);
+    for (const files of [[first, merged, last], [merged, first, last]]) {
+      await assertRejects(() => db.migrate(files), RangeError, "never applied");
+    }
+    await db.migrate([first, last, merged]);
+    await db.migrate([file(5, FAMILY), merged]);
+    await assertValues(db, [1, 1, 1]);
+  });
+
   it("continues after squashed migrations, and refuses equal timestamps", async () => {
     await using db = await openDatabase(alone());
     await db.migrate([file(10, FAMILY)]);
@@ -198,5 +214,28 @@ describe("Kysely", () => {
     await assertRejects(() => migrate(db, REBUILD), SqlError, "foreignKeys");
     await db.transaction((tx) => migrate(tx, REBUILD));
     await assertValues(db, [1]);
+  });
+
+  it("commits no statement that outlives its failed transaction", async () => {
+    await using db = await openDatabase(alone());
+    await db.exec("CREATE TABLE t (a UNIQUE)");
+    const ended = Promise.withResolvers<void>();
+    let inserts: Promise<unknown>[] = [];
+    await assertRejects(
+      () =>
+        connect(db).transaction().execute((tx) => {
+          const add = (a: number) => tx.insertInto("t").values({ a }).execute();
+          inserts = [
+            ...[1, 1, 2, 3, 4, 5].map(add),
+            ended.promise.then(() => add(6)),
+          ];
+          return Promise.all(inserts);
+        }),
+      SqlError,
+      "UNIQUE",
+    );
+    ended.resolve();
+    await Promise.allSettled(inserts);
+    await assertValues(db, []);
   });
 });

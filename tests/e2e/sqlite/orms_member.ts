@@ -29,6 +29,7 @@ function callsOf(db: Database) {
   const paused = Promise.withResolvers<void>();
   const resumed = Promise.withResolvers<void>();
   return {
+    ...createImportCalls(db),
     /** Returns the number of migrations that this member has applied. */
     async runMigrator() {
       const provider = { getMigrations: () => Promise.resolve({ first }) };
@@ -86,6 +87,71 @@ function callsOf(db: Database) {
       await rejects(failing, { errcode: 1555 });
       const deleted = await kysely.deleteFrom("t").returning("n").execute();
       deepStrictEqual(deleted, [{ n: 7 }]);
+    },
+  };
+}
+
+/** The checks for an imported file that has an orphan row. */
+function createImportCalls(db: Database) {
+  const drizzle = connectDrizzle(db, proxy);
+  return {
+    migrateImport: () =>
+      db.migrate(
+        ["CREATE TABLE t (n)", "DROP TABLE unrelated"].map((
+          sql,
+          folderMillis,
+        ) => ({ sql: [sql], folderMillis, hash: "" })),
+      ),
+    async checkForeignKeys() {
+      await db.exec(
+        "INSERT INTO users VALUES (1); INSERT INTO sessions VALUES (1)",
+      );
+      await drizzle.batch([
+        drizzle.run("CREATE TABLE new (id INTEGER PRIMARY KEY)"),
+        drizzle.run("INSERT INTO new SELECT * FROM users"),
+        drizzle.run("DROP TABLE users"),
+        drizzle.run("ALTER TABLE new RENAME TO users"),
+      ]);
+      deepStrictEqual(await db.all("SELECT * FROM sessions"), [{ user: 9 }, {
+        user: 1,
+      }]);
+      await db.migrate(["PRAGMA foreign_keys = ON; DELETE FROM users"]);
+      deepStrictEqual(await db.all("SELECT * FROM sessions"), [{ user: 9 }]);
+      await db.run("DROP TABLE balsa_migrations");
+    },
+    async checkQueries() {
+      const failsLater = "SELECT 1 n UNION ALL SELECT json('x')";
+      deepStrictEqual(await db.get(failsLater), { n: 1 });
+      for (const method of ["run", "all"] as const) {
+        const app = {
+          async faultyCaller() {
+            await db[method]("SELEC 1");
+          },
+        };
+        await rejects(app.faultyCaller(), { stack: /faultyCaller/ });
+      }
+    },
+    async checkInheritedContext() {
+      const kysely = new k.Kysely({ dialect: createKyselyDialect(db, k) });
+      const insert = "INSERT INTO t VALUES (2)";
+      const jobs = Promise.withResolvers();
+      await rejects(
+        drizzle.transaction(async (tx) => {
+          await tx.insert(t).values({ n: 1 });
+          jobs.resolve(Promise.all([
+            db.transaction((it) => it.run(insert)),
+            drizzle.transaction((it) => it.run(insert)),
+            kysely.transaction().execute((it) => k.sql.raw(insert).execute(it)),
+          ]));
+          tx.rollback();
+        }),
+        TransactionRollbackError,
+      );
+      await jobs.promise;
+      deepStrictEqual(
+        await drizzle.delete(t).returning(),
+        Array(3).fill({ n: 2 }),
+      );
     },
   };
 }

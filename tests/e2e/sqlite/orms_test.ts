@@ -1,6 +1,8 @@
 /** Tests the ORM adapters on Deno, Bun and Node. */
 import { assertEquals } from "@std/assert";
+import { DatabaseSync } from "node:sqlite";
 import { describe, it } from "node:test";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { IDS, startCluster } from "./cluster.ts";
 import type { Calls } from "./orms_member.ts";
 
@@ -46,5 +48,28 @@ describe("Drizzle and Kysely", () => {
     await slow.resume();
     assertEquals(await overtaken, "conflict");
     assertEquals(await slow.countKysely(), 5);
+  });
+
+  it("treat an imported file as plain SQLite would", async () => {
+    const importFrom = `${temporaryDirectory()}/app.db`;
+    const plain = new DatabaseSync(importFrom);
+    plain.exec(`PRAGMA foreign_keys = OFF;
+      CREATE TABLE t (n); CREATE TABLE unrelated (n);
+      CREATE TABLE users (id INTEGER PRIMARY KEY);
+      CREATE TABLE sessions (user REFERENCES users ON DELETE CASCADE);
+      INSERT INTO sessions VALUES (9);
+      CREATE TABLE __drizzle_migrations AS SELECT '' hash, 0 created_at`);
+    plain.close();
+    await using cluster = await startCluster<Calls>({ program, importFrom });
+    for (const member of IDS.map((id) => cluster.member(id))) {
+      await member.migrateImport();
+      await member.exec(
+        "CREATE TABLE unrelated (n); DELETE FROM __drizzle_migrations WHERE created_at",
+      );
+      await member.checkForeignKeys();
+      await member.checkQueries();
+      await member.checkInheritedContext();
+    }
+    await cluster.assertAgreement();
   });
 });

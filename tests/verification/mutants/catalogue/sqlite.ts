@@ -59,7 +59,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/sqlite/differential_test.ts"],
     patches: [{
       file: "src/sqlite/foreign_keys.ts",
-      find: `(before?.[2] ?? 0)`,
+      find: `before?.get(key) ?? 0`,
       replace: `0`,
     }],
   },
