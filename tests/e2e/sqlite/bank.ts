@@ -23,6 +23,8 @@ const ADD =
 const AUDIT =
   "SELECT balance, (SELECT max(position) FROM ledger) AS position FROM accounts ORDER BY id";
 
+const UNAVAILABLE: readonly unknown[] = ["noLeader", "overloaded", "timeout"];
+
 export const KINDS = ["batch", "transaction", "read"] as const;
 
 interface Call {
@@ -69,7 +71,7 @@ export class Bank {
       const { code, outcome } = error as CallError;
       if (code === "SQLITE_CONSTRAINT") call.outcome = "overdrawn";
       else if (code === "killed") call.outcome = "killed";
-      else if (code !== "timeout" && code !== "noLeader") throw error;
+      else if (!UNAVAILABLE.includes(code)) throw error;
       else call.outcome = kind === "read" ? "timeout" : present(outcome);
     }
     call.begun = this.calls.length;
