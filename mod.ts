@@ -54,13 +54,13 @@
  * 1. **Handlers only change the state.** With {@linkcode defineMachine}, the
  *    leader runs a handler and replicates what it wrote. A handler may use the
  *    clock and random numbers, and if it throws, only its call fails. After a
- *    failover it may run again, so I/O belongs in a reader of the change feed.
+ *    failover it may run again, so it must not do I/O.
  *    A class that implements {@linkcode StateMachine} runs on every member
  *    instead, and must be deterministic.
  * 2. **Each member has an id and an address.** Never use an id again, even if
  *    its member was removed. Start all initial members with the same list.
- * 3. **Each member always uses its own data directory.** The group refuses a
- *    member that has lost its directory. Remove this member, and add a new one.
+ * 3. **Each member always uses its own data directory.** A member that has lost
+ *    it must rejoin under a new id, which is automatic unless you set `id`.
  * 4. **Check `outcome` when a proposal fails.** `notAppended` means that the
  *    command will never be applied, so you can propose it again. `unknown` means
  *    that it may still be applied. An `idempotencyKey` makes retries safe, as

@@ -1,17 +1,5 @@
 /**
- * Provides in-memory storage that simulates a disk: writes are durable only
- * after a flush, and a crash loses unflushed writes. Use it in tests of hosts
- * and state machines, or for groups that may lose all their data.
- *
- * ```ts
- * import { assertEquals } from "@std/assert";
- * import { MemoryStorage } from "@balsa/raft/testing";
- *
- * const storage = new MemoryStorage();
- * const { groups } = await storage.open({ deployment: "orders" });
- * assertEquals(groups, []);
- * await storage.close();
- * ```
+ * In-memory storage that simulates a disk.
  *
  * @module
  */
@@ -161,7 +149,32 @@ interface UnflushedCall {
   readonly exceedsCapacity: boolean;
 }
 
-/** In-memory storage that simulates a disk. */
+/**
+ * Storage that keeps the log and snapshots in memory, for tests. **All data is
+ * lost when the process exits.**
+ *
+ * It simulates a disk: `crash()` discards unflushed writes, `attach()` reuses
+ * the data for a restart, and the options can make it slow, broken or full.
+ * Each member needs its own instance.
+ *
+ * For durable alternatives, see `docs/guides/storage.md`.
+ *
+ * @example A member without files or ports
+ * ```ts
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import { startMember } from "@balsa/raft/member";
+ * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+ *
+ * await using member = await startMember({
+ *   address: "a:1",
+ *   members: ["a:1"],
+ *   machine: new KvMachine(),
+ *   storage: new MemoryStorage(),
+ *   transport: new MemoryNetwork().transport(),
+ * });
+ * await member.ready;
+ * ```
+ */
 export class MemoryStorage implements Storage {
   readonly #options: z.output<typeof OPTIONS>;
   #disk: Disk;
@@ -383,7 +396,7 @@ export class MemoryStorage implements Storage {
     return this.#submit([{ group, contents: undefined }]);
   }
 
-  /** Flushes all writes and releases the data. Never rejects. */
+  /** Flushes all writes, and keeps the data for `attach`. Never rejects. */
   async close(): Promise<void> {
     if (this.#refusal === undefined) {
       this.#refusal = new RaftError(

@@ -2,17 +2,6 @@
  * Transports within one process, for tests and single-process clusters. The
  * network between them can simulate faults.
  *
- * @example
- * ```ts
- * import { MemoryNetwork } from "@balsa/raft/testing";
- *
- * const network = new MemoryNetwork();
- * const transport = network.transport();
- * network.partition(["a:1"], ["b:1", "c:1"]);
- * network.heal();
- * await transport.close();
- * ```
- *
  * @module
  */
 import * as z from "zod/mini";
@@ -117,7 +106,28 @@ interface Endpoint {
   isClosed: boolean;
 }
 
-/** An in-memory network. All its transports can reach each other. */
+/**
+ * An in-memory network that connects the members in one process, for tests.
+ *
+ * Give each member its own `transport()`. Addresses are only names, and no port
+ * is opened. Messages arrive asynchronously and in order, until you inject
+ * faults with `partition`, `block` or `setFaults`.
+ *
+ * `startTestCluster` creates one for you as `cluster.network`. See
+ * `docs/guides/testing.md`.
+ *
+ * @example Isolate a member
+ * ```ts
+ * import { MemoryNetwork } from "@balsa/raft/testing";
+ *
+ * const network = new MemoryNetwork();
+ * const transport = network.transport(); // Pass it to `startMember`.
+ *
+ * network.partition(["a:1"], ["b:1", "c:1"]);
+ * console.log(network.isBlocked("a:1", "b:1")); // true
+ * network.heal();
+ * ```
+ */
 export class MemoryNetwork {
   readonly #endpoints = new Map<string, Endpoint>();
   readonly #schedule: ((deliver: () => void) => void) | undefined;

@@ -16,12 +16,33 @@ export type HeaderReader = (name: string) => string | undefined;
 const ADDRESS = /^(\[[\da-f:.]+\]|\d+(\.\d+){3}|(.+\.)?localhost)$/;
 
 /**
- * Creates Hono middleware that keeps other websites away from your own routes
- * if these need no credentials. It responds with 403 to cross-origin writes
- * (CSRF) and to unknown names in the `Host` header (DNS rebinding).
+ * Creates Hono middleware that stops other websites from calling your
+ * unauthenticated routes through a visitor's browser.
+ *
+ * It responds with 403 and the code `foreignPage` to cross-origin writes
+ * (CSRF), and to any request with an unknown name in its `Host` header (DNS
+ * rebinding). This is not authentication: clients such as curl still get
+ * through.
+ *
+ * See `docs/deployment/admin.md`.
  *
  * @param hostNames The names under which clients reach this server, without
- * ports. IP addresses and `localhost` are always allowed.
+ * ports. IP addresses and `localhost` are always allowed, and `"*"` allows
+ * every name.
+ *
+ * @example Refuse a write from another site
+ * ```ts
+ * import { refuseForeignPages } from "@balsa/raft/admin";
+ * import { Hono } from "hono";
+ *
+ * const app = new Hono();
+ * app.use(refuseForeignPages(["shop.internal"]));
+ * app.post("/orders", (c) => c.text("Ordered"));
+ *
+ * const headers = { origin: "https://evil.example" };
+ * const response = await app.request("/orders", { method: "POST", headers });
+ * console.log(response.status); // 403
+ * ```
  */
 export function refuseForeignPages(hostNames: readonly string[] = []): (
   context: {

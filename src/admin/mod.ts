@@ -56,18 +56,45 @@ export {
 } from "./scheduled_backups.ts";
 
 /**
- * Creates a Hono app for the operators of a member, or of a host or a catalog with
- * all its groups. Mount it under any path of another Hono app, or pass its `fetch` to a
- * server. Create it once on each member: the members ask each other over the Raft
- * transport, for example for the dashboard. It needs no cleanup.
+ * Creates a Hono app for operators, with the dashboard, health checks, metrics
+ * and the API that the `balsa` CLI uses.
  *
- * Without the option `token`, the app shows the state of the cluster, but changes
- * nothing and hands out no backups.
+ * Create one on every member, because the apps query each other over the Raft
+ * transport. If you have no HTTP server, use the `admin` option of
+ * `startMember` instead.
  *
- * @typeParam App Your `Hono` type, if it comes from another copy of Hono. This
- * can happen with JSR, which has no peer dependencies.
- * @throws {TypeError | RangeError} If an option is wrong, or for a `WorkerHost`.
+ * By default, anyone who can reach the app can see the cluster's status, but
+ * nobody can change it or read its data. Set `token` to enable those
+ * operations, and send it as `Authorization: Bearer TOKEN`. Health checks never
+ * need it.
+ *
+ * See `docs/deployment/admin.md` and `docs/reference/admin-api.md`.
+ *
+ * @typeParam App Your `Hono` type. Set it only if your program and Balsa use
+ * different copies of Hono, which can happen with JSR.
+ * @param owner A member, or a host or catalog with all of its groups.
+ * @param options Access control, timeouts and the dashboard's title.
+ * @returns An app to mount under any path, or to serve through its `fetch`. It
+ * needs no cleanup.
+ * @throws {TypeError | RangeError} If an option is invalid, or if `owner` is a
+ * `WorkerHost`.
  * @throws {RaftError} `unsupported` for a group of a `WorkerHost`.
+ *
+ * @example Mount the app under /admin
+ * ```ts
+ * import { adminApp } from "@balsa/raft/admin";
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import { startTestCluster } from "@balsa/raft/testing";
+ * import { Hono } from "hono";
+ *
+ * await using cluster = await startTestCluster(() => new KvMachine());
+ * const token = crypto.randomUUID(); // In production, read it from your secrets.
+ * const app = new Hono();
+ * app.route("/admin", adminApp(cluster.member(1), { token }));
+ *
+ * const headers = { authorization: `Bearer ${token}` };
+ * console.log((await app.request("/admin/status", { headers })).status); // 200
+ * ```
  */
 export function adminApp<
   App extends { fetch(request: Request): unknown } = HonoApp,

@@ -71,18 +71,52 @@ const CREATE_OPTIONS = { ...CHANGE_OPTIONS, ifMissing: z.boolean() };
 const DELETE_OPTIONS = { ...CHANGE_OPTIONS, force: z.boolean() };
 
 /**
- * Starts the catalog of a host: its member of group 1, and the groups that the
- * catalog lists. Call it on every host, including witnesses. The catalog numbers
- * its groups from 1,000,001, so the host can also run groups of your own with
- * lower numbers.
+ * Starts a catalog: a replicated list of named groups that you create and
+ * delete at runtime, for example one per tenant.
  *
- * Resolves like `host.startGroup`. `catalog.ready` resolves when the host runs
- * the current groups.
+ * Call it on every host, including witnesses. Each host then runs the listed
+ * groups, and resumes them after a restart. The catalog itself is group 1 and
+ * numbers its groups from 1,000,001, so the numbers in between are free for
+ * your own groups.
  *
- * @throws {TypeError | RangeError} If an option is wrong, or if the host does
- * not come from `RaftHost.start`.
- * @throws {RaftError} `corrupt` if the storage has groups of a catalog, but has
- * lost the catalog itself. The codes of `RaftHost.startGroup`.
+ * See `docs/guides/multi-raft.md`.
+ *
+ * @typeParam C The machine's commands. All type parameters are inferred from
+ * `newMachine`.
+ * @typeParam R The results of its commands.
+ * @typeParam Q Its queries.
+ * @typeParam A The answers to its queries.
+ * @typeParam E The events of its change feed.
+ * @typeParam M The machine itself, as `onStart` receives it.
+ * @param host A host from `RaftHost.start`. Stopping it also stops the catalog.
+ * @param options `members` lists the hosts' addresses, and `newMachine` creates
+ * the machine each time a group starts.
+ * @returns The catalog, once its own member runs. Its `ready` promise resolves
+ * once the host runs the current groups.
+ * @throws {TypeError | RangeError} If an argument is invalid.
+ * @throws {RaftError} The codes of `RaftHost.startGroup`, or `corrupt` if the
+ * storage has a catalog's groups but has lost the catalog itself.
+ *
+ * @example Create a group for a tenant
+ * ```ts
+ * import { RaftHost } from "@balsa/raft";
+ * import { startCatalog } from "@balsa/raft/catalog";
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+ *
+ * await using host = await RaftHost.start({
+ *   deployment: "shop",
+ *   address: "a:1",
+ *   storage: new MemoryStorage(),
+ *   transport: new MemoryNetwork().transport(),
+ * });
+ * const catalog = await startCatalog(host, {
+ *   members: ["a:1"],
+ *   newMachine: () => new KvMachine(),
+ * });
+ * const tenant = await catalog.create("acme");
+ * await tenant.propose({ type: "put", key: "plan", value: Uint8Array.of(1) });
+ * ```
  */
 export async function startCatalog<
   C,

@@ -392,8 +392,30 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
 };
 
 /**
- * Returns true if `error` is a {@linkcode RaftError} and has the given code, if
- * any.
+ * Checks whether a thrown value is a {@linkcode RaftError}, and narrows its
+ * type. Errors from your handlers are not `RaftError`s.
+ *
+ * After a failed write, check the error's `outcome`. `notAppended` means that
+ * the write did not happen. `unknown` means that it may have happened or still
+ * may, so a retry is safe only with the same idempotency key or session.
+ *
+ * See `docs/guides/writes.md` and `docs/reference/errors.md`.
+ *
+ * @typeParam Code The type to which `error.code` is narrowed.
+ * @param error Any value.
+ * @param code The code to match, such as `"timeout"`. By default, all match.
+ *
+ * @example Tell whether a write certainly failed
+ * ```ts
+ * import { isRaftError, RaftError } from "@balsa/raft";
+ *
+ * const isSafeToRetry = (error: unknown) =>
+ *   isRaftError(error) && error.outcome === "notAppended";
+ *
+ * const error = new RaftError("timeout", "No quorum", { outcome: "unknown" });
+ * console.log(isRaftError(error, "timeout")); // true
+ * console.log(isSafeToRetry(error)); // false
+ * ```
  */
 export function isRaftError<Code extends RaftErrorCode = RaftErrorCode>(
   error: unknown,

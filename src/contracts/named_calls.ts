@@ -59,16 +59,38 @@ export interface CallNames {
 }
 
 /**
- * Throw it in a handler to refuse a call, leaving the state unchanged. It reaches
- * the caller, on any member, with the same code, message and data.
+ * The error that a handler throws to reject a command or query.
  *
- * @example
+ * The call's writes, timers and events are discarded. The caller receives a
+ * `HandlerError` with the same `code`, `message` and `data`, even on another
+ * member or in a remote client. Any other exception arrives as a
+ * {@linkcode HandlerBugError}.
+ *
+ * See `docs/guides/machines.md`.
+ *
+ * @example Reject a command
  * ```ts
- * import { HandlerError } from "@balsa/raft";
- * import { assertEquals } from "@std/assert";
+ * import { defineMachine, HandlerError } from "@balsa/raft";
+ * import { startTestCluster } from "@balsa/raft/testing";
  *
- * const error = new HandlerError("insufficient", "The balance is too low");
- * assertEquals(error.code, "insufficient");
+ * const newShop = defineMachine({
+ *   state: { stock: 0 },
+ *   commands: {
+ *     buy: {
+ *       run(state) {
+ *         if (state.stock === 0) throw new HandlerError("soldOut");
+ *         state.stock--;
+ *       },
+ *     },
+ *   },
+ * });
+ * await using cluster = await startTestCluster(newShop);
+ * try {
+ *   await cluster.member(1).commands.buy();
+ * } catch (error) {
+ *   if (!(error instanceof HandlerError)) throw error;
+ *   console.log(error.code); // soldOut
+ * }
  * ```
  */
 export class HandlerError extends Error {

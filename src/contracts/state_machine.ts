@@ -184,7 +184,7 @@ export interface SnapshotSource {
 export interface StateMachine<Command, Result, Query, Answer> {
   /**
    * Validates a command before it enters the log. `apply` gets the schema's
-   * output from that moment, which must be plain data (rule 5). If a new
+   * output from that moment, which must be plain data. If a new
    * release adds a field with a default, old log entries still reach `apply`
    * without it.
    *
@@ -254,10 +254,11 @@ export interface DiskMachine {
 /** Extends a {@linkcode StateMachine} that replicates effects, not commands. */
 export interface ForkingMachine<Command> {
   /**
-   * Makes the leader execute each proposed command once, and replicate its effect
-   * instead. `apply` then gets only effects, so members and releases have to
-   * agree on data, but not on the code that computes it. Either all members of a
-   * group have this method, or none.
+   * Makes the leader execute each proposed command and replicate its effect
+   * instead. After a failover, the next leader may execute the command again.
+   * `apply` gets only effects, so members and releases have to agree on data,
+   * but not on the code that computes it. Either all members of a group have
+   * this method, or none.
    *
    * The leader calls `fork` when it has applied its whole log, and uses one
    * fork at a time. While the fork is in use, `apply` gets exactly the fork's

@@ -94,8 +94,33 @@ export interface DestroyOptions {
 }
 
 /**
- * Runs the members of any number of groups in this process. All groups share
- * one storage, one transport and one timer.
+ * Runs this process's members of any number of groups (multi-Raft). The groups
+ * share one storage, one transport and one timer, but each has its own log and
+ * leader.
+ *
+ * Create a host with `RaftHost.start`, then call `startGroup` for each group.
+ * Do this after a restart too, because stored groups do not start by
+ * themselves. For a single group, `startMember` does both steps.
+ *
+ * See `docs/guides/hosts.md` and `docs/reference/options.md`.
+ *
+ * @example Two groups on one host
+ * ```ts
+ * import { RaftHost } from "@balsa/raft";
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+ *
+ * await using host = await RaftHost.start({
+ *   deployment: "shop",
+ *   address: "a:1",
+ *   storage: new MemoryStorage(), // In production: WalStorage
+ *   transport: new MemoryNetwork().transport(), // In production: TcpTransport
+ * });
+ * for (const group of [1, 2]) {
+ *   await host.startGroup({ group, members: ["a:1"], machine: new KvMachine() });
+ * }
+ * console.log(host.groups()); // [ 1, 2 ]
+ * ```
  */
 export interface RaftHost extends GroupHost, AsyncDisposable {
   /**
@@ -163,7 +188,10 @@ export interface RaftHost extends GroupHost, AsyncDisposable {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-/** Starts hosts. */
+/**
+ * Starts a host, which runs the members of many groups on one storage and one
+ * transport. See `docs/guides/hosts.md`.
+ */
 export const RaftHost: {
   /**
    * Opens the storage and starts the transport.

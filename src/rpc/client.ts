@@ -59,13 +59,46 @@ const OPTIONS = z.strictObject({
 });
 
 /**
- * Returns a client. This sends nothing, and the client needs no cleanup.
+ * Creates a typed client for a service whose members serve `rpcApp`. It needs
+ * only `fetch`, so it also runs in browsers and Workers.
  *
- * @typeParam NewMachine The type of the result of `defineMachine`. Import it with
- * `import type`, which keeps the handlers out of your bundle.
- * @param urls Where `rpcApp` is mounted: on each member, or behind one load
+ * A call retries and fails over until its `timeoutMs`, 10 seconds by default,
+ * and a command takes effect at most once. A failed call rejects with a
+ * {@linkcode HandlerError}, {@linkcode HandlerBugError} or
+ * {@linkcode RaftError}. If the error's `outcome` is `unknown`, the command may
+ * have taken effect or still may, so repeat it only if it had an
+ * `idempotencyKey`.
+ *
+ * See `docs/guides/clients.md`.
+ *
+ * @typeParam NewMachine The type of the function that `defineMachine` returns,
+ * which you must specify. Use `import type` to keep the handlers out of your
+ * bundle.
+ * @param urls Where `rpcApp` is mounted: one URL per member, or that of a load
  * balancer. In a browser, a URL may be relative.
- * @throws {TypeError} If a URL or an option is wrong.
+ * @param options `headers` for authentication, and a custom `fetch`.
+ * @returns A client with `commands`, `queries` and `watch`. It sends nothing
+ * until the first call, and needs no cleanup.
+ * @throws {TypeError} If a URL or an option is invalid.
+ *
+ * @example Count each visit only once
+ * ```ts
+ * import { defineMachine } from "@balsa/raft";
+ * import { connect } from "@balsa/raft/client";
+ *
+ * // In a real client: import type { newCounter } from "./machine.ts";
+ * const newCounter = defineMachine({
+ *   state: { total: 0 },
+ *   commands: { increment: { run: (state) => ++state.total } },
+ * });
+ *
+ * const counter = connect<typeof newCounter>(
+ *   ["https://a.example/rpc", "https://b.example/rpc", "https://c.example/rpc"],
+ *   { headers: { authorization: "Bearer 0123" } },
+ * );
+ * const countVisit = (visitId: string): Promise<number> =>
+ *   counter.commands.increment(undefined, { idempotencyKey: visitId });
+ * ```
  */
 export function connect<NewMachine extends () => unknown>(
   urls: string | URL | readonly (string | URL)[],

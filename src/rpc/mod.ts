@@ -46,13 +46,51 @@ export type { RpcCall, RpcOptions } from "./server.ts";
 type HonoApp = Hono;
 
 /**
- * Creates a Hono app with the routes `POST /commands/NAME`, `POST /queries/NAME`,
- * `GET /watch` and `GET /openapi.json`. Mount it on each member. It needs no
- * cleanup.
+ * Creates a Hono app that serves a member's commands, queries and change feed
+ * to `connect` and other HTTP clients. Mount it on every member.
  *
- * @typeParam App Your `Hono` type, if it comes from another copy of Hono.
+ * - `POST /commands/NAME` and `POST /queries/NAME` take `{ input }` as JSON of
+ *   up to 1 MiB, and respond with `{ value }` or `{ error }`.
+ * - `GET /watch` streams the change feed as server-sent events.
+ * - `GET /openapi.json` describes the exposed calls, and needs no credentials.
+ *
+ * The app has no CORS headers or per-caller rate limits, so add middleware if
+ * you need them. See `docs/guides/clients.md`.
+ *
+ * @typeParam Member The member's type, which determines the names that `expose`
+ * accepts.
+ * @typeParam App Your `Hono` type. Set it only if your program and Balsa use
+ * different copies of Hono, which can happen with JSR.
+ * @param member A member whose machine comes from `defineMachine`.
+ * @param options `expose` lists the names that clients may call, and `"$watch"`
+ * for the feed. `authorize` returns the identity that handlers see as
+ * `ctx.caller`; anything but a non-empty string denies the request.
+ * @returns An app to mount under any path, or to serve through its `fetch`. It
+ * needs no cleanup.
  * @throws {TypeError | RangeError} If an exposed name is unknown or takes input
  * without a schema, or if the member runs in another thread.
+ *
+ * @example Expose a command to known users
+ * ```ts
+ * import { defineMachine } from "@balsa/raft";
+ * import { rpcApp } from "@balsa/raft/rpc";
+ * import { startTestCluster } from "@balsa/raft/testing";
+ * import { Hono } from "hono";
+ *
+ * const newCounter = defineMachine({
+ *   state: { total: 0 },
+ *   commands: { increment: { run: (state) => ++state.total } },
+ * });
+ * await using cluster = await startTestCluster(newCounter);
+ *
+ * const users = new Map([["Bearer 0123", "ada"]]);
+ * const rpc = rpcApp(cluster.member(1), {
+ *   expose: ["increment"],
+ *   authorize: ({ request }) =>
+ *     users.get(request.headers.get("authorization") ?? ""),
+ * });
+ * const app = new Hono().route("/rpc", rpc);
+ * ```
  */
 export function rpcApp<
   Member extends Pick<AnyGroup, "commands" | "queries" | "status">,

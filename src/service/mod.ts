@@ -31,10 +31,12 @@ import * as z from "zod/mini";
 import type { AdminServerOptions } from "../admin/server.ts";
 import type { MemberAddress, MemberId } from "../core/types.ts";
 import { RaftError } from "../contracts/errors.ts";
+import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { Transport } from "../contracts/transport.ts";
 import { type OptionShape, parseOptions, text } from "../codec/options.ts";
 import { numberedByAddress, witnessesIn } from "../host/initial_members.ts";
+import type { DnsMembers, ListedMember } from "../host/options.ts";
 import { resolveMembers } from "../host/settings.ts";
 import { onStopRequest } from "../util/signals.ts";
 import type { RaftGroup } from "../host/raft_group.ts";
@@ -62,6 +64,9 @@ export type {
 /**
  * Options of {@linkcode startMember}.
  *
+ * For the inherited ones, such as `id`, `log`, `limits` and `tuning`, see
+ * `docs/reference/options.md`.
+ *
  * @typeParam C Commands of the machine
  * @typeParam R Results of commands
  * @typeParam Q Queries
@@ -70,6 +75,36 @@ export type {
  */
 export interface ServerMemberOptions<C, R, Q, A, E = C>
   extends Omit<MemberOptions<C, R, Q, A, E>, "storage" | "transport"> {
+  // The first three are redeclared because API pages omit inherited options.
+  /**
+   * The `host:port` at which the other members reach this one, or a URL for the
+   * WebSocket transport. It cannot be `0.0.0.0`; use `tcp.listen` to listen on
+   * another address.
+   *
+   * Required for the first start and with `recovery.moved`, unless `id` selects
+   * an entry of `members`. Later starts default to the stored address.
+   */
+  readonly address?: string | undefined;
+  /**
+   * The addresses of all members, including this one, or `{ dns, expect }` to
+   * look them up in DNS. Pass the same value to every member, and list a
+   * witness as `{ address, role: "witness" }`. With `id`, the first address is
+   * that of member 1, and so on, unless the entries have ids.
+   *
+   * A new group elects its first leader only after all of them have started.
+   * From then on, the stored membership applies, so editing the list does not
+   * remove a member. See `docs/deployment/clustering.md`.
+   */
+  readonly members?:
+    | readonly (string | ListedMember)[]
+    | DnsMembers
+    | undefined;
+  /**
+   * The state machine to replicate, which only a witness may omit. Pass a new
+   * instance for each start: call the function that `defineMachine` returns, or
+   * construct a class such as `KvMachine`.
+   */
+  readonly machine?: ExtendedMachine<C, R, Q, A, E> | undefined;
   /**
    * The directory for the write-ahead log and the snapshots. Set either this
    * option or `storage`. Each member needs its own directory.
@@ -177,20 +212,62 @@ const OPTIONS = z.strictObject(
 type Settings = z.output<typeof OPTIONS>;
 
 /**
- * Starts a member of a group. If the member has stored data, it continues from
- * there. Otherwise it bootstraps the group with the other `members`, or joins the
- * group that they have; without `id`, the call waits for them and logs why.
- * Resolves once the member takes part in the group. `group.ready` resolves once
- * it has caught up. `group.stop()` stops everything that this call started.
+ * Starts this process's member of a replicated group, with its log on disk and
+ * connections over TCP.
  *
- * @throws {TypeError | RangeError} If an option is missing or wrong.
- * @throws {RaftError} `locked` if another process uses the directory,
- * `identityMismatch` if the data belongs to another member, `unreachable` if
- * the address cannot be used, `corrupt`, `unsupportedFormat`, `storageFailed`,
- * `removedMember`, `machineFailed`. `stopped` if the process has the id 1, as in a
- * container, and receives SIGTERM or SIGINT during a start without `signal`.
- * @throws {ToolError} If `restore` or `forceNewCluster` is refused. The data is
- * unchanged. `@balsa/raft/tools` exports this class.
+ * You can pass the same options at every start. A member that has data resumes
+ * from it. A new member without an `id` waits until it can join the running
+ * group, or bootstrap one with all other `members`. It logs what it is waiting
+ * for and never times out, but `signal` cancels the wait.
+ *
+ * Every member accepts commands and queries. A command resolves once a quorum
+ * has flushed it to disk, and queries are linearizable by default. Calls time
+ * out after 10 seconds (`limits.timeoutMs`).
+ *
+ * See `docs/getting-started/quick-start.md` and `docs/reference/options.md`.
+ *
+ * @typeParam C The machine's commands. All type parameters are inferred from
+ * `machine`.
+ * @typeParam R The results of its commands.
+ * @typeParam Q Its queries.
+ * @typeParam A The answers to its queries.
+ * @typeParam E The events of its change feed.
+ * @param options Usually `address`, `members`, `machine` and `directory`. An
+ * address other than loopback also needs `secret` or `tcp.tls`.
+ * @returns The running member. Its `ready` promise resolves once it has caught
+ * up, and `stop()` stops everything that this call started.
+ * @throws {TypeError | RangeError} If an option is missing or invalid.
+ * @throws {RaftError} `docs/reference/errors.md` explains the codes:
+ *
+ * - `locked`: another process uses the directory.
+ * - `unreachable`: the member cannot listen on its address.
+ * - `identityMismatch`, `replacedDisk`, `removedMember`: the data is not this
+ *   member's, or the member was removed.
+ * - `corrupt`, `diverged`, `unsupportedFormat`, `storageFailed`: the data
+ *   cannot be used.
+ * - `machineFailed`: the state machine threw.
+ * - `stopped`: the process is PID 1, as in a container, and received SIGTERM or
+ *   SIGINT during a start without `signal`.
+ * @throws {ToolError} If `recovery.restore` or `recovery.forceNewCluster` is
+ * refused. The data is unchanged. `@balsa/raft/tools` exports this class.
+ *
+ * @example A durable counter
+ * ```ts
+ * import { defineMachine } from "@balsa/raft";
+ * import { startMember } from "@balsa/raft/member";
+ *
+ * const newCounter = defineMachine({
+ *   state: { total: 0 },
+ *   commands: { increment: { run: (state) => ++state.total } },
+ * });
+ * await using member = await startMember({
+ *   address: "127.0.0.1:7184",
+ *   members: ["127.0.0.1:7184"], // Three in production
+ *   machine: newCounter(),
+ *   directory: await Deno.makeTempDir(),
+ * });
+ * console.log(await member.commands.increment()); // 1
+ * ```
  */
 export async function startMember<C, R, Q = void, A = unknown, E = C>(
   options: ServerMemberOptions<C, R, Q, A, E>,

@@ -110,35 +110,49 @@ const TARGET = z.object({
 type Settings = z.output<typeof OPTIONS>;
 
 /**
- * Shuts a service down gracefully on SIGTERM or SIGINT, or when its member fails,
- * and then ends the process with an {@linkcode ExitCode}:
+ * Shuts a service down gracefully on SIGTERM or SIGINT, or when its member
+ * fails, and then exits the process with an {@linkcode ExitCode}.
  *
- * 1. `status().ready` turns false, while all calls continue to work for `drainMs`.
- * 2. `close` is called, and the running requests get `graceMs` to finish.
- * 3. A leader transfers its leadership, and the member or the host stops.
+ * 1. `status().ready` turns false, but calls keep working for `drainMs` (1 s).
+ * 2. `close` is called, and running requests get `graceMs` (5 s) to finish.
+ * 3. A leader transfers its leadership, and the member stops, within 11 s.
  *
- * The last step takes 11 seconds at most. A second signal ends the process at
- * once. A host shuts down by itself only if a failure leaves none of its members
- * running, for example because its disk is full.
+ * A second signal ends the process immediately. If your program calls `stop()`
+ * itself, or `bun --hot` reloads it, only `close` is called and the process
+ * keeps running.
  *
- * If you pass a catalog, its member or its host, the whole host shuts down. A
- * failure of the catalog's member also triggers the shutdown. If that member
- * was removed, the host first waits until no group needs it, or until its
- * groups have no leader after a minute. You can pass the host before its
- * catalog has started.
+ * See `docs/deployment/production.md`.
  *
- * If your program calls `stop()` itself, or `bun --hot` reloads it, this function
- * only calls `close` and resolves, and the process continues.
+ * @param target A member, a host or a catalog. A host keeps running when one of
+ * its members fails, unless that was its last member or the catalog's.
  *
- * @example
- * ```ts ignore
- * const member = await startMember(options).catch(exitWithError);
- * const server = Deno.serve(app.fetch);
- * shutDownOnSignal(member, { close: () => server.shutdown() });
+ * A catalog or its member stands for the whole host. You can also pass the host
+ * before its catalog has started. A host that was removed from the catalog
+ * waits until no group needs it, but gives up after a minute if its groups have
+ * no leader.
+ * @param options Set `close` to a function that closes your HTTP server.
+ * @returns The exit code, if the process keeps running. The promise never
+ * rejects, so you need not await it.
+ * @throws {TypeError | RangeError} Synchronously, if an argument is invalid.
+ *
+ * @example Stop an HTTP server together with its member
+ * ```ts
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import { shutDownOnSignal, startMember } from "@balsa/raft/member";
+ *
+ * const member = await startMember({
+ *   address: "127.0.0.1:7183",
+ *   members: ["127.0.0.1:7183"],
+ *   machine: new KvMachine(),
+ *   directory: await Deno.makeTempDir(),
+ * });
+ * const server = Deno.serve({ port: 0 }, () => new Response("Hello"));
+ * const done = shutDownOnSignal(member, { close: () => server.shutdown() });
+ *
+ * // Only to end this example. A service runs until it gets a signal.
+ * await member.stop();
+ * await done;
  * ```
- *
- * @returns A promise that never rejects. You do not have to await it.
- * @throws {TypeError | RangeError} At once, if an argument is wrong.
  */
 export function shutDownOnSignal(
   target: AnyGroup | StoppableHost | Catalog<unknown>,

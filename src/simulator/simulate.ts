@@ -213,13 +213,47 @@ const OPTIONS = z.strictObject(
 );
 
 /**
- * Runs a simulation with one seed. Production hosts run on virtual time, first
- * with faults, and then without faults until the cluster has recovered. If the
- * run fails, the promise still resolves, and the result contains the failure.
+ * Tests your state machine in a simulated cluster, under crashes, partitions
+ * and disk faults.
  *
- * @throws {RangeError} If an option is out of range.
- * @throws {TypeError} If an option is unknown, missing or of the wrong type, or
- * if the machine lacks a method.
+ * The production code runs in virtual time, first with faults and then without,
+ * until the cluster has recovered. The seed determines the whole run, so it
+ * reproduces a failure on any runtime.
+ *
+ * **A failed run does not reject**, so check the result's `failure`. See
+ * `docs/guides/testing.md`.
+ *
+ * @typeParam Command The machine's commands. All type parameters are inferred
+ * from `options`.
+ * @typeParam Result The results of its commands.
+ * @typeParam Query Its queries.
+ * @typeParam Answer The answers to its queries.
+ * @typeParam Machine The machine under test.
+ * @typeParam Upgrade Its next release, if you set `upgrade`.
+ * @param options `seed` is a non-negative integer, `machine` creates your
+ * machine, and `next` returns a client's next command or query.
+ * @returns The run's statistics and its `failure`, which is `undefined` if all
+ * checks passed.
+ * @throws {TypeError | RangeError} If an option is missing or invalid, or if
+ * the machine lacks a method.
+ *
+ * @example Catch a shop that oversells
+ * ```ts
+ * import { defineMachine } from "@balsa/raft";
+ * import { simulate } from "@balsa/raft/simulator";
+ *
+ * const newShop = defineMachine({
+ *   state: { stock: 1 },
+ *   commands: { buy: { run: (state) => --state.stock } },
+ * });
+ * const { failure } = await simulate({
+ *   seed: 1,
+ *   machine: newShop,
+ *   next: () => ({ type: "command", command: { name: "buy" } }),
+ *   invariant: ({ stock }) => stock >= 0,
+ * });
+ * console.log(failure?.check); // invariant
+ * ```
  */
 export function simulate<
   Command,

@@ -1,6 +1,6 @@
 /**
  * A highly available SQLite database with serializable transactions, on Deno,
- * Bun and Node 24. SQL runs once, and the group replicates the changed pages.
+ * Bun and Node 24. The group replicates the changed pages instead of the SQL.
  *
  * @example A group of one member; list three to survive the loss of a server
  * ```ts
@@ -55,14 +55,39 @@ const OPTIONS = z.object({
 });
 
 /**
- * Starts this process's member of a replicated database. It bootstraps, joins
- * or resumes as `startMember` does, and every member accepts reads and writes.
+ * Starts this process's member of a replicated SQLite database. It bootstraps,
+ * joins or resumes a group as `startMember` does.
  *
- * @throws {TypeError | RangeError} If an option is wrong, or the import is
- * refused.
- * @throws {RaftError} The codes of `startMember`; `unsupported` before Node
+ * Every member holds the whole database and accepts reads and writes. A write
+ * resolves once a quorum has flushed it to disk, and reads are linearizable by
+ * default. Transactions are serializable, but **their callbacks may run more
+ * than once**, so keep other side effects out of them.
+ *
+ * See `docs/guides/sqlite.md` and `docs/guides/sqlite-orms.md`.
+ *
+ * @param options Usually `address`, `members`, `directory` and, across servers,
+ * `secret`. All options of `startMember` apply except `machine` and `storage`.
+ * @returns The database. Its `group` is the member, which you can pass to
+ * `adminApp` and `shutDownOnSignal`.
+ * @throws {TypeError | RangeError} If an option is invalid, or if the file in
+ * `importFrom` is refused.
+ * @throws {RaftError} The codes of `startMember`, or `unsupported` before Node
  * 24.10.
  * @experimental
+ *
+ * @example Create a table and query it
+ * ```ts
+ * import { openDatabase } from "@balsa/raft/sqlite";
+ *
+ * await using db = await openDatabase({
+ *   address: "127.0.0.1:7143",
+ *   members: ["127.0.0.1:7143"], // Three in production
+ *   directory: await Deno.makeTempDir(),
+ * });
+ * await db.migrate(["CREATE TABLE users (name TEXT)"]);
+ * await db.run("INSERT INTO users VALUES (?)", ["Ada"]);
+ * console.log((await db.get("SELECT name FROM users"))?.name); // Ada
+ * ```
  */
 export async function openDatabase(
   options: DatabaseOptions,

@@ -102,22 +102,31 @@ export interface TestCluster<NewMachine extends () => unknown>
 }
 
 /**
- * Starts a cluster in memory, and resolves when it has a leader.
+ * Starts an in-memory cluster for a test, with three members by default. It
+ * uses no ports or files, and you can crash, restart and partition its members.
  *
  * Machines see a fake clock that moves only when you call `advance`. It drives
- * `Date` and `performance.now` in handlers and queries, and the `now` argument
- * of `dueCommands`. Elections and call deadlines use real time, with a
- * `tuning.tickMs` of 10, even under the fake timers of Vitest or Jest.
+ * their timers, `Date` and `performance.now`. Elections and call deadlines use
+ * real time, with a `tuning.tickMs` of 10, even under the fake timers of Vitest
+ * or Jest.
  *
+ * See `docs/guides/testing.md`.
+ *
+ * @typeParam NewMachine The type of `newMachine`, which gives the members their
+ * typed commands and queries.
  * @param newMachine Creates a machine: the result of `defineMachine`, or a
  * function such as `() => new KvMachine()`.
- * @throws {TypeError | RangeError} If an argument is wrong.
+ * @param options The cluster's `size`, the clock's start time `now`, and
+ * options for all members.
+ * @returns The cluster, once it has a leader. Stop it with `stop()` or
+ * `await using`.
+ * @throws {TypeError | RangeError} If an argument is invalid.
  *
  * @example A timer survives the loss of the leader
  * ```ts
  * import { defineMachine } from "@balsa/raft";
  * import { startTestCluster } from "@balsa/raft/testing";
- * import { assertEquals } from "@std/assert";
+ * import assert from "node:assert/strict";
  *
  * const newAlarm = defineMachine({
  *   state: { rangAt: 0 },
@@ -133,7 +142,7 @@ export interface TestCluster<NewMachine extends () => unknown>
  * await first.commands.set();
  * await cluster.crash(first.id);
  * await cluster.advance(3_600_000);
- * assertEquals(await (await cluster.leader()).queries.rangAt(), 60_000);
+ * assert.equal(await (await cluster.leader()).queries.rangAt(), 60_000);
  * ```
  */
 export async function startTestCluster<NewMachine extends () => unknown>(

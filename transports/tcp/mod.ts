@@ -94,7 +94,28 @@ function chooseSockets(
   return tlsSockets(tls, config);
 }
 
-/** Sends messages between hosts over TCP. */
+/**
+ * Connects members over TCP on Deno, Bun and Node, and reconnects
+ * automatically. Addresses have the form `host:port`.
+ *
+ * Pass one to `RaftHost.start`, which starts it. `startMember` creates its own
+ * from the options `secret` and `tcp`.
+ *
+ * Set `secret` (at least 32 random bytes) or `tls` to authenticate the members
+ * and encrypt their traffic. Without either, the transport starts only on a
+ * loopback address, unless you set `insecure`.
+ *
+ * See `docs/guides/transports.md` and `docs/deployment/security.md`.
+ *
+ * @example Listen on all interfaces, as in a container
+ * ```ts
+ * import { TcpTransport } from "@balsa/raft/transports/tcp";
+ *
+ * // In production, give all members the output of `openssl rand -hex 32`.
+ * const secret = crypto.randomUUID();
+ * const transport = new TcpTransport({ secret, listen: "0.0.0.0:7000" });
+ * ```
+ */
 export class TcpTransport extends LinkTransport {
   /** Finds the hosts behind a DNS name. */
   declare readonly resolve: NonNullable<Transport["resolve"]>;

@@ -62,9 +62,35 @@ const OPTIONS = z.strictObject(
 );
 
 /**
- * Sends messages between hosts over WebSockets. Addresses are `ws://` or
- * `wss://` URLs. The transport opens no port: your server upgrades the requests
- * for the host's URL, and passes the sockets to `accept`.
+ * Connects members over WebSockets, so that Raft can share your HTTP server's
+ * port and pass through proxies. Addresses are `ws://` or `wss://` URLs.
+ *
+ * The transport opens no port. Your server checks each request for the member's
+ * URL with `isAuthorized`, upgrades it, and passes the socket to `accept`.
+ *
+ * All members need the same `secret` of at least 32 random bytes, which
+ * authenticates them and encrypts their traffic. On a trusted network, you can
+ * set `insecure` instead.
+ *
+ * See `docs/guides/transports.md`, which also covers Bun, Node and Hono.
+ *
+ * @example Accept other members on Deno
+ * ```ts
+ * import { WebSocketTransport } from "@balsa/raft/transports/websocket";
+ *
+ * // In production, give all members the output of `openssl rand -hex 32`.
+ * const secret = crypto.randomUUID();
+ * const transport = new WebSocketTransport({ secret }); // For `startMember`
+ *
+ * function handleRaft(request: Request): Response {
+ *   if (!transport.isAuthorized(request.url)) {
+ *     return new Response(null, { status: 403 });
+ *   }
+ *   const { socket, response } = Deno.upgradeWebSocket(request);
+ *   transport.accept(socket);
+ *   return response;
+ * }
+ * ```
  */
 export class WebSocketTransport extends LinkTransport {
   readonly #sockets: WebSockets;

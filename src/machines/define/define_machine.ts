@@ -13,25 +13,41 @@ import type {
 } from "./types.ts";
 
 /**
- * Defines the state of a service, with its commands and queries. Returns a
- * function that creates such machines, one for each start of a member.
+ * Defines a service's state, the commands that change it and the queries that
+ * read it.
  *
- * The leader runs a command's handler and replicates what it wrote. The other
- * members store those bytes and run none of your code, so handlers need not be
- * deterministic, and a release with new commands, changed handlers or new
- * fields needs only a rolling restart. A handler may run again after a
- * failover, so it must not do I/O. Snapshots and state checks do not block a
- * member, whatever the size of the state.
+ * Each command is a transaction. The leader runs its handler and replicates the
+ * writes, so handlers may use the clock and random numbers. A successful call
+ * takes effect exactly once, but **its handler may run again after a failover,
+ * so it must not do I/O**.
  *
- * @throws {TypeError | RangeError} If a part of the definition is wrong, for
- * example an `async` handler, or an initial value that is not plain data.
+ * Handlers are synchronous and have a time budget, 500 ms by default. Every
+ * member keeps the whole state in memory.
+ *
+ * See `docs/guides/machines.md`. Before you change the shape of stored data,
+ * read `docs/guides/upgrades.md`.
+ *
+ * @typeParam State The fields and tables. All type parameters are inferred from
+ * `definition`.
+ * @typeParam Inputs The input schema of each command.
+ * @typeParam Commands The commands by name.
+ * @typeParam QueryInputs The input schema of each query.
+ * @typeParam Queries The queries by name.
+ * @typeParam EventSchema The schema of the change feed's events.
+ * @typeParam Version The schema version of the state.
+ * @param definition `state` holds the initial values and the
+ * {@linkcode Table}s. Each of the `commands` is `{ input, run }`, where `input`
+ * is an optional Standard Schema, such as one from Zod.
+ * @returns A function that creates a machine. Call it each time you start a
+ * member.
+ * @throws {TypeError | RangeError} If the definition is invalid, for example if
+ * a handler is `async` or an initial value is not plain data.
  *
  * @example Reservations that expire
  * ```ts
  * import { defineMachine, HandlerError, Table } from "@balsa/raft";
- * import { startMember } from "@balsa/raft/member";
- * import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
- * import { assertEquals } from "@std/assert";
+ * import { startTestCluster } from "@balsa/raft/testing";
+ * import assert from "node:assert/strict";
  * import * as z from "zod";
  *
  * const newHall = defineMachine({
@@ -55,16 +71,10 @@ import type {
  *   queries: { guest: (state, seat: number) => state.seats.get(seat)?.guest },
  * });
  *
- * const member = await startMember({
- *   id: 1,
- *   members: ["host-1:1"],
- *   machine: newHall(),
- *   storage: new MemoryStorage(),
- *   transport: new MemoryNetwork().transport(),
- * });
+ * await using cluster = await startTestCluster(newHall);
+ * const member = cluster.member(1);
  * await member.commands.reserve({ seat: 7, guest: "Ada" });
- * assertEquals(await member.queries.guest(7), "Ada");
- * await member.stop();
+ * assert.equal(await member.queries.guest(7), "Ada");
  * ```
  */
 export function defineMachine<

@@ -51,15 +51,22 @@ export type ReadonlyTable<Key extends TableKey, Row> = Omit<
 
 /**
  * An ordered map in the state of {@linkcode defineMachine}, for data that
- * grows. Each row is stored and replicated on its own, so the cost of a command
- * depends only on the rows that it touches. Every method takes O(log n) per
- * row, and sees the earlier writes of its handler.
+ * grows.
  *
- * Rows are plain data. A command can change a row in place: the changes are
- * stored when its handler returns.
+ * Rows are replicated individually, so a command pays only for those that it
+ * touches, at O(log n) each. A handler sees its own writes. It can also modify
+ * a row in place, and the change is saved when it returns.
  *
- * A table is usable only in a handler. Elsewhere its methods throw a
- * `TypeError`, as they do for an invalid key and for a write in a query.
+ * Access a table through the `state` argument, and only until your function
+ * returns. Otherwise its methods throw a `TypeError`, as they do for an invalid
+ * key and for a write in a query.
+ *
+ * See `docs/guides/machines.md`.
+ *
+ * @typeParam Key A number, a string or a tuple of these. Tuples sort element by
+ * element.
+ * @typeParam Row Plain data: primitives other than symbols, dates,
+ * `Uint8Array`s, and arrays, maps, sets or plain objects of these.
  *
  * @example The newest messages of a room
  * ```ts

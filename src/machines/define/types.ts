@@ -49,9 +49,10 @@ export interface MachineDefinition<
    * state in place and returns the result, which is plain data.
    *
    * Only the leader calls `run`, so it may use the clock and random numbers. If
-   * it throws, the call changes nothing and rejects with a
-   * {@linkcode HandlerError}. It is synchronous, and after a failover the next
-   * leader may call it again, so I/O belongs in a reader of the events.
+   * it throws, the call changes nothing and rejects with the thrown
+   * {@linkcode HandlerError}, or else with a `HandlerBugError`. It is
+   * synchronous and must not do I/O, because the next leader may call it again
+   * after a failover. For side effects, see `docs/guides/leader-jobs.md`.
    */
   readonly commands:
     & {
@@ -142,12 +143,13 @@ export interface CommandContext<Inputs = unknown, Event = never> {
   /** Adds an event to the change feed of every member, if the command commits. */
   emit(event: Event): void;
   /**
-   * Starts a timer that runs a command once after `delayMs` milliseconds, and
-   * returns its id. The timer is part of the state, so it survives failovers
-   * and restarts. It fires by the current leader's wall clock. Timers for the
-   * same time fire in the order in which they were started. If its command
-   * throws, the timer is retried after 1 s, then at intervals that double up to
-   * a minute.
+   * Schedules a command to run after `delayMs` milliseconds, and returns the
+   * timer's id. The timer is part of the state, so it survives failovers and
+   * restarts. Its command takes effect once, though the handler may run again.
+   *
+   * Timers follow the current leader's wall clock, and those for the same time
+   * fire in the order in which they were started. If the command throws, it is
+   * retried after 1 s, then at intervals that double up to a minute.
    */
   after<Name extends unknown extends Inputs ? string : keyof Inputs>(
     delayMs: number,

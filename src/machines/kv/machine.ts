@@ -128,17 +128,36 @@ const FIRST_KEY = toSortKey(reservedKey("first"));
 const encoder = new TextEncoder();
 
 /**
- * An ordered key-value store in memory, with transactions, leases, locks and a
- * history of the latest changes.
+ * A ready-made state machine: an ordered key-value store with transactions,
+ * history, watches, leases and locks.
  *
- * The store has one revision counter. Each command that changes a key
- * increments it once, however many keys it changes. The revision of a key is
- * that of its last write. After a restore from a backup, revisions continue
- * with a large gap, so that no revision is used twice.
+ * Pass it to `startMember`, then write with `propose` and query with `read`.
+ * Check each result's `type`, because failures such as `conflict` are returned
+ * rather than thrown.
  *
- * The store keeps the bytes of written values and returns copies, unless
- * {@linkcode KvOptions.shareValues} is set. Reads and writes of a key are
- * O(log n).
+ * Keys are strings, ordered by their UTF-8 encoding, and values are
+ * `Uint8Array`s. The store lives in memory, and the member's log and snapshots
+ * make it durable. Accessing a key takes O(log n).
+ *
+ * Each command that changes keys increments the store's revision by one, and
+ * each key records the revision of its last write. After a restore from a
+ * backup, revisions skip ahead so that none is used twice.
+ *
+ * See `docs/guides/kv-machine.md`.
+ *
+ * @example Write and read a key
+ * ```ts
+ * import { KvMachine } from "@balsa/raft/machines/kv";
+ * import { startTestCluster } from "@balsa/raft/testing";
+ *
+ * await using cluster = await startTestCluster(() => new KvMachine());
+ * const member = cluster.member(1);
+ *
+ * const value = new TextEncoder().encode("blue");
+ * await member.propose({ type: "put", key: "color", value });
+ * const found = await member.read({ type: "get", key: "color" });
+ * if (found.type === "get") console.log(found.item?.revision); // 1
+ * ```
  */
 export class KvMachine
   implements
