@@ -225,7 +225,9 @@ export class RpcServer {
     if (exposed?.type !== type) {
       throw new RaftError(
         "unknownCommand",
-        `Cannot call ${name}: rpcApp exposes no ${type} with this name`,
+        type === "watch"
+          ? `Cannot watch: add "${WATCH}" to the expose option of rpcApp`
+          : `Cannot call ${name}: rpcApp exposes no ${type} with this name`,
       );
     }
     const { schema } = exposed;

@@ -134,6 +134,12 @@ describe("rpcApp", () => {
     }
   });
 
+  test("says how to expose the feed", async ({ member }) => {
+    const app = rpcApp(member, { ...OPTIONS, expose: ["add"] });
+    const { error } = await (await app.request("/watch", { headers })).json();
+    assertMentions(error.message, '"$watch"', "expose");
+  });
+
   test("refuses hostile bodies", async ({ member, post }) => {
     const bodies: [unknown, number][] = [
       ["{", 400],
@@ -411,5 +417,17 @@ describe("A client", () => {
       "compacted undefined",
     );
     assertEquals(asked.sort(), [0, 1, 2]);
+  });
+});
+
+describe("a plain request that times out", () => {
+  test("has an unknown outcome if its command can still commit", async ({ member, network, post }) => {
+    if (member.status().role !== "leader") await member.transferLeadership(1);
+    await member.commands.add(1);
+    network.partition(...HOSTS.map((host) => [host]));
+    const { error } = await post("commands/add", { input: 1, timeoutMs: 100 });
+    assertObjectMatch(error, { code: "timeout", outcome: "unknown" });
+    network.heal();
+    assertEquals(await member.commands.add(0), 2);
   });
 });
