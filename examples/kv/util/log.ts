@@ -68,6 +68,8 @@ export class Log implements Logger {
   #line(level: LogLevel, message: string, fields?: LogFields): void {
     const least = LOG_LEVELS.indexOf(this.settings.level);
     if (LOG_LEVELS.indexOf(level) > least) return;
-    this.#write(this.format(level, message, fields));
+    // The library's advice names its own option, which operators cannot set.
+    const text = message.replaceAll("`recovery.moved`", "--moved");
+    this.#write(this.format(level, text, fields));
   }
 }

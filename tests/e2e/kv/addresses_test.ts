@@ -252,7 +252,9 @@ describe("a stopped cluster", () => {
     assertEquals(lost.code, 4, lost.err);
     assertStringIncludes(
       lost.err,
-      `If the host is at "127.0.0.1:${now[0]}" now`,
+      `If the host is at "127.0.0.1:${
+        now[0]
+      }" now, start it with the option --moved`,
     );
 
     const moved = ["--moved", "--members", members(IDS, now)];
@@ -293,7 +295,7 @@ describe("a stopped cluster", () => {
     assertEquals(code, 3, err);
     assertStringIncludes(
       err,
-      "Cannot start a host with the option `recovery.moved`",
+      "Cannot start a host with the option --moved",
     );
   });
 });

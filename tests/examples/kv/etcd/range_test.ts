@@ -73,3 +73,26 @@ describe("a long range of EtcdServer", () => {
     }),
   );
 });
+
+describe("a range with a sort target but no order", () => {
+  it(
+    "sorts all keys before it applies the limit, unlike etcd",
+    onOneMember(async ({ group, machine }) => {
+      for (const key of "dcba") {
+        await group.propose({ type: "put", key, value: new Uint8Array(1) });
+      }
+      const range = kvMethods(new EtcdStore({ group, machine })).Range;
+      assert(range?.type === "unary");
+      const request = JSON_FORMAT.encode("RangeRequest", {
+        key: encoder.encode("a"),
+        rangeEnd: encoder.encode("z"),
+        limit: 1,
+        sortTarget: "CREATE",
+      });
+      const { signal } = new AbortController();
+      const response = await range.respond(JSON_FORMAT, request, { signal });
+      const { kvs } = JSON_FORMAT.decode("RangeResponse", response);
+      assertEquals(kvs.map(({ key }) => String.fromCharCode(...key)), ["d"]);
+    }),
+  );
+});

@@ -304,6 +304,7 @@ describe("the HTTP API of a member", () => {
       "/KV/a",
       "/status/",
       "/status/x",
+      "//",
       "//kv/a",
       "/groups/orders/kv/a",
     ];
