@@ -44,6 +44,13 @@ export interface OpenedStorage {
    */
   readonly repairs: readonly StorageRepair[];
   /**
+   * False if a power failure can lose flushed writes on this platform. The host
+   * then reports the problem `flushNotDurable`.
+   *
+   * @default true
+   */
+  readonly isDurable?: boolean | undefined;
+  /**
    * Required if the storage has no lock, so that a second process can take over
    * the data. Resolves if no other process had opened the data when the function
    * was called. The host waits for this before it handles messages and

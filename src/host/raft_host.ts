@@ -81,6 +81,12 @@ import { attachProblems } from "../contracts/problem_list.ts";
 /** Default timeout of a request to another host, in milliseconds. */
 const REQUEST_MS = 5_000;
 
+const FLUSH_NOT_DURABLE = {
+  code: "flushNotDurable",
+  message:
+    "on this platform, a power failure can lose acknowledged writes: use it for development, and Linux in production",
+};
+
 /** Options of {@linkcode RaftHost.destroyGroup}. */
 export interface DestroyOptions {
   /**
@@ -355,6 +361,10 @@ export class LocalHost implements RaftHost {
     const host = new LocalHost({ ...options, address }, use, seams, engine);
     attachLog(host, log);
     attachProblems(host, engine.problems);
+    if (opened.isDurable === false) {
+      engine.problems.add(() => [FLUSH_NOT_DURABLE]);
+      engine.problems.review();
+    }
     storage.observe?.({
       failed: (error) => engine.storageFailed(error),
       damaged: (damage) => {

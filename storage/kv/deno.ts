@@ -18,6 +18,7 @@
  */
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import { closedError, fencedError, fullError, lockedError } from "./errors.ts";
+import { isFlushDurable } from "../common/durability.ts";
 import { failed } from "../common/errors.ts";
 import { isSameBytes } from "../../src/util/bytes.ts";
 import { MAX_KEY_BYTES } from "./keys.ts";
@@ -162,6 +163,7 @@ class DenoKv implements OrderedKv {
     batchOps: BATCH_KEYS - 1,
   };
   readonly isExclusive = true;
+  readonly isDurable = isFlushDurable({ usesFullSync: false });
   readonly #kv: DenoKvInstance;
   readonly #lock: FileLock;
   /** The last {@linkcode KvGuard} that passed, and its row's version. */

@@ -300,6 +300,7 @@ export class KvStorage implements Storage {
         storageId: ownership.storageId,
         groups: stored,
         repairs: [],
+        ...kv.isDurable === false && { isDurable: false },
         ...kv.isExclusive !== true &&
           { confirmOwnership: () => confirmOwnership(kv, ownership) },
       };

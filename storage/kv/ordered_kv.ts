@@ -109,6 +109,12 @@ export interface OrderedKv {
    */
   readonly isExclusive?: boolean | undefined;
   /**
+   * False if a power failure can lose commits on this platform.
+   *
+   * @default true
+   */
+  readonly isDurable?: boolean | undefined;
+  /**
    * Reads the value of a row. Resolves with `undefined` if the row does not
    * exist.
    */

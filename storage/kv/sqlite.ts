@@ -36,6 +36,7 @@ import {
 import { RaftError } from "../../src/contracts/errors.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { closedError, fencedError, fullError, lockedError } from "./errors.ts";
+import { isFlushDurable } from "../common/durability.ts";
 import { failed } from "../common/errors.ts";
 import { isSameBytes } from "../../src/util/bytes.ts";
 import type {
@@ -238,6 +239,7 @@ class SqliteKv implements OrderedKv {
   readonly name: string;
   readonly limits: KvLimits = LIMITS;
   readonly isExclusive = true;
+  readonly isDurable = isFlushDurable();
   readonly #database: SqliteDatabase;
   readonly #lock: DirectoryLock | undefined;
   readonly #get: SqliteStatement;

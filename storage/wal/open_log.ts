@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { isFlushDurable } from "../common/durability.ts";
 import type { OpenResult } from "../common/lifecycle.ts";
 import { tailBytesPerGroup } from "../common/options.ts";
 import type {
@@ -228,6 +229,7 @@ function describe(
     storageId: source.identity.storageId,
     groups: stored,
     repairs: found.repairs,
+    ...!isFlushDurable() && { isDurable: false },
   };
 }
 

@@ -16,6 +16,7 @@ import { freeAddress } from "../support/ports.ts";
 import { LocalThread, SilentTransport } from "./local_thread.ts";
 import { machines } from "./machines.ts";
 import { until } from "../support/waiting.ts";
+import { isFlushDurable } from "../../storage/common/durability.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 import { fulfilled } from "../host/support/outcomes.ts";
 
@@ -124,8 +125,9 @@ describe("WorkerHost", () => {
       await until(() => first.status().appliedIndex >= index);
       assertEquals(first.status().conf.voters, [1, 2, 3]);
       // The hosts can move the leadership at any time. `explain` reports this.
-      await until(() => first.explain().reasons.length === 0);
-      assertEquals(first.explain(), { serving: true, reasons: [] });
+      const platformWarnings = isFlushDurable() ? 0 : 1;
+      await until(() => first.explain().reasons.length === platformWarnings);
+      assertEquals(first.explain().serving, true);
     }
     assertEquals(hosts[0]?.groups(), [1, 2, 3]);
   });

@@ -34,7 +34,9 @@ describe("The log of a member", () => {
     const { code, err } = await runServer(["--log-format", "json"]);
     assertEquals(code, 0);
     const lines: Record<string, unknown>[] = err.split("\n")
-      .map((line) => JSON.parse(line));
+      .map((line) => JSON.parse(line)).filter(({ event }) =>
+        event !== "flushNotDurable"
+      );
     for (const { level, member, time } of lines) {
       assertEquals([level, member], ["info", 1]);
       assertMatch(`${time}`, /^20\d\d-.*Z$/);

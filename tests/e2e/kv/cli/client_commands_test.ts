@@ -264,7 +264,8 @@ describe("the client commands", () => {
     assertStringIncludes(transferred.out, `member ${to} leads now`);
     assertMatch(await succeed("snapshot"), /^stored a snapshot of /);
     // After a pause, the leader may not have heard from the other members yet.
-    while (await succeed("explain") !== "this member can serve");
+    const healthy = /^this member can serve(\n.*power failure.*)?$/;
+    while (!healthy.test(await succeed("explain")));
     assertMatch(await succeed("status"), /^log size +[\d.]+ (bytes|KiB)$/m);
     assertMatch(await succeed("groups"), /^GROUP .*\n1 +\d +1, 2, 3$/);
     assertMatch(
