@@ -28,7 +28,7 @@ jobs:
   verify:
     needs: list
     runs-on: ubuntu-24.04
-    timeout-minutes: 40
+    timeout-minutes: ${{ matrix.step == 'soak' && 90 || 40 }}
     strategy:
       fail-fast: false
       matrix:
@@ -64,6 +64,7 @@ jobs:
           path: |
             dist/logs
             dist/operator
+            dist/soak
             dist/kubernetes
 
   executables:

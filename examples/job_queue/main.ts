@@ -1,6 +1,10 @@
 /** One member of a replicated job queue. README.md says how to run it. */
 import process from "node:process";
-import { adminApp, refuseForeignPages } from "@balsa/raft/admin";
+import {
+  adminApp,
+  refuseForeignPages,
+  scheduleBackups,
+} from "@balsa/raft/admin";
 import {
   exitWithError,
   shutDownOnSignal,
@@ -33,6 +37,7 @@ const { data: env, error } = z.object({
     .pipe(z.array(z.url({ protocol: /^https?$/ }))).optional(),
   DEPLOYMENT: z.string().default("queue"),
   DATA_DIRECTORY: z.string().default("data"),
+  BACKUP_DIRECTORY: z.string().min(1).optional(),
   DRAIN_MS: z.coerce.number().optional(),
 }).safeParse(process.env);
 if (error) {
@@ -51,6 +56,7 @@ const queue = await startMember({
   directory: env.DATA_DIRECTORY,
   machine: newQueue(),
 }).catch(exitWithError);
+if (env.BACKUP_DIRECTORY) scheduleBackups(queue, { to: env.BACKUP_DIRECTORY });
 
 const { hostname, port } = new URL(env.HTTP_URL);
 const urls = (env.PUBLIC_URLS ?? [env.HTTP_URL]).map((url) => new URL(url));

@@ -1,6 +1,6 @@
 /**
- * The steps of `deno task verify`. Each one must finish within 20 minutes on two
- * cores; split a step that outgrows this.
+ * The steps of `deno task verify`. Except for `soak`, each one must finish within
+ * 20 minutes on two cores; split a step that outgrows this.
  *
  * @module
  */
@@ -32,6 +32,7 @@ const RUNTIMES: readonly Runtime[] = ["deno", "bun", "node"];
 const MUTANT_SHARDS = 4;
 const SIMULATOR = "tests/verification/simulator/main.ts";
 const CHAOS = "tests/e2e/chaos/main.ts";
+const SOAK = "tests/e2e/soak/main.ts";
 
 const ECOSYSTEM = "tests/e2e/ecosystem_test.ts";
 
@@ -183,4 +184,15 @@ export const STEPS: readonly Step[] = [
     program: "bench/main.ts",
     runs: () => ["--quick --seconds 0.3"],
   }),
+  {
+    name: "soak",
+    description:
+      "Run the job queue under faults for an hour, and look for leaks",
+    requires: ["namespaces"],
+    program: SOAK,
+    run(seed) {
+      const job = programJob(SOAK, `--seed ${seed}`);
+      return runJobs([{ ...job, timeoutMinutes: 80 }], 1);
+    },
+  },
 ];

@@ -90,8 +90,12 @@ export class Operator {
 
   /** Makes `from` the leader if it is not, and then `to`. */
   async transfer(from: Server, to: Server): Promise<void> {
-    await this.#insist(["transfer", from.address]);
-    await this.#insist(["transfer", to.address]);
+    await this.lead(from);
+    await this.lead(to);
+  }
+
+  async lead(server: Server): Promise<void> {
+    await this.#insist(["transfer", server.address]);
   }
 
   async snapshot(server: Server): Promise<void> {
@@ -113,11 +117,21 @@ export class Operator {
     await clients.progress();
     const dead = await clients.drain();
     await servers.kill();
+    await this.restore(file, deployment);
+    read.result = await clients.read<Stats>("stats");
+    this.#check(dead);
+    clients.history = clients.history.restore(dead, read.result);
+    clients.start();
+  }
+
+  /** Replaces the disks of the stopped members with a backup, and starts them. */
+  async restore(file: string, deployment: string): Promise<void> {
+    const servers = this.#servers;
     servers.deployment = deployment;
     this.#removed.clear();
     const members = servers.members.map(({ address }) => address).join();
     for (const server of servers.members) {
-      rmSync(server.data, { recursive: true });
+      rmSync(server.data, { recursive: true, force: true });
       await this.#must([
         ...["restore", file, "--data", server.data, "--deployment", deployment],
         ...["--members", members, "--address", server.address],
@@ -125,10 +139,6 @@ export class Operator {
       servers.start(server);
     }
     await this.settle();
-    read.result = await clients.read<Stats>("stats");
-    this.#check(dead);
-    clients.history = clients.history.restore(dead, read.result);
-    clients.start();
   }
 
   /** Empties the queue. @throws {Error} If the clients have seen a violation. */

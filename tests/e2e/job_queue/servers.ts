@@ -34,7 +34,7 @@ export type Balsa = (
   args: readonly string[],
 ) => Promise<Pick<Ended, "code" | "out" | "err">>;
 
-export interface ServersOptions {
+export interface ServersOptions extends Pick<Layout, "network"> {
   /** The servers use them in turn. Default: the compiled executable. */
   readonly programs?: readonly Command[];
   /** Default: in-process, to save the startup time. */
@@ -63,6 +63,8 @@ export class Servers extends ProcessCluster {
   deployment = "queue";
   /** Further settings of all servers. */
   readonly env: Record<string, string> = { DRAIN_MS: "0" };
+  /** Replaces the program of the server with this id, from its next start. */
+  readonly installed = new Map<number, Command>();
   readonly #balsa: Balsa;
 
   private constructor(layout: Layout, balsa: Balsa) {
@@ -80,12 +82,15 @@ export class Servers extends ProcessCluster {
 
   /** Reserves the ports and the directories, but starts no process. */
   static async create(options: ServersOptions = {}): Promise<Servers> {
-    const { balsa, directory, programs = [[executableOf(SOURCE)]] } = options;
+    const { balsa, programs = [[executableOf(SOURCE)]] } = options;
     const ports = {
       raft: await freePorts(MAX_SERVERS),
       http: await freePorts(MAX_SERVERS),
     };
-    return new Servers({ directory, ports, programs }, balsa ?? balsaInProcess);
+    return new Servers(
+      { ...options, ports, programs },
+      balsa ?? balsaInProcess,
+    );
   }
 
   /** Adds a line to the log. */
@@ -106,7 +111,8 @@ export class Servers extends ProcessCluster {
       DEPLOYMENT: this.deployment,
       ...this.env,
     };
-    this.launch(server.id, [], { env, cwd: server.directory });
+    const program = this.installed.get(server.id);
+    this.launch(server.id, [], { env, cwd: server.directory, program });
   }
 
   /** Runs `balsa`. If the command needs a cluster, it uses the servers `via`. */
