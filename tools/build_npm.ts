@@ -9,6 +9,7 @@
 import { execFileSync } from "node:child_process";
 import {
   copyFileSync,
+  cpSync,
   mkdirSync,
   mkdtempSync,
   readdirSync,
@@ -20,7 +21,12 @@ import { tmpdir } from "node:os";
 import { dirname, join, posix, resolve } from "node:path";
 import process from "node:process";
 import { pathToFileURL } from "node:url";
-import { type Package, readEntryPoints, readPackages } from "./packages.ts";
+import {
+  listPublishedDocuments,
+  type Package,
+  readEntryPoints,
+  readPackages,
+} from "./packages.ts";
 
 const DESCRIPTIONS: Readonly<Record<string, string>> = {
   "@balsa/raft": "Raft consensus for Deno, Bun and Node",
@@ -65,7 +71,6 @@ function buildWithLibrary(source: Package, target: string): string {
       exports[path] = `./${posix.join(folder, file)}`;
       copyModules(exports[path], root);
     }
-    copyFileSync(join(folder, "README.md"), join(root, "README.md"));
     copyFileSync("deno.lock", join(root, "deno.lock"));
     const manifest = {
       ...JSON.parse(readFileSync("deno.json", "utf8")),
@@ -109,7 +114,7 @@ function build(source: Package, root: string, target: string): string {
     const folder = join(work, "package");
     inlineVersion(folder, source);
     repairDeclarations(folder);
-    copyFileSync("LICENSE", join(folder, "LICENSE"));
+    copyDocuments(folder, source);
     completeManifest(folder, metadataOf(source));
     const args = ["pack", "--silent", "--pack-destination", resolve(target)];
     return join(target, runIn(folder, "npm", args).trim());
@@ -122,16 +127,23 @@ function build(source: Package, root: string, target: string): string {
  * npm needs `repository` to verify the provenance of a package, and to resolve the
  * README's links to the documentation.
  */
-function metadataOf({ folder, name }: Package): object {
+function metadataOf({ name }: Package): object {
   const { GITHUB_REPOSITORY: path, GITHUB_SERVER_URL: server } = process.env;
   const url = `git+${server}/${path}.git`;
-  const directory = folder === "." ? undefined : posix.normalize(folder);
   return {
     description: DESCRIPTIONS[name],
     keywords: ["raft", "consensus", "replication", "distributed-systems"],
     engines: { node: ">=20" },
-    repository: server && path ? { type: "git", url, directory } : undefined,
+    repository: server && path ? { type: "git", url } : undefined,
   };
+}
+
+/** Adds the README, and the files that it and the doc comments refer to. */
+function copyDocuments(target: string, { folder }: Package): void {
+  for (const path of listPublishedDocuments()) cpSync(path, join(target, path));
+  const readme = readFileSync(join(folder, "README.md"), "utf8")
+    .replace(/(?<=\]\()(?!\w+:|#)[^)]+/g, (link) => posix.join(folder, link));
+  writeFileSync(join(target, "README.md"), readme);
 }
 
 function inlineVersion(folder: string, { version }: Package): void {

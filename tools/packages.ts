@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { readFileSync } from "node:fs";
+import { globSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path/posix";
 
 /** A package of the workspace. */
@@ -34,6 +34,14 @@ export function readEntryPoints(): ReadonlyMap<string, string> {
       ) => [join(name, path), join(folder, file)] as const)
     ),
   );
+}
+
+/** Lists the documents and examples that are published along with the code. */
+export function listPublishedDocuments(): string[] {
+  const patterns: readonly string[] = readManifest(".").publish.include;
+  return globSync(patterns.flatMap((path) => [path, `${path}/**`]))
+    .filter((path) => /^(?:docs|examples)\/|\.md$|^LICENSE$/.test(path))
+    .filter((path) => statSync(path).isFile());
 }
 
 function readManifest(folder: string) {

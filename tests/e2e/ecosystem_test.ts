@@ -78,7 +78,7 @@ before(() => {
 
 describe("the tutorial", () => {
   const page = readFileSync("docs/getting-started/service.md", "utf8");
-  const setup = present(/```sh\n(npm install .*?)```/s.exec(page)?.[1]);
+  const setup = present(/```sh \[npm\]\n(npm install .*?)```/s.exec(page)?.[1]);
 
   for (const hono of ["hono@latest", "hono@4.11.2"]) {
     it(`compiles and runs on Deno, Bun and Node with ${hono}`, async () => {

@@ -1,6 +1,9 @@
+import { globSync, readFileSync } from "node:fs";
 import { readdir } from "node:fs/promises";
+import { dirname, join } from "node:path/posix";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertExists } from "@std/assert";
+import { listPublishedDocuments } from "../../tools/packages.ts";
 
 interface Config {
   readonly [key: string]: unknown;
@@ -116,5 +119,59 @@ describe("the documents", () => {
       for (const _ of blocks ?? []) ignored.push(path);
     }
     assertEquals(ignored.sort(), runElsewhere.sort());
+  });
+});
+
+describe("the code in the guides", () => {
+  const read = (page: string) => readFileSync(page, "utf8");
+  const imports = /(?<= from ")(?!node:)(?:@[\w-]+\/)?\w[\w-]*/g;
+
+  for (const tab of ["Deno", "Bun", "npm"]) {
+    it(`imports only what its page or the quick start installs with ${tab}`, () => {
+      const missing = globSync("docs/*/*.md").flatMap((page) => {
+        const installed = [page, "docs/getting-started/quick-start.md"]
+          .flatMap((path) => read(path).split("```"))
+          .filter((block) => block.startsWith(`sh [${tab}]`))
+          .flatMap((block) => block.split(/\s/))
+          .map((word) => word.replace(/.*balsa-(\w+)-.*\.tgz/, "@balsa/$1"))
+          .map((word) => word.replace(/^npm:|@[\d.]+$/g, ""));
+        const code = read(page).match(/^```[jt]s\b.*?^```/gms)?.join("");
+        return (code?.match(imports) ?? [])
+          .filter((name) => !installed.includes(name))
+          .map((name) => `${page}: ${name}`);
+      });
+      assertEquals(missing, []);
+    });
+  }
+});
+
+describe("the published packages", () => {
+  const published = listPublishedDocuments();
+
+  it("contain every file that their documents link to", () => {
+    const pages = published.filter((path) => path.endsWith(".md"));
+    const dead = [...pages, "examples/kv/README.md"].flatMap((page) =>
+      localLinks(readFileSync(page, "utf8"))
+        .filter((link) => !link.startsWith("#"))
+        .map((link) => join(dirname(page), link.replace(/#.*/, "")))
+        .filter((target) => !published.includes(target))
+        .map((target) => `${page}: ${target}`)
+    );
+    assertEquals(dead, []);
+  });
+
+  it("contain every page that a comment or message refers to", async () => {
+    const dead: string[] = [];
+    const sources = globSync("{src,storage,transports,examples}/**/*.ts");
+    for (const source of ["mod.ts", ...sources]) {
+      const links = (await Deno.readTextFile(source))
+        .matchAll(/\b(docs\/[\w/-]+\.md)(?:#[\w-]+)?/g);
+      for (const [link, page = ""] of links) {
+        if (!published.includes(page) || !await leadsSomewhere("", link)) {
+          dead.push(`${source}: ${link}`);
+        }
+      }
+    }
+    assertEquals(dead, []);
   });
 });

@@ -6,7 +6,14 @@
  * @module
  */
 import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
-import { basename, dirname, extname, join, resolve } from "node:path/posix";
+import {
+  basename,
+  dirname,
+  extname,
+  join,
+  relative,
+  resolve,
+} from "node:path/posix";
 import { filesIn, write } from "./files.ts";
 
 /** Where the site and its sources are published. */
@@ -28,6 +35,14 @@ export interface Page {
 
 /** Also matches code, so that what looks like a link in code is skipped. */
 const CODE_OR_LINK = /(`+).*?\1|\[((?:[^[\]]|\[[^[\]]*\])*)\]\(([^)\s]+)\)/gs;
+/**
+ * Adjacent code blocks with labels, such as `sh [Bun]`, which become tabs. GitHub
+ * would show VitePress's own markers as text.
+ */
+const TABS = /(?:^```\w+ \[.+\]\n[^`]*```\n+){2,}/gm;
+/** Files that the package lacks, so its documents name them without a link. */
+const UNPUBLISHED =
+  /(?<=\()`((?:examples\/kv|tests)\/[\w/]+\.(?:md|yml|json))`(?=\))/g;
 const IMAGE = /\.(?:png|svg|gif|jpg|webp)$/;
 const PLAYGROUND = /^docs\/playground(?:\/index\.html)?$/;
 /** The files and folders that get a page if a document links to them. */
@@ -88,6 +103,11 @@ function linkTo(source: string): string {
 function markdownOf(source: string): string {
   if (source.endsWith(".md")) {
     return readFileSync(source, "utf8")
+      .replace(
+        UNPUBLISHED,
+        (code, path) => `[${code}](${relative(dirname(source), path)})`,
+      )
+      .replace(TABS, "::: code-group\n\n$&:::\n\n")
       .replace(/(?<=^<<< ).+/gm, (path) => resolve(dirname(source), path));
   }
   const name = basename(source);

@@ -1,7 +1,13 @@
 /** Builds the npm form of the packages, installs it in a project and uses it. */
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { cpSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  writeFileSync,
+} from "node:fs";
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join, relative } from "node:path";
 import { before, describe, it } from "node:test";
@@ -265,6 +271,18 @@ describe("The npm packages", () => {
     const path = join(project, "node_modules/@balsa/raft/package.json");
     const manifest = JSON.parse(readFileSync(path, "utf8"));
     assert(manifest.peerDependencies.hono && !manifest.dependencies.hono);
+  });
+
+  it("contain the files that their READMEs link to", () => {
+    for (const { name } of readPackages()) {
+      const folder = join(project, "node_modules", name);
+      const links = readFileSync(join(folder, "README.md"), "utf8")
+        .match(/(?<=\]\()(?!https?:)[^)#]+/g);
+      assertEquals(
+        links?.filter((link) => !existsSync(join(folder, link))),
+        [],
+      );
+    }
   });
 
   it("let tools read their manifests", () => {
