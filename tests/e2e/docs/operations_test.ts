@@ -170,7 +170,7 @@ interface Block {
 function sectionsOf(page: string): Map<string, Block[]> {
   const sections = new Map<string, Block[]>();
   let title = "";
-  const part = /^##? ([^\n]*)$|^( *)```(\w*)\n(.*?)^ *```$/gms;
+  const part = /^##? ([^\n]*)$|^( *)```(\w*|sh \[\w+\])\n(.*?)^ *```$/gms;
   for (const match of Deno.readTextFileSync(page).matchAll(part)) {
     const [whole, heading, indent = "", language = "", code = ""] = match;
     if (heading !== undefined) {
@@ -179,6 +179,8 @@ function sectionsOf(page: string): Map<string, Block[]> {
     }
     // `deno task check` runs these.
     if (language === "ts") continue;
+    // documents_test.ts checks the install tabs.
+    if (language.startsWith("sh [")) continue;
     const end = match.index + whole.lastIndexOf("\n") + 1;
     sections.set(title, [...sections.get(title) ?? [], {
       page,
