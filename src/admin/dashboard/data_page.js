@@ -69,7 +69,7 @@ async function browse(wanted) {
     const overview = await get(`/groups/${group}/data`);
     const table = wanted.table ??= overview.tables[0]?.name;
     showOverview(overview);
-    if (table === undefined) throw new Error("There are no tables yet.");
+    if (table === undefined) throw new Error("There are no tables yet");
     const query = new URLSearchParams({
       table,
       prefix,
