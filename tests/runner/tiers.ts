@@ -124,7 +124,7 @@ const DENO_ONLY: readonly RegExp[] = [
 
 /** A top-level folder of the tests, or a part of a large one. */
 const BATCH_FOLDER =
-  /^tests\/(?:(?:examples\/kv|machines|storage|verification)\/)?[^/]+/;
+  /^tests\/(?:(?:examples\/kv|host(?=\/engine)|machines|storage|verification)\/)?[^/]+/;
 
 /** Returns true if the file imports `node:sqlite`, which Node 20 lacks. */
 export function needsNode24(file: string): boolean {
