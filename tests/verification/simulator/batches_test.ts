@@ -38,7 +38,14 @@ describe("Simulated bursts of calls", () => {
     await reachMarks(
       8,
       ["batchRetriedInNewTerm", "commandTimedOut"],
-      runBursts({ faults: { kinds: ["bounce", "partition"], gapMs: 700 } }),
+      // A retry needs a new leader before the call times out.
+      runBursts({
+        faults: {
+          kinds: ["bounce", "partition", "isolateLeader"],
+          gapMs: 2_000,
+          lastMs: 3_000,
+        },
+      }),
     );
   });
 
