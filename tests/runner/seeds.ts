@@ -8,7 +8,7 @@ import { CI_SEEDS } from "../verification/mutants/plan.ts";
 import { CORES, finish, programJob, runJobs } from "./jobs.ts";
 
 const SEARCHES = [
-  ["simulator", `--workers 1 --seeds 1..${CI_SEEDS}`],
+  ["simulator", `--workers ${CORES} --seeds 1..${CI_SEEDS}`],
   ["simulator", "--workers 1 --seeds 1..6 --machine kv --ticks 400"],
   ["simulator", "--workers 1 --seeds 1..3 --scenario sqlite"],
   ["crash", "--seed 1 --states 2000"],
