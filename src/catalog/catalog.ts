@@ -55,6 +55,7 @@ const FOLLOWED = "balsa.catalog.followed";
 /** How long a host may take to respond before it counts as down. */
 const RESPONSE_MS = 1_000;
 const POLL_MS = 25;
+const MAX_CREATING = 128;
 
 const { group: _, ...OWN_GROUP_OPTIONS } = GROUP_OPTIONS;
 const OPTIONS = z.strictObject({
@@ -169,6 +170,7 @@ class LocalCatalog<C, R, Q, A, E, M>
   readonly #groups: LocalGroups<C, R, Q, A, E, M>;
   readonly #session: Session<KvCommand, KvResult>;
   readonly #timeoutMs: number;
+  #creatingCount = 0;
 
   constructor(
     options: LocalGroupsOptions<C, R, Q, A, E, M>,
@@ -239,19 +241,12 @@ class LocalCatalog<C, R, Q, A, E, M>
       );
     }
     await this.#untilFree(name, { ...wait, outcome: "notAppended" });
-    const result = await this.#propose(request(name), wait, options);
-    if (result.type !== "put" && options.ifMissing !== true) {
-      const message = `${wait.action}: it exists already`;
-      throw new RaftError("conflict", message, { outcome: "notAppended" });
-    }
-    const created = result.type === "put"
-      ? result.revision
-      : this.#findEntry(name)?.created;
+    const member = await this.#throttle(
+      name,
+      wait,
+      () => this.#request(name, wait, options),
+    );
     const outcome = "unknown";
-    const member = await this.#untilRunning(name, created, {
-      ...wait,
-      outcome,
-    });
     const { revision } = this.#findEntry(name) ?? {};
     if (member === undefined || revision === undefined) {
       const message = `${wait.action}: it was created, and deleted later`;
@@ -351,6 +346,49 @@ class LocalCatalog<C, R, Q, A, E, M>
   #remaining({ deadline, signal }: Wait): WaitOptions {
     const leftMs = Math.ceil(deadline - this.#host.clock.now());
     return { signal, timeoutMs: Math.max(1, leftMs) };
+  }
+
+  /**
+   * Limits how many groups start at once. Requesting one is cheap, so an overload
+   * would otherwise pile up in the background until no call finishes in time.
+   */
+  async #throttle<T>(
+    name: string,
+    { action, deadline, signal }: Wait,
+    create: () => Promise<T>,
+  ): Promise<T> {
+    if (this.#findEntry(name) !== undefined) return await create();
+    const { clock } = this.#host;
+    const halfTime = (clock.now() + deadline) / 2;
+    while (this.#creatingCount >= MAX_CREATING) {
+      if (clock.now() >= halfTime) {
+        const message = `${action}: ${MAX_CREATING} other groups are starting`;
+        throw new RaftError("overloaded", message, { outcome: "notAppended" });
+      }
+      await sleep(POLL_MS, { clock, signal });
+      signal?.throwIfAborted();
+    }
+    this.#creatingCount++;
+    return await create().finally(() => this.#creatingCount--);
+  }
+
+  async #request(
+    name: string,
+    wait: Wait,
+    options: CreateGroupOptions,
+  ): Promise<RaftGroup<C, R, Q, A, E> | undefined> {
+    const result = await this.#propose(request(name), wait, options);
+    if (result.type !== "put" && options.ifMissing !== true) {
+      const message = `${wait.action}: it exists already`;
+      throw new RaftError("conflict", message, { outcome: "notAppended" });
+    }
+    const created = result.type === "put"
+      ? result.revision
+      : this.#findEntry(name)?.created;
+    return await this.#untilRunning(name, created, {
+      ...wait,
+      outcome: "unknown",
+    });
   }
 
   async #propose(

@@ -163,7 +163,8 @@ export interface Catalog<Member> {
    *
    * @throws {RaftError} `conflict` with the outcome `notAppended` if the name
    * exists, and with `unknown` if the new group was deleted during the call.
-   * `tooLarge` if the catalog's machine is full. The codes of
+   * `tooLarge` if the catalog's machine is full. `overloaded` if other new
+   * groups keep it waiting for half of its timeout. The codes of
    * `Session.propose`. After a `timeout`, the hosts may still create the group.
    */
   create(name: string, options?: CreateGroupOptions): Promise<Member>;
