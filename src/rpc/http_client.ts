@@ -64,7 +64,7 @@ export interface Client<C, Q, E> {
   /** A method for each query. By default, the read is linearizable. */
   readonly queries: Methods<Q, Omit<ReadOptions, "forward" | "minIndex">>;
   /**
-   * Yields the events after the cursor `after`, or else from when it connects.
+   * Yields the events after the cursor `after`, or only new ones by default.
    * Once connected, it outlasts any outage, and resumes without gap or duplicate.
    *
    * @throws {RaftError} `compacted` if the members no longer have the next event,
