@@ -95,6 +95,8 @@ export interface KvOptions {
    * If `true`, values in answers are views of the stored bytes instead of
    * copies, and the caller must not mutate them. This saves memory when many
    * clients read large values concurrently. Default: `false`.
+   *
+   * @internal
    */
   readonly shareValues?: boolean | undefined;
 }
