@@ -134,7 +134,7 @@ describe("the code in the guides", () => {
           .filter((block) => block.startsWith(`sh [${tab}]`))
           .flatMap((block) => block.split(/\s/))
           .map((word) => word.replace(/.*balsa-(\w+)-.*\.tgz/, "@balsa/$1"))
-          .map((word) => word.replace(/^npm:|@[\d.]+$/g, ""));
+          .map((word) => word.replace(/^(?:npm|jsr):|@[\d.]+$/g, ""));
         const code = read(page).match(/^```[jt]s\b.*?^```/gms)?.join("");
         return (code?.match(imports) ?? [])
           .filter((name) => !installed.includes(name))

@@ -177,7 +177,7 @@ export class ByteStream extends EventEmitter implements DuplexLike {
 }
 
 /** One direction of a connection. */
-export class Pipe {
+class Pipe {
   /** Number of bytes that were written but not read yet. */
   bytes = 0;
   readonly #world: StreamWorld;
