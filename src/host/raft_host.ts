@@ -136,7 +136,8 @@ export interface RaftHost extends GroupHost, AsyncDisposable {
    *
    * Resolves when the member runs; it may still have to catch up with the
    * leader. Without data and without `id`, the call first waits for the other
-   * hosts, and `status().waiting` says why. A group that has stopped can be started again with a new machine.
+   * hosts, and `status().waiting` says why. A group that has stopped can be
+   * started again with a new machine.
    *
    * @throws {TypeError | RangeError} If an option is wrong.
    * @throws {RaftError} `identityMismatch` if the stored data belongs to

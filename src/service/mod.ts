@@ -117,9 +117,9 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
    * starts only with `secret`, `tcp.tls` or `tcp.insecure`.
    *
    * To replace the secret without downtime, pass a list of two, or a function
-   * that is called for every connection (see `docs/deployment/security.md`). `undefined` is
-   * refused without `tcp.insecure`, because it is the value of a missing
-   * environment variable.
+   * that is called for every connection (see `docs/deployment/security.md`).
+   * `undefined` is refused without `tcp.insecure`, because it is the value of a
+   * missing environment variable.
    */
   readonly secret?: TcpTransportOptions["secret"];
   /**
