@@ -13,7 +13,7 @@ import { closedError } from "./files.ts";
 import { type Effects, ForeignKeys } from "./foreign_keys.ts";
 import { guardFunctions, narrow } from "./functions.ts";
 import { readPreview } from "./preview.ts";
-import { SqlError, SQLITE } from "./sql_error.ts";
+import { SqlError, SQLITE, withErrcode } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { DatabaseOptions, SqlValue } from "./types.ts";
 
@@ -275,8 +275,18 @@ export class Connection {
       this.#database.enableDefensive?.(true);
       this.#database.exec("PRAGMA writable_schema = RESET");
     }
-    // Fails if the module is missing, or rejects the definition.
-    this.#query("SELECT * FROM pragma_table_info(?)", name);
+    const { failure } = this;
+    try {
+      // Fails if the module is missing, or rejects the definition.
+      this.#query("SELECT * FROM pragma_table_info(?)", name);
+    } catch (error) {
+      const message = messageOf(error);
+      if (!message.startsWith("malformed database schema")) throw error;
+      // SQLite reports corruption, but the rollback removes the malformed row.
+      this.failure = failure;
+      const action = `Cannot create the virtual table ${quoteName(name)}`;
+      throw new SqlError(SQLITE.error, `${action}: ${message}`);
+    }
   }
 
   /** Writes the WAL to the file, and returns its number of frames. */
@@ -350,7 +360,11 @@ export class Connection {
     this.#keys?.recordOrphans();
     this.#effects = { written: new Set() };
     this.#isRunningUserSql = true;
-    this.#database.exec(sql);
+    try {
+      this.#database.exec(sql);
+    } catch (error) {
+      throw withErrcode(error);
+    }
     this.#isRunningUserSql = false;
     this.#keys?.checkStatement(this.#effects);
   }

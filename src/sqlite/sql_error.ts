@@ -12,6 +12,7 @@ const NAMES = `OK ERROR INTERNAL PERM ABORT BUSY LOCKED NOMEM READONLY INTERRUPT
 
 /** The result codes that this module reports or handles itself. */
 export const SQLITE = {
+  error: 1,
   abort: 4,
   readOnly: 8,
   corrupt: 11,
@@ -50,6 +51,21 @@ export class SqlError extends Error {
     this.code = `SQLITE_${NAMES[errcode & 0xff] ?? "ERROR"}`;
     this.errcode = errcode;
   }
+}
+
+const MESSAGES = Object.entries({
+  IOERR: /^disk I\/O error/,
+  CORRUPT: /^database disk image is malformed/,
+  FULL: /^database or disk is full/,
+  NOTADB: /^file is not a database/,
+  CONSTRAINT: /^[A-Z ]*constraint failed/,
+});
+
+/** On Deno, an error of `exec` has a message but no result code. */
+export function withErrcode(error: unknown): unknown {
+  if (!(error instanceof Error) || "errcode" in error) return error;
+  const [name] = MESSAGES.find(([, it]) => it.test(error.message)) ?? ["ERROR"];
+  return Object.assign(error, { errcode: NAMES.indexOf(name) });
 }
 
 /** An error keeps the stack of the innermost call that it has passed through. */

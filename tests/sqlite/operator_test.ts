@@ -103,6 +103,43 @@ describe("balsa sql", () => {
       }));
   }
 
+  it("refuses a malformed virtual table without failing other writes", () =>
+    withDatabase(async ({ db, run }) => {
+      const dump = await readFile("tests/sqlite/dumps/3.53.sql", "utf8");
+      let [count, isWriting] = [0, true];
+      const write = async () => {
+        for (; isWriting; count++) await db.run("INSERT INTO t VALUES (1)");
+      };
+      const load = async () => {
+        for (const head of ["search", "t USING", "temp.search USING"]) {
+          assertMatch(
+            await run(["sql"], dump.replace("search USING", head)),
+            /^1: Cannot create the virtual table "search"/,
+          );
+        }
+      };
+      await Promise.all([write(), load().finally(() => isWriting = false)]);
+      await assertValues(db, [count], "SELECT count(*) FROM t");
+      await assertValues(db, ["t"], "SELECT name FROM sqlite_schema");
+      assertMatch(await run(["sql"], dump), /^0: /);
+      await assertValues(db, ["ok"], "PRAGMA integrity_check");
+    }));
+
+  it("reports a refused write as an SQL error", () =>
+    withDatabase(async ({ app, db }) => {
+      await db.run("CREATE UNIQUE INDEX i ON t (a)");
+      for (const [table, code] of [["t", "CONSTRAINT"], ["missing", "ERROR"]]) {
+        const response = await app.request("/sql", {
+          method: "POST",
+          body: `INSERT INTO t VALUES (1); INSERT INTO ${table} VALUES (1)`,
+        });
+        const { error } = await response.json();
+        assertEquals([response.status, error.code], [422, `SQLITE_${code}`]);
+        assertMatch(error.message, /statement 2 of 2/);
+      }
+      await assertValues(db, []);
+    }));
+
   it("commits nothing of a transaction at the prompt before COMMIT", () =>
     withDatabase(async ({ db, run }) => {
       const insert = "INSERT INTO t VALUES (0);";
