@@ -63,11 +63,12 @@ const OPTIONS = z.strictObject({
  * only `fetch`, so it also runs in browsers and Workers.
  *
  * A call retries and fails over until its `timeoutMs`, 10 seconds by default,
- * and a command takes effect at most once. A failed call rejects with a
- * {@linkcode HandlerError}, {@linkcode HandlerBugError} or
- * {@linkcode RaftError}. If the error's `outcome` is `unknown`, the command may
- * have taken effect or still may, so repeat it only if it had an
- * `idempotencyKey`.
+ * but gives up at the second `overloaded`. A command takes effect at most once.
+ *
+ * A failed call rejects with a {@linkcode HandlerError},
+ * {@linkcode HandlerBugError} or {@linkcode RaftError}, or with the reason of
+ * its `signal`. After an abort or the `outcome` `unknown`, the command may have
+ * taken effect or still may, so repeat it only if it had an `idempotencyKey`.
  *
  * See `docs/guides/clients.md`.
  *

@@ -31,6 +31,7 @@ import {
   isWrite,
   type Operation,
 } from "./calls.ts";
+import { TIMEOUT_MS } from "./protocol.ts";
 
 /** Options of a command that is called through a client. */
 export interface RemoteCommandOptions extends WaitOptions {
@@ -194,9 +195,11 @@ export class FailoverClient {
         signal?.throwIfAborted();
         const leftMs = Math.max(1, deadline - clock.now());
         // A long queue admits only calls that can wait.
-        const timeoutMs = overloads > 0
-          ? leftMs
-          : Math.min(leftMs, ATTEMPT_MS * (round + 1));
+        const patienceMs = overloads > 0 ? TIMEOUT_MS : 0;
+        const timeoutMs = Math.min(
+          leftMs,
+          Math.max(patienceMs, ATTEMPT_MS * (round + 1)),
+        );
         try {
           // The type of the value follows from the operation.
           return await this.#attempt(

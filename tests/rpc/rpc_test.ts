@@ -288,6 +288,19 @@ describe("rpcApp", () => {
 });
 
 describe("A client", () => {
+  test("passes a silent member after an overloaded one", async ({ client, fetch }) => {
+    const busy = { error: { code: "overloaded", message: "Busy" } };
+    for (const [at, timeoutMs] of [60_000, Infinity].entries()) {
+      const { add } = client({
+        fetch(url, init) {
+          if (position(url) === 0) return Response.json(busy, { status: 503 });
+          return position(url) === 1 ? new Promise(() => {}) : fetch(url, init);
+        },
+      }).commands;
+      assertEquals(await add(1, { timeoutMs }), at + 1);
+    }
+  });
+
   it("refuses wrong URLs, and is not thenable", async () => {
     for (const urls of [[], "", "host:80", "http://a/?b"]) {
       assertThrows(() => connect(urls), TypeError);
