@@ -18,6 +18,12 @@ function finishOneJob(): Ledger {
   return ledger;
 }
 
+function repeatClaim(ledger: Ledger): Ledger {
+  const events = ["claimed", "expired"].map((type) => ({ id: 1, type }));
+  ledger.events.splice(1, 0, ...events);
+  return ledger;
+}
+
 describe("the checks of a soak run", () => {
   it("find lost and repeated jobs and events", () => {
     const cases: [RegExp, (ledger: Ledger) => unknown][] = [
@@ -29,6 +35,8 @@ describe("the checks of a soak run", () => {
       [/ended twice/, ({ acks }) => acks.push(...acks)],
       [/lost/, ({ acks }) => acks.pop()],
       [/events/, ({ events }) => events.shift()],
+      [/no worker/, repeatClaim],
+      [/^$/, (ledger) => repeatClaim(ledger).unknownClaims++],
     ];
     const end = { stats: { ...NONE, done: 1 }, dead: [] };
     for (const [expected, change] of cases) {

@@ -23,6 +23,8 @@ export class Ledger {
   /** The id of the job with each body. */
   readonly adds = new Map<string, number | Failure>();
   readonly claims: Job[] = [];
+  /** Each of these calls may have claimed a job that no worker has received. */
+  unknownClaims = 0;
   readonly acks: { id: number; outcome: "ok" | "late" | Failure }[] = [];
   readonly events: { id: number; type: string }[] = [];
 
@@ -64,6 +66,10 @@ export class Ledger {
       const life = (lives.get(id) ?? []).map(({ type }) => type).join(" ");
       if (!LIFE.test(life)) yield `job ${id} has the events "${life}"`;
       if (!seen.has(id)) yield `job ${id} is only in the feed`;
+    }
+    const surplus = this.ids("claimed").length - this.claims.length;
+    if (surplus < 0 || surplus > this.unknownClaims) {
+      yield `${surplus} claims reached no worker, expected 0 to ${this.unknownClaims}`;
     }
     for (const type of ["done", "dead"] as const) {
       const { length } = this.ids(type);

@@ -123,6 +123,7 @@ export class Load {
   async #work({ commands }: Queue): Promise<boolean> {
     const input = { visibilityMs: 5_000 };
     const job = await this.#call((it) => commands.claim(input, it));
+    if (job === "unknown") this.ledger.unknownClaims++;
     if (job === null || typeof job === "string") return false;
     this.ledger.claims.push(job);
     if (job.body.startsWith("poison") || this.#random.chance(0.05)) return true;
