@@ -62,6 +62,7 @@ export async function openDirectory(
 ): Promise<OpenDirectory> {
   const { fileSystem, directory, deployment } = options;
   requireNoSwap(fileSystem, directory);
+  requireNotNested(fileSystem, directory);
   const made = fileSystem.makeDirectory(directory);
   // Throws if another deployment uses the directory. This check must also run
   // before locking, because locking creates a file in the directory.
@@ -155,6 +156,24 @@ function requireNoSwap(fileSystem: WalFileSystem, directory: string): void {
     ? `Cannot use "${directory}": a recovery command was interrupted. "${made}" is the new directory, which is complete. Rename it to "${directory}", or delete it if you do not need its data`
     : describeSwap(directory, swap);
   throw new RaftError("corrupt", message, { file: directory });
+}
+
+/**
+ * Refuses to create a log inside another log's directory. The data was probably
+ * restored or left one level too high, and the member would start without it.
+ */
+function requireNotNested(fileSystem: WalFileSystem, directory: string): void {
+  if (holdsLog(fileSystem, directory)) return;
+  const parent = dirname(resolveLinks(directory));
+  // Stricter than `holdsLog`, because other programs use these names too.
+  const isNested = namesIn(fileSystem, parent).includes("identity") &&
+    listSegments(fileSystem, parent).length > 0;
+  if (!isNested) return;
+  throw new RaftError(
+    "identityMismatch",
+    `Cannot create a log in "${directory}": "${parent}" is already a data directory. Use that one, move its data, or choose a path outside it`,
+    { file: directory },
+  );
 }
 
 /**
