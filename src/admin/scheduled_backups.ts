@@ -165,6 +165,12 @@ export function scheduleBackups(
       `${ACTION}: \`keep\` is set, but \`to\` is a function, expected a directory or an object with the methods write, list and delete`,
     );
   }
+  // As a path, `s3://bucket` would silently keep the backups on this server.
+  if (typeof settings.to === "string" && /^\w[\w+]+:\/\//.test(settings.to)) {
+    throw new RangeError(
+      `${ACTION}: \`to\` is a URL, expected a directory. For remote storage, pass an object with the methods write, list and delete`,
+    );
+  }
   const target = isCatalog(owner) ? owner.member : owner;
   parseOptions(ACTION, TARGET, { member: target });
   return run(

@@ -254,7 +254,7 @@ describe("scheduleBackups()", () => {
       assertEquals(buckets.map((it) => it.writeCount), [0, 0, 1, 0, 0]);
     }));
 
-  it("refuses a missing destination, and `keep` if the destination is a function", () =>
+  it("refuses a missing destination, a URL, and `keep` if the destination is a function", () =>
     withLoggedWorld(1, async (world) => {
       const { leader } = await world.ledGroup();
       const to = () => Promise.resolve();
@@ -262,6 +262,8 @@ describe("scheduleBackups()", () => {
       assertThrows(wrong, RangeError, "`keep` is set");
       const missing = () => scheduleBackups(leader, Object({}));
       assertThrows(missing, TypeError, "to is missing");
+      const url = () => scheduleBackups(leader, { to: "s3://bucket/shop" });
+      assertThrows(url, RangeError, "is a URL");
     }));
 });
 
