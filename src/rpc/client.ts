@@ -107,8 +107,7 @@ export function connect<NewMachine extends () => unknown>(
 ): ClientFor<NewMachine> {
   parseOptions("Cannot connect", OPTIONS, options);
   const addresses = [urls].flat().map((url) => {
-    // `Request` resolves a relative URL exactly as `fetch` would.
-    const address = url ? new Request(url).url : "";
+    const address = url ? resolveUrl(url) : "";
     if (/^https?:[^?#]+$/.test(address)) return address.replace(/\/$/, "");
     throw new TypeError(
       `Cannot connect to "${url}": expected an HTTP or HTTPS URL without a query`,
@@ -119,4 +118,13 @@ export function connect<NewMachine extends () => unknown>(
   }
   // The members check the calls at run time.
   return createHttpClient(addresses, options, systemClock()) as never;
+}
+
+/** Resolves a relative URL exactly as `fetch` would. Empty if it is invalid. */
+function resolveUrl(url: string | URL): string {
+  try {
+    return new Request(url).url;
+  } catch {
+    return "";
+  }
 }

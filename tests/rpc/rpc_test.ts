@@ -302,8 +302,8 @@ describe("A client", () => {
   });
 
   it("refuses wrong URLs, and is not thenable", async () => {
-    for (const urls of [[], "", "host:80", "http://a/?b"]) {
-      assertThrows(() => connect(urls), TypeError);
+    for (const urls of [[], "", "host:80", "127.0.0.1:80", "http://a/?b"]) {
+      assertThrows(() => connect(urls), TypeError, "Cannot connect");
     }
     const { commands } = connect<typeof newCounter>(URLS);
     assertEquals(JSON.stringify(await commands), "{}");
