@@ -80,6 +80,7 @@ const RUNNERS: Readonly<Record<Runtime, Runner>> = {
       ...[
         "--config=deno.offline.json",
         "--code-splitting",
+        "--external=cloudflare:workers",
         "--sourcemap=inline",
       ],
       ...[`--outdir=${scratch}`, ...batches.map(({ module }) => module)],

@@ -204,9 +204,11 @@ async function compare(file: string, calls: Call[]) {
   }
 }
 
-it("gives the results and contents of plain SQLite, or a documented refusal", () =>
-  fc.assert(
-    fc.asyncProperty(FILE, listOf(CALL, 30), compare),
-    // Squared, so that the full effort runs far more programs than CI.
-    { seed: SEED, numRuns: scaled(20) ** 2, endOnFailure: true },
-  ));
+// Both counts scale, so that the full effort runs far more programs than CI.
+for (let seed = SEED; seed < SEED + scaled(20); seed++) {
+  it(`gives the results and contents of plain SQLite, or a documented refusal (seed ${seed})`, () =>
+    fc.assert(
+      fc.asyncProperty(FILE, listOf(CALL, 30), compare),
+      { seed, numRuns: scaled(20), endOnFailure: true },
+    ));
+}

@@ -18,6 +18,7 @@ import { type Mutant, patchedFiles } from "./mutant.ts";
 
 /** Files and folders that the suites need. */
 const NEEDED: readonly string[] = [
+  "CHANGELOG.md",
   "deno.json",
   "deno.lock",
   "examples",

@@ -81,7 +81,7 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     patches: [{
       file: CODEC,
       find: `decodeOwnCbor(withoutRequestHeader(data))`,
-      replace: `decodeCbor(contentOf(data))`,
+      replace: `decodeCbor(withoutRequestHeader(data))`,
     }],
   },
   {
