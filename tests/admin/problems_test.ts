@@ -33,8 +33,9 @@ const newMachine = defineMachine({
 });
 
 describe("the list of problems", () => {
-  it("shows a failing timer everywhere, until it succeeds", async () => {
-    await using cluster = await startTestCluster(newMachine, { size: 1 });
+  it("shows a failing timer everywhere, until it succeeds", async (t) => {
+    const cluster = await startTestCluster(newMachine, { size: 1 });
+    t.after(() => cluster.stop());
     const member = await cluster.leader();
     const app = adminApp(member, { token: TOKEN });
     const get = async (path: string) => (await call(app, `GET ${path}`)).text;

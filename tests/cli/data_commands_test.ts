@@ -25,7 +25,7 @@ interface Setup {
 function withGroup(test: (setup: Setup) => Promise<void>): Promise<void> {
   return withVirtualTime(async () => {
     const log: string[] = [];
-    await using host = await RaftHost.start({
+    const host = await RaftHost.start({
       deployment: "data",
       address: "host:1",
       storage: new MemoryStorage(),
@@ -56,7 +56,7 @@ function withGroup(test: (setup: Setup) => Promise<void>): Promise<void> {
           );
           return code === 0 ? out : `${code}: ${err}`;
         },
-      }));
+      })).finally(() => host.stop());
   }, { realIo: true });
 }
 

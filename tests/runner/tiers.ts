@@ -113,8 +113,9 @@ const RUNTIME_DEPENDENT = matchPaths([
   "workers",
 ]);
 
-/** Tests that call Deno's API or command line. */
+/** Tests that call Deno's API or command line, or load TypeScript from a guide. */
 const DENO_ONLY: readonly RegExp[] = [
+  /^tests\/docs\/prefer_leader_test/,
   /^tests\/tools\/(?!std_assert)/,
   /^tests\/security\/file_modes_test/,
   /^tests\/e2e\/(?!chaos\/|hostile\/|kv\/|machine\/threads_test|package\/smoke)/,
