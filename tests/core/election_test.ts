@@ -233,6 +233,20 @@ describe("elections", () => {
     assertEquals(cluster.node(1).role, "follower");
   });
 
+  it("a leader that hears from only one half of a joint configuration steps down (H10, §4.3)", () => {
+    const conf = { voters: [1, 2, 3], votersOutgoing: [1, 4, 5] };
+    for (const silent of [[2, 3], [4, 5]]) {
+      const cluster = new Cluster(5, { conf });
+      cluster.elect(1);
+      cluster.drop = ({ from }) => silent.includes(from);
+      for (let i = 0; i < 25; i++) {
+        cluster.tick(1, 1);
+        cluster.settle();
+      }
+      assertEquals(cluster.node(1).role, "follower");
+    }
+  });
+
   it("a candidate steps down as soon as a response has a higher term (H18)", () => {
     const cluster = new Cluster(5, { config: { preVote: false } });
     cluster.node(1).campaign();

@@ -306,6 +306,7 @@ const OTHER_MARKS = [
   "laggardNotWaitedFor",
   "sessionResent",
   "sessionCopyCommitted",
+  "batchCopyCommitted",
   "sessionAnsweredAgain",
   "sessionAnsweredElsewhere",
   "sessionAnswerFromSnapshot",

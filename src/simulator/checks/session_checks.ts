@@ -195,7 +195,10 @@ export class SessionChecks {
       executed?.digest ?? digestValue(command),
     );
     if (this.#model.retiredCount > before) this.#marks.hit("sessionRetired");
-    if (admission.type === "retry") this.#marks.hit("sessionCopyCommitted");
+    if (admission.type === "retry") {
+      this.#marks.hit("sessionCopyCommitted");
+      if (ref.nonce === BATCH_NONCE) this.#marks.hit("batchCopyCommitted");
+    }
     if (admission.type === "unanchored") this.#marks.hit("sessionUnanchored");
     if (admission.type === "expired" && admission.isForgotten) {
       this.#marks.hit("sessionForgotten");

@@ -84,7 +84,7 @@ describe("The simulated bank", () => {
         "commandsInOneEntry",
         "commandTimedOut",
         "commandAborted",
-        "sessionCopyCommitted",
+        "batchCopyCommitted",
       ],
       (seed) => runBuiltin({ seed, overrides }),
     );
