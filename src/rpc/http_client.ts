@@ -75,6 +75,16 @@ export interface Client<C, Q, E> {
 
 /** The presumed number of members behind a load balancer. */
 const MIN_MEMBERS = 3;
+/**
+ * Browsers and proxies resend requests on their own, and the client sees only one
+ * response. These codes fault the request itself, so they hold for every copy.
+ * After any other error, a copy may succeed later or under another leader.
+ */
+const NO_COPY_APPLIED: ReadonlySet<RaftErrorCode> = new Set([
+  "forbidden",
+  "invalidCommand",
+  "keyReused",
+]);
 const WATCH_OPTIONS = { after: z.string(), signal: abortSignal() };
 
 export function createHttpClient<C, Q, E>(
@@ -293,26 +303,20 @@ function toError(
   { error }: ResponseBody,
   isWrite = false,
 ): RaftError {
-  // Browsers and proxies resend requests on their own, so another copy may have
-  // succeeded despite a 503. Statuses 408 and 499 mean a broken connection.
-  const isRefusal = status >= 400 && status < 499 && status !== 408;
-  const stated = status === 503 ? "unknown" : error?.outcome;
-  const outcome = isWrite
-    ? stated ?? (isRefusal ? "notAppended" : "unknown")
-    : undefined;
-  const sent = new RaftError(
-    error?.code as RaftErrorCode,
-    `${error?.message}`,
-    { outcome },
-  );
-  if (typeof sent.httpStatus === "number") return sent;
-  return new RaftError(
+  const sent = new RaftError(error?.code as RaftErrorCode, `${error?.message}`);
+  const isFromMember = typeof sent.httpStatus === "number";
+  const failure = isFromMember ? sent : new RaftError(
     status === 401 || status === 403
       ? "forbidden"
       : status === 413
       ? "tooLarge"
       : "unreachable",
     `Cannot call the member at ${address}: got HTTP status ${status}, expected a response of rpcApp`,
-    { outcome },
   );
+  if (!isWrite) return failure;
+  const { code, message } = failure;
+  const isRefused = NO_COPY_APPLIED.has(code) && error?.outcome !== "unknown";
+  return new RaftError(code, message, {
+    outcome: isRefused ? "notAppended" : "unknown",
+  });
 }

@@ -360,16 +360,23 @@ describe("A client", () => {
   });
 
   test("reports true outcomes for the responses of proxies", async ({ client }) => {
-    const busy = JSON.stringify({
-      error: { code: "noLeader", outcome: "notAppended" },
-    });
+    const refusal = (code: string, outcome = "notAppended") =>
+      JSON.stringify({ error: { code, outcome } });
     const cases = [
       [200, "{}", "unreachable unknown"],
       [302, "", "unreachable unknown"],
       [401, `{"error":{"code":"expired"}}`, "forbidden notAppended"],
-      [413, "<html>", "tooLarge notAppended"],
+      [413, "<html>", "tooLarge unknown"],
+      [429, "<html>", "unreachable unknown"],
       [502, "<html>", "unreachable unknown"],
-      [503, busy, "noLeader unknown"],
+      [400, refusal("invalidCommand"), "invalidCommand notAppended"],
+      [400, refusal("invalidCommand", "unknown"), "invalidCommand unknown"],
+      // The proxy may have sent a second copy, which succeeds.
+      [404, refusal("unknownCommand"), "unknownCommand unknown"],
+      [413, refusal("tooLarge"), "tooLarge unknown"],
+      [500, refusal("machineFailed"), "machineFailed unknown"],
+      [503, refusal("noLeader"), "noLeader unknown"],
+      [507, refusal("tooManyKeys"), "tooManyKeys unknown"],
     ] as const;
     for (const [status, body, expected] of cases) {
       const { add } = client({

@@ -67,7 +67,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     tests: ["tests/rpc/rpc_test.ts"],
     patches: [{
       file: "src/rpc/http_client.ts",
-      find: `status === 503 ? "unknown" : error?.outcome`,
+      find: `NO_COPY_APPLIED.has(code) && error?.outcome`,
       replace: `error?.outcome`,
     }],
   },

@@ -22,7 +22,7 @@ const FAULT_RATE = 0.06;
 const MAX_DELAY_MS = 6_000;
 
 /** Called for each copy of a request for a command. */
-type Observer = (input: unknown, isDuplicate: boolean) => void;
+type Observer = (input: unknown) => void;
 
 export class HttpNetwork {
   /** The sender of the latest response or chunk. */
@@ -45,10 +45,10 @@ export class HttpNetwork {
         isBalanced
           ? resolve(new Response("Bad Gateway", { status: 502 }))
           : reject(new TypeError("Connection reset"));
-      const send = (isDuplicate: boolean) => {
+      const send = () => {
         if (url.includes("/commands/")) {
           const { input } = Object(fromJson(JSON.parse(`${init.body}`)));
-          this.#observer(input, isDuplicate);
+          this.#observer(input);
         }
         const member = members.find((it) => url.startsWith(`${toUrl(it)}/`)) ??
           this.#random.pick(members);
@@ -67,10 +67,10 @@ export class HttpNetwork {
           if (!world.isCalm && !world.links.wake(member.id, arrive)) arrive();
         });
       };
-      send(false);
+      send();
       if (!this.#random.chance(2 * FAULT_RATE)) return;
       marks.hit("remoteRequestDuplicated");
-      send(true);
+      send();
     });
 
   #transmit(reset: () => void, deliver: () => void): void {

@@ -28,11 +28,6 @@ import { sleep } from "../../../../src/util/timers.ts";
 import { BALANCER, CALLER, HttpNetwork, toUrl } from "./http_network.ts";
 
 const MAX_THINK_MS = 1_000;
-/**
- * These depend on the state or the release, so they cannot speak for a copy that
- * the network has made without the client's knowledge.
- */
-const REFUSALS = ["tooLarge", "tooManyKeys", "unknownCommand"];
 
 export function startRemoteClient(world: Simulation): void {
   const { marks, options, time, workload } = world;
@@ -42,7 +37,6 @@ export function startRemoteClient(world: Simulation): void {
   if (checks === undefined || options.clients.count === 0) return;
   const locals = world.clientsOf(group);
   const commands = new Map<number, TrackedCommand>();
-  const duplicated = new Set<number>();
   const ending = new AbortController();
   const { signal } = ending;
 
@@ -57,11 +51,7 @@ export function startRemoteClient(world: Simulation): void {
   const network = new HttpNetwork(
     group,
     random.fork("network"),
-    (input, isDuplicate) => {
-      const { $tag } = Object(input);
-      commands.get($tag)?.sent();
-      if (isDuplicate) duplicated.add($tag);
-    },
+    (input) => commands.get(Object(input).$tag)?.sent(),
   );
   const clock = new SimProcess({
     host: 0,
@@ -98,7 +88,6 @@ export function startRemoteClient(world: Simulation): void {
     } catch (error) {
       if (!isRaftError(error)) throw error;
       if (error.outcome === "unknown") return marks.hit("remoteOutcomeUnknown");
-      if (duplicated.has(command.tag) && REFUSALS.includes(error.code)) return;
       marks.hit("remoteNotAppended");
       for (let i = 0; i < command.sentCount; i++) command.notAppended();
     }
