@@ -114,7 +114,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
       file: "src/rpc/http_client.ts",
       find: `path, signal, fields)`,
       replace:
-        `path, signal, fields).catch(() => new Response(null, { status: 404 }))`,
+        `path, signal, fields).catch(() => new Response(null, { status: 403 }))`,
     }],
   },
 ];
