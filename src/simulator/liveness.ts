@@ -8,6 +8,7 @@ import { RETURN_MS } from "../host/leader_balance.ts";
 import { resolveConfig } from "../core/config.ts";
 import type { MemberId } from "../core/types.ts";
 import { MAX_STALL_FACTOR } from "../host/context/machine_watch.ts";
+import { LocalGroup } from "../host/local_group.ts";
 import type { SimRandom } from "./base/prng.ts";
 import { type CheckName, fail } from "./base/violation.ts";
 import { votesIn } from "./checks/conf_model.ts";
@@ -428,10 +429,16 @@ function hasConverged(group: SimGroup): boolean {
 function hasUninformedLeavers(group: SimGroup): boolean {
   const { oracle, members } = group;
   const present = oracle.committed.lastConf.conf;
-  return members.some(({ id, core, isRunning }) => {
+  return members.some((leaver) => {
+    const { id, core, isRunning } = leaver;
     if (core === undefined || !isRunning || core.quiesced) return false;
     if (!present.removed.includes(id) || core.removal !== null) return false;
     const { conf } = core;
+    // An empty disk and a new list of addresses yield another cluster ID. The
+    // group cannot remove such a member, and reports the conflict instead (H87).
+    const isForeign = core.lastIndex === 0 &&
+      conf.clusterId !== group.leader()?.core?.conf.clusterId;
+    if (isForeign && knowsOtherGroup(leaver)) return false;
     const campaigns = votesIn(conf, id) && !conf.witnesses.includes(id);
     // A voter that has moved is not reachable at its old address.
     const hasSameAddress = (voter: MemberId) =>
@@ -444,6 +451,12 @@ function hasUninformedLeavers(group: SimGroup): boolean {
         hasSameAddress(voter)
       );
   });
+}
+
+function knowsOtherGroup({ handle }: SimMember): boolean {
+  const context = handle && LocalGroup.memberOf(handle)?.context;
+  const conflicts = context?.peers.conflicts.current(context.clock.now()) ?? [];
+  return conflicts.some(({ kind }) => kind === "otherGroup");
 }
 
 /** Checks that every disk holds all committed entries. */
