@@ -76,9 +76,9 @@ export interface Client<C, Q, E> {
 /** The presumed number of members behind a load balancer. */
 const MIN_MEMBERS = 3;
 /**
- * Browsers and proxies resend requests on their own, and the client sees only one
- * response. These codes fault the request itself, so they hold for every copy.
- * After any other error, a copy may succeed later or under another leader.
+ * Browsers and proxies may retry a request without the client's knowledge. These
+ * codes mean that the request itself is unacceptable, so a duplicate fails too.
+ * After any other error, a duplicate may still succeed.
  */
 const NO_COPY_APPLIED: ReadonlySet<RaftErrorCode> = new Set([
   "forbidden",

@@ -434,8 +434,8 @@ function hasUninformedLeavers(group: SimGroup): boolean {
     if (core === undefined || !isRunning || core.quiesced) return false;
     if (!present.removed.includes(id) || core.removal !== null) return false;
     const { conf } = core;
-    // An empty disk and a new list of addresses yield another cluster ID. The
-    // group cannot remove such a member, and reports the conflict instead (H87).
+    // A wiped member that bootstraps with new addresses gets a different cluster
+    // ID, so it receives `otherGroup` instead of a removal notice (H87).
     const isForeign = core.lastIndex === 0 &&
       conf.clusterId !== group.leader()?.core?.conf.clusterId;
     if (isForeign && knowsOtherGroup(leaver)) return false;

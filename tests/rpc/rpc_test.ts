@@ -371,7 +371,7 @@ describe("A client", () => {
       [502, "<html>", "unreachable unknown"],
       [400, refusal("invalidCommand"), "invalidCommand notAppended"],
       [400, refusal("invalidCommand", "unknown"), "invalidCommand unknown"],
-      // The proxy may have sent a second copy, which succeeds.
+      // A duplicate from the proxy may still succeed.
       [404, refusal("unknownCommand"), "unknownCommand unknown"],
       [413, refusal("tooLarge"), "tooLarge unknown"],
       [500, refusal("machineFailed"), "machineFailed unknown"],
