@@ -94,14 +94,6 @@ export class BodyReader {
       throw unreadable(`Content-Length is "${header}", expected one number`);
     }
     if (maxBytes > limit) throw tooLarge(limit);
-    if (incoming && header !== null && maxBytes <= SMALL_BYTES) {
-      // A small body usually arrives with its headers, and then needs no timer
-      // or listeners. Let the parser finish the packet first.
-      await Promise.resolve();
-      if (incoming.complete && !incoming.destroyed) {
-        return new Uint8Array(incoming.read() ?? 0);
-      }
-    }
     const body = incoming ?? Readable.from(request.body ?? []);
     if (body.destroyed) throw unreadable("the connection is closed");
     return await new Promise((resolve, abort) => {
