@@ -42,7 +42,7 @@ export interface Runtime {
 const ROOT = fileURLToPath(new URL("..", import.meta.url));
 const SOURCES: Readonly<Record<ProgramName, string>> = {
   bench: join(ROOT, "bench/entry.ts"),
-  kv: join(ROOT, "examples/kv/main.ts"),
+  kv: join(ROOT, "contrib/etcd/main.ts"),
 };
 
 /**

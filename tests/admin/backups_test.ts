@@ -10,7 +10,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { GroupBackup } from "@balsa/raft";
 import { EMPTY_CONF } from "../../src/core/types.ts";
 import { type BackupLimits, Backups } from "../../src/admin/backups.ts";
-import { listen } from "../../examples/kv/http/listen.ts";
+import { listen } from "../../contrib/etcd/http/listen.ts";
 import { Problem } from "../../src/admin/problem.ts";
 
 const MANIFEST = {

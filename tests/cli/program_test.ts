@@ -8,7 +8,7 @@ import {
 import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { describe, it } from "node:test";
-import { KV } from "../../examples/kv/cli/commands.ts";
+import { KV } from "../../contrib/etcd/cli/commands.ts";
 import { BALSA } from "../../src/cli/commands.ts";
 import { allCommands, parseCommand } from "../../src/cli/program.ts";
 import { assertMentions, type Fact } from "../support/messages.ts";
@@ -89,7 +89,7 @@ describe("The arguments of a command", () => {
   });
 });
 
-for (const [program, folder] of [[BALSA, "."], [KV, "examples/kv"]] as const) {
+for (const [program, folder] of [[BALSA, "."], [KV, "contrib/etcd"]] as const) {
   describe(`The program ${program.name}`, () => {
     const commands = Object.entries(allCommands(program));
     const print = async (...args: string[]) => {

@@ -1,6 +1,6 @@
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { describe, it } from "node:test";
-import { KvClient } from "../../examples/kv/client/mod.ts";
+import { KvClient } from "../../contrib/etcd/client/mod.ts";
 import { ExitError } from "../../src/cli/exit.ts";
 import { Servers } from "../../src/cli/servers.ts";
 import { fetchWithCa } from "../../storage/tools/fetch_with_ca.ts";

@@ -65,7 +65,7 @@ it(
   requires("openssl"),
   () => {
     const cwd = temporaryDirectory();
-    const script = resolve("examples/kv/deploy/make_secrets.sh");
+    const script = resolve("contrib/etcd/deploy/make_secrets.sh");
     execFileSync(script, ["kv-1"], { cwd, stdio: "pipe", timeout: 60_000 });
     assertEquals(readdirSync(cwd), ["secrets"]);
     assertEquals(statSync(join(cwd, "secrets")).mode & 0o077, 0);

@@ -10,7 +10,7 @@ import {
 import {
   encodeOperation,
   malformedError,
-} from "../../examples/kv/client/format.ts";
+} from "../../contrib/etcd/client/format.ts";
 import { defineMachine, RaftError, Table } from "../../mod.ts";
 import { decodeStrictCbor, encodeCbor } from "../../src/codec/cbor.ts";
 import { checkSize, TooLargeError } from "../../src/codec/value_size.ts";

@@ -7,7 +7,8 @@ import { before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import {
   type Import,
-  loadedBy,
+  "contrib",
+  "examples",
   type ModuleGraph,
   readModuleGraph,
   readSources,
@@ -217,7 +218,7 @@ const hostOrder: readonly (readonly string[])[] = [
 ];
 
 /**
- * The folders of `examples/kv`. A file may import from its own folder and from
+ * The folders of `contrib/etcd`. A file may import from its own folder and from
  * those after it.
  */
 const kvOrder: readonly string[] = [
@@ -392,7 +393,7 @@ describe("A program", () => {
 
   it("loads neither hono nor a node: module if it imports only the client, machines/kv, metrics, testing or simulator", () => {
     const entries = [
-      "examples/kv/client/mod.ts",
+      "contrib/etcd/client/mod.ts",
       "src/admin/metrics/mod.ts",
       "src/machines/kv/mod.ts",
       "src/simulator/mod.ts",
@@ -517,10 +518,10 @@ function isPublic(path: string): boolean {
 describe("Examples", () => {
   before(load);
 
-  it("import the library only by its public name, except in examples/kv/internal", () => {
+  it("import the library only by its public name, except in contrib/etcd/internal", () => {
     const wrong = graph.imports.filter(({ from, to, isLocal, specifier }) =>
       unitOf(from) === "examples" && isLocal && unitOf(to) !== "examples" &&
-      !from.startsWith("examples/kv/internal/") &&
+      !from.startsWith("contrib/etcd/internal/") &&
       !/^@balsa\/raft(?:\/|$)/.test(specifier)
     );
     assertEquals(wrong.map(describeImport), []);
@@ -528,14 +529,16 @@ describe("Examples", () => {
 
   it("load Hono in the kv program only on demand", () => {
     const imports = graph.imports.filter(({ isDynamic }) => !isDynamic);
-    const loaded = [...loadedBy({ ...graph, imports }, "examples/kv/main.ts")];
+    const loaded = [...loadedBy({ ...graph, imports }, "contrib/etcd/main.ts")];
     assertEquals(loaded.filter((name) => /^npm:@?hono/.test(name)), []);
   });
 
-  it("have no imports from lower to higher folders in examples/kv", () => {
+  it("have no imports from lower to higher folders in contrib/etcd", () => {
     const levelOf = (path: string) =>
-      kvOrder.findIndex((name) => path.startsWith(`examples/kv/${name}`));
-    const files = graph.files.filter((path) => path.startsWith("examples/kv/"));
+      kvOrder.findIndex((name) => path.startsWith(`contrib/etcd/${name}`));
+    const files = graph.files.filter((path) =>
+      path.startsWith("contrib/etcd/")
+    );
     assertEquals(files.filter((path) => levelOf(path) < 0), []);
     const upward = graph.imports.filter(({ from, to }) =>
       files.includes(from) && files.includes(to) && levelOf(to) < levelOf(from)

@@ -150,7 +150,7 @@ describe("the published packages", () => {
 
   it("contain every file that their documents link to", () => {
     const pages = published.filter((path) => path.endsWith(".md"));
-    const dead = [...pages, "examples/kv/README.md"].flatMap((page) =>
+    const dead = [...pages, "contrib/etcd/README.md"].flatMap((page) =>
       localLinks(readFileSync(page, "utf8"))
         .filter((link) => !link.startsWith("#"))
         .map((link) => join(dirname(page), link.replace(/#.*/, "")))

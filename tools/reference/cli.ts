@@ -3,9 +3,9 @@
  *
  * @module
  */
-import { KV } from "../../examples/kv/cli/commands.ts";
-import { CLUSTER, SERVE, SHARED } from "../../examples/kv/config/settings.ts";
-import { type Settings, toFlags } from "../../examples/kv/config/sources.ts";
+import { KV } from "../../contrib/etcd/cli/commands.ts";
+import { CLUSTER, SERVE, SHARED } from "../../contrib/etcd/config/settings.ts";
+import { type Settings, toFlags } from "../../contrib/etcd/config/sources.ts";
 import type { Command, FlagSpec } from "../../src/cli/command.ts";
 import {
   ANY_GROUP,

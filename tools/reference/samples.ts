@@ -42,7 +42,7 @@ export async function sampleLibrary(): Promise<Sample> {
 export async function sampleServer(): Promise<Sample> {
   const data = await Deno.makeTempDir();
   const server = spawn(Deno.execPath(), [
-    ...["run", "-A", "examples/kv/main.ts", "serve", "--exit-with-stdin"],
+    ...["run", "-A", "contrib/etcd/main.ts", "serve", "--exit-with-stdin"],
     ...["--id", "1", "--members", `1=127.0.0.1:${freePort()}`],
     ...["--http", "127.0.0.1:0", "--etcd", "127.0.0.1:0"],
     ...["--data", data, "--log-level", "error"],

@@ -5,7 +5,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 
-const FOLDER = "examples/kv/deploy/monitoring";
+const FOLDER = "contrib/etcd/deploy/monitoring";
 const PAGES = ["docs/reference/metrics.md", "docs/server/metrics.md"];
 
 /** Reads the tables of metrics. */

@@ -75,16 +75,16 @@ const SITUATIONS: Readonly<Record<string, string>> = {
   // Not every host has Docker, Kubernetes and systemd. operator.sh replaces
   // them: it starts the members with the flags in the files, and skips the
   // commands that build, push or install something.
-  "Containers": "cp -r $ROOT/examples/kv/deploy/* .",
+  "Containers": "cp -r $ROOT/contrib/etcd/deploy/* .",
   "Kubernetes": `
     cluster
     balsa backup kv.backup
     lose 1 2 3
     rm logs/*
-    cp -r $ROOT/examples/kv/deploy/* .`,
-  "systemd": "cp -r $ROOT/examples/kv/deploy/* .",
+    cp -r $ROOT/contrib/etcd/deploy/* .`,
+  "systemd": "cp -r $ROOT/contrib/etcd/deploy/* .",
   "Renew the certificate": `
-    cp -r $ROOT/examples/kv/deploy/* .
+    cp -r $ROOT/contrib/etcd/deploy/* .
     ./make_secrets.sh kv-1`,
 };
 
@@ -110,7 +110,7 @@ const ROOT = Deno.cwd();
 const DENO = `${Deno.execPath()} run -A --config ${ROOT}/deno.json`;
 const PROGRAMS = {
   ORDERS: `${DENO} ${bundleOf("tests/e2e/docs/orders.ts")}`,
-  KV: `${DENO} ${bundleOf("examples/kv/main.ts")}`,
+  KV: `${DENO} ${bundleOf("contrib/etcd/main.ts")}`,
   BALSA: `${DENO} ${bundleOf("src/cli/main.ts")}`,
 };
 

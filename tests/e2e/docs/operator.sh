@@ -117,7 +117,7 @@ full_disk() {
   rm data/reserve
 }
 
-# Replaces the addresses and paths in the files of examples/kv/deploy by those of
+# Replaces the addresses and paths in the files of contrib/etcd/deploy by those of
 # member $1 on this host. The members differ in their ports here, so a list
 # replaces their DNS name.
 localize() {

@@ -17,7 +17,7 @@ it(
       await Deno.readTextFile("docs/server/security.md");
     const blocks = [...text.matchAll(/^```sh\n(.*?)^```/gms)].map(([, code]) =>
       `${code}`
-        .replaceAll("deno task kv", `${run} ${root}/examples/kv/main.ts`)
+        .replaceAll("deno task kv", `${run} ${root}/contrib/etcd/main.ts`)
         .replaceAll("deno task balsa", `${run} ${root}/src/cli/main.ts`)
         .replaceAll("127.0.0.1:9001", `127.0.0.1:${raft}`)
         .replaceAll("127.0.0.1:8001", `127.0.0.1:${http}`)

@@ -2,12 +2,12 @@
  * Random requests. All servers of etcd's API must give the same responses to
  * them.
  */
-import { toJson } from "../../../examples/kv/etcd/json.ts";
+import { toJson } from "../../../contrib/etcd/etcd/json.ts";
 import type {
   Message,
   MessageName,
   Reply,
-} from "../../../examples/kv/etcd/messages.ts";
+} from "../../../contrib/etcd/etcd/messages.ts";
 import {
   CallError,
   compact,

@@ -5,7 +5,7 @@
  * @module
  */
 import process from "node:process";
-import { EtcdServer } from "../../../examples/kv/etcd/server.ts";
+import { EtcdServer } from "../../../contrib/etcd/etcd/server.ts";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { startMember } from "@balsa/raft/member";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";

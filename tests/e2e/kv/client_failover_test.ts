@@ -1,6 +1,6 @@
 import { assert, assertEquals } from "@std/assert";
 import { after, before, describe, it } from "node:test";
-import { KvClient } from "../../../examples/kv/client/mod.ts";
+import { KvClient } from "../../../contrib/etcd/client/mod.ts";
 import { KvCluster } from "./cluster.ts";
 
 const WRITERS = 64;

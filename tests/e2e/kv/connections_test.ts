@@ -12,7 +12,7 @@ import {
   type HttpOptions,
   type HttpServer,
   listen,
-} from "../../../examples/kv/http/listen.ts";
+} from "../../../contrib/etcd/http/listen.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";

@@ -103,7 +103,7 @@ describe("the dashboard of a cluster", () => {
     NEEDS_BROWSER,
     async () => {
       const client = new URL(
-        "../../../examples/kv/client/mod.ts",
+        "../../../contrib/etcd/client/mod.ts",
         import.meta.url,
       );
       const context = await browser().newContext({ bypassCSP: true });

@@ -2,7 +2,7 @@
 import { assertEquals } from "@std/assert";
 import { join } from "node:path";
 import { afterEach, describe, it } from "node:test";
-import { KvClient } from "../../../examples/kv/client/mod.ts";
+import { KvClient } from "../../../contrib/etcd/client/mod.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";

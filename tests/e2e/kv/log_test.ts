@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { join } from "node:path";
 import { describe, it } from "node:test";
-import { Log } from "../../../examples/kv/util/log.ts";
+import { Log } from "../../../contrib/etcd/util/log.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import type { Ended } from "../support/process.ts";

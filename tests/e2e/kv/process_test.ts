@@ -1,4 +1,4 @@
-/** Runs examples/kv as real processes. */
+/** Runs contrib/etcd as real processes. */
 import {
   assert,
   assertEquals,

@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { createServer } from "node:net";
 import process from "node:process";
 import { describe, it, mock } from "node:test";
-import { onSignal } from "../../../examples/kv/util/signals.ts";
+import { onSignal } from "../../../contrib/etcd/util/signals.ts";
 import { freePorts } from "../../support/ports.ts";
 import { IN_CONTAINER, requires } from "../../support/requires.ts";
 import { startKv } from "./program.ts";

@@ -19,7 +19,7 @@ let trio: Trio;
 before(async () => {
   trio = await Trio.start({ timeoutMs: 20_000, realIo: true });
   folder = temporaryDirectory();
-  bundle("-o", `${folder}/client.mjs`, "examples/kv/client/mod.ts");
+  bundle("-o", `${folder}/client.mjs`, "contrib/etcd/client/mod.ts");
   await Deno.writeTextFile(`${folder}/program.mjs`, PROGRAM);
 });
 after(async () => {

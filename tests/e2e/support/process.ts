@@ -6,7 +6,7 @@
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { EventEmitter, once } from "node:events";
 import process from "node:process";
-import { eachLine } from "../../../examples/kv/server/launcher.ts";
+import { eachLine } from "../../../contrib/etcd/server/launcher.ts";
 import { sendSignal } from "../../support/processes.ts";
 import { withTimeout } from "../../support/waiting.ts";
 

@@ -1,6 +1,6 @@
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { listen } from "../../../../examples/kv/http/listen.ts";
+import { listen } from "../../../../contrib/etcd/http/listen.ts";
 import { runOn } from "../support/run_client.ts";
 import { Trio } from "../support/trio.ts";
 

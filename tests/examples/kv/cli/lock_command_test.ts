@@ -5,16 +5,16 @@ import { join } from "node:path";
 import process from "node:process";
 import { afterEach, beforeEach, describe, it } from "node:test";
 import { ExitError } from "../../../../src/cli/exit.ts";
-import { KV } from "../../../../examples/kv/cli/commands.ts";
-import { runLocked } from "../../../../examples/kv/cli/lock_command.ts";
+import { KV } from "../../../../contrib/etcd/cli/commands.ts";
+import { runLocked } from "../../../../contrib/etcd/cli/lock_command.ts";
 import {
   BATCH_TYPE,
   decodeCommand,
   decodeRequest,
   encodeResponse,
   type KvOutcome,
-} from "../../../../examples/kv/client/format.ts";
-import { KvClient, KvError } from "../../../../examples/kv/client/mod.ts";
+} from "../../../../contrib/etcd/client/format.ts";
+import { KvClient, KvError } from "../../../../contrib/etcd/client/mod.ts";
 import { Call } from "../../../../src/cli/command.ts";
 import { parseCommand } from "../../../../src/cli/program.ts";
 import { capture, type Ran } from "../../../cli/run.ts";

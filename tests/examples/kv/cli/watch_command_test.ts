@@ -1,7 +1,7 @@
 import { assertEquals } from "@std/assert";
 import { text } from "node:stream/consumers";
 import { describe, it } from "node:test";
-import { KV } from "../../../../examples/kv/cli/commands.ts";
+import { KV } from "../../../../contrib/etcd/cli/commands.ts";
 import { runAs, withServer } from "../../../cli/run.ts";
 
 /**

@@ -2,14 +2,14 @@ import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { lockKey } from "@balsa/raft/machines/kv";
 import { after, before, describe, it } from "node:test";
 import { reservedKey } from "../../../../src/machines/kv/key_order.ts";
-import { decodeRequest } from "../../../../examples/kv/client/format.ts";
+import { decodeRequest } from "../../../../contrib/etcd/client/format.ts";
 import {
   KvClient,
   type KvClientOptions,
   KvError,
   type KvItem,
   type KvRequest,
-} from "../../../../examples/kv/client/mod.ts";
+} from "../../../../contrib/etcd/client/mod.ts";
 import { until } from "../../../support/waiting.ts";
 import { clientAddress, Trio } from "../support/trio.ts";
 

@@ -5,7 +5,7 @@ import {
   KvClient,
   KvError,
   type KvRequest,
-} from "../../../../examples/kv/client/mod.ts";
+} from "../../../../contrib/etcd/client/mod.ts";
 import { Trio } from "../support/trio.ts";
 
 let trio: Trio;

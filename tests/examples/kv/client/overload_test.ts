@@ -3,8 +3,8 @@ import { describe, it } from "node:test";
 import {
   BATCH_TYPE,
   encodeResponse,
-} from "../../../../examples/kv/client/format.ts";
-import { KvClient } from "../../../../examples/kv/client/mod.ts";
+} from "../../../../contrib/etcd/client/format.ts";
+import { KvClient } from "../../../../contrib/etcd/client/mod.ts";
 import { until } from "../../../support/waiting.ts";
 
 describe("A client whose calls arrive faster than the responses", () => {

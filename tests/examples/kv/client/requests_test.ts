@@ -9,13 +9,13 @@ import {
   decodeRequest,
   encodeResponse,
   type KvOutcome,
-} from "../../../../examples/kv/client/format.ts";
+} from "../../../../contrib/etcd/client/format.ts";
 import {
   KvClient,
   KvError,
   type KvItem,
   type KvRequest,
-} from "../../../../examples/kv/client/mod.ts";
+} from "../../../../contrib/etcd/client/mod.ts";
 import type { KvQuery } from "../../../../src/machines/kv/types.ts";
 import { assertMentions } from "../../../support/messages.ts";
 import { inTwoSeededRuns } from "../../../support/seeded_runtime.ts";

@@ -10,8 +10,8 @@ import {
   type BatchRequest,
   decodeRequest,
   encodeResponse,
-} from "../../../../examples/kv/client/format.ts";
-import { KvClient, KvError } from "../../../../examples/kv/client/mod.ts";
+} from "../../../../contrib/etcd/client/format.ts";
+import { KvClient, KvError } from "../../../../contrib/etcd/client/mod.ts";
 import { withServer } from "../../../cli/run.ts";
 
 describe("KvClient after a broken connection", () => {

@@ -11,8 +11,8 @@ import {
   KvError,
   type KvRequest,
   type KvWatchEvent,
-} from "../../../../examples/kv/client/mod.ts";
-import { MAX_WATCH_COUNT } from "../../../../examples/kv/client/format.ts";
+} from "../../../../contrib/etcd/client/mod.ts";
+import { MAX_WATCH_COUNT } from "../../../../contrib/etcd/client/format.ts";
 import { until } from "../../../support/waiting.ts";
 import { Trio } from "../support/trio.ts";
 

@@ -5,12 +5,12 @@ import {
   KvClient,
   KvError,
   type KvRequest,
-} from "../../../../examples/kv/client/mod.ts";
+} from "../../../../contrib/etcd/client/mod.ts";
 import { RaftHost } from "../../../../mod.ts";
 import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "../../../../src/machines/kv/mod.ts";
 import { MemoryStorage } from "../../../../storage/memory.ts";
-import { KvApp } from "../../../../examples/kv/server/app.ts";
+import { KvApp } from "../../../../contrib/etcd/server/app.ts";
 import { Trio } from "../support/trio.ts";
 
 /** Not changed by {@linkcode withFastTimers}. */

@@ -4,17 +4,17 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
 import { EXIT, ExitError } from "../../../../src/cli/exit.ts";
-import { KV } from "../../../../examples/kv/cli/commands.ts";
+import { KV } from "../../../../contrib/etcd/cli/commands.ts";
 import {
   readClusterConfig,
   readServeConfig,
-} from "../../../../examples/kv/config/config.ts";
-import type { ConfigSources } from "../../../../examples/kv/config/sources.ts";
-import { REQUEST_LIMIT } from "../../../../examples/kv/etcd/limits.ts";
+} from "../../../../contrib/etcd/config/config.ts";
+import type { ConfigSources } from "../../../../contrib/etcd/config/sources.ts";
+import { REQUEST_LIMIT } from "../../../../contrib/etcd/etcd/limits.ts";
 import {
   formatHostPort,
   parseHostPort,
-} from "../../../../examples/kv/util/address.ts";
+} from "../../../../contrib/etcd/util/address.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 const MEMBERS = "1=127.0.0.1:9001,2=127.0.0.1:9002,3=127.0.0.1:9003";

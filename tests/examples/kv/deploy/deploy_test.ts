@@ -5,11 +5,11 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { it } from "node:test";
 import { assert, assertEquals, assertExists } from "@std/assert";
-import { KV } from "../../../../examples/kv/cli/commands.ts";
+import { KV } from "../../../../contrib/etcd/cli/commands.ts";
 import {
   readServeConfig,
   type ServeConfig,
-} from "../../../../examples/kv/config/config.ts";
+} from "../../../../contrib/etcd/config/config.ts";
 import { parseCommand } from "../../../../src/cli/program.ts";
 
 /** How long a member may take to stop after `--drain` and `--timeout`. */
@@ -40,8 +40,8 @@ const files = {
 };
 
 for (const [name, grace] of Object.entries(files)) {
-  it(`examples/kv/deploy/${name} gives a member enough time to stop`, () => {
-    const text = readFileSync(`examples/kv/deploy/${name}`, "utf8");
+  it(`contrib/etcd/deploy/${name} gives a member enough time to stop`, () => {
+    const text = readFileSync(`contrib/etcd/deploy/${name}`, "utf8");
     const seconds = Number(grace.exec(text)?.[1]);
     const { drain, timeout } = configIn(text, OWN);
     assert(seconds * 1_000 >= drain + timeout + STOP_MS, `${seconds}`);
@@ -49,8 +49,8 @@ for (const [name, grace] of Object.entries(files)) {
 }
 
 for (const name of Object.keys(files)) {
-  it(`examples/kv/deploy/${name} authenticates and encrypts both ports`, () => {
-    const text = readFileSync(`examples/kv/deploy/${name}`, "utf8");
+  it(`contrib/etcd/deploy/${name} authenticates and encrypts both ports`, () => {
+    const text = readFileSync(`contrib/etcd/deploy/${name}`, "utf8");
     const guide = readFileSync("docs/server/deployment.md", "utf8");
     const [, BALSA_MEMBER_NAMES = ""] =
       /^BALSA_MEMBER_NAMES=(.*)/m.exec(guide) ?? [];
@@ -107,16 +107,16 @@ const memory = {
 };
 
 for (const [name, limit] of Object.entries(memory)) {
-  it(`examples/kv/deploy/${name} limits the store to a third of the memory`, () => {
-    const text = readFileSync(`examples/kv/deploy/${name}`, "utf8");
+  it(`contrib/etcd/deploy/${name} limits the store to a third of the memory`, () => {
+    const text = readFileSync(`contrib/etcd/deploy/${name}`, "utf8");
     const bytes = Number(limit.exec(text)?.[1]) * 2 ** 30;
     const maxStoreBytes = configIn(text, OWN)["max-store-bytes"];
     assert(3 * maxStoreBytes <= bytes, `${maxStoreBytes} of ${bytes}`);
   });
 }
 
-it("examples/kv/deploy/kubernetes.yaml expects all replicas at the name of its headless service", () => {
-  const text = readFileSync("examples/kv/deploy/kubernetes.yaml", "utf8");
+it("contrib/etcd/deploy/kubernetes.yaml expects all replicas at the name of its headless service", () => {
+  const text = readFileSync("contrib/etcd/deploy/kubernetes.yaml", "utf8");
   const service = /serviceName: (\S+)/.exec(text)?.[1];
   const expect = Number(/replicas: (\d+)/.exec(text)?.[1]);
   const { members, raft } = configIn(text, {});
@@ -124,8 +124,8 @@ it("examples/kv/deploy/kubernetes.yaml expects all replicas at the name of its h
   assertEquals(raft, `kv-0.${service}:9001`);
 });
 
-it("examples/kv/deploy/recovery.yaml has valid commands", () => {
-  const text = readFileSync("examples/kv/deploy/recovery.yaml", "utf8");
+it("contrib/etcd/deploy/recovery.yaml has valid commands", () => {
+  const text = readFileSync("contrib/etcd/deploy/recovery.yaml", "utf8");
   const lines = [...text.matchAll(/args: \[(\S+), (.*)\]/g)];
   const names = ["inspect", "force-new-cluster", "restore"];
   assertEquals(lines.map(([, name]) => name), names);

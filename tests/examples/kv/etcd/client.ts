@@ -10,8 +10,8 @@ import type {
   Message,
   MessageName,
   Reply,
-} from "../../../../examples/kv/etcd/messages.ts";
-import { decode, encodeFrame } from "../../../../examples/kv/etcd/protobuf.ts";
+} from "../../../../contrib/etcd/etcd/messages.ts";
+import { decode, encodeFrame } from "../../../../contrib/etcd/etcd/protobuf.ts";
 
 /** Length of the header before each response. */
 const HEADER_BYTES = 5;

@@ -3,12 +3,12 @@ import { assert, assertEquals } from "@std/assert";
 import { once } from "node:events";
 import { connect } from "node:net";
 import { describe, it } from "node:test";
-import { Api } from "../../../../examples/kv/etcd/api.ts";
+import { Api } from "../../../../contrib/etcd/etcd/api.ts";
 import {
   type ClientBudgets,
   createBudgets,
-} from "../../../../examples/kv/etcd/clients.ts";
-import { openPort } from "../../../../examples/kv/etcd/server.ts";
+} from "../../../../contrib/etcd/etcd/clients.ts";
+import { openPort } from "../../../../contrib/etcd/etcd/server.ts";
 import { Http2Connection } from "../../../../transports/http/http2/connection.ts";
 import { HeldData } from "../../../../transports/http/http2/held_data.ts";
 import { encodeHeaders } from "../../../../transports/http/http2/hpack.ts";

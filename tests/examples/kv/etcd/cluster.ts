@@ -1,14 +1,14 @@
 /** Starts members in this process that serve etcd clients, for tests. */
 import { assert } from "@std/assert";
-import { MAX_ENTRY_BYTES } from "../../../../examples/kv/etcd/limits.ts";
+import { MAX_ENTRY_BYTES } from "../../../../contrib/etcd/etcd/limits.ts";
 import {
   EtcdServer,
   type EtcdServerOptions,
-} from "../../../../examples/kv/etcd/server.ts";
+} from "../../../../contrib/etcd/etcd/server.ts";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine, type KvOptions } from "@balsa/raft/machines/kv";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
-import type { KvGroup } from "../../../../examples/kv/etcd/store.ts";
+import type { KvGroup } from "../../../../contrib/etcd/etcd/store.ts";
 import { until } from "../../../support/waiting.ts";
 import { TestClient } from "./client.ts";
 

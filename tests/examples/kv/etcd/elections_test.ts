@@ -1,6 +1,6 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
-import type { MessageName } from "../../../../examples/kv/etcd/messages.ts";
+import type { MessageName } from "../../../../contrib/etcd/etcd/messages.ts";
 import { CallError, type Rpc, Status } from "./client.ts";
 import { onOneMember } from "./cluster.ts";
 

@@ -6,7 +6,7 @@
 import type { KvLeaseId } from "../../../../src/machines/kv/mod.ts";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import type { Message, Reply } from "../../../../examples/kv/etcd/messages.ts";
+import type { Message, Reply } from "../../../../contrib/etcd/etcd/messages.ts";
 import {
   CallError,
   compact,

@@ -1,8 +1,8 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
-import { EtcdServer } from "../../../../examples/kv/etcd/server.ts";
-import { encodeFrame } from "../../../../examples/kv/etcd/protobuf.ts";
+import { EtcdServer } from "../../../../contrib/etcd/etcd/server.ts";
+import { encodeFrame } from "../../../../contrib/etcd/etcd/protobuf.ts";
 import {
   describeOutcome,
   put,

@@ -1,9 +1,9 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
-import { EtcdError, etcdError } from "../../../../examples/kv/etcd/errors.ts";
-import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
-import { lockServices } from "../../../../examples/kv/etcd/locks.ts";
-import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
+import { EtcdError, etcdError } from "../../../../contrib/etcd/etcd/errors.ts";
+import { JSON_FORMAT } from "../../../../contrib/etcd/etcd/json.ts";
+import { lockServices } from "../../../../contrib/etcd/etcd/locks.ts";
+import { EtcdStore } from "../../../../contrib/etcd/etcd/store.ts";
 import { deleteRange, leaseGrant, put, range, type Rpc } from "./client.ts";
 import { onOneMember } from "./cluster.ts";
 

@@ -2,9 +2,9 @@ import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { until } from "../../../support/waiting.ts";
-import { memberMethods } from "../../../../examples/kv/etcd/members.ts";
-import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
-import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
+import { memberMethods } from "../../../../contrib/etcd/etcd/members.ts";
+import { JSON_FORMAT } from "../../../../contrib/etcd/etcd/json.ts";
+import { EtcdStore } from "../../../../contrib/etcd/etcd/store.ts";
 import { describeOutcome, rpc, Status } from "./client.ts";
 import { onOneMember, startHost, withMembers } from "./cluster.ts";
 

@@ -1,7 +1,7 @@
 import { assertThrows } from "@std/assert";
 import { describe, it } from "node:test";
-import { EtcdError } from "../../../../examples/kv/etcd/errors.ts";
-import { decode } from "../../../../examples/kv/etcd/protobuf.ts";
+import { EtcdError } from "../../../../contrib/etcd/etcd/errors.ts";
+import { decode } from "../../../../contrib/etcd/etcd/protobuf.ts";
 
 describe("decode() of the etcd messages", () => {
   it("refuses a message that repeats a nested message too often", () => {

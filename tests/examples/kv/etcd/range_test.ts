@@ -1,10 +1,10 @@
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
-import { kvMethods } from "../../../../examples/kv/etcd/kv.ts";
-import { PROTOBUF } from "../../../../examples/kv/etcd/protobuf.ts";
-import type { Format } from "../../../../examples/kv/etcd/service.ts";
-import { EtcdStore, keyValue } from "../../../../examples/kv/etcd/store.ts";
+import { JSON_FORMAT } from "../../../../contrib/etcd/etcd/json.ts";
+import { kvMethods } from "../../../../contrib/etcd/etcd/kv.ts";
+import { PROTOBUF } from "../../../../contrib/etcd/etcd/protobuf.ts";
+import type { Format } from "../../../../contrib/etcd/etcd/service.ts";
+import { EtcdStore, keyValue } from "../../../../contrib/etcd/etcd/store.ts";
 import { onOneMember } from "./cluster.ts";
 
 const encoder = new TextEncoder();

@@ -2,8 +2,8 @@ import { until, withTimeout } from "../../../support/waiting.ts";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { connect, Socket } from "node:net";
 import { describe, it } from "node:test";
-import type { Message, Reply } from "../../../../examples/kv/etcd/messages.ts";
-import { encodeFrame } from "../../../../examples/kv/etcd/protobuf.ts";
+import type { Message, Reply } from "../../../../contrib/etcd/etcd/messages.ts";
+import { encodeFrame } from "../../../../contrib/etcd/etcd/protobuf.ts";
 import { Http2Connection } from "../../../../transports/http/http2/connection.ts";
 import { encodeHeaders } from "../../../../transports/http/http2/hpack.ts";
 import {

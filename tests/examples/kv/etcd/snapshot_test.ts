@@ -1,13 +1,13 @@
 import { createHash } from "node:crypto";
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { maintenanceMethods } from "../../../../examples/kv/etcd/maintenance.ts";
+import { maintenanceMethods } from "../../../../contrib/etcd/etcd/maintenance.ts";
 import { sleep, until } from "../../../support/waiting.ts";
-import { EtcdError } from "../../../../examples/kv/etcd/errors.ts";
-import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
-import { decode } from "../../../../examples/kv/etcd/protobuf.ts";
-import { snapshotChunks } from "../../../../examples/kv/etcd/snapshot.ts";
-import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
+import { EtcdError } from "../../../../contrib/etcd/etcd/errors.ts";
+import { JSON_FORMAT } from "../../../../contrib/etcd/etcd/json.ts";
+import { decode } from "../../../../contrib/etcd/etcd/protobuf.ts";
+import { snapshotChunks } from "../../../../contrib/etcd/etcd/snapshot.ts";
+import { EtcdStore } from "../../../../contrib/etcd/etcd/store.ts";
 import { Status } from "./client.ts";
 import { onOneMember, withMembers } from "./cluster.ts";
 

@@ -1,9 +1,9 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { describe, it, mock } from "node:test";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
-import { JSON_FORMAT } from "../../../../examples/kv/etcd/json.ts";
-import { EtcdStore } from "../../../../examples/kv/etcd/store.ts";
-import { Watches } from "../../../../examples/kv/etcd/watch.ts";
+import { JSON_FORMAT } from "../../../../contrib/etcd/etcd/json.ts";
+import { EtcdStore } from "../../../../contrib/etcd/etcd/store.ts";
+import { Watches } from "../../../../contrib/etcd/etcd/watch.ts";
 import { range, Status, watch } from "./client.ts";
 import { onOneMember, withMembers } from "./cluster.ts";
 

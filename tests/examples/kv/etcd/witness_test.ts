@@ -1,7 +1,7 @@
 import { assertEquals } from "@std/assert";
 import { connect } from "node:net";
 import { describe, it } from "node:test";
-import { EtcdServer } from "../../../../examples/kv/etcd/server.ts";
+import { EtcdServer } from "../../../../contrib/etcd/etcd/server.ts";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { memberList } from "./client.ts";
 import { onOneMember, startHost } from "./cluster.ts";

@@ -10,8 +10,8 @@ import { join } from "node:path";
 import { describe, it, mock } from "node:test";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import { ExitError } from "../../../../src/cli/exit.ts";
-import { KvApp } from "../../../../examples/kv/server/app.ts";
-import { readCredentials } from "../../../../examples/kv/server/credentials.ts";
+import { KvApp } from "../../../../contrib/etcd/server/app.ts";
+import { readCredentials } from "../../../../contrib/etcd/server/credentials.ts";
 import { ReloadedFiles } from "../../../../src/cli/reloaded_files.ts";
 import {
   CA,

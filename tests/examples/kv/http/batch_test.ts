@@ -9,7 +9,7 @@ import {
   encodeOperation,
   encodeRequest,
   type KvOutcome,
-} from "../../../../examples/kv/client/format.ts";
+} from "../../../../contrib/etcd/client/format.ts";
 import {
   KV_LIMITS,
   type KvSingleCommand,

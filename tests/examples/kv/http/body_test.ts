@@ -14,14 +14,14 @@ import { after, before, describe, it } from "node:test";
 import { setImmediate } from "node:timers";
 import { respondToError } from "../../../../src/admin/middleware.ts";
 import { Problem } from "../../../../src/admin/problem.ts";
-import { KvApp } from "../../../../examples/kv/server/app.ts";
-import { BodyReader } from "../../../../examples/kv/http/body.ts";
+import { KvApp } from "../../../../contrib/etcd/server/app.ts";
+import { BodyReader } from "../../../../contrib/etcd/http/body.ts";
 import {
   type FetchHandler,
   type HttpServer,
   listen,
   type RequestEnv,
-} from "../../../../examples/kv/http/listen.ts";
+} from "../../../../contrib/etcd/http/listen.ts";
 import { Hono } from "hono";
 import { RawClient } from "../support/raw_client.ts";
 import { until } from "../../../support/waiting.ts";

@@ -4,7 +4,7 @@ import { fetchWithCa } from "@balsa/raft/tools";
 import type { Buffer } from "node:buffer";
 import { describe, it, mock } from "node:test";
 import { connect, type ConnectionOptions } from "node:tls";
-import { listen } from "../../../../examples/kv/http/listen.ts";
+import { listen } from "../../../../contrib/etcd/http/listen.ts";
 import {
   CA,
   HOSTS,

@@ -1,7 +1,7 @@
 /** Data that exceeds the HTTP write limits must still be readable over HTTP. */
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { KvClient } from "@balsa/kv/client";
-import { EtcdServer } from "../../../../examples/kv/etcd/server.ts";
+import { EtcdServer } from "../../../../contrib/etcd/etcd/server.ts";
 import { keyFromBytes, KV_LIMITS } from "@balsa/raft/machines/kv";
 import { Buffer } from "node:buffer";
 import { after, before, describe, it } from "node:test";

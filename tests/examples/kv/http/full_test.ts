@@ -9,8 +9,8 @@ import {
   decodeResponse,
   encodeOperation,
   encodeRequest,
-} from "../../../../examples/kv/client/format.ts";
-import { KvClient, KvError } from "../../../../examples/kv/client/mod.ts";
+} from "../../../../contrib/etcd/client/format.ts";
+import { KvClient, KvError } from "../../../../contrib/etcd/client/mod.ts";
 import {
   assertError,
   type Call,

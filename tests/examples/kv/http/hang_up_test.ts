@@ -3,7 +3,7 @@ import { after, before, describe, it } from "node:test";
 import {
   type HttpServer,
   listen,
-} from "../../../../examples/kv/http/listen.ts";
+} from "../../../../contrib/etcd/http/listen.ts";
 import { CA, HOSTS } from "../../../support/certificates.ts";
 import { exchange, RawClient, type RawTarget } from "../support/raw_client.ts";
 import { Trio } from "../support/trio.ts";

@@ -7,11 +7,11 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { after, before, describe, it } from "node:test";
-import { KvApp } from "../../../../examples/kv/server/app.ts";
+import { KvApp } from "../../../../contrib/etcd/server/app.ts";
 import {
   type HttpServer,
   listen,
-} from "../../../../examples/kv/http/listen.ts";
+} from "../../../../contrib/etcd/http/listen.ts";
 import { startKv } from "../../../e2e/kv/program.ts";
 import { exchange } from "../support/raw_client.ts";
 import { Trio } from "../support/trio.ts";

@@ -4,7 +4,7 @@ import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { RaftHost } from "@balsa/raft";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
-import { KvApp } from "../../../../examples/kv/server/app.ts";
+import { KvApp } from "../../../../contrib/etcd/server/app.ts";
 import {
   assertError,
   clientAddress,

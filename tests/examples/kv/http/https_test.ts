@@ -8,7 +8,7 @@ import { connect as connectTls } from "node:tls";
 import {
   type HttpServer,
   listen,
-} from "../../../../examples/kv/http/listen.ts";
+} from "../../../../contrib/etcd/http/listen.ts";
 import { Servers } from "../../../../src/cli/servers.ts";
 import {
   CA,

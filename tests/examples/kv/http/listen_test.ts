@@ -14,10 +14,10 @@ import {
   type HttpServer,
   listen,
   type RequestEnv,
-} from "../../../../examples/kv/http/listen.ts";
+} from "../../../../contrib/etcd/http/listen.ts";
 import { Hono } from "hono";
-import { BodyReader } from "../../../../examples/kv/http/body.ts";
-import { decode, getPath } from "../../../../examples/kv/http/target.ts";
+import { BodyReader } from "../../../../contrib/etcd/http/body.ts";
+import { decode, getPath } from "../../../../contrib/etcd/http/target.ts";
 import { CA, HOSTS } from "../../../support/certificates.ts";
 import { exchange, RawClient, type RawTarget } from "../support/raw_client.ts";
 import { until } from "../../../support/waiting.ts";

@@ -5,7 +5,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { after, before, describe, it } from "node:test";
-import { KvApp } from "../../../../examples/kv/server/app.ts";
+import { KvApp } from "../../../../contrib/etcd/server/app.ts";
 import {
   assertError,
   type Call,

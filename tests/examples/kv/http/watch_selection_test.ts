@@ -2,11 +2,11 @@ import { assertEquals, assertNotEquals, assertThrows } from "@std/assert";
 import { describe, it } from "node:test";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { Problem } from "../../../../src/admin/problem.ts";
-import { Watches } from "../../../../examples/kv/http/watch.ts";
+import { Watches } from "../../../../contrib/etcd/http/watch.ts";
 import {
   type SelectedKeys,
   Selection,
-} from "../../../../examples/kv/http/watch_selection.ts";
+} from "../../../../contrib/etcd/http/watch_selection.ts";
 
 const TEXTS = ["", "a", "aa", "aab", "ab", "b", "ba"];
 

@@ -5,7 +5,7 @@ import { after, before, describe, it } from "node:test";
 import {
   type HttpServer,
   listen,
-} from "../../../../examples/kv/http/listen.ts";
+} from "../../../../contrib/etcd/http/listen.ts";
 import {
   changeAt,
   EventReader,

@@ -2,7 +2,7 @@ import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { describe, it, mock } from "node:test";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { Problem } from "../../../../src/admin/problem.ts";
-import { Watches } from "../../../../examples/kv/http/watch.ts";
+import { Watches } from "../../../../contrib/etcd/http/watch.ts";
 import {
   changeAt,
   EventReader,

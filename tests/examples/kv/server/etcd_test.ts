@@ -1,8 +1,8 @@
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { startEtcd } from "../../../../examples/kv/server/etcd.ts";
-import { readServeConfig } from "../../../../examples/kv/config/config.ts";
-import { listen } from "../../../../examples/kv/http/listen.ts";
+import { startEtcd } from "../../../../contrib/etcd/server/etcd.ts";
+import { readServeConfig } from "../../../../contrib/etcd/config/config.ts";
+import { listen } from "../../../../contrib/etcd/http/listen.ts";
 import { memberList, status, TestClient } from "../etcd/client.ts";
 import { onOneMember } from "../etcd/cluster.ts";
 

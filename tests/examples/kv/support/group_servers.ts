@@ -10,9 +10,9 @@ import { startCatalog, type StartedGroup } from "@balsa/raft/catalog";
 import type { MemberAddress } from "@balsa/raft/core";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
-import type { KvGroup } from "../../../../examples/kv/http/store.ts";
-import { KvApp } from "../../../../examples/kv/server/app.ts";
-import { listen } from "../../../../examples/kv/http/listen.ts";
+import type { KvGroup } from "../../../../contrib/etcd/http/store.ts";
+import { KvApp } from "../../../../contrib/etcd/server/app.ts";
+import { listen } from "../../../../contrib/etcd/http/listen.ts";
 import { sleep } from "../../../support/waiting.ts";
 import { startVirtualTime } from "../../../host/support/virtual_time.ts";
 

@@ -1,5 +1,5 @@
 /** Runs the client commands of the tests. */
-import { KV } from "../../../../examples/kv/cli/commands.ts";
+import { KV } from "../../../../contrib/etcd/cli/commands.ts";
 import type { CommandIo } from "../../../../src/cli/process_io.ts";
 import { runCommand } from "../../../../src/cli/program.ts";
 import { capture, type Ran } from "../../../cli/run.ts";

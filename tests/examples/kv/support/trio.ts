@@ -5,7 +5,7 @@
  */
 import { setImmediate } from "node:timers";
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { MAX_ENTRY_BYTES } from "../../../../examples/kv/etcd/limits.ts";
+import { MAX_ENTRY_BYTES } from "../../../../contrib/etcd/etcd/limits.ts";
 import { RaftHost } from "@balsa/raft";
 import { type Catalog, startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
@@ -13,8 +13,8 @@ import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import {
   KvApp,
   type KvAppOptions,
-} from "../../../../examples/kv/server/app.ts";
-import type { KvGroup } from "../../../../examples/kv/http/store.ts";
+} from "../../../../contrib/etcd/server/app.ts";
+import type { KvGroup } from "../../../../contrib/etcd/http/store.ts";
 import {
   startVirtualTime,
   type VirtualTimeOptions,

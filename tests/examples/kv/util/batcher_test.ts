@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
-import { KvBatcher } from "../../../../examples/kv/util/batcher.ts";
+import { KvBatcher } from "../../../../contrib/etcd/util/batcher.ts";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import {
   type KvCommand,

@@ -1,7 +1,7 @@
 import { assertThrows } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
-import { parseJson } from "../../../../examples/kv/util/json.ts";
+import { parseJson } from "../../../../contrib/etcd/util/json.ts";
 
 describe("parseJson()", () => {
   it("parses each name only once, even if it is followed by many colons", () => {

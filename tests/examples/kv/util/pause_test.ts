@@ -2,7 +2,7 @@ import { assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
-import { withLimit } from "../../../../examples/kv/util/pause.ts";
+import { withLimit } from "../../../../contrib/etcd/util/pause.ts";
 
 const isNode = !("Deno" in globalThis) && !("Bun" in globalThis);
 

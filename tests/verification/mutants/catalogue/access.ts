@@ -49,7 +49,7 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     what: "an open watch continues after its token was revoked",
     tests: ["tests/examples/kv/http/watch_test.ts"],
     patches: [{
-      file: "examples/kv/http/middleware.ts",
+      file: "contrib/etcd/http/middleware.ts",
       find: `return () => hasAccess(tokens, sent, "client");`,
       replace: `const isValid = hasAccess(tokens, sent, "client");
   return () => isValid;`,
@@ -62,7 +62,7 @@ export const ACCESS_BUGS: readonly Mutant[] = [
       "without a password for clients, the administrator's calls need none either",
     tests: ["tests/examples/kv/etcd/server_test.ts"],
     patches: [{
-      file: "examples/kv/etcd/api.ts",
+      file: "contrib/etcd/etcd/api.ts",
       find: `(this.#authenticate ?? isAdmin) === undefined`,
       replace: `this.#authenticate === undefined`,
     }],
@@ -73,7 +73,7 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     what: "any client can download a snapshot of the whole store",
     tests: ["tests/examples/kv/etcd/server_test.ts"],
     patches: [{
-      file: "examples/kv/etcd/maintenance.ts",
+      file: "contrib/etcd/etcd/maintenance.ts",
       find: `forAdmins(snapshotMethod(store, stallMs))`,
       replace: `snapshotMethod(store, stallMs)`,
     }],

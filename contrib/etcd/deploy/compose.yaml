@@ -6,7 +6,7 @@ x-member: &member
   image: balsa-kv
   build:
     context: ../../..
-    dockerfile: examples/kv/deploy/Dockerfile
+    dockerfile: contrib/etcd/deploy/Dockerfile
   command:
     - serve
     - --members=kv-1:9001,kv-2:9001,kv-3:9001

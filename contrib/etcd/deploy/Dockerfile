@@ -1,5 +1,5 @@
 # Contains one executable and the C library. Build it in the root of the
-# repository: docker build -f examples/kv/deploy/Dockerfile -t balsa-kv .
+# repository: docker build -f contrib/etcd/deploy/Dockerfile -t balsa-kv .
 FROM node:20.20.2-bookworm-slim AS build
 WORKDIR /src
 COPY deno.json deno.lock mod.ts ./
