@@ -6,7 +6,7 @@
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { EventEmitter, once } from "node:events";
 import process from "node:process";
-import { eachLine } from "../../../contrib/etcd/server/launcher.ts";
+import type { Readable } from "node:stream";
 import { sendSignal } from "../../support/processes.ts";
 import { withTimeout } from "../../support/waiting.ts";
 
@@ -136,4 +136,18 @@ export class TestProcess {
       throw new Error(`Cannot see ${pattern}: ${reason}\n${out}\n${err}`);
     }
   }
+}
+
+/** Calls `take` for each line of a stream. */
+function eachLine(stream: Readable, take: (line: string) => void): void {
+  let rest = "";
+  stream.setEncoding("utf8");
+  stream.on("data", (text: string) => {
+    const lines = (rest + text).split("\n");
+    rest = lines.pop() ?? "";
+    for (const line of lines) take(line);
+  });
+  stream.on("end", () => {
+    if (rest !== "") take(rest);
+  });
 }
