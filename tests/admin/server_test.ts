@@ -12,7 +12,7 @@ import { type AdminServerOptions, startMember } from "@balsa/raft/member";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { serve } from "@hono/node-server";
 import { Hono } from "hono";
-import { exchange } from "../examples/kv/support/raw_client.ts";
+import { exchange } from "../support/raw_client.ts";
 import { Journal } from "../host/support/machines.ts";
 import { freeAddress } from "../support/ports.ts";
 import { until } from "../support/waiting.ts";

@@ -2,11 +2,11 @@
 import { assertEquals, assertMatch } from "@std/assert";
 import { afterEach, describe, it } from "node:test";
 import { bundleOf } from "../../../tools/programs.ts";
-import { exchange, RawClient } from "../../examples/kv/support/raw_client.ts";
+import { exchange, RawClient } from "../../support/raw_client.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { sleep, until, withTimeout } from "../../support/waiting.ts";
-import { Connection } from "../kv/balancer.ts";
+import { Connection } from "../support/balancer.ts";
 import { buildProgram } from "../kv/program.ts";
 import { type Command, TestProcess } from "../support/process.ts";
 import { commandFor, type Runtime, RUNTIMES } from "../support/runtimes.ts";

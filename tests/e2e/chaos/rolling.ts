@@ -5,7 +5,7 @@
  * @module
  */
 import { run } from "../../examples/kv/support/run_client.ts";
-import { Connection, NotSeen } from "../kv/balancer.ts";
+import { Connection, NotSeen } from "../support/balancer.ts";
 import { sleep } from "../../support/waiting.ts";
 import { KvCluster, type TransportName } from "../kv/cluster.ts";
 import type { Command } from "../support/process.ts";

@@ -8,7 +8,7 @@
 import type { Claim } from "../../../examples/job_queue/machine.ts";
 import { Random } from "../../support/random.ts";
 import { sleep } from "../../support/waiting.ts";
-import { Connection } from "../kv/balancer.ts";
+import { Connection } from "../support/balancer.ts";
 import {
   type Call,
   QueueHistory,

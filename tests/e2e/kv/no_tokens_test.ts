@@ -1,7 +1,7 @@
 /** Tests what a server without tokens and without `--insecure` allows. */
 import { assertMatch } from "@std/assert";
 import { it } from "node:test";
-import { exchange } from "../../examples/kv/support/raw_client.ts";
+import { exchange } from "../../support/raw_client.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { startKv } from "./program.ts";

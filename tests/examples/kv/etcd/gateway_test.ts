@@ -3,7 +3,7 @@ import { describe, it } from "node:test";
 import { connect as connectTls } from "node:tls";
 import { HOSTS } from "../../../support/certificates.ts";
 import { until } from "../../../support/waiting.ts";
-import { RawClient } from "../support/raw_client.ts";
+import { RawClient } from "../../../support/raw_client.ts";
 import { Status } from "./client.ts";
 import { type EtcdMember, onOneMember } from "./cluster.ts";
 

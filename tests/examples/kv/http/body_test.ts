@@ -23,7 +23,7 @@ import {
   type RequestEnv,
 } from "../../../../contrib/etcd/http/listen.ts";
 import { Hono } from "hono";
-import { RawClient } from "../support/raw_client.ts";
+import { RawClient } from "../../../support/raw_client.ts";
 import { until } from "../../../support/waiting.ts";
 
 const MINUTE_MS = 60_000;

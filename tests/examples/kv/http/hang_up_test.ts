@@ -5,7 +5,11 @@ import {
   listen,
 } from "../../../../contrib/etcd/http/listen.ts";
 import { CA, HOSTS } from "../../../support/certificates.ts";
-import { exchange, RawClient, type RawTarget } from "../support/raw_client.ts";
+import {
+  exchange,
+  RawClient,
+  type RawTarget,
+} from "../../../support/raw_client.ts";
 import { Trio } from "../support/trio.ts";
 
 for (const isTls of [false, true]) {

@@ -13,7 +13,7 @@ import {
   listen,
 } from "../../../../contrib/etcd/http/listen.ts";
 import { startKv } from "../../../e2e/kv/program.ts";
-import { exchange } from "../support/raw_client.ts";
+import { exchange } from "../../../support/raw_client.ts";
 import { Trio } from "../support/trio.ts";
 import { freePorts } from "../../../support/ports.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";

@@ -16,7 +16,7 @@ import {
   INTERMEDIATE,
   OTHER_CA,
 } from "../../../support/certificates.ts";
-import { RawClient } from "../support/raw_client.ts";
+import { RawClient } from "../../../support/raw_client.ts";
 import { until } from "../../../support/waiting.ts";
 
 const LOCAL = { host: "127.0.0.1", port: 0 };

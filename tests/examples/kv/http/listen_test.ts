@@ -19,7 +19,11 @@ import { Hono } from "hono";
 import { BodyReader } from "../../../../contrib/etcd/http/body.ts";
 import { decode, getPath } from "../../../../contrib/etcd/http/target.ts";
 import { CA, HOSTS } from "../../../support/certificates.ts";
-import { exchange, RawClient, type RawTarget } from "../support/raw_client.ts";
+import {
+  exchange,
+  RawClient,
+  type RawTarget,
+} from "../../../support/raw_client.ts";
 import { until } from "../../../support/waiting.ts";
 
 const LIMIT = 1 << 20;

@@ -12,7 +12,7 @@ import {
   put,
   readyAt,
 } from "../../../support/event_reader.ts";
-import { RawClient } from "../support/raw_client.ts";
+import { RawClient } from "../../../support/raw_client.ts";
 import {
   assertError,
   type Call,
