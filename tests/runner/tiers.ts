@@ -107,6 +107,7 @@ const RUNTIME_DEPENDENT = matchPaths([
   "storage/wal/dsync",
   "storage/wal/lock",
   "storage/wal/platform_limits",
+  "support",
   "transports",
   "util",
   "verification/simulator/simulate",
