@@ -119,7 +119,8 @@ export async function readText(
   };
   let text = "";
   let size = 0;
-  for await (const chunk of body ?? []) {
+  // Cancelling would close the connection before the client has its 413.
+  for await (const chunk of body?.values({ preventCancel: true }) ?? []) {
     if ((size += chunk.length) > maxBytes) {
       const message =
         `Cannot read the body: it has more than ${maxBytes} bytes`;
