@@ -61,7 +61,6 @@ const E2E = matchPaths([
   "e2e/job_queue/history",
   "e2e/job_queue/page",
   "e2e/job_queue/program",
-  "e2e/kv/client_failover",
   "e2e/kv/groups/groups",
   "e2e/kv/recovery",
   "e2e/kv/secure_cluster",
@@ -78,15 +77,13 @@ const E2E = matchPaths([
 
 /** What CI repeats on Bun and Node: real files, sockets, threads and encodings. */
 const RUNTIME_DEPENDENT = matchPaths([
+  "admin/listener",
   "admin/scheduled_backups",
   "admin/server",
+  "cli/https",
   "codec",
   "e2e/package/smoke",
-  "examples/kv/client/client",
   "examples/kv/etcd/server",
-  "examples/kv/http/hang_up",
-  "examples/kv/http/https",
-  "examples/kv/http/listen",
   "golden",
   "host/calls/values",
   "host/engine/clock_sockets",
@@ -101,6 +98,7 @@ const RUNTIME_DEPENDENT = matchPaths([
   "storage/common",
   "storage/kv/driver",
   "storage/kv/sqlite",
+  "storage/tools/fetch_with_ca",
   "storage/tools/replace",
   "storage/tools/restore",
   "storage/wal/contract",
@@ -119,8 +117,8 @@ const DENO_ONLY: readonly RegExp[] = [
   /^tests\/docs\/prefer_leader_test/,
   /^tests\/tools\/(?!std_assert)/,
   /^tests\/security\/file_modes_test/,
-  /^tests\/e2e\/(?!chaos\/|hostile\/|kv\/|machine\/threads_test|package\/smoke)/,
-  /^tests\/e2e\/(?:chaos\/network_faults|kv\/(?:dashboard|waiting_client))_test/,
+  /^tests\/e2e\/(?!chaos\/|hostile\/|kv\/|listener\/|machine\/threads_test|package\/smoke)/,
+  /^tests\/e2e\/(?:chaos\/network_faults|kv\/dashboard)_test/,
   /^tests\/verification\/(?:conformance\/main|mutants\/campaign)_test/,
 ];
 

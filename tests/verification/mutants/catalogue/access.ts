@@ -11,10 +11,7 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     id: "access-accepts-a-prefix",
     hazard: "–",
     what: "any prefix of a token is accepted in its place",
-    tests: [
-      "tests/admin/access_test.ts",
-      "tests/examples/kv/http/access_test.ts",
-    ],
+    tests: ["tests/admin/access_test.ts"],
     patches: [{
       file: "src/admin/access.ts",
       find: `token.length ^ sent.length`,
@@ -36,23 +33,11 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     id: "access-trusts-a-lookalike-host",
     hazard: "–",
     what: "a host name that only begins like an address allows DNS rebinding",
-    tests: ["tests/examples/kv/http/headers_test.ts"],
+    tests: ["tests/admin/foreign_pages_test.ts"],
     patches: [{
       file: "src/admin/foreign_pages.ts",
       find: `localhost)$/`,
       replace: `localhost)/`,
-    }],
-  },
-  {
-    id: "access-outlives-a-revoked-token",
-    hazard: "–",
-    what: "an open watch continues after its token was revoked",
-    tests: ["tests/examples/kv/http/watch_test.ts"],
-    patches: [{
-      file: "contrib/etcd/http/middleware.ts",
-      find: `return () => hasAccess(tokens, sent, "client");`,
-      replace: `const isValid = hasAccess(tokens, sent, "client");
-  return () => isValid;`,
     }],
   },
   {

@@ -1,3 +1,4 @@
+/** Tests how the listener speaks HTTP/1.1 on this runtime. */
 import {
   assert,
   assertEquals,
@@ -5,49 +6,61 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
+import { EventEmitter, once } from "node:events";
 import { connect } from "node:net";
 import { after, before, describe, it } from "node:test";
 import { setImmediate } from "node:timers";
-import { respondToError } from "../../../../src/admin/middleware.ts";
-import { Problem } from "../../../../src/admin/problem.ts";
+import { Hono } from "hono";
 import {
   type HttpServer,
-  listen,
-  type RequestEnv,
-} from "../../../../contrib/etcd/http/listen.ts";
-import { Hono } from "hono";
-import { BodyReader } from "../../../../contrib/etcd/http/body.ts";
-import { decode, getPath } from "../../../../contrib/etcd/http/target.ts";
-import { CA, HOSTS } from "../../../support/certificates.ts";
+  startListener,
+} from "../../../src/admin/listener/listen.ts";
+import { readText, respondToError } from "../../../src/admin/middleware.ts";
+import { Problem } from "../../../src/admin/problem.ts";
+import { CA } from "../../support/certificates.ts";
 import {
   exchange,
   RawClient,
   type RawTarget,
-} from "../../../support/raw_client.ts";
-import { until } from "../../../support/waiting.ts";
+} from "../../support/raw_client.ts";
+import { until } from "../../support/waiting.ts";
+import { listen, tlsHandshakes } from "./servers.ts";
 
 const LIMIT = 1 << 20;
-const bodies = new BodyReader();
+
+/** Emits `begin` and `abort` for the requests to `/waiting`. */
+const waiting = new EventEmitter();
 
 /** Responds with the key and the length of the body. */
-const { fetch: echo } = new Hono<{ Bindings: RequestEnv }>({ getPath })
+const { fetch: echo } = new Hono()
+  .all("/refused", () => {
+    throw new Problem(400, "badRequest", "Refused without reading the body");
+  })
+  .post("/waiting", async ({ req: { raw } }) => {
+    await raw.text();
+    const aborted = once(raw.signal, "abort");
+    waiting.emit("begin");
+    await aborted;
+    waiting.emit("abort");
+    return new Response("");
+  })
   .all("/kv/:key{.*}", async ({ req }) => {
     if (req.method === "HEAD") {
       return new Response(null, { headers: { "content-length": "5" } });
     }
-    const key = decode(req.param("key"));
-    if (key === undefined) throw new Problem(400, "badKey", "Bad key");
-    const body = req.method === "PUT" ? await bodies.read(req.raw) : "";
-    return Response.json({ key, bytes: body.length });
-  }).onError(respondToError);
+    const body = req.method === "PUT" ? await readText(req.raw, LIMIT) : "";
+    return Response.json({ key: req.param("key"), bytes: body.length });
+  })
+  .options("*", () => new Response(null, { status: 204 }))
+  .onError(respondToError);
 
 for (const isTls of [false, true]) {
-  describe(`the HTTP server on this runtime, ${isTls ? "with" : "without"} TLS`, () => {
+  describe(`The listener, ${isTls ? "with" : "without"} TLS`, () => {
     let server: HttpServer & RawTarget;
     before(async () => {
-      const options = isTls ? { tls: () => HOSTS.host } : {};
+      const options = isTls ? { handshakes: tlsHandshakes() } : {};
       server = {
-        ...await listen({ host: "127.0.0.1", port: 0 }, echo, options),
+        ...await listen(echo, options),
         ca: isTls ? CA : undefined,
       };
     });
@@ -62,14 +75,13 @@ for (const isTls of [false, true]) {
 
     const targets: readonly [string, string][] = [
       ["/kv/plain", "plain"],
-      ["/kv/a/../b", "a/../b"],
-      ["/kv/..", ".."],
-      ["/kv/%2e%2e/x", "../x"],
+      ["/kv/a/../b", "b"],
+      ["/kv/a/%2e%2E/x", "x"],
       ["/kv/a//b", "a//b"],
       ["http://x/kv/absolute", "absolute"],
     ];
     for (const [target, key] of targets) {
-      it(`passes the request target ${target} to the handler unchanged`, async () => {
+      it(`accepts the request target ${target}`, async () => {
         const response = await raw(`GET ${target} HTTP/1.1\r\n${head}\r\n`);
         assertStringIncludes(
           response,
@@ -77,6 +89,20 @@ for (const isTls of [false, true]) {
         );
       });
     }
+
+    it("accepts names in capitals and any form of an IPv6 address as the host", async () => {
+      const hosts = [
+        "NODE-1:8001",
+        "[0:0:0:0:0:0:0:1]:8001",
+        "[::FFFF:1.2.3.4]:80",
+      ];
+      for (const host of hosts) {
+        const response = await raw(
+          `GET /kv/a HTTP/1.1\r\nHost: ${host}\r\n\r\n`,
+        );
+        assertMatch(response, /^HTTP\/1.1 200 /, host);
+      }
+    });
 
     it("responds to pipelined requests of all kinds in order", async () => {
       const starts = ["GET /kv/1", "PUT /kv/2", "GET /kv//3", "GET /kv/4"];
@@ -134,14 +160,6 @@ for (const isTls of [false, true]) {
       assertStringIncludes(chunked, `"bytes":${LIMIT}}`);
     });
 
-    it("responds with 413 to a Content-Length above the limit before the body is sent", async () => {
-      const response = await raw(
-        `PUT /kv/a HTTP/1.1\r\n${head}Content-Length: ${LIMIT + 1}\r\n\r\n`,
-      );
-      assertStringIncludes(response, "HTTP/1.1 413 ");
-      assertStringIncludes(response, `"code":"tooLarge"`);
-    });
-
     it("responds with 413 to a chunked body as soon as it exceeds the limit", async () => {
       const chunk = new Uint8Array(LIMIT);
       const response = await raw(
@@ -159,8 +177,8 @@ for (const isTls of [false, true]) {
       const requests = [
         `PUT /kv/a HTTP/1.1\r\nHost: x\r\n${length}`,
         `PUT /kv/a HTTP/1.1\r\n${head}${length}`,
-        `PUT /kv/%FF HTTP/1.1\r\nHost: x\r\n${length}`,
-        `PUT /kv/%FF HTTP/1.0\r\n${length}`,
+        `PUT /refused HTTP/1.1\r\nHost: x\r\n${length}`,
+        `PUT /refused HTTP/1.0\r\n${length}`,
       ];
       for (const request of requests) {
         const client = new RawClient(server);
@@ -173,27 +191,26 @@ for (const isTls of [false, true]) {
     });
 
     it("sends 100 Continue only if it reads the body", async () => {
-      const expecting = (length: number) =>
+      const expecting = (path: string) =>
         new RawClient(server).send(
-          `PUT /kv/a HTTP/1.1\r\n${head}Expect: 100-continue\r\n`,
-          `Content-Length: ${length}\r\n\r\n`,
+          `PUT ${path} HTTP/1.1\r\n${head}Expect: 100-continue\r\n`,
+          "Content-Length: 3\r\n\r\n",
         );
-      const refused = expecting(LIMIT + 1);
-      assertMatch(await refused.answer, /^HTTP\/1.1 413 /);
+      const refused = expecting("/refused");
+      assertMatch(await refused.answer, /^HTTP\/1.1 400 /);
       await refused.end();
-      const taken = expecting(3);
+      const taken = expecting("/kv/a");
       await taken.received("HTTP/1.1 100 Continue\r\n\r\n");
       assertStringIncludes(await taken.send("abc").answer, `"bytes":3}`);
       await taken.end();
     });
 
-    it("responds with 417 to an unknown expectation", async () => {
+    it("leaves an unknown expectation to the handler", async () => {
       const response = await raw(
         `PUT /kv/a HTTP/1.1\r\n${head}Expect: a-miracle\r\n`,
         "Content-Length: 3\r\n\r\nabc",
       );
-      assertMatch(response, /^HTTP\/1.1 417 /);
-      assertStringIncludes(response, `"code":"unsupportedBody"`);
+      assertStringIncludes(response, `"bytes":3}`);
     });
 
     it("ignores upgrade offers, with and without a body", async () => {
@@ -215,14 +232,33 @@ for (const isTls of [false, true]) {
       assertStringIncludes(response, `{"key":"old","bytes":0}`);
     });
 
-    it("does not wait for the rest of a body after the client has half-closed", async () => {
+    it("closes the connection if the client half-closes it in the middle of a body", async () => {
       const client = new RawClient(server)
         .send(`PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc`)
         .finish();
-      const response = await client.answer;
-      assert(!response.includes("408"), response);
       await client.closed;
+      assert(!client.text.includes(" 200 "), client.text);
     });
+
+    const hangUps: Record<string, (client: RawClient) => unknown> = {
+      "closes its connection": (client) => client.end(),
+      "closes the sending side of its connection": (client) => client.finish(),
+    };
+    for (const [way, hangUp] of Object.entries(hangUps)) {
+      it(`aborts the signal of a request if the client ${way}`, async () => {
+        const [begun, aborted] = [
+          once(waiting, "begin"),
+          once(waiting, "abort"),
+        ];
+        const client = new RawClient(server).send(
+          "POST /waiting HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}",
+        );
+        await begun;
+        await hangUp(client);
+        await aborted;
+        await client.end();
+      });
+    }
 
     it("serves other clients after a client has disconnected in the middle of a body", async () => {
       await new Promise<void>((resolve) => {
@@ -239,7 +275,11 @@ for (const isTls of [false, true]) {
     });
 
     it("rejects if the address is in use", async () => {
-      await assertRejects(() => listen(server.address, echo), Error, "in use");
+      await assertRejects(
+        () => startListener(server.address, echo),
+        Error,
+        "in use",
+      );
     });
   });
 }
@@ -249,7 +289,7 @@ describe("pipelined requests", () => {
     const events: string[] = [];
     let release: () => void = () => {};
     const released = new Promise<void>((resolve) => release = resolve);
-    const server = await listen({ host: "127.0.0.1", port: 0 }, async (
+    const server = await listen(async (
       request,
     ) => {
       const { pathname } = new URL(request.url);
@@ -282,7 +322,7 @@ describe("a client that disconnects before the response", () => {
     let respond: (response: Response) => void = () => {};
     let begun: () => void = () => {};
     const running = new Promise<void>((resolve) => begun = resolve);
-    const server = await listen({ host: "127.0.0.1", port: 0 }, () => {
+    const server = await listen(() => {
       begun();
       return new Promise<Response>((resolve) => respond = resolve);
     });
@@ -306,7 +346,7 @@ describe("HttpServer.close()", () => {
     const released = new Promise<void>((resolve) => release = resolve);
     let begun: () => void = () => {};
     const running = new Promise<void>((resolve) => begun = resolve);
-    const server = await listen({ host: "127.0.0.1", port: 0 }, async () => {
+    const server = await listen(async () => {
       begun();
       await released;
       return new Response("late");
@@ -326,7 +366,7 @@ describe("HttpServer.close()", () => {
     const running = new Promise<void>((resolve) => begun = resolve);
     let release: () => void = () => {};
     const released = new Promise<void>((resolve) => release = resolve);
-    const server = await listen({ host: "127.0.0.1", port: 0 }, async () => {
+    const server = await listen(async () => {
       begun();
       await released;
       return new Response("too late");
@@ -342,13 +382,13 @@ describe("HttpServer.close()", () => {
   });
 });
 
-it("the HTTP server yields to the event loop between pipelined requests", async () => {
+it("The listener yields to the event loop between pipelined requests", async () => {
   let [inTurn, most] = [0, 0];
-  const server = await listen({ host: "127.0.0.1", port: 0 }, () => {
+  const server = await listen(() => {
     most = Math.max(most, ++inTurn);
     setImmediate(() => inTurn = 0);
     return new Response("ok");
-  }, {});
+  });
   const request = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
   const client = new RawClient(server).send(request.repeat(50));
   await until(() => client.text.match(/ 200 /g)?.length === 50);

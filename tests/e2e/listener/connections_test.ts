@@ -1,3 +1,4 @@
+/** Tests the limits that the listener puts on its connections. */
 import {
   assert,
   assertEquals,
@@ -5,18 +6,10 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { connect, type Socket } from "node:net";
-import { join } from "node:path";
 import { describe, it } from "node:test";
-import {
-  type FetchHandler,
-  type HttpOptions,
-  type HttpServer,
-  listen,
-} from "../../../contrib/etcd/http/listen.ts";
-import { freePorts } from "../../support/ports.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import type { FetchHandler } from "../../../src/admin/listener/listen.ts";
+import { withListener } from "../../admin/listener/servers.ts";
 import { until } from "../../support/waiting.ts";
-import { startKv } from "./program.ts";
 
 const GET = "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n";
 const HALF_HEAD = "GET / HTTP/1.1\r\nHos";
@@ -82,22 +75,9 @@ class Client {
   }
 }
 
-async function withServer(
-  limits: HttpOptions,
-  use: (server: HttpServer) => Promise<void>,
-  answer: FetchHandler = () => new Response("ok"),
-): Promise<void> {
-  const server = await listen({ host: "127.0.0.1", port: 0 }, answer, limits);
-  try {
-    await use(server);
-  } finally {
-    await server.close(0);
-  }
-}
-
-describe("the HTTP server", () => {
+describe("The listener", () => {
   it("closes connections that are idle for too long", async () => {
-    await withServer({ idleMs: 50 }, async ({ address }) => {
+    await withListener({ idleMs: 50 }, async ({ address }) => {
       const text = await new Client(address.port).send(GET).closed;
       assertStringIncludes(text, "200 OK");
     });
@@ -105,7 +85,7 @@ describe("the HTTP server", () => {
 
   for (const [what, sent] of [["nothing", ""], ["half a header", HALF_HEAD]]) {
     it(`closes a connection at the time limit if the client has sent ${what}`, async () => {
-      await withServer({ headMs: 50 }, async ({ address }) => {
+      await withListener({ headMs: 50 }, async ({ address }) => {
         const text = await new Client(address.port).send(sent ?? "").closed;
         assert(!text.includes("200 OK"), text);
       });
@@ -113,7 +93,7 @@ describe("the HTTP server", () => {
   }
 
   it("closes the longest idle connection to accept a new one", async () => {
-    await withServer({ maxConnections: 2 }, async (server) => {
+    await withListener({ maxConnections: 2 }, async (server) => {
       const { port } = server.address;
       const first = new Client(port);
       await first.ask();
@@ -137,7 +117,7 @@ describe("the HTTP server", () => {
     let finish: () => void = () => {};
     const finished = new Promise<void>((resolve) => finish = resolve);
     let count = 0;
-    await withServer({ maxConnections: 2 }, async ({ address }) => {
+    await withListener({ maxConnections: 2 }, async ({ address }) => {
       const busy = new Client(address.port).send(GET);
       const stalled = new Client(address.port).send(HALF_BODY);
       await running;
@@ -157,7 +137,7 @@ describe("the HTTP server", () => {
   });
 
   it("evicts a slow request before a newer connection that has not sent its own yet", async () => {
-    await withServer(
+    await withListener(
       { maxConnections: 2 },
       async ({ address, connections }) => {
         new Client(address.port).send(HALF_BODY);
@@ -174,7 +154,7 @@ describe("the HTTP server", () => {
   it("sends GOAWAY on an HTTP/2 connection that opens during the drain", async () => {
     let isTold = false;
     const serveHttp2 = () => ({ close: () => isTold = true });
-    await withServer({ serveHttp2 }, async ({ address, connections }) => {
+    await withListener({ serveHttp2 }, async ({ address, connections }) => {
       connections.drain();
       new Client(address.port).send("PRI * HTTP/2.0");
       await until(() => isTold);
@@ -184,7 +164,7 @@ describe("the HTTP server", () => {
   it("responds to health checks even if clients use all connections", async () => {
     let finish: () => void = () => {};
     const finished = new Promise<void>((resolve) => finish = resolve);
-    await withServer({ maxConnections: 4 }, async (server) => {
+    await withListener({ maxConnections: 4 }, async (server) => {
       const { connections, address: { port } } = server;
       const clients = [1, 2, 3, 4].map(() => new Client(port).send(GET));
       let refused = 0;
@@ -219,7 +199,7 @@ describe("the HTTP server", () => {
     it(`releases all resources after a client disconnects with ${count} pending requests`, async () => {
       let finish: () => void = () => {};
       const finished = new Promise<void>((resolve) => finish = resolve);
-      await withServer({}, async ({ address, connections }) => {
+      await withListener({}, async ({ address, connections }) => {
         const client = new Client(address.port).send(GET.repeat(count));
         // The server closes a connection with 20 000 open requests before it
         // responds to them.
@@ -238,7 +218,7 @@ describe("the HTTP server", () => {
   it("limits the total number of queued requests", async () => {
     let finish = () => {};
     const finished = new Promise<void>((resolve) => finish = resolve);
-    await withServer(
+    await withListener(
       { maxPipelined: 250 },
       async ({ address, connections }) => {
         const clients = Array.from(
@@ -263,7 +243,7 @@ describe("the HTTP server", () => {
   const large = () => Promise.resolve(new Response(new Uint8Array(32 << 20)));
 
   it("closes a connection whose client does not read the response in time", async () => {
-    await withServer({ responseMs: 50 }, async ({ address, connections }) => {
+    await withListener({ responseMs: 50 }, async ({ address, connections }) => {
       const client = new Client(address.port).stall();
       await client.connected;
       while (connections.open === 0) await nextTurn();
@@ -276,12 +256,12 @@ describe("the HTTP server", () => {
     const bytes = 8 << 20;
     const limits = { maxUnreadBytes: 3 * bytes };
     const answer: FetchHandler = (_, env) =>
-      env?.reserve?.(bytes) === true
+      env.reserve?.(bytes) === true
         ? new Response(new Uint8Array(bytes))
         : new Response("refused");
 
     it("refuses further large responses, and closes the oldest connections after a second", async () => {
-      await withServer(limits, async ({ address, connections }) => {
+      await withListener(limits, async ({ address, connections }) => {
         const { port } = address;
         const stalled = [1, 2, 3].map(() => new Client(port).stall());
         while (connections.unreadBytes < limits.maxUnreadBytes) {
@@ -311,7 +291,7 @@ describe("the HTTP server", () => {
       const running = new Promise<void>((resolve) => begun = resolve);
       let finish: () => void = () => {};
       const finished = new Promise<void>((resolve) => finish = resolve);
-      await withServer(limits, async ({ address, connections }) => {
+      await withListener(limits, async ({ address, connections }) => {
         const client = new Client(address.port).send(HALF_BODY);
         await running;
         client.end();
@@ -326,37 +306,37 @@ describe("the HTTP server", () => {
         if (method !== "PUT") return new Response("ok");
         begun();
         await finished;
-        env?.reserve?.(bytes);
+        env.reserve?.(bytes);
         return new Response("ok");
       });
     });
 
     it("counts no unread bytes after reserve() has closed the caller's own connection", async () => {
-      await withServer(limits, async ({ address, connections }) => {
+      await withListener(limits, async ({ address, connections }) => {
         await new Client(address.port).send(GET).closed;
         assertEquals(connections.unreadBytes, 0);
       }, async (_, env) => {
         // The second reservation succeeds once the first one counts as stalled.
-        env?.reserve?.(limits.maxUnreadBytes);
-        while (env?.reserve?.(bytes) === false) await nextTurn();
+        env.reserve?.(limits.maxUnreadBytes);
+        while (env.reserve?.(bytes) === false) await nextTurn();
         return new Response("ok");
       });
     });
 
     it("releases all parts of a response", async () => {
-      await withServer(limits, async ({ address, connections }) => {
+      await withListener(limits, async ({ address, connections }) => {
         const url = `http://127.0.0.1:${address.port}/`;
         assertEquals(await (await fetch(url)).text(), "ok");
         while (connections.running > 0) await nextTurn();
         assertEquals(connections.unreadBytes, 0);
       }, (_, env) => {
-        assertEquals([1, 2].map(() => env?.reserve?.(bytes)), [true, true]);
+        assertEquals([1, 2].map(() => env.reserve?.(bytes)), [true, true]);
         return new Response("ok");
       });
     });
 
     it("sends large responses one after another without a limit", async () => {
-      await withServer(limits, async ({ address }) => {
+      await withListener(limits, async ({ address }) => {
         const url = `http://127.0.0.1:${address.port}/`;
         for (let count = 0; count < 10; count++) {
           const response = await fetch(url);
@@ -367,7 +347,7 @@ describe("the HTTP server", () => {
   });
 
   it("closes stalled connections to make room for a new client", async () => {
-    await withServer({ maxConnections: 2 }, async ({ address }) => {
+    await withListener({ maxConnections: 2 }, async ({ address }) => {
       const { port } = address;
       const stalled = [new Client(port).stall(), new Client(port).stall()];
       await Promise.all(stalled.map(({ connected }) => connected));
@@ -385,75 +365,6 @@ describe("the HTTP server", () => {
   });
 });
 
-/**
- * Writes a value exactly once. If the server closes the connection, retries the
- * request with the same idempotency key.
- */
-async function putSurely(port: number, sequence: number): Promise<unknown> {
-  for (;;) {
-    try {
-      const response = await fetch(`http://127.0.0.1:${port}/kv/a`, {
-        method: "PUT",
-        headers: { "idempotency-key": `files/${sequence}` },
-        body: "x".repeat(1_000),
-      });
-      return await response.json();
-    } catch (error) {
-      if (!(error instanceof TypeError)) throw error;
-    }
-  }
-}
-
 function nextTurn(): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, 1));
 }
-
-it("a member refuses to start if its open file limit is too low", async () => {
-  const server = startKv(
-    ["serve", "--id", "1", "--members", "1=127.0.0.1:9"],
-    { script: `ulimit -n 95; exec "$@"` },
-  );
-  const { code, err } = await server.end();
-  assertEquals(code, 1);
-  assertStringIncludes(err, "may open only 95 files, expected at least 96");
-});
-
-describe("a member that may open only 128 files", () => {
-  const kinds: readonly [string, string][] = [
-    ["idle connections", ""],
-    ["half-sent requests", HALF_BODY],
-  ];
-  for (const [what, sent] of kinds) {
-    it(`accepts writes while there are 300 ${what}`, async () => {
-      const directory = temporaryDirectory();
-      const [http = 0, raft = 0] = await freePorts(2);
-      const server = startKv(
-        [
-          "serve",
-          ...["--id", "1", "--members", `1=127.0.0.1:${raft}`],
-          ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],
-          // Small segments and frequent snapshots make the member open files
-          // often.
-          ...["--segment-bytes", "4096", "--snapshot-entries", "10"],
-          ...["--snapshot-trailing", "0", "--drain", "0"],
-        ],
-        { script: `ulimit -n 128; exec "$@"` },
-      );
-      const clients: Client[] = [];
-      try {
-        await server.line(/^ready/);
-        for (let i = 0; i < 300; i += 1) {
-          clients.push(new Client(http).send(sent), new Client(raft));
-        }
-        await Promise.all(clients.map(({ connected }) => connected));
-        for (let i = 1; i <= 50; i += 1) {
-          assertEquals(await putSurely(http, i), { revision: i });
-        }
-        assertEquals((await server.signal("SIGTERM")).code, 0);
-      } finally {
-        for (const client of clients) client.end();
-        await server.signal("SIGKILL");
-      }
-    });
-  }
-});
