@@ -1,5 +1,5 @@
 /**
- * `deno task bench` measures the library and the key-value server.
+ * `deno task bench` measures the library and the servers built on it.
  * `deno task bench --help` lists the options.
  *
  * @module

@@ -9,7 +9,8 @@ import process from "node:process";
 import { KEY_LENGTH } from "./requests.ts";
 import {
   type Context,
-  replicatedServers,
+  grpcServers,
+  httpServer,
   sendLoad,
   type Target,
   VALUE_BYTES,
@@ -39,11 +40,11 @@ export async function measureMemory(context: Context): Promise<Table[]> {
   const writes = context.isQuick ? MANY_WRITES / 50 : MANY_WRITES;
   const idleSeconds = context.isQuick ? 2 : 10;
   const rows: Cell[][] = [];
-  for (const { api, name, start } of distinctServers(context)) {
+  for (const { name, start } of comparedServers(context)) {
     await withServer(context, start, async (subject) => {
       const before = await memoryOf(subject);
       const { term } = await subject.leader();
-      const { failures, perSecond } = await sendLoad(subject, api, {
+      const { failures, perSecond } = await sendLoad(subject, {
         work: "write",
         inFlight: WRITERS,
         valueBytes: VALUE_BYTES,
@@ -96,7 +97,7 @@ async function memoryOf({ pids }: Subject): Promise<Spread> {
  */
 export async function measureFailover(context: Context): Promise<Table[]> {
   const rows: Cell[][] = [];
-  for (const { name, start } of distinctServers(context)) {
+  for (const { name, start } of comparedServers(context)) {
     const gaps: number[] = [];
     while (gaps.length < context.rounds) {
       await withServer(context, start, async (subject) => {
@@ -152,18 +153,18 @@ async function longestGap(subject: Subject): Promise<number> {
 
 /** Sends a write to a member. Returns false if it failed or took too long. */
 async function write(
-  { ports }: Subject,
+  { api, ports }: Subject,
   member: number,
   key: string,
 ): Promise<boolean> {
   const value = "v".repeat(VALUE_BYTES);
   const signal = AbortSignal.timeout(PATIENCE_MS);
-  const [url, request] = ports.kv === undefined
-    ? [`http://127.0.0.1:${ports.grpc?.[member]}/v3/kv/put`, {
+  const [url, request] = api === "grpc"
+    ? [`http://127.0.0.1:${ports[member]}/v3/kv/put`, {
       method: "POST",
       body: JSON.stringify({ key: btoa(key), value: btoa(value) }),
     }]
-    : [`http://127.0.0.1:${ports.kv[member]}/kv/${key}`, {
+    : [`http://127.0.0.1:${ports[member]}/kv/${key}`, {
       method: "PUT",
       body: value,
     }];
@@ -176,9 +177,8 @@ async function write(
   }
 }
 
-/** Returns each server once. If there are two, both get the same client. */
-function distinctServers(context: Context): Target[] {
-  return replicatedServers(context)
-    .filter(({ api }) => api === "grpc" || !context.withPeers)
+/** Returns the two servers of etcd's API, or without the peers, the example. */
+function comparedServers(context: Context): Target[] {
+  return (context.withPeers ? grpcServers(context) : [httpServer(context)])
     .map((target) => ({ ...target, name: target.name.replace(/,.*/, "") }));
 }

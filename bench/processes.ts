@@ -18,18 +18,13 @@ import {
   run,
 } from "../tools/programs.ts";
 
-/**
- * The runtimes. `exe` is the key-value server as one executable, and Bun for
- * all other programs.
- */
+/** The runtimes. `exe` compiles each server, and runs the benchmarks on Bun. */
 export const RUNTIMES = ["deno", "bun", "node", "exe"] as const;
 /** Name of a runtime. */
 export type RuntimeName = typeof RUNTIMES[number];
 
-/**
- * The programs that can be started: the benchmarks and the key-value server.
- */
-export type ProgramName = "bench" | "kv";
+/** The benchmarks, the key-value example and the etcd server. */
+export type ProgramName = "bench" | "kv" | "etcd";
 
 /** Describes how to start programs on a runtime. */
 export interface Runtime {
@@ -42,7 +37,8 @@ export interface Runtime {
 const ROOT = fileURLToPath(new URL("..", import.meta.url));
 const SOURCES: Readonly<Record<ProgramName, string>> = {
   bench: join(ROOT, "bench/entry.ts"),
-  kv: join(ROOT, "contrib/etcd/main.ts"),
+  kv: join(ROOT, "examples/kv/main.ts"),
+  etcd: join(ROOT, "contrib/etcd/main.ts"),
 };
 
 /**
@@ -52,18 +48,24 @@ const SOURCES: Readonly<Record<ProgramName, string>> = {
 export function prepareRuntime(name: RuntimeName, directory: string): Runtime {
   if (name === "deno") return denoRuntime();
   const command = name === "node" ? "node" : findBun();
-  const bench = join(directory, "bench.mjs");
-  const kv = join(directory, "kv.mjs");
-  const executable = join(directory, "kv");
-  bundle("-o", bench, SOURCES.bench);
-  bundle("-o", kv, SOURCES.kv);
-  if (name === "exe") compile(kv, executable);
+  const bundled = (program: ProgramName) => {
+    const file = join(directory, `${program}.mjs`);
+    bundle("-o", file, SOURCES[program]);
+    return file;
+  };
+  const server = (program: ProgramName) => {
+    if (name !== "exe") return [command, bundled(program)];
+    const executable = join(directory, program);
+    compile(bundled(program), executable);
+    return [executable];
+  };
   return {
     name,
     version: run(command, ["--version"]).trim().replace(/^v/, ""),
     programs: {
-      bench: [command, "--expose-gc", bench],
-      kv: name === "exe" ? [executable] : [command, kv],
+      bench: [command, "--expose-gc", bundled("bench")],
+      kv: server("kv"),
+      etcd: server("etcd"),
     },
   };
 }
@@ -90,6 +92,7 @@ export function denoRuntime(): Runtime {
     programs: {
       bench: [...deno, "--v8-flags=--expose-gc", SOURCES.bench],
       kv: [...deno, SOURCES.kv],
+      etcd: [...deno, SOURCES.etcd],
     },
   };
 }

@@ -1,5 +1,5 @@
 /**
- * Connections to the key-value servers for the load generator. They send
+ * Connections to the key-value example for the load generator. They send
  * prepared bytes and parse only the necessary parts of a response.
  *
  * @module

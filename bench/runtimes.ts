@@ -1,5 +1,5 @@
 /**
- * Compares the key-value server on all runtimes.
+ * Compares the key-value example on all runtimes.
  *
  * @module
  */
@@ -19,13 +19,13 @@ import {
   type Target,
 } from "./servers.ts";
 import type { Table } from "./stats.ts";
-import { startKvServer } from "./subjects.ts";
+import { startExample } from "./subjects.ts";
 
 /** Measures plain HTTP on each runtime. */
 export async function measureRuntimes(context: Context): Promise<Table[]> {
   const targets = RUNTIMES.map((name): Target => {
     const runtime = prepare(context, name);
-    return { name, api: "kv", start: (data) => startKvServer(runtime, data) };
+    return { name, start: (data) => startExample(runtime, data) };
   });
   const rows = await measure(context, targets, {
     "256 writes": { work: "write", inFlight: 256 },
@@ -41,8 +41,7 @@ export async function measureSecret(context: Context): Promise<Table[]> {
     const runtime = prepare(context, name);
     const targets = [false, true].map((hasSecret): Target => ({
       name: hasSecret ? "secret" : "unprotected",
-      api: "kv",
-      start: (data) => startKvServer(runtime, data, { hasSecret }),
+      start: (data) => startExample(runtime, data, { hasSecret }),
     }));
     const work = "write";
     rows.push(

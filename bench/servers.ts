@@ -1,7 +1,7 @@
 /**
- * Measures requests to the key-value server: three processes with write-ahead
- * logs and TCP. The load alternates between this server and etcd, so
- * that other programs on the host slow down all of them equally.
+ * Measures requests to the key-value example and to Balsa's etcd server: three
+ * processes each, with write-ahead logs and TCP. The load alternates between them
+ * and etcd, so that other programs on the host slow down all of them equally.
  *
  * @module
  */
@@ -14,9 +14,9 @@ import type { LoadFigures, LoadOptions } from "./load.ts";
 import { denoRuntime, type Runtime, startBench } from "./processes.ts";
 import { type Cell, formatRatio, spread, sum, type Table } from "./stats.ts";
 import {
-  type Api,
+  startBalsaEtcd,
   startEtcd,
-  startKvServer,
+  startExample,
   type StartSubject,
   type Subject,
 } from "./subjects.ts";
@@ -34,10 +34,9 @@ export interface Context {
   readonly seconds: number;
 }
 
-/** A server with the protocol for its requests. */
+/** A server to measure. */
 export interface Target {
   readonly name: string;
-  readonly api: Api;
   readonly start: StartSubject;
 }
 
@@ -65,7 +64,8 @@ export const loadFigures: z.ZodType<LoadFigures> = z.object({
 
 /** Measures writes and reads over plain HTTP, and with peers also over gRPC. */
 export async function measureServers(context: Context): Promise<Table[]> {
-  const targets = replicatedServers(context);
+  const grpc = context.withPeers ? grpcServers(context) : [];
+  const targets = [httpServer(context), ...grpc];
   const rows = await measure(context, targets, {
     "1 write": { work: "write", inFlight: 1 },
     "64 reads": { work: "read", inFlight: 64 },
@@ -73,9 +73,7 @@ export async function measureServers(context: Context): Promise<Table[]> {
     "64 writes": { work: "write", inFlight: 64 },
     "256 writes": { work: "write", inFlight: 256 },
   });
-  rows.push(
-    ...await measureCold(context, targets.filter((it) => it.api === "grpc")),
-  );
+  rows.push(...await measureCold(context, grpc));
   return [requestTable("Server", rows, ETCD)];
 }
 
@@ -87,9 +85,9 @@ async function measureCold(
   const load = completeLoad(context, { work: "write", inFlight: 1 }, 0);
   const rows = newRows(targets, "1 write, cold");
   for (let round = 0; round < context.rounds; round++) {
-    for (const { api, rounds, start } of rows) {
+    for (const { rounds, start } of rows) {
       await withServer(context, start, async (subject) => {
-        rounds.push(await sendLoad(subject, api, load));
+        rounds.push(await sendLoad(subject, load));
       });
     }
   }
@@ -125,15 +123,16 @@ export async function withServer(
   }
 }
 
-/** Returns the key-value server, and etcd if the results include it. */
-export function replicatedServers({ runtime, withPeers }: Context): Target[] {
-  const start: StartSubject = (directory) => startKvServer(runtime, directory);
-  const balsa: Target = { name: "Balsa, HTTP", api: "kv", start };
-  if (!withPeers) return [balsa];
+/** Returns the key-value example. */
+export function httpServer({ runtime }: Context): Target {
+  return { name: "Balsa, HTTP", start: (data) => startExample(runtime, data) };
+}
+
+/** Returns Balsa's etcd server and etcd. Their load generator needs the peers. */
+export function grpcServers({ runtime }: Context): Target[] {
   return [
-    balsa,
-    { name: "Balsa, gRPC", api: "grpc", start },
-    { name: ETCD, api: "grpc", start: startEtcd },
+    { name: "Balsa, gRPC", start: (data) => startBalsaEtcd(runtime, data) },
+    { name: ETCD, start: startEtcd },
   ];
 }
 
@@ -156,11 +155,11 @@ export async function measure(
   const data = join(context.directory, "servers");
   const running = new Map<StartSubject, Subject>();
   const rows: Row[] = [];
-  const send = async ({ api, start }: Target, load: ServerLoad) => {
+  const send = async ({ start }: Target, load: ServerLoad) => {
     const subject = running.get(start) ??
       await start(join(data, `${running.size}`));
     running.set(start, subject);
-    return await sendAlone(subject, api, load);
+    return await sendAlone(subject, load);
   };
   let run = 0;
   try {
@@ -190,10 +189,10 @@ export async function measure(
  */
 async function sendAlone(
   subject: Subject,
-  ...load: [api: Api, options: ServerLoad]
+  load: ServerLoad,
 ): Promise<LoadFigures> {
   signal(subject, "SIGCONT");
-  const figures = await sendLoad(subject, ...load);
+  const figures = await sendLoad(subject, load);
   signal(subject, "SIGSTOP");
   return figures;
 }
@@ -207,14 +206,13 @@ function signal({ pids }: Subject, name: "SIGCONT" | "SIGSTOP"): void {
  * that all runtimes get the same load. That for gRPC uses etcd's own client.
  */
 export async function sendLoad(
-  { leader, pids, ports }: Subject,
-  api: Api,
+  { api, leader, pids, ports }: Subject,
   load: ServerLoad,
 ): Promise<LoadFigures> {
   const { position } = await leader();
   const options = {
     ...load,
-    port: ports[api]?.[position],
+    port: ports[position],
     pids: [pids[position], ...pids.toSpliced(position, 1)],
   };
   const child = api === "grpc"

@@ -10,13 +10,14 @@ import { Child, type Runtime } from "./processes.ts";
 import { freePorts } from "../tests/support/ports.ts";
 import { sleep } from "../tests/support/waiting.ts";
 
-/** The protocols: `/kv/{key}` of the key-value server, and the API of etcd. */
+/** The protocols: `/kv/{key}` of the key-value example, and the API of etcd. */
 export type Api = "kv" | "grpc";
 
 /** A server under load. */
 export interface Subject {
-  /** For each supported protocol, the ports of all members. */
-  readonly ports: Readonly<Partial<Record<Api, readonly number[]>>>;
+  readonly api: Api;
+  /** The client ports of all members. */
+  readonly ports: readonly number[];
   /** Ids of the processes of all members. */
   readonly pids: readonly number[];
   leader(): Promise<Leader>;
@@ -41,40 +42,67 @@ async function stopAll(children: readonly Child[]): Promise<void> {
 
 const IDS = [1, 2, 3];
 
-/** Starts three members of the key-value server. */
-export async function startKvServer(
+/** Starts three members of the key-value example. */
+export async function startExample(
   runtime: Runtime,
   directory: string,
   { hasSecret }: { hasSecret?: boolean } = {},
 ): Promise<Subject> {
-  const [http, etcd, raft] = await memberPorts();
-  const members = IDS.map((id, at) => `${id}=127.0.0.1:${raft[at]}`).join(",");
-  const flags = ["--insecure"];
+  const ports = await freePorts(IDS.length);
+  const flags: string[] = [];
   if (hasSecret) {
     const secret = join(await makeDirectory(directory, "."), "secret");
     await writeFile(secret, crypto.randomUUID());
     flags.push("--secret-file", secret);
   }
+  const children = await startMembers(runtime, "kv", directory, (at) => [
+    ...["--http", `127.0.0.1:${ports[at]}`],
+    ...flags,
+  ]);
+  return await clusterSubject("kv", ports, children);
+}
+
+/** Starts three members of Balsa's etcd server. */
+export async function startBalsaEtcd(
+  runtime: Runtime,
+  directory: string,
+): Promise<Subject> {
+  const ports = await freePorts(IDS.length);
+  const children = await startMembers(runtime, "etcd", directory, (at) => [
+    ...["--http", "127.0.0.1:0"],
+    ...["--etcd", `127.0.0.1:${ports[at]}`],
+  ]);
+  return await clusterSubject("grpc", ports, children);
+}
+
+/** Starts one of Balsa's servers three times, and waits until all are ready. */
+async function startMembers(
+  runtime: Runtime,
+  program: "kv" | "etcd",
+  directory: string,
+  flagsAt: (position: number) => string[],
+): Promise<Child[]> {
+  const raft = (await freePorts(IDS.length)).map((port) => `127.0.0.1:${port}`);
+  const members = IDS.map((id, at) => `${id}=${raft[at]}`).join(",");
   const children = await Promise.all(IDS.map(async (id, at) => {
     const data = await makeDirectory(directory, `member-${id}`);
     return new Child(`member ${id} on ${runtime.name}`, [
-      ...runtime.programs.kv,
+      ...runtime.programs[program],
       "serve",
       ...["--id", `${id}`],
-      ...["--http", `127.0.0.1:${http[at]}`],
-      ...["--etcd", `127.0.0.1:${etcd[at]}`],
       ...["--data", data],
       ...["--members", members],
-      ...flags,
+      ...flagsAt(at),
     ]);
   }));
   for (const child of children) await child.line("ready");
-  return await clusterSubject({ kv: http, grpc: etcd }, etcd, children);
+  return children;
 }
 
 /** Starts three members of etcd with its default settings. */
 export async function startEtcd(directory: string): Promise<Subject> {
-  const [clients, peers] = await memberPorts();
+  const clients = await freePorts(IDS.length);
+  const peers = await freePorts(IDS.length);
   const url = (port: number | undefined) => `http://127.0.0.1:${port}`;
   const members = IDS.map((id, at) => `${id}=${url(peers[at])}`).join(",");
   const children = IDS.map((id, at) =>
@@ -91,22 +119,19 @@ export async function startEtcd(directory: string): Promise<Subject> {
       ...["--logger", "zap", "--log-level", "error"],
     ])
   );
-  return await clusterSubject(
-    { grpc: clients },
-    clients,
-    children,
-  );
+  return await clusterSubject("grpc", clients, children);
 }
 
 /** Waits until the members have a leader. */
 async function clusterSubject(
-  ports: Subject["ports"],
-  gateways: readonly number[],
+  api: Api,
+  ports: readonly number[],
   children: readonly Child[],
 ): Promise<Subject> {
-  const leader = () => leaderOf(gateways);
+  const leader = () => leaderOf(api, ports);
   await leader();
   return {
+    api,
     ports,
     pids: children.map((child) => child.pid),
     leader,
@@ -122,7 +147,8 @@ async function makeDirectory(parent: string, name: string): Promise<string> {
 
 const ELECTION_WAIT_MS = 20_000;
 const RETRY_MS = 50;
-const status = z.object({
+const exampleStatus = z.object({ role: z.string(), term: z.number() });
+const etcdStatus = z.object({
   header: z.object({
     member_id: z.string(),
     raft_term: z.string().transform(Number),
@@ -130,11 +156,11 @@ const status = z.object({
   leader: z.string().optional(),
 });
 
-/** Waits for a leader. Both servers have the JSON gateway of etcd. */
-async function leaderOf(gateways: readonly number[]): Promise<Leader> {
+/** Waits for a leader. */
+async function leaderOf(api: Api, ports: readonly number[]): Promise<Leader> {
   const end = performance.now() + ELECTION_WAIT_MS;
   while (performance.now() < end) {
-    const terms = await Promise.all(gateways.map(leaderTerm));
+    const terms = await Promise.all(ports.map((port) => leaderTerm(api, port)));
     const term = Math.max(...terms);
     if (term > 0) return { position: terms.indexOf(term), term };
     await sleep(RETRY_MS);
@@ -143,20 +169,20 @@ async function leaderOf(gateways: readonly number[]): Promise<Leader> {
 }
 
 /** Returns the term of a leader, or 0 for another member. */
-async function leaderTerm(port: number): Promise<number> {
-  const url = `http://127.0.0.1:${port}/v3/maintenance/status`;
+async function leaderTerm(api: Api, port: number): Promise<number> {
+  const read = async (path: string, request?: RequestInit) =>
+    await (await fetch(`http://127.0.0.1:${port}${path}`, request)).json();
   try {
-    const response = await fetch(url, { method: "POST", body: "{}" });
-    const { header, leader } = status.parse(await response.json());
+    if (api === "kv") {
+      const { role, term } = exampleStatus.parse(await read("/status"));
+      return role === "leader" ? term : 0;
+    }
+    const { header, leader } = etcdStatus.parse(
+      await read("/v3/maintenance/status", { method: "POST", body: "{}" }),
+    );
     return header.member_id === leader ? header.raft_term : 0;
   } catch {
     // The member is still starting, or has stopped.
     return 0;
   }
-}
-
-/** Returns three lists with a free port for each member. */
-async function memberPorts(): Promise<[number[], number[], number[]]> {
-  const ports = await freePorts(3 * IDS.length);
-  return [ports.slice(0, 3), ports.slice(3, 6), ports.slice(6)];
 }
