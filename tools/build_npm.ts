@@ -1,5 +1,5 @@
 /**
- * Builds the npm form of each package: `deno task build:npm [FOLDER]`.
+ * Builds the npm package: `deno task build:npm [FOLDER]`.
  *
  * `deno pack` compiles the sources and writes the type declarations. This script
  * adds what its `package.json` lacks.
@@ -8,7 +8,6 @@
  */
 import { execFileSync } from "node:child_process";
 import {
-  copyFileSync,
   cpSync,
   mkdirSync,
   mkdtempSync,
@@ -18,104 +17,28 @@ import {
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join, posix, resolve } from "node:path";
+import { join, resolve } from "node:path";
 import process from "node:process";
-import { pathToFileURL } from "node:url";
-import {
-  listPublishedDocuments,
-  type Package,
-  readEntryPoints,
-  readPackages,
-} from "./packages.ts";
+import { listPublishedDocuments, VERSION } from "./packages.ts";
 
-const DESCRIPTIONS: Readonly<Record<string, string>> = {
-  "@balsa/raft": "Raft consensus for Deno, Bun and Node",
-  "@balsa/kv": "A replicated key-value server with an etcd API, and its client",
-};
-
-/** The command that each package installs, and the entry point that it runs. */
-const PROGRAMS: Readonly<Record<string, { command: string; entry: string }>> = {
-  "@balsa/raft": { command: "balsa", entry: "./cli" },
-  "@balsa/kv": { command: "kv", entry: "." },
-};
-
-/** The import of a package's manifest, from which a program takes its version. */
+/** The import of the manifest, from which `balsa` takes its version. */
 const MANIFEST_IMPORT =
   /\bimport (\w+) from "[./]+deno\.json" with \{\s*type: "json"\s*\};/gm;
 
-/** The library's name in an import or export, but not in a doc comment. */
-const LIBRARY_IMPORT = /(?<=^\S.* from ")@balsa\/raft[^"]*/gm;
-
-/** Writes the tarballs of all packages to a folder, and returns their paths. */
-export function buildNpmPackages(target: string): string[] {
+/** Writes the tarball to a folder, and returns its path. */
+export function buildNpmPackage(target: string): string {
   mkdirSync(target, { recursive: true });
-  const [library, ...others] = readPackages();
-  if (library === undefined) return [];
-  return [
-    build(library, library.folder, target),
-    ...others.map((other) => buildWithLibrary(other, target)),
-  ];
-}
-
-/**
- * Bundles a package with the modules of the library that it uses, because the
- * library does not export all of them. `deno pack` stays within one package, so
- * this makes a temporary package of both.
- */
-function buildWithLibrary(source: Package, target: string): string {
-  const { folder, name, version } = source;
-  const root = mkdtempSync(join(tmpdir(), "balsa-sources-"));
-  try {
-    const exports: Record<string, string> = {};
-    for (const [path, file] of Object.entries(source.exports)) {
-      exports[path] = `./${posix.join(folder, file)}`;
-      copyModules(exports[path], root);
-    }
-    copyFileSync("deno.lock", join(root, "deno.lock"));
-    const manifest = {
-      ...JSON.parse(readFileSync("deno.json", "utf8")),
-      name,
-      version,
-      exports,
-      workspace: undefined,
-      publish: { exclude: ["deno.lock"] },
-    };
-    writeFileSync(join(root, "deno.json"), JSON.stringify(manifest));
-    return build(source, root, target);
-  } finally {
-    rmSync(root, { recursive: true });
-  }
-}
-
-/** Copies a module with all its local imports, and makes those relative. */
-function copyModules(entry: string, target: string): void {
-  const entryPoints = readEntryPoints();
-  const root = pathToFileURL("./").href;
-  const info = runIn(".", process.execPath, ["info", "--json", entry]);
-  for (const { specifier } of JSON.parse(info).modules) {
-    if (!specifier.startsWith(root)) continue;
-    const path: string = specifier.slice(root.length);
-    const code = readFileSync(path, "utf8").replace(
-      LIBRARY_IMPORT,
-      (name) => posix.relative(dirname(path), entryPoints.get(name) ?? name),
-    );
-    mkdirSync(join(target, dirname(path)), { recursive: true });
-    writeFileSync(join(target, path), code);
-  }
-}
-
-function build(source: Package, root: string, target: string): string {
   const work = mkdtempSync(join(tmpdir(), "balsa-npm-"));
   try {
     const packed = join(work, "packed.tgz");
     const flags = ["--allow-dirty", "--no-source-maps", "--output", packed];
-    runIn(root, process.execPath, ["pack", ...flags]);
+    runIn(".", process.execPath, ["pack", ...flags]);
     runIn(work, "tar", ["-xzf", packed]);
     const folder = join(work, "package");
-    inlineVersion(folder, source);
+    inlineVersion(folder);
     repairDeclarations(folder);
-    copyDocuments(folder, source);
-    completeManifest(folder, metadataOf(source));
+    copyDocuments(folder);
+    completeManifest(folder, readMetadata());
     const args = ["pack", "--silent", "--pack-destination", resolve(target)];
     return join(target, runIn(folder, "npm", args).trim());
   } finally {
@@ -127,11 +50,11 @@ function build(source: Package, root: string, target: string): string {
  * npm needs `repository` to verify the provenance of a package, and to resolve the
  * README's links to the documentation.
  */
-function metadataOf({ name }: Package): object {
+function readMetadata(): object {
   const { GITHUB_REPOSITORY: path, GITHUB_SERVER_URL: server } = process.env;
   const url = `git+${server}/${path}.git`;
   return {
-    description: DESCRIPTIONS[name],
+    description: "Raft consensus for Deno, Bun and Node",
     keywords: ["raft", "consensus", "replication", "distributed-systems"],
     engines: { node: ">=20" },
     repository: server && path ? { type: "git", url } : undefined,
@@ -139,15 +62,12 @@ function metadataOf({ name }: Package): object {
 }
 
 /** Adds the README, and the files that it and the doc comments refer to. */
-function copyDocuments(target: string, { folder }: Package): void {
+function copyDocuments(target: string): void {
   for (const path of listPublishedDocuments()) cpSync(path, join(target, path));
-  const readme = readFileSync(join(folder, "README.md"), "utf8")
-    .replace(/(?<=\]\()(?!\w+:|#)[^)]+/g, (link) => posix.join(folder, link));
-  writeFileSync(join(target, "README.md"), readme);
 }
 
-function inlineVersion(folder: string, { version }: Package): void {
-  const constant = `const $1 = ${JSON.stringify({ version })};`;
+function inlineVersion(folder: string): void {
+  const constant = `const $1 = ${JSON.stringify({ version: VERSION })};`;
   editFiles(folder, ".js", (code) => code.replace(MANIFEST_IMPORT, constant));
 }
 
@@ -173,33 +93,27 @@ function editFiles(
 }
 
 /**
- * Turns the entry point of the program into a command. Only that module does
- * something when it is loaded, so all remaining exports are free of side effects.
+ * Turns the entry point `./cli` into the command `balsa`. Only that module
+ * does something when it is loaded, so all other exports are free of side effects.
  */
 function completeManifest(folder: string, fields: object): void {
   const path = join(folder, "package.json");
   const manifest = JSON.parse(readFileSync(path, "utf8"));
-  const program = PROGRAMS[manifest.name];
-  if (program === undefined) {
-    throw new Error(`Cannot build ${manifest.name}: its program is unknown`);
-  }
-  const { [program.entry]: { default: script }, ...exports } = manifest.exports;
+  const { "./cli": { default: script }, ...exports } = manifest.exports;
   const code = readFileSync(join(folder, script), "utf8");
   writeFileSync(join(folder, script), `#!/usr/bin/env node\n${code}`);
   const complete = {
     ...manifest,
-    main: exports["."]?.default,
-    types: exports["."]?.types,
+    main: exports["."].default,
+    types: exports["."].types,
     exports: { ...exports, "./package.json": "./package.json" },
-    bin: { [program.command]: script },
+    bin: { balsa: script },
     sideEffects: false,
     ...fields,
   };
-  if (complete.dependencies?.hono !== undefined) {
-    // Share the application's Hono. `@hono/zod-validator` sets the lower bound.
-    delete complete.dependencies.hono;
-    (complete.peerDependencies ??= {}).hono = "^4.11.2 || ^5";
-  }
+  // Share the application's Hono. `@hono/zod-validator` sets the lower bound.
+  delete complete.dependencies.hono;
+  (complete.peerDependencies ??= {}).hono = "^4.11.2 || ^5";
   writeFileSync(path, `${JSON.stringify(complete, null, 2)}\n`);
 }
 
@@ -213,5 +127,5 @@ function runIn(cwd: string, command: string, args: readonly string[]): string {
 }
 
 if (import.meta.main) {
-  console.log(buildNpmPackages(process.argv[2] ?? "dist").join("\n"));
+  console.log(buildNpmPackage(process.argv[2] ?? "dist"));
 }

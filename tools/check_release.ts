@@ -6,7 +6,7 @@
  */
 import { existsSync, readFileSync } from "node:fs";
 import process from "node:process";
-import { readPackages } from "./packages.ts";
+import { VERSION } from "./packages.ts";
 
 const [tag = ""] = process.argv.slice(2);
 const version = tag.slice(1);
@@ -17,9 +17,7 @@ function refuse(reason: string): never {
 }
 
 if (!/^v\d+\.\d+\.\d+$/.test(tag)) refuse("expected a tag such as v1.2.3");
-for (const { name, version: found } of readPackages()) {
-  if (found !== version) refuse(`${name} has the version ${found}`);
-}
+if (version !== VERSION) refuse(`deno.json has the version ${VERSION}`);
 if (!existsSync(`tests/golden/releases/${version}`)) {
   refuse("it has no golden files. Run `deno task release:freeze`");
 }

@@ -1,6 +1,6 @@
 /**
- * Checks the entry points of all packages: every export is documented, and every
- * module doc has an example that `deno task check` runs.
+ * Checks the entry points: every export is documented, and every module doc has
+ * an example that `deno task check` runs.
  *
  * @module
  */

@@ -14,6 +14,6 @@ export function readModuleDoc(file: string): string {
 
 /** The paths whose code blocks `deno task check` runs. */
 export const DOCUMENTED_PATHS: readonly string[] = [
-  ...["mod.ts", "src", "storage", "transports", "contrib/etcd"],
+  ...["mod.ts", "src", "storage", "transports"],
   ...["README.md", "CONTRIBUTING.md", "docs"],
 ];

@@ -14,14 +14,9 @@ import {
 } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import process from "node:process";
+import manifest from "../deno.json" with { type: "json" };
 import { chooseConfig } from "./choose_config.ts";
 import { bundle, run } from "./programs.ts";
-
-interface Manifest {
-  readonly name: string;
-  readonly exports?: string | Readonly<Record<string, string>>;
-  readonly workspace?: readonly string[];
-}
 
 /** The caller must run on Deno in the root of the repository. */
 export function setUpBun(): void {
@@ -35,25 +30,21 @@ export function setUpBun(): void {
   const hono4 = `.deno/hono@${specifiers["npm:hono@4"]}/node_modules/hono`;
   rmSync("node_modules/hono4", { recursive: true, force: true });
   symlinkSync(hono4, "node_modules/hono4");
-  linkPackage(".");
+  linkLibrary();
 }
 
-/** Makes a package and the members of its workspace importable by name. */
-function linkPackage(source: string): void {
-  const { name, exports = {}, workspace = [] }: Manifest = JSON.parse(
-    readFileSync(join(source, "deno.json"), "utf8"),
-  );
-  const entries = typeof exports === "string" ? { ".": exports } : exports;
+/** Makes the library importable by name. */
+function linkLibrary(): void {
+  const { exports, name } = manifest;
   const folder = join("node_modules", name);
   rmSync(folder, { recursive: true, force: true });
   // Each entry point gets a link, because a link to the whole repository would
   // make node_modules contain itself.
   mkdirSync(folder, { recursive: true });
-  for (const path of new Set(Object.values(entries))) {
+  for (const path of new Set(Object.values(exports))) {
     mkdirSync(dirname(join(folder, path)), { recursive: true });
-    symlinkSync(resolve(source, path), join(folder, path));
+    symlinkSync(resolve(path), join(folder, path));
   }
-  const manifest = { name, type: "module", exports: entries };
-  writeFileSync(join(folder, "package.json"), JSON.stringify(manifest));
-  for (const member of workspace) linkPackage(member);
+  const fields = { name, type: "module", exports };
+  writeFileSync(join(folder, "package.json"), JSON.stringify(fields));
 }

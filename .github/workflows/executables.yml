@@ -16,27 +16,31 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { platform: linux-x64, runner: ubuntu-24.04, file: kv }
-          - { platform: linux-arm64, runner: ubuntu-24.04-arm, file: kv }
-          - { platform: macos-arm64, runner: macos-15, file: kv }
-          - { platform: windows-x64, runner: windows-2025, file: kv.exe }
+          - { platform: linux-x64, runner: ubuntu-24.04, suffix: "" }
+          - { platform: linux-arm64, runner: ubuntu-24.04-arm, suffix: "" }
+          - { platform: macos-arm64, runner: macos-15, suffix: "" }
+          - { platform: windows-x64, runner: windows-2025, suffix: .exe }
     defaults:
       run:
         shell: bash
     env:
-      FILE: ${{ matrix.file }}
-      ARCHIVE: balsa-kv-${{ matrix.platform }}.tar.gz
+      PLATFORM: ${{ matrix.platform }}
+      SUFFIX: ${{ matrix.suffix }}
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - name: Build and test the executable
+      - name: Build and test the key-value example
         run: deno test -A tests/e2e/package/executable_test.ts
-      # An archive preserves the permission to execute the file.
-      - run: tar -czf "$ARCHIVE" LICENSE -C dist "$FILE"
+      - name: Build and test the etcd server
+        run: deno test -A contrib/etcd/tests/e2e/executable_test.ts
+      # An archive preserves the permission to execute its files.
+      - run: |
+          tar -czf "balsa-kv-$PLATFORM.tar.gz" LICENSE -C dist "kv$SUFFIX"
+          tar -czf "balsa-etcd-$PLATFORM.tar.gz" LICENSE -C dist "balsa-etcd$SUFFIX" "balsa$SUFFIX"
       - uses: actions/upload-artifact@v6
         with:
           name: executable-${{ matrix.platform }}
-          path: ${{ env.ARCHIVE }}
+          path: balsa-*.tar.gz
           if-no-files-found: error

@@ -11,7 +11,7 @@ permissions:
 concurrency: release
 
 jobs:
-  packages:
+  package:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
@@ -19,22 +19,22 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - name: Check the tag against the versions, changelog and golden files
+      - name: Check the tag against the version, changelog and golden files
         run: |
           mkdir -p dist/release
           deno task -q release:check "$GITHUB_REF_NAME" > dist/release/notes.md
       - run: deno task build:npm dist/release
       - uses: actions/upload-artifact@v6
         with:
-          name: packages
+          name: package
           path: dist/release
 
   ci:
-    needs: packages
+    needs: package
     uses: ./.github/workflows/ci.yml
 
   executables:
-    needs: packages
+    needs: package
     uses: ./.github/workflows/executables.yml
 
   jsr:
@@ -67,15 +67,13 @@ jobs:
           node-version: "24"
       - uses: actions/download-artifact@v7
         with:
-          name: packages
-      - name: Publish the versions that are not on npm yet
+          name: package
+      - name: Publish the version unless it is on npm already
         run: |
           version=${GITHUB_REF_NAME#v}
-          for name in raft kv; do
-            if [ -z "$(npm view --silent "@balsa/$name@$version" version)" ]; then
-              npm publish "./balsa-$name-$version.tgz" --access public --provenance
-            fi
-          done
+          if [ -z "$(npm view --silent "@balsa/raft@$version" version)" ]; then
+            npm publish "./balsa-raft-$version.tgz" --access public --provenance
+          fi
 
   github:
     needs: [jsr, npm]
@@ -86,7 +84,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@v7
         with:
-          pattern: "{packages,executable-*}"
+          pattern: "{package,executable-*}"
           merge-multiple: true
       - run: sha256sum balsa-* > SHA256SUMS
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file notes.md balsa-* SHA256SUMS

@@ -5,7 +5,7 @@ import { dirname, join } from "node:path";
 import process from "node:process";
 import { before, describe, it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import { buildNpmPackages } from "../../tools/build_npm.ts";
+import { buildNpmPackage } from "../../tools/build_npm.ts";
 import { freeAddress, freePorts } from "../support/ports.ts";
 import { present } from "../support/present.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
@@ -71,7 +71,7 @@ async function waitForResponse(url: string, expected: RegExp): Promise<void> {
 }
 
 before(() => {
-  tarball = present(buildNpmPackages(runtimes)[0]);
+  tarball = buildNpmPackage(runtimes);
   save(runtimes, "package.json", "{}");
   run(runtimes, "npm install deno@latest bun@latest node@latest");
 });

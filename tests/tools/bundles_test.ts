@@ -36,7 +36,6 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft/metrics": { maxKb: 14 },
   "@balsa/raft/testing": { maxKb: 162 },
   "@balsa/raft/simulator": { maxKb: 222 },
-  "@balsa/kv/client": { maxKb: 43 },
 };
 
 /** The entry points that need Deno, Bun or Node. */
@@ -50,7 +49,6 @@ const NOT_PORTABLE: readonly string[] = [
   "@balsa/raft/admin",
   "@balsa/raft/tools",
   "@balsa/raft/cli",
-  "@balsa/kv",
 ];
 
 function bundle(program: string): string {

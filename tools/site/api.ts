@@ -57,7 +57,7 @@ export function buildApiPages(folder: string, hosting: Hosting): void {
 
 /**
  * `deno doc` names modules after the exports of the current package, so it runs in
- * one that exports the modules of both.
+ * one that gives the root module a name too. The index then keeps its own page.
  */
 function runDenoDoc(): void {
   const modules = publicModules()
@@ -101,7 +101,7 @@ function dropMissingPages(script: string): string {
 /** Restores the scope in import statements, and normalizes the links. */
 function repairPage(html: string): string {
   return html.replaceAll("&#x2F;", "/")
-    .replace(/(?<= from &quot;)(?=(?:raft|kv)[/&])/g, SCOPE)
+    .replace(/(?<= from &quot;)(?=raft[/&])/g, SCOPE)
     // The key of a mapped type has no anchor.
     .replace(
       /<a href="#(type_param_\w+)"[^>]*>(\w+)<\/a>/g,

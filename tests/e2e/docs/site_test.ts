@@ -56,13 +56,13 @@ describe("The documentation site", () => {
   }
 
   it(
-    "links to both packages' API references, which link back",
+    "links to the API reference, which links back",
     NEEDS_BROWSER,
     () =>
       visit(async (page) => {
         await follow(page, "API");
-        await follow(page, "@balsa/kv/client");
-        await page.waitForURL("**/api/kv/client/");
+        await follow(page, "@balsa/raft/client");
+        await page.waitForURL("**/api/raft/client/");
         await page.locator("#searchbar").fill("startMember");
         await page.locator("#searchResults").getByText("startMember", {
           exact: true,

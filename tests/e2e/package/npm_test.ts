@@ -1,6 +1,5 @@
-/** Builds the npm form of the packages, installs it in a project and uses it. */
-import { spawn, spawnSync } from "node:child_process";
-import { once } from "node:events";
+/** Builds the npm package, installs it in a project and uses it. */
+import { spawnSync } from "node:child_process";
 import {
   cpSync,
   existsSync,
@@ -8,22 +7,21 @@ import {
   readFileSync,
   writeFileSync,
 } from "node:fs";
-import { readdir, readFile, writeFile } from "node:fs/promises";
-import { join, relative } from "node:path";
+import { readFile, writeFile } from "node:fs/promises";
+import { join } from "node:path";
 import { before, describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { buildNpmPackages } from "../../../tools/build_npm.ts";
-import { readEntryPoints, readPackages } from "../../../tools/packages.ts";
+import { buildNpmPackage } from "../../../tools/build_npm.ts";
+import { readEntryPoints, VERSION } from "../../../tools/packages.ts";
 import { findBun, findNode24 } from "../../../tools/programs.ts";
 import { makeLog } from "../../storage/tools/logs.ts";
 import { freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
-const PROGRAMS = ["@balsa/raft/cli", "@balsa/kv"];
 const IMPORTS = [...readEntryPoints().keys()]
-  .filter((specifier) => !PROGRAMS.includes(specifier));
+  .filter((specifier) => specifier !== "@balsa/raft/cli");
 
 /**
  * Uses the library next to cbor-x, whose decoding of bigints it has changed.
@@ -69,7 +67,7 @@ console.log(JSON.stringify({ result, own, added: added.map(String) }));
 `;
 
 let project: string;
-let tarballs: string[];
+let tarball: string;
 
 function run(command: string, ...args: string[]): string {
   return runIn(project, command, ...args);
@@ -99,8 +97,8 @@ before(async () => {
   writeFileSync(join(project, "program.mjs"), PROGRAM);
   const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
   const others = ["zod@4", "typescript@5", "@types/node@20", "esbuild@0.25"];
-  tarballs = buildNpmPackages(project);
-  run("npm", "install", ...flags, ...tarballs, ...others);
+  tarball = buildNpmPackage(project);
+  run("npm", "install", ...flags, tarball, ...others);
 });
 
 describe("The example in the README", () => {
@@ -119,14 +117,14 @@ describe("The example in the README", () => {
   it("runs in an empty Bun project", async () => {
     const run = await newProject("counter.ts");
     const bun = findBun();
-    run(bun, "add", present(tarballs[0]), "zod");
+    run(bun, "add", tarball, "zod");
     assertEquals(run(bun, "counter.ts"), "42\n");
   });
 
   it("runs in an empty Node project, directly and after tsc", async () => {
     const run = await newProject("counter.mts");
     const install = ["install", "--no-audit", "--prefer-offline"];
-    run("npm", ...install, present(tarballs[0]), "zod");
+    run("npm", ...install, tarball, "zod");
     assertEquals(run(findNode24(), "counter.mts"), "42\n");
 
     const page = await readFile("docs/getting-started/quick-start.md", "utf8");
@@ -136,10 +134,10 @@ describe("The example in the README", () => {
   });
 });
 
-describe("The npm packages", () => {
+describe("The npm package", () => {
   const runtimes = { Node: () => "node", "Node 24": findNode24, Bun: findBun };
   for (const [runtime, executable] of Object.entries(runtimes)) {
-    it(`run on ${runtime}, and change neither globals nor cbor-x`, () => {
+    it(`runs on ${runtime}, and changes neither globals nor cbor-x`, () => {
       assertEquals(JSON.parse(run(executable(), "program.mjs")), {
         result: 42,
         own: "own",
@@ -147,65 +145,29 @@ describe("The npm packages", () => {
       });
     });
 
-    it(`have commands that run on ${runtime}`, () => {
-      for (const command of ["balsa", "kv"]) {
-        const bin = `node_modules/.bin/${command}`;
-        assertStringIncludes(run(executable(), bin, "--help"), "inspect");
-      }
+    it(`has a command that runs on ${runtime}`, () => {
+      const help = run(executable(), "node_modules/.bin/balsa", "--help");
+      assertStringIncludes(help, "inspect");
     });
   }
 
-  it("include a server and a typed client that work without the library", async () => {
-    const [raft, http] = (await freePorts(2)).map((port) =>
-      `127.0.0.1:${port}`
-    );
-    const folder = temporaryDirectory();
-    await writeFile(join(folder, "package.json"), "{}");
-    const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
-    runIn(folder, "npm", "install", ...flags, present(tarballs[1]));
-    assertEquals(await readdir(join(folder, "node_modules/@balsa")), ["kv"]);
-    const program = `
-      import { KvClient } from "@balsa/kv/client";
-      const kv = new KvClient({ endpoints: ["http://${http}"], timeoutMs: 60_000 });
-      await kv.put("greeting", "hello");
-      const item = await kv.get("greeting");
-      // @ts-expect-error Items have no such field.
-      item?.text;
-      console.log(new TextDecoder().decode(item?.value));
-    `;
-    compile(relative(project, join(folder, "client.mts")), program);
-    const args = [`--raft=${raft}`, `--members=${raft}`, `--http=${http}`];
-    const server = spawn("node_modules/.bin/kv", [
-      "serve",
-      "--data=data",
-      ...args,
-    ], { cwd: folder, stdio: "ignore" });
-    try {
-      assertEquals(runIn(folder, "node", "client.mjs"), "hello\n");
-    } finally {
-      server.kill("SIGKILL");
-      await once(server, "exit");
-    }
-  });
-
-  it("do not install the ORMs of the examples", () => {
+  it("does not install the ORMs of the examples", () => {
     const installed = readdirSync(join(project, "node_modules"));
     assertEquals(installed.filter((name) => /drizzle|kysely/.test(name)), []);
   });
 
-  it("have a command that npx and bunx start", () => {
-    const { version } = readPackages()[0] ?? {};
+  it("has a command that npx and bunx start", () => {
     const starts = [["npx", "--no", "--"], [findBun(), "x", "--bun"]];
     for (const [runner = "", ...flags] of starts) {
       const balsa = (...args: string[]) =>
         run(runner, ...flags, "balsa", ...args);
-      assertEquals(balsa("--version"), `${version}\n`);
+      assertEquals(balsa("--version"), `${VERSION}\n`);
       assertStringIncludes(balsa("complete", "--", "insp"), "inspect");
       assertStringIncludes(balsa("inspect", "log"), 'deployment "orders"');
     }
   });
 
-  it("have type declarations for all entry points", () => {
+  it("has type declarations for all entry points", () => {
     const imports = IMPORTS.map((name, at) =>
       `import * as _${at} from "${name}";\n`
     );
@@ -218,7 +180,7 @@ describe("The npm packages", () => {
     compile("counter.mts", imports.join("") + counter + constants, "--noEmit");
   });
 
-  it("recognize every error class from a second copy of the package", () => {
+  it("recognizes every error class from a second copy of the package", () => {
     const scope = "node_modules/@balsa";
     const copy = join(project, "copy");
     cpSync(join(project, scope), join(copy, scope), { recursive: true });
@@ -244,7 +206,7 @@ describe("The npm packages", () => {
     assertStringIncludes(run(findNode24(), "errors.mjs"), "HandlerError");
   });
 
-  it("keep running inside expect().rejects, even on the oldest supported Bun", () => {
+  it("keeps running inside expect().rejects, even on the oldest supported Bun", () => {
     const test = `
       import { expect } from "bun:test";
       import { defineMachine } from "@balsa/raft";
@@ -267,32 +229,25 @@ describe("The npm packages", () => {
     run("npx", "-y", "bun@1.4.0", "test", "./rejects.test.js");
   });
 
-  it("use the Hono of the application", () => {
+  it("uses the Hono of the application", () => {
     const path = join(project, "node_modules/@balsa/raft/package.json");
     const manifest = JSON.parse(readFileSync(path, "utf8"));
     assert(manifest.peerDependencies.hono && !manifest.dependencies.hono);
   });
 
-  it("contain the files that their READMEs link to", () => {
-    for (const { name } of readPackages()) {
-      const folder = join(project, "node_modules", name);
-      const links = readFileSync(join(folder, "README.md"), "utf8")
-        .match(/(?<=\]\()(?!https?:)[^)#]+/g);
-      assertEquals(
-        links?.filter((link) => !existsSync(join(folder, link))),
-        [],
-      );
-    }
+  it("contains the files that its README links to", () => {
+    const folder = join(project, "node_modules/@balsa/raft");
+    const links = readFileSync(join(folder, "README.md"), "utf8")
+      .match(/(?<=\]\()(?!https?:)[^)#]+/g);
+    assertEquals(links?.filter((link) => !existsSync(join(folder, link))), []);
   });
 
-  it("let tools read their manifests", () => {
-    for (const { name, version } of readPackages()) {
-      const code = `require("${name}/package.json").version`;
-      assertEquals(run("node", "--print", code), `${version}\n`);
-    }
+  it("lets tools read its manifest", () => {
+    const code = 'require("@balsa/raft/package.json").version';
+    assertEquals(run("node", "--print", code), `${VERSION}\n`);
   });
 
-  it("export the types that an application's declaration files need", () => {
+  it("exports the types that an application's declaration files need", () => {
     const program = `
       import type { RaftGroup } from "@balsa/raft";
       declare const group: RaftGroup<number, number, void, number>;
@@ -305,7 +260,7 @@ describe("The npm packages", () => {
     compile("library.mts", program, "--declaration");
   });
 
-  it("infer the types of a machine, even from a library's declarations", () => {
+  it("infers the types of a machine, even from a library's declarations", () => {
     const library = `
       import { defineMachine, Table } from "@balsa/raft";
       import { startMember } from "@balsa/raft/member";
@@ -365,31 +320,23 @@ describe("The npm packages", () => {
     compile("user.mts", user, "--noEmit");
   });
 
-  it("let a bundler drop the modules that a program does not use", () => {
-    const programs = [
-      ['export { isRaftError } from "@balsa/raft";', 1_000],
-      ['export * from "@balsa/kv/client";', 39_000],
-    ] as const;
-    for (const [program, maxBytes] of programs) {
-      writeFileSync(join(project, "page.mjs"), program);
-      const flags = ["--bundle", "--minify", "--format=esm"];
-      const { length } = gzipSync(
-        run("node_modules/.bin/esbuild", ...flags, "page.mjs"),
-      );
-      console.log(`${length} bytes gzipped: ${program}`);
-      assert(length <= maxBytes, `${program} has more than ${maxBytes} bytes`);
-    }
+  it("lets a bundler drop the modules that a program does not use", () => {
+    const program = 'export { isRaftError } from "@balsa/raft";';
+    writeFileSync(join(project, "page.mjs"), program);
+    const flags = ["--bundle", "--minify", "--format=esm"];
+    const { length } = gzipSync(
+      run("node_modules/.bin/esbuild", ...flags, "page.mjs"),
+    );
+    assert(length <= 1_000, `The bundle has ${length} bytes gzipped`);
   });
 
-  it("declare that they have no side effects, and contain no source maps", () => {
-    for (const name of ["raft", "kv"]) {
-      const folder = join(project, "node_modules/@balsa", name);
-      const read = (path: string) => readFileSync(join(folder, path), "utf8");
-      assertEquals(JSON.parse(read("package.json")).sideEffects, false);
-      const mapped = readdirSync(folder, { encoding: "utf8", recursive: true })
-        .filter((path) => path.endsWith(".js"))
-        .filter((path) => read(path).includes("sourceMappingURL"));
-      assertEquals(mapped, []);
-    }
+  it("declares that it has no side effects, and contains no source maps", () => {
+    const folder = join(project, "node_modules/@balsa/raft");
+    const read = (path: string) => readFileSync(join(folder, path), "utf8");
+    assertEquals(JSON.parse(read("package.json")).sideEffects, false);
+    const mapped = readdirSync(folder, { encoding: "utf8", recursive: true })
+      .filter((path) => path.endsWith(".js"))
+      .filter((path) => read(path).includes("sourceMappingURL"));
+    assertEquals(mapped, []);
   });
 });
