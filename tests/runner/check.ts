@@ -31,6 +31,7 @@ const CHECKS: Readonly<Record<string, readonly string[]>> = {
   // This configuration declares no runtime's API.
   "types:core": [deno, "check", "--config=tools/core.json", "src/core/mod.ts"],
   "docs:reference": denoRun("tools/reference/main.ts", "--check"),
+  "docs:etcd": denoRun("contrib/etcd/docs/generate.ts", "--check"),
   "docs:lint": denoRun("tools/doc_lint.ts"),
   "format": [deno, "fmt", "--check"],
 };

@@ -16,7 +16,7 @@ async function readConfig(path: string): Promise<Config> {
 /** Returns the paths of all Markdown files that describe the project. */
 async function documents(): Promise<string[]> {
   const paths = await readdir(".");
-  for (const folder of ["docs", "examples", "bench"]) {
+  for (const folder of ["docs", "examples", "bench", "contrib"]) {
     const names = await readdir(folder, { recursive: true });
     paths.push(...names.map((name) => `${folder}/${name}`));
   }
@@ -79,15 +79,19 @@ describe("docs/reference/entry-points.md", () => {
 describe("the documents", () => {
   it("mention only tasks that exist", async () => {
     const { tasks } = await readConfig("deno.json");
+    const { tasks: etcdTasks } = await readConfig("contrib/etcd/deno.json");
     const texts = await Promise.all(
       (await documents()).map((path) => Deno.readTextFile(path)),
     );
-    const named = texts.flatMap((text) =>
-      [...text.matchAll(/deno(?:@[\d.]+)? task ([\w:]+)/g)]
-        .map((match) => match[1] ?? "")
-    );
-    assert(named.length > 0);
-    const unknown = named.filter((name) => !(name in Object(tasks)));
+    const mentions = texts.flatMap((text) => [
+      ...text.matchAll(/deno(?:@[\d.]+)? task (--cwd \S+ )?([\w:]+)/g),
+    ]);
+    assert(mentions.length > 0);
+    const unknown = mentions
+      .filter(([, cwd, name = ""]) =>
+        !(name in Object(cwd ? etcdTasks : tasks))
+      )
+      .map(([mention]) => mention);
     assertEquals(unknown, []);
   });
 
@@ -145,12 +149,12 @@ describe("the code in the guides", () => {
   }
 });
 
-describe("the published packages", () => {
+describe("the published package", () => {
   const published = listPublishedDocuments();
 
-  it("contain every file that their documents link to", () => {
+  it("contains every file that its documents link to", () => {
     const pages = published.filter((path) => path.endsWith(".md"));
-    const dead = [...pages, "contrib/etcd/README.md"].flatMap((page) =>
+    const dead = pages.flatMap((page) =>
       localLinks(readFileSync(page, "utf8"))
         .filter((link) => !link.startsWith("#"))
         .map((link) => join(dirname(page), link.replace(/#.*/, "")))
@@ -160,7 +164,7 @@ describe("the published packages", () => {
     assertEquals(dead, []);
   });
 
-  it("contain every page that a comment or message refers to", async () => {
+  it("contains every page that a comment or message refers to", async () => {
     const dead: string[] = [];
     const sources = globSync("{src,storage,transports,examples}/**/*.ts");
     for (const source of ["mod.ts", ...sources]) {

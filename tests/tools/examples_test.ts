@@ -31,8 +31,6 @@ function taskOf(example: string): string {
 describe("every example", () => {
   it("has a row with its task in examples/README.md", () => {
     const rows = readFileSync("examples/README.md", "utf8")
-      // The server is a separate package, so its row links to its guide.
-      .replace("](../docs/server/index.md)", "](kv)")
       .matchAll(/^\| \[.*?\]\(([^/)]+).*`deno task (kv|example \w+)/gm);
     assertEquals(
       [...rows].map(([, example, task]) => [example, task]).sort(),

@@ -5,7 +5,7 @@ import { after, describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
 import { write } from "../../tools/site/files.ts";
 import { findBrokenLinks } from "../../tools/site/links.ts";
-import { sidebarsOf } from "../../tools/site/navigation.ts";
+import { sidebarOf } from "../../tools/site/navigation.ts";
 
 describe("findBrokenLinks", () => {
   const folder = mkdtempSync(join(tmpdir(), "balsa-site-"));
@@ -25,7 +25,7 @@ describe("findBrokenLinks", () => {
   });
 });
 
-describe("sidebarsOf", () => {
+describe("sidebarOf", () => {
   const page = (name: string) => ({
     source: `docs/${name}.md`,
     title: name,
@@ -33,8 +33,8 @@ describe("sidebarsOf", () => {
   });
 
   it("puts a new page at the end of its section", () => {
-    const sidebars = sidebarsOf(["guides/added", "guides/reads"].map(page));
-    const guides = sidebars["/"]?.find(({ text }) => text === "Guides");
+    const sidebar = sidebarOf(["guides/added", "guides/reads"].map(page));
+    const guides = sidebar.find(({ text }) => text === "Guides");
     assertEquals(guides?.items?.map(({ text }) => text), [
       "guides/reads",
       "guides/added",
@@ -42,6 +42,6 @@ describe("sidebarsOf", () => {
   });
 
   it("refuses a page outside all sections", () => {
-    assertThrows(() => sidebarsOf([page("stray")]), Error, "docs/stray.md");
+    assertThrows(() => sidebarOf([page("stray")]), Error, "docs/stray.md");
   });
 });

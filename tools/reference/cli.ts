@@ -1,11 +1,8 @@
 /**
- * The commands and flags of `balsa` and `kv`, from the tables behind `--help`.
+ * The commands and flags of `balsa`, from the tables behind `--help`.
  *
  * @module
  */
-import { KV } from "../../contrib/etcd/cli/commands.ts";
-import { CLUSTER, SERVE, SHARED } from "../../contrib/etcd/config/settings.ts";
-import { type Settings, toFlags } from "../../contrib/etcd/config/sources.ts";
 import type { Command, FlagSpec } from "../../src/cli/command.ts";
 import {
   ANY_GROUP,
@@ -16,13 +13,13 @@ import {
   TOKEN_FILE,
 } from "../../src/cli/commands.ts";
 import { allSections, formatFlag } from "../../src/cli/program.ts";
-import { code, table } from "./markdown.ts";
+import { code } from "./markdown.ts";
 
 /** The page explains these flags once, not for each command. */
 const COMMON = [ENDPOINT, TOKEN_FILE, ...TLS_FILES, ANY_GROUP, JSON_FORM];
 
 export function commonFlags(): string {
-  return listOf(COMMON);
+  return flagList(COMMON);
 }
 
 export function commands(): string {
@@ -32,26 +29,6 @@ export function commands(): string {
   ]).join("\n\n");
 }
 
-/** Lists the commands that `kv` adds to those of `balsa`. */
-export function serverCommands(): string {
-  const inherited = Object.values(BALSA.sections).flatMap(Object.keys);
-  const rows = Object.values(KV.sections)
-    .flatMap((section) => Object.entries(section))
-    .filter(([name]) => !inherited.includes(name))
-    .map(([name, { help, takes }]) => [
-      code(`kv ${name} ${takes}`),
-      sentence(help),
-    ]);
-  return table(["Command", "Description"], rows);
-}
-
-/** Lists the settings of `kv serve`, of `kv cluster`, and of both. */
-export function settings(): string[] {
-  const own = (schema: Settings) =>
-    toFlags(schema).filter(({ name }) => !(name in SHARED.shape));
-  return [own(SERVE), own(CLUSTER), toFlags(SHARED)].map(listOf);
-}
-
 function describe([name, command]: [string, Command]): string[] {
   const { examples, flags, help, notes = "", takes } = command;
   const lines = examples.filter((example) => example !== "")
@@ -59,12 +36,13 @@ function describe([name, command]: [string, Command]): string[] {
   return [
     `### ${code(`${name} ${takes}`)}`,
     `${sentence(help)} ${markUp(notes)}`,
-    listOf(flags.filter((flag) => !COMMON.includes(flag))),
+    flagList(flags.filter((flag) => !COMMON.includes(flag))),
     lines.length === 0 ? "" : ["```sh", ...lines, "```"].join("\n"),
   ];
 }
 
-function listOf(
+/** Lists flags with their help texts, defaults and ranges. */
+export function flagList(
   flags: readonly (FlagSpec & { readonly range?: string | undefined })[],
 ): string {
   return flags.map((flag) => {

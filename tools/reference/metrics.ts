@@ -21,7 +21,7 @@ function labelsOf(name: string, sample: string | undefined): string[] {
   if (name.startsWith("process_")) return [];
   if (sample === undefined) {
     throw new Error(
-      `Cannot find the labels of ${name}: it has no sample. Produce one in tools/reference/samples.ts`,
+      `Cannot find the labels of ${name}: it has no sample. Cause the event that it counts before the scrape`,
     );
   }
   return (sample.match(/\w+(?==")/g) ?? []).filter((label) => label !== "le");

@@ -1,5 +1,5 @@
 /**
- * The HTTP routes, from the OpenAPI documents.
+ * The routes of the admin app, from the OpenAPI document.
  *
  * @module
  */
@@ -18,8 +18,7 @@ const BODY = z.object({
 
 const OPERATION = z.object({
   summary: z.string(),
-  /** Only the routes of the admin app have an access level. */
-  "x-access": z.string().optional(),
+  "x-access": z.string(),
   parameters: z.array(z.object({ name: z.string(), in: z.string() }))
     .default([]),
   requestBody: BODY.optional(),
@@ -34,23 +33,13 @@ type Route = z.output<typeof OPERATION> & { readonly title: string };
 export function adminRoutes(document: unknown): string {
   const rows = routesOf(document).map((route) => [
     route.title,
-    route["x-access"] ?? "",
+    route["x-access"],
     describe(route),
   ]);
   return table(["Route", "Access", "Description"], rows);
 }
 
-/** Lists the routes that the key-value server adds to the admin app. */
-export function serverRoutes(document: unknown): string {
-  const rows = routesOf(document)
-    .filter((route) => route["x-access"] === undefined)
-    // The routes of a store come before health checks and the like.
-    .sort((a, b) => Number(b.isPerGroup) - Number(a.isPerGroup))
-    .map((route) => [route.title, describe(route)]);
-  return table(["Route", "Description"], rows);
-}
-
-function routesOf(document: unknown): (Route & { isPerGroup: boolean })[] {
+function routesOf(document: unknown): Route[] {
   const { paths } = DOCUMENT.parse(document);
   return Object.entries(paths)
     .filter(([path]) => !path.startsWith(GROUP_PREFIX))
@@ -59,7 +48,7 @@ function routesOf(document: unknown): (Route & { isPerGroup: boolean })[] {
         const isPerGroup = GROUP_PREFIX + path in paths;
         const title = code(`${method.toUpperCase()} ${path}`) +
           (isPerGroup ? "†" : "");
-        return { ...OPERATION.parse(operation), isPerGroup, title };
+        return { ...OPERATION.parse(operation), title };
       })
     );
 }

@@ -11,7 +11,7 @@ import { run } from "../programs.ts";
 import { apiIndex, buildApiPages } from "./api.ts";
 import { write } from "./files.ts";
 import { findBrokenLinks } from "./links.ts";
-import { NAV, sidebarsOf } from "./navigation.ts";
+import { NAV, sidebarOf } from "./navigation.ts";
 import { type Hosting, writePages } from "./pages.ts";
 
 /** The folder of the finished site. */
@@ -66,7 +66,7 @@ function prepareProject(): void {
 }
 
 function buildPages(folder: string, hosting: Hosting): void {
-  const sidebar = sidebarsOf(writePages(PROJECT, hosting));
+  const sidebar = sidebarOf(writePages(PROJECT, hosting));
   const site = { ...hosting, nav: NAV, sidebar };
   write(join(PROJECT, "site.json"), JSON.stringify(site));
   write(join(PROJECT, "api/index.md"), apiIndex(hosting.base));

@@ -1,5 +1,5 @@
 /**
- * The navigation bar and the sidebars. A page's folder determines its section,
+ * The navigation bar and the sidebar. A page's folder determines its section,
  * so a new page appears without a change here.
  *
  * @module
@@ -34,7 +34,7 @@ const PLAYGROUND = {
   target: "_self",
 };
 
-const LIBRARY: readonly Section[] = [{
+const SECTIONS: readonly Section[] = [{
   text: "Getting started",
   folder: /^docs\/getting-started\//,
   order: "quick-start concepts service guarantees comparison",
@@ -63,7 +63,7 @@ const LIBRARY: readonly Section[] = [{
 }, {
   text: "Examples",
   folder: /^examples\//,
-  order: "README job_queue sqlite durable_objects two_servers_and_a_witness",
+  order: "README kv job_queue sqlite durable_objects two_servers_and_a_witness",
 }, {
   text: "Internals",
   folder: /^(?:docs\/internals|docs\/playground|bench|tests)\//,
@@ -75,44 +75,29 @@ const LIBRARY: readonly Section[] = [{
   order: "README CHANGELOG CONTRIBUTING SECURITY",
 }];
 
-const SERVER: Section = {
-  text: "Key-value server",
-  folder: /^docs\/server\//,
-  order: "index keys client locks etcd kubernetes running deployment " +
-    "security operations http-api settings",
-  isOpen: true,
-  extra: [API],
-};
-
 /** The navigation bar. */
 export const NAV: readonly Item[] = [
   {
     text: "Library",
     link: "/getting-started/quick-start",
-    activeMatch: "^/(?!api/|server/|examples/|$)",
+    activeMatch: "^/(?!api/|examples/|$)",
   },
-  { text: "Server", link: "/server/", activeMatch: "^/server/" },
   { text: "Examples", link: "/examples/", activeMatch: "^/examples/" },
   API,
   PLAYGROUND,
 ];
 
 /**
- * Returns the sidebar for each path prefix.
+ * Returns the sections of the sidebar.
  *
  * @throws {Error} If a page belongs to no section.
  */
-export function sidebarsOf(pages: readonly Page[]): Record<string, Item[]> {
+export function sidebarOf(pages: readonly Page[]): Item[] {
   for (const { source } of pages) {
-    if ([...LIBRARY, SERVER].some(({ folder }) => folder.test(source))) {
-      continue;
-    }
+    if (SECTIONS.some(({ folder }) => folder.test(source))) continue;
     throw new Error(`No section in tools/site/navigation.ts covers ${source}`);
   }
-  return {
-    "/server/": [itemOf(SERVER, pages)],
-    "/": LIBRARY.map((section) => itemOf(section, pages)),
-  };
+  return SECTIONS.map((section) => itemOf(section, pages));
 }
 
 function itemOf(section: Section, pages: readonly Page[]): Item {

@@ -42,14 +42,17 @@ const CODE_OR_LINK = /(`+).*?\1|\[((?:[^[\]]|\[[^[\]]*\])*)\]\(([^)\s]+)\)/gs;
 const TABS = /(?:^```\w+ \[.+\]\n[^`]*```\n+){2,}/gm;
 /** Files that the package lacks, so its documents name them without a link. */
 const UNPUBLISHED =
-  /(?<=\()`((?:examples\/kv|tests)\/[\w/]+\.(?:md|yml|json))`(?=\))/g;
+  /(?<=\()`((?:contrib|tests)\/[\w/]+\.(?:md|yml|json))`(?=\))/g;
 const IMAGE = /\.(?:png|svg|gif|jpg|webp)$/;
 const PLAYGROUND = /^docs\/playground(?:\/index\.html)?$/;
-/** The files and folders that get a page if a document links to them. */
-const READABLE = /\.md$|^(?:examples|docs)\/|^LICENSE$/;
+/**
+ * The files and folders that get a page if a document links to them. From
+ * `contrib`, the library's users need only the alerts and the Grafana dashboard.
+ */
+const READABLE =
+  /^(?!contrib\/).*\.md$|^(?:examples|docs|contrib\/etcd\/deploy\/monitoring)\/|^LICENSE$/;
 /** The highlighter's languages that differ from the file extension. */
 const LANGUAGES: Readonly<Record<string, string>> = {
-  service: "ini",
   Dockerfile: "docker",
   LICENSE: "text",
 };

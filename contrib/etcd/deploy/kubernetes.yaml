@@ -1,4 +1,4 @@
-# Three members. Needs the image `balsa-kv` and the secret `kv`.
+# Three members. Needs the image `balsa-etcd` and the secret `kv`.
 apiVersion: v1
 kind: Service
 metadata:
@@ -12,7 +12,9 @@ spec:
   selector:
     app: kv
   ports:
-    - name: https
+    - name: etcd
+      port: 2379
+    - name: admin
       port: 8000
     - name: raft
       port: 9001
@@ -26,8 +28,8 @@ spec:
   selector:
     app: kv
   ports:
-    - name: https
-      port: 8000
+    - name: etcd
+      port: 2379
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -49,7 +51,7 @@ spec:
   # No member becomes ready alone, so all of them must start together.
   podManagementPolicy: Parallel
   # With the default strategy, Kubernetes could replace a healthy pod while another pod is down. See
-  # "Kubernetes" in docs/server/deployment.md for updates.
+  # "Kubernetes" in ../docs/deployment.md for updates.
   updateStrategy:
     type: OnDelete
   selector:
@@ -79,7 +81,7 @@ spec:
               app: kv
       containers:
         - name: kv
-          image: balsa-kv
+          image: balsa-etcd
           args:
             - serve
             - --members=kv-members:9001
@@ -87,6 +89,7 @@ spec:
             - --expect=3
             - --raft=$(POD).kv-members:9001
             - --raft-listen=0.0.0.0:9001
+            - --etcd=0.0.0.0:2379
             - --http=0.0.0.0:8000
             - --advertise=$(POD).kv-members:8000
             # The tools for recovery cannot replace a mount point.
@@ -112,22 +115,24 @@ spec:
                 fieldRef:
                   fieldPath: metadata.name
           ports:
-            - name: https
+            - name: etcd
+              containerPort: 2379
+            - name: admin
               containerPort: 8000
             - name: raft
               containerPort: 9001
           readinessProbe:
             httpGet:
               path: /readyz
-              port: https
+              port: admin
               scheme: HTTPS
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: 2
           livenessProbe:
             httpGet:
-              path: /healthz
-              port: https
+              path: /livez
+              port: admin
               scheme: HTTPS
             timeoutSeconds: 5
             failureThreshold: 6

@@ -1,5 +1,5 @@
 # Runs a command on the volume of a stopped member. See "Kubernetes" in
-# docs/server/deployment.md.
+# ../docs/deployment.md.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -16,7 +16,8 @@ spec:
       type: RuntimeDefault
   containers:
     - name: kv
-      image: balsa-kv
+      image: balsa-etcd
+      command: [/usr/bin/balsa]
       args: [inspect, /data/member]
       # args: [force-new-cluster, /data/member, --group=1, --id=4, --deployment=kv-2, --yes]
       # args: [restore, /data/kv.backup, --members=kv-0.kv-members:9001, --address=kv-0.kv-members:9001, --deployment=kv-2, --data=/data/member]

@@ -1,5 +1,5 @@
 # Creates a new volume for the pod kv-0, and a pod with which you can copy a
-# backup to this volume. See "Kubernetes" in docs/server/deployment.md.
+# backup to this volume. See "Kubernetes" in ../docs/deployment.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

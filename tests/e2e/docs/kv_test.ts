@@ -1,8 +1,8 @@
-/** Runs the console examples of docs/server on a cluster of three processes. */
+/** Runs the console example of README.md on a cluster of three processes. */
 import { spawnSync } from "node:child_process";
 import process from "node:process";
 import { after, before, describe, it } from "node:test";
-import { assert, assertEquals, assertMatch } from "@std/assert";
+import { assert, assertMatch } from "@std/assert";
 import { requires } from "../../support/requires.ts";
 import { sleep } from "../../support/waiting.ts";
 import { KvCluster } from "../kv/cluster.ts";
@@ -40,7 +40,7 @@ function patternOf(output: string): RegExp {
   return new RegExp(`^${parts.join(".*")}$`, "s");
 }
 
-describe("docs/server", () => {
+describe("README.md", () => {
   let cluster: KvCluster;
 
   before(async () => {
@@ -51,12 +51,7 @@ describe("docs/server", () => {
 
   after(() => cluster.close());
 
-  async function run(command: string): Promise<string> {
-    const killed = /^kill -9 PID_OF_MEMBER_(\d)$/.exec(command);
-    if (killed !== null) {
-      await cluster.kill([Number(killed[1])]);
-      return "";
-    }
+  function run(command: string): string {
     const local = command.replace(
       /127\.0\.0\.1:800(\d)/,
       (_, id) => cluster.url(Number(id)),
@@ -72,34 +67,21 @@ describe("docs/server", () => {
     "matches the actual output of its commands",
     requires("curl"),
     async () => {
-      const read = (page: string) =>
-        Deno.readTextFile(`docs/server/${page}.md`);
-      // The other pages need all three members, so the kill comes last.
-      const [start = "", kill = ""] = (await read("index")).split("## Kill");
-      const parts = [start, await read("keys"), await read("http-api"), kill]
-        .map(examplesOf);
-      assert(parts.every((examples) => examples.length > 0));
-      for (const { command, output } of parts.flat()) {
+      const examples = examplesOf(await Deno.readTextFile("README.md"));
+      assert(examples.length > 0);
+      for (const { command, output } of examples) {
         const pattern = patternOf(output);
-        let found = await run(command);
+        let found = run(command);
         // A stall can make a command time out before it has printed everything.
         // Reads have no side effects, so retry them.
         const isRead = /^curl(?!.* -[Xd] )/.test(command);
         const deadline = performance.now() + READ_MS;
         while (isRead && !pattern.test(found) && performance.now() < deadline) {
           await sleep(100);
-          found = await run(command);
+          found = run(command);
         }
         assertMatch(found, pattern, command);
       }
     },
   );
-
-  it("contains the console example of the README", async () => {
-    const readme = await Deno.readTextFile("README.md");
-    const text = await Deno.readTextFile("docs/server/index.md");
-    const missing = blocksOf(readme, "console")
-      .filter((block) => !text.includes(block));
-    assertEquals(missing, []);
-  });
 });

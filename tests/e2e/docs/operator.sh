@@ -1,6 +1,6 @@
 # Shell functions for the commands in the runbooks and deployment pages. All
-# servers share the current directory. operations_test.ts sets the variables with
-# the real programs: ORDERS, KV and BALSA.
+# servers share the current directory. shell_pages.ts sets the variables with the
+# real programs: ORDERS and BALSA.
 
 exec 2>&1 </dev/null
 mkdir -p data logs pids units
@@ -11,13 +11,6 @@ echo "$ADMIN_TOKEN" >admin-token
 balsa() {
   BALSA_ENDPOINT=${BALSA_ENDPOINT:-http://127.0.0.1:8001/admin} \
     BALSA_TOKEN_FILE=${BALSA_TOKEN_FILE:-admin-token} $BALSA "$@"
-}
-
-# Skips the build commands.
-deno() { :; }
-
-kv() {
-  if [ "$1" = serve ]; then launch $KV "$@" --exit-with-stdin; else $KV "$@"; fi
 }
 
 # Starts a server, which continues in the background once it is ready. All servers
@@ -115,64 +108,4 @@ full_disk() {
   dd if=/dev/zero of=data/reserve bs=1k count="$1"
   dd if=/dev/zero of="$old/1.wal" bs=64k || true
   rm data/reserve
-}
-
-# Replaces the addresses and paths in the files of contrib/etcd/deploy by those of
-# member $1 on this host. The members differ in their ports here, so a list
-# replaces their DNS name.
-localize() {
-  sed -e '/--expect=/d' -e 's/=kv-members:9001/=kv-1:9001,kv-2:9001,kv-3:9001/' \
-    -e 's/\(member-names\|MEMBER_NAMES\)=.*/\1=127.0.0.1/' \
-    -e "s/\$(POD)\|%H/kv-$1/g" -e "s/0\.0\.0\.0\|localhost/kv-$1/g" \
-    -e 's/kv-\([1-3]\)[a-z.-]*:8000/127.0.0.1:800\1/g' \
-    -e 's/kv-\([1-3]\)[a-z.-]*:9001/127.0.0.1:900\1/g' \
-    -e "s:/data/member\|/var/lib/kv/member:data/server-$1:g" \
-    -e 's:/secrets/\|/etc/kv/:secrets/member/:g'
-}
-
-# Starts three members with the flags in the file $1.
-deploy() {
-  for id in 1 2 3; do
-    (
-      file=$(localize "$id" <"$1")
-      # compose.yaml has the variables of all members, each with its own port.
-      export BALSA_DRAIN $(echo "$file" | sed 's/: "/=/g' |
-        grep -o "BALSA_[A-Z]*=127.0.0.1:[0-9]*$id\b")
-      kv serve $(echo "$file" | sed -n 's/^ *-* *\(--[^ ]*=[^ ]*\).*/\1/p')
-    ) &
-  done
-  wait
-  ! grep '^exit code' logs/*
-}
-
-# Runs a client command as in the container of member 1.
-in_container() { eval "$(echo "$*" | localize 1)"; }
-
-docker() {
-  case "$1 $2" in
-    "compose up") deploy compose.yaml ;;
-    "compose exec") shift 3; in_container "$@" ;;
-    "compose down")
-      for log in logs/*; do end KILL "$log"; done
-      rm -r data/* ;;
-    "compose run")
-      until [ "${1#kv-}" != "$1" ]; do shift; done
-      id=${1#kv-}; shift
-      $KV $(echo "$*" | sed s:/kv.backup:secrets/kv.backup: | localize "$id") ;;
-  esac
-}
-
-kubectl() {
-  case $1 in
-    apply) deploy kubernetes.yaml ;;
-    exec) shift 3; in_container "$@" ;;
-  esac
-}
-
-# Installs nothing. Starts all three servers of the service at once.
-sudo() {
-  case $1 in
-    tee) localize 1 >member.env ;;
-    systemctl) export $(cat member.env); deploy kv.service ;;
-  esac
 }

@@ -1,5 +1,6 @@
-# Alerts for a cluster of key-value servers. Add this file to `rule_files` of
-# Prometheus. After a change: promtool test rules alerts_test.yml
+# Alerts for any Balsa cluster. Those that read `balsa_kv_` metrics fire only for
+# the etcd server. Add this file to `rule_files` of Prometheus.
+# After a change: promtool test rules alerts_test.yml
 groups:
   - name: balsa
     rules:
@@ -34,7 +35,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Group {{ $labels.group }} has no leader and accepts no writes
-          action: Ask a member for the reason with `kv explain`.
+          action: Ask a member for the reason with `balsa explain`.
 
       - alert: BalsaGroupsWithoutLeader
         # Also counts the groups that have no time series of their own.
@@ -43,7 +44,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} knows no leader of {{ $value }} groups"
-          action: Ask this member for the reason with `kv explain`.
+          action: Ask this member for the reason with `balsa explain`.
 
       - alert: BalsaNotReady
         expr: balsa_raft_ready == 0
@@ -51,7 +52,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot serve group {{ $labels.group }}"
-          action: Ask this member for the reason with `kv explain`.
+          action: Ask this member for the reason with `balsa explain`.
 
       - alert: BalsaLostLog
         expr: balsa_raft_member_lost_log == 1
@@ -61,7 +62,7 @@ groups:
           action: Remove the member, and add one with a new id.
 
       - alert: BalsaMemberStopped
-        # Only for programs that continue without the member. The key-value server ends
+        # Only for programs that continue without the member. The etcd server ends
         # 2 seconds after its member. Most scrape intervals are longer. For the
         # server, use BalsaRestarted and BalsaMemberDown.
         expr: balsa_raft_stopped_total{code!~"stopped|removed"} > 0
@@ -103,7 +104,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Group {{ $labels.group }} has had at least {{ $value }} elections in 10 minutes
-          action: Ask the members of this group for the reason with `kv explain`.
+          action: Ask the members of this group for the reason with `balsa explain`.
 
       - alert: BalsaFollowerBehind
         expr: balsa_raft_member_lag_entries > 10000
@@ -152,16 +153,6 @@ groups:
           summary: The process {{ $labels.instance }} responds up to {{ $value | humanizeDuration }} late
           action: Give the process more CPU time, or send it fewer requests.
 
-      - alert: BalsaRequestsFail
-        expr: |
-          sum by (cluster, job) (rate(balsa_kv_http_requests_total{status=~"5.."}[5m]))
-            / sum by (cluster, job) (rate(balsa_kv_http_requests_total[5m])) > 0.01
-        for: 5m
-        labels: { severity: critical }
-        annotations:
-          summary: "{{ $value | humanizePercentage }} of the requests fail"
-          action: Ask each member for the reason with `kv explain`.
-
       - alert: BalsaEtcdCallsFail
         # Streams are left out, because they all end as Unavailable when a member stops.
         expr: |
@@ -171,7 +162,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value | humanizePercentage }} of the calls of etcd clients fail"
-          action: Ask each member for the reason with `kv explain`, and look for a full store with `etcdctl alarm list`.
+          action: Ask each member for the reason with `balsa explain`, and look for a full store with `etcdctl alarm list`.
 
       - alert: BalsaCallsFail
         # Also works for your own program. No metric of the library counts all calls,
@@ -183,7 +174,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value | humanize }} writes and reads per second fail"
-          action: Ask each member for the reason with `kv explain`.
+          action: Ask each member for the reason with `balsa explain`.
 
       - alert: BalsaProblem
         expr: balsa_raft_problems > 0
@@ -191,7 +182,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has the problem {{ $labels.code }}"
-          action: Ask the member for advice with `kv explain`.
+          action: Ask the member for advice with `balsa explain`.
 
       - alert: BalsaCertificateExpires
         expr: (balsa_kv_certificate_expiry_timestamp_seconds > 0) - time() < 30 * 86400

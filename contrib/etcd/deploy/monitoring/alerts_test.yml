@@ -32,7 +32,7 @@ tests:
           - exp_labels: { severity: critical, job: balsa, group: "1" }
             exp_annotations:
               summary: Group 1 has no leader and accepts no writes
-              action: Ask a member for the reason with `kv explain`.
+              action: Ask a member for the reason with `balsa explain`.
       - eval_time: 2m
         alertname: BalsaMemberDown
         exp_alerts:
@@ -211,4 +211,4 @@ tests:
           - exp_labels: { severity: critical, job: balsa, cluster: a }
             exp_annotations:
               summary: 10% of the calls of etcd clients fail
-              action: Ask each member for the reason with `kv explain`, and look for a full store with `etcdctl alarm list`.
+              action: Ask each member for the reason with `balsa explain`, and look for a full store with `etcdctl alarm list`.

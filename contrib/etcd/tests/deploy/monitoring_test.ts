@@ -6,7 +6,7 @@ import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 
 const FOLDER = "contrib/etcd/deploy/monitoring";
-const PAGES = ["docs/reference/metrics.md", "docs/server/metrics.md"];
+const PAGES = ["docs/reference/metrics.md", "contrib/etcd/docs/metrics.md"];
 
 /** Reads the tables of metrics. */
 async function documentedRows(): Promise<{ name: string; type: string }[]> {

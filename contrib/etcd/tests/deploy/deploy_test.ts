@@ -1,15 +1,13 @@
 /**
  * Checks that the deployment recipes are safe and that their numbers fit.
- * tests/e2e/docs/operations_test.ts runs them.
+ * ../e2e/docs/pages_test.ts runs them.
  */
-import { readdirSync, readFileSync } from "node:fs";
+import { globSync, readFileSync } from "node:fs";
 import { it } from "node:test";
 import { assert, assertEquals, assertExists } from "@std/assert";
-import { KV } from "../../../../contrib/etcd/cli/commands.ts";
-import {
-  readServeConfig,
-  type ServeConfig,
-} from "../../../../contrib/etcd/config/config.ts";
+import { readServeConfig, type ServeConfig } from "../../config/config.ts";
+import { PROGRAM } from "../../server/program.ts";
+import { BALSA } from "../../../../src/cli/commands.ts";
 import { parseCommand } from "../../../../src/cli/program.ts";
 
 /** How long a member may take to stop after `--drain` and `--timeout`. */
@@ -21,7 +19,7 @@ function configIn(text: string, env: Record<string, string>): ServeConfig {
     `${flag}`.replaceAll("$(POD)", "kv-0")
   );
   assert(args.length > 0);
-  const parsed = parseCommand(KV, ["serve", ...args], () => {});
+  const parsed = parseCommand(PROGRAM, ["serve", ...args], () => {});
   return readServeConfig({ flags: new Map(parsed?.given), env });
 }
 
@@ -49,9 +47,9 @@ for (const [name, grace] of Object.entries(files)) {
 }
 
 for (const name of Object.keys(files)) {
-  it(`contrib/etcd/deploy/${name} authenticates and encrypts both ports`, () => {
+  it(`contrib/etcd/deploy/${name} authenticates and encrypts all ports`, () => {
     const text = readFileSync(`contrib/etcd/deploy/${name}`, "utf8");
-    const guide = readFileSync("docs/server/deployment.md", "utf8");
+    const guide = readFileSync("contrib/etcd/docs/deployment.md", "utf8");
     const [, BALSA_MEMBER_NAMES = ""] =
       /^BALSA_MEMBER_NAMES=(.*)/m.exec(guide) ?? [];
     const config = configIn(text, {
@@ -67,9 +65,10 @@ for (const name of Object.keys(files)) {
     ] as const;
     for (const flag of needed) assertExists(config[flag], flag);
     assert(!config.insecure);
+    assertEquals(config.etcd, { host: "0.0.0.0", port: 2379 });
     assertEquals(
       text.match(
-        /ports: \["(?!127\.0\.0\.1:)|NodePort|LoadBalancer|hostPort|hostNetwork/,
+        /ports: \[(?:.*, )?"(?!127\.0\.0\.1:)|NodePort|LoadBalancer|hostPort|hostNetwork/,
       ),
       null,
     );
@@ -81,22 +80,22 @@ const MISTAKES = {
   "a token in a command's arguments": /Bearer \$|--user \w+:/,
   "a credential file that others can read": /^ *openssl rand .*>/m,
   "a fixed credential": /(SECRET|TOKEN)=\w/,
-  "an exposed HTTP port without authentication":
-    /kv serve(?=.* --http (?!127\.))(?!.*--(token-file|client-ca))/,
-  "an exposed HTTP port without TLS":
-    /kv serve(?=.* --http (?!127\.))(?!.*--http-tls-cert)/,
+  "an exposed port without authentication":
+    /balsa-etcd serve(?=.* --(http|etcd) (?!127\.))(?!.*--(token-file|client-ca))/,
+  "an exposed port without TLS":
+    /balsa-etcd serve(?=.* --(http|etcd) (?!127\.))(?!.*--http-tls-cert)/,
 };
 
 it("the deployment pages show no unsafe commands", () => {
-  for (
-    const folder of ["deployment", "getting-started", "runbooks", "server"]
-  ) {
-    for (const page of readdirSync(`docs/${folder}`)) {
-      const path = `docs/${folder}/${page}`;
-      const text = readFileSync(path, "utf8").replaceAll("\\\n", "");
-      for (const [mistake, pattern] of Object.entries(MISTAKES)) {
-        assert(!pattern.test(text), `${path} shows ${mistake}`);
-      }
+  const pages = globSync([
+    "docs/{deployment,getting-started,runbooks}/*.md",
+    "contrib/etcd/{README,docs/*}.md",
+  ]);
+  assert(pages.includes("contrib/etcd/docs/running.md"));
+  for (const path of pages) {
+    const text = readFileSync(path, "utf8").replaceAll("\\\n", "");
+    for (const [mistake, pattern] of Object.entries(MISTAKES)) {
+      assert(!pattern.test(text), `${path} shows ${mistake}`);
     }
   }
 });
@@ -129,8 +128,9 @@ it("contrib/etcd/deploy/recovery.yaml has valid commands", () => {
   const lines = [...text.matchAll(/args: \[(\S+), (.*)\]/g)];
   const names = ["inspect", "force-new-cluster", "restore"];
   assertEquals(lines.map(([, name]) => name), names);
+  assert(text.includes("command: [/usr/bin/balsa]"));
   for (const [, name = "", rest = ""] of lines) {
-    assertExists(parseCommand(KV, [name, ...rest.split(", ")], () => {}));
+    assertExists(parseCommand(BALSA, [name, ...rest.split(", ")], () => {}));
   }
 });
 

@@ -1,26 +1,27 @@
 /** Runs the commands of the two pages about security. */
 import { it } from "node:test";
-import { assert, assertStringIncludes } from "@std/assert";
-import { freePorts } from "../../support/ports.ts";
-import { requires } from "../../support/requires.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { TestProcess } from "../support/process.ts";
+import { assert, assertMatch } from "@std/assert";
+import { freePorts } from "../../../../../tests/support/ports.ts";
+import { requires } from "../../../../../tests/support/requires.ts";
+import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
+import { TestProcess } from "../../../../../tests/e2e/support/process.ts";
 
 it(
   "the security pages create the files for a member and its clients",
   requires("curl", "openssl"),
   async () => {
     const root = Deno.cwd();
-    const [raft, http] = await freePorts(2);
+    const [raft, http, etcd] = await freePorts(3);
     const run = `"${Deno.execPath()}" run -A --config ${root}/deno.json`;
     const text = await Deno.readTextFile("docs/deployment/security.md") +
-      await Deno.readTextFile("docs/server/security.md");
+      await Deno.readTextFile("contrib/etcd/docs/security.md");
     const blocks = [...text.matchAll(/^```sh\n(.*?)^```/gms)].map(([, code]) =>
       `${code}`
-        .replaceAll("deno task kv", `${run} ${root}/contrib/etcd/main.ts`)
-        .replaceAll("deno task balsa", `${run} ${root}/src/cli/main.ts`)
+        .replace(/^balsa-etcd(?= )/gm, `${run} ${root}/contrib/etcd/main.ts`)
+        .replace(/^balsa(?= )/gm, `${run} ${root}/src/cli/main.ts`)
         .replaceAll("127.0.0.1:9001", `127.0.0.1:${raft}`)
         .replaceAll("127.0.0.1:8001", `127.0.0.1:${http}`)
+        .replaceAll("127.0.0.1:2379", `127.0.0.1:${etcd}`)
     );
     const cwd = temporaryDirectory();
     const shell = (code: string) =>
@@ -42,11 +43,8 @@ it(
         await member.line(/^ready id=1 /);
       }
       assert(member !== undefined);
-      // The output of `kv put`, curl and `balsa backup`.
-      assertStringIncludes(
-        output,
-        "written at revision 1\nhellowrote and verified kv.backup: ",
-      );
+      // The output of curl and `balsa backup`.
+      assertMatch(output, /"revision":"\d+".*wrote and verified kv\.backup: /s);
     } finally {
       await member?.signal("SIGKILL");
     }
