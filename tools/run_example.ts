@@ -32,12 +32,6 @@ export const EXAMPLES: ReadonlyMap<string, Example> = new Map([
   ["groups", script("groups")],
   ["job_queue", service("job_queue", "queue-data", 7020)],
   ["leader_job", script("leader_job")],
-  [
-    "mini_kv",
-    cluster((id) => ({
-      command: [...DENO, "examples/mini_kv.ts", `${id}`],
-    })),
-  ],
   ["simulation", script("simulation")],
   ["sqlite", service("sqlite", "sqlite-data", 7050)],
   ["two_servers_and_a_witness", cluster(serverOrWitness)],

@@ -80,6 +80,7 @@ export class KvCluster extends ProcessCluster {
     const { network, programs = [buildProgram()], size = 3 } = options;
     const ports = {
       raft: await freePorts(size),
+      proxy: await freePorts(1),
       http: await freePorts(size),
       etcd: await freePorts(options.hasEtcd ? size : 0),
     };
@@ -90,8 +91,8 @@ export class KvCluster extends ProcessCluster {
   raftAddress(id: number): string {
     if (this.#options.transport !== "websocket") return this.address(id);
     return this.hasProxy
-      ? `wss://${this.address(1)}/${id}/raft`
-      : `ws://${this.address(id, "http")}/raft`;
+      ? `wss://${this.address(1, "proxy")}/${id}/raft`
+      : `ws://${this.address(id)}/raft`;
   }
 
   serveArguments(id: number): string[] {
@@ -99,6 +100,7 @@ export class KvCluster extends ProcessCluster {
     return [
       ...["serve", "--id", `${id}`, "--data", this.memberDirectory(id)],
       ...["--raft", this.raftAddress(id), "--members", members.join()],
+      ...this.hasProxy ? ["--raft-listen", this.address(id)] : [],
       ...["--http", this.address(id, "http")],
       ...this.#options.hasEtcd ? ["--etcd", this.address(id, "etcd")] : [],
       ...this.flags,
@@ -109,8 +111,12 @@ export class KvCluster extends ProcessCluster {
 
   /** Resolves when the member is ready. */
   async start(id: number, program?: Command): Promise<void> {
-    // Members in a network of their own do not use loopback addresses.
-    const env = { BALSA_INSECURE: "true" };
+    const ca = join(this.directory, "ca");
+    const env = {
+      // Members in a network of their own do not use loopback addresses.
+      BALSA_INSECURE: "true",
+      ...this.hasProxy && { DENO_CERT: ca, NODE_EXTRA_CA_CERTS: ca },
+    };
     await this.launch(id, this.serveArguments(id), { env, program })
       .line(new RegExp(`^ready id=${id} `));
   }
@@ -124,8 +130,9 @@ export class KvCluster extends ProcessCluster {
 
   async restartProxy(): Promise<void> {
     await this.#proxy?.signal("SIGKILL");
-    const urls = this.ids.map((id) => this.url(id));
-    this.#proxy = await startNginx(this.directory, this.address(1), urls);
+    const urls = this.ids.map((id) => `http://${this.address(id)}`);
+    const address = this.address(1, "proxy");
+    this.#proxy = await startNginx(this.directory, address, urls);
   }
 
   /**
@@ -199,7 +206,7 @@ export class KvCluster extends ProcessCluster {
       writeFileSync(path(name), text);
     }
     return this.hasProxy
-      ? ["--ca", path("ca"), "--secret-file", path("secret")]
+      ? ["--secret-file", path("secret")]
       : Object.keys(HOSTS.host).map((name) => `--tls-${name}=${path(name)}`);
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Builds and starts the key-value server.
+ * Builds and starts the key-value example.
  *
  * @module
  */
@@ -22,7 +22,7 @@ import { commandFor, type Runtime, RUNTIMES } from "../support/runtimes.ts";
 /** The server runs as a bundle on a runtime, or as a compiled executable. */
 export type Form = typeof RUNTIMES[number] | "exe";
 
-const SOURCE = "contrib/etcd/main.ts";
+const SOURCE = "examples/kv/main.ts";
 let ownBundle: string | undefined;
 
 export function isForm(text: string): text is Form {

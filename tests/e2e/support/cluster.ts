@@ -16,7 +16,7 @@ import {
   TestProcess,
 } from "./process.ts";
 
-type Protocol = "raft" | "http" | "etcd";
+type Protocol = "raft" | "proxy" | "http" | "etcd";
 
 /** What the members run, and where. Their ids start at 1. */
 export interface Layout {

@@ -1,0 +1,79 @@
+/**
+ * Every error response is `{ error: { code, message, outcome } }`. Only writes
+ * have an `outcome`: `notAppended` if the write had no effect, and `unknown` if
+ * it may still take effect, for example after a timeout.
+ */
+import { isRaftError } from "@balsa/raft";
+import type { Context } from "hono";
+import { HTTPException } from "hono/http-exception";
+import type { ContentfulStatusCode } from "hono/utils/http-status";
+import * as z from "zod";
+import type { Store } from "./store.ts";
+
+/** A request that was refused without changing the store. */
+export class Refusal extends Error {
+  readonly status: ContentfulStatusCode;
+  readonly code: string;
+
+  constructor(status: ContentfulStatusCode, code: string, message: string) {
+    super(message);
+    this.status = status;
+    this.code = code;
+  }
+}
+
+export function respondToError(error: Error, c: Context): Response {
+  const { code, message, outcome, status } = describe(error);
+  if (status === 401) c.header("www-authenticate", "Bearer");
+  if (status === 503) c.header("retry-after", "1");
+  const isRead = c.req.method === "GET" || c.req.method === "HEAD";
+  const details = isRead ? { code, message } : { code, message, outcome };
+  return c.json({ error: details }, status);
+}
+
+function describe(error: Error) {
+  const { message } = error;
+  const refused = (status: Refusal["status"], code: string, message: string) =>
+    ({ status, code, message, outcome: "notAppended" }) as const;
+
+  if (isRaftError(error)) {
+    const { code, httpStatus: status, outcome = "unknown" } = error;
+    return { status, code, message, outcome };
+  }
+  if (error instanceof Refusal) {
+    return refused(error.status, error.code, message);
+  }
+  if (error instanceof z.ZodError) {
+    return refused(400, "badRequest", z.prettifyError(error));
+  }
+  if (error instanceof SyntaxError) {
+    return refused(400, "badRequest", `Expected a JSON body: ${message}`);
+  }
+  // Only `bearerAuth` throws these.
+  if (error instanceof HTTPException) {
+    return refused(401, "unauthorized", "Expected a valid bearer token");
+  }
+  console.error(error);
+  const outcome = "unknown";
+  return { status: 500, code: "internal", message, outcome } as const;
+}
+
+/** Under `?forward=no`, a follower fails with `notLeader` and names the leader. */
+export function redirectToLeader(
+  error: Error,
+  c: Context,
+  store: Store,
+): Response | undefined {
+  // Clients follow redirects blindly, so the write must not have been appended.
+  if (!isRaftError(error, "notLeader") || error.outcome === "unknown") return;
+  const leader = store.status().members.find(({ id }) => id === error.leader);
+  if (!leader?.clientAddress) return;
+  const { pathname, search } = new URL(c.req.url);
+  return c.redirect(`http://${leader.clientAddress}${pathname}${search}`, 307);
+}
+
+/** For requests that never reach the app, such as one with an invalid URL. */
+export function respondToUnreadable(error: unknown): Response {
+  const details = { code: "badRequest", message: `${error}` };
+  return Response.json({ error: details }, { status: 400 });
+}

@@ -1,0 +1,85 @@
+/** Runs a local cluster for trying things out: three `serve` processes. */
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { join } from "node:path";
+import process from "node:process";
+import type { Settings } from "./settings.ts";
+
+const IDS = [1, 2, 3];
+
+export async function launch(settings: Settings): Promise<void> {
+  const members = IDS.map((id) => startMember(id, settings));
+  // Closing standard input stops a member gracefully on every platform.
+  const stop = () => members.forEach(({ child }) => child.stdin.end());
+  process.on("SIGINT", stop).on("SIGTERM", stop);
+
+  const ready = Promise.all(members.map((member) => member.ready));
+  const exits = members.map((member) => member.exit);
+  const failure = await Promise.race([ready.then(() => null), ...exits]);
+  if (failure !== null) {
+    stop();
+    await Promise.all(exits);
+    process.exit(failure);
+  }
+
+  for (const { child, command, exit, id, url } of members) {
+    console.log(`member ${id}: ${url} (pid ${child.pid})`);
+    void exit.then((code) => {
+      if (code !== 0) console.log(`member ${id} died. Restart it: ${command}`);
+    });
+  }
+  console.log(`
+Dashboard: ${members[0]?.url}/
+Try it:    curl -X PUT ${members[1]?.url}/kv/greeting -d hello
+           curl ${members[2]?.url}/kv/greeting
+
+The members run with --insecure. Ctrl-C stops them, and keeps their data.`);
+  process.exit((await Promise.all(exits)).includes(0) ? 0 : 1);
+}
+
+function startMember(id: number, settings: Settings) {
+  // `--http` and `--raft` belong to member 1. The others take the next ports.
+  const scheme = settings.transport === "websocket" ? "ws://" : "";
+  const { data, http, raft = `${scheme}127.0.0.1:9001` } = settings;
+  const shift = (first: string, id: number) =>
+    first.replace(/\d+$/, (port) => `${Number(port) + id - 1}`);
+
+  const args = [
+    ...ownArguments(),
+    "serve",
+    `--id=${id}`,
+    `--http=${shift(http, id)}`,
+    `--raft=${shift(raft, id)}`,
+    `--members=${IDS.map((peer) => `${peer}=${shift(raft, peer)}`)}`,
+    `--data=${join(data, `member-${id}`)}`,
+    "--drain=0",
+    "--insecure",
+  ];
+  const child = spawn(process.execPath, [...args, "--exit-with-stdin"], {
+    stdio: ["pipe", "pipe", "inherit"],
+    detached: true, // Ctrl-C reaches only the launcher.
+  });
+  return {
+    id,
+    child,
+    url: `http://${shift(http, id)}`,
+    command: [process.execPath, ...args].map(quote).join(" "),
+    // A member's only output is its `ready` line. It logs to standard error.
+    ready: once(child.stdout, "data"),
+    exit: once(child, "exit").then(([code]): number => code ?? 1),
+  };
+}
+
+/** Returns the arguments with which the runtime starts this program again. */
+function ownArguments(): string[] {
+  const [, script = "", ...flags] = process.argv;
+  if ("Deno" in globalThis) {
+    return ["run", "-A", "--unstable-kv", script, ...flags];
+  }
+  const isBunExecutable = /\$bunfs|~BUN/.test(script);
+  return isBunExecutable ? flags : [...process.execArgv, script, ...flags];
+}
+
+function quote(word: string): string {
+  return /^[\w=:,./-]+$/.test(word) ? word : JSON.stringify(word);
+}

@@ -1,0 +1,51 @@
+/**
+ * Multi-Raft: each "cluster" is a separate group with its own log and leader,
+ * on the same hosts. Cluster 1 is the catalog's own group, which serves /kv.
+ */
+import { Buffer } from "node:buffer";
+import type { Catalog } from "@balsa/raft/catalog";
+import { Hono } from "hono";
+import * as z from "zod";
+import { Refusal } from "../errors.ts";
+import { decimal, key } from "../schemas.ts";
+import { read, type Store, write } from "../store.ts";
+
+const createBody = z.object({ clusterId: z.int().min(1).lt(1e15) });
+const getQuery = z.object({ key });
+const putQuery = z.object({
+  key,
+  value: z.string().transform((text) => Buffer.from(text)),
+});
+
+export function clusterRoutes(catalog: Catalog<Store>): Hono {
+  const app = new Hono();
+
+  async function open(param: string): Promise<Store> {
+    const id = decimal.parse(param);
+    const store = id === 1 ? catalog.member : await catalog.open(`${id}`);
+    if (store !== undefined) return store;
+    throw new Refusal(404, "noSuchGroup", `Cluster ${id} does not exist`);
+  }
+
+  app.post("/clusters", async (c) => {
+    const { clusterId: id } = createBody.parse(await c.req.json());
+    if (id !== 1) await catalog.create(`${id}`, { ifMissing: true });
+    return c.text(`cluster_id: ${id}, node_id: ${catalog.member.id}`);
+  });
+
+  app.put("/cluster/:id", async (c) => {
+    const query = putQuery.parse(c.req.query());
+    const store = await open(c.req.param("id"));
+    await write(c, store, { type: "put", ...query }, "put");
+    return c.text("completed:OK");
+  });
+
+  app.get("/cluster/:id", async (c) => {
+    const query = getQuery.parse(c.req.query());
+    const store = await open(c.req.param("id"));
+    const { item } = await read(c, store, { type: "get", ...query });
+    return c.text(`completed:${item ? Buffer.from(item.value) : "NOT FOUND"}`);
+  });
+
+  return app;
+}

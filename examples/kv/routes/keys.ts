@@ -1,0 +1,79 @@
+/** Get, put, delete and list. A key's ETag is the revision of its last write. */
+import type { KvExpectation } from "@balsa/raft/machines/kv";
+import { type Context, Hono } from "hono";
+import * as z from "zod";
+import { Refusal } from "../errors.ts";
+import { decimal, key, toJson } from "../schemas.ts";
+import { read, type Store, write } from "../store.ts";
+
+/** Keys may contain slashes. The empty key matches too, to get a clear error. */
+const KEY_PATH = "/kv/:key{.*}";
+
+const putQuery = z.object({ lease: decimal.optional() });
+const listQuery = z.object({
+  prefix: z.string().optional(),
+  after: z.string().optional(),
+  limit: decimal.optional(),
+});
+
+export function keyRoutes(store: Store): Hono {
+  const app = new Hono();
+
+  app.get("/kv", async (c) => {
+    const query = listQuery.parse(c.req.query());
+    const page = await read(c, store, { type: "list", ...query });
+    const { items, next, revision } = page;
+    return c.json({ items: items.map(toJson), next, revision });
+  });
+
+  app.get(KEY_PATH, async (c) => {
+    const { item } = await read(c, store, { type: "get", key: parseKey(c) });
+    if (item === null) throw new Refusal(404, "noSuchKey", "No such key");
+    return c.body(item.value, 200, {
+      "content-type": "application/octet-stream",
+      etag: `"${item.revision}"`,
+    });
+  });
+
+  app.put(KEY_PATH, async (c) => {
+    const { revision } = await write(c, store, {
+      type: "put",
+      key: parseKey(c),
+      expect: parsePrecondition(c),
+      lease: putQuery.parse(c.req.query()).lease,
+      value: new Uint8Array(await c.req.arrayBuffer()),
+    }, "put");
+    return c.json({ revision }, 200, { etag: `"${revision}"` });
+  });
+
+  app.delete(KEY_PATH, async (c) => {
+    const { deleted, revision } = await write(c, store, {
+      type: "delete",
+      key: parseKey(c),
+      expect: parsePrecondition(c),
+    }, "delete");
+    return c.json({ revision, deleted });
+  });
+
+  return app;
+}
+
+function parseKey(c: Context): string {
+  return key.parse(c.req.param("key") ?? "");
+}
+
+/**
+ * The precondition travels with the command, and is checked when the command is
+ * applied. That makes the compare-and-swap atomic; reading first would race.
+ */
+function parsePrecondition(c: Context): KvExpectation | undefined {
+  const match = c.req.header("if-match");
+  const noneMatch = c.req.header("if-none-match");
+  if (match === undefined && noneMatch === undefined) return undefined;
+  if (match === undefined && noneMatch === "*") return { type: "absent" };
+  if (noneMatch === undefined && match?.match(/^"\d{1,15}"$/)) {
+    return { type: "revision", revision: Number(match.slice(1, -1)) };
+  }
+  const message = 'Expected either If-Match: "<revision>" or If-None-Match: *';
+  throw new Refusal(400, "badRequest", message);
+}

@@ -1,0 +1,77 @@
+/** Runs one member, from startup to graceful shutdown. */
+import { once } from "node:events";
+import { createServer } from "node:http";
+import process from "node:process";
+import { RaftHost } from "@balsa/raft";
+import { startCatalog } from "@balsa/raft/catalog";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import { shutDownOnSignal } from "@balsa/raft/member";
+import { getRequestListener } from "@hono/node-server";
+import { createStorage, createTransport } from "./adapters.ts";
+import { createApp, startingApp } from "./app.ts";
+import { respondToUnreadable } from "./errors.ts";
+import { parseAddress, type Settings } from "./settings.ts";
+
+export async function serve(settings: Settings): Promise<void> {
+  // Listen first: a new member waits for its peers, and must meanwhile answer
+  // health checks.
+  let app = startingApp;
+  const server = createServer(getRequestListener(
+    (request) => app.fetch(request),
+    { errorHandler: respondToUnreadable },
+  ));
+  await once(server.listen(parseAddress(settings.http)), "listening");
+
+  // A host owns the storage and the transport, which all its groups share.
+  const host = await RaftHost.start({
+    deployment: settings.deployment,
+    address: settings.raft,
+    clientAddress: settings.advertise ?? settings.http,
+    storage: createStorage(settings),
+    transport: await createTransport(settings),
+    tuning: { tickMs: Math.round(settings.electionTimeout / 10) },
+  });
+
+  const closing = new AbortController();
+  shutDownOnSignal(host, {
+    signal: settings.exitWithStdin ? endOfStdin() : undefined,
+    drainMs: settings.drain,
+    close() {
+      closing.abort(); // Open watches would keep the server from closing.
+      return server.close();
+    },
+  });
+
+  // A catalog is a Raft group that lists other groups, so that each host knows
+  // which ones to run. Its state machine also holds the keys of /kv.
+  const { expect, history, members } = settings;
+  const machine = new KvMachine({ history });
+  const groupOptions = {
+    limits: { timeoutMs: settings.timeout },
+    tuning: { leaseReads: settings.leaseReads },
+    snapshots: {
+      entries: settings.snapshotEntries,
+      trailing: settings.snapshotTrailing,
+    },
+  };
+  const catalog = await startCatalog(host, {
+    ...groupOptions,
+    id: settings.id,
+    members: expect === undefined ? members : { dns: `${members}`, expect },
+    join: settings.join,
+    machine,
+    newMachine: () => new KvMachine({ history }),
+    groupOptions: () => groupOptions,
+  });
+
+  app = createApp({ catalog, machine, settings, closing: closing.signal });
+  const { id } = catalog.member;
+  console.log(`ready id=${id} http=${settings.http} raft=${host.address}`);
+}
+
+/** Standard input ends when the parent process does, even after `kill -9`. */
+function endOfStdin(): AbortSignal {
+  const ended = new AbortController();
+  process.stdin.on("end", () => ended.abort("standard input ended")).resume();
+  return ended.signal;
+}

@@ -1,0 +1,127 @@
+/**
+ * One schema defines the flags, the environment variables and the help. The
+ * setting `raftListen` is `--raft-listen` and `BALSA_RAFT_LISTEN`.
+ */
+import { readFileSync } from "node:fs";
+import process from "node:process";
+import { parseArgs } from "node:util";
+import * as z from "zod";
+
+const count = z.string().regex(/^\d+$/, "expected a number").transform(Number);
+const address = z.string().regex(/^[^/]+:\d+$/, "expected HOST:PORT")
+  .refine((text) => URL.canParse(`http://${text}`), "expected HOST:PORT");
+const toggle = z.union([z.boolean(), z.stringbool()]).default(false);
+const time = z.string().regex(/^(0|\d+m?s)$/, "expected a time: 500ms or 5s")
+  .transform((text) => parseInt(text) * (text.endsWith("ms") ? 1 : 1000));
+/** Becomes the file's content. An empty file must not switch off a protection. */
+const file = z.string().transform((path) => readFileSync(path, "utf8").trim())
+  .pipe(z.string().min(1, "the file is empty"));
+const token = file.pipe(
+  z.string().regex(/^[\w.~+/-]{8,}=*$/, "expected 8 or more base64 characters"),
+);
+const members = z.string().transform((list) =>
+  list.split(",").map((member) => {
+    const [, id, address = member] = /^(\d+)=(.+)$/.exec(member) ?? [];
+    return id === undefined ? address : { id: Number(id), address };
+  })
+);
+
+const schema = z.object({
+  id: count.optional().describe("id of this member (chosen by the cluster)"),
+  http: address.default("127.0.0.1:8001").describe("address for clients"),
+  advertise: address.optional().describe("--http as clients reach it"),
+  raft: z.string().optional().describe("address for the other members"),
+  raftListen: address.optional().describe("where to listen, if not at --raft"),
+  members: members.optional().describe("all Raft addresses: [ID=]ADDRESS,…"),
+  expect: count.optional().describe("cluster size, if --members is a DNS name"),
+  join: toggle.describe("join a running cluster, and never bootstrap one"),
+  data: z.string().default("data").describe("data directory"),
+  deployment: z.string().default("kv").describe("name of the cluster"),
+  storage: z.enum(["wal", "sqlite", "deno-kv"]).default("wal")
+    .describe("wal, sqlite or deno-kv"),
+  transport: z.enum(["tcp", "http", "websocket"]).default("tcp")
+    .describe("tcp, http (HTTP/2) or websocket (with ws:// addresses)"),
+
+  secretFile: file.optional().describe("secret that the members share"),
+  tlsCert: file.optional().describe("certificate for TLS between the members"),
+  tlsKey: file.optional().describe("private key of --tls-cert"),
+  tlsCa: file.optional().describe("CA of the members' certificates"),
+  tokenFile: token.optional().describe("bearer token of clients"),
+  adminTokenFile: token.optional().describe("bearer token of operators"),
+  insecure: toggle.describe("trust all peers and operators without a secret"),
+
+  timeout: time.default(5000).describe("how long a request waits for a quorum"),
+  electionTimeout: time.default(500).describe("silence before an election"),
+  leaseReads: toggle.describe("let the leader serve ?consistency=lease alone"),
+  history: count.optional().describe("changes to keep for watches"),
+  snapshotEntries: count.optional().describe("log entries between snapshots"),
+  snapshotTrailing: count.optional().describe("entries kept after a snapshot"),
+  segmentBytes: count.optional().describe("size of each write-ahead log file"),
+  drain: time.optional().describe("how long to keep serving after SIGTERM"),
+  exitWithStdin: toggle.describe("shut down when standard input ends"),
+}).refine(
+  ({ tlsCa, tlsCert, tlsKey, transport }) => {
+    const given = [tlsCa, tlsCert, tlsKey].filter(Boolean).length;
+    return given === 0 || given === 3 && transport !== "websocket";
+  },
+  "TLS needs --tls-cert, --tls-key and --tls-ca, and tcp or http as transport",
+);
+
+export type Settings = z.output<typeof schema>;
+
+const FLAGS = Object.entries(schema.shape).map(([setting, type]) => ({
+  setting,
+  name: toFlagName(setting),
+  help: type.description,
+  isToggle: type.safeParse(undefined).data === false,
+}));
+
+/** Exits after `--help`, and with code 2 if the command line is wrong. */
+export function readCommandLine(): { command: string; settings: Settings } {
+  if (process.argv.includes("--help")) {
+    console.log("Usage: kv [FLAGS]        start three members on this host");
+    console.log("       kv serve [FLAGS]  run one member\n");
+    for (const { help, name } of FLAGS) {
+      console.log(`--${name.padEnd(19)}${help}`);
+    }
+    process.exit(0);
+  }
+  try {
+    const { positionals, values } = parseArgs({
+      allowPositionals: true,
+      options: Object.fromEntries(FLAGS.map(({ isToggle, name }) => [name, {
+        type: isToggle ? "boolean" : "string",
+      }])),
+    });
+    const command = positionals.join(" ");
+    if (command !== "" && command !== "serve") {
+      throw new Error(`Unknown command "${command}"`);
+    }
+    const given = FLAGS.map(({ name, setting }) => {
+      const variable = `BALSA_${name.toUpperCase().replaceAll("-", "_")}`;
+      return [setting, values[name] ?? process.env[variable]];
+    });
+    return { command, settings: schema.parse(Object.fromEntries(given)) };
+  } catch (error) {
+    console.error(`${explain(error)}\nRun with --help to list the flags.`);
+    process.exit(2);
+  }
+}
+
+/** Splits `HOST:PORT` or a URL, for `server.listen()`. */
+export function parseAddress(address: string): { host: string; port: number } {
+  const url = new URL(address.includes("://") ? address : `http://${address}`);
+  const host = url.hostname.replace(/^\[|\]$/g, "");
+  return { host, port: Number(url.port || 80) };
+}
+
+function toFlagName(setting: PropertyKey): string {
+  return String(setting).replace(/[A-Z]/g, "-$&").toLowerCase();
+}
+
+function explain(error: unknown): string {
+  if (!(error instanceof z.ZodError)) return `${error}`;
+  return error.issues.map(({ message, path: [setting] }) =>
+    setting === undefined ? message : `--${toFlagName(setting)}: ${message}`
+  ).join("\n");
+}

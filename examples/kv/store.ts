@@ -1,0 +1,87 @@
+/** Turns HTTP requests into Raft proposals and reads. */
+import type { GroupOf } from "@balsa/raft";
+import type {
+  KvAnswer,
+  KvCommand,
+  KvMachine,
+  KvQuery,
+  KvResult,
+} from "@balsa/raft/machines/kv";
+import type { Context } from "hono";
+import * as z from "zod";
+import { Refusal } from "./errors.ts";
+
+/** This process's member of a Raft group that replicates a `KvMachine`. */
+export type Store = GroupOf<() => KvMachine>;
+
+const callOptions = z.object({
+  consistency: z.enum(["linearizable", "lease", "stale"]).optional(),
+  // A follower forwards a call to the leader, unless the client opts out.
+  forward: z.enum(["yes", "no"]).optional().transform((it) => it !== "no"),
+});
+
+const idempotencyKey = z.string().regex(
+  /^[!-.0-~]{1,128}\/\d{1,15}$/,
+  "Expected an Idempotency-Key of the form <client>/<sequence>",
+).optional();
+
+/**
+ * Resolves once a majority has the command on disk and it has been applied.
+ *
+ * @param expected The type of the result if the command succeeds.
+ */
+export async function write<Type extends KvResult["type"]>(
+  c: Context,
+  store: Store,
+  command: KvCommand,
+  expected: Type,
+): Promise<Extract<KvResult, { type: Type }>> {
+  const { forward } = callOptions.parse(c.req.query());
+  const key = idempotencyKey.parse(c.req.header("idempotency-key"));
+  if (key === undefined) {
+    const { result } = await store.propose(command, { forward });
+    return unwrap(result, expected);
+  }
+  // Sessions are replicated too, so a retry through any member gets the first
+  // result instead of applying the command again.
+  const [client = "", sequence] = key.split("/");
+  const { result } = await store.session(client)
+    .propose(command, { forward, sequence: Number(sequence) });
+  return unwrap(result, expected);
+}
+
+/** Reads are linearizable, unless the request asks for less. */
+export async function read<Query extends KvQuery>(
+  c: Context,
+  store: Store,
+  query: Query,
+): Promise<Extract<KvAnswer, { type: Query["type"] }>> {
+  const options = callOptions.parse(c.req.query());
+  if (options.consistency === "stale") {
+    // Taken before the read, so that the headers never overstate its freshness.
+    const { appliedIndex, staleMs } = store.status();
+    c.header("balsa-applied", `${appliedIndex}`);
+    if (staleMs !== null) c.header("balsa-age-ms", `${Math.ceil(staleMs)}`);
+  }
+  const answer = await store.read(query, options);
+  return unwrap<KvAnswer, Query["type"]>(answer, query.type);
+}
+
+/** A state machine returns its refusals, because throwing would stop the member. */
+function unwrap<Result extends KvResult | KvAnswer, Type extends string>(
+  result: Result,
+  expected: Type,
+): Extract<Result, { type: Type }> {
+  const { type } = result;
+  if (type === expected) return result as Extract<Result, { type: Type }>;
+  switch (type) {
+    case "conflict":
+      throw new Refusal(412, type, "The precondition does not hold");
+    case "noSuchLease":
+      throw new Refusal(404, type, "The lease has expired or never existed");
+    case "tooLarge":
+      throw new Refusal(413, type, "The transaction reads too much data");
+    default:
+      throw new Refusal(409, type, `The store refused the request: ${type}`);
+  }
+}

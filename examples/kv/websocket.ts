@@ -1,0 +1,36 @@
+/** Raft over WebSockets, which pass through HTTP proxies. */
+import { once } from "node:events";
+import { createServer } from "node:http";
+import {
+  MAX_MESSAGE_BYTES,
+  WebSocketTransport,
+  type WebSocketTransportOptions,
+} from "@balsa/raft/transports/websocket";
+// @ts-types="@types/ws"
+import { WebSocket, WebSocketServer } from "ws";
+import { parseAddress } from "./settings.ts";
+
+/** This transport has no listener, so a server hands it the accepted sockets. */
+export async function listenForWebSockets(
+  address: string | undefined,
+  options: WebSocketTransportOptions,
+): Promise<WebSocketTransport> {
+  if (address === undefined) throw new TypeError("--raft is missing");
+  const server = createServer((_, response) => response.writeHead(426).end());
+  await once(server.listen(parseAddress(address)), "listening");
+
+  const transport = new WebSocketTransport({
+    ...options,
+    // Only Node 20 dials with `ws`, which accepts forged certificates on Deno.
+    connect: (url) => new (globalThis.WebSocket ?? WebSocket)(url),
+  });
+  new WebSocketServer({
+    server,
+    maxPayload: MAX_MESSAGE_BYTES,
+    verifyClient: ({ req }, done) =>
+      done(transport.isAuthorized(req.url ?? ""), 403),
+  }).on("connection", (socket, { headers: { origin } }) => {
+    transport.accept(socket, { origin }); // The origin gives away web pages.
+  });
+  return transport;
+}
