@@ -1,24 +1,22 @@
 /**
- * The `kv` program: a replicated key-value server and its command-line client.
- * Without arguments, it starts a local three-member cluster. See
- * `docs/server/index.md`.
+ * `balsa-etcd`: a server for etcd clients. See `README.md`.
  *
  * @example Run a command from a script
  * ```ts
  * import { execFileSync } from "node:child_process";
  * import { assertStringIncludes } from "@std/assert";
  *
- * const args = ["run", "-A", import.meta.resolve("@balsa/kv"), "help", "serve"];
+ * const args = ["run", "-A", import.meta.resolve("@balsa/etcd"), "help", "serve"];
  * const help = execFileSync(Deno.execPath(), args, { encoding: "utf8" });
- * assertStringIncludes(help, "Usage: kv serve");
+ * assertStringIncludes(help, "Usage: balsa-etcd serve");
  * ```
  *
  * @module
  */
 import process from "node:process";
 import { format } from "node:util";
-import { prepareProcess, runProgram } from "./internal/cli.ts";
-import { KV } from "./cli/commands.ts";
+import { prepareProcess, runProgram } from "./internal.ts";
+import { PROGRAM } from "./server/program.ts";
 import { processIo } from "./util/process_io.ts";
 import { prepareSignals } from "./util/signals.ts";
 
@@ -34,7 +32,7 @@ console.error = (...parts: readonly unknown[]) =>
 prepareSignals();
 prepareProcess(process);
 const code = await runProgram(
-  KV,
+  PROGRAM,
   process.argv.slice(2),
   processIo,
   (message) => processIo.log.error(message),

@@ -12,35 +12,29 @@ import {
   isWebSocketUrl,
   usage,
   variableName,
-} from "../internal/cli.ts";
-import { formatHostPort, isWildcard } from "../util/address.ts";
+} from "../internal.ts";
+import { formatHostPort, type HostPort, isWildcard } from "../util/address.ts";
 import { REACHABLE } from "./forms.ts";
 import {
-  CLUSTER,
-  CLUSTER_SIZE,
   type CREDENTIAL_FILES,
   NEEDS,
   NOT_WITH_WEBSOCKET,
-  SERVE,
-  type SHARED,
+  SETTINGS,
 } from "./settings.ts";
 import { type ConfigSources, readSettings } from "./sources.ts";
 
-/** The output of a schema, with the settings `K` required. */
-type With<S, K extends keyof z.output<S>> = Readonly<
-  z.output<S> & { [name in K]-?: NonNullable<z.output<S>[name]> }
->;
+/** The settings as they were given, without derived defaults. */
+type Given = z.output<typeof SETTINGS>;
 
 /** The settings of one member by their names. Times are in milliseconds. */
 export type ServeConfig =
-  & Omit<With<typeof SERVE, "data" | "http" | "timeout">, keyof Topology>
-  & Topology;
-
-/** The settings of the launcher by their names. Times are in milliseconds. */
-export type ClusterConfig = With<
-  typeof CLUSTER,
-  "etcd-port" | "raft-port" | "timeout"
->;
+  & Readonly<Omit<Given, keyof Topology>>
+  & Topology
+  & {
+    readonly data: string;
+    readonly http: HostPort;
+    readonly timeout: number;
+  };
 
 /** The paths of the files with credentials. */
 export type CredentialFiles = z.output<typeof CREDENTIAL_FILES>;
@@ -65,12 +59,14 @@ interface Topology {
  * @throws {ExitError} Code 2, with the setting and its source in the message.
  */
 export function readServeConfig(sources: ConfigSources): ServeConfig {
-  const settings = completeShared(readSettings(SERVE, sources));
+  const settings = readSettings(SETTINGS, sources);
+  checkCombinations(settings);
   checkTransport(settings);
   const { id } = settings;
   const {
     data = join("data", id === undefined ? "member" : `member-${id}`),
     http = { host: "127.0.0.1", port: 8000 + (id ?? 1) },
+    timeout = Math.max(5_000, 3 * settings["election-timeout"]),
   } = settings;
   const topology = id === undefined
     ? topologyByAddress(settings)
@@ -82,48 +78,13 @@ export function readServeConfig(sources: ConfigSources): ServeConfig {
     throw usage(
       `Cannot use --http ${
         formatHostPort(http)
-      } without --advertise: redirects need an address of this member, expected ${REACHABLE}`,
+      } without --advertise: operators and etcd clients need an address of this member, expected ${REACHABLE}`,
     );
   }
-  if (settings.history === "manual" && settings.etcd === undefined) {
-    throw usage(
-      "Cannot use --history manual without --etcd: only clients of etcd can compact, so the history would fill the store",
-    );
-  }
-  return { ...settings, ...topology, data, http };
+  return { ...settings, ...topology, data, http, timeout };
 }
 
-/**
- * Reads the settings of the launcher.
- *
- * @throws {ExitError} Code 2, with the setting and its source in the message.
- */
-export function readClusterConfig(sources: ConfigSources): ClusterConfig {
-  const settings = completeShared(readSettings(CLUSTER, sources));
-  checkWebSocketSecret({ ...settings, insecure: true });
-  const config = {
-    ...settings,
-    "raft-port": settings["raft-port"] ?? 9001,
-    "etcd-port": settings["etcd-port"] ??
-      Math.min(settings["http-port"] + 100, 65_536 - CLUSTER_SIZE),
-  };
-  const ports = config.transport === "websocket"
-    ? ["http-port", "etcd-port"] as const
-    : ["http-port", "raft-port", "etcd-port"] as const;
-  for (const [at, one] of ports.entries()) {
-    for (const other of ports.slice(at + 1)) {
-      if (Math.abs(config[one] - config[other]) >= CLUSTER_SIZE) continue;
-      throw usage(
-        `Cannot use --${one} ${config[one]} with --${other} ${
-          config[other]
-        }: their ranges of ${CLUSTER_SIZE} ports overlap`,
-      );
-    }
-  }
-  return config;
-}
-
-function completeShared<T extends z.output<typeof SHARED>>(settings: T) {
+function checkCombinations(settings: Given): void {
   const isSet = (name: string) => Boolean(Reflect.get(settings, name));
   for (const [name, why] of Object.entries(NOT_WITH_WEBSOCKET)) {
     if (settings.transport !== "websocket" || !isSet(name)) continue;
@@ -134,12 +95,9 @@ function completeShared<T extends z.output<typeof SHARED>>(settings: T) {
     if (!isSet(name) || missing === undefined) continue;
     throw usage(`Cannot use --${name} without --${missing}`);
   }
-  const timeout: number = settings.timeout ??
-    Math.max(5_000, 3 * settings["election-timeout"]);
-  return { ...settings, timeout };
 }
 
-function checkTransport(settings: z.output<typeof SERVE>): void {
+function checkTransport(settings: Given): void {
   const { members = [], raft, transport } = settings;
   const needsUrls = transport === "websocket";
   const needsTls = (settings.ca ?? settings["http-tls-cert"]) !== undefined;
@@ -163,7 +121,7 @@ function checkTransport(settings: z.output<typeof SERVE>): void {
 
 /** A loopback address is no protection here, because a proxy may expose it. */
 function checkWebSocketSecret(
-  settings: z.output<typeof SHARED> & { readonly insecure: boolean },
+  settings: Given,
 ): void {
   if (
     settings.transport !== "websocket" || settings["secret-file"] !== undefined
@@ -180,7 +138,7 @@ function checkWebSocketSecret(
 }
 
 function topologyByAddress(
-  { expect, members = [], raft }: z.output<typeof SERVE>,
+  { expect, members = [], raft }: Given,
 ): Topology {
   const list = members.filter((member) => typeof member === "string");
   if (list.length < members.length) {
@@ -201,7 +159,7 @@ function topologyByAddress(
 }
 
 function topologyById(
-  { expect, members = [], raft }: z.output<typeof SERVE>,
+  { expect, members = [], raft }: Given,
   id: number,
 ): Topology {
   if (expect !== undefined) {

@@ -6,7 +6,7 @@
  */
 import type { MemberAddress } from "@balsa/raft";
 import * as z from "zod";
-import { isWebSocketUrl, parseTime } from "../internal/cli.ts";
+import { isWebSocketUrl, parseTime } from "../internal.ts";
 import { formatHostPort, isWildcard, parseHostPort } from "../util/address.ts";
 
 /** How the help and error messages describe a value format. */
@@ -93,13 +93,6 @@ export function bytes(least: string, most?: string): z.ZodType<number> {
 function parseSize(text: string): number {
   const power = ["KiB", "MiB", "GiB"].indexOf(text.slice(-3)) + 1;
   return Math.round(parseFloat(text) * 1024 ** power);
-}
-
-/** The first of `size` consecutive ports. */
-export function firstPort(size: number): z.ZodType<number> {
-  const most = 65_536 - size;
-  const expected = `a port from 1 to ${most}`;
-  return form(count(1, most), { value: "PORT", expected });
 }
 
 /** A time such as `5s`. The result is in milliseconds. */
@@ -204,20 +197,6 @@ export const members = form(
     value: "[ID=]HOST:PORT,…",
     expected:
       `HOST:PORT,HOST:PORT,… or ID=HOST:PORT,ID=HOST:PORT,… with at most ${MAX_MEMBERS} addresses that others can reach, not 0.0.0.0 or [::]${OR_URL}`,
-  },
-);
-
-/** Log indexes by group number. A bare index refers to group 1. */
-export const groupIndexes = form(
-  list(
-    z.string().transform((item) => item.includes("=") ? item : `1=${item}`)
-      .pipe(pair).pipe(z.tuple([count(1), count(1)])),
-  ).refine((pairs) => new Map(pairs).size === pairs.length)
-    .transform((pairs) => Object.fromEntries(pairs)),
-  {
-    value: "GROUP=INDEX,…",
-    expected:
-      "GROUP=INDEX,GROUP=INDEX,… with each group once, or an INDEX of group 1",
   },
 );
 

@@ -1,17 +1,13 @@
 /**
- * The settings of the servers. Each name is a flag, a key in the configuration
+ * The settings of the server. Each name is a flag, a key in the configuration
  * file and, as `BALSA_<NAME>`, an environment variable. The help, the
- * completion, the types and `docs/server/settings.md` come from these schemas
- * too.
+ * completion and the types come from these schemas too.
  *
  * @module
  */
 import * as z from "zod";
 import { LOG_LEVELS } from "../util/log.ts";
 import * as form from "./forms.ts";
-
-/** Number of members that the launcher starts. */
-export const CLUSTER_SIZE = 3;
 
 /** Files with certificates, tokens and secrets. */
 export const CREDENTIAL_FILES = z.object({
@@ -22,16 +18,16 @@ export const CREDENTIAL_FILES = z.object({
     "file with the token that operators must send; must be the same on all members",
   ),
   "http-tls-cert": form.file.optional().describe(
-    "PEM-encoded certificate presented to clients; enables HTTPS",
+    "PEM-encoded certificate presented to clients; enables TLS on the etcd and admin ports",
   ),
   "http-tls-key": form.file.optional().describe(
     "PEM-encoded private key for --http-tls-cert",
   ),
   "client-ca": form.file.optional().describe(
-    "PEM-encoded CA certificate for verifying clients; requires clients to present a certificate on the HTTP and etcd ports",
+    "PEM-encoded CA certificate for verifying clients; requires clients to present a certificate on the etcd and admin ports",
   ),
   "ca": form.file.optional().describe(
-    "PEM-encoded CA certificate for verifying HTTPS and wss:// connections to members (--tls-ca, or the system's CAs)",
+    "PEM-encoded CA certificate for verifying --http-tls-cert and wss:// connections to members (--tls-ca, or the system's CAs)",
   ),
   "secret-file": form.file.optional().describe(
     "file with the members' shared secret, at least 32 bytes; must be the same on all members",
@@ -47,10 +43,58 @@ export const CREDENTIAL_FILES = z.object({
   ),
 });
 
-/** Settings that the launcher passes through to `serve`. */
-export const SHARED = z.object({
+/** Settings of `serve`, which runs one member. */
+export const SETTINGS = z.object({
+  "raft": form.raftAddress.optional().describe(
+    "address at which other members reach this member (the address that --members lists for --id)",
+  ),
+  "members": form.members.optional().describe(
+    "Raft addresses of the members, including their IDs if you use --id. A server without data contacts these addresses to bootstrap or join the cluster",
+  ),
+  "expect": form.count(1, form.MAX_MEMBERS).optional().describe(
+    "number of servers that bootstrap the cluster; use this flag when --members is a single DNS name that resolves to all servers",
+  ),
+  "id": form.count(1).optional().describe(
+    "ID of this member (chosen by the cluster)",
+  ),
+  "http": form.hostPort.optional().describe(
+    "address of the admin port, which serves balsa, the dashboard, health checks and metrics; port 0 selects a free port (127.0.0.1:8001, or port 8000 + ID with --id)",
+  ),
+  "etcd": form.hostPort.prefault("127.0.0.1:2379").describe(
+    "address for etcd clients; port 0 selects a free port",
+  ),
+  "etcd-advertise": form.reachableAddress.optional().describe(
+    "address of this member in `etcdctl member list` (the --advertise host with the --etcd port)",
+  ),
+  "raft-listen": form.fixedAddress.optional().describe(
+    "local address on which to accept connections from other members; useful behind NAT (same as --raft)",
+  ),
+  "member-names": form.memberNames.optional().describe(
+    "host names and IP addresses that members may have, or *.DOMAIN; each member's --tls-cert must list its exact name (any name that --tls-ca signs)",
+  ),
+  "insecure": form.onOff().describe(
+    "let members on other hosts connect without --tls-cert or --secret-file, and allow admin requests on a server without tokens",
+  ),
+  "advertise": form.reachableAddress.optional().describe(
+    "address at which operators reach the admin port; required if --http is 0.0.0.0 or [::] (same as --http)",
+  ),
+  "host-names": form.hostNames.optional().describe(
+    "additional host names to accept in the Host header, which is checked unless --token-file is set (none on a loopback address, otherwise all)",
+  ),
+  "data": form.directory.optional().describe(
+    "data directory of this member, created if missing (data/member, or data/member-ID with --id)",
+  ),
+  "join": form.onOff().describe(
+    "never bootstrap a cluster; with --id, wait until an operator adds this member with `balsa add`",
+  ),
+  "moved": form.onOff().describe(
+    "use the new addresses in --raft and --members after moving this member or the whole cluster",
+  ),
+  "recheck": form.count(1).optional().describe(
+    "restart a member that stopped with `diverged` at the given log index. The member serves requests once its state has been verified against the other voters",
+  ),
   "transport": form.choice("tcp", "http", "websocket").default("tcp").describe(
-    "protocol between members; with websocket, members connect to each other's HTTP ports and their Raft addresses are ws:// or wss:// URLs",
+    "protocol between members; with websocket, members connect to each other's admin ports and their Raft addresses are ws:// or wss:// URLs",
   ),
   "timeout": form.time("100ms", "10m").optional().describe(
     "how long a request waits for a leader and a quorum (5s or three times --election-timeout, whichever is longer)",
@@ -61,9 +105,6 @@ export const SHARED = z.object({
   "deployment": form.name.default("kv").describe(
     "name of the cluster; members of other clusters are refused",
   ),
-  "lease-reads": form.onOff().describe(
-    "serve lease reads without contacting the followers; must be the same on all members",
-  ),
   "snapshot-entries": form.count(1).default(100_000).describe(
     "number of entries between snapshots",
   ),
@@ -72,13 +113,13 @@ export const SHARED = z.object({
   ),
   ...CREDENTIAL_FILES.shape,
   "history": form.history.default(10_000).describe(
-    "number of changes to keep for watches and historical reads. With 'manual', which requires --etcd, group 1 keeps all changes until an etcd client compacts them. If members have different values, the leader's value applies",
+    "number of changes to keep for watches and historical reads. With 'manual', the store keeps all changes until a client compacts them. If members have different values, the leader's value applies",
   ),
   "history-bytes": form.bytes("1MiB").prefault("256MiB").describe(
     "maximum total size of the old values kept in the history; if members have different values, the leader's value applies",
   ),
   "max-store-bytes": form.bytes("1MiB").prefault("2GiB").describe(
-    "memory quota for the keys and values of each group; must be the same on all members",
+    "memory quota for the keys and values; must be the same on all members",
   ),
   "etcd-max-request-bytes": form.bytes("1KiB", "10MiB").prefault("1.5MiB")
     .describe("maximum size of a request from an etcd client"),
@@ -97,59 +138,6 @@ export const SHARED = z.object({
   "config": form.file.optional().describe(
     "JSON settings file that uses the flag names as keys",
   ),
-});
-
-/** Settings of `serve`, which runs one member. */
-export const SERVE = z.object({
-  "raft": form.raftAddress.optional().describe(
-    "address at which other members reach this member (the address that --members lists for --id)",
-  ),
-  "members": form.members.optional().describe(
-    "Raft addresses of the members, including their IDs if you use --id. A server without data contacts these addresses to bootstrap or join the cluster",
-  ),
-  "expect": form.count(1, form.MAX_MEMBERS).optional().describe(
-    "number of servers that bootstrap the cluster; use this flag when --members is a single DNS name that resolves to all servers",
-  ),
-  "id": form.count(1).optional().describe(
-    "ID of this member (chosen by the cluster)",
-  ),
-  "http": form.hostPort.optional().describe(
-    "address for clients; port 0 selects a free port (127.0.0.1:8001, or port 8000 + ID with --id)",
-  ),
-  "etcd": form.hostPort.optional().describe(
-    "address for etcd clients; port 0 selects a free port (none)",
-  ),
-  "etcd-advertise": form.reachableAddress.optional().describe(
-    "address of this member in `etcdctl member list` (the --advertise host with the --etcd port)",
-  ),
-  "raft-listen": form.fixedAddress.optional().describe(
-    "local address on which to accept connections from other members; useful behind NAT (same as --raft)",
-  ),
-  "member-names": form.memberNames.optional().describe(
-    "host names and IP addresses that members may have, or *.DOMAIN; each member's --tls-cert must list its exact name (any name that --tls-ca signs)",
-  ),
-  "insecure": form.onOff().describe(
-    "let members on other hosts connect without --tls-cert or --secret-file, and allow admin requests on a server without tokens",
-  ),
-  "advertise": form.reachableAddress.optional().describe(
-    "address to which clients are redirected to reach this member; required if --http is 0.0.0.0 or [::] (same as --http)",
-  ),
-  "host-names": form.hostNames.optional().describe(
-    "additional host names to accept in the Host header, which is checked unless --token-file is set (none on a loopback address, otherwise all)",
-  ),
-  "data": form.directory.optional().describe(
-    "data directory of this member, created if missing (data/member, or data/member-ID with --id)",
-  ),
-  "join": form.onOff().describe(
-    "never bootstrap a cluster; with --id, wait until an operator adds this member with `kv add`",
-  ),
-  "moved": form.onOff().describe(
-    "use the new addresses in --raft and --members after moving this member or the whole cluster",
-  ),
-  "recheck": form.groupIndexes.optional().describe(
-    "restart a member that stopped with `diverged` at the given log index; you can omit GROUP for group 1. The member serves requests once its state has been verified against the other voters",
-  ),
-  ...SHARED.shape,
   "autopilot": form.count(3).optional().describe(
     "number of voters to maintain. Autopilot replaces each lost voter with a learner and removes surplus members. Set this flag on all members (off)",
   ),
@@ -168,27 +156,10 @@ export const SERVE = z.object({
   "exit-with-stdin": form.onOff().describe("stop when standard input ends"),
 });
 
-/** Settings of the launcher, which runs three members on this host. */
-export const CLUSTER = z.object({
-  "data": form.directory.default("data").describe(
-    "directory that holds the members' data directories",
-  ),
-  "http-port": form.firstPort(CLUSTER_SIZE).default(8001).describe(
-    "HTTP port of member 1; members 2 and 3 use the next ports",
-  ),
-  "etcd-port": form.firstPort(CLUSTER_SIZE).optional().describe(
-    "client port for member 1's etcd API; members 2 and 3 use the next ports (--http-port plus 100)",
-  ),
-  "raft-port": form.firstPort(CLUSTER_SIZE).optional().describe(
-    "Raft port of member 1; members 2 and 3 use the next ports (9001)",
-  ),
-  ...SHARED.shape,
-});
-
 /** The other settings that each setting requires. */
 export const NEEDS: {
-  readonly [name in keyof typeof SERVE.shape]?:
-    readonly (keyof typeof SERVE.shape)[];
+  readonly [name in keyof typeof SETTINGS.shape]?:
+    readonly (keyof typeof SETTINGS.shape)[];
 } = {
   "http-tls-cert": ["http-tls-key"],
   "http-tls-key": ["http-tls-cert"],
@@ -204,13 +175,12 @@ export const NEEDS: {
 
 /** The settings that cannot work with `--transport websocket`, and why. */
 export const NOT_WITH_WEBSOCKET: {
-  readonly [name in keyof (typeof SERVE.shape & typeof CLUSTER.shape)]?: string;
+  readonly [name in keyof typeof SETTINGS.shape]?: string;
 } = {
   "raft-listen": "members connect to the port of --http",
-  "raft-port": "members connect to the ports of --http-port",
   "tls-cert":
     "use --secret-file, and wss:// URLs with --http-tls-cert or a proxy",
   "client-ca":
-    "members share the port of clients, and have no client certificates",
+    "members connect to the admin port, and have no client certificates",
   "expect": "a DNS name does not tell the URLs of the members",
 };

@@ -7,12 +7,8 @@
  */
 import { readFileSync } from "node:fs";
 import type * as z from "zod";
-import {
-  type FlagSpec,
-  messageOf,
-  usage,
-  variableName,
-} from "../internal/cli.ts";
+import { type FlagSpec, usage, variableName } from "../internal.ts";
+import { messageOf } from "../util/errors.ts";
 import { type Form, FORMS } from "./forms.ts";
 
 /** The flags and the environment variables of the process. */
@@ -89,7 +85,7 @@ export function readSettings<T extends Settings>(
 
 /**
  * Returns unknown, possibly misspelled `BALSA_` variables. They are not an
- * error, because client variables share the prefix.
+ * error, because the variables of `balsa` share the prefix.
  */
 export function unknownVariables(
   names: readonly string[],

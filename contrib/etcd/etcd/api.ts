@@ -4,8 +4,6 @@
  * @module
  */
 import type { Hono } from "hono";
-import * as z from "zod/mini";
-import { parseOptions, wholeNumber } from "../internal/server.ts";
 import { authMethods, type AuthOptions } from "./auth.ts";
 import { EtcdError, etcdError, Status } from "./errors.ts";
 import { healthMethods, healthRoutes } from "./health.ts";
@@ -65,17 +63,6 @@ export interface ApiOptions extends StoreOptions, AuthOptions {
   readonly metrics?: (() => Promise<string>) | undefined;
 }
 
-const DAY_MS = 86_400_000;
-const SETTINGS = z.object({
-  maxRequestBytes: z._default(
-    wholeNumber(1_024, REQUEST_LIMIT.highest),
-    REQUEST_LIMIT.default,
-  ),
-  progressMs: z._default(wholeNumber(1, DAY_MS), 5_000),
-  noLeaderMs: z._default(wholeNumber(1, DAY_MS), 3_000),
-  snapshotStallMs: z._default(wholeNumber(), 30_000),
-});
-
 /** Interval between checks of the leader and of the open streams. */
 const CHECK_MS = 500;
 
@@ -112,8 +99,12 @@ export class Api {
   #hasJoined = false;
 
   constructor(options: ApiOptions) {
-    const { maxRequestBytes, noLeaderMs, progressMs, snapshotStallMs } =
-      parseOptions("Cannot serve etcd clients", SETTINGS, options);
+    const {
+      maxRequestBytes = REQUEST_LIMIT.default,
+      noLeaderMs = 3_000,
+      progressMs = 5_000,
+      snapshotStallMs = 30_000,
+    } = options;
     this.maxRequestBytes = maxRequestBytes;
     this.#noLeaderMs = noLeaderMs;
     this.#store = new EtcdStore(options);

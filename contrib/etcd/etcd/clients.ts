@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { HeldData } from "../internal/server.ts";
+import { HeldData } from "../internal.ts";
 
 const MIB = 1024 * 1024;
 

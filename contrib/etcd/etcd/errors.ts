@@ -4,7 +4,7 @@
  * @module
  */
 import { isRaftError } from "@balsa/raft";
-import { messageOf } from "../internal/server.ts";
+import { messageOf } from "../util/errors.ts";
 
 /** The gRPC status codes in use. Their names are also metric labels. */
 export const Status = {

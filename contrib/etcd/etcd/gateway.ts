@@ -6,7 +6,7 @@
 import { refuseForeignPages } from "@balsa/raft/admin";
 import { type Context, Hono } from "hono";
 import type { ContentfulStatusCode } from "hono/utils/http-status";
-import { ByteBuffer } from "../internal/server.ts";
+import { ByteBuffer } from "../internal.ts";
 import type { FetchHandler, RequestEnv } from "../http/listen.ts";
 import type { Api } from "./api.ts";
 import {
@@ -142,7 +142,7 @@ export function createGateway(
   if (hostNames !== null) app.use(refuseForeignPages(hostNames));
   app.get("/version", (c) => c.json(api.version()));
   app.get("/metrics", async (c) => {
-    // Accept a bearer token, as the HTTP port does.
+    // Accept a bearer token, as the admin port does.
     const token = c.req.header("authorization")?.replace(/^Bearer +/i, "");
     api.authorize({}, token ?? "");
     return c.text(await api.renderMetrics(), 200, PROMETHEUS_TYPE);

@@ -14,7 +14,7 @@ import {
   type HeldData,
   type Http2Call,
   Http2Connection,
-} from "../internal/server.ts";
+} from "../internal.ts";
 import type { Api, OpenStream } from "./api.ts";
 import {
   type ClientBudgets,

@@ -4,7 +4,7 @@
  * @module
  */
 import type { KvItem } from "@balsa/raft/machines/kv";
-import { hashBytes, hashText } from "../internal/server.ts";
+import { hashBytes, hashText } from "../internal.ts";
 import { etcdError } from "./errors.ts";
 import { compactedAt } from "./kv.ts";
 import type { EtcdStore } from "./store.ts";

@@ -13,7 +13,6 @@ import {
   type KvItem,
   type KvOperation,
 } from "@balsa/raft/machines/kv";
-import { noop } from "../internal/server.ts";
 import { EtcdError, etcdError, Status } from "./errors.ts";
 import { parseKey } from "./keys.ts";
 import { newLease } from "./leases.ts";
@@ -190,7 +189,7 @@ async function acquire(
       // proved that its lease exists.
       await store.catchUp().catch((error) => {
         // A client that gets an error must not acquire the lock later.
-        leave().catch(noop);
+        leave().catch(() => {});
         throw error;
       });
       place = findPlace(store, name, key);

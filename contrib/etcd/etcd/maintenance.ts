@@ -3,8 +3,8 @@
  *
  * @module
  */
+import { setTimeout as sleep } from "node:timers/promises";
 import { isRaftError } from "@balsa/raft";
-import { sleep } from "../internal/server.ts";
 import { EtcdError, etcdError, Status } from "./errors.ts";
 import { hashAt } from "./hash.ts";
 import { compactedAt } from "./kv.ts";

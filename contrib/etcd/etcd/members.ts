@@ -3,12 +3,13 @@
  *
  * @module
  */
+import { setTimeout as sleep } from "node:timers/promises";
 import {
   type GroupStatus,
   isRaftError,
   type MembershipChange,
 } from "@balsa/raft";
-import { isWebSocketUrl, sleep } from "../internal/server.ts";
+import { isWebSocketUrl } from "../internal.ts";
 import { EtcdError, etcdError, Status } from "./errors.ts";
 import type { Message, Reply } from "./messages.ts";
 import { forAdmins, type Method, unary } from "./service.ts";

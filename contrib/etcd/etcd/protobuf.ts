@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { joinBytes } from "../internal/server.ts";
+import { Buffer } from "node:buffer";
 import {
   type Field,
   fieldsOf,
@@ -39,9 +39,8 @@ export const PROTOBUF: Format<Uint8Array> = {
   encode: encodeFrame,
   join(frames) {
     const messages = frames.map((frame) => frame.subarray(PREFIX_BYTES));
-    const joined = joinBytes([new Uint8Array(PREFIX_BYTES), ...messages]);
-    const length = joined.length - PREFIX_BYTES;
-    new DataView(joined.buffer).setUint32(1, length);
+    const joined = Buffer.concat([new Uint8Array(PREFIX_BYTES), ...messages]);
+    joined.writeUInt32BE(joined.length - PREFIX_BYTES, 1);
     return joined;
   },
 };

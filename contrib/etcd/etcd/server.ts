@@ -33,6 +33,8 @@ export interface EtcdServerOptions extends ApiOptions, PortTlsOptions {
    * @default {10_000}
    */
   readonly maxConnections?: number | undefined;
+  /** The listen backlog. @default {511} */
+  readonly maxWaiting?: number | undefined;
 }
 
 /** Time limit for running calls when the server closes. */
@@ -41,12 +43,14 @@ const GRACE_MS = 1_000;
 /** Handles etcd clients on one port. Closes when its group stops. */
 export class EtcdServer {
   readonly port: number;
+  readonly connections: HttpServer["connections"];
   readonly #server: HttpServer;
   readonly #api: Api;
   #closed: Promise<void> | undefined;
 
   private constructor(server: HttpServer, api: Api) {
     this.port = server.address.port;
+    this.connections = server.connections;
     this.#server = server;
     this.#api = api;
   }
@@ -93,6 +97,7 @@ export function openPort(
     host,
     hostNames = [],
     maxConnections = 10_000,
+    maxWaiting,
     onRefused,
     port,
     tls,
@@ -108,6 +113,7 @@ export function openPort(
     clientCa,
     onRefused,
     maxConnections,
+    maxWaiting,
     admitsHealthChecks: false,
     maxPipelined: 100,
     // As in etcd, a member refuses clients until it has joined its group. Until

@@ -9,7 +9,7 @@ import {
   type SortRange,
   toSortKey,
   toSortRange,
-} from "../internal/server.ts";
+} from "../internal.ts";
 import { etcdError } from "./errors.ts";
 import { parseKey, parseRange } from "./keys.ts";
 import type { Message } from "./messages.ts";

@@ -15,7 +15,7 @@ import {
   type SortRange,
   toSortKey,
   toSortRange,
-} from "../internal/server.ts";
+} from "../internal.ts";
 import { etcdError } from "./errors.ts";
 import { parseRange } from "./keys.ts";
 import { compactedAt } from "./kv.ts";

@@ -8,7 +8,7 @@ import {
   type HttpServer,
   type ListenerOptions,
   startListener,
-} from "../internal/server.ts";
+} from "../internal.ts";
 import { type PortTlsOptions, TlsHandshakes } from "./tls.ts";
 
 export type {
@@ -16,7 +16,7 @@ export type {
   HttpServer,
   RequestEnv,
   UpgradeHandler,
-} from "../internal/server.ts";
+} from "../internal.ts";
 
 /** Options of {@linkcode listen}. */
 export type HttpOptions = PortTlsOptions & Omit<ListenerOptions, "handshakes">;

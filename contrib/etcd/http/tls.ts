@@ -5,7 +5,7 @@
  */
 import type { Socket } from "node:net";
 import { createServer, type Server, type TLSSocket } from "node:tls";
-import { includesAll, PeerTrust, trustOptions } from "../internal/server.ts";
+import { includesAll, PeerTrust, trustOptions } from "../internal.ts";
 
 /** A certificate and its private key. */
 export interface ServerCertificate {

@@ -1,5 +1,5 @@
 /**
- * The TLS certificate of the HTTP and etcd ports.
+ * The TLS certificate of the etcd and admin ports.
  *
  * @module
  */
@@ -7,17 +7,18 @@ import {
   checkTlsCredentials,
   type TlsProblem,
 } from "@balsa/raft/transports/tcp";
-import { messageOf, parseCertificates } from "../internal/server.ts";
+import { parseCertificates } from "../internal.ts";
 import type { ServeConfig } from "../config/config.ts";
 import type { ServerCertificate } from "../http/tls.ts";
 import { parseHostPort } from "../util/address.ts";
+import { messageOf } from "../util/errors.ts";
 
 /** A refused certificate is checked this often, because it may become valid. */
 const RECHECK_MS = 10_000;
 
 /** The content of the files, in PEM. */
 interface Files extends ServerCertificate {
-  /** The CAs with which other members check the certificate. */
+  /** The CAs that should have issued the certificate. */
   readonly ca: string | undefined;
 }
 

@@ -7,17 +7,16 @@ import type { Transport } from "@balsa/raft";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import {
   type AccessTokens,
-  messageOf,
   normalizeCertificates,
   parseLines,
   parsePair,
   parseTokens,
   ReloadedFiles,
-  type ReloadedFilesOptions,
   usage,
-} from "../internal/server.ts";
+} from "../internal.ts";
 import type { CredentialFile, CredentialFiles } from "../config/config.ts";
 import type { ServerCertificate } from "../http/tls.ts";
+import { messageOf } from "../util/errors.ts";
 import { HttpCertificate } from "./certificate.ts";
 
 /**
@@ -27,11 +26,11 @@ import { HttpCertificate } from "./certificate.ts";
 export interface Credentials {
   /** Tokens for the requests of clients and administrators. */
   readonly tokens: AccessTokens;
-  /** Certificate of the HTTP server. */
+  /** Certificate of the etcd and admin ports. */
   readonly http: (() => ServerCertificate) | undefined;
   /** CAs for client certificates, in PEM. */
   readonly clientCa: (() => string) | undefined;
-  /** CAs for HTTPS requests to other members, in PEM. */
+  /** CAs for wss:// connections to other members, in PEM. */
   readonly ca: (() => string) | undefined;
   /** Certificate for connections between members. */
   readonly tls: (() => TlsCredentials) | undefined;
@@ -43,7 +42,7 @@ export interface Credentials {
    */
   readonly readChanged: () => Promise<void>;
   /**
-   * Returns when the certificate of the HTTP server expires, in milliseconds
+   * Returns when the certificate of the ports expires, in milliseconds
    * since 1970, or `undefined` without one.
    */
   readonly httpExpiresAt: () => number | undefined;
@@ -56,12 +55,12 @@ const MIN_SECRET_BYTES = 32;
  *
  * @param log Writes a line to the log when the files have changed, or if
  *   clients would refuse a certificate.
- * @param httpHosts The names that the certificate of the HTTP server needs.
+ * @param httpHosts The names that the certificate of the ports needs.
  * @throws {ExitError} Code 2, if a file cannot be used.
  */
 export function readCredentials(
   files: CredentialFiles,
-  log: ReloadedFilesOptions<unknown>["log"],
+  log: (line: string, level: "info" | "warn") => void,
   httpHosts: readonly string[] = [],
 ): Credentials {
   const reloaded: ReloadedFiles<unknown>[] = [];

@@ -6,7 +6,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { KvMachine } from "@balsa/raft/machines/kv";
-import type { KvGroup } from "../http/store.ts";
+import type { KvGroup } from "../etcd/store.ts";
 
 const CHECK_MS = 1_000;
 

@@ -9,11 +9,13 @@ import {
   type StorageIdentity,
 } from "@balsa/raft";
 import { WalStorage, type WalStorageOptions } from "@balsa/raft/storage/wal";
-import { FIRST_GROUP } from "../http/group_stores.ts";
+
+/** The number of the only group of the server. */
+export const GROUP = 1;
 
 /** The write-ahead log of a server. */
 export class MemberStorage extends WalStorage {
-  /** True if the storage is open and contains the first group. */
+  /** True if the storage is open and contains the group. */
   hasData = false;
   readonly #id: number | null;
 
@@ -31,7 +33,7 @@ export class MemberStorage extends WalStorage {
    */
   override async open(identity: StorageIdentity): Promise<OpenedStorage> {
     const opened = await super.open(identity);
-    const id = opened.groups.find(({ group }) => group === FIRST_GROUP)?.id;
+    const id = opened.groups.find(({ group }) => group === GROUP)?.id;
     this.hasData = id !== undefined;
     if (id === undefined || this.#id === null || id === this.#id) return opened;
     await this.close();

@@ -4,7 +4,7 @@
  * @module
  */
 import { lookup } from "node:dns/promises";
-import { isExposed, usage } from "../internal/server.ts";
+import { isExposed, usage } from "../internal.ts";
 import type { ServeConfig } from "../config/config.ts";
 import {
   formatHostPort,

@@ -5,36 +5,24 @@
  */
 import { statfsSync } from "node:fs";
 import { setInterval } from "node:timers";
+import { setTimeout as sleep } from "node:timers/promises";
 import {
   isRaftError,
   RaftError,
   type RaftErrorCode,
   RaftHost,
   runAutopilot,
-  type StopReason,
   type Transport,
 } from "@balsa/raft";
-import {
-  type Catalog,
-  type NamedGroupOptions,
-  startCatalog,
-} from "@balsa/raft/catalog";
 import { DEFAULT_CONFIG } from "@balsa/raft/core";
 import { exitCodeOf, shutDownOnSignal } from "@balsa/raft/member";
-import { KvMachine, type KvOptions } from "@balsa/raft/machines/kv";
+import { KvMachine } from "@balsa/raft/machines/kv";
 import { HttpTransport } from "@balsa/raft/transports/http";
 import { TcpTransport, TlsCredentialsError } from "@balsa/raft/transports/tcp";
-import {
-  EXIT,
-  type ExitCode,
-  ExitError,
-  messageOf,
-  reservedConnections,
-  sleep,
-  usage,
-} from "../internal/server.ts";
-import type { KvGroup } from "../http/store.ts";
-import { KvApp } from "./app.ts";
+import { EXIT, type ExitCode, ExitError, usage } from "../internal.ts";
+import type { KvGroup } from "../etcd/store.ts";
+import { AdminPort } from "./admin.ts";
+import { messageOf } from "../util/errors.ts";
 import { lacksAddress, type ServeConfig } from "../config/config.ts";
 import { formatHostPort } from "../util/address.ts";
 import {
@@ -44,9 +32,8 @@ import {
 } from "./credentials.ts";
 import { MAX_ENTRY_BYTES } from "../etcd/limits.ts";
 import { startEtcd } from "./etcd.ts";
-import { FIRST_GROUP } from "../http/group_stores.ts";
 import { advertisedHosts } from "./certificate.ts";
-import { MemberStorage } from "./member_storage.ts";
+import { GROUP, MemberStorage } from "./member_storage.ts";
 import { listen, type UpgradeHandler } from "../http/listen.ts";
 import type { Log } from "../util/log.ts";
 import {
@@ -75,12 +62,6 @@ const HTTP_GRACE_MS = 1_000;
  * How long a failed member keeps responding. Dashboards poll once per second.
  */
 const LAST_REPORT_MS = 1_500;
-/**
- * Share of client connections, excluding those reserved for health checks, that
- * watches and lock waiters may use. The rest stay free so that, for example, a
- * lock's holder can still connect.
- */
-const WATCH_SHARE = 3 / 4;
 
 /** Library errors that are caused by the data directory. */
 const DATA_CODES: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
@@ -93,16 +74,6 @@ const DATA_CODES: ReadonlySet<RaftErrorCode> = new Set<RaftErrorCode>([
   "diverged",
 ]);
 
-/** The parts of the server that run before its member. */
-interface StartedHost {
-  readonly host: RaftHost;
-  readonly app: KvApp;
-  /** Stops the server when a group other than the first has failed. */
-  readonly fail: (reason: StopReason) => void;
-  /** Resolves with the reason when the process must stop. */
-  readonly asked: Promise<string>;
-}
-
 /**
  * Serves until a signal arrives or the member fails.
  *
@@ -114,12 +85,11 @@ export async function serve(
   io: ProcessIo,
 ): Promise<ExitCode> {
   const { log } = io;
-  log.settings = { format: config["log-format"], level: config["log-level"] };
   if (config.id !== undefined) log.fields = { member: config.id };
   // Listen for signals before the first await, so that an early signal does not
   // interrupt the start.
   const asked = stopRequested({ withStdin: config["exit-with-stdin"] });
-  const shares = shareFiles(config.etcd !== undefined);
+  const shares = shareFiles();
   const credentials = readCredentials(
     config,
     (line, level) => log[level](`the member ${line}`),
@@ -134,22 +104,17 @@ export async function serve(
   setInterval(credentials.readChanged, CHECK_FILES_MS).unref();
   // A loopback address is no protection, because a proxy may expose it.
   const refusesAdmin = isUnprotected(credentials) && !config.insecure;
-  const app = new KvApp({
+  const admin = new AdminPort({
     timeoutMs: config.timeout,
-    deployment: config.deployment,
     hostNames: await listHostNames(config, config.http),
     refusesAdmin,
     tokens: credentials.tokens,
-    maxWatches: Math.floor(
-      (shares.clients - reservedConnections(shares.clients)) * WATCH_SHARE,
-    ),
   });
-  // Start HTTP first to resolve port 0, because other members need the actual
-  // port for redirects.
-  const server = await listen(config.http, app.fetch, {
+  // Listen first to resolve port 0, because the host announces this address.
+  const server = await listen(config.http, admin.fetch, {
     tls: credentials.http,
     clientCa: credentials.clientCa,
-    maxConnections: shares.clients,
+    maxConnections: shares.admin,
     maxWaiting: shares.waiting,
     serveWebSocket,
   }).catch((error) => {
@@ -157,8 +122,8 @@ export async function serve(
     const message = `Cannot listen on ${where} for HTTP: ${messageOf(error)}`;
     throw new ExitError(EXIT.address, message, error);
   });
-  const { connections } = server;
-  app.metrics.add({
+  const ports = [server.connections];
+  admin.metrics.add({
     name: "balsa_kv_log_lines_dropped_total",
     type: "counter",
     help: "Log lines that were dropped because standard error was too slow.",
@@ -177,14 +142,14 @@ export async function serve(
   }, {
     name: "balsa_kv_http_connections",
     type: "gauge",
-    help: "Open client connections.",
-    read: () => connections.open,
+    help: "Open connections on the etcd and admin ports.",
+    read: () => ports.reduce((sum, { open }) => sum + open, 0),
   }, {
     name: "balsa_kv_http_connections_closed_for_room_total",
     type: "counter",
     help:
       "Connections closed because of too many connections, requests or unread responses.",
-    read: () => connections.evictedCount,
+    read: () => ports.reduce((sum, { evictedCount }) => sum + evictedCount, 0),
   });
   const http = formatHostPort(server.address);
   const { data: directory, id = null, "segment-bytes": segmentBytes } = config;
@@ -200,37 +165,49 @@ export async function serve(
     await server.close(0);
     throw error;
   });
-  app.serve(host);
+  admin.serve(host);
   const undo = async (error: unknown) => {
     // Ignore cleanup errors, which would mask the original one.
     await host.stop().catch(() => {});
     await server.close(0);
     throw error;
   };
-  let fail: (reason: StopReason) => void = () => {};
-  const otherFailed = new Promise<StopReason>((resolve) => fail = resolve);
-  const { catalog, machine } = await startMember(
-    config,
-    { app, asked, fail, host },
-    io,
-  ).catch(undo);
-  const group = catalog.member;
+  const machine = new KvMachine({
+    history: config.history,
+    historyBytes: config["history-bytes"],
+    maxBytes: config["max-store-bytes"],
+    shareValues: true,
+  });
+  const group = await startMember(config, host, machine, asked).catch(undo);
   log.fields = { member: group.id };
   const warn = (line: string) => log.warn(`member ${group.id}: ${line}`);
-  app.attach(catalog, machine);
-  const etcd = await startEtcd(config, {
-    app,
-    clientAddress,
+  admin.metrics.add({
+    name: "balsa_kv_store_bytes",
+    type: "gauge",
+    help: "Memory used by the keys and values.",
+    read: () => machine.bytes,
+  }, {
+    name: "balsa_kv_store_limit_bytes",
+    type: "gauge",
+    help: "Value of `balsa_kv_store_bytes` at which the store is full.",
+    read: () => machine.maxBytes,
+  });
+  const adminUrl = `${scheme || "http://"}${config.advertise ?? http}/`;
+  const { server: etcd, url: etcdUrl } = await startEtcd(config, {
+    adminUrl,
     credentials,
     group,
     machine,
     maxConnections: shares.etcd,
+    maxWaiting: shares.waiting,
+    metrics: () => admin.renderMetrics(),
     refusesAdmin,
     warn,
   }).catch(undo);
+  ports.push(etcd.connections);
+  admin.metrics.include(() => etcd.renderMetrics());
   void compareHistory(group, machine, config.history === "manual", warn);
   if (config.autopilot !== undefined) {
-    // The other groups mirror the first group's membership.
     void runAutopilot(group, {
       voters: config.autopilot,
       goneMs: config["autopilot-after"],
@@ -240,7 +217,7 @@ export async function serve(
   }
   if (config.moved) {
     log.info(
-      `member ${group.id} moved to ${host.address}; if the other members are running, also run: kv move ${group.id}=${host.address}`,
+      `member ${group.id} moved to ${host.address}; if the other members are running, also run: balsa move ${group.id}=${host.address}`,
     );
   }
   if (
@@ -253,7 +230,7 @@ export async function serve(
   }
   const open = await findOpenAddresses(credentials, [
     server.address,
-    ...config.etcd && etcd ? [{ ...config.etcd, port: etcd.port }] : [],
+    { ...config.etcd, port: etcd.port },
   ]);
   const risk = `can change all data${
     refusesAdmin ? "" : " and remove members"
@@ -264,36 +241,31 @@ export async function serve(
         open.join(" or ")
       } ${risk}; see --token-file and --client-ca`,
     );
-  } else if (!config["exit-with-stdin"] && isUnprotected(credentials)) {
+  } else if (isUnprotected(credentials)) {
     log.info(
       `every local program, and every client of a local proxy, ${risk}; see --token-file`,
     );
   }
-  const page = `${scheme || "http://"}${config.advertise ?? http}/`;
-  // The launcher prints the address of the dashboard itself.
-  if (!config["exit-with-stdin"]) log.info(`the dashboard is at ${page}`);
-  const etcdPart = app.etcdUrl === null ? "" : ` etcd=${app.etcdUrl}`;
-  io.out(`ready id=${group.id} http=${http} raft=${host.address}${etcdPart}`);
-  const ending = new AbortController();
-  const ended = Promise.race([asked, otherFailed]);
-  void ended.then((reason) => ending.abort(reason));
-  const reason = await Promise.race([ended, group.closed]);
+  log.info(`the dashboard is at ${adminUrl}`);
+  io.out(
+    `ready id=${group.id} http=${http} raft=${host.address} etcd=${etcdUrl}`,
+  );
+  const reason = await Promise.race([asked, group.closed]);
   host.drain();
-  connections.drain();
+  server.connections.drain();
   if (typeof reason !== "string") {
     // Keep serving briefly, so that other members can learn why this one
     // stopped.
     await sleep(LAST_REPORT_MS);
   }
   const graceMs = config.timeout + HTTP_GRACE_MS;
-  return await shutDownOnSignal(catalog, {
-    signal: ending.signal,
+  return await shutDownOnSignal(host, {
+    signal: AbortSignal.abort(reason),
     drainMs: typeof reason === "string" ? config.drain : 0,
     graceMs,
     exit: false,
     async close() {
-      app.close();
-      await etcd?.close();
+      await etcd.close();
       await server.close(graceMs);
     },
   });
@@ -345,49 +317,14 @@ async function startHost(
   }
 }
 
-/** Returns the options of this host's member of a group. */
-function memberOptions(config: ServeConfig, number: number): NamedGroupOptions {
-  return {
-    limits: {
-      timeoutMs: config.timeout,
-      // Watches use the machine's own history, and not the change feed.
-      maxFeedEvents: 0,
-      // Another member may accept larger etcd requests than this one.
-      maxEntryBytes: MAX_ENTRY_BYTES,
-    },
-    tuning: {
-      // Most servers have only this group, and heartbeats make it fail over sooner.
-      quiesceTicks: number === FIRST_GROUP ? 0 : undefined,
-      leaseReads: config["lease-reads"],
-    },
-    snapshots: {
-      entries: config["snapshot-entries"],
-      trailing: config["snapshot-trailing"],
-    },
-    recovery: { recheck: config.recheck?.[number] },
-  };
-}
-
-/** Tells the operator how to restart a group that has diverged. */
-function withAdvice(error: RaftError, group: number | string): RaftError {
-  const { code, index, message } = error;
-  const advice = `add ${group}=${index} to --recheck`;
-  return new RaftError(code, `${message}: ${advice}`, { index });
-}
-
-interface StartedMember {
-  readonly catalog: Catalog<KvGroup>;
-  /** The machine of the first group. */
-  readonly machine: KvMachine;
-}
-
+/** @param asked Resolves with the reason when the process must stop. */
 async function startMember(
   config: ServeConfig,
-  { app, asked, fail, host }: StartedHost,
-  io: ProcessIo,
-): Promise<StartedMember> {
+  host: RaftHost,
+  machine: KvMachine,
+  asked: Promise<string>,
+): Promise<KvGroup> {
   const { id, join, members, moved } = config;
-  let ownId = id;
   const waiting = new AbortController();
   void asked.then((reason) =>
     waiting.abort(
@@ -397,56 +334,40 @@ async function startMember(
       ),
     )
   );
-  const newMachine = (history: KvOptions["history"]) =>
-    new KvMachine({
-      history,
-      historyBytes: config["history-bytes"],
-      maxBytes: config["max-store-bytes"],
-      shareValues: true,
-    });
   try {
-    const machine = newMachine(config.history);
-    const catalog = await startCatalog(host, {
+    return await host.startGroup({
+      group: GROUP,
       id,
       // With `--id` and `--join`, the list only supplies this member's address.
       members: id !== undefined && join && !moved ? undefined : members,
       join: join && (id === undefined || !moved),
       signal: waiting.signal,
-      ...memberOptions(config, FIRST_GROUP),
       machine,
-      // No manual compaction here, because etcd clients reach only the first
-      // group.
-      newMachine: () =>
-        newMachine(config.history === "manual" ? undefined : config.history),
-      groupOptions: (name) => memberOptions(config, Number(name)),
-      onStart(group) {
-        const { member, name } = group;
-        app.attachGroup(group);
-        void member.closed.then((reason) => {
-          if (reason.code === "stopped" || reason.code === "removed") return;
-          fail({ ...reason, message: `group ${name}: ${reason.message}` });
-        });
+      limits: {
+        timeoutMs: config.timeout,
+        // Watches use the machine's own history, and not the change feed.
+        maxFeedEvents: 0,
+        // Another member may accept larger requests than this one.
+        maxEntryBytes: MAX_ENTRY_BYTES,
       },
-      onProblem({ cause, name }) {
-        // Only divergence is fatal, because a retry cannot fix it.
-        if (name === null || !isRaftError(cause, "diverged")) return;
-        const error = withAdvice(cause, name);
-        const { code, message } = error;
-        io.log.error(`member ${ownId} failed: ${code}: ${message}`, {
-          code,
-        });
-        fail(error);
+      // Heartbeats make an idle group fail over sooner.
+      tuning: { quiesceTicks: 0 },
+      snapshots: {
+        entries: config["snapshot-entries"],
+        trailing: config["snapshot-trailing"],
       },
+      recovery: { recheck: config.recheck },
     });
-    ownId = catalog.member.id;
-    return { catalog, machine };
   } catch (error) {
     const isDiverged = isRaftError(error, "diverged");
-    throw startError(
-      isDiverged ? withAdvice(error, FIRST_GROUP) : error,
-      config,
-    );
+    throw startError(isDiverged ? withAdvice(error) : error, config);
   }
+}
+
+/** Tells the operator how to restart a member that has diverged. */
+function withAdvice({ code, index, message }: RaftError): RaftError {
+  const advice = `use --recheck ${index}`;
+  return new RaftError(code, `${message}: ${advice}`, { index });
 }
 
 /**

@@ -1,5 +1,5 @@
 /**
- * Connects the members over WebSockets on their HTTP ports. The package `ws`
+ * Connects the members over WebSockets on their admin ports. The package `ws`
  * works with `node:http` on every runtime, and limits the size of messages.
  *
  * @module
@@ -12,7 +12,7 @@ import {
 // @ts-types="@types/ws"
 import { WebSocket, WebSocketServer } from "ws";
 import type { UpgradeHandler } from "../http/listen.ts";
-import { httpsOptions } from "../internal/server.ts";
+import { httpsOptions } from "../internal.ts";
 import { formatHostPort } from "../util/address.ts";
 
 const SOCKET_OPTIONS = {
@@ -26,7 +26,7 @@ const SOCKET_OPTIONS = {
 };
 
 /**
- * Creates the transport, and the handler that the HTTP port needs for it.
+ * Creates the transport, and the handler that the admin port needs for it.
  *
  * @param ca Returns the CAs for `wss:` URLs. Default: those of the system.
  */

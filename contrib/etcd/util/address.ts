@@ -11,9 +11,6 @@ export interface HostPort {
   readonly port: number;
 }
 
-/** The scheme that an address of an HTTP server may begin with. */
-export const SCHEME: RegExp = /^https?:\/\//;
-
 const HOST_PORT = /^(?:\[([0-9A-Fa-f:.]+)\]|([^\s:\[\]/?#@]+)):(\d{1,5})$/;
 /** Wildcard hosts for listening on every address, as `URL` formats them. */
 const WILDCARDS: ReadonlySet<string> = new Set([

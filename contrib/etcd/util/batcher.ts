@@ -12,7 +12,7 @@ import type {
   KvResult,
   KvSingleCommand,
 } from "@balsa/raft/machines/kv";
-import { scheduler, Slab } from "../internal/server.ts";
+import { scheduler, Slab } from "../internal.ts";
 
 /**
  * Maximum number of writes in a batch. All members wait while it is applied.

@@ -4,7 +4,7 @@
  * @module
  */
 import type { LogFields, Logger } from "@balsa/raft";
-import { escapeControls } from "../internal/cli.ts";
+import { escapeControls } from "../internal.ts";
 
 /** In descending order of severity. */
 export const LOG_LEVELS = ["error", "warn", "info"] as const;

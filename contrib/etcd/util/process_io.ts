@@ -13,7 +13,7 @@ import {
   ExitError,
   onStopRequest,
   openProcessIo,
-} from "../internal/cli.ts";
+} from "../internal.ts";
 import { Log } from "./log.ts";
 
 /** File descriptors reserved for the runtime, log, snapshots and backups. */
@@ -31,6 +31,8 @@ const MAX_BACKLOG = 511;
 const MIN_FILES = 96;
 /** Maximum number of client connections. More would use too much memory. */
 const MAX_CLIENTS = 10_000;
+/** With fewer, the admin port would reserve none for health checks. */
+const MIN_ADMIN_CLIENTS = 4;
 
 /** The output of the process, with the log of a server. */
 export interface ProcessIo extends CommandIo {
@@ -81,10 +83,9 @@ export function stopRequested(options: {
 
 /** Maximum number of connections of each kind. */
 export interface FileShares {
-  readonly clients: number;
-  /** etcd clients. */
   readonly etcd: number;
-  /** The listen backlog. */
+  readonly admin: number;
+  /** The listen backlog of each of these two ports. */
   readonly waiting: number;
   readonly peers: number;
 }
@@ -95,7 +96,7 @@ export interface FileShares {
  *
  * @throws {ExitError} If the limit is too low.
  */
-export function shareFiles(withEtcd: boolean): FileShares {
+export function shareFiles(): FileShares {
   const limit = openFileLimit();
   if (limit < MIN_FILES) {
     throw new ExitError(
@@ -105,8 +106,8 @@ export function shareFiles(withEtcd: boolean): FileShares {
   }
   const eighth = Math.floor(limit / 8);
   const peers = Math.min(Math.max(eighth, MIN_PEER_FILES), MAX_PEER_FILES);
-  const waiting = Math.min(eighth, MAX_BACKLOG);
-  const all = Math.min(limit - OWN_FILES - peers - waiting, MAX_CLIENTS);
-  const etcd = withEtcd ? Math.floor(all / 4) : 0;
-  return { clients: all - etcd, etcd, waiting, peers };
+  const waiting = Math.min(Math.floor(eighth / 2), MAX_BACKLOG);
+  const all = Math.min(limit - OWN_FILES - peers - 2 * waiting, MAX_CLIENTS);
+  const admin = Math.max(Math.floor(all / 4), MIN_ADMIN_CLIENTS);
+  return { etcd: all - admin, admin, waiting, peers };
 }

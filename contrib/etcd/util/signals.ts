@@ -6,18 +6,12 @@
 import { readFileSync } from "node:fs";
 import { constants } from "node:os";
 import process from "node:process";
-import { onStopSignal } from "../internal/cli.ts";
 
 /**
  * True if SIGHUP was ignored at startup, as under `nohup`. Detectable only on
  * Linux, and not on Node, which resets the signal when it starts.
  */
 const IGNORES_HANG_UP = isIgnored("SIGHUP");
-
-/** Returns the exit code with which a shell reports a signal. */
-export function exitCodeFor(signal: NodeJS.Signals): number {
-  return 128 + constants.signals[signal];
-}
 
 /** Call this once, before the program listens for signals or starts a child. */
 export function prepareSignals(): void {
@@ -26,18 +20,6 @@ export function prepareSignals(): void {
   // If the parent has ignored SIGCHLD, the system discards the exit codes of
   // children, and Deno and Bun fail. A listener overrides this.
   if (process.platform !== "win32") process.on("SIGCHLD", () => {});
-}
-
-/**
- * Calls `listener` each time the process receives a signal. Duplicates of
- * SIGINT or SIGTERM forwarded by a wrapper process are dropped. Under `nohup`,
- * SIGHUP stays ignored.
- */
-export function onSignal(signal: NodeJS.Signals, listener: () => void): void {
-  if (signal === "SIGHUP" && IGNORES_HANG_UP) return;
-  if (signal === "SIGINT" || signal === "SIGTERM") {
-    onStopSignal(signal, listener);
-  } else process.on(signal, () => listener());
 }
 
 function isIgnored(signal: NodeJS.Signals): boolean {

@@ -1,0 +1,75 @@
+/**
+ * The private names of the library that this server uses. No other source file
+ * may import one, and `tests/architecture_test.ts` keeps the list from growing.
+ *
+ * @module
+ */
+
+// The command line and the process
+export {
+  type FlagSpec,
+  type Program,
+  variableName,
+} from "../../src/cli/command.ts";
+export { EXIT, type ExitCode, ExitError, usage } from "../../src/cli/exit.ts";
+export { parseTime } from "../../src/cli/forms.ts";
+export { type CommandIo, openProcessIo } from "../../src/cli/process_io.ts";
+export { runProgram } from "../../src/cli/program.ts";
+export { escapeControls } from "../../src/util/log.ts";
+export { prepareProcess } from "../../src/util/prepare_process.ts";
+export { onStopRequest } from "../../src/util/signals.ts";
+export { Throttle } from "../../src/util/throttle.ts";
+
+// Tokens, certificates and addresses
+export { type AccessTokens, hasAccess } from "../../src/admin/access.ts";
+export {
+  normalizeCertificates,
+  parseLines,
+  parsePair,
+  parseTokens,
+} from "../../src/cli/credential_files.ts";
+export { ReloadedFiles } from "../../src/cli/reloaded_files.ts";
+export { isExposed } from "../../src/util/exposure.ts";
+export { isWebSocketUrl } from "../../src/util/websocket_url.ts";
+export {
+  includesAll,
+  parseCertificates,
+  trustOptions,
+} from "../../transports/node/certificates.ts";
+export { httpsOptions } from "../../transports/node/connect_tls.ts";
+export { PeerTrust } from "../../transports/node/peer_trust.ts";
+
+// The listener of both ports
+export {
+  type FetchHandler,
+  type HttpServer,
+  type ListenerOptions,
+  type RequestEnv,
+  startListener,
+  type UpgradeHandler,
+} from "../../src/admin/listener/listen.ts";
+
+// HTTP/2, for gRPC
+export { ByteBuffer } from "../../transports/http/http2/byte_buffer.ts";
+export {
+  type CallHandler,
+  type Http2Call,
+  Http2Connection,
+} from "../../transports/http/http2/connection.ts";
+export { ERROR } from "../../transports/http/http2/frames.ts";
+export { HeldData } from "../../transports/http/http2/held_data.ts";
+export {
+  encodeHeaders,
+  type Headers,
+} from "../../transports/http/http2/hpack.ts";
+
+// Key order, hashes and batching
+export { hashBytes, hashText } from "../../src/codec/hash.ts";
+export { Slab } from "../../src/codec/slab.ts";
+export {
+  contains,
+  type SortRange,
+  toSortKey,
+  toSortRange,
+} from "../../src/machines/kv/key_order.ts";
+export { scheduler } from "../../src/util/scheduler.ts";
