@@ -37,6 +37,9 @@ const messageArgument: ReadonlyMap<string, number> = new Map([
   ["TypeError", 0],
 ]);
 
+const TESTS = ["tests/", "contrib/etcd/tests/"];
+const END_TO_END_TESTS = TESTS.map((folder) => `${folder}e2e/`);
+
 const INTERNAL_NAME = /^(_handle|httpAllowHalfOpen)$/;
 /** A call that emits the event "listening" or sets the property. */
 const FAKED_LISTENING =
@@ -100,7 +103,7 @@ function corePurity(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
  * errors from tests.
  */
 function errorMessage(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
-  if (isUnder(context, ["tests/"])) return {};
+  if (isUnder(context, TESTS)) return {};
   return {
     NewExpression(node) {
       if (node.callee.type !== "Identifier") return;
@@ -236,7 +239,7 @@ function noTopLevelAwaitInLibrary(
  * the tests of a skipped suite.
  */
 function plainSuite(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
-  if (!isUnder(context, ["tests/"])) return {};
+  if (!isUnder(context, TESTS)) return {};
   const message =
     "Use describe(name, () => {…}), and move options and await into its tests";
   const refuse = (node: Deno.lint.Node) => context.report({ node, message });
@@ -255,7 +258,7 @@ function plainSuite(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
 
 /** A top-level hook would also run for the other files in its process. */
 function noTopLevelHook(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
-  if (!isUnder(context, ["tests/"]) || isUnder(context, ["tests/e2e/"])) {
+  if (!isUnder(context, TESTS) || isUnder(context, END_TO_END_TESTS)) {
     return {};
   }
   const hooks = ["before", "after", "beforeEach", "afterEach"];

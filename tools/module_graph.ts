@@ -7,6 +7,7 @@ import { chooseConfig } from "./choose_config.ts";
 
 const codeFolders = [
   "bench",
+  "contrib",
   "examples",
   "src",
   "storage",

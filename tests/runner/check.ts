@@ -23,7 +23,8 @@ const CHECKS: Readonly<Record<string, readonly string[]>> = {
   "docs:examples": [deno, "test", "-A", "--doc", config, ...DOCUMENTED_PATHS],
   "types": [
     ...[deno, "check", "-q", config, "mod.ts", "src", "storage", "transports"],
-    ...["tools", "tests", ...examples, "bench", ...globSync("docs/*/*.ts")],
+    ...["tools", "tests", "contrib", ...examples, "bench"],
+    ...globSync("docs/*/*.ts"),
   ],
   "lint": [deno, "lint"],
   "publish": [deno, "publish", "--dry-run", "--allow-dirty"],

@@ -41,8 +41,8 @@ const TEST_PARTS = [
   ["searches", /^tests\/verification\//, "tests/verification"],
   [
     "server",
-    /^tests\/e2e\/(?:chaos|etcd|hostile|kv)\//,
-    "The server's end-to-end tests",
+    /^tests\/e2e\/(?:chaos|hostile|kv)\/|^contrib\/etcd\/tests\/e2e\//,
+    "The servers' end-to-end tests",
   ],
   ["e2e", /^tests\/e2e\//, "The other end-to-end tests"],
   ["tests", /^/, "All unit and integration tests"],
@@ -168,14 +168,14 @@ export const STEPS: readonly Step[] = [
     name: "etcd",
     description: "Compare responses with a real etcd, and run etcdctl",
     requires: ["etcd"],
-    program: "tests/e2e/etcd/main.ts",
+    program: "contrib/etcd/tests/e2e/etcd/main.ts",
     runs: (seed) => [`--seed ${seed}`],
   }),
   campaign({
     name: "kubernetes",
     description: "Kill the leader under a real Kubernetes API server",
     requires: ["linux", "kubernetes"],
-    program: "tests/e2e/kubernetes/main.ts",
+    program: "contrib/etcd/tests/e2e/kubernetes/main.ts",
     runs: () => ["--kills 20"],
   }),
   campaign({

@@ -2,7 +2,8 @@
  * Decides where each test file runs. A file's path determines its tier, so a new
  * file cannot be forgotten.
  *
- * The lists hold folders and files below `tests`, without `_test.ts`.
+ * The lists hold folders and files below `tests`, or below the tests of the etcd
+ * server, without `_test.ts`.
  *
  * @module
  */
@@ -14,6 +15,9 @@ export type Runtime = "deno" | "bun" | "node";
 
 /** `deno task test` runs the first tier, and `.ci/run` the first three. */
 export type Tier = "unit" | "integration" | "e2e" | "verify";
+
+const ETCD_TESTS = "contrib/etcd/tests";
+const END_TO_END = /^(?:contrib\/etcd\/)?tests\/e2e\//;
 
 /**
  * The library, except for the SQLite machine, storage tools and socket transports,
@@ -53,7 +57,6 @@ const E2E = matchPaths([
   "e2e/docs/service",
   "e2e/docs/site",
   "e2e/edge",
-  "e2e/etcd/processes",
   "e2e/examples",
   "e2e/hot_reload",
   "e2e/job_queue/history",
@@ -61,7 +64,6 @@ const E2E = matchPaths([
   "e2e/job_queue/program",
   "e2e/kv/groups/groups",
   "e2e/kv/recovery",
-  "e2e/kv/secure_cluster",
   "e2e/kv/websocket",
   "e2e/leaks",
   "e2e/machine/harmful_timers",
@@ -72,6 +74,10 @@ const E2E = matchPaths([
   "e2e/storage",
   "e2e/transports",
 ]);
+const ETCD_E2E = matchPaths([
+  "e2e/etcd/processes",
+  "e2e/server/secure_cluster",
+], ETCD_TESTS);
 
 /** What CI repeats on Bun and Node: real files, sockets, threads and encodings. */
 const RUNTIME_DEPENDENT = matchPaths([
@@ -81,7 +87,6 @@ const RUNTIME_DEPENDENT = matchPaths([
   "cli/https",
   "codec",
   "e2e/package/smoke",
-  "examples/kv/etcd/server",
   "golden",
   "host/calls/values",
   "host/engine/clock_sockets",
@@ -109,6 +114,10 @@ const RUNTIME_DEPENDENT = matchPaths([
   "verification/simulator/simulate",
   "workers",
 ]);
+const ETCD_RUNTIME_DEPENDENT = matchPaths([
+  "etcd/server",
+  "http/tls",
+], ETCD_TESTS);
 
 /** Tests that call Deno's API or command line, or load TypeScript from a guide. */
 const DENO_ONLY: readonly RegExp[] = [
@@ -118,11 +127,12 @@ const DENO_ONLY: readonly RegExp[] = [
   /^tests\/e2e\/(?!chaos\/|hostile\/|kv\/|listener\/|machine\/threads_test|package\/smoke)/,
   /^tests\/e2e\/(?:chaos\/network_faults|kv\/dashboard)_test/,
   /^tests\/verification\/(?:conformance\/main|mutants\/campaign)_test/,
+  /^contrib\/etcd\/tests\/(?:architecture_test|e2e\/(?!hostile\/|server\/))/,
 ];
 
 /** A top-level folder of the tests, or a part of a large one. */
 const BATCH_FOLDER =
-  /^tests\/(?:(?:examples\/kv|host(?=\/engine)|machines|storage|verification)\/)?[^/]+/;
+  /^(?:contrib\/etcd\/)?tests\/(?:(?:examples\/kv|host(?=\/engine)|machines|storage|verification)\/)?[^/]+/;
 
 /** Returns true if the file imports `node:sqlite`, which Node 20 lacks. */
 export function needsNode24(file: string): boolean {
@@ -133,7 +143,7 @@ export function needsNode24(file: string): boolean {
 /** Returns the test files at or below the paths that `runtime` can run. */
 export function findTests(
   runtime: Runtime,
-  paths: readonly string[] = ["tests"],
+  paths: readonly string[] = ["tests", ETCD_TESTS],
 ): string[] {
   const files = paths.flatMap((path) =>
     statSync(path).isFile()
@@ -151,18 +161,18 @@ export function findTests(
 /** Returns the first tier that runs the file on Deno. */
 export function findTier(file: string): Tier {
   if (UNIT(file)) return "unit";
-  if (!file.startsWith("tests/e2e/")) return "integration";
-  return E2E(file) ? "e2e" : "verify";
+  if (!END_TO_END.test(file)) return "integration";
+  return E2E(file) || ETCD_E2E(file) ? "e2e" : "verify";
 }
 
 /** Returns true if CI also runs the file on Bun and Node. */
 export function dependsOnRuntime(file: string): boolean {
-  return RUNTIME_DEPENDENT(file);
+  return RUNTIME_DEPENDENT(file) || ETCD_RUNTIME_DEPENDENT(file);
 }
 
 /** Returns the path whose test files share a process with this one. */
 export function findBatch(file: string): string {
-  if (file.startsWith("tests/e2e/")) return file;
+  if (END_TO_END.test(file)) return file;
   const folder = BATCH_FOLDER.exec(file)?.[0];
   // Node 24 would otherwise run the neighbors of such a file too.
   if (folder === undefined || needsNode24(file) !== needsNode24(folder)) {
@@ -172,11 +182,18 @@ export function findBatch(file: string): string {
 }
 
 /** @throws {Error} If a path is stale, since its tests would silently leave CI. */
-function matchPaths(names: readonly string[]): (file: string) => boolean {
+function matchPaths(
+  names: readonly string[],
+  root = "tests",
+): (file: string) => boolean {
   const prefixes = names.map((name) => {
-    const path = [`tests/${name}_test.ts`, `tests/${name}/`].find(existsSync);
+    const path = [`${root}/${name}_test.ts`, `${root}/${name}/`].find(
+      existsSync,
+    );
     if (path !== undefined) return path;
-    throw new Error(`Cannot assign tests/${name} to a tier: it does not exist`);
+    throw new Error(
+      `Cannot assign ${root}/${name} to a tier: it does not exist`,
+    );
   });
   return (file) => prefixes.some((prefix) => file.startsWith(prefix));
 }

@@ -19,6 +19,7 @@ import { type Mutant, patchedFiles } from "./mutant.ts";
 /** Files and folders that the suites need. */
 const NEEDED: readonly string[] = [
   "CHANGELOG.md",
+  "contrib",
   "deno.json",
   "deno.lock",
   "examples",

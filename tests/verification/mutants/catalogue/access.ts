@@ -45,7 +45,7 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     hazard: "–",
     what:
       "without a password for clients, the administrator's calls need none either",
-    tests: ["tests/examples/kv/etcd/server_test.ts"],
+    tests: ["contrib/etcd/tests/etcd/server_test.ts"],
     patches: [{
       file: "contrib/etcd/etcd/api.ts",
       find: `(this.#authenticate ?? isAdmin) === undefined`,
@@ -56,7 +56,7 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     id: "etcd-snapshot-for-any-client",
     hazard: "–",
     what: "any client can download a snapshot of the whole store",
-    tests: ["tests/examples/kv/etcd/server_test.ts"],
+    tests: ["contrib/etcd/tests/etcd/server_test.ts"],
     patches: [{
       file: "contrib/etcd/etcd/maintenance.ts",
       find: `forAdmins(snapshotMethod(store, stallMs))`,
