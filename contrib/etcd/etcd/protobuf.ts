@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { Buffer } from "node:buffer";
 import {
   type Field,
   fieldsOf,
@@ -39,8 +38,14 @@ export const PROTOBUF: Format<Uint8Array> = {
   encode: encodeFrame,
   join(frames) {
     const messages = frames.map((frame) => frame.subarray(PREFIX_BYTES));
-    const joined = Buffer.concat([new Uint8Array(PREFIX_BYTES), ...messages]);
-    joined.writeUInt32BE(joined.length - PREFIX_BYTES, 1);
+    const length = messages.reduce((sum, { length }) => sum + length, 0);
+    const joined = new Uint8Array(PREFIX_BYTES + length);
+    new DataView(joined.buffer).setUint32(1, length);
+    let at = PREFIX_BYTES;
+    for (const message of messages) {
+      joined.set(message, at);
+      at += message.length;
+    }
     return joined;
   },
 };

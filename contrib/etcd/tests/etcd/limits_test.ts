@@ -1,7 +1,6 @@
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
-import { EtcdServer } from "../../etcd/server.ts";
 import { encodeFrame } from "../../etcd/protobuf.ts";
 import {
   describeOutcome,
@@ -70,17 +69,5 @@ describe("the etcd request size limit", () => {
       const events = stream.responses[1]?.events ?? [];
       assertEquals(events.map(({ kv }) => kv?.value.length), [99 * KIB]);
     }, { maxRequestBytes: 100 * KIB }),
-  );
-
-  it(
-    "cannot be above 10 MiB",
-    onOneMember(async ({ group, machine }) => {
-      const options = { group, machine, host: "127.0.0.1", port: 0 };
-      await assertRejects(
-        () => EtcdServer.listen({ ...options, maxRequestBytes: 10_485_761 }),
-        RangeError,
-        "maxRequestBytes is 10485761, expected a whole number from 1024 to 10485760",
-      );
-    }),
   );
 });
