@@ -53,7 +53,7 @@ export class Uploads {
       for (;;) {
         const leftMs = Math.max(0, deadline - this.#clock.now());
         const { done, value } = await within(reader.read(), leftMs, wait);
-        if (done) return text;
+        if (done) return text + decoder.decode();
         this.#grow(upload, value.length);
         text += decoder.decode(value, { stream: true });
       }

@@ -94,3 +94,15 @@ export function drawSize(random: Random, max = MAX_VALUE_BYTES): number {
   const offset = random.chance(0.5) ? random.below(3) - 1 : -random.below(300);
   return Math.min(max, boundary + offset);
 }
+
+/**
+ * Returns a text that has `size` bytes in UTF-8 and never repeats. Most of its
+ * characters have several bytes, so a random cut probably falls within one.
+ */
+export function multibyteText(size: number): string {
+  const words = Array.from(
+    { length: Math.floor(size / 32) },
+    (_, at) => `${at.toString(36).padStart(5)}${"é€😀".repeat(3)}`,
+  );
+  return words.join("") + ".".repeat(size % 32);
+}
