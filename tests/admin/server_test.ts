@@ -10,10 +10,10 @@ import { afterEach, describe, it } from "node:test";
 import { RaftError } from "@balsa/raft";
 import { type AdminServerOptions, startMember } from "@balsa/raft/member";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
-import { serve } from "@hono/node-server";
 import { Hono } from "hono";
 import { exchange } from "../support/raw_client.ts";
 import { Journal } from "../host/support/machines.ts";
+import { serveNatively } from "../support/native_server.ts";
 import { freeAddress } from "../support/ports.ts";
 import { until } from "../support/waiting.ts";
 import { Cluster, TOKEN } from "./cluster.ts";
@@ -53,22 +53,6 @@ function recordLog() {
 const POST = "POST /snapshot HTTP/1.1";
 const LOCAL = "host: localhost";
 
-/** Starts the runtime's native server, and returns a function to close it. */
-async function serveNatively({ fetch }: Hono, port: number) {
-  const options = { fetch, hostname: "127.0.0.1", port };
-  if ("Bun" in globalThis) {
-    const server = Reflect.get(globalThis, "Bun").serve(options);
-    return () => server.stop();
-  }
-  if (Reflect.has(globalThis, "Deno")) {
-    const server = Deno.serve({ ...options, onListen() {} }, (it) => fetch(it));
-    return () => server.shutdown();
-  }
-  const server = serve({ ...options, overrideGlobalObjects: false });
-  await new Promise((resolve) => server.once("listening", resolve));
-  return () => new Promise((resolve) => server.close(resolve));
-}
-
 describe("A mounted admin app", () => {
   const cluster = new Cluster({ realIo: true });
   afterEach(() => cluster.stop());
@@ -77,8 +61,7 @@ describe("A mounted admin app", () => {
     await cluster.start(1);
     const { app, member } = cluster.at(1);
     const address = await freeAddress();
-    const port = Number(address.split(":")[1]);
-    const close = await serveNatively(new Hono().route("/admin", app), port);
+    const close = await serveNatively(address, new Hono().route("/admin", app));
     const ask = (path: string, init: RequestInit = {}) =>
       fetch(`http://${address}/admin${path}`, {
         headers: { authorization: `Bearer ${TOKEN}`, connection: "close" },

@@ -81,6 +81,7 @@ const ETCD_E2E = matchPaths([
 
 /** What CI repeats on Bun and Node: real files, sockets, threads and encodings. */
 const RUNTIME_DEPENDENT = matchPaths([
+  "admin/fragmentation",
   "admin/listener",
   "admin/scheduled_backups",
   "admin/server",
@@ -93,6 +94,7 @@ const RUNTIME_DEPENDENT = matchPaths([
   "host/engine/failing_disks",
   "host/snapshots/files",
   "host/snapshots/sockets",
+  "rpc/fragmentation",
   "rpc/sockets",
   "security/certificates",
   "security/leaks",
