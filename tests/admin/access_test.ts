@@ -99,6 +99,22 @@ describe("The admin app", () => {
     }
   });
 
+  it("challenges a request without a valid token, but not one with too weak a token", async () => {
+    const app = appWith({
+      token: TOKEN,
+      readToken: () => ["older-token", READER],
+    });
+    const respond = async (token: string) => {
+      const { headers, status } = await call(app, "GET /backup", undefined, {
+        authorization: `Bearer ${token}`,
+      });
+      return [status, headers.get("www-authenticate")];
+    };
+    assertEquals(await respond("wrong-token"), [401, "Bearer"]);
+    assertEquals(await respond("older-token"), [403, null]);
+    assertEquals(await respond(READER), [403, null]);
+  });
+
   it("explains how to enable changes if no token is configured", async () => {
     const answer = await call(appWith({}), "POST /snapshot");
     assertRefused(answer, 403, "forbidden");

@@ -83,6 +83,62 @@ describe("adminApp()", () => {
     assertEquals(paths["/readyz"].get.security, []);
   });
 
+  it("returns exactly the documented fields of the status", async () => {
+    await cluster.start(3);
+    const { leader, term } = cluster.at(1).member.status();
+    for (const { app, member } of cluster.servers) {
+      const { json } = await call(app, "GET /status");
+      assertEquals(
+        Object.keys(json).sort().join(" "),
+        "applied commit firstIndex group id lastIndex leader logBytes members role term",
+      );
+      assertEquals([json.id, json.leader, json.term], [
+        member.id,
+        leader,
+        term,
+      ]);
+      assertEquals(json.members.length, 3);
+      for (const listed of json.members) {
+        assertEquals(
+          Object.keys(listed).sort().join(" "),
+          "address id lastContactMs match role state",
+        );
+        assert(Number.isInteger(listed.lastContactMs ?? 0));
+      }
+    }
+  });
+
+  const responses: readonly [line: string, status: number, allow?: string][] = [
+    ["GET /status", 200],
+    ["GET /livez", 200],
+    ["GET /readyz", 200],
+    ["GET /metrics", 200],
+    ["GET /backup", 200],
+    ["HEAD /backup", 200],
+    ["GET /status?x=1", 400],
+    ["GET /readyz?a", 400],
+    ["GET /backup?consistency=lease", 400],
+    ["POST /members?x=1", 400],
+    ["GET /nowhere", 404],
+    ["GET /status/x", 404],
+    ["PATCH /status", 405, "GET, HEAD"],
+    ["POST /backup", 405, "GET, HEAD"],
+    ["OPTIONS /members", 204, "GET, HEAD, POST"],
+    ["OPTIONS /", 204, "GET, HEAD"],
+  ];
+  for (const [line, expected, allow = null] of responses) {
+    it(`responds to ${line} with ${expected}, which caches must not store`, async () => {
+      const { headers, status } = await call(
+        (await cluster.start(1)).at(1).app,
+        line,
+      );
+      assertEquals(
+        [status, headers.get("allow"), headers.get("cache-control")],
+        [expected, allow, "no-store"],
+      );
+    });
+  }
+
   it("reports Raft and process metrics for a member that is already running", async () => {
     const { member } = (await cluster.start(1)).at(1);
     const app = adminApp(member, { token: TOKEN });

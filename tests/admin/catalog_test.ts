@@ -1,10 +1,16 @@
 /** Tests the admin app of a host with a catalog. */
-import { assertEquals, assertStringIncludes } from "@std/assert";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { until } from "../support/waiting.ts";
-import { untilMembers, withHosts } from "../catalog/hosts.ts";
+import {
+  has,
+  type KvGroup,
+  put,
+  untilMembers,
+  withHosts,
+} from "../catalog/hosts.ts";
 import { present } from "../support/present.ts";
 import { assertRefused, call, Cluster, TOKEN } from "./cluster.ts";
 
@@ -117,3 +123,100 @@ it("a program without a catalog refuses to create a group", async () => {
   await cluster.stop();
   assertRefused(answer, 409, "noCatalog");
 });
+
+it("a group is created and deleted once if the operator retries the request", () =>
+  withHosts(3, async (hosts) => {
+    const [first, second] = await hosts.startAll();
+    const once = (sequence: unknown) => ({
+      authorization: `Bearer ${TOKEN}`,
+      "idempotency-key": `operator/${sequence}`,
+    });
+    const [one, other] = [
+      adminApp(first.catalog, OPTIONS),
+      adminApp(present(second).catalog, OPTIONS),
+    ];
+    const create = (sequence: unknown) =>
+      call(one, "POST /groups", { group: "a" }, once(sequence));
+    const remove = (sequence: number) =>
+      call(other, "DELETE /groups/a", undefined, once(sequence));
+    assertEquals([(await create(1)).status, (await create(1)).status], [
+      201,
+      201,
+    ]);
+    assertEquals([(await remove(2)).status, (await remove(2)).status], [
+      200,
+      200,
+    ]);
+    assertRefused(await remove(3), 404, "noSuchGroup");
+    const late = await create(1);
+    assertRefused(late, 409, "groupDeleted");
+    // The first request has created the group.
+    assertEquals(late.json.error.outcome, "unknown");
+    assertEquals((await create(4)).status, 201);
+    assertEquals((await remove(2)).status, 200);
+    assert(await first.catalog.open("a") !== undefined);
+    for (const malformed of ["", "x", "1/2", "9".repeat(16)]) {
+      assertRefused(await create(malformed), 400, "badRequest");
+    }
+  }));
+
+it("a host that restarts without a quorum serves stale reads of its groups, and creates none", () =>
+  withHosts(3, async (hosts) => {
+    const [{ catalog }] = await hosts.startAll();
+    const group = await catalog.create("a");
+    // The commit index reaches the disk with the next entry.
+    for (const key of ["kept", "next"]) await put(group, key);
+    await put(catalog.member, "next");
+    assert(await has(group, "next") && await has(catalog.member, "next"));
+    await hosts.stop();
+    const started: KvGroup[] = [];
+    const { catalog: alone } = await hosts.start(1, {
+      onStart: ({ member }) => void started.push(member),
+    });
+    const query = { type: "get", key: "kept" } as const;
+    await until(async () => {
+      const answer = await started[0]?.read(query, {
+        consistency: "stale",
+      });
+      return answer?.type === "get" && answer.item !== null;
+    });
+    const app = adminApp(alone, { ...OPTIONS, timeoutMs: 200 });
+    const { json, status, text } = await call(app, "POST /groups", {
+      group: "b",
+    });
+    assertEquals([status, json.error.outcome], [503, "notAppended"], text);
+  }));
+
+it("a backup fails instead of leaving out a group", () =>
+  withHosts(1, async (hosts) => {
+    const { catalog } = await hosts.start(1);
+    const app = adminApp(catalog, { ...OPTIONS, timeoutMs: 200 });
+    const group = await catalog.create("a");
+    assertRefused(
+      await call(app, "GET /groups/a/backup"),
+      409,
+      "notFirstGroup",
+    );
+    await group.stop();
+    for (const query of ["", "?consistency=stale"]) {
+      const { json, status } = await call(app, `GET /backup${query}`);
+      assertEquals(status, 503);
+      assertStringIncludes(json.error.message, 'Cannot back up group "a": ');
+    }
+  }));
+
+it("readiness and metrics follow a group until it is deleted", () =>
+  withHosts(1, async (hosts) => {
+    const { catalog } = await hosts.start(1);
+    const app = adminApp(catalog, OPTIONS);
+    const hasMetrics = async () =>
+      (await call(app, "GET /metrics")).text.includes('group="a"');
+    const group = await catalog.create("a");
+    assert(await hasMetrics());
+    await group.stop();
+    assertEquals((await call(app, "GET /readyz")).status, 200);
+    assertRefused(await call(app, "GET /readyz?groups=all"), 503, "notReady");
+    assertEquals((await call(app, "DELETE /groups/a?force=yes")).status, 200);
+    assertEquals((await call(app, "GET /readyz?groups=all")).status, 200);
+    assert(!await hasMetrics());
+  }));

@@ -1,8 +1,9 @@
-/** Tests the routes that may be forwarded to another member. */
-import { assert, assertEquals, assertMatch } from "@std/assert";
+/** Tests the routes that change a group or copy its data, through any member. */
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { afterEach, describe, it, mock } from "node:test";
 import { RaftError } from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
+import { BackupReader } from "../../src/codec/backup_format.ts";
 import { Journal } from "../host/support/machines.ts";
 import { assertMentions } from "../support/messages.ts";
 import { present } from "../support/present.ts";
@@ -145,5 +146,161 @@ describe("The routes that need the leader", () => {
       assertRefused(await post(body), 400, "badChange");
     }
     assertRefused(await post(" ".repeat(1 << 20)), 413, "tooLarge");
+  });
+});
+
+describe("POST /leader", () => {
+  afterEach(() => cluster.stop());
+
+  it("makes the named member the leader, through any member", async () => {
+    await cluster.start(3);
+    for (const { app } of cluster.servers) {
+      const { member } = follower();
+      const { json, text } = await call(app, "POST /leader", { to: member.id });
+      assertEquals(json.leader, member.id, text);
+      await until(() =>
+        cluster.servers.every((it) => it.member.status().leader === member.id)
+      );
+    }
+  });
+
+  it("says why a member cannot become the leader", async () => {
+    const { member } = (await cluster.start(3)).at(1);
+    const assertAllRefuse = async (status: number, code: string) => {
+      for (const { app } of cluster.servers) {
+        assertRefused(await call(app, "POST /leader", { to: 9 }), status, code);
+      }
+    };
+    await assertAllRefuse(400, "unknownMember");
+    await member.changeMembership({
+      add: [{ id: 9, address: "host-9:1", role: "learner" }],
+    });
+    await assertAllRefuse(409, "notVoter");
+  });
+});
+
+describe("POST /members", () => {
+  afterEach(() => cluster.stop());
+
+  const post = (change: object) =>
+    call(follower().app, "POST /members", change);
+  const add = (id: number) => post({ add: [{ id, address: `host-${id}:1` }] });
+
+  it("adds and removes a member through a follower, and never reuses its id", async () => {
+    await cluster.start(3);
+    const host = await cluster.startHost(4);
+    await host.startGroup({
+      group: 1,
+      id: 4,
+      join: true,
+      machine: new Journal(),
+    });
+    assertEquals((await add(4)).json.voters, [1, 2, 3, 4]);
+    assertEquals((await post({ remove: [4] })).json.voters, [1, 2, 3]);
+    assertRefused(await add(4), 409, "removedMember");
+  });
+
+  it("refuses a change while another one waits for a new voter", async () => {
+    const { member } = (await cluster.start(3)).at(1);
+    const waiting = add(5);
+    await until(() => member.status().conf.learners.includes(5));
+    assertRefused(await add(6), 409, "changePending");
+    assertEquals((await post({ remove: [5] })).status, 200);
+    assertRefused(await waiting, 409, "conflict");
+  });
+
+  it("reports the name of an unknown field", async () => {
+    await cluster.start(3);
+    const changes = [{ remove: [1], drop: [1] }, {
+      add: [{ id: 4, address: "a:1", drop: 1 }],
+    }];
+    for (const change of changes) {
+      const answer = await post(change);
+      assertRefused(answer, 400, "badRequest");
+      assertMentions(answer.json.error.message, 'unknown field "drop"');
+    }
+  });
+
+  it("refuses impossible changes with 409", async () => {
+    await cluster.start(3);
+    assertRefused(await post({ remove: [99] }), 409, "unknownMember");
+    assertRefused(await post({ remove: [1, 2, 3] }), 409, "invalidChange");
+  });
+
+  it("fails without any effect if there is no quorum", async () => {
+    const { app } = (await cluster.start(3)).at(1);
+    await Promise.all([2, 3].map((id) => cluster.at(id).host.stop()));
+    const { headers, json, status } = await call(app, "POST /members", {
+      remove: [3],
+    });
+    assertEquals([status, headers.get("retry-after"), json.error.outcome], [
+      503,
+      "1",
+      "notAppended",
+    ]);
+    assertMatch(json.error.message, /^Cannot change the members: /);
+    assertEquals((await call(app, "GET /livez")).status, 200);
+    assertRefused(await call(app, "GET /readyz"), 503, "notReady");
+  });
+});
+
+describe("GET /backup", () => {
+  afterEach(() => cluster.stop());
+
+  it("streams all acknowledged writes from any member", async () => {
+    const { member } = (await cluster.start(3)).at(1);
+    for (const { app } of cluster.servers) {
+      const written = await member.propose("v".repeat(100_000));
+      const { body, headers } = await app.request("/backup", {
+        headers: { authorization: `Bearer ${TOKEN}` },
+      });
+      const reader = await BackupReader.open(present(body ?? undefined));
+      for await (const _ of reader.chunks());
+      const { deployment, index } = reader.manifest;
+      assert(reader.digest !== null && index >= written.index);
+      assertEquals([deployment, headers.get("balsa-applied")], [
+        "admin",
+        `${index}`,
+      ]);
+    }
+  });
+
+  it("responds to HEAD without creating a backup", async () => {
+    const { app, member } = (await cluster.start(1)).at(1);
+    const backup = mock.method(member, "backup");
+    const { headers, status } = await call(app, "HEAD /backup");
+    assertEquals([status, headers.get("content-type")], [
+      200,
+      "application/octet-stream",
+    ]);
+    assertEquals(backup.mock.callCount(), 0);
+  });
+});
+
+describe("DELETE /clients/{client}", () => {
+  afterEach(() => cluster.stop());
+
+  it("blocks further writes from that client, but not from others", async () => {
+    const { member } = (await cluster.start(3)).at(1);
+    const write = (client: string, sequence: number) =>
+      member.session(client).propose("a", { sequence });
+    await write("till~4", 1);
+    for (const { app } of cluster.servers) {
+      const { json } = await call(app, "DELETE /clients/till%7E4");
+      assertEquals(json, { client: "till~4", cleared: true });
+    }
+    for (const sequence of [1, 2]) {
+      const { code } = await assertRejects(
+        () => write("till~4", sequence),
+        RaftError,
+      );
+      assertEquals(code, "sessionExpired");
+    }
+    await write("till~5", 1);
+    assertRefused(
+      await call(follower().app, "DELETE /clients/%C3%A9"),
+      400,
+      "invalidCommand",
+    );
   });
 });

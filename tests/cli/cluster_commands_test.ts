@@ -153,6 +153,15 @@ describe("The commands of balsa", () => {
     assertMentions(err, 404, "--endpoint and its path");
   });
 
+  it("refuse an empty flag, which a script may pass by mistake", async () => {
+    for (const flag of ["endpoint", "token-file", "ca"]) {
+      const at = flag === "endpoint" ? [] : ["--endpoint", "a:1"];
+      const { code, err } = await balsa("status", `--${flag}`, "", ...at);
+      assertEquals(code, 2);
+      assertStringIncludes(err, `Cannot use --${flag}: it is empty`);
+    }
+  });
+
   it("take the token from a file, falling back to the environment", async () => {
     const file = join(temporaryDirectory(), "token");
     writeFileSync(file, "token-of-file\n");

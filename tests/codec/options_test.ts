@@ -51,6 +51,14 @@ describe("parseOptions", () => {
     assertStrictEquals<unknown>(parsed.onOpen, parse);
   });
 
+  it("reports the length of a list that is too short", () => {
+    const schema = z.object({
+      urls: z.array(z.string()).check(z.minLength(1)),
+    });
+    const go = () => parseOptions("Cannot go", schema, { urls: [] });
+    assertThrows(go, RangeError, "urls has 0 items, expected at least 1");
+  });
+
   it("refuses options that are not an object", () => {
     assertThrows(() => parse(null), TypeError, "options are null");
     assertThrows(() => parse(undefined), TypeError, "options are missing");

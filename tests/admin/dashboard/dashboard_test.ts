@@ -1,5 +1,5 @@
 /** Tests the page of the dashboard and its stream. */
-import { assert, assertEquals, assertMatch } from "@std/assert";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { createHash } from "node:crypto";
 import { after, before, describe, it, mock } from "node:test";
 import { gunzipSync } from "node:zlib";
@@ -128,6 +128,14 @@ describe("the dashboard", () => {
     const counted =
       /"writes":\{"rate":\[[0,]*0\.5.*"reads":\{"rate":\[[0,]*0\.5/;
     await untilShown(cluster.at(1).app, counted);
+  });
+
+  it("counts a write that fails because of the cluster", async () => {
+    const { app, member } = cluster.at(1);
+    cluster.network.partition(["host-1:1"], ["host-2:1", "host-3:1"]);
+    await assertRejects(() => member.propose("a", { timeoutMs: 100 }));
+    cluster.network.heal();
+    await untilShown(app, /"writes":\{[^}]*"failed":0\.5/);
   });
 
   it("shows a warning on all members if one member's disk hangs", async () => {

@@ -72,6 +72,19 @@ describe("a change that adds no learner", () => {
     }));
 });
 
+describe("a leader that demotes itself", () => {
+  it("completes the change although it steps down, even if `forward` is false", () =>
+    withWorld(3, async (world) => {
+      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
+      const { term } = leader;
+      const change = leader.changeMembership({ demote: [leader.id] }, {
+        forward: false,
+      });
+      assertEquals((await world.value(change)).conf.learners, [leader.id]);
+      await world.until("another member leads", () => leader.term > term);
+    }));
+});
+
 describe("adding an existing voter", () => {
   it("is refused, and the voter does not become a learner, not even temporarily", () =>
     withWorld(3, async (world) => {

@@ -365,6 +365,25 @@ describe("the history of the change feed", () => {
       }));
   }
 
+  it("drops an entry that exceeds its limit if no reader needs it", () =>
+    withWords(
+      1,
+      { limits: { maxFeedBytes: 100 } },
+      async ({ leader, world }) => {
+        const before = await world.value(leader.propose("a"));
+        const large = await world.value(leader.propose("b".repeat(5_000)));
+        await write(world, leader, ["c"]);
+        const late = new FeedReader(
+          leader.watch(afterEntry(leader, before.index)),
+        );
+        const timely = new FeedReader(
+          leader.watch(afterEntry(leader, large.index)),
+        );
+        await world.settle();
+        assertEquals([late.state, timely.events], ["compacted", ["c"]]);
+      },
+    ));
+
   it("counts each event of an entry", () =>
     withWords(
       1,

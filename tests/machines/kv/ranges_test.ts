@@ -52,6 +52,15 @@ describe("ranges of KvMachine", () => {
     assertEquals(store.keys("", "c", 4), ["a", "b", "b/1"]);
   });
 
+  it("can be iterated as they were, while the store changes", () => {
+    const store = new Store();
+    store.put("a", "b", "b/1", "c");
+    const entries = store.machine.entries({ key: "b", end: "c" });
+    store.put("b/2");
+    store.run({ type: "delete", key: "b" });
+    assertEquals([...entries].map(({ key }) => key), ["b", "b/1"]);
+  });
+
   it("count all keys, even at past revisions and beyond the limit", () => {
     const store = new Store();
     const keys = Array.from({ length: 500 }, (_, at) => `k${1000 + at}`);
@@ -204,6 +213,7 @@ describe("nested transactions of KvMachine", () => {
     const past = { ...all, type: "range", revision: 1, limit: 1 } as const;
     const many = Array.from({ length: 100 }, () => past);
     assertEquals(store.txn(...many).type, "tooLarge");
+    assertEquals(store.txn(...many, past, past).type, "tooLarge");
     assertEquals(store.txn(past).type, "txn");
   });
 

@@ -6,6 +6,7 @@ import {
   type KvResult,
 } from "../../../src/machines/kv/mod.ts";
 import { utf8 } from "../../rsm/support.ts";
+import { assertMentions } from "../../support/messages.ts";
 
 /** Applies a command, and then the commands that are due on the leader. */
 function run(
@@ -36,6 +37,9 @@ describe("KvMachine with maxBytes", () => {
     run(put("a"), machine);
     assertEquals(run(put("b"), machine), { type: "put", revision: 2 });
     assert(machine.isFull);
+    const [problem] = machine.problems();
+    assertEquals(problem?.code, "storeFull");
+    assertMentions(problem?.message ?? "", machine.bytes, 1_500);
     const refused: KvCommand[] = [
       put("c"),
       { type: "grant", ttlMs: 1_000 },

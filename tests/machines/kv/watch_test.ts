@@ -166,6 +166,9 @@ describe("a revision whose replaced values exceed the limit", () => {
 });
 
 describe("KvMachine.changed()", () => {
+  it("resolves at once if its signal has aborted", () =>
+    new KvMachine().changed(AbortSignal.abort()));
+
   it("resolves only after a change of the given keys and leases, or after a restore", async () => {
     const machine = new KvMachine();
     const lock = (owner: string) =>

@@ -277,6 +277,35 @@ describe("withLock()", () => {
     assertEquals(error.code, "leadershipLost");
   });
 
+  it("tells the work how long the lock is certain to last", async () => {
+    const { now } = Date;
+    const ttlMs = 3_600_000;
+    const left: number[] = [];
+    const options = { name: "remaining", owner: "a", ttlMs };
+    const work = (_: AbortSignal, __: number, remainingMs: () => number) => {
+      for (const sleptMs of [0, ttlMs / 2, 2 * ttlMs]) {
+        Date.now = () => now() + sleptMs;
+        left.push(Math.ceil(remainingMs() / ttlMs * 10));
+        Date.now = now;
+      }
+    };
+    await withLock(group, machine, options, work);
+    assertEquals(left, [10, 5, 0]);
+  });
+
+  it("does not retry a proposal that fails for another reason than a leader change", async () => {
+    const propose = mock.fn(() =>
+      Promise.reject(new RaftError("overloaded", "Too busy"))
+    );
+    const options = { name: "busy", owner: "a" };
+    await assertRejects(
+      () => withLock({ propose }, machine, options, () => {}),
+      RaftError,
+      "Too busy",
+    );
+    assertEquals(propose.mock.callCount(), 1);
+  });
+
   it("rejects if the lock expired during a system suspend, even before a timer notices", async () => {
     const { now } = Date;
     const propose: LockGroup["propose"] = ({ type }) =>

@@ -1,7 +1,13 @@
+/** Tests that the OpenAPI document of the admin app tells the truth. */
 import { assert, assertEquals } from "@std/assert";
 import { after, before, describe, it } from "node:test";
+import { adminApp } from "@balsa/raft/admin";
+import type { Hono } from "hono";
 import * as z from "zod";
-import { parseRevision, Trio } from "../support/trio.ts";
+import { Hosts } from "../catalog/hosts.ts";
+import { startVirtualTime } from "../host/support/virtual_time.ts";
+import { until } from "../support/waiting.ts";
+import { call, TOKEN } from "./cluster.ts";
 
 const content = z.record(
   z.string(),
@@ -16,14 +22,24 @@ const documentSchema = z.object({
   paths: z.record(z.string(), z.record(z.string(), z.unknown())),
 });
 
+/** These routes need tables or SQLite. */
+const OF_OTHER_MACHINES = / \/(data|sql)/;
+
 describe("GET /openapi.json", () => {
-  let trio: Trio;
+  const hosts = new Hosts(3);
+  let stopTime: () => void;
+  let app: Hono;
   let paths: z.infer<typeof documentSchema>["paths"];
   before(async () => {
-    trio = await Trio.start({ timeoutMs: 20_000 });
-    ({ paths } = documentSchema.parse((await trio.call("/openapi.json")).json));
+    stopTime = startVirtualTime();
+    const [{ catalog }] = await hosts.startAll();
+    await until(() => catalog.member.status().ready);
+    app = adminApp(catalog, { token: TOKEN, timeoutMs: 60_000 });
+    ({ paths } = documentSchema.parse(
+      (await call(app, "GET /openapi.json")).json,
+    ));
   });
-  after(() => trio.stop());
+  after(() => hosts.stop().finally(stopTime));
 
   /** Returns all operations of the document as `METHOD /path`. */
   function documented(): string[] {
@@ -35,8 +51,8 @@ describe("GET /openapi.json", () => {
 
   it("describes exactly the routes of the app", () => {
     const routes = new Set(
-      trio.members[0]?.app.routes
-        .filter(({ method }) => method !== "ALL" && method !== "OPTIONS")
+      app.routes
+        .filter(({ method }) => method !== "ALL")
         .map(({ method, path }) =>
           `${method} ${path.replace(/:(\w+)(\{.*\})?/g, "{$1}")}`
         ),
@@ -48,7 +64,7 @@ describe("GET /openapi.json", () => {
     assertEquals(documented().sort(), [...routes].sort());
   });
 
-  it("documents response types, errors and required bodies", () => {
+  it("documents response types and errors", () => {
     for (const route of documented()) {
       const [method = "", path = ""] = route.split(" ");
       const { responses } = operation.parse(
@@ -57,15 +73,9 @@ describe("GET /openapi.json", () => {
       assert((responses[200] ?? responses[201])?.content, route);
       assert(responses.default?.content, route);
     }
-    const isRequired = (path: string) =>
-      operation.parse(paths[path]?.post).requestBody?.required;
-    assertEquals(["/txn", "/leases/{id}/keepalive"].map(isRequired), [
-      true,
-      false,
-    ]);
   });
 
-  it("has schemas that match real requests and responses of all JSON routes", async () => {
+  it("has schemas that match real requests and responses of the JSON routes", async () => {
     const checked = new Set<string>();
     const check = async (route: string, target: string, body?: unknown) => {
       const [method = "", path = ""] = route.split(" ");
@@ -79,56 +89,24 @@ describe("GET /openapi.json", () => {
         assertEquals(error?.issues, undefined, route);
       };
       if (typeof body === "object") assertMatches(body, requestBody?.content);
-      const call = { method, body: JSON.stringify(body) };
-      const { json, status } = await trio.call(target, call);
+      const { json, status } = await call(app, `${method} ${target}`, body);
       assertMatches(json, (responses[status] ?? responses.default)?.content);
       if (status < 300) checked.add(route);
-      return json;
     };
-    const put = await check("PUT /kv/{key}", "/kv/a", "value");
-    await check("GET /kv", "/kv");
-    await check("GET /kv/{key}", "/kv/missing");
-    await check("POST /txn", "/txn", {
-      if: [{ key: "a", revision: parseRevision(put), exists: true }],
-      then: [{ put: "b", value: "MQ==" }, { delete: "c" }, { get: "a" }, {
-        get: "missing",
-      }],
-    });
-    await check("DELETE /kv/{key}", "/kv/a");
-    await check("POST /leases", "/leases", { ttlMs: 600_000 });
-    await trio.put("/kv/leased?lease=1", "");
-    await check("GET /leases", "/leases");
-    await check("GET /leases/{id}", "/leases/1");
-    await check("POST /leases/{id}/keepalive", "/leases/1/keepalive");
-    await check("DELETE /leases/{id}", "/leases/1");
-    const lock = { owner: "me", ttlMs: 600_000, waitMs: 0 };
-    const { token } = z.object({ token: z.int() })
-      .parse(await check("POST /locks/{name}", "/locks/a", lock));
-    await check("POST /locks/{name}", "/locks/a", lock);
-    const { json: listed } = await trio.call("/locks");
-    assertEquals(listed, {
-      locks: [{ name: "a", owner: "me", token }],
-      next: null,
-    });
-    await check("GET /locks", "/locks");
-    await check("GET /locks/{name}", "/locks/a");
-    await check("POST /locks/{name}/keepalive", "/locks/a/keepalive", {
-      token,
-    });
-    await check("DELETE /locks/{name}", `/locks/a?token=${token}`);
     await check("POST /groups", "/groups", { group: 7 });
-    await check("GET /groups/{groupNumber}/kv", "/groups/7/kv");
+    await check("GET /groups/{groupNumber}/status", "/groups/none/status");
     await check("DELETE /groups/{name}", "/groups/7");
     await check("DELETE /clients/{client}", "/clients/nobody");
     await check("POST /snapshot", "/snapshot", {});
-    await check("POST /leader", "/leader", { to: trio.leader });
+    await check("POST /leader", "/leader", { to: 1 });
     for (const route of documented()) {
       const [, path] = /^GET (\/[\w-]+)$/.exec(route) ?? [];
       if (path && returnsJson(route)) await check(route, path);
     }
-    await check("POST /members", "/members", { demote: [trio.follower] });
+    await check("POST /members", "/members", { demote: [3] });
     const missing = documented().filter((route) =>
-      returnsJson(route) && !checked.has(route) && !route.includes("{group")
+      returnsJson(route) && !checked.has(route) &&
+      !OF_OTHER_MACHINES.test(route) && !route.includes("{group")
     );
     assertEquals(missing, []);
   });
