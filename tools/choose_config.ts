@@ -1,8 +1,11 @@
 /**
- * Prints the configuration that can load `@std/assert` on this host:
- * `deno.json` if JSR is reachable, otherwise `deno.offline.json`, which links
- * the replacement in `tools/std_assert`. The offline configuration and its lock
- * file are generated from `deno.json` and `deno.lock`, and are not in git.
+ * Generates the configurations for development, and prints the one to use.
+ *
+ * `deno task` downloads every package in `deno.lock` before it runs anything.
+ * So that a first start stays light, the packages that only tests and some
+ * examples need are listed and locked in `tools/dev`. `deno.dev.json` adds them
+ * to `deno.json`. `deno.offline.json` also replaces `@std/assert` with
+ * `tools/std_assert`, for hosts that cannot reach JSR. Neither file is in git.
  *
  * @module
  */
@@ -17,8 +20,14 @@ import {
 } from "node:fs";
 import process from "node:process";
 
+/** The configuration with all packages, relative to the root. */
+export const DEV_CONFIG = "deno.dev.json";
+
+/** Pins the packages of both `deno.json` and `tools/dev/imports.json`. */
+export const DEV_LOCK = "tools/dev/deno.lock";
+
 /** Name of the configuration file for tests, relative to the root. */
-export type ConfigName = "deno.json" | "deno.offline.json";
+export type ConfigName = typeof DEV_CONFIG | "deno.offline.json";
 
 /** If JSR does not respond within this time, it counts as unreachable. */
 const PROBE_TIMEOUT_MS = 8_000;
@@ -32,13 +41,13 @@ const PROBE_INTERVAL_MS = 24 * 60 * 60_000;
 let chosen: ConfigName | undefined;
 
 /**
- * Brings the offline configuration up to date, and returns the configuration to
- * use. The caller must run on Deno in the root of the repository.
+ * Brings the configurations up to date, and returns the one that can load
+ * `@std/assert` here. The caller must run on Deno in the root of the repository.
  */
 export function chooseConfig(): ConfigName {
   if (chosen !== undefined) return chosen;
-  writeOfflineConfig(".");
-  return chosen = canLoadFromJsr() ? "deno.json" : "deno.offline.json";
+  writeConfigs(".");
+  return chosen = canLoadFromJsr() ? DEV_CONFIG : "deno.offline.json";
 }
 
 function canLoadFromJsr(): boolean {
@@ -47,7 +56,7 @@ function canLoadFromJsr(): boolean {
   // Once the package is in Deno's cache, this needs no network.
   const { status } = spawnSync(
     process.execPath,
-    ["cache", "--config", "deno.json", "tools/std_assert_probe.ts"],
+    ["cache", "--config", DEV_CONFIG, "tools/std_assert_probe.ts"],
     { stdio: "ignore", timeout: PROBE_TIMEOUT_MS, killSignal: "SIGKILL" },
   );
   if (status === 0) return true;
@@ -56,11 +65,20 @@ function canLoadFromJsr(): boolean {
   return false;
 }
 
-/** Generates the offline configuration for the project at `root`. */
-export function writeOfflineConfig(root: string): void {
-  const { tasks: _tasks, ...config } = readJson(`${root}/deno.json`);
+/** Generates both configurations for the project at `root`. */
+export function writeConfigs(root: string): void {
+  const { tasks: _tasks, ...base } = readJson(`${root}/deno.json`);
+  const { imports } = readJson(`${root}/tools/dev/imports.json`);
+  const config = {
+    ...base,
+    imports: { ...base.imports, ...imports },
+    // Download only the packages that a command imports.
+    unstable: [...base.unstable, "npm-lazy-caching"],
+  };
+  writeJson(`${root}/${DEV_CONFIG}`, { ...config, lock: `./${DEV_LOCK}` });
+
   const { name, version } = readJson(`${root}/tools/std_assert/deno.json`);
-  const lock = readJson(`${root}/deno.lock`);
+  const lock = readJson(`${root}/${DEV_LOCK}`);
   // If the links of a lock file differ from those of its configuration, Deno
   // discards the pinned versions.
   lock.workspace.links = { [`jsr:${name}@${version}`]: {} };

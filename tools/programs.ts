@@ -19,6 +19,7 @@ import {
 import { homedir } from "node:os";
 import { basename, dirname, join, resolve } from "node:path";
 import process from "node:process";
+import { DEV_CONFIG, writeConfigs } from "./choose_config.ts";
 
 /** Everything that a bundled program may import, apart from its own folder. */
 const SOURCES: readonly string[] = [
@@ -30,6 +31,7 @@ const SOURCES: readonly string[] = [
   "tests/e2e/support",
   "tests/support",
   "tests/transports/websocket/servers.ts",
+  "tools/dev",
   "transports",
 ];
 
@@ -85,9 +87,12 @@ export function cachePath(name: string): string {
   return join(cache, "balsa", name);
 }
 
-/** Runs `deno bundle` with these arguments. */
+/** Runs `deno bundle` with these arguments, by default with all packages. */
 export function bundle(...args: readonly string[]): void {
-  const words = ["bundle", "--quiet", "--platform=deno", ...args];
+  writeConfigs(".");
+  const hasConfig = args.some((arg) => arg.startsWith("--config"));
+  const config = hasConfig ? [] : [`--config=${DEV_CONFIG}`];
+  const words = ["bundle", "--quiet", "--platform=deno", ...config, ...args];
   if ("Deno" in globalThis) run(process.execPath, words);
   else if (spawnSync("deno", ["--version"]).status === 0) run("deno", words);
   else run("npx", ["-y", "deno@2.9.6", ...words]);

@@ -6,7 +6,9 @@
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { resolve } from "node:path";
 import process from "node:process";
+import { DEV_CONFIG, writeConfigs } from "./choose_config.ts";
 import { run } from "./programs.ts";
 
 interface Program {
@@ -17,7 +19,7 @@ interface Program {
 
 type Example = (args: readonly string[]) => readonly Program[];
 
-const DENO = [process.execPath, "run", "-A"];
+const DENO = [process.execPath, "run", "-A", `--config=${resolve(DEV_CONFIG)}`];
 const WRANGLER = ["npx", "-y", "wrangler@4", "dev"];
 const RAFT_SECRET = "only-for-members-on-this-host-0123";
 const IDS = [1, 2, 3];
@@ -115,6 +117,7 @@ if (import.meta.main) {
     console.error(`Usage: deno task example NAME\n\nExamples: ${names}`);
     process.exit(2);
   }
+  writeConfigs(".");
   if (name === "job_queue") run(process.execPath, ["task", "build:queue:page"]);
   process.exit(await runAll(example(args)) ? 0 : 1);
 }

@@ -1,6 +1,6 @@
 /**
  * Fills `node_modules`, so that `bun test FILE` resolves the same imports as
- * Deno. Everything in it is derived from `deno.json` and `deno.lock`. Deno
+ * Deno. Everything in it is derived from the development configuration. Deno
  * itself ignores the folder.
  *
  * @module
@@ -15,7 +15,7 @@ import {
 import { dirname, join, resolve } from "node:path";
 import process from "node:process";
 import manifest from "../deno.json" with { type: "json" };
-import { chooseConfig } from "./choose_config.ts";
+import { chooseConfig, DEV_LOCK } from "./choose_config.ts";
 import { bundle, run } from "./programs.ts";
 
 /** The caller must run on Deno in the root of the repository. */
@@ -26,7 +26,7 @@ export function setUpBun(): void {
   const assert = "node_modules/@std/assert/index.js";
   bundle(config, `--output=${assert}`, "tools/std_assert_probe.ts");
   // Nor does it create aliases.
-  const { specifiers } = JSON.parse(readFileSync("deno.lock", "utf8"));
+  const { specifiers } = JSON.parse(readFileSync(DEV_LOCK, "utf8"));
   const hono4 = `.deno/hono@${specifiers["npm:hono@4"]}/node_modules/hono`;
   rmSync("node_modules/hono4", { recursive: true, force: true });
   symlinkSync(hono4, "node_modules/hono4");

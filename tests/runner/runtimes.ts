@@ -11,7 +11,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { pathToFileURL } from "node:url";
-import { chooseConfig, writeOfflineConfig } from "../../tools/choose_config.ts";
+import { chooseConfig } from "../../tools/choose_config.ts";
 import { bundle, findBun, findNode24 } from "../../tools/programs.ts";
 import { setUpBun } from "../../tools/set_up_bun.ts";
 import { CORES, type Job, runJobs } from "./jobs.ts";
@@ -74,7 +74,6 @@ const RUNNERS: Readonly<Record<Runtime, Runner>> = {
   node(batches, scratch, flags) {
     // Node 20 cannot load TypeScript, and lacks `Set` methods that the real
     // @std/assert calls.
-    writeOfflineConfig(".");
     writeFileSync(join(scratch, "package.json"), `{ "type": "module" }`);
     bundle(
       ...[

@@ -535,7 +535,9 @@ describe("Examples", () => {
   it("have no imports from lower to higher folders in contrib/etcd", () => {
     const levelOf = (path: string) =>
       kvOrder.findIndex((name) => path.startsWith(`contrib/etcd/${name}`));
-    const files = graph.files.filter((path) => path.startsWith("contrib/etcd/"));
+    const files = graph.files.filter((path) =>
+      path.startsWith("contrib/etcd/")
+    );
     assertEquals(files.filter((path) => levelOf(path) < 0), []);
     const upward = graph.imports.filter(({ from, to }) =>
       files.includes(from) && files.includes(to) && levelOf(to) < levelOf(from)

@@ -13,7 +13,7 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { writeOfflineConfig } from "../../../tools/choose_config.ts";
+import { writeConfigs } from "../../../tools/choose_config.ts";
 import { type Mutant, patchedFiles } from "./mutant.ts";
 
 /** Files and folders that the suites need. */
@@ -48,7 +48,7 @@ export class Workshop {
       mkdirSync(dirname(target), { recursive: true });
       cpSync(join(sources, path), target, { recursive: true });
     }
-    writeOfflineConfig(this.folder);
+    writeConfigs(this.folder);
   }
 
   /**
