@@ -21,7 +21,15 @@ export interface AppParts {
   readonly catalog: Catalog<Store>;
   /** The state machine of `catalog.member`. */
   readonly machine: KvMachine;
-  readonly settings: Settings;
+  readonly settings: Pick<
+    Settings,
+    | "adminTokenFile"
+    | "advertise"
+    | "http"
+    | "insecure"
+    | "timeout"
+    | "tokenFile"
+  >;
   /** Aborts when the server begins to close. */
   readonly closing: AbortSignal;
 }
@@ -94,9 +102,9 @@ const checkRequest: MiddlewareHandler = (c, next) => {
     throw new Refusal(400, "badRequest", "Expected percent-encoded UTF-8");
   }
   // `limitBody` opens the body as a stream, which costs more than a small write.
-  const isSmall = !c.req.header("transfer-encoding") &&
-    Number(c.req.header("content-length") ?? 0) <= MAX_BODY_BYTES;
-  return isSmall ? next() : limitBody(c, next);
+  const isSmall = Number(c.req.header("content-length")) <= MAX_BODY_BYTES &&
+    c.req.header("transfer-encoding") === undefined;
+  return isSmall || c.req.method === "GET" ? next() : limitBody(c, next);
 };
 
 function onMethodNotAllowed(c: Context, methods: string[]): Response {

@@ -1,0 +1,11 @@
+# Build in the root of the repository: docker build -f examples/kv/Dockerfile .
+FROM node:20-bookworm-slim AS build
+WORKDIR /src
+COPY . .
+RUN npx -y deno@2.9.6 task build:bun
+
+FROM debian:bookworm-slim
+COPY --from=build /src/dist/kv /usr/local/bin/kv
+RUN install -d -o nobody /data
+USER nobody
+ENTRYPOINT ["kv", "serve", "--data=/data/member"]
