@@ -62,6 +62,7 @@ const E2E = matchPaths([
   "e2e/job_queue/history",
   "e2e/job_queue/page",
   "e2e/job_queue/program",
+  "e2e/kv/example",
   "e2e/kv/groups/groups",
   "e2e/kv/recovery",
   "e2e/kv/websocket",
@@ -127,7 +128,7 @@ const DENO_ONLY: readonly RegExp[] = [
   /^tests\/tools\/(?!std_assert)/,
   /^tests\/security\/file_modes_test/,
   /^tests\/e2e\/(?!chaos\/|hostile\/|kv\/|listener\/|machine\/threads_test|package\/smoke)/,
-  /^tests\/e2e\/(?:chaos\/network_faults|kv\/dashboard)_test/,
+  /^tests\/e2e\/(?:chaos\/network_faults|kv\/(?:dashboard|example))_test/,
   /^tests\/verification\/(?:conformance\/main|mutants\/campaign)_test/,
   /^contrib\/etcd\/tests\/(?:architecture_test|e2e\/(?!hostile\/|server\/))/,
 ];

@@ -1,5 +1,5 @@
 /** Checks that every example has a row in its index, a task and a test. */
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { existsSync, globSync, readdirSync, readFileSync } from "node:fs";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { EXAMPLES } from "../../tools/run_example.ts";
@@ -57,5 +57,14 @@ describe("every example", () => {
     const hasReadme = (name: string) =>
       existsSync(`examples/${name}/README.md`);
     assertEquals(folders.filter(hasReadme), folders);
+  });
+});
+
+describe("the key-value example", () => {
+  it("has at most 1,000 lines", () => {
+    const code = globSync("examples/kv/**/*.ts")
+      .map((path) => readFileSync(path, "utf8")).join("");
+    const lines = code.trimEnd().split("\n").length;
+    assert(lines <= 1000, `${lines} lines`);
   });
 });
