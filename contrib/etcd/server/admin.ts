@@ -111,7 +111,7 @@ async function explainRefusal(c: Context, next: Next): Promise<void> {
 
 function replaceBody(c: Context, text: string): void {
   const body = new TextEncoder().encode(text);
-  // Hono copies the old headers to the new response.
-  c.res = new Response(body, { status: c.res.status });
-  c.res.headers.set("content-length", `${body.length}`);
+  const { headers, status } = c.res;
+  headers.set("content-length", `${body.length}`);
+  c.res = new Response(body, { headers, status });
 }
