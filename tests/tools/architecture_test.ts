@@ -217,22 +217,6 @@ const hostOrder: readonly (readonly string[])[] = [
 ];
 
 /**
- * The folders of `contrib/etcd`. A file may import from its own folder and from
- * those after it.
- */
-const kvOrder: readonly string[] = [
-  "main.ts",
-  "cli/",
-  "server/",
-  "etcd/",
-  "http/",
-  "config/",
-  "util/",
-  "client/",
-  "internal/",
-];
-
-/**
  * The layers of the simulator, from the highest to the lowest. The files that
  * are in none of these folders run and shrink seeds, and are above all layers.
  */
@@ -249,6 +233,7 @@ const simulatorOrder: readonly string[] = [
 /** Programs and tests, which no other part may import. */
 const outside: readonly string[] = [
   "bench",
+  "contrib",
   "docs",
   "examples",
   "tests",
@@ -339,6 +324,13 @@ describe("Module graph", () => {
     assertEquals(found.map(describeImport), []);
   });
 
+  it("has no imports into contrib, not even from tests, tools or benchmarks", () => {
+    const found = graph.imports.filter(({ from, to }) =>
+      unitOf(to) === "contrib" && unitOf(from) !== "contrib"
+    );
+    assertEquals(found.map(describeImport), []);
+  });
+
   it("has no imports from lower to higher layers in src/host", () => {
     const levelOf = (path: string) =>
       hostOrder.findLastIndex((names) =>
@@ -390,9 +382,8 @@ describe("A program", () => {
     assertEquals(loaded.filter((name) => unitOf(name) !== "core"), []);
   });
 
-  it("loads neither hono nor a node: module if it imports only the client, machines/kv, metrics, testing or simulator", () => {
+  it("loads neither hono nor a node: module if it imports only machines/kv, metrics, testing or simulator", () => {
     const entries = [
-      "contrib/etcd/client/mod.ts",
       "src/admin/metrics/mod.ts",
       "src/machines/kv/mod.ts",
       "src/simulator/mod.ts",
@@ -487,7 +478,7 @@ describe("Outgoing TLS connections", () => {
 
   const findSources = (pattern: RegExp) =>
     sources.filter(({ path, text }) =>
-      path.endsWith(".ts") && (isPublic(path) || unitOf(path) === "examples") &&
+      path.endsWith(".ts") && (isPublic(path) || isProgram(path)) &&
       pattern.test(text)
     );
 
@@ -510,6 +501,10 @@ describe("Outgoing TLS connections", () => {
   });
 });
 
+function isProgram(path: string): boolean {
+  return /^(?:examples\/|contrib\/etcd\/(?!tests\/))/.test(path);
+}
+
 function isPublic(path: string): boolean {
   return !outside.includes(unitOf(path));
 }
@@ -517,31 +512,11 @@ function isPublic(path: string): boolean {
 describe("Examples", () => {
   before(load);
 
-  it("import the library only by its public name, except in contrib/etcd/internal", () => {
+  it("import the library only by its public name", () => {
     const wrong = graph.imports.filter(({ from, to, isLocal, specifier }) =>
       unitOf(from) === "examples" && isLocal && unitOf(to) !== "examples" &&
-      !from.startsWith("contrib/etcd/internal/") &&
       !/^@balsa\/raft(?:\/|$)/.test(specifier)
     );
     assertEquals(wrong.map(describeImport), []);
-  });
-
-  it("load Hono in the kv program only on demand", () => {
-    const imports = graph.imports.filter(({ isDynamic }) => !isDynamic);
-    const loaded = [...loadedBy({ ...graph, imports }, "contrib/etcd/main.ts")];
-    assertEquals(loaded.filter((name) => /^npm:@?hono/.test(name)), []);
-  });
-
-  it("have no imports from lower to higher folders in contrib/etcd", () => {
-    const levelOf = (path: string) =>
-      kvOrder.findIndex((name) => path.startsWith(`contrib/etcd/${name}`));
-    const files = graph.files.filter((path) =>
-      path.startsWith("contrib/etcd/")
-    );
-    assertEquals(files.filter((path) => levelOf(path) < 0), []);
-    const upward = graph.imports.filter(({ from, to }) =>
-      files.includes(from) && files.includes(to) && levelOf(to) < levelOf(from)
-    );
-    assertEquals(upward.map(describeImport), []);
   });
 });
