@@ -23,6 +23,7 @@ import { DEV_CONFIG, writeConfigs } from "./choose_config.ts";
 
 /** Everything that a bundled program may import, apart from its own folder. */
 const SOURCES: readonly string[] = [
+  "contrib",
   "deno.json",
   "deno.lock",
   "mod.ts",

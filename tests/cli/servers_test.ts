@@ -1,6 +1,5 @@
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { describe, it } from "node:test";
-import { KvClient } from "../../contrib/etcd/client/mod.ts";
 import { ExitError } from "../../src/cli/exit.ts";
 import { Servers } from "../../src/cli/servers.ts";
 import { fetchWithCa } from "../../storage/tools/fetch_with_ca.ts";
@@ -54,11 +53,6 @@ describe("CLI requests", () => {
         await (await servers.call("/")).text();
         const url = `http://${endpoints}`;
         await (await fetchWithCa(url)).text();
-        await assertRejects(
-          () => new KvClient({ endpoints: [url] }).get("a"),
-          Error,
-          "307",
-        );
       }));
     assertEquals(tokens, []);
   });

@@ -118,8 +118,11 @@ const RUNTIME_DEPENDENT = matchPaths([
   "workers",
 ]);
 const ETCD_RUNTIME_DEPENDENT = matchPaths([
+  "etcd/fragments",
   "etcd/server",
   "http/tls",
+  "server/certificates",
+  "server/leaks",
 ], ETCD_TESTS);
 
 /** Tests that call Deno's API or command line, or load TypeScript from a guide. */

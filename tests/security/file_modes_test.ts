@@ -1,8 +1,7 @@
 /** Data is not encrypted, so other users must not be able to read its files. */
 import { assert, assertEquals } from "@std/assert";
-import { execFileSync } from "node:child_process";
 import { readdirSync, statSync } from "node:fs";
-import { join, resolve } from "node:path";
+import { join } from "node:path";
 import { describe, it } from "node:test";
 import { adminApp } from "../../src/admin/mod.ts";
 import type { Storage } from "../../src/contracts/storage.ts";
@@ -15,7 +14,6 @@ import { fetchBackup } from "../../storage/tools/fetch_backup.ts";
 import { WalStorage } from "../../storage/wal/wal.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
 import { withServer } from "../cli/run.ts";
-import { requires } from "../support/requires.ts";
 import { temporaryDirectory } from "../support/temporary_directory.ts";
 
 const STORAGES: Record<string, (path: string) => Storage> = {
@@ -59,16 +57,3 @@ describe("Only the owner can access the data and the backup", () => {
     });
   }
 });
-
-it(
-  "make_secrets.sh writes only into a private folder",
-  requires("openssl"),
-  () => {
-    const cwd = temporaryDirectory();
-    const script = resolve("contrib/etcd/deploy/make_secrets.sh");
-    execFileSync(script, ["kv-1"], { cwd, stdio: "pipe", timeout: 60_000 });
-    assertEquals(readdirSync(cwd), ["secrets"]);
-    assertEquals(statSync(join(cwd, "secrets")).mode & 0o077, 0);
-    assert(!readdirSync(join(cwd, "secrets/member")).includes("ca.key"));
-  },
-);

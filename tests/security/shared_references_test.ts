@@ -7,10 +7,6 @@ import {
   assertThrows,
   fail,
 } from "@std/assert";
-import {
-  encodeOperation,
-  malformedError,
-} from "../../contrib/etcd/client/format.ts";
 import { defineMachine, RaftError, Table } from "../../mod.ts";
 import { decodeStrictCbor, encodeCbor } from "../../src/codec/cbor.ts";
 import { checkSize, TooLargeError } from "../../src/codec/value_size.ts";
@@ -109,12 +105,6 @@ describe("a value with shared references", () => {
       assertEquals(codeAndOutcome(error), REFUSED);
       assertCode(await assertRejects(() => group.read(bomb())), "tooLarge");
     }));
-
-  it("is not sent to the key-value server", () => {
-    const txn = { type: "txn", then: bomb() } as const;
-    const cause = assertThrows(() => encodeOperation(txn));
-    assertCode(malformedError(txn, cause), "tooLarge");
-  });
 
   it("is not an SQL parameter", () => {
     assertThrows(() => parseStatement("SELECT ?", [bomb()]), TypeError);

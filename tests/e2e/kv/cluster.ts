@@ -38,8 +38,6 @@ export interface MemberOptions {
 export interface ClusterOptions extends MemberOptions {
   /** Default: 3. */
   readonly size?: number;
-  /** True if the members also serve etcd clients. */
-  readonly hasEtcd?: boolean;
   /** Additional flags for `serve`. */
   readonly flags?: readonly string[] | undefined;
   /** Where the members run. Default: in the network of this process. */
@@ -65,7 +63,7 @@ export class KvCluster extends ProcessCluster {
   readonly #options: ClusterOptions;
   #proxy: TestProcess | undefined;
 
-  private constructor(options: ClusterOptions, layout: Layout) {
+  protected constructor(options: ClusterOptions, layout: Layout) {
     super(layout);
     const { flags = [], hasTls = false, transport = "tcp" } = options;
     this.#options = options;
@@ -82,7 +80,6 @@ export class KvCluster extends ProcessCluster {
       raft: await freePorts(size),
       proxy: await freePorts(1),
       http: await freePorts(size),
-      etcd: await freePorts(options.hasEtcd ? size : 0),
     };
     return new KvCluster(options, { network, ports, programs });
   }
@@ -102,7 +99,6 @@ export class KvCluster extends ProcessCluster {
       ...["--raft", this.raftAddress(id), "--members", members.join()],
       ...this.hasProxy ? ["--raft-listen", this.address(id)] : [],
       ...["--http", this.address(id, "http")],
-      ...this.#options.hasEtcd ? ["--etcd", this.address(id, "etcd")] : [],
       ...this.flags,
       // Members must exit when the test process ends, even if it crashes.
       "--exit-with-stdin",

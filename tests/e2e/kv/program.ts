@@ -23,7 +23,7 @@ import { commandFor, type Runtime, RUNTIMES } from "../support/runtimes.ts";
 export type Form = typeof RUNTIMES[number] | "exe";
 
 const SOURCE = "examples/kv/main.ts";
-let ownBundle: string | undefined;
+const bundles = new Map<string, string>();
 
 export function isForm(text: string): text is Form {
   return [...RUNTIMES, "exe"].includes(text);
@@ -31,11 +31,17 @@ export function isForm(text: string): text is Form {
 
 /** Without a form, the server runs on the same runtime as the test. */
 export function buildProgram(form?: Form): Command {
-  if (form === "exe") return [executableOf(SOURCE)];
-  ownBundle ??= bundleOf(SOURCE);
+  return bundleProgram(SOURCE, form);
+}
+
+/** Like {@linkcode buildProgram}, for any program. */
+export function bundleProgram(source: string, form?: Form): Command {
+  if (form === "exe") return [executableOf(source)];
+  const file = bundles.get(source) ?? bundleOf(source);
+  bundles.set(source, file);
   return form !== undefined || "Deno" in globalThis
-    ? commandFor(form ?? "deno", ownBundle)
-    : [process.execPath, ownBundle];
+    ? commandFor(form ?? "deno", file)
+    : [process.execPath, file];
 }
 
 /** Builds the server of an earlier commit of this repository. */

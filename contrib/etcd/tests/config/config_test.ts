@@ -4,8 +4,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
 import { EXIT, ExitError } from "../../../../src/cli/exit.ts";
-import { KV } from "../../cli/commands.ts";
-import { readClusterConfig, readServeConfig } from "../../config/config.ts";
+import { PROGRAM } from "../../server/program.ts";
+import { readServeConfig } from "../../config/config.ts";
 import type { ConfigSources } from "../../config/sources.ts";
 import { REQUEST_LIMIT } from "../../etcd/limits.ts";
 import { formatHostPort, parseHostPort } from "../../util/address.ts";
@@ -25,13 +25,12 @@ function assertUsage(read: () => unknown, message: string): void {
   assertEquals(error.exitCode, EXIT.usage);
 }
 
-/** The defaults that a member and the launcher have in common. */
 const DEFAULTS = {
   transport: "tcp",
   timeout: 5_000,
   "election-timeout": 500,
   deployment: "kv",
-  "lease-reads": false,
+  etcd: { host: "127.0.0.1", port: 2379 },
   "snapshot-entries": 100_000,
   "snapshot-trailing": 10_000,
   history: 10_000,
@@ -46,13 +45,15 @@ const DEFAULTS = {
 
 describe("readServeConfig()", () => {
   it("shows the placeholder and the default of a setting in the help", () => {
-    const flags = KV.sections["Servers"]?.["serve"]?.flags ?? [];
+    const flags = PROGRAM.sections["Server"]?.["serve"]?.flags ?? [];
     const drain = flags.find(({ name }) => name === "drain");
     assertEquals([drain?.value, drain?.help.slice(-5)], ["TIME", " (1s)"]);
   });
 
   it("accepts the examples in the help", () => {
-    for (const example of KV.sections["Servers"]?.["serve"]?.examples ?? []) {
+    for (
+      const example of PROGRAM.sections["Server"]?.["serve"]?.examples ?? []
+    ) {
       const words = example.split(" ");
       const flags = words.flatMap((word, at) =>
         at % 2 === 0 ? [[word.replace("--", ""), words[at + 1] ?? ""]] : []
@@ -93,12 +94,11 @@ describe("readServeConfig()", () => {
       BALSA_RAFT: "[::1]:9007",
       BALSA_RAFT_LISTEN: "0.0.0.0:9001",
       BALSA_MOVED: "true",
-      BALSA_RECHECK: "57,7=12",
+      BALSA_RECHECK: "57",
       BALSA_DATA: "/srv/kv",
       BALSA_TRANSPORT: "http",
       BALSA_TIMEOUT: "250ms",
       BALSA_DEPLOYMENT: "orders",
-      BALSA_LEASE_READS: "true",
       BALSA_SNAPSHOT_ENTRIES: "500",
       BALSA_SNAPSHOT_TRAILING: "0",
       BALSA_SEGMENT_BYTES: "65536",
@@ -130,12 +130,11 @@ describe("readServeConfig()", () => {
       "raft-listen": "0.0.0.0:9001",
       insecure: false,
       moved: true,
-      recheck: { 1: 57, 7: 12 },
+      recheck: 57,
       data: "/srv/kv",
       transport: "http",
       "timeout": 250,
       deployment: "orders",
-      "lease-reads": true,
       "snapshot-entries": 500,
       "snapshot-trailing": 0,
       "segment-bytes": 65_536,
@@ -157,11 +156,6 @@ describe("readServeConfig()", () => {
       readServeConfig(sources({ ...flags, history })).history;
     assertEquals([read("50"), read("manual")], [50, "manual"]);
     assertUsage(() => read("all"), "at least 1, or manual");
-  });
-
-  it("refuses --history manual if no client could trigger a compaction", () => {
-    const flags = { id: "1", members: MEMBERS, history: "manual" };
-    assertUsage(() => readServeConfig(sources(flags)), "without --etcd");
   });
 
   it("reads sizes with units, and refuses one whose unit was forgotten", () => {
@@ -236,7 +230,8 @@ describe("readServeConfig()", () => {
 
   it("serves only local clients by default, even with a public Raft address", () => {
     const flags = { raft: "192.0.2.1:1", members: "192.0.2.1:1" };
-    assertEquals(readServeConfig(sources(flags)).http.host, "127.0.0.1");
+    const { etcd, http } = readServeConfig(sources(flags));
+    assertEquals([etcd.host, http.host], ["127.0.0.1", "127.0.0.1"]);
   });
 
   it("treats --members as a DNS name if --expect is set", () => {
@@ -276,9 +271,8 @@ describe("readServeConfig()", () => {
     [{ id: "1.5" }, `Cannot use --id: it is "1.5"`],
     [{ id: "one" }, `Cannot use --id: it is "one"`],
     [{ id: "9007199254740993" }, "Cannot use --id"],
-    [{ recheck: "7=" }, "Cannot use --recheck"],
-    [{ recheck: "7=1=2" }, "Cannot use --recheck"],
-    [{ recheck: "5,1=6" }, "with each group once"],
+    [{ recheck: "0" }, "Cannot use --recheck"],
+    [{ etcd: "2379" }, "Cannot use --etcd"],
     [{ members: "" }, "Cannot use --members"],
     [{ members: "1" }, "Cannot use --members"],
     [{ members: "1=127.0.0.1" }, "Cannot use --members"],
@@ -442,35 +436,6 @@ describe("the configuration file", () => {
   });
 });
 
-describe("readClusterConfig()", () => {
-  it("uses the ports 8001 and 9001 and the directory `data` by default", () => {
-    assertEquals(readClusterConfig(sources({})), {
-      data: "data",
-      "http-port": 8001,
-      "etcd-port": 8101,
-      "raft-port": 9001,
-      ...DEFAULTS,
-    });
-  });
-
-  const wrong: readonly [Record<string, string>, string][] = [
-    [{ "http-port": "0" }, "Cannot use --http-port"],
-    [{ "http-port": "65534" }, "expected a port from 1 to 65533"],
-    [{ "raft-port": "9001x" }, "Cannot use --raft-port"],
-    [
-      { "http-port": "9000", "raft-port": "9002" },
-      "their ranges of 3 ports overlap",
-    ],
-    [{ "raft-port": "8101" }, "with --etcd-port 8101"],
-    [{ "etcd-port": "8002" }, "Cannot use --http-port 8001 with --etcd-port"],
-  ];
-  for (const [flags, message] of wrong) {
-    it(`refuses ${JSON.stringify(flags)} and names the flag`, () => {
-      assertUsage(() => readClusterConfig(sources(flags)), message);
-    });
-  }
-});
-
 describe("parseHostPort()", () => {
   for (const text of ["127.0.0.1:1", "name:65535", "[::1]:0", "a-b.c:80"]) {
     it(`round-trips ${text}`, () => {
@@ -535,10 +500,5 @@ describe("--transport websocket", () => {
     for (const [name, value] of Object.entries(flags)) {
       assertUsage(() => read({ [name]: value }), `--${name} with --transport`);
     }
-    const launcher = sources({ transport: "websocket", "raft-port": "9001" });
-    assertUsage(
-      () => readClusterConfig(launcher),
-      "--raft-port with --transport",
-    );
   });
 });

@@ -141,8 +141,11 @@ export interface OpenStream<Q extends MessageName, A extends MessageName> {
 export class TestClient {
   readonly #session: ClientHttp2Session;
 
-  constructor(port: number) {
-    this.#session = connect(`http://127.0.0.1:${port}`, {
+  /** @param ca The CA of the server. Default: the server uses no TLS. */
+  constructor(port: number, ca?: string) {
+    const url = `${ca ? "https" : "http"}://127.0.0.1:${port}`;
+    this.#session = connect(url, {
+      ...ca && { ca },
       // The default of 10 MB is too small for the largest request.
       maxSessionMemory: 100,
     });

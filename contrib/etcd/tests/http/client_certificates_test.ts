@@ -45,9 +45,9 @@ function send(
 
 const get = (path: string) => `GET ${path} HTTP/1.1\r\nHost: localhost\r\n\r\n`;
 
-/** Returns the status for `/kv/a`, or "" if there is no response. */
+/** Returns the status for `/status`, or "" if there is no response. */
 async function fetchStatus(port: number, options: ConnectionOptions) {
-  const client = send(port, get("/kv/a"), options);
+  const client = send(port, get("/status"), options);
   const status = (await client.answer).slice(9, 12);
   client.socket.destroy();
   return { status, session: client.session };
@@ -66,7 +66,7 @@ async function withPort(
   }
 }
 
-describe("the HTTP port with a client CA", () => {
+describe("the admin port with a client CA", () => {
   for (const maxVersion of ["TLSv1.2", "TLSv1.3"] as const) {
     it(`serves only trusted clients with ${maxVersion}, even if they resume a session`, () =>
       withPort(() => CA, async (port) => {
@@ -91,12 +91,12 @@ describe("the HTTP port with a client CA", () => {
 
   it("allows a client without a certificate one health check per connection", () =>
     withPort(() => CA, async (port) => {
-      for (const path of ["/healthz", "/livez", "/readyz?groups=all"]) {
+      for (const path of ["/livez", "/readyz?groups=all"]) {
         const client = send(port, get(path), {});
         assertMatch(await client.answer, /^HTTP\/1.1 200 /);
         await client.closed;
       }
-      for (const path of ["/", "/metrics", "/healthz/../kv/a", "/kv/healthz"]) {
+      for (const path of ["/", "/metrics", "/livez/../status", "/data/livez"]) {
         const client = send(port, get(path), {});
         assertMatch(await client.answer, /^HTTP\/1.1 401 /);
         await client.closed;
@@ -112,7 +112,7 @@ describe("the HTTP port with a client CA", () => {
   it("reloads its CAs, and ends the connections and sessions of a removed one", async () => {
     let ca = CA;
     await withPort(() => ca, async (port) => {
-      const old = send(port, get("/kv/a"), HOSTS.host);
+      const old = send(port, get("/status"), HOSTS.host);
       assertMatch(await old.answer, /^HTTP\/1.1 200 /);
       ca = OTHER_CA;
       assertEquals((await fetchStatus(port, HOSTS.untrusted)).status, "200");
@@ -139,7 +139,7 @@ describe("the HTTP port with a client CA", () => {
 
   it("accepts the certificate that fetchWithCa() presents", () =>
     withPort(() => CA, async (port) => {
-      const url = `https://127.0.0.1:${port}/kv/a`;
+      const url = `https://127.0.0.1:${port}/status`;
       const statuses = [];
       for (const options of [HOSTS.host, {}, HOSTS.chained, HOSTS.untrusted]) {
         const response = await fetchWithCa(url, { ...options, ca: CA });
@@ -166,7 +166,7 @@ describe("the HTTP port with a client CA", () => {
 
   it("closes a connection when its certificate expires", () =>
     withPort(() => CA, async (port) => {
-      const client = send(port, get("/kv/a"), HOSTS.host);
+      const client = send(port, get("/status"), HOSTS.host);
       assertMatch(await client.answer, /^HTTP\/1.1 200 /);
       const clock = mock.method(Date, "now", () => Date.UTC(9999, 0));
       await client.closed;

@@ -1,18 +1,16 @@
-/** Tests which requests a server accepts, and how it reads its credentials. */
+/** Tests how a server reads its credentials. */
 import {
   assertEquals,
   assertMatch,
   assertStringIncludes,
   assertThrows,
 } from "@std/assert";
-import { rmSync, statSync, utimesSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it, mock } from "node:test";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import { ExitError } from "../../../../src/cli/exit.ts";
-import { KvApp } from "../../server/app.ts";
 import { readCredentials } from "../../server/credentials.ts";
-import { ReloadedFiles } from "../../../../src/cli/reloaded_files.ts";
 import {
   CA,
   HOSTS,
@@ -21,62 +19,6 @@ import {
 } from "../../../../tests/support/certificates.ts";
 import { temporaryDirectory } from "../../../../tests/support/temporary_directory.ts";
 
-const client = () => ["token-of-clients", "next-token-of-clients"];
-const admin = () => ["token-of-operators"];
-
-/**
- * Each case has the server's tokens, the token sent, and the statuses of a
- * client and an admin request. This server has no group, so 503 means accepted.
- */
-const CASES = [
-  ["no tokens", {}, "", 503, 503],
-  ["client tokens", { client }, "", 401, 401],
-  ["client tokens", { client }, "wrong-token", 401, 401],
-  ["client tokens", { client }, "token-of-clients", 503, 503],
-  ["client tokens", { client }, "next-token-of-clients", 503, 503],
-  ["an administrator's token", { admin }, "", 503, 401],
-  ["an administrator's token", { admin }, "wrong-token", 503, 401],
-  ["an administrator's token", { admin }, "token-of-operators", 503, 503],
-  ["both", { client, admin }, "", 401, 401],
-  ["both", { client, admin }, "wrong-token", 401, 401],
-  ["both", { client, admin }, "token-of-clients", 503, 403],
-  ["both", { client, admin }, "token-of-operators", 503, 503],
-] as const;
-
-describe("KvApp", () => {
-  for (const [what, tokens, sent, ofClient, ofAdmin] of CASES) {
-    it(`with ${what} responds with ${ofClient} to clients and ${ofAdmin} to operators that send "${sent}"`, async () => {
-      const app = new KvApp({ timeoutMs: 1, tokens });
-      const headers = { authorization: `Bearer ${sent}` };
-      const expected = { status: ofClient, "groups/7": ofAdmin };
-      for (const [path, status] of Object.entries(expected)) {
-        const method = path === "status" ? "GET" : "DELETE";
-        const request = new Request(`http://127.0.0.1/${path}`, {
-          method,
-          headers,
-        });
-        const response = await app.fetch(request);
-        assertEquals(response.status, status);
-        const challenge = response.headers.get("www-authenticate");
-        assertEquals(challenge, status === 401 ? "Bearer" : null);
-      }
-      app.close();
-    });
-  }
-
-  it("needs no token for health checks", async () => {
-    const app = new KvApp({ timeoutMs: 1, tokens: { client, admin } });
-    const fetchStatus = async (path: string, method = "GET") =>
-      (await app.fetch(new Request(`http://a${path}`, { method }))).status;
-    assertEquals(await fetchStatus("/healthz"), 200);
-    assertEquals(await fetchStatus("/readyz"), 503);
-    assertEquals(await fetchStatus("/kv", "OPTIONS"), 204);
-    assertEquals(await fetchStatus("/metrics"), 401);
-    assertEquals(await fetchStatus("/unknown"), 401);
-    app.close();
-  });
-});
-
 const directory = temporaryDirectory();
 
 function write(name: string, text: string): string {
@@ -84,81 +26,6 @@ function write(name: string, text: string): string {
   writeFileSync(path, text);
   return path;
 }
-
-describe("ReloadedFiles", () => {
-  it("reloads changed files after a second, and keeps the old value if they are invalid", () => {
-    const path = write("reloaded", "one");
-    let now = 0;
-    const lines: string[] = [];
-    const file = new ReloadedFiles({
-      paths: [path],
-      parse: (text = "") => {
-        if (text.includes("broken")) throw new Error(`it is ${text}`);
-        return { text };
-      },
-      log: (line) => void lines.push(line),
-      now: () => now,
-    });
-    const first = file.value;
-    const read = (ms: number) => {
-      now += ms;
-      return file.value.text;
-    };
-    assertEquals(read(1_000), "one");
-    assertEquals(file.value, first);
-    write("reloaded", "second");
-    assertEquals([read(999), read(1)], ["one", "second"]);
-    write("reloaded", "broken file");
-    assertEquals([read(1_000), read(1_000)], ["second", "second"]);
-    rmSync(path);
-    assertEquals([read(1_000), read(1_000)], ["second", "second"]);
-    write("reloaded", "fourth");
-    assertEquals(read(1_000), "fourth");
-    assertEquals(lines.length, 4);
-    assertStringIncludes(lines[0] ?? "", "uses the new content");
-    assertStringIncludes(lines[1] ?? "", "it is broken file");
-    assertStringIncludes(lines[2] ?? "", "ENOENT");
-    assertStringIncludes(lines[3] ?? "", "uses the new content");
-  });
-
-  it("detects new content even if the file's size and mtime are unchanged", () => {
-    const path = write("same-size", "one");
-    const { atime, mtime } = statSync(path);
-    let now = 0;
-    const file = new ReloadedFiles({
-      paths: [path],
-      parse: (text = "") => text,
-      log: () => {},
-      now: () => now,
-    });
-    write("same-size", "two");
-    utimesSync(path, atime, mtime);
-    now = 1_000;
-    assertEquals(file.value, "two");
-  });
-
-  it("tries again after an error that was not caused by the content", () => {
-    const path = write("busy", "one");
-    const errors = ["EMFILE: too many open files"];
-    let now = 0;
-    const file = new ReloadedFiles({
-      paths: [path],
-      parse: (text = "") => {
-        const error = text === "one" ? undefined : errors.pop();
-        if (error !== undefined) throw new Error(error);
-        return text;
-      },
-      log: () => {},
-      now: () => now,
-    });
-    write("busy", "second");
-    const values = [1_000, 2_000].map((ms) => {
-      now = ms;
-      return file.value;
-    });
-    assertEquals(values, ["one", "second"]);
-  });
-});
 
 describe("readCredentials()", () => {
   const { cert, key, ca } = HOSTS.host;

@@ -1,77 +1,70 @@
-import { assert, assertEquals } from "@std/assert";
+import { assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { startEtcd } from "../../server/etcd.ts";
+import { present } from "../../../../tests/support/present.ts";
 import { readServeConfig } from "../../config/config.ts";
-import { listen } from "../../http/listen.ts";
+import { startEtcd } from "../../server/etcd.ts";
 import { memberList, status, TestClient } from "../etcd/client.ts";
-import { onOneMember } from "../etcd/cluster.ts";
+import { type EtcdMember, withMembers } from "../etcd/cluster.ts";
+
+/** Opens a second etcd port for a member, as `serve` does. */
+async function open(member: EtcdMember | undefined, adminUrl: string) {
+  const { group, machine } = present(member);
+  const flags = { id: "1", raft: "a:1", timeout: "1m", etcd: "127.0.0.1:0" };
+  const config = readServeConfig({
+    flags: new Map(Object.entries(flags)),
+    env: {},
+  });
+  const { server, url } = await startEtcd(config, {
+    adminUrl,
+    credentials: { tokens: {}, http: undefined, clientCa: undefined },
+    group,
+    machine,
+    maxConnections: 10,
+    maxWaiting: 10,
+    metrics: () => Promise.resolve(""),
+    refusesAdmin: false,
+    warn: () => {},
+  });
+  const client = new TestClient(server.port);
+  return {
+    client,
+    port: server.port,
+    url,
+    async [Symbol.asyncDispose]() {
+      client.close();
+      await server.close();
+    },
+  };
+}
 
 describe("The list of members for etcd clients", () => {
-  it(
-    "includes a member's URL even while an earlier lookup is still pending",
-    onOneMember(async ({ group, machine }) => {
+  it("has the URL that each member reports, and none for a member that reports none", () =>
+    withMembers(3, async (first, second) => {
+      await using one = await open(first, "http://one.example:8001/");
+      await using two = await open(second, "https://[::1]:8002/");
+      const { members } = await one.client.call(memberList, {});
+      assertEquals(members.map(({ clientUrls }) => clientUrls), [
+        [`http://one.example:${one.port}`],
+        [`https://[::1]:${two.port}`],
+        [],
+      ]);
+    }));
+
+  it("includes a member's URL even while an earlier lookup is still pending", () =>
+    withMembers(2, async (first, second) => {
       const url = "http://member-2:2379";
-      let answer = () => {};
-      const answered = new Promise<void>((resolve) => answer = resolve);
-      const at = { host: "127.0.0.1", port: 0 };
-      const other = await listen(at, async () => {
-        await answered;
-        return Response.json({ url }, {
-          headers: { "balsa-sender": "2.0.kv" },
-        });
-      });
-      const clientAddress = `127.0.0.1:${other.address.port}`;
-      const two = new Proxy(group, {
-        get(target, name) {
-          const value: unknown = Reflect.get(target, name, target);
-          if (typeof value !== "function") return value;
-          if (name !== "status") return value.bind(target);
-          return () => {
-            const status = target.status();
-            const [own] = status.members;
-            assert(own !== undefined);
-            const members = [own, { ...own, id: 2, clientAddress }];
-            return { ...status, members };
-          };
-        },
-      });
-      const server = await startEtcd({
-        ...readServeConfig({
-          flags: new Map([["id", "1"], ["raft", "a:1"], ["timeout", "10s"]]),
-          env: {},
-        }),
-        etcd: at,
-      }, {
-        refusesAdmin: false,
-        app: { etcdUrl: null, renderMetrics: () => Promise.resolve("") },
-        clientAddress: "127.0.0.1:1",
-        credentials: {
-          tokens: {},
-          http: undefined,
-          clientCa: undefined,
-          ca: undefined,
-          tls: undefined,
-          secret: undefined,
-          readChanged: () => Promise.resolve(),
-          httpExpiresAt: () => undefined,
-        },
-        group: two,
-        machine,
-        maxConnections: 10,
-        warn: () => {},
-      });
-      assert(server !== undefined);
-      const client = new TestClient(server.port);
-      const lists = [1, 2].map(() => client.call(memberList, {}));
+      let respond = () => {};
+      const response = new Promise((resolve) => respond = () => resolve(url));
+      present(second).host.respond("etcdUrl", () => response);
+      await using one = await open(first, "http://127.0.0.1:1/");
+      // The first call assigns the cluster ID.
+      await one.client.call(status, {});
+      const lists = [1, 2].map(() => one.client.call(memberList, {}));
       // The server handles the requests of a connection in their order.
-      await client.call(status, {});
-      answer();
+      await one.client.call(status, {});
+      respond();
       for (const { members } of await Promise.all(lists)) {
         assertEquals(members[1]?.clientUrls, [url]);
       }
-      client.close();
-      await server.close();
-      await other.close(0);
-    }),
-  );
+    }));
 });

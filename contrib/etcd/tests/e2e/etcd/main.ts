@@ -16,7 +16,7 @@ import { parseArgs } from "node:util";
 import { leaseGrant, put } from "../../etcd/client.ts";
 import { withMembers } from "../../etcd/cluster.ts";
 import { requires } from "../../../../../tests/support/requires.ts";
-import { KvCluster } from "../../../../../tests/e2e/kv/cluster.ts";
+import { EtcdCluster } from "../support/cluster.ts";
 import { TestProcess } from "../../../../../tests/e2e/support/process.ts";
 import { connect } from "./connect.ts";
 import { operations, watchAll } from "./operations.ts";
@@ -193,7 +193,7 @@ function report(name: string, isRight: boolean, output = ""): boolean {
 /** Returns true if all commands of etcdctl work with three members. */
 async function runCommands(): Promise<boolean> {
   const flags = ["--timeout=60s"];
-  await using cluster = await KvCluster.create({ flags, hasEtcd: true });
+  await using cluster = await EtcdCluster.create({ flags });
   await cluster.startAll();
   await cluster.caughtUp();
   const endpoints = cluster.ids.map((id) => cluster.address(id, "etcd"));
@@ -211,8 +211,8 @@ async function runCommands(): Promise<boolean> {
   return report("etcdctl snapshot", isEqual) && isRight;
 }
 
-/** Adds binary and long keys and values, 64-bit leases and reserved keys. */
-async function addUnusualKeys(cluster: KvCluster): Promise<void> {
+/** Adds binary and long keys and values, and 64-bit leases. */
+async function addUnusualKeys(cluster: EtcdCluster): Promise<void> {
   using client = await connect(cluster.port(1, "etcd"));
   for (const [at, id] of [-1, 2n ** 63n - 1n, -(2n ** 63n), 5].entries()) {
     await client.call(leaseGrant, { id, ttl: 600 });
@@ -220,9 +220,6 @@ async function addUnusualKeys(cluster: KvCluster): Promise<void> {
     const value = new Uint8Array(at * 500_000).fill(at);
     await client.call(put, { key, value, lease: id });
   }
-  const url = `${cluster.url(1)}/groups`;
-  const response = await fetch(url, { method: "POST", body: '{"group":7}' });
-  assert(response.ok, await response.text());
 }
 
 /** Returns true if etcd has the same keys after it has restored a snapshot. */

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { describe, it } from "node:test";
 import { restore } from "@balsa/raft/tools";
 import { put, range, watch } from "../../etcd/client.ts";
-import { KvCluster } from "../../../../../tests/e2e/kv/cluster.ts";
+import { EtcdCluster } from "../support/cluster.ts";
 import { connect } from "./connect.ts";
 
 const HAS_LEADER = { hasleader: "true" };
@@ -14,7 +14,7 @@ const key = Uint8Array.of(97);
 describe("the processes of a cluster for etcd clients", () => {
   it("keep their cluster id, until the cluster is replaced or restored", async () => {
     const flags = ["--timeout=60s"];
-    await using cluster = await KvCluster.create({ flags, hasEtcd: true });
+    await using cluster = await EtcdCluster.create({ flags });
     const startAndReadId = async () => {
       await cluster.startAll();
       const ids = await Promise.all(cluster.ids.map(async (id) => {
@@ -64,7 +64,7 @@ describe("the processes of a cluster for etcd clients", () => {
       // On a busy machine, an election may then take 15 seconds.
       "--election-timeout=5s",
     ];
-    await using cluster = await KvCluster.create({ flags, hasEtcd: true });
+    await using cluster = await EtcdCluster.create({ flags });
     await cluster.startAll();
     const leader = await cluster.leader();
     using one = await connect(cluster.port(1 + leader % 3, "etcd"));

@@ -18,7 +18,7 @@ import { parseArgs } from "node:util";
 import * as z from "zod";
 import { messageOf } from "../../../../../src/contracts/errors.ts";
 import { requires } from "../../../../../tests/support/requires.ts";
-import { buildProgram } from "../../../../../tests/e2e/kv/program.ts";
+import { buildServer } from "../support/program.ts";
 import { ControlPlane } from "./control_plane.ts";
 import { Scenario } from "./scenario.ts";
 import { Store } from "./store.ts";
@@ -50,7 +50,7 @@ process.once("SIGINT", () => process.exit(130));
 rmSync(LOGS, { recursive: true, force: true });
 mkdirSync(LOGS, { recursive: true });
 const store = await Store.create(
-  options.store === "etcd" ? "etcd" : buildProgram(options.runtime),
+  options.store === "etcd" ? "etcd" : buildServer(options.runtime),
   LOGS,
 );
 process.exit(await run(store) ? 0 : 1);

@@ -12,7 +12,7 @@ import * as z from "zod";
 import { CA, HOSTS } from "../../../../../tests/support/certificates.ts";
 import { processorMs } from "../../../../../tests/support/processes.ts";
 import { until } from "../../../../../tests/support/waiting.ts";
-import { KvCluster } from "../../../../../tests/e2e/kv/cluster.ts";
+import { EtcdCluster } from "../support/cluster.ts";
 import type {
   Command,
   ProcessOptions,
@@ -75,7 +75,7 @@ export async function untilHealthy(
 export class Store {
   /** The files of `HOSTS.host`, which servers and clients use. */
   readonly files: Readonly<Record<"ca" | "cert" | "key", string>>;
-  readonly #cluster: KvCluster;
+  readonly #cluster: EtcdCluster;
   readonly #isEtcd: boolean;
   readonly #logs: string;
   readonly #client = clientWith(HOSTS.host);
@@ -83,7 +83,7 @@ export class Store {
   #killedMs = 0;
   #startMs = 0;
 
-  private constructor(cluster: KvCluster, isEtcd: boolean, logs: string) {
+  private constructor(cluster: EtcdCluster, isEtcd: boolean, logs: string) {
     const file = (name: string) => join(cluster.directory, name);
     this.files = { ca: file("ca"), cert: file("cert"), key: file("key") };
     this.#cluster = cluster;
@@ -94,8 +94,12 @@ export class Store {
   /** Does not start the members. They write their output to `logs`. */
   static async create(program: Command | "etcd", logs: string): Promise<Store> {
     const programs = [[program].flat()];
-    const options = { programs, hasEtcd: true, hasTls: true };
-    return new Store(await KvCluster.create(options), program === "etcd", logs);
+    const options = { programs, hasTls: true };
+    return new Store(
+      await EtcdCluster.create(options),
+      program === "etcd",
+      logs,
+    );
   }
 
   get ids(): readonly number[] {
@@ -170,7 +174,7 @@ export class Store {
   }
 
   /**
-   * Tries to read a key on each port for clients of each member. Returns the
+   * Tries to read a key on each member. Returns the
    * values, with an empty one for each attempt that fails.
    */
   async readEverywhere(
@@ -183,13 +187,6 @@ export class Store {
       const value = /"value":"(.*?)"/.exec(await response.text())?.[1];
       return Buffer.from(value ?? "", "base64").toString();
     });
-    if (!this.#isEtcd) {
-      attempts.push(...this.ids.map(async (id) => {
-        const base = this.#cluster.url(id).replace("http", "https");
-        const url = `${base}/kv/${encodeURIComponent(key)}`;
-        return await (await fetch(url, { client })).text();
-      }));
-    }
     return await Promise.all(attempts.map((read) => read.catch(() => "")));
   }
 

@@ -4,15 +4,17 @@ import { writeFileSync } from "node:fs";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, it } from "node:test";
-import { redirectTarget } from "../../../../../tests/examples/kv/support/trio.ts";
+import { balsa } from "../../../../../tests/cli/run.ts";
 import { freePorts, occupy } from "../../../../../tests/support/ports.ts";
-import { sleep } from "../../../../../tests/support/waiting.ts";
+import { present } from "../../../../../tests/support/present.ts";
+import { sleep, until } from "../../../../../tests/support/waiting.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
 import type {
   Ended,
   TestProcess,
 } from "../../../../../tests/e2e/support/process.ts";
-import { startKv } from "../../../../../tests/e2e/kv/program.ts";
+import { get, put } from "../support/gateway.ts";
+import { startProgram } from "../support/program.ts";
 
 const IDS = [1, 2, 3];
 
@@ -31,7 +33,7 @@ afterEach(async () => {
 });
 
 function start(...args: string[]): TestProcess {
-  const server = startKv(args);
+  const server = startProgram(args);
   running.push(server);
   return server;
 }
@@ -50,20 +52,10 @@ async function stopAll(signal: "SIGKILL" | "SIGTERM"): Promise<Ended[]> {
   return await Promise.all(stopping.map((server) => server.signal(signal)));
 }
 
-let lastSequence = 0;
-
-/** Runs a client command, which must succeed, and returns its output. */
-async function client(port: number, ...args: string[]): Promise<string> {
-  // The idempotency key lets members retry across a leader change.
-  const once = args[0] === "put"
-    ? ["--idempotency-key", `addresses-test/${++lastSequence}`]
-    : [];
-  const { code, out, err } = await start(
-    ...args,
-    ...once,
-    "--endpoint",
-    `127.0.0.1:${port}`,
-  ).end();
+/** Runs a command of `balsa`, which must succeed, and returns its output. */
+async function operate(port: number, ...args: string[]): Promise<string> {
+  const endpoint = `--endpoint=127.0.0.1:${port}`;
+  const { code, out, err } = await balsa(...args, endpoint);
   assertEquals(code, 0, err);
   return out;
 }
@@ -101,7 +93,7 @@ class Forwarder {
 
 describe("a cluster behind port forwarding", () => {
   for (const transport of ["tcp", "http"]) {
-    it(`replicates over ${transport} and redirects to the forwarded ports`, async () => {
+    it(`replicates over ${transport} and announces the forwarded ports`, async () => {
       const [raft, raftListen, http, httpListen] = [
         await freePorts(2),
         await freePorts(2),
@@ -115,7 +107,7 @@ describe("a cluster behind port forwarding", () => {
       }
       const secret = join(directory, "secret");
       writeFileSync(secret, "s".repeat(32));
-      await Promise.all([1, 2].map((id, at) =>
+      const servers = await Promise.all([1, 2].map((id, at) =>
         serve(
           id,
           ...["--secret-file", secret],
@@ -125,27 +117,12 @@ describe("a cluster behind port forwarding", () => {
           ...["--advertise", `127.0.0.1:${http[at]}`],
         )
       ));
-      await client(http[0] ?? 0, "put", "a", "1");
-      let places: (string | null)[] = [];
-      // A follower responds with 503 until it knows the address of the leader.
-      while (places.filter((place) => place !== null).length !== 1) {
-        places = [];
-        for (const port of http) {
-          const url = `http://127.0.0.1:${port}/kv/a?forward=no`;
-          const response = await fetch(url, {
-            method: "PUT",
-            body: "2",
-            redirect: "manual",
-          });
-          await response.arrayBuffer();
-          places.push(redirectTarget(response));
-        }
-      }
-      // One of the two members leads. The other one redirects to it.
-      const leader = places[0] === null ? http[0] : http[1];
-      assertEquals(places.filter((place) => place !== null), [
-        `http://127.0.0.1:${leader}/kv/a?forward=no`,
-      ]);
+      await put(present(servers[0]), "a", "1");
+      assertEquals(await get(present(servers[1]), "a"), "1");
+      await until(async () => {
+        const listed = await operate(present(http[0]), "members");
+        return http.every((port) => listed.includes(`127.0.0.1:${port}`));
+      });
     });
   }
 });
@@ -170,8 +147,7 @@ describe("a member that other hosts can reach", () => {
     for (const flag of ["--secret-file", "--tls-cert", "--insecure"]) {
       assertStringIncludes(refused.err, flag);
     }
-    await serve(1, ...first, "--insecure");
-    await client(http, "put", "a", "1");
+    await put(await serve(1, ...first, "--insecure"), "a", "1");
   });
 
   it("warns if clients need no token", async () => {
@@ -195,18 +171,6 @@ describe("a member that other hosts can reach", () => {
   });
 });
 
-describe("a member that cannot reach its own announced address", () => {
-  it("creates groups", async () => {
-    const [raft = 0, http = 0, closed = 0] = await freePorts(3);
-    await serve(
-      1,
-      ...["--members", `1=127.0.0.1:${raft}`, "--http", `127.0.0.1:${http}`],
-      ...["--advertise", `127.0.0.1:${closed}`],
-    );
-    await client(http, "groups", "create", "7");
-  });
-});
-
 describe("a member with --etcd-advertise", () => {
   it("announces the given address to etcd clients", async () => {
     const [raft = 0, http = 0, etcd = 0] = await freePorts(3);
@@ -218,10 +182,9 @@ describe("a member with --etcd-advertise", () => {
       ...["--etcd", `127.0.0.1:${etcd}`, "--etcd-advertise", address],
     );
     await server.line(/ etcd=http:\/\/kv\.example:80$/);
-    // The write waits for a leader. The etcd port refuses clients until the
-    // group has a leader.
-    await client(http, "put", "a", "1");
     const url = `http://127.0.0.1:${etcd}/v3/cluster/member/list`;
+    // The port refuses clients until the member has joined its group.
+    await operate(http, "ready", "--wait=1m");
     const response = await fetch(url, { method: "POST", body: "{}" });
     const { members } = await response.json();
     assertEquals(members[0].clientURLs, [`http://${address}`]);
@@ -236,12 +199,10 @@ describe("a stopped cluster", () => {
       at: number,
     ) => ["--http", `127.0.0.1:${ports[at + 3]}`];
     const first = ["--members", members(IDS, before)];
-    await Promise.all(
+    const [old] = await Promise.all(
       IDS.map((id, at) => serve(id, ...first, ...http(before, at))),
     );
-    await client(before[3] ?? 0, "put", "kept", "yes");
-    await client(before[3] ?? 0, "groups", "create", "7");
-    await client(before[3] ?? 0, "put", "kept", "yes", "--group", "7");
+    await put(present(old), "kept", "yes");
     await stopAll("SIGTERM");
 
     // Without --moved, the member tries to listen at its old address, which is
@@ -261,14 +222,12 @@ describe("a stopped cluster", () => {
     );
 
     const moved = ["--moved", "--members", members(IDS, now)];
-    await Promise.all(
+    const [one, two] = await Promise.all(
       IDS.map((id, at) => serve(id, ...moved, ...http(now, at))),
     );
-    assertEquals(await client(now[3] ?? 0, "get", "kept"), "yes");
-    await client(now[4] ?? 0, "put", "kept", "still");
-    await client(now[4] ?? 0, "put", "kept", "still", "--group", "7");
+    assertEquals(await get(present(one), "kept"), "yes");
+    await put(present(two), "kept", "still");
     await untilListed(now.slice(3), now.slice(0, 3));
-    await untilListed(now.slice(3), now.slice(0, 3), "/groups/7/status");
     await stopAll("SIGTERM");
 
     // Later starts need no --moved. Member 1 starts without --members. The
@@ -278,9 +237,7 @@ describe("a stopped cluster", () => {
         serve(id, ...(id === 1 ? [] : first), ...http(now, at))
       ),
     );
-    assertEquals(await client(now[5] ?? 0, "get", "kept"), "still");
-    const seventh = await client(now[5] ?? 0, "get", "kept", "--group", "7");
-    assertEquals(seventh, "still");
+    assertEquals(await get(present(servers[2]), "kept"), "still");
     await servers[1]?.line(
       new RegExp(
         `host 127.0.0.1:${now[1]} ignores the option .address.`,
@@ -308,24 +265,25 @@ describe("a member of another cluster", () => {
     const [raft, http] = [await freePorts(4), await freePorts(4)];
     const place = (id: number) => ["--http", `127.0.0.1:${http[id - 1]}`];
     const trio = ["--members", members(IDS, raft)];
-    await Promise.all(IDS.map((id) => serve(id, ...trio, ...place(id))));
-    await serve(4, "--members", members([4], raft.slice(3)), ...place(4));
-    await client(http[0] ?? 0, "put", "a", "of the trio");
+    const servers = await Promise.all([
+      ...IDS.map((id) => serve(id, ...trio, ...place(id))),
+      serve(4, "--members", members([4], raft.slice(3)), ...place(4)),
+    ]);
+    await put(present(servers[0]), "a", "of the trio");
     for (let count = 0; count < 5; count++) {
-      await client(http[3] ?? 0, "put", "a", "of member 4");
+      await put(present(servers[3]), "a", "of member 4");
     }
     for (const [from, added] of [[4, 2], [1, 4]] as const) {
       const endpoint = `127.0.0.1:${http[from - 1]}`;
       const target = `${added}=127.0.0.1:${raft[added - 1]}`;
-      const adding = start("add", target, "--endpoint", endpoint);
-      const { code, err } = await adding.end();
+      const { code, err } = await balsa("add", target, "--endpoint", endpoint);
       assertEquals(code, 1);
       assertStringIncludes(err, "belongs to another group");
     }
-    for (const [at, port] of http.entries()) {
-      await client(port, "put", "b", "after it");
+    for (const [at, server] of servers.entries()) {
+      await put(server, "b", "after it");
       const value = at < 3 ? "of the trio" : "of member 4";
-      assertEquals(await client(port, "get", "a"), value);
+      assertEquals(await get(server, "a"), value);
     }
   });
 });
@@ -345,7 +303,7 @@ describe("a joining member", () => {
   it("joins after its wrong address was corrected, and can then move and restart", async () => {
     const [http = 0, raft = 0, wrong = 0, right = 0, later = 0, own = 0] =
       await freePorts(6);
-    await serve(
+    const leader = await serve(
       1,
       ...["--members", `1=127.0.0.1:${raft}`, "--http", `127.0.0.1:${http}`],
     );
@@ -353,7 +311,7 @@ describe("a joining member", () => {
     const first = [...join, "--members", `4=127.0.0.1:${right}`];
     const joined = await serve(4, ...first);
     // Wait for the election: without a leader, POST /members responds with 503.
-    await client(http, "put", "a", "alone");
+    await put(leader, "a", "alone");
 
     const change = JSON.stringify({
       add: [{ id: 4, address: `127.0.0.1:${wrong}` }],
@@ -361,19 +319,18 @@ describe("a joining member", () => {
     const url = `http://127.0.0.1:${http}/members`;
     const adding = fetch(url, { method: "POST", body: change });
     await untilListed([http], [wrong]);
-    const added = await client(http, "add", `4=127.0.0.1:${right}`);
+    const added = await operate(http, "add", `4=127.0.0.1:${right}`);
     assertMatch(added, /^voters +1, 4$/m);
     const refused = await adding;
     assertEquals(refused.status, 409, await refused.text());
 
-    await client(http, "move", `4=127.0.0.1:${later}`);
+    await operate(http, "move", `4=127.0.0.1:${later}`);
     await joined.signal("SIGTERM");
     const moved = ["--moved", "--raft", `127.0.0.1:${later}`];
     const again = await serve(4, ...join, ...moved);
     await untilListed([own], [later]);
     await again.signal("SIGTERM");
-    await serve(4, ...first);
-    await client(own, "put", "a", "both");
+    await put(await serve(4, ...first), "a", "both");
   });
 });
 
@@ -381,7 +338,6 @@ describe("a joining member", () => {
 async function untilListed(
   members: readonly number[],
   ports: readonly number[],
-  path = "/status",
 ): Promise<void> {
   for (const member of members) {
     let text = "";
@@ -389,7 +345,7 @@ async function untilListed(
     do {
       if (++tries > 3_000) throw new Error(`${ports} not listed in ${text}`);
       await sleep(20);
-      const response = await fetch(`http://127.0.0.1:${member}${path}`);
+      const response = await fetch(`http://127.0.0.1:${member}/status`);
       text = await response.text();
     } while (!ports.every((port) => text.includes(`"127.0.0.1:${port}"`)));
   }

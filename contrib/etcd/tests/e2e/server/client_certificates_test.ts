@@ -14,11 +14,14 @@ import {
   HOSTS,
   OTHER_CA,
 } from "../../../../../tests/support/certificates.ts";
+import { balsa } from "../../../../../tests/cli/run.ts";
+import { present } from "../../../../../tests/support/present.ts";
 import { freePorts } from "../../../../../tests/support/ports.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
 import { until } from "../../../../../tests/support/waiting.ts";
 import type { TestProcess } from "../../../../../tests/e2e/support/process.ts";
-import { startKv } from "../../../../../tests/e2e/kv/program.ts";
+import { put } from "../support/gateway.ts";
+import { startProgram } from "../support/program.ts";
 
 const directory = temporaryDirectory();
 const members: TestProcess[] = [];
@@ -32,12 +35,12 @@ function file(flag: string, text: string): string {
   return `--${flag}=${path}`;
 }
 
-async function kv(...args: string[]) {
-  const { code, err, out } = await startKv([
+async function operate(...args: string[]) {
+  const { code, err, out } = await balsa(
     ...args,
     `--endpoint=https://127.0.0.1:${http[0]}`,
     file("ca", CA),
-  ]).end();
+  );
   return { code, text: `${out}${err}` };
 }
 
@@ -61,7 +64,7 @@ describe("a cluster with a client CA", () => {
       admin,
     ];
     members.push(...[0, 1].map((at) =>
-      startKv([
+      startProgram([
         ...["serve", `--id=${at + 1}`, `--data=${join(directory, `${at}`)}`],
         ...[`--http=127.0.0.1:${http[at]}`, `--etcd=127.0.0.1:${etcd[at]}`],
         ...flags,
@@ -78,16 +81,19 @@ describe("a cluster with a client CA", () => {
   });
 
   it("accepts a certificate in place of a client token, but not an admin token", async () => {
-    const once = "--idempotency-key=writer/1";
-    const put = await kv("put", "a", "1", once, ...certificate);
-    assertEquals(put, { code: 0, text: "written at revision 1" });
+    await put(present(members[0]), "a", "1", { ca: CA, cert, key });
+    assertEquals((await operate("status", ...certificate)).code, 0);
     const token = `--token-file=${join(directory, "token-file")}`;
-    const refused = await kv("get", "a", token);
+    const refused = await operate("status", token);
     assertStringIncludes(refused.text, "the client has no certificate");
     assertStringIncludes(refused.text, "--cert");
     const backup = ["backup", join(directory, "backup"), ...certificate];
-    assertStringIncludes((await kv(...backup)).text, "administrator's token");
-    assertEquals((await kv(...backup, admin)).code, 0);
+    assertStringIncludes(
+      (await operate(...backup)).text,
+      "administrator's token",
+    );
+    const ofAdmin = `--token-file=${join(directory, "admin-token-file")}`;
+    assertEquals((await operate(...backup, ofAdmin)).code, 0);
   });
 
   it("logs why it drops an etcd client without a response", async () => {
@@ -100,7 +106,7 @@ describe("a cluster with a client CA", () => {
   });
 
   it("refuses a certificate without its key", async () => {
-    const { code, text } = await kv("get", "a", certificate[0] ?? "");
+    const { code, text } = await operate("status", certificate[0] ?? "");
     assertEquals(code, 2);
     assertStringIncludes(text, "--cert without --cert-key");
   });
@@ -118,7 +124,7 @@ describe("a cluster with a client CA", () => {
   it("reloads the CA certificates", async () => {
     file("client-ca", OTHER_CA);
     const statusOf = async (options: object) => {
-      const url = `https://127.0.0.1:${http[0]}/kv/a?consistency=stale`;
+      const url = `https://127.0.0.1:${http[0]}/status`;
       const response = await fetchWithCa(url, { ...options, ca: CA });
       assert(await response.text() !== "");
       return response.status;

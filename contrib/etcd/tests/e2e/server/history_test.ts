@@ -2,14 +2,15 @@
 import { assertEquals } from "@std/assert";
 import { join } from "node:path";
 import { afterEach, describe, it } from "node:test";
-import { KvClient } from "../../../client/mod.ts";
+import { present } from "../../../../../tests/support/present.ts";
 import { freePorts } from "../../../../../tests/support/ports.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
 import { until } from "../../../../../tests/support/waiting.ts";
 import type { TestProcess } from "../../../../../tests/e2e/support/process.ts";
-import { startKv } from "../../../../../tests/e2e/kv/program.ts";
+import { call, put } from "../support/gateway.ts";
+import { startProgram } from "../support/program.ts";
 
-describe("--history manual", () => {
+describe("--history", () => {
   let members: TestProcess[] = [];
   afterEach(() => Promise.all(members.map((it) => it.signal("SIGKILL"))));
 
@@ -19,10 +20,10 @@ describe("--history manual", () => {
     const ports = await freePorts(histories.length);
     const list = ports.map((port, at) => `${at + 1}=127.0.0.1:${port}`);
     members = histories.map((history, at) =>
-      startKv([
+      startProgram([
         ...["serve", `--id=${at + 1}`, `--members=${list}`, "--timeout=1m"],
-        ...["--http=127.0.0.1:0", "--etcd=127.0.0.1:0"],
-        ...[`--history=${history}`, "--max-store-bytes=1MiB"],
+        ...["--http=127.0.0.1:0"],
+        ...[`--history=${history}`],
         `--data=${join(directory, `${at}`)}`,
       ])
     );
@@ -30,19 +31,16 @@ describe("--history manual", () => {
     return `http://${http}`;
   }
 
-  it("does not apply to groups that etcd clients cannot compact", async () => {
-    const url = await start("manual");
-    const request = { method: "POST", body: '{"group":7}' };
-    await (await fetch(`${url}/groups`, request)).text();
-    const overwrite = async (group: number) => {
-      const kv = new KvClient({ endpoints: [url], group, timeoutMs: 60_000 });
-      for (let count = 0; count < 20; count++) {
-        await kv.put("a", new Uint8Array(400_000));
-      }
-    };
-    await overwrite(7);
-    assertEquals(await overwrite(1).catch(({ code }) => code), "storeFull");
-  });
+  for (const [history, expected] of [["manual", 200], ["2", 400]] as const) {
+    it(`makes a read of an old revision end with ${expected} if it is ${history}`, async () => {
+      await start(history);
+      const member = present(members[0]);
+      for (let count = 0; count < 20; count++) await put(member, "a", "1");
+      const request = { key: btoa("a"), revision: 2 };
+      const { status, text } = await call(member, "kv/range", request);
+      assertEquals(status, expected, text);
+    });
+  }
 
   it("logs a warning on each member whose setting differs from the leader's", async () => {
     const url = await start("manual", "100");

@@ -5,24 +5,22 @@ import { Log } from "../../../util/log.ts";
 import { freePorts } from "../../../../../tests/support/ports.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
 import type { Ended } from "../../../../../tests/e2e/support/process.ts";
-import { startKv } from "../../../../../tests/e2e/kv/program.ts";
+import { put } from "../support/gateway.ts";
+import { startProgram } from "../support/program.ts";
 
 /** Runs a cluster of one member until it is ready, and stops it. */
 async function runServer(flags: readonly string[]): Promise<Ended> {
   const directory = temporaryDirectory();
   const [http = 0, raft = 0] = await freePorts(2);
-  const server = startKv([
+  const server = startProgram([
     "serve",
     ...["--id", "1", "--members", `1=127.0.0.1:${raft}`],
     ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],
     ...flags,
   ]);
   try {
-    await server.line(/^ready/);
     // The request waits until the member leads.
-    const url = `http://127.0.0.1:${http}/kv/a`;
-    const response = await fetch(url, { method: "PUT", body: "x" });
-    assertEquals(response.status, 200);
+    await put(server, "a", "x");
     return await server.signal("SIGTERM");
   } finally {
     await server.signal("SIGKILL");

@@ -4,7 +4,8 @@ import { it } from "node:test";
 import { exchange } from "../../../../../tests/support/raw_client.ts";
 import { freePorts } from "../../../../../tests/support/ports.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
-import { startKv } from "../../../../../tests/e2e/kv/program.ts";
+import { put } from "../support/gateway.ts";
+import { startProgram } from "../support/program.ts";
 
 const OK = /^HTTP\/1.1 200/;
 const REFUSED = /^HTTP\/1.1 403.*--admin-token-file/s;
@@ -12,7 +13,7 @@ const REFUSED = /^HTTP\/1.1 403.*--admin-token-file/s;
 for (const host of ["127.0.0.1", "0.0.0.0"]) {
   it(`A server on ${host} without tokens serves keys, but no admin requests`, async () => {
     const [raft, http = 0, etcd = 0] = await freePorts(3);
-    const member = startKv([
+    const member = startProgram([
       ...["serve", "--id", "1", "--members", `1=127.0.0.1:${raft}`],
       ...["--data", temporaryDirectory(), "--advertise", `127.0.0.1:${http}`],
       ...["--http", `${host}:${http}`, "--etcd", `${host}:${etcd}`],
@@ -23,17 +24,14 @@ for (const host of ["127.0.0.1", "0.0.0.0"]) {
         `${line} HTTP/1.1\r\nHost: ${name}\r\nConnection: close\r\n\r\n`,
       );
     try {
-      await member.line(/^ready /);
+      await put(member, "a", "1");
       for (
         const [port, line, expected] of [
-          [http, "PUT /kv/a", OK],
-          [http, "GET /kv/a", OK],
           [http, "GET /members", OK],
           [http, "GET /backup", REFUSED],
           [http, "GET /groups/1/backup", REFUSED],
           [http, "POST /members", REFUSED],
           [http, "POST /groups", REFUSED],
-          [http, "POST /clusters", REFUSED],
           [etcd, "POST /v3/maintenance/status", OK],
           [etcd, "POST /v3/maintenance/snapshot", REFUSED],
           [etcd, "POST /v3/cluster/member/remove", REFUSED],

@@ -10,7 +10,8 @@ import {
 import { freePorts } from "../../../../../tests/support/ports.ts";
 import { until } from "../../../../../tests/support/waiting.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
-import { startKv } from "../../../../../tests/e2e/kv/program.ts";
+import { put } from "../support/gateway.ts";
+import { startProgram } from "../support/program.ts";
 
 describe("a member whose standard error is a full pipe", () => {
   it("keeps serving, writes the log lines later and counts dropped ones", async () => {
@@ -18,7 +19,7 @@ describe("a member whose standard error is a full pipe", () => {
     const log = join(directory, "log");
     const pipe = openFullPipe(log);
     const [http = 0, raft = 0] = await freePorts(2);
-    const server = startKv([
+    const server = startProgram([
       "serve",
       ...["--id", "1", "--members", `1=127.0.0.1:${raft}`],
       ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],
@@ -26,17 +27,14 @@ describe("a member whose standard error is a full pipe", () => {
     let isOpen = true;
     try {
       await server.line(/^ready/);
-      const call = async (path: string, init: RequestInit = {}) => {
+      const call = async (path: string) => {
         const signal = AbortSignal.timeout(20_000);
         const url = `http://127.0.0.1:${http}${path}`;
-        return await (await fetch(url, { ...init, signal })).text();
+        return await (await fetch(url, { signal })).text();
       };
       await causeLine(raft, "GET / HTTP/1.1\r\n\r\n");
-      assertEquals(await call("/healthz"), `{"alive":true}`);
-      assertEquals(
-        await call("/kv/a", { method: "PUT", body: "x" }),
-        `{"revision":1}`,
-      );
+      assertEquals(await call("/livez"), `{"alive":true}`);
+      await put(server, "a", "x");
       await readUntil(pipe, /host \S+: refused 127\.0\.0\.1/);
       closeSync(pipe);
       isOpen = false;

@@ -3,37 +3,28 @@ import {
   assert,
   assertEquals,
   assertMatch,
+  assertRejects,
   assertStringIncludes,
 } from "@std/assert";
-import {
-  existsSync,
-  mkdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import process from "node:process";
-import { after, afterEach, before, describe, it } from "node:test";
+import { afterEach, before, describe, it } from "node:test";
 import { RaftHost } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
-import {
-  freePorts,
-  freeRange,
-  isPortFree,
-  occupy,
-} from "../../../../../tests/support/ports.ts";
+import { freePorts, occupy } from "../../../../../tests/support/ports.ts";
 import {
   IN_CONTAINER,
   requires,
 } from "../../../../../tests/support/requires.ts";
-import { sleep, until } from "../../../../../tests/support/waiting.ts";
+import { until } from "../../../../../tests/support/waiting.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
-import { assertMentions } from "../../../../../tests/support/messages.ts";
 import type { TestProcess } from "../../../../../tests/e2e/support/process.ts";
-import { startKv } from "../../../../../tests/e2e/kv/program.ts";
+import { balsa } from "../../../../../tests/cli/run.ts";
+import { EtcdCluster } from "../support/cluster.ts";
+import { call, etcdUrl, get, put } from "../support/gateway.ts";
+import { startProgram } from "../support/program.ts";
 
 /** The running processes of the current test. They are killed after it. */
 let running: TestProcess[] = [];
@@ -44,7 +35,7 @@ function start(
   env?: Record<string, string>,
   script?: string,
 ): TestProcess {
-  const server = startKv(args, { env, script });
+  const server = startProgram(args, { env, script });
   running.push(server);
   return server;
 }
@@ -56,20 +47,6 @@ function alone(http: number, raft: number, data = "alone"): string[] {
     ...["--id", "1", "--members", `1=127.0.0.1:${raft}`],
     ...["--http", `127.0.0.1:${http}`, "--data", join(directory, data)],
   ];
-}
-
-/** Writes exactly once, even if the leader dies meanwhile. */
-async function put(url: string, body: string): Promise<number> {
-  const headers = { "idempotency-key": `process-test/${++lastSequence}` };
-  const response = await fetch(url, { method: "PUT", body, headers });
-  await response.arrayBuffer();
-  return response.status;
-}
-
-let lastSequence = 0;
-
-async function get(url: string): Promise<string> {
-  return await (await fetch(url)).text();
 }
 
 /** Runs a member of a later release, which raises the command version. */
@@ -95,7 +72,7 @@ async function raiseVersion(data: string): Promise<void> {
  * Runs the only member with a machine whose state changes at a restart. Returns
  * the index at which the divergence was detected.
  */
-async function diverge(data: string, id = 1): Promise<number | undefined> {
+async function diverge(data: string): Promise<number | undefined> {
   const host = await RaftHost.start({
     log: false,
     deployment: "kv",
@@ -105,7 +82,7 @@ async function diverge(data: string, id = 1): Promise<number | undefined> {
   const start = (sum: number) => {
     const machine = Object.assign(new KvMachine(), { checksum: () => sum });
     return host.startGroup({
-      group: id,
+      group: 1,
       id: 1,
       machine,
       tuning: { stateCheckMs: 1 },
@@ -137,14 +114,19 @@ describe("the command line", () => {
   it("prints the help to standard output with code 0", async () => {
     const { code, out, err } = await start(["serve", "-h"]).end();
     assertEquals(code, 0, err);
-    for (const flag of ["--members", "--http", "--timeout", "--config"]) {
+    for (
+      const flag of ["--members", "--etcd", "--http", "--timeout", "--config"]
+    ) {
       assertStringIncludes(out, flag);
     }
   });
 
   const wrong: readonly [readonly string[], string][] = [
     [["--bogus"], "unknown option '--bogus'"],
-    [["sevre"], "unknown command 'sevre' (did you mean serve?); see kv help"],
+    [
+      ["sevre"],
+      "unknown command 'sevre' (did you mean serve?); see balsa-etcd help",
+    ],
     [["serve", "7"], "too many arguments"],
   ];
   for (const [args, message] of wrong) {
@@ -157,61 +139,73 @@ describe("the command line", () => {
   }
 });
 
-describe("the output of a command", () => {
-  hooks();
-
-  it(
-    "makes the command exit with 1 if it cannot be written",
-    requires("linux"),
-    async () => {
-      const script = `exec "$@" >/dev/full`;
-      const { code, err } = await start(["help"], {}, script).end();
-      assertEquals(code, 1);
-      assertStringIncludes(err, "Cannot write to standard output");
-    },
-  );
-
-  it("may be lost if the reader has closed the pipe", async () => {
-    const script = `{ "$@"; echo "code $?" >&2; } | true`;
-    const { err } = await start(["help"], {}, script).end();
-    assertEquals(err, "code 0");
-  });
-});
-
 describe("serve", () => {
   hooks();
 
   it("prints its ready line, serves, and exits with 0 on SIGTERM and SIGINT", async () => {
-    const [http = 0, raft = 0] = await freePorts(2);
+    const [http = 0, raft = 0, etcd = 0] = await freePorts(3);
     for (const [i, signal] of (["SIGTERM", "SIGINT"] as const).entries()) {
-      const server = start(alone(http, raft));
+      const server = start([...alone(http, raft), `--etcd=127.0.0.1:${etcd}`]);
       const { input: line } = await server.line(/^ready/);
       assertEquals(
         line,
-        `ready id=1 http=127.0.0.1:${http} raft=127.0.0.1:${raft}`,
+        `ready id=1 http=127.0.0.1:${http} raft=127.0.0.1:${raft} etcd=http://127.0.0.1:${etcd}`,
       );
-      const url = `http://127.0.0.1:${http}/kv/key-${i}`;
-      assertEquals(await put(url, signal), 200);
+      await put(server, `key-${i}`, signal);
       const { code, err } = await server.signal(signal);
       assertEquals(code, 0, err);
     }
     // The data of both runs must exist after the next start.
     const again = start(alone(http, raft));
-    await again.line(/^ready/);
-    const base = `http://127.0.0.1:${http}/kv`;
-    assertEquals(await get(`${base}/key-0`), "SIGTERM");
-    assertEquals(await get(`${base}/key-1`), "SIGINT");
+    assertEquals(await get(again, "key-0"), "SIGTERM");
+    assertEquals(await get(again, "key-1"), "SIGINT");
   });
 
   it("keeps acknowledged writes after SIGKILL", async () => {
     const [http = 0, raft = 0] = await freePorts(2);
     const first = start(alone(http, raft, "killed"));
-    await first.line(/^ready/);
-    const url = `http://127.0.0.1:${http}/kv/kept`;
-    assertEquals(await put(url, "kept"), 200);
+    await put(first, "kept", "kept");
     assertEquals((await first.signal("SIGKILL")).signal, "SIGKILL");
-    await start(alone(http, raft, "killed")).line(/^ready/);
-    assertEquals(await get(url), "kept");
+    assertEquals(await get(start(alone(http, raft, "killed")), "kept"), "kept");
+  });
+
+  it("refuses writes when the store is full, and shows this in its metrics", async () => {
+    const [http = 0, raft = 0] = await freePorts(2);
+    const flags = ["--max-store-bytes=1MiB"];
+    const server = start([...alone(http, raft, "quota"), ...flags]);
+    const value = btoa("x".repeat(600_000));
+    const write = (key: string) =>
+      call(server, "kv/put", { key: btoa(key), value });
+    let count = 0;
+    const { text } = await until(async () => {
+      const reply = await write(`${++count}`);
+      return reply.status !== 200 && reply;
+    });
+    assertStringIncludes(text, "database space exceeded");
+    for (const url of [`http://127.0.0.1:${http}`, await etcdUrl(server)]) {
+      const metrics = await (await fetch(`${url}/metrics`)).text();
+      const read = (name: string) =>
+        Number(new RegExp(`^balsa_kv_${name} (\\d+)$`, "m").exec(metrics)?.[1]);
+      assertEquals(read("store_limit_bytes"), 1 << 20);
+      assert(read("store_bytes") >= 1 << 20, metrics);
+      assert(read("http_connections") >= 1, metrics);
+      assertMatch(metrics, /^balsa_kv_etcd_calls_total\{method="Put"/m);
+    }
+  });
+
+  it("exits with 3 when it is removed from the cluster", async () => {
+    await using cluster = await EtcdCluster.create({ flags: ["--drain=0"] });
+    await cluster.startAll();
+    await cluster.caughtUp();
+    const leader = await cluster.leader();
+    const id = 1 + leader % 3;
+    const { code, err } = await cluster.end(id, async () => {
+      const endpoint = `--endpoint=${cluster.url(leader)}`;
+      const removed = await balsa("remove", `${id}`, endpoint);
+      assertEquals(removed.code, 0, removed.err);
+    });
+    assertEquals(code, 3, err);
+    assertStringIncludes(err, "removed; a restart does not help");
   });
 
   it("reports only the first of several failed snapshots in a row", async () => {
@@ -225,10 +219,7 @@ describe("serve", () => {
     // cannot create the directory.
     const obstacle = join(shelf, "1");
     writeFileSync(obstacle, "");
-    const url = `http://127.0.0.1:${http}`;
-    for (let i = 0; i < 10; i++) {
-      assertEquals(await put(`${url}/kv/${i}`, "x"), 200);
-    }
+    for (let i = 0; i < 10; i++) await put(server, `${i}`, "x");
     await server.line(
       /^member 1: cannot take a snapshot, /,
       "err",
@@ -236,7 +227,7 @@ describe("serve", () => {
     rmSync(obstacle);
     const deadline = performance.now() + 30_000;
     while (!existsSync(obstacle) && performance.now() < deadline) {
-      assertEquals(await put(`${url}/kv/b`, "x"), 200);
+      await put(server, "b", "x");
     }
     assert(existsSync(obstacle), "no snapshot was taken");
     const { code, err } = await server.signal("SIGTERM");
@@ -263,8 +254,8 @@ describe("serve", () => {
     });
     const [, ignored] = await server.line(/ignores (\w+)/, "err");
     assertEquals(ignored, "BALSA_TOKENFILE");
-    const [, http = ""] = await server.line(/^ready id=1 http=(\S+) raft=/);
-    assertEquals(await put(`http://${http}/kv/a`, "x"), 200);
+    await server.line(/^ready id=1 http=127\.0\.0\.1:[1-9]/);
+    await put(server, "a", "x");
   });
 
   it("stops at the end of standard input with --exit-with-stdin", async () => {
@@ -297,11 +288,11 @@ describe("serve", () => {
         assertEquals(code, 3, err);
         assertMatch(err, /Cannot use the data directory .* is using it/);
         // The first member keeps running.
-        assertEquals(await put(`http://127.0.0.1:${http}/kv/a`, "x"), 200);
+        await put(first, "a", "x");
         // After the first member is killed, another one can use the directory.
         await first.signal("SIGKILL");
-        await start(alone(http, raft, data), {}, script).line(/^ready/);
-        assertEquals(await get(`http://127.0.0.1:${http}/kv/a`), "x");
+        const second = start(alone(http, raft, data), {}, script);
+        assertEquals(await get(second, "a"), "x");
       },
     );
   }
@@ -313,9 +304,10 @@ describe("serve", () => {
     await server.line(/^ready/);
     // The member cannot create this segment, because a directory has its name.
     mkdirSync(join(directory, "refused", "0000000000000004.wal"));
-    const url = `http://127.0.0.1:${http}/kv/a`;
-    const write = () => put(url, "x".repeat(2_000)).catch(() => 503);
-    while (await write() === 200);
+    // The writes fail once the server has ended.
+    await assertRejects(async () => {
+      for (;;) await put(server, "a", "x".repeat(2_000));
+    });
     const { code, err } = await server.end();
     assertEquals(code, 1, err);
     assertMatch(err, /^member 1 failed: storageFailed: Cannot write .*$/m);
@@ -341,28 +333,8 @@ describe("serve", () => {
     const index = await diverge(join(directory, "wrong"));
     const { code, err } = await start(args).end();
     assertEquals(code, 3, err);
-    assertStringIncludes(err, `\`recheck\` set to ${index}`);
+    assertStringIncludes(err, `use --recheck ${index}`);
     await start([...args, "--recheck", `${index}`]).line(/^ready/);
-  });
-
-  it("takes an index for each group in --recheck", async () => {
-    const [http = 0, raft = 0] = await freePorts(2);
-    const [args, data] = [alone(http, raft, "two"), join(directory, "two")];
-    const url = `http://127.0.0.1:${http}/groups`;
-    const server = start(args);
-    await server.line(/^ready/);
-    await (await fetch(url, { method: "POST", body: '{"group":7}' })).text();
-    for (const value of ["a", "b", "c"]) await put(`${url}/7/kv/key`, value);
-    const { group } = JSON.parse(await get(`${url}/7/status`));
-    assertEquals((await server.signal("SIGTERM")).code, 0);
-    const [first, other] = [await diverge(data), await diverge(data, group)];
-    const { code, err } = await start([...args, "--recheck", `${first}`]).end();
-    assertEquals(code, 3, err);
-    assertStringIncludes(err, `add 7=${other} to --recheck`);
-    await start([...args, "--recheck", `1=${first},7=${other}`]).line(/^ready/);
-    await until(async () => await get(`${url}/7/kv/key`) === "c", {
-      everyMs: 20,
-    });
   });
 
   it("exits with 3 if a later release has written its log", async () => {
@@ -428,12 +400,16 @@ describe("serve", () => {
   });
 
   it("exits with 4 if an address is in use", async () => {
-    const [http = 0, raft = 0] = await freePorts(2);
-    const cases = [[http, "HTTP"], [raft, "--raft-listen"]] as const;
+    const [http = 0, raft = 0, etcd = 0] = await freePorts(3);
+    const args = [...alone(http, raft, "busy"), `--etcd=127.0.0.1:${etcd}`];
+    const cases = [[http, "HTTP"], [raft, "--raft-listen"], [
+      etcd,
+      "etcd clients",
+    ]] as const;
     for (const [port, what] of cases) {
       const free = await occupy(port);
       try {
-        const { code, err } = await start(alone(http, raft, "busy")).end();
+        const { code, err } = await start(args).end();
         assertEquals(code, 4, err);
         assertStringIncludes(err, `Cannot listen on 127.0.0.1:${port}`);
         assertStringIncludes(err, what);
@@ -443,207 +419,3 @@ describe("serve", () => {
     }
   });
 });
-
-describe("the cluster of `deno task kv`", () => {
-  hooks();
-
-  async function startCluster(data: string, ports?: number) {
-    const base = ports ?? await freeRange(9);
-    const cluster = start([
-      ...["--data", join(directory, data)],
-      ...["--http-port", `${base}`, "--raft-port", `${base + 3}`],
-      ...["--etcd-port", `${base + 6}`],
-    ]);
-    const pids: number[] = [];
-    for (const id of [1, 2, 3]) {
-      const [, http, pid] = await cluster.line(
-        new RegExp(`^member ${id}: http://(\\S+) \\(pid (\\d+)\\)$`),
-      );
-      assertEquals(http, `127.0.0.1:${base + id - 1}`);
-      pids.push(Number(pid));
-    }
-    const url = (id: number, path: string) =>
-      `http://127.0.0.1:${base + id - 1}${path}`;
-    return { cluster, base, pids, url };
-  }
-
-  it("serves through every member, survives the loss of one, and stops completely", async () => {
-    const { cluster, pids, url, base } = await startCluster("whole");
-    assertEquals(await put(url(2, "/kv/a"), "hello"), 200);
-    assertEquals(await get(url(3, "/kv/a")), "hello");
-    process.kill(pids[1] ?? 0, "SIGKILL");
-    const { input: line } = await cluster.line(/^member 2 ended/, "err");
-    assertMatch(line, /signal SIGKILL; the other members keep running$/);
-    const { input: command } = await cluster.line(/^to restart it: /, "err");
-    assertStringIncludes(command, "serve --id 2");
-    assertEquals(await put(url(1, "/kv/a"), "again"), 200);
-    assertEquals(await get(url(3, "/kv/a")), "again");
-    const { code, err } = await cluster.signal("SIGINT");
-    assertStringIncludes(err, "stopping the cluster: SIGINT");
-    assertEquals(code, 0, err);
-    await assertGone(base);
-  });
-
-  it("exits with 1 when all members have ended", async () => {
-    const { cluster, pids } = await startCluster("gone");
-    for (const pid of pids) process.kill(pid, "SIGKILL");
-    const { code, err } = await cluster.end();
-    assertStringIncludes(err, "Cannot continue: all members have ended");
-    assertEquals(code, 1);
-  });
-
-  it("exits with 0 after a normal stop, and restarts with its data", async () => {
-    const first = await startCluster("twice");
-    assertEquals(await put(first.url(1, "/kv/a"), "kept"), 200);
-    const { code, err } = await first.cluster.signal("SIGTERM");
-    assertEquals(code, 0, err);
-    await assertGone(first.base);
-    const second = await startCluster("twice", first.base);
-    assertEquals(await get(second.url(2, "/kv/a")), "kept");
-  });
-
-  it("does not leave any member running when it is killed", async () => {
-    const { cluster, pids } = await startCluster("killed");
-    await cluster.signal("SIGKILL");
-    const deadline = performance.now() + 20_000;
-    while (pids.some(isAlive) && performance.now() < deadline) {
-      await sleep(50);
-    }
-    assertEquals(pids.filter(isAlive), []);
-  });
-
-  it("does not pass its BALSA_ variables to the members", async () => {
-    const base = await freeRange(9);
-    const config = join(directory, "cluster.json");
-    writeFileSync(
-      config,
-      JSON.stringify({
-        "data": join(directory, "environment"),
-        "http-port": base,
-        "raft-port": base + 3,
-        "etcd-port": base + 6,
-      }),
-    );
-    const advertise = { BALSA_ADVERTISE: "127.0.0.1:2", BALSA_ID: "9" };
-    const cluster = start([], { BALSA_CONFIG: config, ...advertise });
-    await cluster.line(/^member 3/);
-    const url = (id: number) => `http://127.0.0.1:${base + id - 1}/kv/a`;
-    assertEquals(await put(url(1), "x"), 200);
-    const init: RequestInit = { method: "PUT", body: "y", redirect: "follow" };
-    for (const id of [1, 2, 3]) {
-      // A follower responds with 503 until it knows the address of the leader.
-      const write = () => fetch(`${url(id)}?forward=no`, init);
-      let response = await write();
-      while (response.status === 503) {
-        await response.body?.cancel();
-        response = await write();
-      }
-      assertEquals(response.status, 200, await response.text());
-    }
-  });
-
-  it("exits with 4 and names the address if a port is in use", async () => {
-    const base = await freeRange(9);
-    const free = await occupy(base + 1);
-    try {
-      const { code, err } = await start([
-        ...["--data", join(directory, "busy")],
-        ...["--http-port", `${base}`, "--raft-port", `${base + 3}`],
-        ...["--etcd-port", `${base + 6}`],
-      ]).end();
-      assertEquals(code, 4, err);
-      assertStringIncludes(err, `Cannot listen on 127.0.0.1:${base + 1}`);
-      assertStringIncludes(err, "Cannot start the cluster: member 2");
-    } finally {
-      await free();
-    }
-    await assertGone(base);
-  });
-});
-
-describe("the client commands", () => {
-  hooks();
-  let http = 0;
-  let member: TestProcess;
-  before(async () => {
-    const [own = 0, raft = 0] = await freePorts(2);
-    http = own;
-    member = startKv(alone(http, raft, "client"));
-    await member.line(/^ready/);
-  });
-  after(() => member.signal("SIGKILL"));
-
-  it("work on a member (put, get, list, delete and status)", async () => {
-    const at = ["--endpoint", `127.0.0.1:${http}`];
-    const run = (...args: string[]) => start([...args, ...at]).end();
-    assertEquals((await run("put", "a/b c", "hello")).code, 0);
-    assertEquals((await run("get", "a/b c")).out, "hello");
-    assertEquals((await run("list", "a/")).out, "1\ta/b c\thello");
-    assertMatch((await run("status")).out, /^role +leader$/m);
-    assertEquals((await run("delete", "a/b c")).out, "deleted at revision 2");
-    const gone = await run("get", "a/b c");
-    assertEquals(gone.code, 1);
-    assertMentions(gone.err, '"a/b c"', "not exist");
-  });
-
-  it("print a long value completely (get)", async () => {
-    const value = "x".repeat(1 << 20);
-    assertEquals(await put(`http://127.0.0.1:${http}/kv/a`, value), 200);
-    const args = ["get", "a", "--endpoint", `127.0.0.1:${http}`];
-    const { code, out } = await start(args).end();
-    assertEquals(code, 0);
-    assertEquals(out.length, value.length);
-  });
-
-  it("keep every byte of a value (put and get)", async () => {
-    const [sent, got] = [join(directory, "sent"), join(directory, "got")];
-    // Larger than the buffer of a pipe, so that the client has to wait.
-    writeFileSync(sent, new Uint8Array(1 << 20).map((_, i) => i ^ (i >> 8)));
-    const at = ["--endpoint", `127.0.0.1:${http}`];
-    const putting = start(["put", "a", "-", ...at], {}, `cat ${sent} | "$@"`);
-    const { code, err } = await putting.end();
-    assertEquals(code, 0, err);
-    await start(["get", "a", ...at], {}, `"$@" > ${got}`).end();
-    assertEquals(readFileSync(got).compare(readFileSync(sent)), 0);
-  });
-
-  it("print values as readable text instead of base64 (list)", async () => {
-    await put(`http://127.0.0.1:${http}/kv/text`, "naïve");
-    const args = ["list", "text", "--endpoint", `127.0.0.1:${http}`];
-    assertMatch((await start(args).end()).out, /^\d+\ttext\tnaïve$/);
-  });
-
-  it("connect to localhost directly when http_proxy is set", async () => {
-    const [nobody = 0] = await freePorts(1);
-    const args = ["put", "a", "x", "--endpoint", `127.0.0.1:${http}`];
-    const proxy = `http://127.0.0.1:${nobody}`;
-    const { code, err } = await start(args, { http_proxy: proxy }).end();
-    assertEquals(code, 0, err);
-  });
-
-  it("exit with code 1 and a message if no server responds", async () => {
-    const [port = 0] = await freePorts(1);
-    const args = ["get", "a", "--endpoint", `127.0.0.1:${port}`];
-    const { code, err } = await start(args).end();
-    assertEquals(code, 1);
-    assertStringIncludes(err, `Cannot reach 127.0.0.1:${port}: `);
-    assertMatch(err, /refused/i);
-  });
-});
-
-async function assertGone(base: number): Promise<void> {
-  for (let port = base; port < base + 6; port += 1) {
-    assert(await isPortFree(port), `port ${port} is still taken`);
-  }
-}
-
-function isAlive(pid: number): boolean {
-  try {
-    process.kill(pid, 0);
-    // In a container without an init process, an orphan remains as a zombie.
-    return process.platform !== "linux" ||
-      !readFileSync(`/proc/${pid}/stat`, "utf8").includes(") Z ");
-  } catch {
-    return false;
-  }
-}

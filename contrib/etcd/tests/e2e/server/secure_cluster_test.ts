@@ -17,12 +17,12 @@ import {
   HOSTS,
   OTHER_CA,
 } from "../../../../../tests/support/certificates.ts";
-import { redirectTarget } from "../../../../../tests/examples/kv/support/trio.ts";
 import { freePorts } from "../../../../../tests/support/ports.ts";
 import { until } from "../../../../../tests/support/waiting.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
 import type { TestProcess } from "../../../../../tests/e2e/support/process.ts";
-import { startKv } from "../../../../../tests/e2e/kv/program.ts";
+import { call, etcdUrl, get, put } from "../support/gateway.ts";
+import { startProgram } from "../support/program.ts";
 
 const CLIENT = "token-of-clients";
 const ADMIN = "token-of-operators";
@@ -39,7 +39,7 @@ function write(name: string, text: string): string {
 }
 
 function start(...args: string[]): TestProcess {
-  const server = startKv(args);
+  const server = startProgram(args);
   running.push(server);
   return server;
 }
@@ -72,14 +72,19 @@ function ask(
   });
 }
 
-/** Runs a client command with the token in a file. */
+/** Returns the options of a request to the etcd port. */
+function withToken(authorization: string): FetchWithCaOptions {
+  return { ca: CA, headers: { authorization } };
+}
+
+/** Runs a command of `balsa` with the token in a file. */
 async function client(tokenFile: string, command: string, ...args: string[]) {
   const endpoints = http.map((port) => `https://127.0.0.1:${port}`);
-  const { code, err, out } = await start(
+  const { code, err, out } = await balsa(
     command,
     ...["--endpoint", endpoints.join(), "--ca", join(directory, "tls-ca")],
-    ...[`--${tokenFile}`, join(directory, tokenFile), ...args],
-  ).end();
+    ...["--token-file", join(directory, tokenFile), ...args],
+  );
   return { code, text: `${out}${err}` };
 }
 
@@ -101,8 +106,7 @@ describe("a cluster with TLS, tokens and a secret", () => {
     // During a CA rotation, the file contains both CAs.
     write("tls-ca", OTHER_CA + CA);
     const members = `1=127.0.0.1:${raft[0]},2=127.0.0.1:${raft[1]}`;
-    const etcd = ["--etcd", "127.0.0.1:0"];
-    first = serve(0, "--id", "1", "--members", members, ...etcd);
+    first = serve(0, "--id", "1", "--members", members);
     const second = serve(1, "--id", "2", "--members", members);
     await Promise.all([first.line(/^ready/), second.line(/^ready/)]);
     const joining = ["--join", "--members", `127.0.0.1:${raft[0]}`];
@@ -114,15 +118,26 @@ describe("a cluster with TLS, tokens and a secret", () => {
     await Promise.all(running.map((server) => server.signal("SIGKILL")));
   });
 
-  it("serves the client commands", async () => {
-    // The idempotency key lets members retry across a leader change.
-    const once = ["--idempotency-key", "writer/1"];
-    const put = await client("token-file", "put", "a", "1", ...once);
-    assertEquals(put, { code: 0, text: "written at revision 1" });
-    const get = await client("token-file", "get", "a");
-    assertEquals(get, { code: 0, text: "1" });
-    const locked = await client("token-file", "lock", "a", "--", "echo", "ok");
-    assertEquals(locked, { code: 0, text: "ok" });
+  it("serves etcd clients that have a token", async () => {
+    await put(first, "a", "1", withToken(CLIENT));
+    assertEquals(await get(first, "a", withToken(ADMIN)), "1");
+    for (const token of ["", "wrong-token"]) {
+      const request = { key: btoa("a") };
+      const { text } = await call(first, "kv/range", request, withToken(token));
+      assertMatch(text, /user name is empty|invalid auth token/);
+    }
+  });
+
+  it("lists the etcd URLs of all members with https", async () => {
+    const urls = await Promise.all(running.map(etcdUrl));
+    const list = "cluster/member/list";
+    await until(async () => {
+      const { text } = await call(first, list, {}, withToken(CLIENT));
+      return urls.every((url) => /^https:/.test(url) && text.includes(url));
+    }, { everyMs: 200 });
+  });
+
+  it("serves the commands of `balsa`", async () => {
     const members = await client("admin-token-file", "members");
     assertStringIncludes(members.text, `https://127.0.0.1:${http[1]}`);
     const refused = await client("token-file", "members");
@@ -130,19 +145,11 @@ describe("a cluster with TLS, tokens and a secret", () => {
     assertStringIncludes(refused.text, "administrator's token");
   });
 
-  it("creates groups and transfers the leadership through any member", async () => {
-    for (const [index, group] of [7, 8, 9].entries()) {
-      const body = JSON.stringify({ group });
-      const method = "POST";
-      const created = await ask("/groups", ADMIN, {
-        ...{ at: index, method, body },
-        // The idempotency key lets members retry across a leader change.
-        headers: { "idempotency-key": `operator/${group}` },
-      });
-      assertEquals(created.status, 201, await created.text());
+  it("transfers the leadership through any member", async () => {
+    for (const index of http.keys()) {
       for (let status = 0; status !== 200;) {
         // A transfer fails if it takes longer than an election timeout.
-        const options = { at: index, method, body: "{}" };
+        const options = { at: index, method: "POST", body: "{}" };
         const moved = await ask("/leader", ADMIN, options);
         await moved.text();
         status = moved.status;
@@ -150,31 +157,11 @@ describe("a cluster with TLS, tokens and a secret", () => {
     }
   });
 
-  it("redirects to the leader with https", async () => {
-    let places = new Set<string | null>();
-    // Directly after a transfer, a follower can still name the earlier leader.
-    while (places.size !== 1) {
-      places = new Set();
-      for (const at of http.keys()) {
-        const path = "/kv/a?forward=no";
-        const options = { at, method: "PUT", body: "2" };
-        const response = await ask(path, CLIENT, options);
-        places.add(redirectTarget(response));
-        await response.text();
-      }
-      places.delete(null);
-    }
-    assertMatch(
-      `${[...places]}`,
-      /^https:\/\/127\.0\.0\.1:\d+\/kv\/a\?forward=no$/,
-    );
-  });
-
   it("refuses clients without a valid token and without TLS", async () => {
     const statuses = [];
     for (
       const [path, token] of [
-        ...[["/kv/a", ""], ["/kv/a", "wrong-token"], ["/kv/a", ADMIN]],
+        ...[["/status", ""], ["/status", "wrong-token"], ["/status", ADMIN]],
         ...[["/members", CLIENT], ["/members", ADMIN], ["/readyz", ""]],
       ]
     ) {
@@ -192,17 +179,8 @@ describe("a cluster with TLS, tokens and a secret", () => {
   });
 
   it("sends a snapshot through the etcd API only to operators", async () => {
-    const [, url] = await first.line(/^ready .* etcd=(\S+)/);
-    const save = async (token: string) => {
-      const response = await fetchWithCa(`${url}/v3/maintenance/snapshot`, {
-        ca: CA,
-        method: "POST",
-        headers: { authorization: token },
-        body: "{}",
-      });
-      await response.arrayBuffer();
-      return response.status;
-    };
+    const save = async (token: string) =>
+      (await call(first, "maintenance/snapshot", {}, withToken(token))).status;
     assertEquals([await save(CLIENT), await save(ADMIN)], [403, 200]);
   });
 
@@ -226,9 +204,10 @@ describe("a cluster with TLS, tokens and a secret", () => {
     // The member also notices the change without a request.
     await first.line(/uses the new content of .*\/token-file$/, "err");
     for (const token of ["next-token-of-clients", CLIENT]) {
-      await until(async () => (await ask("/kv/a", token)).status === 200, {
+      await until(async () => (await ask("/status", token)).status === 200, {
         everyMs: 50,
       });
+      assertEquals(await get(first, "a", withToken(token)), "1");
     }
     write("http-tls-cert", HOSTS.renewed.cert);
     write("http-tls-key", HOSTS.renewed.key);
