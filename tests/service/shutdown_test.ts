@@ -47,6 +47,24 @@ describe("shutDownOnSignal()", () => {
     assertEquals(two.status().stopped?.code, "stopped");
   });
 
+  it("transfers the leadership before it stops, and logs the successor (§3.10)", () =>
+    withHosts(3, async (hosts) => {
+      const log = new RecordingLogger();
+      const all = await hosts.startAll(() => ({ host: { log } }));
+      const findLeader = () =>
+        all.find(({ catalog }) => catalog.member.status().role === "leader");
+      await put(all[0].catalog.member, "a");
+      const { catalog, host } = await until(findLeader);
+      const signal = AbortSignal.abort();
+      assertEquals(await shutDownOnSignal(host, { ...QUICK, signal }), 0);
+      const [from, to] = [catalog, findLeader()?.catalog].map((it) =>
+        it?.member.id
+      );
+      assertEquals(log.lines.filter((line) => line.includes("transfer")), [
+        `info member ${from} transferred the leadership to member ${to}`,
+      ]);
+    }));
+
   it("keeps a host running until its last member fails", async () => {
     const { host, log, one, two } = await startHost();
     const ended = shutDownOnSignal(host, QUICK);

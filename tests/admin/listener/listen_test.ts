@@ -341,7 +341,7 @@ describe("a client that disconnects before the response", () => {
 });
 
 describe("HttpServer.close()", () => {
-  it("waits for a running request, then refuses connections", async () => {
+  it("waits for a running request, tells its client to disconnect, then refuses connections", async () => {
     let release: () => void = () => {};
     const released = new Promise<void>((resolve) => release = resolve);
     let begun: () => void = () => {};
@@ -356,6 +356,7 @@ describe("HttpServer.close()", () => {
     await running;
     const closed = server.close(20_000);
     release();
+    assertEquals((await response).headers.get("connection"), "close");
     assertEquals(await (await response).text(), "late");
     await closed;
     await assertRejects(() => fetch(url));

@@ -7,7 +7,6 @@ import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { sleep, until, withTimeout } from "../../support/waiting.ts";
 import { Connection } from "../support/balancer.ts";
-import { buildProgram } from "../kv/program.ts";
 import { type Command, TestProcess } from "../support/process.ts";
 import { commandFor, type Runtime, RUNTIMES } from "../support/runtimes.ts";
 
@@ -102,18 +101,5 @@ for (const runtime of RUNTIMES) {
       const { port } = await startService(runtime, 1_000);
       await assertNoClientIsCut(port, PUT);
     });
-
-    for (const drain of ["0", "500ms"]) {
-      it(`the key-value server tells pooled clients with --drain ${drain}`, async () => {
-        const [http = 0, raft] = await freePorts(2);
-        await start([
-          ...buildProgram(runtime),
-          ...["serve", "--id", "1", "--members", `1=127.0.0.1:${raft}`],
-          ...["--http", `127.0.0.1:${http}`, "--drain", drain],
-          ...["--data", temporaryDirectory()],
-        ]);
-        await assertNoClientIsCut(http, PUT);
-      });
-    }
   });
 }

@@ -1,9 +1,7 @@
-/** Tests the dashboard of the key-value server in a browser. */
-import { assert, assertEquals, assertMatch } from "@std/assert";
+/** Tests the dashboard of the key-value example in a browser. */
+import { assert, assertEquals } from "@std/assert";
 import axe from "axe-core";
 import { Hono } from "hono";
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import type { Page } from "playwright-core";
 import {
@@ -15,13 +13,10 @@ import {
   useBrowser,
   verdict,
 } from "../browser.ts";
-import { bundleWorker } from "../bundle_worker.ts";
 import { Cluster, TOKEN } from "../../admin/cluster.ts";
-import { freePorts } from "../../support/ports.ts";
-import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import type { TestProcess } from "../support/process.ts";
 import { KvCluster } from "./cluster.ts";
-import { startKv } from "./program.ts";
+
+const LOCAL = { hostname: "127.0.0.1", port: 0, onListen() {} };
 
 const { browser, open } = useBrowser();
 
@@ -97,36 +92,6 @@ describe("the dashboard of a cluster", () => {
       );
     }
   }
-
-  it(
-    "can run KvClient in the browser from its own origin",
-    NEEDS_BROWSER,
-    async () => {
-      const client = new URL(
-        "../../../contrib/etcd/client/mod.ts",
-        import.meta.url,
-      );
-      const context = await browser().newContext({ bypassCSP: true });
-      const other = await context.newPage();
-      await other.route("**/client.mjs", async (route) => {
-        const body = await bundleWorker(client);
-        await route.fulfill({ contentType: "text/javascript", body });
-      });
-      await other.goto(cluster.url(1));
-      const found = await other.evaluate(`(async () => {
-      const { KvClient } = await import("/client.mjs");
-      const kv = new KvClient({ endpoints: [location.origin] });
-      const from = await kv.put("browser", "hello");
-      await kv.put("browser", "world");
-      for await (const { changes } of kv.watch({ from })) {
-        const { value } = await kv.get("browser");
-        return [changes.length, new TextDecoder().decode(value)];
-      }
-    })()`);
-      assertEquals(found, [1, "world"]);
-      await context.close();
-    },
-  );
 
   it("hands over the leadership by keyboard", NEEDS_BROWSER, async () => {
     const target = await cluster.leader() === 2 ? 3 : 2;
@@ -284,8 +249,7 @@ describe("the dashboard mounted on a subpath of a service", () => {
     async () => {
       await cluster.start(3);
       const { fetch } = new Hono().route("/ops/raft", cluster.at(1).app);
-      const options = { hostname: "127.0.0.1", port: 0, onListen() {} };
-      const server = Deno.serve(options, (request) => fetch(request));
+      const server = Deno.serve(LOCAL, (request) => fetch(request));
       for (const [id, end] of [[2, ""], [3, "/"]] as const) {
         const page = await open(
           `http://127.0.0.1:${server.addr.port}/ops/raft${end}`,
@@ -302,31 +266,24 @@ describe("the dashboard mounted on a subpath of a service", () => {
   );
 });
 
-describe("the dashboard of a server with tokens", () => {
-  const directory = temporaryDirectory();
-  let server: TestProcess | undefined;
-  after(async () => {
-    await server?.signal("SIGKILL");
-  });
+describe("the dashboard of an app with tokens", () => {
+  const cluster = new Cluster({ realIo: true });
+  after(() => cluster.stop());
 
   it(
     "asks for a client's token, and for the administrator's token",
     NEEDS_BROWSER,
     async () => {
-      const [http = 0, raft = 0] = await freePorts(2);
-      const files = ["token-file", "admin-token-file"].flatMap((name) => {
-        writeFileSync(join(directory, name), `secret-of-${name}`);
-        return [`--${name}`, join(directory, name)];
+      let [readToken, token] = ["token-of-clients", TOKEN];
+      await cluster.start(1, {
+        readToken: () => [readToken],
+        token: () => [token],
       });
-      server = startKv([
-        ...["serve", "--id", "1", "--members", `1=127.0.0.1:${raft}`],
-        ...["--http", `127.0.0.1:${http}`, "--data", join(directory, "data")],
-        ...files,
-      ]);
-      const [, url = ""] = await server.line(/dashboard is at (\S+)$/, "err");
-      await server.line(/^ready/);
-      assertMatch(url, new RegExp(`^http://127.0.0.1:${http}/$`));
-      const page = await open(url);
+      const server = Deno.serve(
+        LOCAL,
+        (request) => cluster.at(1).app.fetch(request),
+      );
+      const page = await open(`http://127.0.0.1:${server.addr.port}/`);
       const dialog = page.getByRole("dialog");
       const enter = async (token: string) => {
         await dialog.getByLabel("Token").fill(token);
@@ -337,19 +294,20 @@ describe("the dashboard of a server with tokens", () => {
       await page.getByRole("button", { name: "Enter the token" }).click();
       await enter("wrong-token");
       await dialog.getByText("The server refuses this token.").waitFor();
-      await enter("secret-of-token-file");
+      await enter(readToken);
       await verdict(page, "Writes work. The only member is running.");
       await page.getByText("Change member 1").click();
       await page.getByRole("button", { name: "Take snapshot" }).click();
       await dialog.getByRole("button", { name: "Continue" }).click();
       await dialog.getByText("expected the administrator's token").waitFor();
-      await enter("secret-of-admin-token-file");
+      await enter(token);
       await dialog.waitFor({ state: "hidden" });
       await card(page, 1).getByText(/^\d+ B$/).waitFor();
       await page.getByText(/^Live: /).waitFor();
-      writeFileSync(join(directory, "token-file"), "a-newer-token");
-      writeFileSync(join(directory, "admin-token-file"), "a-newer-admin-token");
+      [readToken, token] = ["a-newer-token", "a-newer-admin-token"];
       await page.getByText(/^Not live since /).waitFor();
+      await page.close();
+      await server.shutdown();
     },
   );
 });

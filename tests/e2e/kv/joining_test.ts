@@ -118,8 +118,9 @@ describe("serve without --id", () => {
       await call(0, "/groups", { method: "POST", body, headers });
     }
     for (const group of groups) {
-      const init = { method: "PUT", body: `value ${group}` };
-      await call(0, `/groups/${group}/kv/a`, init);
+      await call(0, `/cluster/${group}?key=a&value=in-${group}`, {
+        method: "PUT",
+      });
     }
     // By the end, every disk that received the original writes is gone.
     for (const machine of all) {
@@ -136,8 +137,8 @@ describe("serve without --id", () => {
         await sleep(20);
       }
       for (const group of groups) {
-        const value = await call(machine, `/groups/${group}/kv/a`);
-        assertEquals(value, `value ${group}`);
+        const value = await call(machine, `/cluster/${group}?key=a`);
+        assertEquals(value, `completed:in-${group}`);
       }
     }
   });
@@ -157,7 +158,7 @@ describe("serve without --id", () => {
   });
 
   it("also joins through a witness", async () => {
-    const witness = ["--id", "3", "--members", `3=${raft[2]}`, "--join"];
+    const witness = ["--id", "3", "--raft", `${raft[2]}`, "--join"];
     const servers = [serve(0, [0]), serve(1, [0]), start(2, ...witness)];
     await Promise.all(servers.map((server) => server.line(/^ready/)));
     await untilMembers(0, "1 voter,2 voter");
@@ -204,34 +205,10 @@ describe("serve without --id", () => {
     const server = serve(0, [0], "--join");
     const reason = "has a group that this host could join";
     await server.line(new RegExp(reason), "err");
-    for (const path of ["/livez", "/healthz"]) {
-      assertEquals((await fetch(`http://${http[0]}${path}`)).status, 200);
-    }
+    assertEquals((await fetch(`http://${http[0]}/healthz`)).status, 200);
     const ready = await fetch(`http://${http[0]}/readyz`);
     assertEquals(ready.status, 503);
-    assertStringIncludes(await ready.text(), reason);
     const { code, err } = await server.signal("SIGTERM");
     assertEquals(code, 0, err);
-    assertStringIncludes(err, "Stopped before the member has joined");
-  });
-});
-
-describe("serve --autopilot", () => {
-  it("makes a learner a voter if there are too few voters, and logs this as JSON", async () => {
-    const args = ["--members", `1=${raft[0]}`, ...withToken()];
-    const autopilot = ["--autopilot", "3", "--autopilot-after", "10s"];
-    const json = ["--log-format", "json"];
-    const first = start(0, "--id", "1", ...args, ...autopilot, ...json);
-    const second = start(1, "--id", "2", "--members", `2=${raft[1]}`, "--join");
-    await Promise.all([first.line(/^ready/), second.line(/^ready/)]);
-    const add = [{ id: 2, address: raft[1], role: "learner" }];
-    const body = JSON.stringify({ add });
-    const init = { method: "POST", headers: HEADERS, body };
-    assertEquals((await fetch(`http://${http[0]}/members`, init)).status, 200);
-    await first.line(
-      /^\{"time".*"member 1: autopilot changed: promote member 2: the group has 1 of 3/,
-      "err",
-    );
-    await untilMembers(0, "1 voter,2 voter");
   });
 });

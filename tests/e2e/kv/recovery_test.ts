@@ -103,7 +103,7 @@ for (const [name, recover] of Object.entries(recoveries)) {
       });
       server = startKv([
         "serve",
-        ...["--id", "4", "--members", `4=${member.address}`],
+        ...["--id", "4", "--raft", member.address],
         ...["--http", `127.0.0.1:${http}`, "--data", directory],
         ...["--deployment", "new"],
       ]);

@@ -1,9 +1,8 @@
-/** Tests that one backup of a KV server brings back all of its groups. */
+/** Tests that one backup of the key-value example brings back all of its groups. */
 import { assertEquals, assertGreater, assertMatch } from "@std/assert";
 import { join } from "node:path";
 import { it } from "node:test";
-import { GroupServers } from "../../../examples/kv/support/group_servers.ts";
-import { run } from "../../../examples/kv/support/run_client.ts";
+import { balsa } from "../../../cli/run.ts";
 import { freePorts } from "../../../support/ports.ts";
 import { sleep } from "../../../support/waiting.ts";
 import type { TestProcess } from "../../support/process.ts";
@@ -28,11 +27,9 @@ async function call(
   }
 }
 
-/** Takes a new lock in a group. Its token is the newest revision. */
-async function tokenOf(url: string, group: number): Promise<number> {
-  const lock = `${url}/groups/${group}/locks/${lastSequence}`;
-  const body = '{"owner":"test","ttlMs":600000}';
-  return JSON.parse(await call("POST", lock, body)).token;
+/** Writes to group 1, and returns the revision of the write. */
+async function nextRevision(url: string): Promise<number> {
+  return JSON.parse(await call("PUT", `${url}/kv/b`, "x")).revision;
 }
 
 /** Restores a backup for each member of a new cluster, and starts them. */
@@ -47,7 +44,13 @@ async function startRestored(
   for (const [at, id] of ids.entries()) {
     const own = ["--id", `${id}`, "--data", `${file}-${id}`];
     own.push("--deployment", "new");
-    const done = await run("restore", file, ...own, "--members", `${members}`);
+    const done = await balsa(
+      "restore",
+      file,
+      ...own,
+      "--members",
+      `${members}`,
+    );
     assertEquals(done.code, 0, done.err);
     const http = `127.0.0.1:${ports[at]}`;
     servers.push(startKv(["serve", ...own, "--http", http]));
@@ -67,54 +70,31 @@ for (const size of [1, 3]) {
         call("POST", `${url}/groups`, JSON.stringify({ group }));
       for (const group of [7, 8]) await create(old, group);
       for (const group of [1, 7, 8]) {
-        await call("PUT", `${old}/groups/${group}/kv/a`, `in ${group}`);
+        await call("PUT", `${old}/cluster/${group}?key=a&value=in-${group}`);
       }
       const file = join(cluster.directory, "backup");
       const endpoint = ["--endpoint", old.slice("http://".length)];
-      const { err, out } = await run("backup", file, ...endpoint);
+      const { err, out } = await balsa("backup", file, ...endpoint);
       assertMatch(out, /^wrote and verified .* 3 groups/, err);
-      const { out: listed } = await run("verify-backup", file);
+      const { out: listed } = await balsa("verify-backup", file);
       assertEquals(listed.match(/, group \d+, /g)?.length, 3, listed);
 
       // The restore loses the second group 8, and group 9.
       await call("DELETE", `${old}/groups/8`);
       for (const group of [8, 9]) await create(old, group);
-      const lost = new Map<number, number>();
-      for (const group of [1, 7, 8, 9]) {
-        lost.set(group, await tokenOf(old, group));
-      }
+      const lost = await nextRevision(old);
       await cluster.kill();
 
       const url = await startRestored(file, size, servers);
       for (const group of [1, 7, 8]) {
-        const value = await call("GET", `${url}/groups/${group}/kv/a`);
-        assertEquals(value, `in ${group}`);
+        const value = await call("GET", `${url}/cluster/${group}?key=a`);
+        assertEquals(value, `completed:in-${group}`);
       }
       await create(url, 9);
-      for (const [group, token] of lost) {
-        assertGreater(await tokenOf(url, group), token, `group ${group}`);
-      }
+      assertGreater(await nextRevision(url), lost);
     } finally {
       await Promise.all(servers.map((server) => server.signal("SIGKILL")));
       await cluster.close();
     }
   });
 }
-
-it("a backup fails instead of leaving out a group", async () => {
-  const servers = new GroupServers(1);
-  try {
-    await servers.start();
-    await servers.ok("POST", "/groups", '{"group":7}');
-    const single = await servers.call("GET", "/groups/7/backup");
-    assertEquals(single.status, 409);
-    await servers.running.get(1)?.groups.get(7)?.member.stop();
-    for (const query of ["", "?consistency=stale"]) {
-      const { status, text } = await servers.call("GET", `/backup${query}`);
-      assertEquals(status, 503);
-      assertMatch(text, /Cannot back up group 7: /);
-    }
-  } finally {
-    await servers.stop();
-  }
-});

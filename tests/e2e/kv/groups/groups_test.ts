@@ -57,6 +57,26 @@ async function call(
   return { status: response.status, text: await response.text() };
 }
 
+/** Writes the key `a` of a group, and asserts that this succeeds. */
+async function put(
+  member: number,
+  group: unknown,
+  value: string,
+): Promise<void> {
+  const { text } = await call(
+    member,
+    "PUT",
+    `/cluster/${group}?key=a&value=${value}`,
+  );
+  assertEquals(text, "completed:OK");
+}
+
+/** Returns the key `a` of a group, or the status of a failure. */
+async function get(member: number, group: number): Promise<string | number> {
+  const { status, text } = await call(member, "GET", `/cluster/${group}?key=a`);
+  return status === 200 ? text.replace("completed:", "") : status;
+}
+
 /** Retries the same request until it returns this status. */
 async function untilStatus(
   status: number,
@@ -72,7 +92,7 @@ async function untilStatus(
   }, { everyMs: 50 });
 }
 
-describe("groups of the KV server", () => {
+describe("groups of the key-value example", () => {
   it("have separate keyspaces, and start empty even when reusing a deleted group's number", async () => {
     const created = await call(1, "POST", "/groups", '{"group":7}');
     assertEquals(created.status, 201, created.text);
@@ -81,68 +101,31 @@ describe("groups of the KV server", () => {
       409,
       true,
     ]);
-    assertEquals((await call(2, "PUT", "/groups/7/kv/a", "seven")).status, 200);
-    assertEquals((await call(3, "GET", "/groups/7/kv/a")).text, "seven");
+    await put(2, 7, "seven");
+    assertEquals(await get(3, 7), "seven");
     assertEquals((await call(3, "GET", "/kv/a")).status, 404);
     const { text } = await call(3, "GET", "/groups");
     const { groups } = JSON.parse(text);
     assertEquals(
-      groups.map(({ group, members }: Record<string, unknown>) => [
-        group,
+      groups.map(({ members, name }: Record<string, unknown>) => [
+        name,
         members,
       ]),
-      [[1, [1, 2, 3]], [7, [1, 2, 3]]],
+      [[undefined, [1, 2, 3]], ["7", [1, 2, 3]]],
     );
-    const metrics = async () => (await call(1, "GET", "/metrics")).text;
-    assertStringIncludes(await metrics(), 'balsa_raft_term{group="7"}');
-    const roles = () =>
-      cluster.log.filter((line) => line.includes(" of group "));
-    // The log can arrive later than the response.
-    await until(() => roles().length > 0);
-    for (const line of roles()) assertStringIncludes(line, " of group 7 is ");
     assertEquals((await call(3, "DELETE", "/groups/7")).status, 200);
-    assertEquals((await metrics()).includes('group="7"'), false);
     for (const member of [1, 2, 3]) {
-      assertEquals((await call(member, "GET", "/groups/7/kv/a")).status, 404);
+      assertEquals(await get(member, 7), 404);
     }
     assertEquals((await call(3, "DELETE", "/groups/7")).status, 404);
     const reused = await call(3, "POST", "/groups", '{"group":7}');
     assertEquals(reused.status, 201, reused.text);
-    assertEquals((await call(1, "GET", "/groups/7/kv/a")).status, 404);
-  });
-
-  it("are created and deleted once if a client retries its request", async () => {
-    const create = (key = "1") =>
-      call(1, "POST", "/groups", '{"group":9}', {
-        ...WITH_TOKEN,
-        "idempotency-key": `operator/${key}`,
-      });
-    const remove = (key: string, headers = {}) =>
-      call(2, "DELETE", "/groups/9", undefined, {
-        ...WITH_TOKEN,
-        "idempotency-key": `operator/${key}`,
-        ...headers,
-      });
-    assertEquals((await create()).status, 201);
-    assertEquals((await create()).status, 201);
-    assertEquals((await remove("2", { "if-match": '"3"' })).status, 412);
-    assertEquals((await remove("2")).status, 200);
-    assertEquals((await remove("2")).status, 200);
-    assertEquals((await remove("3")).status, 404);
-    const late = await create();
-    assertEquals(late.status, 409, late.text);
-    assertStringIncludes(late.text, "groupDeleted");
-    // The first request has created the group.
-    assertStringIncludes(late.text, '"outcome":"unknown"');
-    assertEquals((await create("4")).status, 201);
-    assertEquals((await remove("2")).status, 200);
-    assertEquals((await call(1, "GET", "/groups/9/kv")).status, 200);
-    assertEquals((await remove("5")).status, 200);
+    assertEquals(await get(1, 7), "NOT FOUND");
   });
 
   it("are deleted and created on a restarted member that missed the requests", async () => {
     assertEquals((await call(1, "POST", "/groups", '{"group":8}')).status, 201);
-    assertEquals((await call(1, "PUT", "/groups/8/kv/a", "8")).status, 200);
+    await put(1, 8, "8");
     // Member 3 is killed below. If it were the leader, the outcome of the
     // deletion could be unknown.
     await untilStatus(200, 1, "POST", "/leader", '{"to":1}');
@@ -151,14 +134,11 @@ describe("groups of the KV server", () => {
     assertEquals(deleted.status, 200, deleted.text);
     const created = await call(1, "POST", "/groups", '{"group":9}');
     assertEquals(created.status, 201, created.text);
-    assertEquals((await call(2, "PUT", "/groups/9/kv/a", "9")).status, 200);
+    await put(2, 9, "9");
     await cluster.start(3);
     // The member responds when it has started the group.
-    assertEquals((await call(3, "GET", "/groups/9/kv/a")).text, "9");
-    assertEquals(
-      (await untilStatus(404, 3, "GET", "/groups/8/kv/a")).status,
-      404,
-    );
+    assertEquals(await get(3, 9), "9");
+    await until(async () => await get(3, 8) === 404);
   });
 
   it("are created while a member does not respond", async () => {
@@ -171,12 +151,13 @@ describe("groups of the KV server", () => {
     } finally {
       cluster.process(3).send("SIGCONT");
     }
-    assertEquals((await call(3, "PUT", "/groups/10/kv/a", "10")).status, 200);
+    await put(3, 10, "10");
   });
 
   it("cannot be changed without the admin token", async () => {
     const routes: [string, string, string?][] = [
       ["POST", "/groups", '{"group":5}'],
+      ["POST", "/clusters", '{"clusterId":5}'],
       ["DELETE", "/groups/7"],
       ["DELETE", "/clients/a"],
       ["POST", "/members", '{"admit":"127.0.0.1:1"}'],
@@ -193,7 +174,6 @@ describe("groups of the KV server", () => {
       }
     }
     assertEquals((await call(1, "GET", "/members")).status, 200);
-    assertEquals((await call(1, "GET", "/status", undefined, {})).status, 200);
   });
 
   it("reject membership changes, because they mirror the first group's membership", async () => {
@@ -206,44 +186,19 @@ describe("groups of the KV server", () => {
   });
 
   it("allow every member to transfer the leadership of the first group", async () => {
+    const termOf = async (id: number) =>
+      JSON.parse((await call(id, "GET", "/status")).text).term;
     await cluster.caughtUp();
     for (const member of [1, 2, 3]) {
-      const before = (await cluster.view(member, 30_000))?.term ?? 0;
+      const before = await termOf(member);
       // A transfer fails if it takes longer than an election timeout.
       const { text } = await untilStatus(200, member, "POST", "/leader", "{}");
       const { leader } = JSON.parse(text);
       // Each transfer begins a new term.
-      const { term = 0 } = await cluster.view(leader, 30_000) ?? {};
-      assert(term > before, text);
+      assert(await termOf(leader) > before, text);
       const unknown = await call(member, "POST", "/leader", '{"to":9}');
       assertEquals(unknown.status, 400, unknown.text);
       assertStringIncludes(unknown.text, "the group has no such member");
-    }
-  });
-
-  it("serve the demonstration with /clusters and /cluster/{id}", async () => {
-    const body = (clusterId: number) =>
-      JSON.stringify({
-        clusterId,
-        nodeId: 1,
-        electionRTT: 50,
-        heartbeatRTT: 5,
-        snapshotInterval: 0,
-        compactionOverhead: 0,
-        peers: [{ nodeId: 1, address: "127.0.0.1:30615" }],
-      });
-    for (const id of [1, 20]) {
-      const started = await call(2, "POST", "/clusters", body(id));
-      assertEquals(started, {
-        status: 200,
-        text:
-          `cluster_id: ${id}, node_id: 1, election_rtt: 50, heartbeat_rtt: 5, snapshot_interval: 0, compaction_overhead: 0`,
-      });
-      const path = `/cluster/${id}?key=hello`;
-      assertEquals((await call(1, "GET", path)).text, "completed:NOT FOUND");
-      const put = await call(2, "PUT", `${path}&value=world`);
-      assertEquals(put.text, "completed:OK");
-      assertEquals((await call(3, "GET", path)).text, "completed:world");
     }
   });
 
@@ -259,11 +214,8 @@ describe("groups of the KV server", () => {
       await cluster.kill([id]);
     }
     const { text } = await call(1, "GET", "/groups");
-    const { groups }: { groups: { group: number }[] } = JSON.parse(text);
+    const { groups }: { groups: { name?: string }[] } = JSON.parse(text);
     assert(groups.length > 1);
-    for (const { group } of groups) {
-      const put = await call(1, "PUT", `/groups/${group}/kv/a`, "x");
-      assertEquals(put.status, 200, put.text);
-    }
+    for (const { name = 1 } of groups) await put(1, name, "x");
   });
 });

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { it } from "node:test";
 import { EMPTY_CONF } from "../../../../src/core/types.ts";
 import { newestConf } from "../../../../src/contracts/storage.ts";
-import { run } from "../../../examples/kv/support/run_client.ts";
+import { balsa } from "../../../cli/run.ts";
 import { freePorts } from "../../../support/ports.ts";
 import { sleep } from "../../../support/waiting.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
@@ -43,7 +43,7 @@ async function withStopped(
     const server = startKv([
       ...["serve", "--id", `${id}`, "--members", `${id}=127.0.0.1:${raft}`],
       ...["--http", `127.0.0.1:${http}`, "--data", data],
-      ...["--deployment", deployment],
+      ...["--deployment", deployment, "--raft", `127.0.0.1:${raft}`],
     ]);
     servers.push(server);
     return server;
@@ -54,7 +54,7 @@ async function withStopped(
     const first = start(1, "old");
     await first.line(/^ready/);
     await request(`${url}/groups`, { method: "POST", body: '{"group":7}' });
-    await request(`${url}/groups/7/kv/a`, { method: "PUT", body: "kept" });
+    await request(`${url}/cluster/7?key=a&value=kept`, { method: "PUT" });
     await first.signal("SIGTERM");
     await test({ data, groups, start, url });
   } finally {
@@ -82,7 +82,7 @@ it("a server that has lost group 1 keeps its other groups, and one can become gr
     assertMatch(err, /lost group 1.*force-new-cluster .* --as-group 1/);
     assertEquals(await groups(), [rest]);
 
-    const forced = await run(
+    const forced = await balsa(
       ...["force-new-cluster", data, "--group", `${rest}`, "--id", "4"],
       ...["--deployment", "new", "--as-group", "1", "--yes"],
     );
@@ -106,13 +106,13 @@ it("force-new-cluster suggests a command to delete a group that has no data, and
       const applied = { index: first.lastIndex, conf };
       await storage.write([{ group: 1, entries: [], conf: applied }]);
     });
-    const { err, out } = await run(
+    const { err, out } = await balsa(
       ...["force-new-cluster", data, "--group", "1", "--id", "4"],
       ...["--deployment", "new", "--yes"],
     );
     assertMatch(
       out,
-      /^group \d+ is dropped: .*kv groups delete N --force/m,
+      /^group \d+ is dropped: .*balsa groups delete N --force/m,
       err,
     );
     await start(4, "new").line(/^ready/);
@@ -123,9 +123,17 @@ it("force-new-cluster suggests a command to delete a group that has no data, and
         await sleep(20);
       }
     };
-    await untilResponse(/Cannot serve group 7: it is not ready/);
+    await untilResponse(
+      new RegExp(`Cannot serve group ${lost}: it is not ready`),
+    );
     const endpoint = ["--endpoint", url.slice("http://".length)];
-    const deleted = await run("groups", "delete", "7", "--force", ...endpoint);
+    const deleted = await balsa(
+      "groups",
+      "delete",
+      "7",
+      "--force",
+      ...endpoint,
+    );
     assertEquals(deleted.code, 0, deleted.err);
     await untilResponse(/"ready":true/);
   }));
