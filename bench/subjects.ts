@@ -89,7 +89,7 @@ async function startMembers(
     return new Child(`member ${id} on ${runtime.name}`, [
       ...runtime.programs[program],
       "serve",
-      ...["--id", `${id}`],
+      ...["--id", `${id}`, `--raft=${raft[at]}`],
       ...["--data", data],
       ...["--members", members],
       ...flagsAt(at),
