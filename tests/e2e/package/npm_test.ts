@@ -16,9 +16,10 @@ import { buildNpmPackage } from "../../../tools/build_npm.ts";
 import { readEntryPoints, VERSION } from "../../../tools/packages.ts";
 import { findBun, findNode24 } from "../../../tools/programs.ts";
 import { makeLog } from "../../storage/tools/logs.ts";
-import { freePorts } from "../../support/ports.ts";
+import { freeAddress, freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { TestProcess } from "../support/process.ts";
 
 const IMPORTS = [...readEntryPoints().keys()]
   .filter((specifier) => specifier !== "@balsa/raft/cli");
@@ -66,6 +67,11 @@ const own = decode(new Uint8Array([0xc2, 0x41, 1]));
 console.log(JSON.stringify({ result, own, added: added.map(String) }));
 `;
 
+const TSC_FLAGS = [
+  ...["--target", "esnext", "--module", "nodenext"],
+  ...["--strict", "--skipLibCheck"],
+];
+
 let project: string;
 let tarball: string;
 
@@ -85,9 +91,7 @@ function runIn(cwd: string, command: string, ...args: string[]): string {
 /** Compiles a program with the strict checks of tsc. */
 function compile(file: string, program: string, ...flags: string[]): void {
   writeFileSync(join(project, file), program);
-  const target = ["--target", "esnext", "--module", "nodenext"];
-  const checks = ["--strict", "--skipLibCheck"];
-  run("node_modules/.bin/tsc", ...target, ...checks, ...flags, file);
+  run("node_modules/.bin/tsc", ...TSC_FLAGS, ...flags, file);
 }
 
 before(async () => {
@@ -131,6 +135,41 @@ describe("The example in the README", () => {
     run("npm", ...install, "--save-dev", "typescript@5", "@types/node@20");
     run("sh", "-c", present(/^npx tsc .*/m.exec(page)?.[0]));
     assertEquals(run("node", "counter.mjs"), "84\n");
+  });
+});
+
+describe("A copy of examples/kv in a project with only the npm package", () => {
+  const folder = temporaryDirectory();
+  const install = (...args: string[]) =>
+    runIn(folder, "npm", "install", "--no-audit", "--prefer-offline", ...args);
+
+  before(() => {
+    cpSync("examples/kv", join(folder, "kv"), { recursive: true });
+    writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
+    install(tarball);
+  });
+
+  it("serves a PUT and a GET", async () => {
+    const [raft, http] = [await freeAddress(), await freeAddress()];
+    const server = new TestProcess([
+      ...[findNode24(), "kv/main.ts", "serve"],
+      ...[`--raft=${raft}`, `--members=${raft}`, `--http=${http}`],
+    ], { cwd: folder });
+    try {
+      await server.line(/^ready /);
+      const url = `http://${http}/kv/greeting`;
+      const put = await fetch(url, { method: "PUT", body: "hello" });
+      assertEquals(await put.json(), { revision: 1 });
+      assertEquals(await (await fetch(url)).text(), "hello");
+    } finally {
+      await server.signal("SIGKILL");
+    }
+  });
+
+  it("passes the strict checks of tsc", () => {
+    install("--save-dev", "typescript@5", "@types/node@20", "@types/ws@8");
+    const flags = [...TSC_FLAGS, "--noEmit", "--allowImportingTsExtensions"];
+    runIn(folder, "node_modules/.bin/tsc", ...flags, "kv/main.ts");
   });
 });
 
