@@ -1,16 +1,6 @@
 /**
  * `balsa-etcd`: a server for etcd clients. See `README.md`.
  *
- * @example Run a command from a script
- * ```ts
- * import { execFileSync } from "node:child_process";
- * import { assertStringIncludes } from "@std/assert";
- *
- * const args = ["run", "-A", import.meta.resolve("@balsa/etcd"), "help", "serve"];
- * const help = execFileSync(Deno.execPath(), args, { encoding: "utf8" });
- * assertStringIncludes(help, "Usage: balsa-etcd serve");
- * ```
- *
  * @module
  */
 import process from "node:process";

@@ -76,6 +76,7 @@ const E2E = matchPaths([
   "e2e/transports",
 ]);
 const ETCD_E2E = matchPaths([
+  "e2e/docs/security",
   "e2e/etcd/processes",
   "e2e/server/secure_cluster",
 ], ETCD_TESTS);

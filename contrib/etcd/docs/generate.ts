@@ -9,6 +9,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { freeAddress } from "../../../tests/support/ports.ts";
+import { until } from "../../../tests/support/waiting.ts";
 import { flagList } from "../../../tools/reference/cli.ts";
 import { updatePages } from "../../../tools/reference/markdown.ts";
 import { metricsTable } from "../../../tools/reference/metrics.ts";
@@ -31,7 +32,12 @@ async function scrapeServer(): Promise<string> {
       if (etcd === undefined) continue;
       // The metrics of calls reveal their labels only once they have a sample.
       const range = { method: "POST", body: '{"key":"YQ=="}' };
-      await (await fetch(`${etcd}/v3/kv/range`, range)).text();
+      // The port refuses clients until the member has joined its group.
+      const response = await until(
+        () => fetch(`${etcd}/v3/kv/range`, range).catch(() => undefined),
+        { what: "get a response from the etcd port", everyMs: 100 },
+      );
+      await response.text();
       return await (await fetch(`${etcd}/metrics`)).text();
     }
     throw new Error("Cannot scrape the server: it exited before it was ready");

@@ -8,8 +8,8 @@ deno() { :; }
 # A function's name cannot contain a hyphen.
 alias balsa-etcd='launch env BALSA_EXIT_WITH_STDIN=true $SERVER'
 
-# By default, etcdctl gives up after a few seconds, which a busy host can exceed.
-export ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s
+# The defaults of etcdctl would test the speed of the host.
+etcdctl() { command etcdctl --dial-timeout=60s --command-timeout=60s "$@"; }
 
 # Replaces the addresses and paths in the files of contrib/etcd/deploy by those of
 # member $1 on this host. The members differ in their ports here, so a list

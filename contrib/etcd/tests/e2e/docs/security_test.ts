@@ -4,6 +4,7 @@ import { assert, assertMatch } from "@std/assert";
 import { freePorts } from "../../../../../tests/support/ports.ts";
 import { requires } from "../../../../../tests/support/requires.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
+import { until } from "../../../../../tests/support/waiting.ts";
 import { TestProcess } from "../../../../../tests/e2e/support/process.ts";
 
 it(
@@ -41,6 +42,13 @@ it(
         }
         member = shell(`exec ${block}`);
         await member.line(/^ready id=1 /);
+        // The etcd port refuses clients until the member has joined its group.
+        const probe =
+          `curl -sf --cacert ca.pem https://127.0.0.1:${etcd}/readyz`;
+        await until(async () => (await shell(probe).end()).code === 0, {
+          what: "see the etcd port become ready",
+          everyMs: 100,
+        });
       }
       assert(member !== undefined);
       // The output of curl and `balsa backup`.
