@@ -15,6 +15,7 @@ import { EFFECTS } from "./effects.ts";
 import { ELECTIONS } from "./elections.ts";
 import { FEED_BUGS } from "./feed.ts";
 import { FLOW } from "./flow.ts";
+import { FRAGMENTATION_BUGS } from "./fragmentation.ts";
 import { HOSTS } from "./hosts.ts";
 import { KV_MACHINE_BUGS } from "./kv_machine.ts";
 import { KV_STORAGE_BUGS } from "./kv_storage.ts";
@@ -61,4 +62,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...KV_MACHINE_BUGS,
   ...KV_STORAGE_BUGS,
   ...ACCESS_BUGS,
+  ...FRAGMENTATION_BUGS,
 ];
