@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { run } from "../../examples/kv/support/run_client.ts";
+import { balsa } from "../../cli/run.ts";
 import { Connection, NotSeen } from "../support/balancer.ts";
 import { sleep } from "../../support/waiting.ts";
 import { KvCluster, type TransportName } from "../kv/cluster.ts";
@@ -100,14 +100,14 @@ class Client {
   }
 }
 
-/** Waits until `kv restart-plan` allows a member to stop. */
+/** Waits until `balsa restart-plan` allows a member to stop. */
 async function untilItMayStop(
   id: number,
   ports: readonly number[],
 ): Promise<void> {
   const endpoints = ports.map((port) => `127.0.0.1:${port}`).join();
   const flags = ["--endpoint", endpoints, "--wait", `${PATIENCE_MS}ms`];
-  const { code, err } = await run("restart-plan", `${id}`, ...flags);
+  const { code, err } = await balsa("restart-plan", `${id}`, ...flags);
   if (code !== 0) throw new Error(err);
 }
 

@@ -3,7 +3,7 @@ import { it } from "node:test";
 import { buildProgram } from "../kv/program.ts";
 import { runRolling } from "./rolling.ts";
 
-it("no request of 40 clients fails while kv restart-plan guides a rolling restart", async () => {
+it("no request of 40 clients fails while balsa restart-plan guides a rolling restart", async () => {
   const { failures, times } = await runRolling({
     program: buildProgram(),
     transport: "tcp",
