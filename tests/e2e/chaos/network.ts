@@ -29,6 +29,11 @@ const SANDBOX_VARIABLE = "CHAOS_SANDBOX";
 const SUBNET = "10.87.0";
 /** The address of the test, whose clients connect to all members. */
 const TEST_ADDRESS = `${SUBNET}.254`;
+/**
+ * Limits a device to packets of Ethernet's size. With segmentation offload, the
+ * kernel would deliver or drop up to 64 KiB as one packet, whatever the MTU.
+ */
+const ETHERNET = "mtu 1500 gso_max_segs 1";
 /** Average time that a delayed packet takes from one member to another. */
 export const DELAY_MS = 50;
 /** Maximum deviation from the average. */
@@ -82,7 +87,7 @@ export class Network {
       "link set lo up",
       "link add name members type bridge",
       `address add ${TEST_ADDRESS}/24 dev members`,
-      "link set members up",
+      `link set members ${ETHERNET} up`,
     ]);
     const holders: ChildProcess[] = [];
     for (let id = 1; id <= size; id++) holders.push(await addMember(id));
@@ -183,13 +188,12 @@ async function addMember(id: number): Promise<ChildProcess> {
   const device = `member${id}`;
   run("ip", ["-batch", "-"], [
     `link add ${device} type veth peer name eth0 netns ${holder.pid}`,
-    // Without this setting, the kernel would drop up to 64 KiB as one packet.
-    `link set ${device} gso_max_segs 1 master members up`,
+    `link set ${device} ${ETHERNET} master members up`,
   ]);
   run("nsenter", [`--net=/proc/${holder.pid}/ns/net`, "ip", "-batch", "-"], [
     "link set lo up",
     `address add ${SUBNET}.${id}/24 dev eth0`,
-    "link set eth0 gso_max_segs 1 up",
+    `link set eth0 ${ETHERNET} up`,
   ]);
   return holder;
 }
