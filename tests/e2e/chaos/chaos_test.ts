@@ -1,5 +1,6 @@
-import { assertEquals, assertGreater } from "@std/assert";
+import { assert, assertEquals, assertGreater } from "@std/assert";
 import { describe, it } from "node:test";
+import { MAX_VALUE_BYTES } from "../../support/checked_values.ts";
 import { runFaults } from "./fault_run.ts";
 
 describe("Cluster whose members are killed under load", () => {
@@ -22,6 +23,9 @@ describe("Cluster whose members are killed under load", () => {
       assertEquals(report.missed, [], story);
       // Without operations or compacted logs, the run would prove nothing.
       assertGreater(report.operations, 100, story);
+      for (const size of [0, MAX_VALUE_BYTES]) {
+        assert(report.storedSizes.includes(size), `no value has ${size} bytes`);
+      }
       if (hasSmallLogs) assertEquals(report.cutLogs, 3, story);
     });
   }

@@ -20,7 +20,7 @@ import {
 } from "./faults.ts";
 import { isSandboxed, Network } from "./network.ts";
 import { CLIENT_FLAGS, RegisterClients } from "./register_clients.ts";
-import { seededRandom } from "../../support/random.ts";
+import { MAX_VALUE_BYTES } from "../../support/checked_values.ts";
 import { sleep } from "../../support/waiting.ts";
 
 export interface FaultRunOptions extends MemberOptions {
@@ -48,6 +48,8 @@ export interface FaultRunReport {
   /** Number of operations that returned a result or may have an effect. */
   readonly operations: number;
   readonly unknown: number;
+  /** The sizes of the values that the cluster has stored. */
+  readonly storedSizes: readonly number[];
   /** Number of members that have compacted their log. */
   readonly cutLogs: number;
 }
@@ -59,7 +61,7 @@ const CALM_MS = 4 * ELECTION_MS;
 /** Flags for members that compact their logs often. */
 const SMALL_LOG = ["--snapshot-entries", "50", "--snapshot-trailing", "10"];
 /** Size of the file system of each member. */
-const DISK = "64m";
+const DISK = "192m";
 
 interface Run {
   readonly cluster: KvCluster;
@@ -86,7 +88,7 @@ export async function runFaults(
     ],
     network,
   });
-  const clients = new RegisterClients(cluster, seededRandom(options.seed));
+  const clients = new RegisterClients(cluster, options.seed, MAX_VALUE_BYTES);
   const run = { cluster, clients, network, options, missed: [] };
   let isGood = false;
   try {
@@ -112,6 +114,7 @@ async function play(run: Run): Promise<FaultRunReport> {
   const faults = await chooseFaults(run);
   await cluster.startAll();
   await cluster.caughtUp();
+  await clients.writeBoundarySizes();
   clients.start(options.clients);
   for (const fault of faults) await inject(fault, run);
   const countCut = () =>
@@ -123,7 +126,14 @@ async function play(run: Run): Promise<FaultRunReport> {
     performance.now() < deadline
   ) await sleep(100);
   const violations = await clients.verify();
-  return { violations, missed, cutLogs: countCut(), ...clients.history.counts };
+  const { storedSizes } = clients;
+  return {
+    violations,
+    missed,
+    storedSizes,
+    cutLogs: countCut(),
+    ...clients.history.counts,
+  };
 }
 
 /** Returns true if the first segment of the log has been removed. */

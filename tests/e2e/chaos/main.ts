@@ -78,7 +78,7 @@ async function main(): Promise<number> {
   console.log(
     `runtime ${runtime}, transport ${transport}${security}, seed ${seed}`,
   );
-  const { cutLogs, missed, operations, unknown, violations } = await runFaults({
+  const report = await runFaults({
     programs,
     transport,
     hasTls: values.tls,
@@ -89,8 +89,17 @@ async function main(): Promise<number> {
     report: (line) => console.log(line),
     signal: endOfRun(count(values.seconds, "seconds")),
   });
+  const { cutLogs, missed, operations, storedSizes, unknown, violations } =
+    report;
   for (const line of violations) console.error(`violation: ${line}`);
   for (const line of missed) console.error(`missed: ${line}`);
+  const sizes = storedSizes.toSorted((a, b) => a - b);
+  const mebibytes = sizes.reduce((sum, size) => sum + size, 0) / (1 << 20);
+  console.log(
+    `stored ${sizes.length} values of ${sizes[0]} to ${sizes.at(-1)} bytes, ${
+      mebibytes.toFixed(0)
+    } MiB in total`,
+  );
   console.log(
     `${operations} operations, ${unknown} of them with an unknown outcome; ${cutLogs} logs compacted; ${violations.length} violations, ${missed.length} missed limits`,
   );

@@ -5,6 +5,8 @@
  * @module
  */
 import { Buffer } from "node:buffer";
+import { isDeepStrictEqual } from "node:util";
+import { createParser } from "eventsource-parser";
 import * as z from "zod";
 import type { KvCluster } from "../kv/cluster.ts";
 import {
@@ -12,7 +14,13 @@ import {
   type RegisterInput,
   type Value,
 } from "./register_history.ts";
-import { sleep } from "../../support/waiting.ts";
+import { ownKey, RegisterValues } from "./register_values.ts";
+import {
+  BOUNDARY_SIZES,
+  MIN_BYTES_WITH_ID,
+} from "../../support/checked_values.ts";
+import { Random } from "../../support/random.ts";
+import { sleep, until } from "../../support/waiting.ts";
 
 /**
  * Flags that the members need. The check at the end of a run reads the changes
@@ -35,6 +43,9 @@ const PACE_MS = 20;
 /** Pause between two attempts to write through each member. */
 const PROBE_MS = 50;
 
+/** Two values of this size, as base64, fit into the body of a transaction. */
+const MAX_SWAP_BYTES = 350_000;
+
 /** The body of a response that reports an error. */
 const refused = z.object({
   error: z.object({
@@ -43,17 +54,33 @@ const refused = z.object({
     outcome: z.enum(["notAppended", "unknown"]).optional(),
   }),
 });
+const base64 = z.base64().transform((it) => Buffer.from(it, "base64"));
 const transaction = z.object({
   succeeded: z.boolean(),
-  results: z.array(z.object({ value: z.base64().nullable().optional() })),
+  results: z.array(z.object({ value: base64.optional() }).nullable()),
 });
+const change = z.object({
+  changes: z.array(
+    z.object({ key: z.string(), revision: z.int(), value: base64 }),
+  ),
+});
+
+/** A write that a member has applied. */
+interface Change {
+  readonly key: string;
+  readonly revision: number;
+  readonly value: string;
+}
 
 export class RegisterClients {
   readonly history: RegisterHistory = new RegisterHistory();
   /** How long each acknowledged write took, in milliseconds. */
   readonly latenciesMs: number[] = [];
+  /** The sizes of the intact values in the changes. Set by `verify`. */
+  storedSizes: readonly number[] = [];
   readonly #cluster: KvCluster;
   readonly #random: () => number;
+  readonly #values: RegisterValues;
   /** Responses that the server must never give. */
   readonly #violations: string[] = [];
   /** The latest value that a client knows, by key. */
@@ -62,9 +89,21 @@ export class RegisterClients {
   #serial = 0;
   #stopped = false;
 
-  constructor(cluster: KvCluster, random: () => number) {
+  /** @param maxBytes The size of the largest values. */
+  constructor(cluster: KvCluster, seed: number, maxBytes: number) {
     this.#cluster = cluster;
-    this.#random = random;
+    const random = new Random(seed);
+    this.#random = random.next;
+    this.#values = new RegisterValues(random, maxBytes);
+  }
+
+  /** Writes a value of each boundary size, so that even a short run has them. */
+  async writeBoundarySizes(): Promise<void> {
+    for (const size of BOUNDARY_SIZES) {
+      await until(() => this.#writeOwnKey(size, this.#drawMember()), {
+        what: `write ${size} bytes`,
+      });
+    }
   }
 
   /** Starts clients that run until `stop` is called. */
@@ -92,9 +131,8 @@ export class RegisterClients {
     const start = performance.now();
     let servedMs: number | undefined;
     const probe = async (member: number): Promise<void> => {
-      const value = `${++this.#serial}`;
-      const input = { type: "write", value } as const;
-      const isServed = await this.#run(`probe/${value}`, input, member);
+      const size = Math.floor(this.#random() * MIN_BYTES_WITH_ID);
+      const isServed = await this.#writeOwnKey(size, member);
       if (isServed) servedMs ??= performance.now() - sinceMs;
     };
     while (servedMs === undefined && performance.now() - start < limitMs) {
@@ -112,7 +150,11 @@ export class RegisterClients {
     await this.stop();
     await this.#readKeys();
     await this.#readChanges();
-    return [...this.#violations, ...this.history.check()];
+    return [
+      ...this.#values.damage,
+      ...this.#violations,
+      ...this.history.check(),
+    ];
   }
 
   async #readKeys(): Promise<void> {
@@ -137,16 +179,15 @@ export class RegisterClients {
     // Writes with an unknown outcome may still take effect.
     await this.#cluster.quiet();
     const { ids } = this.#cluster;
-    const [changes = "", ...others] = await Promise.all(
-      ids.map((id) => readChanges(this.#cluster.url(id))),
+    const [changes = [], ...others] = await Promise.all(
+      ids.map((id) => readChanges(this.#cluster.url(id), this.#values)),
     );
-    if (others.some((other) => other !== changes)) {
+    if (others.some((other) => !isDeepStrictEqual(other, changes))) {
       this.#violations.push("the members have applied different changes");
     }
-    const stored = [...changes.matchAll(/"value":"(.*?)"/g)];
-    this.#violations.push(
-      ...this.history.checkStored(stored.map(([, value = ""]) => atob(value))),
-    );
+    const stored = changes.map(({ value }) => value);
+    this.#violations.push(...this.history.checkStored(stored));
+    this.storedSizes = stored.flatMap((it) => this.#values.sizeOf(it) ?? []);
   }
 
   async #work(): Promise<void> {
@@ -154,21 +195,34 @@ export class RegisterClients {
       const serial = ++this.#serial;
       const generation = Math.floor(serial / (KEYS * KEY_OPERATIONS));
       const key = `register/${generation}/${serial % KEYS}`;
-      const { ids } = this.#cluster;
-      // Choose from all members. Clients do not know which members are dead or
-      // cut off.
-      const member = ids[Math.floor(this.#random() * ids.length)] ?? 1;
-      await this.#run(key, this.#drawInput(key, `${serial}`), member);
+      await this.#run(key, this.#drawInput(key), this.#drawMember());
       await sleep(PACE_MS * this.#random() * 2);
     }
   }
 
-  #drawInput(key: string, value: string): RegisterInput {
+  /** Clients do not know which members are dead or cut off. */
+  #drawMember(): number {
+    const { ids } = this.#cluster;
+    return ids[Math.floor(this.#random() * ids.length)] ?? 1;
+  }
+
+  /** Writes a new value to a new key. Returns true if it was acknowledged. */
+  #writeOwnKey(size: number, member: number): Promise<boolean> {
+    const value = this.#values.create(size);
+    return this.#run(ownKey(value), { type: "write", value }, member);
+  }
+
+  #drawInput(key: string): RegisterInput {
     const draw = this.#random();
     if (draw < 0.5) return { type: "read" };
-    if (draw < 0.75) return { type: "write", value };
+    const value = this.#values.create();
     const expected = this.#latest.get(key) ?? null;
-    return { type: "compareAndSet", expected, value };
+    const canSwap = [value, expected].every((it) =>
+      it === null || (this.#values.sizeOf(it) ?? Infinity) <= MAX_SWAP_BYTES
+    );
+    return draw < 0.75 || !canSwap
+      ? { type: "write", value }
+      : { type: "compareAndSet", expected, value };
   }
 
   /** Runs an operation. Returns true if it returned a result. */
@@ -181,10 +235,10 @@ export class RegisterClients {
     const operation = this.history.begin(key, input);
     try {
       const response = await this.#request(key, input, member);
-      const text = await response.text();
+      const body = Buffer.from(await response.arrayBuffer());
       const isMissing = response.status === 404 && input.type === "read";
       if (response.ok || isMissing) {
-        const found = isMissing ? null : readResult(input, text);
+        const found = isMissing ? null : this.#readResult(key, input, body);
         operation.returned(found);
         if (input.type !== "read") {
           this.latenciesMs.push(performance.now() - startMs);
@@ -194,7 +248,8 @@ export class RegisterClients {
         this.#latest.set(key, isStored ? input.value : found ?? null);
         return true;
       }
-      const { code, message, outcome } = refused.parse(JSON.parse(text)).error;
+      const { code, message, outcome } =
+        refused.parse(JSON.parse(`${body}`)).error;
       if (outcome === "notAppended") operation.failed();
       if (response.status !== 503) {
         this.#violations.push(
@@ -224,51 +279,67 @@ export class RegisterClients {
     if (input.type === "read") return fetch(keyUrl, { signal });
     const { value } = input;
     if (input.type === "write") {
-      return fetch(keyUrl, { method: "PUT", body: value, signal });
+      const body = this.#values.bytesOf(value);
+      return fetch(keyUrl, { method: "PUT", body, signal });
     }
+    const encode = (it: string) =>
+      Buffer.from(this.#values.bytesOf(it)).toString("base64");
     const { expected } = input;
     const body = JSON.stringify({
       if: [
         expected === null
           ? { key, exists: false }
-          : { key, value: btoa(expected) },
+          : { key, value: encode(expected) },
       ],
-      then: [{ put: key, value: btoa(value) }],
+      then: [{ put: key, value: encode(value) }],
       else: [{ get: key }],
     });
     return fetch(`${url}/txn`, { method: "POST", body, signal });
   }
+
+  /** Returns the value that an operation found; `undefined` for a write. */
+  #readResult(
+    key: string,
+    input: RegisterInput,
+    body: Buffer,
+  ): Value | undefined {
+    if (input.type === "read") return this.#values.identify(key, body);
+    if (input.type === "write") return undefined;
+    const { succeeded, results } = transaction.parse(JSON.parse(`${body}`));
+    if (succeeded) return input.expected;
+    const bytes = results[0]?.value;
+    return bytes === undefined ? null : this.#values.identify(key, bytes);
+  }
 }
 
-/** Returns all changes that a member has applied, as lines of JSON. */
-async function readChanges(url: string): Promise<string> {
+/** Returns all changes that a member has applied. */
+async function readChanges(
+  url: string,
+  values: RegisterValues,
+): Promise<Change[]> {
   const signal = AbortSignal.timeout(CHANGES_MS);
-  let revision: string | null = null;
+  let last: number | undefined;
   // During an election, the member does not respond with a revision.
-  while (revision === null) {
-    const response = await fetch(`${url}/kv?limit=1`, { signal });
-    await response.arrayBuffer();
-    revision = response.headers.get("balsa-revision");
+  while (last === undefined) {
+    const response = await fetch(`${url}/kv?prefix=none`, { signal });
+    last = (await response.json()).revision;
   }
-  const last = `{"revision":${revision},`;
+  const found: Change[] = [];
+  const parser = createParser({
+    onEvent({ data, event }) {
+      if (event !== "change") return;
+      const { changes } = change.parse(JSON.parse(data));
+      for (const { key, revision, value } of changes) {
+        found.push({ key, revision, value: values.identify(key, value) });
+      }
+    },
+  });
   const { body } = await fetch(`${url}/watch?from=0`, { signal });
-  let text = "";
-  for await (const part of body?.pipeThrough(new TextDecoderStream()) ?? []) {
-    text += part;
-    if (text.endsWith("\n\n") && text.includes(last)) {
-      // Leave out comments, which depend on the time.
-      return (text.match(/^data: .*$/gm) ?? []).join("\n");
-    }
+  for await (const text of body?.pipeThrough(new TextDecoderStream()) ?? []) {
+    parser.feed(text);
+    if ((found.at(-1)?.revision ?? 0) >= last) return found;
   }
-  throw new Error(`Cannot read all changes from ${url}: found ${text}`);
-}
-
-/** Returns the value that an operation found; `undefined` for a write. */
-function readResult(input: RegisterInput, text: string): Value | undefined {
-  if (input.type === "read") return text;
-  if (input.type === "write") return undefined;
-  const { succeeded, results } = transaction.parse(JSON.parse(text));
-  if (succeeded) return input.expected;
-  const value = results[0]?.value ?? null;
-  return value === null ? null : Buffer.from(value, "base64").toString();
+  throw new Error(
+    `Cannot read all changes from ${url}: found ${found.length}, expected ${last}`,
+  );
 }

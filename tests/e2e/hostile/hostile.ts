@@ -20,7 +20,6 @@ import {
   type TlsTarget,
 } from "./attackers.ts";
 import { type Attackers, crowd } from "./crowd.ts";
-import { seededRandom } from "../../support/random.ts";
 import { HOSTS } from "../../support/certificates.ts";
 import { sleep } from "../../support/waiting.ts";
 
@@ -80,6 +79,8 @@ export interface HostileReport {
  * garbage.
  */
 const MAX_GROWTH_BYTES = 256 << 20;
+/** Small, so that the memory and the latencies show the effect of the attack. */
+const MAX_VALUE_BYTES = 100;
 const WITNESS_ID = 3;
 const CLIENTS = 4;
 const SAMPLE_MS = 250;
@@ -104,7 +105,7 @@ export async function runHostile(
       ...["--election-timeout", `${electionMs}ms`],
     ],
   });
-  const clients = new RegisterClients(cluster, seededRandom(seed));
+  const clients = new RegisterClients(cluster, seed, MAX_VALUE_BYTES);
   let witness: Witness | undefined;
   try {
     witness = await options.startWitness?.(WITNESS_ID, secret);
