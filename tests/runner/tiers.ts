@@ -80,6 +80,7 @@ const ETCD_E2E = matchPaths([
   "e2e/docs/security",
   "e2e/etcd/processes",
   "e2e/server/secure_cluster",
+  "e2e/server/websocket",
 ], ETCD_TESTS);
 
 /** What CI repeats on Bun and Node: real files, sockets, threads and encodings. */

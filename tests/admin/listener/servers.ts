@@ -17,8 +17,6 @@ import { HOSTS } from "../../support/certificates.ts";
 
 type Handshakes = NonNullable<ListenerOptions["handshakes"]>;
 
-export const ok: FetchHandler = () => new Response("ok");
-
 export function listen(
   fetch: FetchHandler,
   options?: ListenerOptions,
@@ -30,7 +28,7 @@ export function listen(
 export async function withListener(
   options: ListenerOptions,
   test: (server: HttpServer) => Promise<void>,
-  fetch: FetchHandler = ok,
+  fetch: FetchHandler = () => new Response("ok"),
 ): Promise<void> {
   const server = await listen(fetch, options);
   try {
@@ -42,9 +40,10 @@ export async function withListener(
 
 /** @param clientCa If it is set, clients need a certificate from this CA. */
 export function tlsHandshakes(
-  { cert, key }: { cert: string; key: string } = HOSTS.host,
+  own?: { readonly cert: string; readonly key: string },
   clientCa?: string,
 ): Handshakes {
+  const { cert, key } = own ?? HOSTS.host;
   const trust = new PeerTrust();
   const running = new Map<unknown, Parameters<Handshakes["start"]>[1]>();
   const server = createServer({

@@ -1,0 +1,115 @@
+/** Tests which connections and requests the ports of a server accept. */
+import { assertEquals, assertMatch, assertStringIncludes } from "@std/assert";
+import { it } from "node:test";
+import type { ProcessOptions } from "../../../../../tests/e2e/support/process.ts";
+import { freePorts } from "../../../../../tests/support/ports.ts";
+import {
+  exchange,
+  RawClient,
+} from "../../../../../tests/support/raw_client.ts";
+import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
+import { until } from "../../../../../tests/support/waiting.ts";
+import { get, put } from "../support/gateway.ts";
+import { startProgram } from "../support/program.ts";
+
+const HALF_BODY =
+  "POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\nhalf";
+
+async function serve(flags: readonly string[], options?: ProcessOptions) {
+  const [raft = 0, http = 0, etcd = 0] = await freePorts(3);
+  const server = startProgram([
+    ...["serve", "--id=1", `--members=1=127.0.0.1:${raft}`, ...flags],
+    ...[`--http=127.0.0.1:${http}`, `--etcd=127.0.0.1:${etcd}`],
+    `--data=${temporaryDirectory()}`,
+  ], options);
+  const at = (port: number) => ({ address: { host: "127.0.0.1", port } });
+  return Object.assign(server, {
+    raft: at(raft),
+    http: at(http),
+    etcd: at(etcd),
+  });
+}
+
+it("a server refuses to start if its open file limit is too low", async () => {
+  await using server = await serve([], { script: `ulimit -n 95; exec "$@"` });
+  const { code, err } = await server.end();
+  assertEquals(code, 1);
+  assertStringIncludes(err, "may open only 95 files, expected at least");
+});
+
+for (
+  const [what, sent] of [["idle connections", ""], [
+    "half-sent requests",
+    HALF_BODY,
+  ]] as const
+) {
+  it(`a server that may open only 128 files accepts writes despite 300 ${what} per port`, async () => {
+    // Small segments and frequent snapshots make the member open files often.
+    await using server = await serve(
+      [
+        "--segment-bytes=4096",
+        "--snapshot-entries=10",
+        "--snapshot-trailing=0",
+      ],
+      { script: `ulimit -n 128; exec "$@"` },
+    );
+    await server.line(/^ready/);
+    await put(server, "a", "first");
+    const { etcd, http, raft } = server;
+    const clients = Array.from({ length: 300 }, () => [
+      new RawClient(http).send(sent),
+      new RawClient(etcd).send(sent),
+      new RawClient(raft),
+    ]).flat();
+    let closedCount = 0;
+    for (const { closed } of clients) void closed.then(() => closedCount += 1);
+    try {
+      await until(() => closedCount > 128);
+      for (let i = 1; i <= 50; i += 1) {
+        await put(server, "a", `${i}`.repeat(500));
+      }
+      assertEquals(await get(server, "a"), "50".repeat(500));
+      assertEquals((await server.signal("SIGTERM")).code, 0);
+    } finally {
+      await Promise.all(clients.map((client) => client.end()));
+    }
+  });
+}
+
+it("--host-names sets the host names of both ports", async () => {
+  await using server = await serve(["--host-names=kv.example,KV2.example"]);
+  await server.line(/^ready/);
+  await put(server, "a", "1");
+  const { etcd, http } = server;
+  const requests = [
+    [http, "GET /status"],
+    [etcd, "GET /metrics"],
+    [etcd, "GET /version"],
+    [etcd, "POST /v3/maintenance/status"],
+  ] as const;
+  for (const [name, status] of [["kv2.example", 200], ["evil.example", 403]]) {
+    const head = `HTTP/1.1\r\nHost: ${name}\r\nConnection: close\r\n\r\n`;
+    for (const [port, line] of requests) {
+      assertStringIncludes(
+        await exchange(port, `${line} ${head}`),
+        `HTTP/1.1 ${status} `,
+        line,
+      );
+    }
+    assertMatch(await exchange(etcd, `GET /livez ${head}`), /^HTTP\/1.1 200 /);
+  }
+});
+
+it("the admin port tells its clients to disconnect during --drain", async () => {
+  await using server = await serve(["--drain=10m"]);
+  await server.line(/^ready/);
+  server.send("SIGTERM");
+  await server.line(/is stopping: SIGTERM/, "err");
+  assertMatch(
+    await exchange(
+      server.http,
+      "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n",
+    ),
+    /^HTTP\/1.1 200 [^]*^connection: close\r$/im,
+  );
+});
