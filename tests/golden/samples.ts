@@ -120,7 +120,6 @@ function kvCommands(round: number): KvCommand[] {
   const lease = 2n ** 60n + BigInt(round);
   const lock = { type: "lock", name: "job", ttlMs: DAY_MS } as const;
   return [
-    { type: "startAt", revision: 100 },
     { type: "identify", id: 7 },
     { type: "setHistory", changes: 1_000, bytes: 1 << 20 },
     { type: "setFull", isFull: false },
@@ -150,7 +149,7 @@ function kvCommands(round: number): KvCommand[] {
         { type: "revoke", lease: 9 },
       ],
     },
-    { type: "compact", revision: 101 },
+    { type: "compact", revision: 2 },
   ];
 }
 
@@ -183,7 +182,7 @@ const KV: Sample = {
         leases: await group.read({ type: "leases" }),
         lock: await group.read({ type: "lock", name: "job" }),
       }),
-      history: () => list(102),
+      history: () => list(3),
       checksum: () => machine.checksum(),
     };
   },

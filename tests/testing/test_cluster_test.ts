@@ -170,8 +170,8 @@ describe("startTestCluster", () => {
       size: 1,
     });
     const member = cluster.member(1);
-    await member.propose({ type: "grant", ttlMs: MINUTE });
-    const lease = cluster.machine(1).lastLeaseId;
+    const lease = 7;
+    await member.propose({ type: "grant", ttlMs: MINUTE, lease });
     await member.propose({
       type: "put",
       key: "a",

@@ -71,12 +71,6 @@ export interface LockGroup {
       readonly timeoutMs?: number | undefined;
     },
   ): Promise<{ readonly result: KvResult }>;
-  /**
-   * Creates the error for a lost lock or lease.
-   *
-   * @default {a `RaftError` with the code `leadershipLost`}
-   */
-  readonly lossError?: ((message: string) => Error) | undefined;
 }
 
 /**
@@ -293,7 +287,7 @@ export class KeptLease {
   readonly #ttlMs: number;
   readonly #what: string;
   readonly #lost = new AbortController();
-  /** When the latest successful grant or renewal was sent. */
+  /** When the latest successful renewal was sent. */
   #renewedAt = LONG_AGO;
   /** When the renewal in progress was sent. */
   #askedAt = LONG_AGO;
@@ -313,17 +307,6 @@ export class KeptLease {
     this.id = lease.id;
     this.#ttlMs = lease.ttlMs;
     this.#what = lease.what;
-  }
-
-  static async grant(group: LockGroup, ttlMs: number): Promise<KeptLease> {
-    const sentAt = now();
-    const { result } = await group.propose({ type: "grant", ttlMs });
-    if (result.type !== "lease") throw refusalError(result, "create a lease");
-    // Generated ids are never bigints.
-    const id = Number(result.lease);
-    const lease = new KeptLease(group, { id, ttlMs, what: `the lease ${id}` });
-    lease.#renewedAt = sentAt;
-    return lease;
   }
 
   /**
@@ -389,8 +372,7 @@ export class KeptLease {
 
   lossError(reason: string): Error {
     const message = `Cannot keep ${this.#what}: ${reason}`;
-    return this.#group.lossError?.(message) ??
-      new RaftError("leadershipLost", message);
+    return new RaftError("leadershipLost", message);
   }
 
   /** The guaranteed remaining TTL; negative once the lease may have expired. */

@@ -7,10 +7,7 @@ import {
   KvMachine,
   withLock,
 } from "../../../src/machines/kv/mod.ts";
-import {
-  KeptLease,
-  type LockGroup,
-} from "../../../src/machines/kv/with_lock.ts";
+import type { LockGroup } from "../../../src/machines/kv/with_lock.ts";
 
 const LOCK = { name: "job", owner: "a", ttlMs: 1_000 };
 /** Guards against endless retries. */
@@ -53,20 +50,14 @@ describe("withLock()", () => {
     performance.now = now;
   });
 
-  it("rejects with `storeFull` if the store is full, as does granting a lease", async () => {
+  it("rejects with `storeFull` if the store is full", async () => {
     apply({ type: "setFull", isFull: true });
-    const group = groupWith();
-    for (
-      const { code, outcome, retryable } of [
-        await catchFailure(group),
-        await assertRejects(() => KeptLease.grant(group, 1_000), RaftError),
-      ]
-    ) {
-      assertEquals(
-        [code, outcome, retryable],
-        ["storeFull", "notAppended", false],
-      );
-    }
+    const { code, outcome, retryable } = await catchFailure(groupWith());
+    assertEquals([code, outcome, retryable], [
+      "storeFull",
+      "notAppended",
+      false,
+    ]);
   });
 
   it("gives up if every leader fails", async () => {
