@@ -4,27 +4,13 @@
  *
  * @module
  */
-import { RAW_TEXT_TAG } from "./cbor_writer.ts";
 
 /** Limits for an untrusted CBOR item. */
 export interface CborLimits {
-  /** Maximum nesting of arrays and objects. 1 for a flat array. */
+  /** Maximum nesting of arrays. 1 for a flat array. */
   readonly maxDepth: number;
   /** Maximum number of items, including arrays. */
   readonly maxItems: number;
-  /**
-   * If `true`, objects are accepted too: maps and `undefined`. The decoder
-   * renames the key `__proto__` (H133). Check the fields of each object.
-   *
-   * @default {false}
-   */
-  readonly objects?: boolean | undefined;
-  /**
-   * Whether to also accept any number, 64-bit bigints and ill-formed strings.
-   *
-   * @default {false}
-   */
-  readonly allScalars?: boolean | undefined;
 }
 
 /** The result of a scan. */
@@ -33,21 +19,19 @@ export interface CborScan {
   readonly hasBytes: boolean;
 }
 
-const FLOAT64 = 0xfb;
 const HAS_BYTES: CborScan = { hasBytes: true };
 const NO_BYTES: CborScan = { hasBytes: false };
 
 /**
  * Checks that `bytes` is exactly one CBOR item within the limits. Accepts
  * unsigned safe integers (H122), byte strings and text strings of known length,
- * booleans, null and arrays, and maps only on request (H133). Refuses tags,
- * floats and indefinite lengths. Allocates only a small stack, does not recurse,
- * and reads each item head once.
+ * booleans, null and arrays. Refuses maps (H133), tags, floats and indefinite
+ * lengths. Allocates only a small stack, does not recurse, and reads each item
+ * head once.
  *
  * @throws {Error} If the check fails. The message contains the position.
  */
 export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
-  const { allScalars = false, objects = false } = limits;
   const end = bytes.length;
   // Number of remaining items in each open array. The outermost "array" is the
   // input, which contains exactly one item.
@@ -73,19 +57,14 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
     }
     const head = bytes[at] ?? 0;
     const major = head >> 5;
-    if (head === FLOAT64 && allScalars && at + 9 <= end) {
-      at += 9;
-      continue;
-    }
     if (major === 7) {
-      if (head < 0xf4 || head > (objects ? 0xf7 : 0xf6)) {
+      if (head < 0xf4 || head > 0xf6) {
         fail("an unsupported value", at);
       }
       at++;
       continue;
     }
-    const isScalar = major === 1 || major === 6;
-    if (isScalar ? !allScalars : major === 5 && !objects) {
+    if (major === 1 || major > 4) {
       fail(`unexpected item of type ${major}`, at);
     }
     const width = headBytes(head);
@@ -93,14 +72,7 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
     const value = width === 1 ? head & 31 : argument(bytes, at, width);
     if (value > Number.MAX_SAFE_INTEGER) fail("an integer above 2^53-1", at);
     at += width;
-    if (major <= 1) continue;
-    if (major === 6) {
-      if (!isScalarTag(value, bytes[at] ?? 0)) fail("an unsupported tag", at);
-      // A tag and its content count as a single item.
-      remaining++;
-      items--;
-      continue;
-    }
+    if (major === 0) continue;
     // Each item takes at least one byte, so there cannot be more items than
     // remaining bytes.
     if (value > end - at) fail("a length exceeds the input", at);
@@ -111,16 +83,9 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
     }
     if (open.length > limits.maxDepth) fail("arrays are nested too deeply", at);
     open[open.length - 1] = remaining;
-    // Each field of an object has a key and a value.
-    remaining = major === 4 ? value : 2 * value;
+    remaining = value;
     open.push(remaining);
   }
-}
-
-/** @param head The first byte of the tag's content, which must be a byte string. */
-function isScalarTag(tag: number, head: number): boolean {
-  if (head >> 5 !== 2) return false;
-  return tag === RAW_TEXT_TAG || (tag === 2 || tag === 3) && (head & 31) <= 8;
 }
 
 /** Returns the length of an item head, or 0 for an unsupported form. */

@@ -166,17 +166,11 @@ describe("encodeCborBriefly()", () => {
 });
 
 describe("decodeStrictCbor()", () => {
-  it("accepts any number or string with allScalars, but still rejects other tags", () => {
-    const limits = { ...LIMITS, allScalars: true };
-    for (const value of [-1, -(2 ** 40), 2n ** 63n, -(2n ** 63n), "e\udcff"]) {
-      const bytes = encodeCbor([value]);
-      assertThrows(() => decodeStrictCbor(bytes, LIMITS));
-      assertEquals(decodeStrictCbor(bytes, limits), [value]);
-      assertThrows(() => decodeStrictCbor(bytes.subarray(0, -1), limits));
-    }
-    for (const value of [2n ** 64n, new Date(0), new Set([1])]) {
-      const decode = () => decodeStrictCbor(encodeCbor(value), limits);
-      assertThrows(decode, Error, "tag");
+  it("rejects negative numbers, floats, tags, maps and undefined", () => {
+    const numbers = [-1, 0.5, 2n ** 64n, -(2n ** 63n)];
+    for (const value of [...numbers, "e\udcff", new Date(0), {}, undefined]) {
+      const decode = () => decodeStrictCbor(encodeCbor([value]), LIMITS);
+      assertThrows(decode, Error, "Cannot decode CBOR");
     }
   });
 
@@ -187,17 +181,6 @@ describe("decodeStrictCbor()", () => {
     assertThrows(() => decodeStrictCbor(wide, LIMITS), Error, "items");
     const deep = encodeCbor([[[1]]]);
     assertThrows(() => decodeStrictCbor(deep, LIMITS), Error, "deep");
-  });
-
-  it("accepts objects only on request, and counts their fields", () => {
-    const plain = [{ a: undefined, b: [1] }];
-    const bytes = encodeCbor(plain);
-    assertThrows(() => decodeStrictCbor(bytes, LIMITS), Error, "type 5");
-    const limits = { maxDepth: 3, maxItems: 7, objects: true };
-    assertEquals(decodeStrictCbor(bytes, limits), plain);
-    for (const less of [{ maxDepth: 2 }, { maxItems: 6 }]) {
-      assertThrows(() => decodeStrictCbor(bytes, { ...limits, ...less }));
-    }
   });
 
   it("decodes a very long integer in linear time", () => {

@@ -116,15 +116,14 @@ describe("a value with shared references", () => {
   });
 
   it("cannot be built with CBOR tags in a request", () => {
-    const limits = {
-      maxDepth: 9,
-      maxItems: 99,
-      objects: true,
-      allScalars: true,
-    };
+    const limits = { maxDepth: 9, maxItems: 99 };
     // A shared value with a reference to it, and a table of packed values.
     for (const hex of ["82d81c80d81d00", "d833848180808082e0e0"]) {
-      assertThrows(() => decodeStrictCbor(fromHex(hex), limits), Error, "tag");
+      assertThrows(
+        () => decodeStrictCbor(fromHex(hex), limits),
+        Error,
+        "type 6",
+      );
     }
   });
 });
