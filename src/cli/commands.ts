@@ -66,7 +66,7 @@ export const JSON_FORM: FlagSpec = {
   name: "json",
   help: "print the result as JSON",
 };
-export const GROUP: FlagSpec = {
+const GROUP: FlagSpec = {
   name: "group",
   value: "N",
   help: "number of the group to use (the first group)",
@@ -76,7 +76,7 @@ export const ANY_GROUP: FlagSpec = {
   value: "GROUP",
   help: "number or name of the group to use (the first group)",
 };
-export const WAIT: FlagSpec = {
+const WAIT: FlagSpec = {
   name: "wait",
   value: "TIME",
   help: "how long to wait (no limit)",
@@ -109,6 +109,12 @@ const YES: FlagSpec = {
     "make the changes; without this flag, the command only prints what it would do",
 };
 
+/** The flags of all commands that send requests. */
+const CONNECTION = [ENDPOINT, TOKEN_FILE, ...TLS_FILES];
+const OF_HOST = [JSON_FORM, ...CONNECTION];
+const OF_GROUP = [ANY_GROUP, ...OF_HOST];
+const CHANGE_FLAGS = [EXPECT, ...OF_GROUP];
+
 const MEMBER_NOTE = "MEMBER is a member's ID or Raft address.";
 
 /** Returns a function that loads a command of `tool_commands.ts` and runs it. */
@@ -119,238 +125,158 @@ function tool(name: ToolName): Command["run"] {
   };
 }
 
-/**
- * Returns the commands that every program has, grouped by help heading.
- *
- * @param connection The flags of all commands that send requests.
- */
-export function adminSections(
-  connection: readonly FlagSpec[],
-): Program["sections"] {
-  const ofHost = [JSON_FORM, ...connection];
-  const ofGroup = [ANY_GROUP, ...ofHost];
-  return {
-    "State of the cluster": stateCommands(ofGroup, connection),
-    "Members": {
-      ...memberCommands(ofGroup),
-      ...restartCommands(ofGroup, ofHost),
-    },
-    "Groups": groupCommands(ofHost),
-    "Data": dataCommands(ofGroup, ofHost),
-    "Data directories": DIRECTORY_COMMANDS,
-  };
-}
+const STATE_COMMANDS: Commands = {
+  status: {
+    takes: "",
+    help: "print the state of one member",
+    flags: OF_GROUP,
+    examples: ["", "--endpoint 127.0.0.1:8002"],
+    run: showStatus,
+  },
+  explain: {
+    takes: "",
+    help: "explain whether a member can serve requests",
+    flags: OF_GROUP,
+    examples: ["", "--endpoint 127.0.0.1:8002"],
+    run: explain,
+  },
+  ready: {
+    takes: "",
+    help: "exit with 0 if a member is ready, and with 1 otherwise",
+    flags: [
+      { ...WAIT, help: "how long to wait until a member is ready (0)" },
+      JSON_FORM,
+      ...CONNECTION,
+    ],
+    examples: ["", "--wait 30s && ./import.sh"],
+    notes:
+      "A member is ready when it knows the leader and has caught up in all groups.",
+    run: untilReady,
+  },
+  events: {
+    takes: "",
+    help: "print recent events, such as leader changes",
+    flags: [JSON_FORM, ...CONNECTION],
+    examples: [""],
+    run: showEvents,
+  },
+  metrics: {
+    takes: "",
+    help: "print one member's metrics in Prometheus format",
+    flags: CONNECTION,
+    examples: ["", "| grep leader"],
+    run: showMetrics,
+  },
+};
 
-function stateCommands(
-  ofGroup: readonly FlagSpec[],
-  connection: readonly FlagSpec[],
-): Commands {
-  return {
-    status: {
-      takes: "",
-      help: "print the state of one member",
-      flags: ofGroup,
-      examples: ["", "--endpoint 127.0.0.1:8002"],
-      run: showStatus,
-    },
-    explain: {
-      takes: "",
-      help: "explain whether a member can serve requests",
-      flags: ofGroup,
-      examples: ["", "--endpoint 127.0.0.1:8002"],
-      run: explain,
-    },
-    ready: {
-      takes: "",
-      help: "exit with 0 if a member is ready, and with 1 otherwise",
-      flags: [
-        { ...WAIT, help: "how long to wait until a member is ready (0)" },
-        JSON_FORM,
-        ...connection,
-      ],
-      examples: ["", "--wait 30s && ./import.sh"],
-      notes:
-        "A member is ready when it knows the leader and has caught up in all groups.",
-      run: untilReady,
-    },
-    events: {
-      takes: "",
-      help: "print recent events, such as leader changes",
-      flags: [JSON_FORM, ...connection],
-      examples: [""],
-      run: showEvents,
-    },
-    metrics: {
-      takes: "",
-      help: "print one member's metrics in Prometheus format",
-      flags: connection,
-      examples: ["", "| grep leader"],
-      run: showMetrics,
-    },
-  };
-}
-
-function memberCommands(ofGroup: readonly FlagSpec[]): Commands {
-  const change = [EXPECT, ...ofGroup];
-  return {
-    members: {
-      takes: "",
-      help: "print the members and the configuration version",
-      flags: ofGroup,
-      examples: ["", "--json"],
-      run: listMembers,
-    },
-    add: {
-      takes: "[ID=]HOST:PORT…",
-      help: "add members, or readmit an address that was removed",
-      flags: [
-        {
-          name: "role",
-          value: "voter|learner|staging|witness",
-          help: "role of the new members, if you specify their IDs (voter)",
-        },
-        ...change,
-      ],
-      examples: ["10.0.0.4:9001", "4=10.0.0.4:9001 --role learner"],
-      notes:
-        `If you omit the ID, the group chooses one. The server then joins automatically
+const MEMBER_COMMANDS: Commands = {
+  members: {
+    takes: "",
+    help: "print the members and the configuration version",
+    flags: OF_GROUP,
+    examples: ["", "--json"],
+    run: listMembers,
+  },
+  add: {
+    takes: "[ID=]HOST:PORT…",
+    help: "add members, or readmit an address that was removed",
+    flags: [
+      {
+        name: "role",
+        value: "voter|learner|staging|witness",
+        help: "role of the new members, if you specify their IDs (voter)",
+      },
+      ...CHANGE_FLAGS,
+    ],
+    examples: ["10.0.0.4:9001", "4=10.0.0.4:9001 --role learner"],
+    notes:
+      `If you omit the ID, the group chooses one. The server then joins automatically
 and becomes a voter once it has caught up. If you give an ID, first start the
 server with that ID and the join option.`,
-      run: addMembers,
-    },
-    move: {
-      takes: "MEMBER=HOST:PORT…",
-      help: "change the Raft addresses of members",
-      flags: change,
-      examples: ["4=10.0.0.5:9001", "10.0.0.4:9001=10.0.0.5:9001"],
-      notes: MEMBER_NOTE,
-      run: moveMembers,
-    },
-    remove: {
-      takes: "MEMBER…",
-      help: "remove members permanently",
-      flags: change,
-      examples: ["10.0.0.4:9001", "4 5 --expect 12"],
-      notes: MEMBER_NOTE,
-      run: changeMembers("remove"),
-    },
-    promote: {
-      takes: "MEMBER…",
-      help: "turn learners into voters",
-      flags: change,
-      examples: ["4"],
-      notes: MEMBER_NOTE,
-      run: changeMembers("promote"),
-    },
-    demote: {
-      takes: "MEMBER…",
-      help: "turn voters into learners",
-      flags: change,
-      examples: ["4"],
-      notes: MEMBER_NOTE,
-      run: changeMembers("demote"),
-    },
-  };
-}
+    run: addMembers,
+  },
+  move: {
+    takes: "MEMBER=HOST:PORT…",
+    help: "change the Raft addresses of members",
+    flags: CHANGE_FLAGS,
+    examples: ["4=10.0.0.5:9001", "10.0.0.4:9001=10.0.0.5:9001"],
+    notes: MEMBER_NOTE,
+    run: moveMembers,
+  },
+  remove: {
+    takes: "MEMBER…",
+    help: "remove members permanently",
+    flags: CHANGE_FLAGS,
+    examples: ["10.0.0.4:9001", "4 5 --expect 12"],
+    notes: MEMBER_NOTE,
+    run: changeMembers("remove"),
+  },
+  promote: {
+    takes: "MEMBER…",
+    help: "turn learners into voters",
+    flags: CHANGE_FLAGS,
+    examples: ["4"],
+    notes: MEMBER_NOTE,
+    run: changeMembers("promote"),
+  },
+  demote: {
+    takes: "MEMBER…",
+    help: "turn voters into learners",
+    flags: CHANGE_FLAGS,
+    examples: ["4"],
+    notes: MEMBER_NOTE,
+    run: changeMembers("demote"),
+  },
+};
 
-function restartCommands(
-  ofGroup: readonly FlagSpec[],
-  ofHost: readonly FlagSpec[],
-): Commands {
-  return {
-    transfer: {
-      takes: "[MEMBER]",
-      help: "transfer leadership, optionally to a given member",
-      flags: ofGroup,
-      examples: ["", "2"],
-      notes: MEMBER_NOTE,
-      run: transferLeadership,
-    },
-    "restart-plan": {
-      takes: "[MEMBER]",
-      help: "show which members can be stopped safely",
-      flags: [WAIT, ...ofHost],
-      examples: ["", "2 --wait 5m && ssh host-2 systemctl restart orders"],
-      notes:
-        `If you specify MEMBER, the command waits until that member is safe to stop.
+const RESTART_COMMANDS: Commands = {
+  transfer: {
+    takes: "[MEMBER]",
+    help: "transfer leadership, optionally to a given member",
+    flags: OF_GROUP,
+    examples: ["", "2"],
+    notes: MEMBER_NOTE,
+    run: transferLeadership,
+  },
+  "restart-plan": {
+    takes: "[MEMBER]",
+    help: "show which members can be stopped safely",
+    flags: [WAIT, ...OF_HOST],
+    examples: ["", "2 --wait 5m && ssh host-2 systemctl restart orders"],
+    notes:
+      `If you specify MEMBER, the command waits until that member is safe to stop.
 ${MEMBER_NOTE}`,
-      run: planRestart,
-    },
-  };
-}
+    run: planRestart,
+  },
+};
 
-function groupCommands(flags: readonly FlagSpec[]): Commands {
-  return {
-    groups: {
-      takes: "",
-      help: "print the groups with their leaders and members",
-      flags,
-      examples: [""],
-      run: listGroups,
-    },
-    "groups create": {
-      takes: "NAME",
-      help: "create a group in the application's catalog",
-      flags,
-      examples: ["7"],
-      run: createGroup,
-    },
-    "groups delete": {
-      takes: "NAME",
-      help: "delete a group and its data",
-      flags: [{
-        name: "force",
-        help:
-          "delete a group that has lost its quorum; shut down all removed servers first",
-      }, ...flags],
-      examples: ["7", "7 --force"],
-      run: deleteGroup,
-    },
-  };
-}
-
-function dataCommands(
-  ofGroup: readonly FlagSpec[],
-  ofHost: readonly FlagSpec[],
-): Commands {
-  return {
-    snapshot: {
-      takes: "",
-      help: "take a snapshot on one member and compact its log",
-      flags: ofGroup,
-      examples: ["", "--endpoint 127.0.0.1:8002"],
-      run: takeSnapshot,
-    },
-    backup: {
-      takes: "FILE",
-      help: "back up all groups and verify the backup",
-      flags: [{
-        name: "consistency",
-        value: "linearizable|stale",
-        help:
-          "how recent the data must be; a stale backup works without a quorum (linearizable)",
-      }, ...ofHost],
-      examples: ["monday.backup", "monday.backup --consistency stale"],
-      run: tool("backup"),
-    },
-    "verify-backup": {
-      takes: "FILE",
-      help: "check all data in a backup",
-      flags: [JSON_FORM],
-      examples: ["monday.backup"],
-      run: tool("verifyBackup"),
-    },
-    restore: RESTORE,
-    "clear-client": {
-      takes: "CLIENT",
-      help: "reject all further writes from one client",
-      flags: ofGroup,
-      examples: ["till-4"],
-      notes: "CLIENT is the name of the client's session.",
-      run: clearClient,
-    },
-  };
-}
+const GROUP_COMMANDS: Commands = {
+  groups: {
+    takes: "",
+    help: "print the groups with their leaders and members",
+    flags: OF_HOST,
+    examples: [""],
+    run: listGroups,
+  },
+  "groups create": {
+    takes: "NAME",
+    help: "create a group in the application's catalog",
+    flags: OF_HOST,
+    examples: ["7"],
+    run: createGroup,
+  },
+  "groups delete": {
+    takes: "NAME",
+    help: "delete a group and its data",
+    flags: [{
+      name: "force",
+      help:
+        "delete a group that has lost its quorum; shut down all removed servers first",
+    }, ...OF_HOST],
+    examples: ["7", "7 --force"],
+    run: deleteGroup,
+  },
+};
 
 const RESTORE: Command = {
   takes: "FILE",
@@ -393,6 +319,44 @@ const RESTORE: Command = {
 new deployment name. If --members contains no IDs, the members are numbered
 from 1 in the sorted order of their addresses.`,
   run: tool("restore"),
+};
+
+const DATA_COMMANDS: Commands = {
+  snapshot: {
+    takes: "",
+    help: "take a snapshot on one member and compact its log",
+    flags: OF_GROUP,
+    examples: ["", "--endpoint 127.0.0.1:8002"],
+    run: takeSnapshot,
+  },
+  backup: {
+    takes: "FILE",
+    help: "back up all groups and verify the backup",
+    flags: [{
+      name: "consistency",
+      value: "linearizable|stale",
+      help:
+        "how recent the data must be; a stale backup works without a quorum (linearizable)",
+    }, ...OF_HOST],
+    examples: ["monday.backup", "monday.backup --consistency stale"],
+    run: tool("backup"),
+  },
+  "verify-backup": {
+    takes: "FILE",
+    help: "check all data in a backup",
+    flags: [JSON_FORM],
+    examples: ["monday.backup"],
+    run: tool("verifyBackup"),
+  },
+  restore: RESTORE,
+  "clear-client": {
+    takes: "CLIENT",
+    help: "reject all further writes from one client",
+    flags: OF_GROUP,
+    examples: ["till-4"],
+    notes: "CLIENT is the name of the client's session.",
+    run: clearClient,
+  },
 };
 
 const DIRECTORY_COMMANDS: Commands = {
@@ -476,13 +440,11 @@ const DIRECTORY_COMMANDS: Commands = {
   },
 };
 
-const CONNECTION = [ENDPOINT, TOKEN_FILE, ...TLS_FILES];
-const WRITE_FLAGS = [ANY_GROUP, JSON_FORM, ...CONNECTION];
 const ROW_FLAGS = [{
   name: "expect",
   value: "ETAG",
   help: "the row's etag, which data --key prints; required",
-}, ...WRITE_FLAGS];
+}, ...OF_GROUP];
 const BROWSE_FLAGS = [
   {
     name: "limit",
@@ -519,7 +481,7 @@ const TABLE_COMMANDS: Commands = {
       name: "kind",
       value: "command|query",
       help: "which one to run, if both have this name",
-    }, ...WRITE_FLAGS],
+    }, ...OF_GROUP],
     examples: ["stats", `hold '{"seat":"A1"}'`],
     run: runCall,
   },
@@ -547,14 +509,14 @@ const TABLE_COMMANDS: Commands = {
   "timers retry": {
     takes: "TIMER",
     help: "run a failed timer now",
-    flags: WRITE_FLAGS,
+    flags: OF_GROUP,
     examples: ["1893456000000-a2c700a0"],
     run: repairTimer,
   },
   "timers cancel": {
     takes: "TIMER",
     help: "delete a timer without running it",
-    flags: WRITE_FLAGS,
+    flags: OF_GROUP,
     examples: ["1893456000000-a2c700a0"],
     run: repairTimer,
   },
@@ -564,7 +526,7 @@ const SQLITE_COMMANDS: Commands = {
   sql: {
     takes: "[SQL]",
     help: "run SQL from the argument, standard input or a prompt",
-    flags: WRITE_FLAGS,
+    flags: OF_GROUP,
     examples: ["", `"SELECT * FROM users"`, "< dump.sql"],
     notes:
       `A script, such as a .dump of the sqlite3 shell, runs atomically. At the prompt,
@@ -588,7 +550,11 @@ export const BALSA: Program = {
   version: manifest.version,
   about: "Operates a cluster through its admin app, and works on its data.",
   sections: {
-    ...adminSections(CONNECTION),
+    "State of the cluster": STATE_COMMANDS,
+    "Members": { ...MEMBER_COMMANDS, ...RESTART_COMMANDS },
+    "Groups": GROUP_COMMANDS,
+    "Data": DATA_COMMANDS,
+    "Data directories": DIRECTORY_COMMANDS,
     "Tables and timers": TABLE_COMMANDS,
     "Replicated SQLite": SQLITE_COMMANDS,
   },

@@ -26,7 +26,7 @@ export function completions(
 ): string {
   const root = new RootCommand();
   for (const [name, command] of Object.entries(commands)) {
-    // The library completes `lease grant` only if `lease` is registered too.
+    // The library completes `row set` only if `row` is registered too.
     const [family = ""] = name.split(" ");
     if (!root.commands.has(family)) root.command(family, "");
     const completed = root.command(name, command.help);

@@ -27,7 +27,6 @@ const FORMS: Readonly<Partial<Record<string, Form>>> = {
   ID,
   INDEX: ID,
   N: ID,
-  REVISION: COUNT,
   VERSION: COUNT,
   TIME: [
     (text) => /^\d{1,9}(ms|s|m)?$/.test(text),

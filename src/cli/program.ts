@@ -27,7 +27,7 @@ const BUILT_IN: Commands = {
     takes: "[COMMAND…]",
     help: "print a command's flags and usage examples",
     flags: [],
-    examples: ["", "restore", "groups create"],
+    examples: ["", "completion"],
     run: ({ args, io, program }) => {
       const [first = ""] = args;
       if (args.length > 0 && namesBelow(program, first).length === 0) {
@@ -135,7 +135,7 @@ export function parseCommand(
   try {
     const { operands, unknown } = parser().parseOptions(args);
     const isUnnamed = operands.length + unknown.length === 0;
-    if (isUnnamed) args.unshift(program.defaultCommand ?? "help");
+    if (isUnnamed) args.unshift("help");
     parser().parse(args, { from: "user" });
     if (parsed !== undefined) checkCommand(parsed, args);
     return parsed;

@@ -37,7 +37,7 @@ export function ownProcess(): Process {
  *
  * @returns A function that removes the listener.
  */
-export function onStopSignal(
+function onStopSignal(
   signal: StopSignal,
   listener: () => void,
 ): () => void {
