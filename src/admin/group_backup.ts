@@ -49,14 +49,14 @@ export async function backUpGroups(
 
 async function capture(
   view: HostView,
-  { group, name, raftGroup }: ListedGroup,
+  { group, name }: ListedGroup,
   options: Options,
 ): Promise<GroupBackup> {
   const deadline = performance.now() + options.timeoutMs;
   try {
     for (;; await view.pause(POLL_MS)) {
       const member = view.find(group);
-      if (member?.group === raftGroup) return await member.backup(options);
+      if (member !== undefined) return await member.backup(options);
       if (performance.now() >= deadline) break;
     }
     throw new RaftError("overloaded", "Its member does not run on this host");
@@ -75,8 +75,7 @@ async function captureList(
   view: HostView,
   options: Options,
 ): Promise<{ backup: GroupBackup; listed: readonly ListedGroup[] }> {
-  const toKey = (all: readonly ListedGroup[]) =>
-    `${all.map((it) => it.raftGroup)}`;
+  const toKey = (all: readonly ListedGroup[]) => `${all.map((it) => it.group)}`;
   for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
     const before = view.list().slice(1);
     const backup = await view.get().backup(options);

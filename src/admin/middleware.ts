@@ -141,10 +141,7 @@ const PARTS = {
   cookie: ["cookies", "cookie"],
 } as const;
 
-/**
- * @throws {Problem} 400, if the validation of a request has failed. A custom issue
- *   can choose another `status` and `code` in its `params`.
- */
+/** @throws {Problem} 400, if the validation of a request has failed. */
 export function refuseInvalid(
   result:
     & { readonly target: keyof ValidationTargets }
@@ -164,12 +161,9 @@ export function refuseInvalid(
   }
   const [issue] = issues;
   const where = issue?.path.length ? `${issue.path.join(".")}: ` : "";
-  const {
-    status = 400,
-    code = target === "json" ? malformedCode(context) : "badRequest",
-  } = issue?.code === "custom" && issue.params || {};
+  const code = target === "json" ? malformedCode(context) : "badRequest";
   const message = `Cannot read the ${what}: ${where}${issue?.message}`;
-  throw new Problem(status, code, message);
+  throw new Problem(400, code, message);
 }
 
 /** Creates the response for a failed request. */

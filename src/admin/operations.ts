@@ -84,8 +84,8 @@ export class Operations {
 
   async changeMembers(group: number, change: ChangeBody): Promise<ChangedBody> {
     const { catalog, first } = this.#view;
-    const raftGroup = this.#view.get(group).group;
-    if (catalog?.list().some(({ group }) => group === raftGroup)) {
+    const member = this.#view.get(group);
+    if (catalog?.list().some((it) => it.group === member.group)) {
       throw new Problem(
         409,
         "notFirstGroup",

@@ -117,15 +117,14 @@ export function errorCode(error: unknown): string {
 /**
  * Describes the response for a failed request. For a write, `outcome` tells the
  * client whether the write may still take effect. A `Problem` means that
- * nothing was written. Responses with status 412 have no `outcome`, because the
- * status already says that nothing was written.
+ * nothing was written.
  */
 export function describeFailure(error: unknown, method: string): Failure {
   const isWrite = !SAFE_METHODS.has(method);
   const text = { code: errorCode(error), message: messageOf(error) };
   if (error instanceof Problem) {
     const { details, headers, status } = error;
-    const outcome = isWrite && status !== 412 ? "notAppended" : undefined;
+    const outcome = isWrite ? "notAppended" : undefined;
     return {
       status,
       headers,

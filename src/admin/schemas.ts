@@ -271,7 +271,7 @@ const ONCE =
   "expected <client>/<sequence>, for example till-4/17. The client name can have up to 128 visible ASCII characters, but no slash. The sequence is a whole number up to 2^53 - 1";
 
 /** The header `Idempotency-Key`. */
-export const idempotencyKey = z.string()
+const idempotencyKey = z.string()
   .regex(/^[\x21-\x2e\x30-\x7e]{1,128}\/\d{1,16}$/, ONCE)
   .transform((text) => {
     const [client = "", sequence] = text.split("/");

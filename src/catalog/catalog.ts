@@ -216,7 +216,6 @@ class LocalCatalog<C, R, Q, A, E, M>
     register({
       catalog: this,
       host: this.#host,
-      named: (name) => groups.findActiveMember(this.#findEntry(name)),
       numbered: (group) => groups.activeMemberAt(group),
     });
     this.ready = new Promise((resolve, reject) => {

@@ -16,7 +16,6 @@ import type { Catalog } from "./types.ts";
 export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;
   readonly host: RaftHost;
-  named(name: string): AnyGroup | undefined;
   numbered(group: GroupId): AnyGroup | undefined;
 }
 

@@ -19,18 +19,19 @@ const OPTIONS = { token: TOKEN, timeoutMs: 60_000 };
 it("operators create, list and delete the groups of a catalog", () =>
   withHosts(1, async (hosts) => {
     const { catalog, host } = await hosts.start(1);
-    const app = adminApp(host, { ...OPTIONS, namesAreNumbers: true });
+    const app = adminApp(host, OPTIONS);
     const create = (group: unknown) => call(app, "POST /groups", { group });
     const { group } = await catalog.create("a/b");
     const { json, status } = await create(7);
     assertEquals(status, 201);
-    assertEquals(json, { group: 7, name: "7", leader: 1, members: [1] });
+    const seven = catalog.get("7")?.group;
+    assertEquals(json, { group: seven, name: "7", leader: 1, members: [1] });
     assertRefused(await create(7), 409, "groupExists");
-    assertRefused(await create("c"), 400, "badRequest");
+    assertRefused(await create(0), 400, "badRequest");
     const own = { leader: 1, members: [1], voters: [1] };
     assertEquals((await call(app, "GET /groups")).json.groups, [
       { group: 1, ...own },
-      { group: 7, ...own },
+      { group: seven, name: "7", ...own },
       { group, name: "a/b", ...own },
     ]);
     const change = await call(app, `POST /groups/${group}/members`, {
@@ -42,7 +43,10 @@ it("operators create, list and delete the groups of a catalog", () =>
     assertRefused(await call(app, "DELETE /groups/a%2Fb"), 404, "noSuchGroup");
     await catalog.get("7")?.stop();
     const backup = await call(app, "GET /backup");
-    assertStringIncludes(backup.text, "Cannot back up group 7: ");
+    assertStringIncludes(
+      backup.json.error.message,
+      'Cannot back up group "7": ',
+    );
   }));
 
 it("operators can address a group by name, and names never shadow numbers", () =>

@@ -22,10 +22,7 @@ export interface Slot {
   failed: number;
 }
 
-/**
- * Counts the requests of the last two minutes. See the option `traffic` of
- * `adminApp`.
- */
+/** Counts the requests of the last two minutes. */
 export class Traffic {
   /** The non-empty slots of each kind, by slot number. */
   readonly #slots = {
@@ -45,11 +42,7 @@ export class Traffic {
     this.#current(kind).failed += 1;
   }
 
-  /**
-   * Returns the latest complete slots, oldest first; `null` without requests.
-   *
-   * @ignore
-   */
+  /** Returns the latest complete slots, oldest first; `null` without requests. */
   latest(kind: "read" | "write"): (Slot | null)[] {
     const first = currentNumber() - SLOTS;
     return Array.from(

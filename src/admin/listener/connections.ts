@@ -13,7 +13,7 @@ import type { Socket } from "node:net";
 const STALLED_MS = 1_000;
 /** Maximum number of connections that are reserved for health checks. */
 const MAX_RESERVED = 16;
-const HEALTH_CHECK = /^(\/groups\/\d+)?\/(healthz|livez|readyz)(\?|$)/;
+const HEALTH_CHECK = /^(\/groups\/\d+)?\/(livez|readyz)(\?|$)/;
 /** Smaller responses do not count towards `maxUnreadBytes`. */
 const LARGE_BYTES = 16 << 10;
 
@@ -62,11 +62,6 @@ interface Connection {
   goAway?: () => void;
 }
 
-/** Returns how many of these connections are reserved for health checks. */
-export function reservedConnections(maxConnections: number): number {
-  return Math.min(Math.floor(maxConnections / 4), MAX_RESERVED);
-}
-
 /** Returns true for the requests of load balancers and other probes. */
 export function isHealthCheck({ req }: ServerResponse): boolean {
   return HEALTH_CHECK.test(req.url ?? "");
@@ -95,7 +90,7 @@ export class Connections {
   constructor(limits: ConnectionLimits) {
     const { admitsHealthChecks, maxConnections } = this.#limits = limits;
     this.#maxReserved = admitsHealthChecks
-      ? reservedConnections(maxConnections)
+      ? Math.min(Math.floor(maxConnections / 4), MAX_RESERVED)
       : 0;
   }
 

@@ -110,11 +110,11 @@ describe("The listener with client certificates", () => {
 
   it("allows a client without a certificate one health check per connection", () =>
     withListener({ handshakes }, async (server) => {
-      for (const path of ["/healthz", "/livez", "/readyz?groups=all"]) {
+      for (const path of ["/livez", "/readyz?groups=all"]) {
         assertEquals((await send(server, get(path))).status, "200", path);
       }
       for (
-        const path of ["/", "/metrics", "/healthz/../data", "/data/healthz"]
+        const path of ["/", "/metrics", "/livez/../data", "/data/livez"]
       ) {
         assertEquals((await send(server, get(path))).status, "401", path);
       }

@@ -170,7 +170,7 @@ describe("The listener", () => {
       let refused = 0;
       for (const { closed } of clients) closed.then(() => refused++);
       while (connections.running + refused < clients.length) await nextTurn();
-      for (const path of ["/healthz", "/readyz?groups=all"]) {
+      for (const path of ["/livez", "/readyz?groups=all"]) {
         // This client sends nothing, so it must make room for the health check.
         const silent = new Client(port);
         await silent.connected;
@@ -190,7 +190,7 @@ describe("The listener", () => {
       await next.ask();
       for (const client of [...clients, next]) client.end();
     }, async ({ url }) => {
-      if (!/healthz|readyz/.test(url)) await finished;
+      if (!/livez|readyz/.test(url)) await finished;
       return new Response("ok");
     });
   });
