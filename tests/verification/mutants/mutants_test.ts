@@ -42,7 +42,8 @@ describe("the catalogue of mutants (H140)", () => {
   });
 
   it("patches only production code that has tests", () => {
-    const parts = /^(src(?!\/testing)|storage|transports|examples\/kv)\//;
+    const parts =
+      /^(src(?!\/testing)|storage|transports|examples\/kv|contrib\/etcd)\//;
     for (const mutant of MUTANTS) {
       for (const { file } of mutant.patches) {
         assertMatch(file, parts, mutant.id);
