@@ -45,7 +45,9 @@ describe("The documentation", () => {
   for (const [name, least] of [[page, 100], [securityPage, 40]] as const) {
     it(`${name} names only tests that exist`, () => {
       const named = [
-        ...readFileSync(name, "utf8").matchAll(/`(tests\/[^`]+)`/g),
+        ...readFileSync(name, "utf8").matchAll(
+          /`((?:contrib\/etcd\/)?tests\/[^`]+)`/g,
+        ),
       ]
         .map(([, path = ""]) => path);
       assertEquals(named.filter((path) => !existsSync(path)), []);

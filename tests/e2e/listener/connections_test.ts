@@ -241,15 +241,22 @@ describe("The listener", () => {
   // The response is too large for the operating system's buffers, so the server
   // has to wait for a client that does not read.
   const large = () => Promise.resolve(new Response(new Uint8Array(32 << 20)));
+  // The limit starts once the whole response is written. Bun's own `Response`
+  // yields its body in chunks, so the server would still be writing.
+  const whole = { overrideGlobalObjects: true };
 
   it("closes a connection whose client does not read the response in time", async () => {
-    await withListener({ responseMs: 50 }, async ({ address, connections }) => {
-      const client = new Client(address.port).stall();
-      await client.connected;
-      while (connections.open === 0) await nextTurn();
-      while (connections.open > 0) await nextTurn();
-      client.end();
-    }, large);
+    await withListener(
+      { ...whole, responseMs: 50 },
+      async ({ address, connections }) => {
+        const client = new Client(address.port).stall();
+        await client.connected;
+        while (connections.open === 0) await nextTurn();
+        while (connections.open > 0) await nextTurn();
+        client.end();
+      },
+      large,
+    );
   });
 
   describe("with responses that clients do not read", () => {
@@ -347,7 +354,7 @@ describe("The listener", () => {
   });
 
   it("closes stalled connections to make room for a new client", async () => {
-    await withListener({ maxConnections: 2 }, async ({ address }) => {
+    await withListener({ ...whole, maxConnections: 2 }, async ({ address }) => {
       const { port } = address;
       const stalled = [new Client(port).stall(), new Client(port).stall()];
       await Promise.all(stalled.map(({ connected }) => connected));
