@@ -52,7 +52,6 @@ const E2E = matchPaths([
   "e2e/chaos/rolling",
   "e2e/cli",
   "e2e/docs/groups",
-  "e2e/docs/kv",
   "e2e/docs/playground",
   "e2e/docs/service",
   "e2e/docs/site",

@@ -107,7 +107,8 @@ describe("the documents", () => {
 
   it("contain only code blocks that a test runs", async () => {
     // The documents of the blocks with `ignore`. examples_test.ts,
-    // ecosystem_test.ts, groups_test.ts and service_test.ts run their code.
+    // ecosystem_test.ts, groups_test.ts, service_test.ts and npm_test.ts run
+    // their code.
     const runElsewhere = [
       "README.md",
       "docs/getting-started/quick-start.md",
@@ -115,6 +116,7 @@ describe("the documents", () => {
       "docs/guides/multi-raft.md",
       "docs/guides/multi-raft.md",
       "docs/getting-started/service.md",
+      "examples/kv/README.md",
     ];
     const ignored: string[] = [];
     for (const path of await documents()) {

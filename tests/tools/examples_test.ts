@@ -8,7 +8,7 @@ import { EXAMPLES } from "../../tools/run_example.ts";
 const TESTS: Readonly<Record<string, string>> = {
   "counter.ts": "tests/e2e/examples_test.ts",
   "durable_objects": "tests/e2e/edge/group_test.ts",
-  "etcd_copy.ts": "tests/e2e/etcd/clients_test.ts",
+  "etcd_copy.ts": "contrib/etcd/tests/e2e/etcd/clients_test.ts",
   "groups.ts": "tests/e2e/examples_test.ts",
   "job_queue": "tests/e2e/job_queue/life_test.ts",
   "kv": "tests/e2e/kv/example_test.ts",

@@ -145,31 +145,43 @@ describe("A copy of examples/kv in a project with only the npm package", () => {
 
   before(() => {
     cpSync("examples/kv", join(folder, "kv"), { recursive: true });
+    cpSync("examples/kv", join(folder, "extended"), { recursive: true });
+    const readme = readFileSync("examples/kv/README.md", "utf8");
+    const route = present(/```ts ignore\n(.*?)```/s.exec(readme)?.[1]);
+    const routes = join(folder, "extended/routes/keys.ts");
+    const code = readFileSync(routes, "utf8");
+    writeFileSync(routes, code.replace("return app;", `${route}$&`));
     writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
     install(tarball);
   });
 
-  it("serves a PUT and a GET", async () => {
+  /** Runs a member of a copy, writes a key, and returns the body at `path`. */
+  async function putAndGet(copy: string, path: string): Promise<string> {
     const [raft, http] = [await freeAddress(), await freeAddress()];
-    const server = new TestProcess([
-      ...[findNode24(), "kv/main.ts", "serve"],
+    await using server = new TestProcess([
+      ...[findNode24(), "main.ts", "serve"],
       ...[`--raft=${raft}`, `--members=${raft}`, `--http=${http}`],
-    ], { cwd: folder });
-    try {
-      await server.line(/^ready /);
-      const url = `http://${http}/kv/greeting`;
-      const put = await fetch(url, { method: "PUT", body: "hello" });
-      assertEquals(await put.json(), { revision: 1 });
-      assertEquals(await (await fetch(url)).text(), "hello");
-    } finally {
-      await server.signal("SIGKILL");
-    }
+    ], { cwd: join(folder, copy) });
+    await server.line(/^ready /);
+    const put = { method: "PUT", body: "hello" };
+    const response = await fetch(`http://${http}/kv/greeting`, put);
+    assertEquals(await response.json(), { revision: 1 });
+    return await (await fetch(`http://${http}${path}`)).text();
+  }
+
+  it("serves a PUT and a GET", async () => {
+    assertEquals(await putAndGet("kv", "/kv/greeting"), "hello");
+  });
+
+  it("serves the route that its README adds", async () => {
+    assertEquals(await putAndGet("extended", "/size/greeting"), '{"bytes":5}');
   });
 
   it("passes the strict checks of tsc", () => {
     install("--save-dev", "typescript@5", "@types/node@20", "@types/ws@8");
     const flags = [...TSC_FLAGS, "--noEmit", "--allowImportingTsExtensions"];
-    runIn(folder, "node_modules/.bin/tsc", ...flags, "kv/main.ts");
+    const programs = ["kv/main.ts", "extended/main.ts"];
+    runIn(folder, "node_modules/.bin/tsc", ...flags, ...programs);
   });
 });
 
