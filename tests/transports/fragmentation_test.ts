@@ -28,7 +28,7 @@ import { Random } from "../support/random.ts";
 import { until } from "../support/waiting.ts";
 import { denoServe, nodeServe, type Serve } from "./http/mounted.ts";
 import { SECRET } from "./link/secret_peer.ts";
-import { connect, SERVERS } from "./websocket/servers.ts";
+import { connect, SERVERS, serveWithWs } from "./websocket/servers.ts";
 
 const PLAIN = { "in plaintext": { insecure: true } };
 const ENCRYPTED = { "with a secret": { secret: SECRET } };
@@ -151,10 +151,12 @@ if ("Deno" in globalThis) {
     transport: createTransport(nodeSockets, { ...options, listen }),
   }));
 }
-for (const [server, serve] of Object.entries(SERVERS)) {
+// The key-value example uses `node:http` on every runtime.
+const servers = { ...SERVERS, "node:http": serveWithWs };
+for (const [server, serve] of Object.entries(servers)) {
   check(
     `WebSocketTransport on ${server}`,
-    // Hono uses the same sockets as the other server, so each tests one setting.
+    // Hono uses the same sockets as another server, so each tests one setting.
     server === "Hono" ? ENCRYPTED : PLAIN,
     (options, listen) => {
       const transport = new WebSocketTransport({ ...options, connect });

@@ -75,15 +75,18 @@ const ON_BUN: Record<string, Serve> = {
   },
 };
 
+/** The package `ws` on `node:http`, which works on every runtime. */
+export const serveWithWs: Serve = (transport, port) => {
+  const server = createServer();
+  new WebSocketServer({ server, path: "/raft", maxPayload })
+    .on("connection", (socket, { headers: { origin } }) => {
+      transport.accept(socket, { origin });
+    });
+  return serveOnNode(port, server);
+};
+
 const ON_NODE: Record<string, Serve> = {
-  "node:http"(transport, port) {
-    const server = createServer();
-    new WebSocketServer({ server, path: "/raft", maxPayload })
-      .on("connection", (socket, { headers: { origin } }) => {
-        transport.accept(socket, { origin });
-      });
-    return serveOnNode(port, server);
-  },
+  "node:http": serveWithWs,
   Hono(transport, port) {
     const app = new Hono().get(
       "/raft",
