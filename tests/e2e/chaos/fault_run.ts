@@ -60,7 +60,7 @@ const PATIENCE_MS = 10_000;
 const CALM_MS = 4 * ELECTION_MS;
 /** Flags for members that compact their logs often. */
 const SMALL_LOG = ["--snapshot-entries", "50", "--snapshot-trailing", "10"];
-/** Size of the file system of each member. */
+/** Size of each member's file system. Every snapshot holds all values so far. */
 const DISK = "192m";
 
 interface Run {

@@ -51,7 +51,7 @@ describe("The example behind a fragmenting relay", () => {
 
   for (const framing of FRAMINGS) {
     it(`stores whole values that are sent with ${framing}`, async () => {
-      // Only one request in twenty is split and timed so that a server which
+      // Only one request in thirty is split and timed so that a server which
       // reads a single chunk of a complete body loses the rest.
       const count = framing === "Content-Length" ? 1_500 : 100;
       const sizes = [...BOUNDARY_SIZES, ...drawSizes(count)];
