@@ -1,10 +1,12 @@
 import { assertEquals } from "@std/assert";
-import { describe, it } from "node:test";
+import { afterEach, describe, it } from "node:test";
 import { present } from "../../../../tests/support/present.ts";
 import { readServeConfig } from "../../config/config.ts";
 import { startEtcd } from "../../server/etcd.ts";
 import { memberList, status, TestClient } from "../etcd/client.ts";
 import { type EtcdMember, withMembers } from "../etcd/cluster.ts";
+
+const closers: (() => unknown)[] = [];
 
 /** Opens a second etcd port for a member, as `serve` does. */
 async function open(member: EtcdMember | undefined, adminUrl: string) {
@@ -14,7 +16,7 @@ async function open(member: EtcdMember | undefined, adminUrl: string) {
     flags: new Map(Object.entries(flags)),
     env: {},
   });
-  const { server, url } = await startEtcd(config, {
+  const { server } = await startEtcd(config, {
     adminUrl,
     credentials: { tokens: {}, http: undefined, clientCa: undefined },
     group,
@@ -26,22 +28,19 @@ async function open(member: EtcdMember | undefined, adminUrl: string) {
     warn: () => {},
   });
   const client = new TestClient(server.port);
-  return {
-    client,
-    port: server.port,
-    url,
-    async [Symbol.asyncDispose]() {
-      client.close();
-      await server.close();
-    },
-  };
+  closers.push(() => client.close(), () => server.close());
+  return { client, port: server.port };
 }
 
 describe("The list of members for etcd clients", () => {
+  afterEach(async () => {
+    for (const close of closers.splice(0)) await close();
+  });
+
   it("has the URL that each member reports, and none for a member that reports none", () =>
     withMembers(3, async (first, second) => {
-      await using one = await open(first, "http://one.example:8001/");
-      await using two = await open(second, "https://[::1]:8002/");
+      const one = await open(first, "http://one.example:8001/");
+      const two = await open(second, "https://[::1]:8002/");
       const { members } = await one.client.call(memberList, {});
       assertEquals(members.map(({ clientUrls }) => clientUrls), [
         [`http://one.example:${one.port}`],
@@ -56,7 +55,7 @@ describe("The list of members for etcd clients", () => {
       let respond = () => {};
       const response = new Promise((resolve) => respond = () => resolve(url));
       present(second).host.respond("etcdUrl", () => response);
-      await using one = await open(first, "http://127.0.0.1:1/");
+      const one = await open(first, "http://127.0.0.1:1/");
       // The first call assigns the cluster ID.
       await one.client.call(status, {});
       const lists = [1, 2].map(() => one.client.call(memberList, {}));

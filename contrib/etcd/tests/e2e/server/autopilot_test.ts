@@ -7,7 +7,7 @@ import { until } from "../../../../../tests/support/waiting.ts";
 import { put } from "../support/gateway.ts";
 import { startProgram } from "../support/program.ts";
 
-it("--autopilot promotes a learner if there are too few voters, and logs this as JSON", async () => {
+it("--autopilot promotes a learner if there are too few voters, and logs this as JSON", async (t) => {
   const serve = (id: number, address: string, ...flags: string[]) =>
     startProgram([
       ...["serve", `--id=${id}`, `--members=${id}=${address}`, ...flags],
@@ -15,8 +15,9 @@ it("--autopilot promotes a learner if there are too few voters, and logs this as
     ]);
   const [own, address] = [await freeAddress(), await freeAddress()];
   const flags = ["--autopilot=3", "--autopilot-after=10s", "--log-format=json"];
-  await using first = serve(1, own, ...flags);
-  await using second = serve(2, address, "--join");
+  const first = serve(1, own, ...flags);
+  const second = serve(2, address, "--join");
+  t.after(() => Promise.all([first, second].map((it) => it.signal("SIGKILL"))));
   const [, http] = await first.line(/^ready .*http=(\S+)/);
   await second.line(/^ready/);
   await put(first, "a", "1");

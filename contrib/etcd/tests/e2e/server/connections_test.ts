@@ -1,6 +1,6 @@
 /** Tests which connections and requests the ports of a server accept. */
 import { assertEquals, assertMatch, assertStringIncludes } from "@std/assert";
-import { it } from "node:test";
+import { it, type TestContext } from "node:test";
 import type { ProcessOptions } from "../../../../../tests/e2e/support/process.ts";
 import { freePorts } from "../../../../../tests/support/ports.ts";
 import {
@@ -15,13 +15,18 @@ import { startProgram } from "../support/program.ts";
 const HALF_BODY =
   "POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\nhalf";
 
-async function serve(flags: readonly string[], options?: ProcessOptions) {
+async function serve(
+  t: TestContext,
+  flags: readonly string[],
+  options?: ProcessOptions,
+) {
   const [raft = 0, http = 0, etcd = 0] = await freePorts(3);
   const server = startProgram([
     ...["serve", "--id=1", `--members=1=127.0.0.1:${raft}`, ...flags],
     ...[`--http=127.0.0.1:${http}`, `--etcd=127.0.0.1:${etcd}`],
     `--data=${temporaryDirectory()}`,
   ], options);
+  t.after(() => server.signal("SIGKILL"));
   const at = (port: number) => ({ address: { host: "127.0.0.1", port } });
   return Object.assign(server, {
     raft: at(raft),
@@ -30,8 +35,8 @@ async function serve(flags: readonly string[], options?: ProcessOptions) {
   });
 }
 
-it("a server refuses to start if its open file limit is too low", async () => {
-  await using server = await serve([], { script: `ulimit -n 95; exec "$@"` });
+it("a server refuses to start if its open file limit is too low", async (t) => {
+  const server = await serve(t, [], { script: `ulimit -n 95; exec "$@"` });
   const { code, err } = await server.end();
   assertEquals(code, 1);
   assertStringIncludes(err, "may open only 95 files, expected at least");
@@ -43,16 +48,13 @@ for (
     HALF_BODY,
   ]] as const
 ) {
-  it(`a server that may open only 128 files accepts writes despite 300 ${what} per port`, async () => {
+  it(`a server that may open only 128 files accepts writes despite 300 ${what} per port`, async (t) => {
     // Small segments and frequent snapshots make the member open files often.
-    await using server = await serve(
-      [
-        "--segment-bytes=4096",
-        "--snapshot-entries=10",
-        "--snapshot-trailing=0",
-      ],
-      { script: `ulimit -n 128; exec "$@"` },
-    );
+    const server = await serve(t, [
+      "--segment-bytes=4096",
+      "--snapshot-entries=10",
+      "--snapshot-trailing=0",
+    ], { script: `ulimit -n 128; exec "$@"` });
     await server.line(/^ready/);
     await put(server, "a", "first");
     const { etcd, http, raft } = server;
@@ -76,8 +78,8 @@ for (
   });
 }
 
-it("--host-names sets the host names of both ports", async () => {
-  await using server = await serve(["--host-names=kv.example,KV2.example"]);
+it("--host-names sets the host names of both ports", async (t) => {
+  const server = await serve(t, ["--host-names=kv.example,KV2.example"]);
   await server.line(/^ready/);
   await put(server, "a", "1");
   const { etcd, http } = server;
@@ -100,8 +102,8 @@ it("--host-names sets the host names of both ports", async () => {
   }
 });
 
-it("the admin port tells its clients to disconnect during --drain", async () => {
-  await using server = await serve(["--drain=10m"]);
+it("the admin port tells its clients to disconnect during --drain", async (t) => {
+  const server = await serve(t, ["--drain=10m"]);
   await server.line(/^ready/);
   server.send("SIGTERM");
   await server.line(/is stopping: SIGTERM/, "err");

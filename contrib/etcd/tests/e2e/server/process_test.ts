@@ -193,8 +193,9 @@ describe("serve", () => {
     }
   });
 
-  it("exits with 3 when it is removed from the cluster", async () => {
-    await using cluster = await EtcdCluster.create({ flags: ["--drain=0"] });
+  it("exits with 3 when it is removed from the cluster", async (t) => {
+    const cluster = await EtcdCluster.create({ flags: ["--drain=0"] });
+    t.after(() => cluster.close());
     await cluster.startAll();
     await cluster.caughtUp();
     const leader = await cluster.leader();

@@ -2,7 +2,8 @@
 import { assertEquals } from "@std/assert";
 import { spawnSync } from "node:child_process";
 import process from "node:process";
-import { describe, it } from "node:test";
+import { afterEach, describe, it } from "node:test";
+import type { TestProcess } from "../../../../../tests/e2e/support/process.ts";
 import { freeAddress } from "../../../../../tests/support/ports.ts";
 import {
   IN_CONTAINER,
@@ -20,11 +21,14 @@ async function serve(script: string) {
 }
 
 describe("a server", () => {
+  let server: TestProcess | undefined;
+  afterEach(() => server?.signal("SIGKILL"));
+
   it(
     "stops cleanly on SIGTERM as PID 1",
     requires("user namespaces"),
     async () => {
-      await using server = await serve(IN_CONTAINER);
+      server = await serve(IN_CONTAINER);
       await server.line(/^ready/);
       // `unshare` does not pass signals on to its child.
       const kill = `kill $(cat /proc/${server.pid}/task/*/children)`;
@@ -37,7 +41,7 @@ describe("a server", () => {
   // Node resets the signal when it starts.
   if ("Deno" in globalThis || "Bun" in globalThis) {
     it("keeps ignoring SIGHUP under nohup", requires("linux"), async () => {
-      await using server = await serve(`trap "" HUP; exec "$@"`);
+      server = await serve(`trap "" HUP; exec "$@"`);
       await server.line(/^ready/);
       process.kill(server.pid, "SIGHUP");
       await put(server, "a", "1");

@@ -11,7 +11,7 @@ import { get, put } from "../support/gateway.ts";
 import { startProgram } from "../support/program.ts";
 
 for (const s of ["", "s"]) {
-  it(`--transport websocket serves members and operators on one port, over ws${s}://`, async () => {
+  it(`--transport websocket serves members and operators on one port, over ws${s}://`, async (t) => {
     const folder = temporaryDirectory();
     const file = (name: string, text: string) => {
       writeFileSync(join(folder, name), text);
@@ -38,8 +38,11 @@ for (const s of ["", "s"]) {
         ...[...trust, ...credentials, ...flags],
       ]);
     const [one, other] = [await freeAddress(), await freeAddress()];
-    await using first = serve(1, one);
-    await using second = serve(2, other, "--join");
+    const first = serve(1, one);
+    const second = serve(2, other, "--join");
+    t.after(() =>
+      Promise.all([first, second].map((it) => it.signal("SIGKILL")))
+    );
     await second.line(/^ready/);
     const options = s ? { ca: CA } : {};
     const value = "v".repeat(200_000);

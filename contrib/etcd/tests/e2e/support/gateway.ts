@@ -5,6 +5,8 @@
  */
 import { fetchWithCa } from "@balsa/raft/tools";
 import { assertEquals } from "@std/assert";
+import { type IncomingMessage, request as sendRequest } from "node:http";
+import { text as readText } from "node:stream/consumers";
 import type { FetchWithCaOptions } from "../../../../../storage/tools/fetch_with_ca.ts";
 import type { TestProcess } from "../../../../../tests/e2e/support/process.ts";
 import { until } from "../../../../../tests/support/waiting.ts";
@@ -32,17 +34,37 @@ export async function call(
   options: FetchWithCaOptions = {},
 ): Promise<Reply> {
   const url = `${await etcdUrl(server)}/v3/${method}`;
-  const init = { ...options, method: "POST", body: JSON.stringify(request) };
   return await until(async () => {
     if (!server.isRunning) throw new Error((await server.ended).err);
     try {
-      const response = await fetchWithCa(url, init);
-      const reply = { status: response.status, text: await response.text() };
+      const reply = await post(url, JSON.stringify(request), options);
       return reply.status !== 503 && reply;
     } catch {
       return false;
     }
   }, { what: `call ${url}`, everyMs: 20 });
+}
+
+async function post(
+  url: string,
+  body: string,
+  options: FetchWithCaOptions,
+): Promise<Reply> {
+  if (options.ca !== undefined) {
+    const response = await fetchWithCa(url, {
+      ...options,
+      method: "POST",
+      body,
+    });
+    return { status: response.status, text: await response.text() };
+  }
+  // On Node 20, the first `fetch` of a process never settles if the server closes
+  // the connection at once, as this port does until its member has joined.
+  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+    const init = { method: "POST", headers: options.headers, agent: false };
+    sendRequest(url, init, resolve).on("error", reject).end(body);
+  });
+  return { status: response.statusCode ?? 0, text: await readText(response) };
 }
 
 export async function put(
