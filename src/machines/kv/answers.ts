@@ -53,7 +53,7 @@ export function* toRevisions(
   filter: KvWatchFilter,
   isShared: boolean,
 ): Generator<KvRevision, void, undefined> {
-  const { key, previous = false, range, selects } = filter;
+  const { key, previous = false, range } = filter;
   const one = range ?? (key === undefined ? undefined : { key });
   const ranges = one === undefined ? [] : [toSortRange(one)];
   if (one === undefined || filter.prefix) {
@@ -66,7 +66,6 @@ export function* toRevisions(
       filter.locks === true && contains(LOCKS, sortKey);
     if (!isWatched) continue;
     const key = fromSortKey(sortKey);
-    if (selects?.(key, revision) === false) continue;
     if (found?.revision !== revision) {
       if (found !== undefined) yield found;
       found = { revision, changes: [] };

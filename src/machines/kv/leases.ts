@@ -109,11 +109,6 @@ export class Leases {
     this.#lastId = lastId;
   }
 
-  /** The last id that {@linkcode Leases.grant} has assigned. */
-  get lastId(): number {
-    return this.#lastId;
-  }
-
   get size(): number {
     return this.#leases.size;
   }

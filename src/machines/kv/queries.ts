@@ -227,8 +227,6 @@ export interface KvWatchFilter {
   readonly range?: KvRange | undefined;
   /** Whether to add the changes of all locks, see `lockKey`. Default: false. */
   readonly locks?: boolean | undefined;
-  /** Only the changes for which this function returns true. */
-  readonly selects?: ((key: string, revision: number) => boolean) | undefined;
   /** Whether changes contain the replaced or removed data. Default: false. */
   readonly previous?: boolean | undefined;
 }
