@@ -187,6 +187,38 @@ describe("A witness in `members`", () => {
       assertEquals(follower.explain().reasons, []);
     }));
 
+  it("does not blame a missing server if the others can elect a leader without it", () =>
+    withWorld(5, async (world) => {
+      const hosts = [1, 2, 4, 5, 3];
+      const members = [...[1, 2, 4, 5].map(addressOf), witnessAt(3)];
+      const { last, leader } = await cluster(world, () => ({ members }), hosts);
+      const others = [1, 2, 4, 5].filter((id) => id !== leader.id);
+      // Only the witness receives this entry.
+      for (const id of others) world.network.isolate(addressOf(id));
+      watch(leader.propose("b"));
+      await world.until(
+        "the witness has it",
+        () =>
+          last.status().lastIndex === leader.status().lastIndex &&
+          leader.status().lastIndex > leader.status().commitIndex,
+      );
+      await world.crash(leader.id);
+      world.network.heal();
+      // The servers reach only the witness, so their election stays undecided.
+      world.network.drop = ({ from, to }) => ![from, to].includes(addressOf(3));
+      await world.advance(5_000);
+      const { reasons, serving } = last.explain();
+      assert(
+        !serving && !reasons.join().includes("newest entries"),
+        `${reasons}`,
+      );
+      world.network.heal();
+      await world.until(
+        "another server leads",
+        () => others.includes(last.status().leader ?? 0),
+      );
+    }));
+
   it("compacts its log, receives snapshots and restarts from them", () =>
     withWorld(3, async (world) => {
       const options = { snapshots: { entries: 10, trailing: 0 } };

@@ -24,7 +24,7 @@ import {
   type RawTarget,
 } from "../../support/raw_client.ts";
 import { until } from "../../support/waiting.ts";
-import { listen, tlsHandshakes } from "./servers.ts";
+import { listen, tlsHandshakes, withListener } from "./servers.ts";
 
 const LIMIT = 1 << 20;
 
@@ -396,4 +396,35 @@ it("The listener yields to the event loop between pipelined requests", async () 
   await client.end();
   await server.close(0);
   assertEquals(most, 1);
+});
+
+describe("The listener", () => {
+  const request = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
+
+  it("closes new connections until its owner is ready", () => {
+    let isReady = false;
+    return withListener({ isReady: () => isReady }, async (server) => {
+      assertEquals(await exchange(server, request), "");
+      isReady = true;
+      assertMatch(await exchange(server, request), /^HTTP\/1.1 200 /);
+    });
+  });
+
+  it("lets a handler disconnect its client", () =>
+    withListener({}, async (server) => {
+      assertEquals(await exchange(server, request), "");
+    }, (_, { disconnect }) => {
+      disconnect?.();
+      return new Response("too late");
+    }));
+
+  it("does not count small responses as unread", () =>
+    withListener(
+      { maxUnreadBytes: 1 << 20 },
+      async (server) => {
+        assertMatch(await exchange(server, request), /\[true,true,false\]$/);
+      },
+      (_, { reserve }) =>
+        Response.json([1 << 20, 100, 1 << 20].map((bytes) => reserve?.(bytes))),
+    ));
 });

@@ -52,6 +52,23 @@ describe("The listener with HTTP/2", () => {
       }
     }));
 
+  it("hands over no connection that was closed right after its first bytes", () => {
+    const { calls, serveHttp2 } = echoHttp2();
+    const handshakes = {
+      start(socket: Socket, secured: (socket: Socket, distrust: null) => void) {
+        secured(socket, null);
+        socket.once("data", () => socket.destroy());
+      },
+      review() {},
+    };
+    return withListener({ handshakes, serveHttp2 }, async (server) => {
+      await new RawClient(server).send(PREFACE).closed;
+      // The listener decides in a timer that was set before this one.
+      await sleep(1);
+      assertEquals(calls, []);
+    });
+  });
+
   it("has no idle limit for HTTP/2", () => {
     const { serveHttp2 } = echoHttp2();
     return withListener({ serveHttp2, idleMs: 20 }, async (server) => {

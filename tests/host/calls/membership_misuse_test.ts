@@ -72,17 +72,21 @@ describe("a change that adds no learner", () => {
     }));
 });
 
-describe("a leader that demotes itself", () => {
-  it("completes the change although it steps down, even if `forward` is false", () =>
-    withWorld(3, async (world) => {
-      const { leader } = await world.ledGroup({ members: INITIAL_MEMBERS });
-      const { term } = leader;
-      const change = leader.changeMembership({ demote: [leader.id] }, {
-        forward: false,
-      });
-      assertEquals((await world.value(change)).conf.learners, [leader.id]);
-      await world.until("another member leads", () => leader.term > term);
-    }));
+describe("a leader that gives up its vote", () => {
+  for (const how of ["demote", "remove"] as const) {
+    it(`completes the change although it steps down, even if \`forward\` is false: ${how}`, () =>
+      withWorld(3, async (world) => {
+        const { follower, leader } = await world.ledGroup({
+          members: INITIAL_MEMBERS,
+        });
+        const { term } = follower;
+        const change = leader.changeMembership({ [how]: [leader.id] }, {
+          forward: false,
+        });
+        assertEquals((await world.value(change)).conf.voters.length, 2);
+        await world.until("another member leads", () => follower.term > term);
+      }));
+  }
 });
 
 describe("adding an existing voter", () => {
