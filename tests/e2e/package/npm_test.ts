@@ -140,8 +140,6 @@ describe("The example in the README", () => {
 
 describe("A copy of examples/kv in a project with only the npm package", () => {
   const folder = temporaryDirectory();
-  const install = (...args: string[]) =>
-    runIn(folder, "npm", "install", "--no-audit", "--prefer-offline", ...args);
 
   before(() => {
     cpSync("examples/kv", join(folder, "kv"), { recursive: true });
@@ -152,7 +150,10 @@ describe("A copy of examples/kv in a project with only the npm package", () => {
     const code = readFileSync(routes, "utf8");
     writeFileSync(routes, code.replace("return app;", `${route}$&`));
     writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
-    install(tarball);
+    // None of these provides a module that the example could import.
+    const forTsc = ["typescript@5", "@types/node@20", "@types/ws@8"];
+    const install = ["install", "--no-audit", "--prefer-offline"];
+    runIn(folder, "npm", ...install, tarball, ...forTsc);
   });
 
   /** Runs a member of a copy, writes a key, and returns the body at `path`. */
@@ -178,7 +179,6 @@ describe("A copy of examples/kv in a project with only the npm package", () => {
   });
 
   it("passes the strict checks of tsc", () => {
-    install("--save-dev", "typescript@5", "@types/node@20", "@types/ws@8");
     const flags = [...TSC_FLAGS, "--noEmit", "--allowImportingTsExtensions"];
     const programs = ["kv/main.ts", "extended/main.ts"];
     runIn(folder, "node_modules/.bin/tsc", ...flags, ...programs);

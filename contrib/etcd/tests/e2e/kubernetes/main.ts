@@ -1,7 +1,7 @@
 /**
  * `deno task verify kubernetes -- [FLAGS]`: runs a real API server and
  * controller manager on three members, kills the leader repeatedly, and reports
- * the members' resource usage. `docs/server/kubernetes.md` describes the
+ * the members' resource usage. `contrib/etcd/docs/kubernetes.md` has the
  * checks.
  *
  *     --store balsa|etcd           default: balsa
