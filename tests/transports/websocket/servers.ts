@@ -76,14 +76,17 @@ const ON_BUN: Record<string, Serve> = {
 };
 
 /** The package `ws` on `node:http`, which works on every runtime. */
-export const serveWithWs: Serve = (transport, port) => {
+export function serveWithWs(
+  transport: WebSocketTransport,
+  port: number,
+): Promise<Stop> {
   const server = createServer();
   new WebSocketServer({ server, path: "/raft", maxPayload })
     .on("connection", (socket, { headers: { origin } }) => {
       transport.accept(socket, { origin });
     });
   return serveOnNode(port, server);
-};
+}
 
 const ON_NODE: Record<string, Serve> = {
   "node:http": serveWithWs,
