@@ -74,7 +74,7 @@ describe("Disaster recovery", () => {
       await site.serve({ ...started, id: 4, data: "3", members: [4], at });
       for (const id of [5, 6]) {
         const data = `${id}`;
-        await site.serve({ ...started, id, data, members: [id], join: true });
+        await site.serve({ ...started, id, data });
       }
       const add = [5, 6].map((id) => ({ id, address: site.raft(id) }));
       const body = JSON.stringify({ add });

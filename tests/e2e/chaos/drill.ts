@@ -19,16 +19,13 @@ export interface ServeOptions {
   /** The member's directory, relative to {@linkcode Drill.directory}. */
   readonly data: string;
   readonly deployment: string;
-  /**
-   * Ids of all members, including this one. A joining member only lists itself.
-   */
-  readonly members: readonly number[];
+  /** Ids of all members, including this one. Without them, the member joins. */
+  readonly members?: readonly number[] | undefined;
   /**
    * Maps the id of a member to the id of another member whose Raft address it
    * uses.
    */
   readonly at?: Readonly<Record<number, number>> | undefined;
-  readonly join?: boolean | undefined;
   /** Additional flags for `serve`. */
   readonly flags?: readonly string[] | undefined;
 }
@@ -111,17 +108,16 @@ export class Drill {
 
   /** Starts a member without waiting for it. */
   launch(options: ServeOptions): TestProcess {
-    const { at = {}, data, deployment, flags = [], id, members, join } =
-      options;
-    const addresses = members.map((member) =>
+    const { at = {}, data, deployment, flags = [], id, members } = options;
+    const addresses = members?.map((member) =>
       `${member}=${this.raft(at[member] ?? member)}`
     );
     const server = startKv([
       "serve",
       ...["--id", `${id}`, "--http", this.http(id)],
+      ...["--raft", this.raft(at[id] ?? id)],
       ...["--data", this.path(data), "--deployment", deployment],
-      ...["--members", addresses.join(",")],
-      ...(join === true ? ["--join"] : []),
+      ...addresses ? ["--members", addresses.join(",")] : ["--join"],
       ...flags,
       "--exit-with-stdin",
     ]);
