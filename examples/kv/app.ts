@@ -6,14 +6,14 @@ import { type Context, Hono, type MiddlewareHandler } from "hono";
 import { bearerAuth } from "hono/bearer-auth";
 import { bodyLimit } from "hono/body-limit";
 import { methodNotAllowed } from "hono/method-not-allowed";
-import { redirectToLeader, Refusal, respondToError } from "./errors.ts";
+import { Refusal, respondToError } from "./errors.ts";
 import { clusterRoutes } from "./routes/clusters.ts";
 import { keyRoutes } from "./routes/keys.ts";
 import { leaseRoutes } from "./routes/leases.ts";
 import { transactionRoutes } from "./routes/transactions.ts";
 import { watchRoutes } from "./routes/watches.ts";
 import { parseAddress, type Settings } from "./settings.ts";
-import type { Store } from "./store.ts";
+import { redirectToLeader, type Store } from "./store.ts";
 
 const MAX_BODY_BYTES = 1024 * 1024;
 

@@ -8,7 +8,6 @@ import type { Context } from "hono";
 import { HTTPException } from "hono/http-exception";
 import type { ContentfulStatusCode } from "hono/utils/http-status";
 import * as z from "zod";
-import type { Store } from "./store.ts";
 
 /** A request that was refused without changing the store. */
 export class Refusal extends Error {
@@ -56,20 +55,6 @@ function describe(error: Error) {
   console.error(error);
   const outcome = "unknown";
   return { status: 500, code: "internal", message, outcome } as const;
-}
-
-/** Under `?forward=no`, a follower fails with `notLeader` and names the leader. */
-export function redirectToLeader(
-  error: Error,
-  c: Context,
-  store: Store,
-): Response | undefined {
-  // Clients follow redirects blindly, so the write must not have been appended.
-  if (!isRaftError(error, "notLeader") || error.outcome === "unknown") return;
-  const leader = store.status().members.find(({ id }) => id === error.leader);
-  if (!leader?.clientAddress) return;
-  const { pathname, search } = new URL(c.req.url);
-  return c.redirect(`http://${leader.clientAddress}${pathname}${search}`, 307);
 }
 
 /** For requests that never reach the app, such as one with an invalid URL. */

@@ -39,8 +39,9 @@ The members run with --insecure. Ctrl-C stops them, and keeps their data.`);
 
 function startMember(id: number, settings: Settings) {
   // `--http` and `--raft` belong to member 1. The others take the next ports.
-  const scheme = settings.transport === "websocket" ? "ws://" : "";
-  const { data, http, raft = `${scheme}127.0.0.1:9001` } = settings;
+  const { data, http, transport } = settings;
+  const needsScheme = transport === "websocket" && !settings.raft.includes("/");
+  const raft = needsScheme ? `ws://${settings.raft}` : settings.raft;
   const shift = (first: string, id: number) =>
     first.replace(/\d+$/, (port) => `${Number(port) + id - 1}`);
 

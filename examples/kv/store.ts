@@ -1,5 +1,5 @@
 /** Turns HTTP requests into Raft proposals and reads. */
-import type { GroupOf } from "@balsa/raft";
+import { type GroupOf, isRaftError } from "@balsa/raft";
 import type {
   KvAnswer,
   KvCommand,
@@ -65,6 +65,20 @@ export async function read<Query extends KvQuery>(
   }
   const answer = await store.read(query, options);
   return unwrap<KvAnswer, Query["type"]>(answer, query.type);
+}
+
+/** Under `?forward=no`, a follower fails with `notLeader` and names the leader. */
+export function redirectToLeader(
+  error: Error,
+  c: Context,
+  store: Store,
+): Response | undefined {
+  // Clients follow redirects blindly, so the write must not have been appended.
+  if (!isRaftError(error, "notLeader") || error.outcome === "unknown") return;
+  const leader = store.status().members.find(({ id }) => id === error.leader);
+  if (!leader?.clientAddress) return;
+  const { pathname, search } = new URL(c.req.url);
+  return c.redirect(`http://${leader.clientAddress}${pathname}${search}`, 307);
 }
 
 /** A state machine returns its refusals, because throwing would stop the member. */

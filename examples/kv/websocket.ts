@@ -12,10 +12,9 @@ import { parseAddress } from "./settings.ts";
 
 /** This transport has no listener, so a server hands it the accepted sockets. */
 export async function listenForWebSockets(
-  address: string | undefined,
+  address: string,
   options: WebSocketTransportOptions,
 ): Promise<WebSocketTransport> {
-  if (address === undefined) throw new TypeError("--raft is missing");
   const server = createServer((_, response) => response.writeHead(426).end());
   await once(server.listen(parseAddress(address)), "listening");
 

@@ -493,10 +493,12 @@ describe("Outgoing TLS connections", () => {
     ]);
   });
 
-  it("of node:https and ws use httpsOptions()", () => {
+  it("of node:https and ws use httpsOptions() on Deno", () => {
     const clients = findSources(/(?:from |\()"(?:node:https|ws)"/);
     assert(clients.length > 0);
-    const wrong = clients.filter(({ text }) => !text.includes("httpsOptions("));
+    // Only Deno needs the options, and it has a WebSocket of its own.
+    const isSafe = /httpsOptions\(|globalThis\.WebSocket \?\? WebSocket/;
+    const wrong = clients.filter(({ text }) => !isSafe.test(text));
     assertEquals(wrong.map(({ path }) => path), []);
   });
 });

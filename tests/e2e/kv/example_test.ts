@@ -27,11 +27,10 @@ class Launcher extends TestProcess {
 
   /** @param port The first of six free ports. */
   static start(program: Command, port: number, flags: string[] = []): Launcher {
-    const scheme = flags.includes("--transport=websocket") ? "ws://" : "";
     return new Launcher([
       ...program,
       `--http=127.0.0.1:${port}`,
-      `--raft=${scheme}127.0.0.1:${port + 3}`,
+      `--raft=127.0.0.1:${port + 3}`,
       `--data=${temporaryDirectory()}`,
       ...PATIENT,
       ...flags,
