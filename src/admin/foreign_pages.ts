@@ -108,7 +108,7 @@ export function refuseUnknownHost(
   throw new Problem(
     403,
     "foreignPage",
-    `Cannot accept the request: its Host header is "${host}", expected an IP address, localhost or a name in the option hostNames (--host-names for balsa-etcd)`,
+    `Cannot accept the request: its Host header is "${host}", expected an IP address, localhost or a name in the option hostNames`,
   );
 }
 

@@ -40,7 +40,7 @@ for (const host of ["127.0.0.1", "0.0.0.0"]) {
       for (const port of [http, etcd]) {
         assertMatch(
           await ask(port, "GET /metrics", "kv.default.svc"),
-          host === "0.0.0.0" ? OK : / 403 .*--host-names/s,
+          host === "0.0.0.0" ? OK : / 403 .*Host header/s,
         );
       }
     } finally {
