@@ -93,7 +93,7 @@ export async function runProgram(
  * @throws {ExitError} If the command fails. With code 2, the message says which
  *   help to read.
  */
-export async function runCommand(
+async function runCommand(
   program: Program,
   args: readonly string[],
   io: CommandIo,
