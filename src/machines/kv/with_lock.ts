@@ -80,7 +80,7 @@ export interface LockGroup {
  */
 export interface LockMachine {
   /** Returns the token of the lock that belongs to a lease, if it has one. */
-  tokenOf(lease: number): number | undefined | Promise<number | undefined>;
+  tokenOf(lease: number): number | undefined;
   /**
    * Resolves when one of the leases gets a lock or ends, or when `signal`
    * aborts. May also resolve after other changes of the store.
@@ -173,7 +173,7 @@ class HeldLock {
       while (await renew()) {
         failures = 0;
         signal?.throwIfAborted();
-        const token = await this.#machine.tokenOf(lease.id);
+        const token = this.#machine.tokenOf(lease.id);
         // The renewal above may predate the acquisition, so renew again to
         // start with the full TTL.
         if (token !== undefined && await renew()) {
@@ -196,11 +196,8 @@ class HeldLock {
     const end = joinSignals(signal, renewal.signal);
     try {
       // Unrelated changes may wake us, and must not each trigger a renewal.
-      while (!end.signal.aborted) {
-        // Subscribe before reading, so that no change is missed.
-        const changed = this.#machine.changed(end.signal, [id]);
-        if (await this.#machine.tokenOf(id) !== undefined) return;
-        await changed;
+      while (!end.signal.aborted && this.#machine.tokenOf(id) === undefined) {
+        await this.#machine.changed(end.signal, [id]);
       }
     } finally {
       clearTimeout(timer);
