@@ -121,7 +121,5 @@ export function openPort(
     isReady: () => api.hasJoined(),
     serveHttp2: (socket, beginCall) =>
       serveGrpc(socket, { api, beginCall, budgets }),
-    // The embedding program may rely on the native `Request` and `Response`.
-    overrideGlobalObjects: false,
   });
 }

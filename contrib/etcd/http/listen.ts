@@ -36,7 +36,6 @@ export async function listen(
     );
   }
   return await startListener(where, fetch, {
-    overrideGlobalObjects: true,
     ...options,
     handshakes: tls && new TlsHandshakes(tls, clientCa),
   });

@@ -117,6 +117,7 @@ export async function serve(
     maxConnections: shares.admin,
     maxWaiting: shares.waiting,
     serveWebSocket,
+    overrideGlobalObjects: true,
   }).catch((error) => {
     const where = formatHostPort(config.http);
     const message = `Cannot listen on ${where} for HTTP: ${messageOf(error)}`;
