@@ -20,8 +20,6 @@ export class EventReader {
   #rest = "";
   /** Id of the last received event. Browsers send it when they reconnect. */
   lastId = "";
-  /** Number of comment lines. */
-  comments = 0;
 
   /** Takes over the body of a successful response. */
   constructor({ body, headers, status }: Response) {
@@ -38,15 +36,6 @@ export class EventReader {
       if (block === undefined) return undefined;
       const event = this.#parse(block);
       if (event !== undefined) return event;
-    }
-  }
-
-  /** Waits for the next comment, which must come before the next event. */
-  async comment(): Promise<void> {
-    const { comments } = this;
-    while (this.comments === comments) {
-      const block = await this.#block();
-      assertEquals(this.#parse(block ?? ""), undefined);
     }
   }
 
@@ -81,8 +70,7 @@ export class EventReader {
       const colon = line.indexOf(":");
       const value = line.slice(colon + 1).replace(/^ /, "");
       switch (line.slice(0, colon)) {
-        case "":
-          this.comments += 1;
+        case "": // A comment.
           break;
         case "event":
           type = value;
@@ -104,22 +92,4 @@ export class EventReader {
       ? { type, data: parsed }
       : { type, id, data: parsed };
   }
-}
-
-/** Returns the event `ready` with a revision. */
-export function readyAt(revision: number): ServerEvent {
-  return { type: "ready", id: revision, data: { revision } };
-}
-
-/** Returns the event for the changes of one revision. */
-export function changeAt(
-  revision: number,
-  ...changes: readonly unknown[]
-): ServerEvent {
-  return { type: "change", id: revision, data: { revision, changes } };
-}
-
-/** Returns a write as events contain it. */
-export function put(key: string, value: string): unknown {
-  return { type: "put", key, value: btoa(value) };
 }

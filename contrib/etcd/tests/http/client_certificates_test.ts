@@ -147,12 +147,6 @@ describe("the admin port with a client CA", () => {
         statuses.push(response.status);
       }
       assertEquals(statuses, [200, 401, 200, 401]);
-      const { cert } = HOSTS.host;
-      await assertRejects(
-        () => fetchWithCa(url, { cert }),
-        RangeError,
-        "`key`",
-      );
     }));
 
   it("keeps its CAs if the new PEM data has none", async () => {

@@ -1,5 +1,5 @@
 /**
- * Bugs in the access control of the admin app and the key-value server.
+ * Bugs in the access control of the admin app and the etcd server.
  *
  * @module
  */
