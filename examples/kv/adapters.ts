@@ -1,5 +1,5 @@
 /** Chooses the storage and the transport. No other code depends on them. */
-import { mkdirSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import type { Storage, Transport } from "@balsa/raft";
 import { KvStorage, openDenoKv, openSqliteKv } from "@balsa/raft/storage/kv";
@@ -10,6 +10,13 @@ import type { Settings } from "./settings.ts";
 
 export function createStorage(settings: Settings): Storage {
   const { data: directory, segmentBytes, storage } = settings;
+  // Another storage would not see the existing data, and would start empty.
+  const existing = findStorage(directory) ?? storage;
+  if (existing !== storage) {
+    throw new RangeError(
+      `The data in ${directory} needs --storage ${existing}`,
+    );
+  }
   if (storage === "wal") return new WalStorage({ directory, segmentBytes });
 
   mkdirSync(directory, { recursive: true, mode: 0o700 });
@@ -18,6 +25,12 @@ export function createStorage(settings: Settings): Storage {
     open: () =>
       storage === "sqlite" ? openSqliteKv({ path }) : openDenoKv(path),
   });
+}
+
+function findStorage(directory: string): string | undefined {
+  const names = existsSync(directory) ? readdirSync(directory) : [];
+  const name = names.find((name) => /\.(db|wal)$/.test(name));
+  return name?.endsWith(".wal") ? "wal" : name?.replace(/\.db$/, "");
 }
 
 export async function createTransport(settings: Settings): Promise<Transport> {

@@ -21,15 +21,7 @@ export interface AppParts {
   readonly catalog: Catalog<Store>;
   /** The state machine of `catalog.member`. */
   readonly machine: KvMachine;
-  readonly settings: Pick<
-    Settings,
-    | "adminTokenFile"
-    | "advertise"
-    | "http"
-    | "insecure"
-    | "timeout"
-    | "tokenFile"
-  >;
+  readonly settings: Settings;
   /** Aborts when the server begins to close. */
   readonly closing: AbortSignal;
 }
@@ -87,13 +79,6 @@ export function createApp(parts: AppParts): Hono {
   return app;
 }
 
-const limitBody = bodyLimit({
-  maxSize: MAX_BODY_BYTES,
-  onError() {
-    throw new Refusal(413, "tooLarge", "The body is larger than 1 MiB");
-  },
-});
-
 const checkRequest: MiddlewareHandler = (c, next) => {
   try {
     // Hono leaves malformed escapes undecoded, so two URLs could name one key.
@@ -101,11 +86,24 @@ const checkRequest: MiddlewareHandler = (c, next) => {
   } catch {
     throw new Refusal(400, "badRequest", "Expected percent-encoded UTF-8");
   }
-  // `limitBody` opens the body as a stream, which costs more than a small write.
-  const isSmall = Number(c.req.header("content-length")) <= MAX_BODY_BYTES &&
-    c.req.header("transfer-encoding") === undefined;
-  return isSmall || c.req.method === "GET" ? next() : limitBody(c, next);
+  // Counting a body's bytes costs more than a small write, so it is the fallback.
+  const length = c.req.header("content-length");
+  if (Number(length) > MAX_BODY_BYTES) refuseBody();
+  const isKnown = length !== undefined && !c.req.header("transfer-encoding");
+  return isKnown || c.req.method === "GET" ? next() : countBody(c, next);
 };
+
+const countBody = bodyLimit({
+  maxSize: MAX_BODY_BYTES,
+  onError(c) {
+    c.header("connection", "close"); // The rest of the body stays unread.
+    refuseBody();
+  },
+});
+
+function refuseBody(): never {
+  throw new Refusal(413, "tooLarge", "The body is larger than 1 MiB");
+}
 
 function onMethodNotAllowed(c: Context, methods: string[]): Response {
   const allow = methods.join(", ");

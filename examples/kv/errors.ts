@@ -26,8 +26,9 @@ export function respondToError(error: Error, c: Context): Response {
   if (status === 401) c.header("www-authenticate", "Bearer");
   if (status === 503) c.header("retry-after", "1");
   const isRead = c.req.method === "GET" || c.req.method === "HEAD";
-  const details = isRead ? { code, message } : { code, message, outcome };
-  return c.json({ error: details }, status);
+  // A route can still fail after its write has succeeded.
+  const result = { outcome: c.get("hasWritten") ? "unknown" : outcome };
+  return c.json({ error: { code, message, ...!isRead && result } }, status);
 }
 
 function describe(error: Error) {
@@ -45,14 +46,12 @@ function describe(error: Error) {
   if (error instanceof z.ZodError) {
     return refused(400, "badRequest", z.prettifyError(error));
   }
-  if (error instanceof SyntaxError) {
-    return refused(400, "badRequest", `Expected a JSON body: ${message}`);
-  }
   // Only `bearerAuth` throws these.
   if (error instanceof HTTPException) {
     return refused(401, "unauthorized", "Expected a valid bearer token");
   }
-  console.error(error);
+  // A client that hangs up during its upload is no fault of the server.
+  if (Reflect.get(error, "code") !== "ECONNRESET") console.error(error);
   const outcome = "unknown";
   return { status: 500, code: "internal", message, outcome } as const;
 }

@@ -6,8 +6,12 @@ import process from "node:process";
 import type { Settings } from "./settings.ts";
 
 const IDS = [1, 2, 3];
+const OF_ONE_MEMBER = ["advertise", "id", "join", "members"] as const;
 
 export async function launch(settings: Settings): Promise<void> {
+  const flag = OF_ONE_MEMBER.find((name) => settings[name]);
+  if (flag) throw new RangeError(`--${flag} needs the command "serve"`);
+
   const members = IDS.map((id) => startMember(id, settings));
   // Closing standard input stops a member gracefully on every platform.
   const stop = () => members.forEach(({ child }) => child.stdin.end());

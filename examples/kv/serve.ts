@@ -13,14 +13,25 @@ import { respondToUnreadable } from "./errors.ts";
 import { parseAddress, type Settings } from "./settings.ts";
 
 export async function serve(settings: Settings): Promise<void> {
+  const address = parseAddress(settings.http);
+  const isLocal = /^(localhost|::1|127[.\d]+)$/.test(address.host);
+  if (!isLocal && !settings.tokenFile && !settings.insecure) {
+    throw new RangeError("A public --http needs --token-file or --insecure");
+  }
+
   // Listen first: a new member waits for its peers, and must meanwhile answer
   // health checks.
   let app = startingApp;
-  const server = createServer(getRequestListener(
+  const handle = getRequestListener(
     (request) => app.fetch(request),
     { errorHandler: respondToUnreadable },
-  ));
-  await once(server.listen(parseAddress(settings.http)), "listening");
+  );
+  const server = createServer((request, response) => {
+    // A pipelined request gets the socket, and may run, after the previous one.
+    if (response.socket !== null) handle(request, response);
+    else response.once("socket", () => handle(request, response));
+  });
+  await once(server.listen(address), "listening");
 
   // A host owns the storage and the transport, which all its groups share.
   const host = await RaftHost.start({
@@ -29,6 +40,7 @@ export async function serve(settings: Settings): Promise<void> {
     clientAddress: settings.advertise ?? settings.http,
     storage: createStorage(settings),
     transport: await createTransport(settings),
+    // An election timeout is ten ticks.
     tuning: { tickMs: Math.round(settings.electionTimeout / 10) },
   });
 

@@ -8,11 +8,13 @@ import { parseArgs } from "node:util";
 import * as z from "zod";
 
 const count = z.string().regex(/^\d+$/, "expected a number").transform(Number);
-const address = z.string().regex(/^[^/]+:\d+$/, "expected HOST:PORT")
-  .refine((text) => URL.canParse(`http://${text}`), "expected HOST:PORT");
+const address = z.string().refine(
+  (text) => /^[^/]+:\d+$/.test(text) && URL.canParse(`http://${text}`),
+  "expected HOST:PORT",
+);
 const toggle = z.union([z.boolean(), z.stringbool()]).default(false);
-const time = z.string().regex(/^(0|\d+m?s)$/, "expected a time: 500ms or 5s")
-  .transform((text) => parseInt(text) * (text.endsWith("ms") ? 1 : 1000));
+const time = z.string().regex(/^\d+(m?s)?$/, "expected a time: 500ms or 5s")
+  .transform((text) => parseInt(text) * (/\ds$/.test(text) ? 1000 : 1));
 /** Becomes the file's content. An empty file must not switch off a protection. */
 const file = z.string().transform((path) => readFileSync(path, "utf8").trim())
   .pipe(z.string().min(1, "the file is empty"));
@@ -48,10 +50,10 @@ const schema = z.object({
   tlsCa: file.optional().describe("CA of the members' certificates"),
   tokenFile: token.optional().describe("bearer token of clients"),
   adminTokenFile: token.optional().describe("bearer token of operators"),
-  insecure: toggle.describe("trust all peers and operators without a secret"),
+  insecure: toggle.describe("trust everyone if there is no secret or token"),
 
-  timeout: time.default(5000).describe("how long a request waits for a quorum"),
-  electionTimeout: time.default(500).describe("silence before an election"),
+  timeout: time.default(5000).describe("ms that a request waits for a quorum"),
+  electionTimeout: time.default(500).describe("ms before followers campaign"),
   leaseReads: toggle.describe("let the leader serve ?consistency=lease alone"),
   history: count.optional().describe("changes to keep for watches"),
   snapshotEntries: count.optional().describe("log entries between snapshots"),
@@ -59,13 +61,10 @@ const schema = z.object({
   segmentBytes: count.optional().describe("size of each write-ahead log file"),
   drain: time.optional().describe("how long to keep serving after SIGTERM"),
   exitWithStdin: toggle.describe("shut down when standard input ends"),
-}).refine(
-  ({ tlsCa, tlsCert, tlsKey, transport }) => {
-    const given = [tlsCa, tlsCert, tlsKey].filter(Boolean).length;
-    return given === 0 || given === 3 && transport !== "websocket";
-  },
-  "TLS needs --tls-cert, --tls-key and --tls-ca, and tcp or http as transport",
-);
+}).refine(({ tlsCa, tlsCert, tlsKey, transport }) => {
+  const given = [tlsCa, tlsCert, tlsKey].filter(Boolean).length;
+  return given === 0 || given === 3 && transport !== "websocket";
+}, "TLS needs --tls-cert, --tls-key and --tls-ca, and excludes websocket");
 
 export type Settings = z.output<typeof schema>;
 
@@ -73,7 +72,7 @@ const FLAGS = Object.entries(schema.shape).map(([setting, type]) => ({
   setting,
   name: toFlagName(setting),
   help: type.description,
-  isToggle: type.safeParse(undefined).data === false,
+  fallback: type.safeParse(undefined).data,
 }));
 
 /** Exits after `--help`, and with code 2 if the command line is wrong. */
@@ -81,16 +80,17 @@ export function readCommandLine(): { command: string; settings: Settings } {
   if (process.argv.includes("--help")) {
     console.log("Usage: kv [FLAGS]        start three members on this host");
     console.log("       kv serve [FLAGS]  run one member\n");
-    for (const { help, name } of FLAGS) {
-      console.log(`--${name.padEnd(19)}${help}`);
+    for (const { fallback, help, name } of FLAGS) {
+      const suffix = fallback ? ` (default: ${fallback})` : "";
+      console.log(`--${name.padEnd(19)}${help}${suffix}`);
     }
     process.exit(0);
   }
   try {
     const { positionals, values } = parseArgs({
       allowPositionals: true,
-      options: Object.fromEntries(FLAGS.map(({ isToggle, name }) => [name, {
-        type: isToggle ? "boolean" : "string",
+      options: Object.fromEntries(FLAGS.map(({ fallback, name }) => [name, {
+        type: fallback === false ? "boolean" : "string",
       }])),
     });
     const command = positionals.join(" ");
@@ -103,7 +103,7 @@ export function readCommandLine(): { command: string; settings: Settings } {
     });
     return { command, settings: schema.parse(Object.fromEntries(given)) };
   } catch (error) {
-    console.error(`${explain(error)}\nRun with --help to list the flags.`);
+    console.error(`${explain(error as Error)}\nSee --help for all flags.`);
     process.exit(2);
   }
 }
@@ -119,8 +119,8 @@ function toFlagName(setting: PropertyKey): string {
   return String(setting).replace(/[A-Z]/g, "-$&").toLowerCase();
 }
 
-function explain(error: unknown): string {
-  if (!(error instanceof z.ZodError)) return `${error}`;
+function explain(error: Error): string {
+  if (!(error instanceof z.ZodError)) return error.message.split(". ")[0] ?? "";
   return error.issues.map(({ message, path: [setting] }) =>
     setting === undefined ? message : `--${toFlagName(setting)}: ${message}`
   ).join("\n");

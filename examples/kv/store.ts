@@ -26,7 +26,8 @@ const idempotencyKey = z.string().regex(
 ).optional();
 
 /**
- * Resolves once a majority has the command on disk and it has been applied.
+ * Resolves once a majority has the command on disk and it has been applied. An
+ * `Idempotency-Key` covers one command, so combine several writes in a `txn`.
  *
  * @param expected The type of the result if the command succeeds.
  */
@@ -38,16 +39,16 @@ export async function write<Type extends KvResult["type"]>(
 ): Promise<Extract<KvResult, { type: Type }>> {
   const { forward } = callOptions.parse(c.req.query());
   const key = idempotencyKey.parse(c.req.header("idempotency-key"));
-  if (key === undefined) {
-    const { result } = await store.propose(command, { forward });
-    return unwrap(result, expected);
-  }
+  const [client, sequence] = key?.split("/") ?? [];
   // Sessions are replicated too, so a retry through any member gets the first
   // result instead of applying the command again.
-  const [client = "", sequence] = key.split("/");
-  const { result } = await store.session(client)
-    .propose(command, { forward, sequence: Number(sequence) });
-  return unwrap(result, expected);
+  const { result } = client === undefined
+    ? await store.propose(command, { forward })
+    : await store.session(client)
+      .propose(command, { forward, sequence: Number(sequence) });
+  const success = unwrap(result, expected);
+  c.set("hasWritten", true);
+  return success;
 }
 
 /** Reads are linearizable, unless the request asks for less. */
@@ -81,7 +82,7 @@ export function redirectToLeader(
   return c.redirect(`http://${leader.clientAddress}${pathname}${search}`, 307);
 }
 
-/** A state machine returns its refusals, because throwing would stop the member. */
+/** The state machine reports a refusal as a result. Turns it into an error. */
 function unwrap<Result extends KvResult | KvAnswer, Type extends string>(
   result: Result,
   expected: Type,

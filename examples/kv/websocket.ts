@@ -20,7 +20,7 @@ export async function listenForWebSockets(
 
   const transport = new WebSocketTransport({
     ...options,
-    // Only Node 20 dials with `ws`, which accepts forged certificates on Deno.
+    // Prefer the built-in client: on Deno, `ws` accepts forged certificates.
     connect: (url) => new (globalThis.WebSocket ?? WebSocket)(url),
   });
   new WebSocketServer({

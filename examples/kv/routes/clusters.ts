@@ -1,13 +1,14 @@
 /**
- * Multi-Raft: each "cluster" is a separate group with its own log and leader,
- * on the same hosts. Cluster 1 is the catalog's own group, which serves /kv.
+ * Multi-Raft: more groups on the same hosts, each with its own log and leader.
+ * Group 1 is the catalog's own, which also serves /kv. The paths and responses
+ * follow the demo of another Raft library, which calls a group a "cluster".
  */
 import { Buffer } from "node:buffer";
 import type { Catalog } from "@balsa/raft/catalog";
 import { Hono } from "hono";
 import * as z from "zod";
 import { Refusal } from "../errors.ts";
-import { decimal, key } from "../schemas.ts";
+import { decimal, key, readJson } from "../schemas.ts";
 import { read, type Store, write } from "../store.ts";
 
 const createBody = z.object({ clusterId: z.int().min(1).lt(1e15) });
@@ -28,7 +29,7 @@ export function clusterRoutes(catalog: Catalog<Store>): Hono {
   }
 
   app.post("/clusters", async (c) => {
-    const { clusterId: id } = createBody.parse(await c.req.json());
+    const { clusterId: id } = createBody.parse(await readJson(c));
     if (id !== 1) await catalog.create(`${id}`, { ifMissing: true });
     return c.text(`cluster_id: ${id}, node_id: ${catalog.member.id}`);
   });

@@ -4,7 +4,7 @@
  */
 import { Hono } from "hono";
 import * as z from "zod";
-import { decimal } from "../schemas.ts";
+import { decimal, readJson } from "../schemas.ts";
 import { type Store, write } from "../store.ts";
 
 const grantBody = z.strictObject({ ttlMs: z.int() });
@@ -13,7 +13,7 @@ export function leaseRoutes(store: Store): Hono {
   const app = new Hono();
 
   app.post("/leases", async (c) => {
-    const { ttlMs } = grantBody.parse(await c.req.json());
+    const { ttlMs } = grantBody.parse(await readJson(c));
     const { lease } = await write(c, store, { type: "grant", ttlMs }, "lease");
     return c.json({ lease, ttlMs }, 201);
   });

@@ -2,7 +2,7 @@
 import { KV_LIMITS, type KvOperationResult } from "@balsa/raft/machines/kv";
 import { Hono } from "hono";
 import * as z from "zod";
-import { base64, key, toJson } from "../schemas.ts";
+import { base64, key, readJson, toJson } from "../schemas.ts";
 import { type Store, write } from "../store.ts";
 
 const condition = z.strictObject({
@@ -29,7 +29,7 @@ const transaction = z.strictObject({
 
 export function transactionRoutes(store: Store): Hono {
   return new Hono().post("/txn", async (c) => {
-    const body = transaction.parse(await c.req.json());
+    const body = transaction.parse(await readJson(c));
     const result = await write(c, store, { type: "txn", ...body }, "txn");
     const { results, revision, succeeded } = result;
     return c.json({ succeeded, revision, results: results.map(resultToJson) });

@@ -151,6 +151,13 @@ describe("deno task kv", () => {
       }
       await using second = Launcher.start(buildProgram(), port, flags);
       assertEquals(await second.request(3, "/kv/a"), "kept");
+      await second.signal("SIGTERM");
+
+      const switched = [...flags, "--storage=wal"];
+      const { code, err } = await Launcher.start(buildProgram(), port, switched)
+        .end();
+      assertMatch(err, RegExp(`needs --storage ${storage}`));
+      assertEquals(code, 2);
     });
   }
 
@@ -171,16 +178,21 @@ describe("deno task kv", () => {
       ["--htpp=:1", /Unknown option '--htpp'/],
       ["start", /Unknown command "start"/],
       ["--http=8001", /--http: expected HOST:PORT/],
-      ["--timeout=5", /--timeout: expected a time/],
+      ["--timeout=5h", /--timeout: expected a time/],
+      ["--members=a:1", /--members needs the command "serve"/],
+      ["serve --http=0.0.0.0:1", /needs --token-file or --insecure/],
       ["--token-file=missing", /missing/],
       [`--token-file=${empty}`, /--token-file: the file is empty/],
       ["--tls-key=deno.json", /TLS needs --tls-cert/],
     ];
-    for (const [word, message] of cases) {
-      const { code, err } = await new TestProcess([...buildProgram(), word])
+    for (const [words, message] of cases) {
+      const { code, err } = await new TestProcess([
+        ...buildProgram(),
+        ...words.split(" "),
+      ])
         .end();
       assertMatch(err, message);
-      assertEquals(code, 2, word);
+      assertEquals(code, 2, words);
     }
   });
 });

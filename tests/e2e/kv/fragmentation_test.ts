@@ -1,8 +1,11 @@
 /** What the example stores must not depend on how a request is split or timed. */
 import { Buffer } from "node:buffer";
+import { connect } from "node:net";
+import { text as readAll } from "node:stream/consumers";
 import { after, before, describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import * as z from "zod";
+import { parseAddress } from "../../../transports/link/channel.ts";
 import {
   assertValue,
   BOUNDARY_SIZES,
@@ -97,6 +100,28 @@ describe("The example behind a fragmenting relay", () => {
       // Unlike a read, this is ordered after any write that was proposed.
       const text = await request("/kv/cut", { method: "DELETE" });
       assertEquals(JSON.parse(`${text}`).deleted, false);
+      assertEquals(cluster.log.filter((line) => line.includes("Error")), []);
     });
   }
+
+  it("runs pipelined requests in order, however they are framed", async () => {
+    const random = new Random(2);
+    const values = Array.from({ length: 30 }, (_, n) => `value-${n};`);
+    const head = (method: string) =>
+      `${method} /kv/piped HTTP/1.1\r\nHost: localhost\r\n`;
+    const requests = values.map((value) => {
+      const { length } = value;
+      const body = random.chance(0.5)
+        ? `Content-Length: ${length}\r\n\r\n${value}`
+        : `Transfer-Encoding: chunked\r\n\r\n${
+          length.toString(16)
+        }\r\n${value}\r\n0\r\n\r\n`;
+      return `${head("PUT")}${body}${head("GET")}\r\n`;
+    });
+    const socket = connect({ ...parseAddress(relay.address) });
+    socket.write(
+      `${requests.join("")}${head("HEAD")}Connection: close\r\n\r\n`,
+    );
+    assertEquals((await readAll(socket)).match(/value-\d+;/g), values);
+  });
 });

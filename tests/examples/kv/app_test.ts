@@ -1,4 +1,5 @@
 /** The HTTP interface of the example, on three members in one process. */
+import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers";
 import { RaftHost } from "@balsa/raft";
@@ -7,11 +8,10 @@ import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import fc from "fast-check";
-import {
-  type AppParts,
-  createApp,
-  startingApp,
-} from "../../../examples/kv/app.ts";
+import { createApp, startingApp } from "../../../examples/kv/app.ts";
+import { Refusal } from "../../../examples/kv/errors.ts";
+import { write } from "../../../examples/kv/store.ts";
+import type { Settings } from "../../../examples/kv/settings.ts";
 import { withVirtualTime } from "../../host/support/virtual_time.ts";
 import { scaled } from "../../support/effort.ts";
 import { EventReader } from "../../support/event_reader.ts";
@@ -29,7 +29,7 @@ interface Call extends RequestInit {
 
 type Members = Awaited<ReturnType<typeof startMembers>>;
 
-async function startMembers(options: Partial<AppParts["settings"]>) {
+async function startMembers(options: Partial<Settings>) {
   const network = new MemoryNetwork({ schedule: setImmediate });
   const closing = new AbortController();
   const addresses = IDS.map((id) => `member-${id}:1`);
@@ -55,7 +55,12 @@ async function startMembers(options: Partial<AppParts["settings"]>) {
       catalog,
       machine,
       closing: closing.signal,
-      settings: { http, insecure: false, timeout: 5000, ...options },
+      settings: {
+        http,
+        insecure: false,
+        timeout: 5000,
+        ...options,
+      } as Settings,
     });
     return { app, catalog, host, machine };
   }));
@@ -82,7 +87,7 @@ async function startMembers(options: Partial<AppParts["settings"]>) {
 
 function onMembers(
   test: (members: Members) => Promise<void>,
-  options: Partial<AppParts["settings"]> = {},
+  options: Partial<Settings> = {},
 ): () => Promise<void> {
   return () =>
     withVirtualTime(async () => {
@@ -241,6 +246,10 @@ describe("The example's errors", () => {
         ["PUT /kv/a", { headers: { "if-match": '"1"', "if-none-match": "*" } }],
         ["PUT /kv/a", { headers: { "idempotency-key": "no-sequence" } }],
         ["POST /txn", { body: "{" }],
+        ["POST /txn", asJson({ then: [{ put: "\udc00reserved", value: "" }] })],
+        ["POST /txn", {
+          body: Buffer.from('{"then":[{"get":"\xff"}]}', "latin1"),
+        }],
         ["POST /txn", asJson({ than: [] })],
         ["POST /txn", asJson({ then: [{ put: "a", value: "not base64" }] })],
         ["POST /txn", asJson({ then: Array(129).fill({ get: "a" }) })],
@@ -314,6 +323,21 @@ describe("The example's errors", () => {
       assertEquals(await stale.text(), "old");
       assert(Number(stale.headers.get("balsa-applied")) > 0);
       assert(stale.headers.has("balsa-age-ms"));
+    }),
+  );
+
+  it(
+    "never claim notAppended after a write, in a route that a user adds",
+    onMembers(async ({ call, member }) => {
+      const { app, catalog } = member(1);
+      app.post("/order", async (c) => {
+        await write(c, catalog.member, { type: "delete", key: "a" }, "delete");
+        throw new Refusal(400, "late", "Too late");
+      });
+      assertEquals(
+        await assertError(call("POST /order"), 400, "late"),
+        "unknown",
+      );
     }),
   );
 
