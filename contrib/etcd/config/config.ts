@@ -64,7 +64,7 @@ export function readServeConfig(sources: ConfigSources): ServeConfig {
   checkTransport(settings);
   const { id } = settings;
   const {
-    data = join("data", id === undefined ? "member" : `member-${id}`),
+    data = join("etcd-data", id === undefined ? "member" : `member-${id}`),
     http = { host: "127.0.0.1", port: 8000 + (id ?? 1) },
     timeout = Math.max(5_000, 3 * settings["election-timeout"]),
   } = settings;

@@ -82,7 +82,7 @@ export const SETTINGS = z.object({
     "additional host names to accept in the Host header, which is checked unless --token-file is set (none on a loopback address, otherwise all)",
   ),
   "data": form.directory.optional().describe(
-    "data directory of this member, created if missing (data/member, or data/member-ID with --id)",
+    "data directory of this member, created if missing (etcd-data/member, or etcd-data/member-ID with --id)",
   ),
   "join": form.onOff().describe(
     "never bootstrap a cluster; with --id, wait until an operator adds this member with `balsa add`",
@@ -102,7 +102,7 @@ export const SETTINGS = z.object({
   "election-timeout": form.time("100ms", "5s").prefault("500ms").describe(
     "minimum time without a leader before a member starts an election",
   ),
-  "deployment": form.name.default("kv").describe(
+  "deployment": form.name.default("etcd").describe(
     "name of the cluster; members of other clusters are refused",
   ),
   "snapshot-entries": form.count(1).default(100_000).describe(

@@ -29,7 +29,7 @@ const DEFAULTS = {
   transport: "tcp",
   timeout: 5_000,
   "election-timeout": 500,
-  deployment: "kv",
+  deployment: "etcd",
   etcd: { host: "127.0.0.1", port: 2379 },
   "snapshot-entries": 100_000,
   "snapshot-trailing": 10_000,
@@ -75,7 +75,7 @@ describe("readServeConfig()", () => {
       raft: "127.0.0.1:9002",
       insecure: false,
       moved: false,
-      data: join("data", "member-2"),
+      data: join("etcd-data", "member-2"),
       ...DEFAULTS,
       join: false,
       "autopilot-dry-run": false,
@@ -224,7 +224,7 @@ describe("readServeConfig()", () => {
     const { data, http, id, members, raft } = readServeConfig(sources(flags));
     assertEquals(
       [id, raft, members, http.port, data],
-      [undefined, "b:1", ["a:1", "b:1"], 8001, join("data", "member")],
+      [undefined, "b:1", ["a:1", "b:1"], 8001, join("etcd-data", "member")],
     );
   });
 

@@ -53,7 +53,7 @@ function alone(http: number, raft: number, data = "alone"): string[] {
 async function raiseVersion(data: string): Promise<void> {
   const host = await RaftHost.start({
     log: false,
-    deployment: "kv",
+    deployment: "etcd",
     storage: new WalStorage({ directory: data }),
     transport: new MemoryNetwork().transport(),
   });
@@ -75,7 +75,7 @@ async function raiseVersion(data: string): Promise<void> {
 async function diverge(data: string): Promise<number | undefined> {
   const host = await RaftHost.start({
     log: false,
-    deployment: "kv",
+    deployment: "etcd",
     storage: new WalStorage({ directory: data }),
     transport: new MemoryNetwork().transport(),
   });
