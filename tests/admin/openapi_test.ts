@@ -99,6 +99,8 @@ describe("GET /openapi.json", () => {
     await check("DELETE /clients/{client}", "/clients/nobody");
     await check("POST /snapshot", "/snapshot", {});
     await check("POST /leader", "/leader", { to: 1 });
+    // A new leader is ready only once it has committed an entry.
+    await until(async () => (await call(app, "GET /readyz")).status === 200);
     for (const route of documented()) {
       const [, path] = /^GET (\/[\w-]+)$/.exec(route) ?? [];
       if (path && returnsJson(route)) await check(route, path);
