@@ -16,7 +16,7 @@ it(
     const listen = await freeAddress();
     let text = "";
     const add = (...args: unknown[]) => void (text += JSON.stringify(args));
-    await using _member = await startMember({
+    await using member = await startMember({
       id: 1,
       members: ["host-1:1"],
       storage: new MemoryStorage(),
@@ -25,6 +25,8 @@ it(
       log: { info: add, warn: add, error: add },
       admin: { listen },
     });
+    // Before its first entry, a member has nothing to take a snapshot of.
+    await member.ready;
     await using page = await open(/http:\S+/.exec(text)?.[0] ?? "");
     await act(page, 1, "Take snapshot");
     await card(page, 1).getByText(/^\d+ B$/).waitFor();
