@@ -54,7 +54,6 @@ const E2E = matchPaths([
   "e2e/docs/groups",
   "e2e/docs/playground",
   "e2e/docs/service",
-  "e2e/docs/site",
   "e2e/edge",
   "e2e/examples",
   "e2e/hot_reload",
@@ -77,9 +76,7 @@ const E2E = matchPaths([
 ]);
 const ETCD_E2E = matchPaths([
   "e2e/docs/security",
-  "e2e/etcd/processes",
   "e2e/server/secure_cluster",
-  "e2e/server/websocket",
 ], ETCD_TESTS);
 
 /** What CI repeats on Bun and Node: real files, sockets, threads and encodings. */
@@ -122,7 +119,6 @@ const RUNTIME_DEPENDENT = matchPaths([
 ]);
 const ETCD_RUNTIME_DEPENDENT = matchPaths([
   "etcd/fragments",
-  "etcd/server",
   "http/tls",
   "server/certificates",
   "server/leaks",
@@ -134,7 +130,7 @@ const DENO_ONLY: readonly RegExp[] = [
   /^tests\/tools\/(?!std_assert)/,
   /^tests\/security\/file_modes_test/,
   /^tests\/e2e\/(?!chaos\/|hostile\/|kv\/|listener\/|machine\/threads_test|package\/smoke)/,
-  /^tests\/e2e\/(?:chaos\/network_faults|kv\/(?:dashboard|example))_test/,
+  /^tests\/e2e\/(?:chaos\/network_faults|kv\/(?:adapters|dashboard|example))_test/,
   /^tests\/verification\/(?:conformance\/main|mutants\/campaign)_test/,
   /^contrib\/etcd\/tests\/(?:architecture_test|e2e\/(?!hostile\/|server\/))/,
 ];

@@ -9,53 +9,9 @@ import { freeRange, isPortFree, occupy } from "../../support/ports.ts";
 import { requires } from "../../support/requires.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
-import { type Command, TestProcess } from "../support/process.ts";
+import { TestProcess } from "../support/process.ts";
+import { Launcher } from "./launcher.ts";
 import { buildProgram } from "./program.ts";
-
-const IDS = [1, 2, 3];
-/** Elections on a busy host would fail the requests that are not retried. */
-const PATIENT = ["--election-timeout=2s", "--timeout=30s"];
-
-/** The launcher and its three members. */
-class Launcher extends TestProcess {
-  readonly #port: number;
-
-  private constructor(command: Command, port: number) {
-    super(command);
-    this.#port = port;
-  }
-
-  /** @param port The first of six free ports. */
-  static start(program: Command, port: number, flags: string[] = []): Launcher {
-    return new Launcher([
-      ...program,
-      `--http=127.0.0.1:${port}`,
-      `--raft=127.0.0.1:${port + 3}`,
-      `--data=${temporaryDirectory()}`,
-      ...PATIENT,
-      ...flags,
-    ], port);
-  }
-
-  address(id: number): string {
-    return `127.0.0.1:${this.#port + id - 1}`;
-  }
-
-  /** Retries a request until the member serves it. */
-  request(id: number, path: string, init?: RequestInit): Promise<string> {
-    return until(async () => {
-      const response = await fetch(`http://${this.address(id)}${path}`, init)
-        .catch(() => undefined);
-      const text = await response?.text();
-      return response?.ok === true && text;
-    }, { what: `request ${path}`, everyMs: 100 });
-  }
-
-  async untilReady(): Promise<void> {
-    await this.line(/Ctrl-C/);
-    for (const id of IDS) await this.request(id, "/readyz");
-  }
-}
 
 /** Runs the console examples of a page, and compares their output. */
 async function runExamples(page: string, launcher: Launcher): Promise<void> {
@@ -132,34 +88,6 @@ describe("deno task kv", () => {
       assertEquals((await launcher.signal("SIGINT")).code, 0);
     },
   );
-
-  for (
-    const [storage, transport] of [["sqlite", "http"], ["deno-kv", "websocket"]]
-  ) {
-    it(`keeps its data in ${storage}, with the ${transport} transport`, async () => {
-      const port = await freeRange(6);
-      const flags = [
-        `--storage=${storage}`,
-        `--transport=${transport}`,
-        `--data=${temporaryDirectory()}`,
-      ];
-      {
-        await using first = Launcher.start(buildProgram(), port, flags);
-        await first.request(1, "/kv/a", { method: "PUT", body: "kept" });
-        // The members hold the launcher's output open, so this waits for them.
-        await first.signal("SIGKILL");
-      }
-      await using second = Launcher.start(buildProgram(), port, flags);
-      assertEquals(await second.request(3, "/kv/a"), "kept");
-      await second.signal("SIGTERM");
-
-      const switched = [...flags, "--storage=wal"];
-      const { code, err } = await Launcher.start(buildProgram(), port, switched)
-        .end();
-      assertMatch(err, RegExp(`needs --storage ${storage}`));
-      assertEquals(code, 2);
-    });
-  }
 
   it("stops all members if one cannot start", async () => {
     const port = await freeRange(6);
