@@ -18,7 +18,7 @@ function refuse(reason: string): never {
 
 if (!/^v\d+\.\d+\.\d+$/.test(tag)) refuse("expected a tag such as v1.2.3");
 if (version !== VERSION) refuse(`deno.json has the version ${VERSION}`);
-if (!existsSync(`tests/golden/releases/${version}`)) {
+if (!existsSync(`tests/support/golden/releases/${version}`)) {
   refuse("it has no golden files. Run `deno task release:freeze`");
 }
 const heading = `${version}\n`;

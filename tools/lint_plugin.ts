@@ -1,6 +1,6 @@
 /**
  * Lint rules of this project, loaded by `deno.json`.
- * `tests/tools/lint_plugin_test.ts` tests them.
+ * `tests/integration/tools/lint_plugin_test.ts` tests them.
  *
  * @module
  */

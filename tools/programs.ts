@@ -29,9 +29,9 @@ const SOURCES: readonly string[] = [
   "mod.ts",
   "src",
   "storage",
-  "tests/e2e/support",
+  "tests/support/e2e",
   "tests/support",
-  "tests/transports/websocket/servers.ts",
+  "tests/support/transports/websocket/servers.ts",
   "tools/dev",
   "transports",
 ];

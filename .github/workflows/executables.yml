@@ -34,7 +34,7 @@ jobs:
       - name: Build and test the key-value example
         run: deno test -A tests/e2e/package/executable_test.ts
       - name: Build and test the etcd server
-        run: deno test -A contrib/etcd/tests/e2e/executable_test.ts
+        run: deno test -A contrib/etcd/tests/verify/executable_test.ts
       # An archive preserves the permission to execute its files.
       - run: |
           tar -czf "balsa-kv-$PLATFORM.tar.gz" LICENSE -C dist "kv$SUFFIX"

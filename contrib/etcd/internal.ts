@@ -1,6 +1,6 @@
 /**
  * The private names of the library that this server uses. No other source file
- * may import one, and `tests/architecture_test.ts` keeps the list from growing.
+ * may import one, and `tests/integration/architecture_test.ts` keeps the list from growing.
  *
  * @module
  */

@@ -15,7 +15,7 @@
  *
  * All other lengths are refused, so a later version can define a new form with
  * another length. A member that does not know the form then stops instead of
- * misreading it. `tests/rsm/command_codec_test.ts` checks the exact bytes.
+ * misreading it. `tests/unit/rsm/command_codec_test.ts` checks the exact bytes.
  *
  * @module
  */

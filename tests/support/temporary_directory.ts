@@ -13,7 +13,7 @@ function removeAll(): void {
 }
 
 // `deno test` ends each file with `unload` instead of `exit`. `bun test` sends
-// neither, so tests/runner/runtimes.ts cleans up for it.
+// neither, so tests/support/runner/runtimes.ts cleans up for it.
 process.once("exit", removeAll);
 globalThis.addEventListener?.("unload", removeAll);
 

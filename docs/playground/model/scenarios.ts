@@ -1,5 +1,5 @@
 /**
- * The guided scenarios. `tests/docs/playground_scenarios_test.ts` checks the claims
+ * The guided scenarios. `tests/integration/docs/playground_scenarios_test.ts` checks the claims
  * of each chapter.
  *
  * @module

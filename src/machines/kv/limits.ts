@@ -2,7 +2,7 @@
  * The limits of the key-value machine.
  *
  * Those that `apply` checks must never change, or members on different versions
- * would diverge. `tests/machines/kv/limits_test.ts` pins their values.
+ * would diverge. `tests/unit/machines/kv/limits_test.ts` pins their values.
  *
  * @module
  */

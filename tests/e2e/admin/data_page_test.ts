@@ -4,9 +4,13 @@ import axe from "axe-core";
 import { it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
 import { startTestCluster } from "@balsa/raft/testing";
-import { TOKEN } from "../../admin/cluster.ts";
-import { defineLinks } from "../../machines/define/links.ts";
-import { confirm, NEEDS_BROWSER, useBrowser } from "../browser.ts";
+import { TOKEN } from "../../support/admin/cluster.ts";
+import { defineLinks } from "../../support/machines/define/links.ts";
+import {
+  confirm,
+  NEEDS_BROWSER,
+  useBrowser,
+} from "../../support/e2e/browser.ts";
 
 const { open } = useBrowser();
 

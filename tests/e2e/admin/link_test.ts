@@ -5,7 +5,12 @@ import { defineMachine } from "@balsa/raft";
 import { startMember } from "@balsa/raft/member";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { freeAddress } from "../../support/ports.ts";
-import { act, card, NEEDS_BROWSER, useBrowser } from "../browser.ts";
+import {
+  act,
+  card,
+  NEEDS_BROWSER,
+  useBrowser,
+} from "../../support/e2e/browser.ts";
 
 const { open } = useBrowser();
 

@@ -5,7 +5,7 @@
  */
 import process from "node:process";
 import { startMember } from "../../../src/service/mod.ts";
-import { defineLinks } from "../../machines/define/links.ts";
+import { defineLinks } from "../../support/machines/define/links.ts";
 
 const [version, options = ""] = process.argv.slice(2);
 const machine = defineLinks(Number(version), findHost)();

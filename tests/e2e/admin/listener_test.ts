@@ -6,11 +6,15 @@ import { exchange, RawClient } from "../../support/raw_client.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { sleep, until, withTimeout } from "../../support/waiting.ts";
-import { Connection } from "../support/balancer.ts";
-import { type Command, TestProcess } from "../support/process.ts";
-import { commandFor, type Runtime, RUNTIMES } from "../support/runtimes.ts";
+import { Connection } from "../../support/e2e/balancer.ts";
+import { type Command, TestProcess } from "../../support/e2e/process.ts";
+import {
+  commandFor,
+  type Runtime,
+  RUNTIMES,
+} from "../../support/e2e/runtimes.ts";
 
-const SERVICE = bundleOf("tests/e2e/service/program.ts");
+const SERVICE = bundleOf("tests/support/e2e/service/program.ts");
 const TOKEN = "the-token-of-the-listener-test";
 const LIMIT_MS = 60_000;
 const CLIENTS = 20;

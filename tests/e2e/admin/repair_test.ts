@@ -3,12 +3,12 @@ import { assertEquals, assertMatch } from "@std/assert";
 import { execSync } from "node:child_process";
 import { it } from "node:test";
 import { bundleOf } from "../../../tools/programs.ts";
-import { balsa } from "../../cli/run.ts";
+import { balsa } from "../../support/cli/run.ts";
 import { freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { until } from "../../support/waiting.ts";
-import { ProcessCluster } from "../support/cluster.ts";
-import { commandFor } from "../support/runtimes.ts";
+import { ProcessCluster } from "../../support/e2e/cluster.ts";
+import { commandFor } from "../../support/e2e/runtimes.ts";
 
 const IDS = [1, 2, 3];
 const HOSTILE = "b'; echo $HOME `id`";

@@ -3,7 +3,12 @@ import { it } from "node:test";
 import { defineMachine } from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
 import { startTestCluster } from "@balsa/raft/testing";
-import { card, NEEDS_BROWSER, useBrowser, verdict } from "../browser.ts";
+import {
+  card,
+  NEEDS_BROWSER,
+  useBrowser,
+  verdict,
+} from "../../support/e2e/browser.ts";
 
 const { open } = useBrowser();
 

@@ -9,7 +9,7 @@ describe("Members in separate network namespaces", () => {
     "give linearizable results while the leader is cut off",
     requires("namespaces"),
     () => {
-      const args = ["run", "-A", "tests/e2e/chaos/main.ts", "--network"];
+      const args = ["run", "-A", "tests/verify/chaos/main.ts", "--network"];
       const { status, stdout, stderr } = spawnSync(
         Deno.execPath(),
         [...args, "--busy", "--faults", "the leader is cut off"],

@@ -6,8 +6,8 @@ import { createServer } from "node:net";
 import { describe, it } from "node:test";
 import { freePorts } from "../../support/ports.ts";
 import { IN_CONTAINER, requires } from "../../support/requires.ts";
-import { TestProcess } from "../support/process.ts";
-import { commandFor } from "../support/runtimes.ts";
+import { TestProcess } from "../../support/e2e/process.ts";
+import { commandFor } from "../../support/e2e/runtimes.ts";
 
 function start(script: string, ...args: string[]): TestProcess {
   const command = commandFor("deno", "src/cli/main.ts", ...args);

@@ -6,7 +6,7 @@ import { Hono } from "hono";
 import { after, before, describe, it } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import { buildPlayground } from "../../../tools/build_playground.ts";
-import { NEEDS_BROWSER, useBrowser } from "../browser.ts";
+import { NEEDS_BROWSER, useBrowser } from "../../support/e2e/browser.ts";
 
 /** A paused run in which S1 leads. */
 const ELECTED = "seed=1&size=3&rules=balsa&do=0.campaign.1&t=1000";

@@ -3,12 +3,15 @@ import { after, before, describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
-import { askAsForeignHost } from "../support/foreign_host.ts";
+import { askAsForeignHost } from "../../support/e2e/foreign_host.ts";
 import { until } from "../../support/waiting.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { TestProcess } from "../support/process.ts";
-import { commandFor } from "../support/runtimes.ts";
-import { tutorialFile, tutorialSettings } from "./tutorial.ts";
+import { TestProcess } from "../../support/e2e/process.ts";
+import { commandFor } from "../../support/e2e/runtimes.ts";
+import {
+  tutorialFile,
+  tutorialSettings,
+} from "../../support/e2e/docs/tutorial.ts";
 
 const PATIENCE_MS = 60_000;
 const OPERATOR = { authorization: "Bearer local-token" };

@@ -1,8 +1,8 @@
 import { it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { withCounter } from "../../rpc/served.ts";
-import { EXPECTED } from "../../rpc/story.ts";
-import { bundleWorker } from "../bundle_worker.ts";
+import { withCounter } from "../../support/rpc/served.ts";
+import { EXPECTED } from "../../support/rpc/story.ts";
+import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
 import { Workerd } from "./workerd.ts";
 
 it("calls and watches a server from a stateless Worker", async () => {

@@ -1,4 +1,4 @@
-import { useCounter } from "../../rpc/story.ts";
+import { useCounter } from "../../support/rpc/story.ts";
 
 /** The configuration binds this class, but the Worker is stateless. */
 export class Member {}

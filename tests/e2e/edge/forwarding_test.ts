@@ -4,7 +4,7 @@ import { connect } from "node:net";
 import { it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
-import { bundleWorker } from "../bundle_worker.ts";
+import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
 import type { Recorded } from "./forwarding_worker.ts";
 import { Workerd } from "./workerd.ts";
 

@@ -5,7 +5,7 @@
 import { it } from "node:test";
 import { assert, assertEquals, assertObjectMatch } from "@std/assert";
 import { decodeOwnCbor, encodeCbor } from "../../../src/codec/cbor.ts";
-import { bundleWorker } from "../bundle_worker.ts";
+import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
 import { Workerd } from "./workerd.ts";
 
 type Fields = Record<string, unknown>;

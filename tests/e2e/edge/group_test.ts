@@ -9,7 +9,7 @@ import {
 import type { GroupStatus } from "../../../mod.ts";
 import { scaled } from "../../support/effort.ts";
 import { sleep, until } from "../../support/waiting.ts";
-import { bundleWorker } from "../bundle_worker.ts";
+import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
 import { Workerd } from "./workerd.ts";
 
 const NAMES = ["weur", "enam", "wnam"];

@@ -6,9 +6,9 @@ import { bundleOf } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
-import { bundleWorker } from "../bundle_worker.ts";
-import { type Command, TestProcess } from "../support/process.ts";
-import { commandFor, type Runtime } from "../support/runtimes.ts";
+import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
+import { type Command, TestProcess } from "../../support/e2e/process.ts";
+import { commandFor, type Runtime } from "../../support/e2e/runtimes.ts";
 import { Workerd } from "./workerd.ts";
 
 const [denoPort = 0, bunPort = 0, witnessPort = 0] = await freePorts(3);

@@ -10,12 +10,12 @@ import { freeAddress, freePorts } from "../../support/ports.ts";
 import { requires } from "../../support/requires.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
-import { TestProcess } from "../support/process.ts";
+import { TestProcess } from "../../support/e2e/process.ts";
 import {
   commandFor,
   type Runtime,
   SQLITE_RUNTIMES,
-} from "../support/runtimes.ts";
+} from "../../support/e2e/runtimes.ts";
 import type { Leak } from "./detector.ts";
 import { CONTROLS, type PeerRequest, SCENARIOS } from "./scenarios.ts";
 
@@ -64,7 +64,7 @@ class SilentPeer {
 class Program {
   readonly child: TestProcess;
   readonly #lines: string[] = [];
-  readonly #worker = bundleOf("tests/workers/journal_worker.ts");
+  readonly #worker = bundleOf("tests/support/workers/journal_worker.ts");
 
   constructor(runtime: Runtime) {
     const file = bundleOf("tests/e2e/leaks/program.ts");

@@ -18,8 +18,8 @@ import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { HOSTS } from "../../support/certificates.ts";
 import { PATIENT } from "../../support/ports.ts";
 import { until } from "../../support/waiting.ts";
-import { Served, SERVERS } from "../../transports/websocket/servers.ts";
-import type { machines } from "../../workers/machines.ts";
+import { Served, SERVERS } from "../../support/transports/websocket/servers.ts";
+import type { machines } from "../../support/workers/machines.ts";
 
 /** Work for the test's process, whose sockets do not count as leaks. */
 export type PeerRequest =

@@ -9,7 +9,7 @@ import { run } from "../../../tools/programs.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
-import { assertSurvivesCrash } from "./smoke.ts";
+import { assertSurvivesCrash } from "../../support/e2e/smoke.ts";
 
 describe("deno task build:bun", () => {
   it("builds a server that replicates a write and keeps it across kill -9", () => {

@@ -4,7 +4,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { Part } from "../../../src/codec/sqlite_format.ts";
 import { dump } from "../../../storage/tools/dump.ts";
 import { until } from "../../support/waiting.ts";
-import { IDS, startCluster } from "./cluster.ts";
+import { IDS, startCluster } from "../../support/e2e/sqlite/cluster.ts";
 
 const TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, value)";
 const INSERT = "INSERT INTO t (value) VALUES ('a small row')";

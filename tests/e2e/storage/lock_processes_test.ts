@@ -7,8 +7,8 @@ import { assert } from "@std/assert";
 import { bundleOf } from "../../../tools/programs.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { type Command, TestProcess } from "../support/process.ts";
-import { commandFor } from "../support/runtimes.ts";
+import { type Command, TestProcess } from "../../support/e2e/process.ts";
+import { commandFor } from "../../support/e2e/runtimes.ts";
 
 const program = bundleOf("tests/e2e/storage/lock_holder.ts");
 const folder = temporaryDirectory();

@@ -11,8 +11,8 @@ import { present } from "../../support/present.ts";
 import { NEW_SANDBOX, requires } from "../../support/requires.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
-import { TestProcess } from "../support/process.ts";
-import { commandFor, RUNTIMES } from "../support/runtimes.ts";
+import { TestProcess } from "../../support/e2e/process.ts";
+import { commandFor, RUNTIMES } from "../../support/e2e/runtimes.ts";
 import type { Report } from "./dns_member.ts";
 
 /** The files in `/etc` that configure the resolver. */

@@ -5,13 +5,13 @@ import { Host } from "../../../src/testing/suites/transport_host.ts";
 import { parseAddress } from "../../../transports/link/channel.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
-import { leave, openStream } from "../../transports/http/http_peer.ts";
+import { leave, openStream } from "../../support/transports/http/http_peer.ts";
 import { freeAddress } from "../../support/ports.ts";
 import {
   completeHandshake,
   encodeHello,
-} from "../../transports/tcp/tcp_peer.ts";
-import { usedBytes } from "../../codec/wire_fuzz.ts";
+} from "../../support/transports/tcp/tcp_peer.ts";
+import { usedBytes } from "../../support/codec/wire_fuzz.ts";
 
 const CONNECTIONS = 1_000;
 

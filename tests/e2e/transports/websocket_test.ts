@@ -2,7 +2,7 @@
 import { it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { Miniflare } from "miniflare";
-import { bundleWorker } from "../bundle_worker.ts";
+import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
 
 const script = await bundleWorker(
   new URL("./websocket_worker.ts", import.meta.url),

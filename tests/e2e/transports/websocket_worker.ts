@@ -10,7 +10,10 @@ import {
   type WebSocketLike,
   WebSocketTransport,
 } from "../../../transports/websocket/mod.ts";
-import { SOON_IDLE, webSocketCases } from "../../transports/websocket/cases.ts";
+import {
+  SOON_IDLE,
+  webSocketCases,
+} from "../../support/transports/websocket/cases.ts";
 
 declare const WebSocketPair: new () => Record<
   0 | 1,

@@ -16,7 +16,7 @@ import { openDenoKv } from "../../../../storage/kv/deno.ts";
 import {
   checkUnflushedCommit,
   FilesUnderTest,
-} from "../../../storage/kv/engines.ts";
+} from "../../../support/storage/kv/engines.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 const temporaryFile = () => `${temporaryDirectory()}/raft.kv`;

@@ -4,7 +4,10 @@
  */
 import { before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { bundleWorker, withDurableObject } from "../../bundle_worker.ts";
+import {
+  bundleWorker,
+  withDurableObject,
+} from "../../../support/e2e/bundle_worker.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 let folder = "";

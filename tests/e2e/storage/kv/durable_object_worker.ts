@@ -16,7 +16,11 @@ import {
 } from "../../../../storage/kv/durable_object.ts";
 import { KvStorage, type OrderedKv } from "../../../../storage/kv/mod.ts";
 import { MemoryNetwork } from "../../../../transports/memory.ts";
-import { damageEntry, Fault, faulty } from "../../../storage/kv/kv_bench.ts";
+import {
+  damageEntry,
+  Fault,
+  faulty,
+} from "../../../support/storage/kv/kv_bench.ts";
 
 /** The state that the platform passes to a Durable Object. */
 interface ObjectState {
@@ -136,4 +140,4 @@ export class Member {
   }
 }
 
-export { default } from "../../one_object.ts";
+export { default } from "../../../support/e2e/one_object.ts";

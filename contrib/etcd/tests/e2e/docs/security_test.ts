@@ -5,7 +5,7 @@ import { freePorts } from "../../../../../tests/support/ports.ts";
 import { requires } from "../../../../../tests/support/requires.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
 import { until } from "../../../../../tests/support/waiting.ts";
-import { TestProcess } from "../../../../../tests/e2e/support/process.ts";
+import { TestProcess } from "../../../../../tests/support/e2e/process.ts";
 
 it(
   "the security pages create the files for a member and its clients",

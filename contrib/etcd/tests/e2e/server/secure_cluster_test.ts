@@ -6,7 +6,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { fetchWithCa } from "@balsa/raft/tools";
-import { balsa } from "../../../../../tests/cli/run.ts";
+import { balsa } from "../../../../../tests/support/cli/run.ts";
 import type { FetchWithCaOptions } from "../../../../../storage/tools/fetch_with_ca.ts";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -20,9 +20,9 @@ import {
 import { freePorts } from "../../../../../tests/support/ports.ts";
 import { until } from "../../../../../tests/support/waiting.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
-import type { TestProcess } from "../../../../../tests/e2e/support/process.ts";
-import { call, etcdUrl, get, put } from "../support/gateway.ts";
-import { startProgram } from "../support/program.ts";
+import type { TestProcess } from "../../../../../tests/support/e2e/process.ts";
+import { call, etcdUrl, get, put } from "../../support/e2e/gateway.ts";
+import { startProgram } from "../../support/e2e/program.ts";
 
 const CLIENT = "token-of-clients";
 const ADMIN = "token-of-operators";

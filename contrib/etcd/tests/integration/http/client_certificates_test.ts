@@ -1,0 +1,191 @@
+/** Tests both ports with clients that must present a certificate. */
+import { assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { fetchWithCa } from "@balsa/raft/tools";
+import type { Buffer } from "node:buffer";
+import { describe, it, mock } from "node:test";
+import { connect, type ConnectionOptions } from "node:tls";
+import { listen } from "../../../http/listen.ts";
+import {
+  CA,
+  HOSTS,
+  INTERMEDIATE,
+  OTHER_CA,
+} from "../../../../../tests/support/certificates.ts";
+import { START } from "../../../../../tests/support/transports/http/http2/raw_client.ts";
+import { onOneMember } from "../../support/etcd/cluster.ts";
+
+const LOCAL = { host: "127.0.0.1", port: 0 };
+const REFUSED = ["untrusted", "expired", "forged", "serverOnly"] as const;
+const tls = () => HOSTS.host;
+
+/** Connects, and sends a request after the handshake. */
+function send(
+  port: number,
+  request: string | Uint8Array,
+  options: ConnectionOptions,
+) {
+  const socket = connect(
+    { ...LOCAL, port, ...options, ca: CA },
+    () => socket.write(request),
+  );
+  const client = {
+    socket,
+    session: undefined as Buffer | undefined,
+    closed: new Promise((resolve) => socket.on("close", resolve)),
+    /** The first data from the server, or nothing if it closes. */
+    answer: new Promise<string>((resolve) => {
+      socket.on("data", (bytes) => resolve(`${bytes}`));
+      socket.on("close", () => resolve(""));
+    }),
+  };
+  socket.on("session", (session) => client.session = session);
+  socket.on("error", () => {});
+  return client;
+}
+
+const get = (path: string) => `GET ${path} HTTP/1.1\r\nHost: localhost\r\n\r\n`;
+
+/** Returns the status for `/status`, or "" if there is no response. */
+async function fetchStatus(port: number, options: ConnectionOptions) {
+  const client = send(port, get("/status"), options);
+  const status = (await client.answer).slice(9, 12);
+  client.socket.destroy();
+  return { status, session: client.session };
+}
+
+async function withPort(
+  clientCa: () => string,
+  use: (port: number) => Promise<void>,
+): Promise<void> {
+  const options = { tls, clientCa };
+  const server = await listen(LOCAL, () => new Response("ok"), options);
+  try {
+    await use(server.address.port);
+  } finally {
+    await server.close(0);
+  }
+}
+
+describe("the admin port with a client CA", () => {
+  for (const maxVersion of ["TLSv1.2", "TLSv1.3"] as const) {
+    it(`serves only trusted clients with ${maxVersion}, even if they resume a session`, () =>
+      withPort(() => CA, async (port) => {
+        const clients = [
+          ["host", HOSTS.host, "200"],
+          ["chained", HOSTS.chained, "200"],
+          ["elsewhere", HOSTS.elsewhere, "200"],
+          ["missing", {}, "401"],
+          ...REFUSED.map((name) => [name, HOSTS[name], "401"] as const),
+        ] as const;
+        for (const [name, certificate, expected] of clients) {
+          const options = { ...certificate, maxVersion };
+          const first = await fetchStatus(port, options);
+          const { session } = first;
+          const second = await fetchStatus(port, { ...options, session });
+          // A runtime may refuse a damaged chain during the handshake.
+          const statuses = [first, second].map(({ status }) => status || "401");
+          assertEquals(statuses, [expected, expected], name);
+        }
+      }));
+  }
+
+  it("allows a client without a certificate one health check per connection", () =>
+    withPort(() => CA, async (port) => {
+      for (const path of ["/livez", "/readyz?groups=all"]) {
+        const client = send(port, get(path), {});
+        assertMatch(await client.answer, /^HTTP\/1.1 200 /);
+        await client.closed;
+      }
+      for (const path of ["/", "/metrics", "/livez/../status", "/data/livez"]) {
+        const client = send(port, get(path), {});
+        assertMatch(await client.answer, /^HTTP\/1.1 401 /);
+        await client.closed;
+      }
+    }));
+
+  it("trusts an intermediate CA without its root", () =>
+    withPort(() => INTERMEDIATE, async (port) => {
+      assertEquals((await fetchStatus(port, HOSTS.chained)).status, "200");
+      assertEquals((await fetchStatus(port, HOSTS.host)).status, "401");
+    }));
+
+  it("reloads its CAs, and ends the connections and sessions of a removed one", async () => {
+    let ca = CA;
+    await withPort(() => ca, async (port) => {
+      const old = send(port, get("/status"), HOSTS.host);
+      assertMatch(await old.answer, /^HTTP\/1.1 200 /);
+      ca = OTHER_CA;
+      assertEquals((await fetchStatus(port, HOSTS.untrusted)).status, "200");
+      await old.closed;
+      const resuming = { ...HOSTS.host, session: old.session };
+      assertEquals((await fetchStatus(port, resuming)).status, "401");
+    });
+  });
+
+  it("serves a trusted client that offers a TLS session from another port or from before a CA change", async () => {
+    let ca = CA + OTHER_CA;
+    await withPort(() => ca, async (port) => {
+      const { session } = await fetchStatus(port, HOSTS.host);
+      const resuming = { ...HOSTS.host, session };
+      await withPort(() => ca, async (other) => {
+        assertEquals((await fetchStatus(other, resuming)).status, "200");
+      });
+      const newest = await fetchStatus(port, HOSTS.host);
+      ca = CA;
+      const again = { ...HOSTS.host, session: newest.session };
+      assertEquals((await fetchStatus(port, again)).status, "200");
+    });
+  });
+
+  it("accepts the certificate that fetchWithCa() presents", () =>
+    withPort(() => CA, async (port) => {
+      const url = `https://127.0.0.1:${port}/status`;
+      const statuses = [];
+      for (const options of [HOSTS.host, {}, HOSTS.chained, HOSTS.untrusted]) {
+        const response = await fetchWithCa(url, { ...options, ca: CA });
+        await response.text();
+        statuses.push(response.status);
+      }
+      assertEquals(statuses, [200, 401, 200, 401]);
+    }));
+
+  it("keeps its CAs if the new PEM data has none", async () => {
+    let ca = CA;
+    await withPort(() => ca, async (port) => {
+      ca = "";
+      assertEquals((await fetchStatus(port, HOSTS.host)).status, "200");
+      assertEquals((await fetchStatus(port, {})).status, "401");
+    });
+  });
+
+  it("closes a connection when its certificate expires", () =>
+    withPort(() => CA, async (port) => {
+      const client = send(port, get("/status"), HOSTS.host);
+      assertMatch(await client.answer, /^HTTP\/1.1 200 /);
+      const clock = mock.method(Date, "now", () => Date.UTC(9999, 0));
+      await client.closed;
+      clock.mock.restore();
+    }));
+
+  it("refuses to start without TLS or without a CA", async () => {
+    const start = (options: Parameters<typeof listen>[2]) =>
+      listen(LOCAL, () => new Response(), options);
+    const clientCa = () => CA;
+    await assertRejects(() => start({ clientCa }), RangeError, "`tls`");
+    await assertRejects(() => start({ tls, clientCa: () => "" }), Error);
+  });
+});
+
+describe("the etcd port with a client CA", () => {
+  it(
+    "sends nothing to a client without a trusted certificate",
+    onOneMember(async ({ server: { port } }) => {
+      for (const request of [START, get("/health"), get("/livez")]) {
+        const trusted = send(port, request, HOSTS.host);
+        assertMatch(await trusted.answer, /./s);
+        trusted.socket.destroy();
+        assertEquals(await send(port, request, {}).answer, "");
+      }
+    }, { tls, clientCa: () => CA }),
+  );
+});

@@ -1,0 +1,4 @@
+import { testProgram } from "../../../../../tests/support/cli/program_cases.ts";
+import { PROGRAM } from "../../../server/program.ts";
+
+testProgram(PROGRAM, "contrib/etcd");

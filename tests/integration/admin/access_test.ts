@@ -1,0 +1,199 @@
+/** Tests who may use the admin app. */
+import { assert, assertEquals, assertThrows } from "@std/assert";
+import { after, before, describe, it } from "node:test";
+import { adminApp, type AdminOptions } from "@balsa/raft/admin";
+import { assertMentions } from "../../support/messages.ts";
+import {
+  assertRefused,
+  call,
+  Cluster,
+  TOKEN,
+} from "../../support/admin/cluster.ts";
+
+const READER = "token-of-readers";
+const PROBES = ["GET /livez", "GET /readyz"];
+const OPEN = ["GET /", ...PROBES, "GET /openapi.json"];
+const READ = [
+  "GET /status",
+  "GET /groups/1/status",
+  "GET /groups",
+  "GET /metrics",
+  "HEAD /dashboard/stream",
+];
+const INSPECT = ["GET /members", "GET /explain", "GET /restart-plan"];
+const OPERATE = [
+  "POST /members",
+  "POST /leader",
+  "POST /groups/1/snapshot",
+  "GET /backup",
+  "GET /groups/1/backup",
+  "DELETE /clients/:client",
+  "GET /data",
+  "GET /groups/1/data/rows",
+  "POST /data/repair",
+  "POST /data/call",
+  "POST /sql",
+  "POST /groups",
+  "DELETE /groups/:name",
+];
+const ALL = [...OPEN, ...READ, ...INSPECT, ...OPERATE];
+
+const cluster = new Cluster();
+
+const appWith = (options: AdminOptions) =>
+  adminApp(cluster.at(1).member, options);
+
+/** Returns the requests that an app accepts with these headers. */
+async function acceptedBy(
+  options: AdminOptions,
+  headers: Record<string, string>,
+): Promise<string[]> {
+  const app = appWith(options);
+  const accepted = [];
+  for (const line of ALL) {
+    const body = line === "POST /leader" ? { to: 1 } : undefined;
+    const { status } = await call(app, line, body, headers);
+    if (status !== 401 && status !== 403) accepted.push(line);
+  }
+  return accepted;
+}
+
+describe("The admin app", () => {
+  before(() => cluster.start(1));
+  after(() => cluster.stop());
+
+  const both = { token: TOKEN, readToken: READER };
+  const missing = () => ["", undefined as unknown as string];
+  const reading = [...OPEN, ...READ];
+  const cases: readonly [string, AdminOptions, string, string[]][] = [
+    ["without a token", {}, "", [...reading, ...INSPECT]],
+    ["without a token", {}, "undefined", [...reading, ...INSPECT]],
+    ["with a token", { token: TOKEN }, "", OPEN],
+    ["with a token", { token: TOKEN }, TOKEN.slice(0, -1), OPEN],
+    ["with a token", { token: TOKEN }, TOKEN + TOKEN, OPEN],
+    ["with a token", { token: TOKEN }, TOKEN, ALL],
+    ["with two tokens", both, READER, reading],
+    ["with two tokens", both, TOKEN, ALL],
+    ["with only a readToken", { readToken: READER }, READER, reading],
+    ["with missing tokens in a list", { token: missing }, "", OPEN],
+    ["with missing tokens in a list", { token: missing }, "undefined", OPEN],
+    ["that all may read", { token: TOKEN, anonymous: "read" }, "", reading],
+    ["that all may only read", { anonymous: "read" }, "", reading],
+    ["that is open to all", { insecure: true }, "", ALL],
+    ["that is open to nobody", { anonymous: "none" }, TOKEN, OPEN],
+  ];
+  for (const [what, options, sent, expected] of cases) {
+    it(`${what} accepts ${expected.length} kinds of requests with "${sent}"`, async () => {
+      const headers = { authorization: `Bearer ${sent}` };
+      assertEquals(await acceptedBy(options, headers), expected);
+    });
+  }
+
+  it("has no routes beyond those tested here", () => {
+    const { routes } = appWith({});
+    for (const { method, path } of routes) {
+      if (method === "ALL") continue;
+      const end = path.replace("/groups/:groupNumber", "").replace(
+        /:empty.*/,
+        "",
+      );
+      const isOwn = (line: string) =>
+        line.replace("HEAD", "GET").replace("/groups/1/", "/") ===
+          `${method} ${end}`;
+      assert(ALL.some(isOwn), `${method} ${path}`);
+    }
+  });
+
+  it("challenges a request without a valid token, but not one with too weak a token", async () => {
+    const app = appWith({
+      token: TOKEN,
+      readToken: () => ["older-token", READER],
+    });
+    const respond = async (token: string) => {
+      const { headers, status } = await call(app, "GET /backup", undefined, {
+        authorization: `Bearer ${token}`,
+      });
+      return [status, headers.get("www-authenticate")];
+    };
+    assertEquals(await respond("wrong-token"), [401, "Bearer"]);
+    assertEquals(await respond("older-token"), [403, null]);
+    assertEquals(await respond(READER), [403, null]);
+  });
+
+  it("explains how to enable changes if no token is configured", async () => {
+    const answer = await call(appWith({}), "POST /snapshot");
+    assertRefused(answer, 403, "forbidden");
+    assertMentions(answer.text, "no token", "option `token`");
+  });
+
+  it("refuses cross-origin requests, even with the token", async () => {
+    const authorization = `Bearer ${TOKEN}`;
+    const host = "service.example";
+    const own = { authorization, host, origin: `https://${host}` };
+    assertEquals(await acceptedBy({ token: TOKEN }, own), ALL);
+    for (
+      const foreign of [
+        { origin: "https://other.example" },
+        { "sec-fetch-site": "cross-site" },
+      ]
+    ) {
+      const accepted = await acceptedBy({ token: TOKEN }, {
+        ...own,
+        ...foreign,
+      });
+      assertEquals(accepted, reading.slice(0, -1));
+    }
+  });
+
+  it("blocks DNS rebinding when it needs no token", async () => {
+    const page = { host: "evil.example", origin: "http://evil.example" };
+    const options = { insecure: true } as const;
+    for (
+      const open of [options, {}, { token: TOKEN, anonymous: "read" } as const]
+    ) {
+      assertEquals(await acceptedBy(open, page), PROBES);
+      assertEquals(await acceptedBy(open, { host: page.host }), PROBES);
+    }
+    const read = await call(appWith(options), "GET /backup", undefined, {
+      host: page.host,
+    });
+    assertRefused(read, 403, "foreignPage");
+    const hostNames = ["Evil.example"];
+    assertEquals(await acceptedBy({ ...options, hostNames }, page), ALL);
+  });
+
+  it("refuses a missing or short token without revealing it", () => {
+    for (const name of ["token", "readToken"]) {
+      assertThrows(
+        () => appWith({ [name]: undefined }),
+        TypeError,
+        "environment",
+      );
+      for (const value of ["", "s3cret", "with a s3cret"]) {
+        const { message } = assertThrows(
+          () => appWith({ [name]: value }),
+          Error,
+        );
+        assertMentions(message, name, "8 to 1000");
+        assert(!message.includes("s3cret"), message);
+      }
+    }
+    for (
+      const other of [
+        { token: TOKEN },
+        { readToken: READER },
+        { anonymous: "none" } as const,
+      ]
+    ) {
+      const options = { ...other, insecure: true };
+      assertThrows(() => appWith(options), RangeError, "no effect");
+    }
+  });
+
+  it("refuses host names that could never match", () => {
+    for (const name of ["a.example:8001", "https://a.example", "*.example"]) {
+      assertThrows(() => appWith({ hostNames: [name] }), Error, "hostNames[0]");
+    }
+    appWith({ hostNames: ["a.example", "::1", "*"] });
+  });
+});

@@ -1,0 +1,187 @@
+import { assertEquals } from "@std/assert";
+import { afterEach, describe, it } from "node:test";
+import { adminApp } from "@balsa/raft/admin";
+import {
+  type MemberState,
+  planRestart,
+} from "../../../src/admin/restart_plan.ts";
+import type { PlannedMember } from "../../../src/admin/schemas.ts";
+import { Journal } from "../../support/host/machines.ts";
+import { assertMentions } from "../../support/messages.ts";
+import { until } from "../../support/waiting.ts";
+import { assertRefused, call, Cluster } from "../../support/admin/cluster.ts";
+
+/**
+ * Describes members: `V` voter, `L` leader, `l` learner, `W` witness; `-` is not
+ * ready.
+ */
+function membersOf(text: string): MemberState[] {
+  return text.split(" ").map((word, at) => ({
+    id: at + 1,
+    role: word.startsWith("l")
+      ? "learner"
+      : word.startsWith("W")
+      ? "witness"
+      : "voter",
+    leader: word.startsWith("L"),
+    ready: !word.endsWith("-"),
+  }));
+}
+
+describe("planRestart()", () => {
+  const cases: readonly (readonly [string, string, Record<number, string>])[] =
+    [
+      ["V L V", "allows each member of a healthy cluster, the leader last", {}],
+      ["V- L V", "allows only the member that is not ready", {
+        2: "member 1 is not ready",
+        3: "member 1 is not ready",
+      }],
+      ["V- L V-", "allows no voter if two of them are not ready", {
+        1: "member 3 is not ready",
+        2: "members 1 and 3 are not ready",
+        3: "member 1 is not ready",
+      }],
+      ["V V V", "allows no voter without a leader", {
+        1: "no leader",
+        2: "no leader",
+        3: "no leader",
+      }],
+      ["L V l", "allows only the learner of a cluster with two voters", {
+        1: "2 voters",
+        2: "2 voters",
+      }],
+      ["L V V l-", "does not wait for learners", {}],
+    ];
+  for (const [members, name, reasons] of cases) {
+    it(name, () => {
+      const plan = planRestart(membersOf(members));
+      for (const { id, reason } of plan) {
+        const fact = reasons[id];
+        if (fact === undefined) assertEquals(reason, null);
+        else assertMentions(reason ?? "", fact);
+      }
+      const leader = plan.findIndex((member) => member.leader);
+      assertEquals(leader, leader < 0 ? -1 : plan.length - 1);
+    });
+  }
+});
+
+describe("planRestart() with a witness", () => {
+  const reasonsOf = (text: string, groupCount: number) => {
+    const voters = membersOf(text).filter(({ role }) => role === "voter").map((
+      { id },
+    ) => id);
+    const groups = Array.from({ length: groupCount }, (_, at) => ({
+      group: at + 1,
+      voters,
+    }));
+    return planRestart(membersOf(text), groups).map(({ reason }) => reason);
+  };
+
+  it("lets any member stop if there is only one group", () => {
+    assertEquals(reasonsOf("V L W", 1), [null, null, null]);
+  });
+
+  it("lets every member stop if all groups have the witness", () => {
+    const groups = [1, 2].map((group) => ({
+      group,
+      voters: [1, 2],
+      hasWitness: true,
+    }));
+    const plan = planRestart(membersOf("V L W"), groups);
+    assertEquals(plan.map(({ reason }) => reason), [null, null, null]);
+  });
+
+  it("lets only the witness stop if the other groups have two voters", () => {
+    const [voter, witness, leader] = reasonsOf("V L W", 2);
+    assertEquals(witness, null);
+    for (const reason of [voter, leader]) {
+      assertMentions(reason ?? "", "no witness", "2 voters");
+    }
+    assertEquals(reasonsOf("V L V W", 2), [null, null, null, null]);
+  });
+});
+
+describe("GET /restart-plan", () => {
+  const cluster = new Cluster();
+  afterEach(() => cluster.stop());
+
+  /** Waits until member 1 gives these reasons for the members 1, 2 and 3. */
+  function untilPlanned(
+    ...reasons: (string | null)[]
+  ): Promise<PlannedMember[]> {
+    return until(async () => {
+      const { json } = await call(cluster.at(1).app, "GET /restart-plan");
+      const plan: PlannedMember[] = json.members;
+      return plan.every(({ id, reason }) => reason === reasons[id - 1]) && plan;
+    }, { what: `plan ${reasons}` });
+  }
+
+  it("lets no other member stop while one is shutting down or silent", async () => {
+    await cluster.start(3, { timeoutMs: 500 });
+    await untilPlanned(null, null, null);
+    const reason = "member 3 is not ready";
+    cluster.at(3).host.drain();
+    await untilPlanned(reason, reason, null);
+    await cluster.at(3).host.stop();
+    const plan = await untilPlanned(reason, reason, null);
+    const { permanent, problem = "" } = plan.find(({ id }) => id === 3) ?? {};
+    assertMentions(problem, "does not respond");
+    assertEquals(permanent, false);
+  });
+
+  it("compares voters across groups by host rather than by id", async () => {
+    await cluster.start(3);
+    const start = (group: number, hosts: readonly number[]) => {
+      const members = hosts.map((n, at) => ({
+        id: at + 1,
+        address: `host-${n}:1`,
+      }));
+      return Promise.all(hosts.map(async (n, at) => {
+        const options = { group, id: at + 1, members, machine: new Journal() };
+        await (await cluster.at(n).host.startGroup(options)).ready;
+      }));
+    };
+    await start(7, [3, 1, 2]);
+    await untilPlanned(null, null, null);
+    // The member that is asked does not have this group.
+    await start(8, [2, 3]);
+    await untilPlanned(...Array(3).fill("group 8 still has voters 2, 3"));
+  });
+
+  it("warns about the last member without a `commandVersion`", async () => {
+    const members = [1, 2, 3].map((id) => ({ id, address: `host-${id}:1` }));
+    const started = await Promise.all(members.map(async ({ id }) => {
+      const host = await cluster.startHost(id);
+      const machine = new Journal();
+      if (id < 3) Object.assign(machine, { commandVersion: 2 });
+      const member = await host.startGroup({ group: 1, id, members, machine });
+      return { app: adminApp(host), member };
+    }));
+    await until(() => started.every(({ member }) => member.status().ready));
+    for (const { app } of started) {
+      const plan: PlannedMember[] =
+        (await call(app, "GET /restart-plan")).json.members;
+      const noted = plan.filter(({ note }) => note?.includes("irreversible"));
+      assertEquals(noted.map(({ id }) => id), [3]);
+    }
+  });
+
+  it("says that waiting does not help with two voters", async () => {
+    const { app } = (await cluster.start(2)).at(1);
+    const { json } = await call(app, "GET /restart-plan");
+    assertEquals(json.members[0].permanent, true);
+  });
+
+  it("has no plan on a member that has not joined yet", async () => {
+    const host = await cluster.startHost(1);
+    await host.startGroup({
+      group: 1,
+      id: 4,
+      join: true,
+      machine: new Journal(),
+    });
+    const answer = await call(adminApp(host), "GET /restart-plan");
+    assertRefused(answer, 503, "notMember");
+  });
+});

@@ -1,0 +1,157 @@
+/** Browses and repairs a named group with `balsa`, through the admin app. */
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { describe, it } from "node:test";
+import { type GroupOf, RaftHost } from "@balsa/raft";
+import { adminApp } from "@balsa/raft/admin";
+import { startCatalog } from "@balsa/raft/catalog";
+import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+import { getRequestListener } from "@hono/node-server";
+import type { Hono } from "hono";
+import { assertRefused, call } from "../../support/admin/cluster.ts";
+import { withVirtualTime } from "../../support/host/virtual_time.ts";
+import { defineLinks } from "../../support/machines/define/links.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { until } from "../../support/waiting.ts";
+import { balsa, withServer } from "../../support/cli/run.ts";
+
+interface Setup {
+  readonly app: Hono;
+  readonly member: GroupOf<ReturnType<typeof defineLinks>>;
+  readonly log: string[];
+  /** Returns the output, or the exit code and the error. */
+  run(...args: string[]): Promise<string>;
+}
+
+function withGroup(test: (setup: Setup) => Promise<void>): Promise<void> {
+  return withVirtualTime(async () => {
+    const log: string[] = [];
+    const host = await RaftHost.start({
+      deployment: "data",
+      address: "host:1",
+      storage: new MemoryStorage(),
+      transport: new MemoryNetwork().transport(),
+      log: { error() {}, warn: (line) => log.push(line) },
+    });
+    const catalog = await startCatalog(host, {
+      members: ["host:1"],
+      newMachine: defineLinks(1),
+    });
+    await catalog.create("other");
+    const member = await catalog.create("shop");
+    const app = adminApp(catalog, { insecure: true });
+    const listener = getRequestListener(app.fetch, {
+      overrideGlobalObjects: false,
+    });
+    await withServer(listener, (address) =>
+      test({
+        app,
+        log,
+        member,
+        async run(...args) {
+          if (args[0] !== "backup") args.push("--group", "shop");
+          const { code, err, out } = await balsa(
+            ...args,
+            "--endpoint",
+            address,
+          );
+          return code === 0 ? out : `${code}: ${err}`;
+        },
+      })).finally(() => host.stop());
+  }, { realIo: true });
+}
+
+function parseLines(text: string) {
+  return text.split("\n").map((line) => JSON.parse(line));
+}
+
+describe("balsa data", () => {
+  it("writes every kind of key and value back unchanged, and logs no values", () =>
+    withGroup(async ({ log, member, run }) => {
+      const value = {
+        absent: undefined,
+        $date: "secret\x1b[2J\x9b\u202e\ud800",
+        all: [new Date(5), 2n ** 70n, Uint8Array.of(1), NaN, -0, undefined],
+        map: new Map([[{ a: undefined }, new Set([null])]]),
+      };
+      const keys = [7, Infinity, "", "7", "\0\ud800", [], ["a", -1.5]];
+      await member.commands.put(
+        keys.map((key) => [key, key === 7 ? undefined : value]),
+      );
+      const before = await run("data", "misc", "--json");
+      assert(!/[^\n -~…]/.test(before + await run("data", "misc")));
+      for (const { etag, key, value } of parseLines(before)) {
+        const args = [key, value].map((it) => JSON.stringify(it));
+        assertMatch(
+          await run("row", "set", "misc", ...args, "--expect", etag),
+          /^committed/,
+        );
+      }
+      assertEquals(await run("data", "misc", "--json"), before);
+      assertMatch(
+        await run("row", "delete", "misc", "7", "--expect", "x"),
+        /^1: .*changed/,
+      );
+      assertMatch(log.join("\n"), /group shop: .* set state.misc\[7\]: done/);
+      assertMatch(log.join("\n"), /delete state.misc\[7\]: refused/);
+      assert(!log.join().includes("secret"));
+    }));
+
+  it("takes digits for a string key, unless the table has numeric keys", () =>
+    withGroup(async ({ member, run }) => {
+      const find = async () =>
+        JSON.parse(await run("data", "misc", "--key", "12", "--json")).key;
+      await member.commands.put([["12", null]]);
+      assertEquals(await find(), "12");
+      await member.commands.put([[12, null]]);
+      assertEquals(await find(), 12);
+    }));
+
+  it("reads bounded pages, and prints the same from a backup", () =>
+    withGroup(async ({ app, member, run }) => {
+      const keys = Array.from({ length: 1_200 }, (_, at) => [`${at % 2}`, at]);
+      await member.commands.put(keys.map((key) => [key, 0]));
+      await member.snapshot();
+      const long = "x".repeat(200_000);
+      await member.commands.add({ 12: long, 123: long, 2: "" });
+      const get = (query: string) =>
+        call(app, `GET /groups/shop/data/rows?table=${query}`);
+      assertEquals((await get("misc&limit=9999")).json.rows.length, 500);
+      assertEquals((await get("links")).json.rows.length, 1);
+      assertRefused(await get("$meta"), 404, "noSuchTable");
+      assertRefused(await get("misc&key={}"), 400, "badRequest");
+      assertRefused(await call(app, "GET /data"), 404, "noTables");
+      const file = `${temporaryDirectory()}/backup`;
+      await run("backup", file);
+      const counts = {
+        "data": 4,
+        "data misc": 1_200,
+        "data misc --limit 501": 501,
+        "data misc --prefix 1": 600,
+        "data links --prefix 12": 2,
+      };
+      for (const [line, count] of Object.entries(counts)) {
+        const args = [...line.split(" "), "--json"];
+        const live = await run(...args);
+        assertEquals(new Set(live.split("\n")).size, count, line);
+        assertEquals(await run(...args, "--backup", file), live);
+      }
+      assertMatch(await run("data", "misc"), /^1150 more/m);
+    }));
+
+  it("runs calls, and retries and cancels timers", () =>
+    withGroup(async ({ member, run }) => {
+      assertEquals(await run("call", "add", '{"a":"b"}'), "done");
+      assertEquals(JSON.parse(await run("call", "get", '"a"')), { url: "b" });
+      assertMatch(await run("call", "notify"), /^1: .*offline/);
+      assertMatch(await run("call", "$migrate"), /^1: .*expected one of/);
+      const id = JSON.parse(await run("call", "schedule", "0"));
+      await until(() => member.problems().length > 0);
+      assertMatch(
+        await run("timers"),
+        /notify +\d+ +The mail server is offline/,
+      );
+      assertMatch(await run("timers", "retry", id), /^committed/);
+      assertMatch(await run("timers", "cancel", id), /^committed/);
+      assertEquals(await run("timers", "--json"), "");
+    }));
+});

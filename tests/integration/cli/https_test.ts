@@ -1,0 +1,57 @@
+/** Tests the advice for TLS mistakes, which each runtime reports in its own words. */
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
+import { describe, it } from "node:test";
+import { Servers } from "../../../src/cli/servers.ts";
+import {
+  tlsHandshakes,
+  withListener,
+} from "../../support/admin/listener/servers.ts";
+import { CA, OTHER_CA } from "../../support/certificates.ts";
+
+function get(endpoints: string, ca?: string): Promise<Response> {
+  return new Servers({ endpoints, tls: () => ({ ca }) }).call("/");
+}
+
+describe("Servers", () => {
+  it("suggests --ca if the server's CA is unknown", () =>
+    withListener({ handshakes: tlsHandshakes() }, async ({ address }) => {
+      const url = `https://127.0.0.1:${address.port}`;
+      for (const trusted of [undefined, OTHER_CA]) {
+        const { message } = await assertRejects(() => get(url, trusted), Error);
+        assertMatch(message, /; use --ca with the authority of the server$/);
+      }
+      assertEquals(await (await get(url, CA)).text(), "ok");
+    }));
+
+  it("explains that --ca implies HTTPS if the server has no TLS", () =>
+    withListener({}, async ({ address }) => {
+      await assertRejects(
+        () => get(`127.0.0.1:${address.port}`, CA),
+        Error,
+        "does not use HTTPS",
+      );
+    }));
+
+  it("suggests https:// if a server closes a plaintext connection", () =>
+    withListener({ handshakes: tlsHandshakes() }, async ({ address }) => {
+      const silent = createServer((socket) => socket.end());
+      await once(silent.listen(0, "127.0.0.1"), "listening");
+      try {
+        for (const { port } of [address, silent.address() as AddressInfo]) {
+          const { message } = await assertRejects(
+            () => get(`127.0.0.1:${port}`),
+            Error,
+          );
+          assertMatch(
+            message,
+            /Raft port; if it uses HTTPS, write https:\/\/$/,
+          );
+          assert(!message.includes("verbose"), message);
+        }
+      } finally {
+        silent.close();
+      }
+    }));
+});

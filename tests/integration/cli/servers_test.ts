@@ -1,0 +1,77 @@
+import { assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { describe, it } from "node:test";
+import { ExitError } from "../../../src/cli/exit.ts";
+import { Servers } from "../../../src/cli/servers.ts";
+import { fetchWithCa } from "../../../storage/tools/fetch_with_ca.ts";
+import { HOSTS } from "../../support/certificates.ts";
+import { withServer } from "../../support/cli/run.ts";
+
+describe("CLI requests", () => {
+  const { ca, cert, key } = HOSTS.host;
+  for (const tls of [{ ca }, { cert, key }]) {
+    it(`never use plain HTTP with ${Object.keys(tls)[0]}`, async () => {
+      let requests = 0;
+      await withServer(
+        (_, response) => response.end(`${++requests}`),
+        async (address) => {
+          const connect = (endpoints: string) =>
+            new Servers({ endpoints, tls: () => tls });
+          const url = `http://${address}`;
+          await assertRejects(() => connect(address).call("/"), ExitError);
+          assertEquals(connect(address).endpoints, [`https://${address}`]);
+          assertThrows(
+            () => connect(`${address},${url}`),
+            ExitError,
+            "https://",
+          );
+          await assertRejects(
+            () => fetchWithCa(url, tls),
+            RangeError,
+            "https:",
+          );
+        },
+      );
+      assertEquals(requests, 0);
+    });
+  }
+
+  it("use TLS for HOST:PORT if another endpoint does", () => {
+    const { endpoints } = new Servers({ endpoints: "https://a:1,b:1" });
+    assertEquals(endpoints, ["https://a:1", "https://b:1"]);
+  });
+
+  it("follow no redirects, which could lead to plain HTTP", async () => {
+    const tokens: unknown[] = [];
+    await withServer(({ headers }, response) => {
+      tokens.push(headers.authorization);
+      response.end();
+    }, (target) =>
+      withServer((_, response) => {
+        response.writeHead(307, { location: `http://${target}` }).end();
+      }, async (endpoints) => {
+        const servers = new Servers({ endpoints, token: () => "the-token" });
+        await (await servers.call("/")).text();
+        const url = `http://${endpoints}`;
+        await (await fetchWithCa(url)).text();
+      }));
+    assertEquals(tokens, []);
+  });
+
+  for (const method of ["POST", "DELETE"]) {
+    it(`send a ${method} only once if its connection breaks`, async () => {
+      let changes = 0;
+      await withServer((request, response) => {
+        const isLost = request.method === method && ++changes === 1;
+        if (isLost) request.socket.destroy();
+        else response.end("{}");
+      }, async (endpoint) => {
+        // The runtimes repeat a request only if its connection was used before.
+        // With several endpoints, a request for `/readyz` comes first.
+        const servers = new Servers({ endpoints: `${endpoint},${endpoint}` });
+        const send = () => servers.call("/groups", { method });
+        await assertRejects(send, ExitError, "Cannot reach");
+      });
+      assertEquals(changes, 1);
+    });
+  }
+});

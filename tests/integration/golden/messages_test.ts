@@ -1,0 +1,82 @@
+/**
+ * The requests and records of 0.1.0 that no data directory covers. Names and
+ * fields are spelled out here, so that renaming them in the library fails a test.
+ */
+import { describe, it } from "node:test";
+import { assertEquals } from "@std/assert";
+import { startCatalog } from "@balsa/raft/catalog";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import {
+  hostRecordEntry,
+  parseHostRecord,
+} from "../../../src/codec/host_records.ts";
+import { toHex } from "../../../src/util/bytes.ts";
+import { withPeer } from "../../support/golden/peer.ts";
+import { MEMBER } from "../../support/golden/sample.ts";
+
+describe("A host responds to the requests of 0.1.0", () => {
+  it("for a bootstrap", () =>
+    withPeer(async (host, ask) => {
+      assertEquals(await ask("balsa.probe", 1), { type: "absent" });
+      const members = [{ id: 1, address: "a:1" }, { id: 2, address: "b:1" }];
+      await host.startGroup({
+        group: 1,
+        id: 1,
+        members,
+        machine: new KvMachine(),
+      });
+      assertEquals(await ask("balsa.probe", 1), { type: "empty", members });
+    }));
+
+  it("for a join", () =>
+    withPeer(async (host, ask) => {
+      const machine = new KvMachine();
+      const group = await host.startGroup({ ...MEMBER, group: 1, machine });
+      await group.propose({ type: "delete", key: "a" });
+      const { clusterId, version } = group.status().conf;
+      assertEquals(await ask("balsa.probe", 1), {
+        type: "member",
+        clusterId,
+        term: group.term,
+        isLeader: true,
+        hasCommitted: true,
+        version,
+        members: [{ id: 1, address: "a:1" }],
+        removed: [],
+      });
+      const request = { group: 1, version, storageId: "ab".repeat(16) };
+      assertEquals(await ask("balsa.join", request), { id: 2 });
+    }));
+
+  it("for a catalog", () =>
+    withPeer(async (host, ask) => {
+      const newMachine = () => new KvMachine();
+      const catalog = await startCatalog(host, { ...MEMBER, newMachine });
+      const { group } = await catalog.create("orders");
+      assertEquals(await ask("balsa.catalog.overview"), {
+        groups: [{ name: "orders", group }],
+        members: [{ id: 1, address: "a:1", role: "voter" }],
+        removed: [],
+      });
+      assertEquals(typeof await ask("balsa.catalog.followed"), "number");
+    }));
+});
+
+it("encodes the records of a host as the golden bytes, and decodes them", () => {
+  const member = { group: 7, id: 2 };
+  const divergence = { index: 9, message: "m" };
+  const set = { own: "a", all: ["a", "b"] };
+  const lease = { group: 7, leaseMs: 360 };
+  const records = [
+    ["820702", member],
+    ["830709616d", { group: 7, divergence }],
+    ["83656c6561736507190168", lease],
+    ["826772656c6561736502", { release: 2 }],
+    ["8261618261616162", set],
+  ] as const;
+  for (const [golden, record] of records) {
+    const entry = hostRecordEntry(1, record);
+    assertEquals(entry.type === "command" && toHex(entry.data), golden);
+    assertEquals(parseHostRecord(entry), record);
+  }
+});

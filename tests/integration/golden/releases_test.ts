@@ -1,0 +1,4 @@
+import { describeSample } from "../../support/golden/sample.ts";
+import { SAMPLES } from "../../support/golden/samples.ts";
+
+SAMPLES.forEach(describeSample);

@@ -1,0 +1,138 @@
+/**
+ * Tests of runs that connect the hosts with the production connection protocol.
+ */
+import { describe, it } from "node:test";
+import { assertEquals, assertGreater, assertNotEquals } from "@std/assert";
+import type { Entry } from "../../../../src/core/types.ts";
+import type { Message } from "../../../../src/core/message.ts";
+import type { SimResult } from "../../../../src/simulator/mod.ts";
+import type { Transport } from "../../../../src/contracts/transport.ts";
+import {
+  newNetwork,
+  newProcess,
+  newTime,
+} from "../../../verify/simulator/bench.ts";
+import { newRealLinks } from "../../../verify/simulator/real_links.ts";
+import { REAL_PARTS } from "../../../verify/simulator/real_links.ts";
+import { addMarks, noMarks } from "../../../verify/simulator/marks.ts";
+import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+
+/**
+ * Hashes of runs, which must be equal on every runtime. They change with the
+ * library and the simulator. After such a change, copy the new hashes from the
+ * message of the failed test.
+ */
+const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
+  [5, "cfcd82c2bdc598bd"],
+  [11, "14b9aa102e4b4472"],
+  [23, "4ada193af0bdb5f2"],
+];
+
+function run(seed: number, realParts = true): Promise<SimResult> {
+  const overrides = { ticks: 400, host: { realParts } };
+  return runBuiltin({ seed, overrides, parts: REAL_PARTS });
+}
+
+describe("Simulated hosts with real connections", () => {
+  it("pass all checks while connections break, and give the same run for the same seed on every runtime (H137)", async () => {
+    const hashes: [number, string][] = [];
+    let marks = noMarks();
+    for (const [seed] of RECORDED) {
+      const result = await run(seed);
+      assertEquals(result.failure, undefined, `seed ${seed}`);
+      hashes.push([seed, result.hash]);
+      marks = addMarks(marks, result.marks);
+    }
+    assertEquals(hashes, RECORDED);
+    assertGreater(marks.writeAcknowledged, 0);
+    assertGreater(marks.frameInPieces, 0);
+    assertGreater(marks.silentConnectionEnded, 0);
+  });
+
+  it("are only used in runs with the option realParts", async () => {
+    const [[seed, hash] = [0, ""]] = RECORDED;
+    const modelled = await run(seed, false);
+    assertNotEquals(modelled.hash, hash);
+    assertEquals(modelled.marks.frameInPieces, 0);
+  });
+});
+
+const ENTRY: Entry = {
+  type: "command",
+  index: 1,
+  term: 1,
+  data: new Uint8Array([7]),
+};
+
+const APPEND: Message = {
+  type: "appendEntries",
+  from: 1,
+  to: 2,
+  term: 1,
+  prevLogIndex: 0,
+  prevLogTerm: 0,
+  commitIndex: 0,
+  entries: [ENTRY],
+};
+
+/** Two hosts on a network without faults. */
+async function pair() {
+  const time = newTime();
+  const parts = newNetwork(time, { minDelayMs: 5 });
+  const { network } = parts;
+  const links = newRealLinks(parts);
+  const received: unknown[] = [];
+  const start = async (host: number): Promise<Transport> => {
+    const process = newProcess(time, { host });
+    const transport = links.transport(host, process);
+    const identity = { deployment: "d", address: `member-${host}:1` };
+    await transport.start(identity, {
+      receive: (_, envelopes) => {
+        received.push(...envelopes.map(({ message }) => message));
+      },
+      peerState: () => {},
+      refused: () => {},
+    });
+    return transport;
+  };
+  const transports = [await start(1), await start(2)] as const;
+  return { links, network, received, time, transports };
+}
+
+describe("Entries sent over real connections", () => {
+  it("count as in transit from the call of send() until they arrive", async () => {
+    const { network, received, time, transports: [one] } = await pair();
+    const onTheirWay = () => network.inflightEntries(1, 2);
+    one.send("member-2:1", [{ group: 1, message: APPEND }]);
+    assertEquals(onTheirWay(), [ENTRY], "while it waits for a connection");
+    await time.runUntil(22);
+    assertEquals(
+      [received.length, onTheirWay()],
+      [0, [ENTRY]],
+      "while it is on its way",
+    );
+    network.clog({ from: 1, to: 2 }, 100);
+    await time.runUntil(99);
+    assertEquals(
+      [received.length, onTheirWay()],
+      [0, [ENTRY]],
+      "while the link is clogged",
+    );
+    await time.runUntil(110);
+    assertEquals(
+      [received.length, onTheirWay()],
+      [1, []],
+      "after it has arrived",
+    );
+  });
+
+  it("are dropped when the sending process is killed", async () => {
+    const { links, network, time, transports: [one] } = await pair();
+    network.cut([{ from: 1, to: 2 }]);
+    one.send("member-2:1", [{ group: 1, message: APPEND }]);
+    await time.runUntil(1_000);
+    assertEquals(network.inflightEntries(1, 2), [ENTRY]);
+    links.crashed(1);
+    assertEquals(network.inflightEntries(1, 2), []);
+  });
+});

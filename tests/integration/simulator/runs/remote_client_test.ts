@@ -1,0 +1,42 @@
+/** The mutants of remote calls rely on these runs to find them. */
+import { describe, it } from "node:test";
+import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
+import { reachMarks } from "../../../verify/simulator/bench.ts";
+import {
+  type BuiltinOverrides,
+  runBuiltin,
+} from "../../../verify/simulator/run_builtin.ts";
+
+const overrides: BuiltinOverrides = {
+  ticks: 1_200,
+  members: 3,
+  groups: 1,
+  tail: "all",
+  host: {
+    definedMachine: true,
+    releaseCount: 1,
+    witnessCount: 0,
+    realParts: false,
+  },
+  clients: { count: 1, thinkMs: 1_000, batchCount: 1 },
+  // The group forgets a call before its late copy arrives.
+  sessions: { clientRate: 1, maxClients: 2, maxRetiredClients: 1 },
+  network: CALM_NETWORK,
+  faults: { kinds: ["bounce", "partition"], gapMs: 4_000 },
+  protocol: { kinds: [], snapshots: { everyCount: 100 } },
+};
+
+describe("The simulated remote client", () => {
+  it("keeps its guarantees if messages are lost, delayed or duplicated", async () => {
+    await reachMarks(12, [
+      "remoteThroughList",
+      "remoteThroughBalancer",
+      "remoteRequestDuplicated",
+      "remoteKeyResent",
+      "remoteOutcomeUnknown",
+      "remoteNotAppended",
+      "remoteQueryServed",
+      "remoteFeedResumed",
+    ], (seed) => runBuiltin({ seed, overrides }));
+  });
+});

@@ -1,0 +1,41 @@
+/** Tests that the scenario `sqlite` reaches what it is meant to check. */
+import { assertEquals } from "@std/assert";
+import { it } from "node:test";
+import { simulateScenario } from "../../../verify/simulator/scenarios/simulate_scenario.ts";
+import { simulateNamed } from "../../../verify/simulator/scenarios.ts";
+import { SqliteScenario } from "../../../verify/simulator/sqlite.ts";
+import { KINDS } from "../../../verify/simulator/sqlite_bank.ts";
+
+it("the scenario sqlite is deterministic", async () => {
+  for (const seed of [1, 2]) {
+    const run = () => simulateNamed("sqlite", { seed });
+    assertEquals(await run(), await run());
+  }
+});
+
+it("the sqlite scenario covers forwarding, rejections, multi-part writes and restores", async () => {
+  const missing = new Set([
+    ...KINDS.map((kind) => `${kind} ok`),
+    "batch overdrawn",
+    "transaction overdrawn",
+    "conflict notAppended",
+    "timeout notAppended",
+    "timeout unknown",
+    "forwarded",
+    "many parts",
+    "stale base",
+    "part out of order",
+    "restore",
+    "restore between parts",
+  ]);
+  for (let seed = 1; seed <= 40 && missing.size > 0; seed++) {
+    let scenario: SqliteScenario | undefined;
+    const { failure } = await simulateScenario(
+      (options, parts) => scenario = new SqliteScenario(options, parts),
+      { seed },
+    );
+    assertEquals(failure?.message, undefined, `seed ${seed}`);
+    for (const situation of scenario?.reached ?? []) missing.delete(situation);
+  }
+  assertEquals([...missing], []);
+});

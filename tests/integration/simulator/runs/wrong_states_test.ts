@@ -1,0 +1,40 @@
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import type { FaultKind } from "../../../../src/simulator/options/options.ts";
+import type { Mark } from "../../../../src/simulator/base/marks.ts";
+import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
+
+/** Largest number of seeds that may be necessary to reach the marks. */
+const MAX_SEEDS = 12;
+
+describe("runs with injected divergence", () => {
+  const cases: [name: string, kind: FaultKind, marks: Mark[]][] = [
+    ["outvote a single member", "wrongState", ["stateOutvoted"]],
+    ["do not count a copy of a wrong leader", "wrongCopy", ["copyNotCounted"]],
+    [
+      "refuse to restart members that all differ, until an operator rechecks them",
+      "wrongStates",
+      ["statesTied", "divergedRefused", "stateRechecked"],
+    ],
+  ];
+  for (const [name, kind, wanted] of cases) {
+    it(name, async () => {
+      let missing = wanted;
+      for (let seed = 1; seed <= MAX_SEEDS && missing.length > 0; seed++) {
+        const { failure, marks } = await runBuiltin({
+          seed,
+          overrides: {
+            members: 3,
+            groups: 1,
+            ticks: 600,
+            faults: { kinds: [kind], gapMs: 8_000 },
+            protocol: { kinds: [], snapshots: { trailingCount: 0 } },
+          },
+        });
+        assertEquals(failure?.message, undefined, `seed ${seed}`);
+        missing = missing.filter((mark) => marks[mark] === 0);
+      }
+      assert(missing.length === 0, `not reached: ${missing}`);
+    });
+  }
+});

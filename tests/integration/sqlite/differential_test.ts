@@ -1,0 +1,214 @@
+/**
+ * Runs generated programs on `node:sqlite` and on Balsa. They may differ only as
+ * the section "Foreign keys" of the guide says.
+ */
+import { assert, assertEquals } from "@std/assert";
+import fc from "fast-check";
+import { copyFileSync, rmSync } from "node:fs";
+import { DatabaseSync } from "node:sqlite";
+import { it } from "node:test";
+import { openDatabase, type Transaction } from "@balsa/raft/sqlite";
+import { listOf, SEED } from "../../support/core/properties/property.ts";
+import { scaled } from "../../support/effort.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { alone } from "./members.ts";
+import {
+  CALL,
+  type Call,
+  FILE,
+  KEYS_OFF,
+  KEYS_ON,
+  TABLES,
+} from "./programs.ts";
+
+const CONTENTS = [
+  "SELECT sql FROM sqlite_schema WHERE name NOT LIKE 'balsa%' ORDER BY name",
+  ...[...TABLES, "log"].map((table) => `SELECT * FROM ${table} ORDER BY rowid`),
+];
+const CHANGES_ROWS = /^(?:INSERT|UPDATE|DELETE)/;
+const DROP = /^DROP TABLE (\w)$/;
+
+interface Outcome {
+  readonly value?: unknown;
+  readonly error?: string;
+}
+
+async function settle(action: () => unknown): Promise<Outcome> {
+  try {
+    return { value: await action() };
+  } catch (error) {
+    assert(error instanceof Error);
+    const place =
+      /^Cannot apply migration \d+: | \(statement \d+ of \d+\)|\. No applied migration .*/g;
+    return { error: error.message.replace(place, "") };
+  }
+}
+
+/** The body of a transaction, which carries on after errors. */
+async function performAll(
+  { calls, throws }: Extract<Call, { kind: "transaction" }>,
+  perform: (call: Call) => unknown,
+): Promise<Outcome[]> {
+  const outcomes = [];
+  for (const call of calls) outcomes.push(await settle(() => perform(call)));
+  if (throws) throw new Error(JSON.stringify(outcomes));
+  return outcomes;
+}
+
+function summarize(sql: string, result: { rows: unknown; changes: unknown }) {
+  return [result.rows, CHANGES_ROWS.test(sql) && result.changes];
+}
+
+async function performOnBalsa(db: Transaction, call: Call): Promise<unknown> {
+  switch (call.kind) {
+    case "run":
+      return summarize(call.sql, await db.run(call.sql));
+    case "all":
+    case "get":
+      return await db[call.kind](call.sql);
+    case "batch":
+      return (await db.batch(call.script.map((sql) => [sql])))
+        .map((result, at) => summarize(call.script[at] ?? "", result));
+    case "transaction":
+      return await db.transaction((tx) =>
+        performAll(call, (it) => performOnBalsa(tx, it))
+      );
+    default:
+      return await db.exec(call.script.join(";"));
+  }
+}
+
+function openPlain(path: string): DatabaseSync {
+  const db = new DatabaseSync(path);
+  db.exec("PRAGMA synchronous = OFF; PRAGMA journal_mode = MEMORY");
+  return db;
+}
+
+function selectPlain(db: DatabaseSync, sql: string) {
+  return db.prepare(sql).all().map((row) => ({ ...row }));
+}
+
+function dropsParent(db: DatabaseSync, sql: string): boolean {
+  const dropped = DROP.exec(sql)?.[1];
+  return dropped !== undefined &&
+    [...TABLES, "rebuilt"].some((child) =>
+      child !== dropped && db.prepare(`
+      SELECT 1 FROM ${child}, pragma_foreign_key_list('${child}')
+      WHERE parent NOTNULL AND "table" = ?`).get(dropped)
+    );
+}
+
+async function performOnPlain(db: DatabaseSync, call: Call): Promise<unknown> {
+  const run = (sql: string) => {
+    // In Balsa, DROP TABLE never cascades to another table.
+    const pragma = dropsParent(db, sql) ? KEYS_OFF : sql;
+    if (pragma === KEYS_ON || pragma === KEYS_OFF) {
+      // The PRAGMA has no effect inside a transaction.
+      db.exec(`COMMIT; ${pragma}; SAVEPOINT call`);
+    }
+    const rows = selectPlain(db, sql);
+    return summarize(sql, {
+      rows,
+      changes: selectPlain(db, "SELECT changes() n")[0]?.n,
+    });
+  };
+  const perform = () => {
+    if (call.kind === "transaction") {
+      return performAll(call, (it) => performOnPlain(db, it));
+    }
+    if ("script" in call) {
+      const results = call.script.map(run);
+      return call.kind === "batch" ? results : undefined;
+    }
+    if (call.kind === "run") return run(call.sql);
+    const rows = selectPlain(db, call.sql);
+    return call.kind === "get" ? rows[0] : rows;
+  };
+  db.exec("SAVEPOINT call");
+  try {
+    const value = await perform();
+    db.exec("RELEASE call");
+    return value;
+  } catch (error) {
+    db.exec("ROLLBACK TO call; RELEASE call");
+    throw error;
+  }
+}
+
+/** Makes a call on the file at `path`, and describes what it did. */
+async function predict(path: string, call: Call) {
+  using db = openPlain(path);
+  const listOrphans = () =>
+    TABLES.flatMap((it) =>
+      selectPlain(
+        db,
+        `
+      SELECT t.parent, row_number() OVER (PARTITION BY t.parent) n
+      FROM pragma_foreign_key_check('${it}') k JOIN ${it} t ON t.rowid = k.rowid`,
+      ).map((row) => it + JSON.stringify(row))
+    );
+  const before = listOrphans();
+  const script = "script" in call ? call.script : [];
+  const hasKeysOff = script.some((sql) => sql === KEYS_OFF || DROP.test(sql));
+  return {
+    outcome: await settle(() => performOnPlain(db, call)),
+    addsOrphans: listOrphans().some((it) => !before.includes(it)),
+    hasKeysOff,
+    isMixed: hasKeysOff &&
+      (script[0] !== KEYS_OFF || script.at(-1) !== KEYS_ON),
+  };
+}
+
+async function compare(file: string, calls: Call[]) {
+  const folder = temporaryDirectory();
+  using _ = { [Symbol.dispose]: () => rmSync(folder, { recursive: true }) };
+  const [path, trial] = [`${folder}/plain`, `${folder}/trial`];
+  {
+    using plain = openPlain(path);
+    plain.exec(`${KEYS_OFF}; ${file}`);
+  }
+  await using db = await openDatabase(
+    alone({
+      directory: `${folder}/member`,
+      importFrom: path,
+      tuning: { tickMs: 10 },
+    }),
+  );
+  const migrations: string[] = [];
+  for (const call of calls) {
+    copyFileSync(path, trial);
+    const { addsOrphans, hasKeysOff, isMixed, outcome } = await predict(
+      trial,
+      call,
+    );
+    const actual = await settle(async () => {
+      if (call.kind !== "migrate") return await performOnBalsa(db, call);
+      await db.migrate([...migrations, call.script.join(";")]);
+      migrations.push(call.script.join(";"));
+      return undefined;
+    });
+    const { error = "" } = actual;
+    const isRefused = isMixed && error.includes("would not cascade") ||
+      hasKeysOff && addsOrphans && error.includes("FOREIGN KEY");
+    const isCheckedLater = isMixed && outcome.error?.includes("FOREIGN KEY");
+    // The violation was gone by the commit, so plain SQLite cannot follow.
+    if (isCheckedLater && !error) return;
+    if (!isRefused && !isCheckedLater) {
+      assertEquals(actual, outcome, JSON.stringify(call));
+    }
+    if (!error) copyFileSync(trial, path);
+  }
+  using plain = openPlain(path);
+  for (const sql of CONTENTS) {
+    assertEquals(await db.all(sql), selectPlain(plain, sql));
+  }
+}
+
+// Both counts scale, so that the full effort runs far more programs than CI.
+for (let seed = SEED; seed < SEED + scaled(20); seed++) {
+  it(`gives the results and contents of plain SQLite, or a documented refusal (seed ${seed})`, () =>
+    fc.assert(
+      fc.asyncProperty(FILE, listOf(CALL, 30), compare),
+      { seed, numRuns: scaled(20), endOnFailure: true },
+    ));
+}

@@ -1,0 +1,155 @@
+/** Tests the state machine with the parts that real SQL produces. */
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { describe, it } from "node:test";
+import { machineCases } from "@balsa/raft/testing";
+import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
+import { type Part, RUN_BLOCKS } from "../../../src/codec/sqlite_format.ts";
+import { SqliteMachine } from "../../../src/sqlite/machine.ts";
+import { parseScript } from "../../../src/sqlite/statements.ts";
+import { systemClock } from "../../../src/util/clock.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+
+function create(clock = systemClock()) {
+  const machine = new SqliteMachine({ clock, directory: temporaryDirectory() });
+  return Object.assign(machine, {
+    [Symbol.asyncDispose]: async () => await machine.close(),
+  });
+}
+
+function apply(machine: SqliteMachine, parts: Part[]): Promise<boolean[]> {
+  return machine.apply(
+    parts.map((command) => ({ command }) as CommittedCommand<Part>),
+  );
+}
+
+/** Runs a statement on the scratch copy, and returns its round in two parts. */
+function runRound(
+  { scratch, state, summary }: SqliteMachine,
+  sql: string,
+): [Part, Part] {
+  while (!scratch.refresh());
+  scratch.connection.control(sql);
+  const { blockCount, blocks } = scratch.collect(state.blockCount);
+  const patches = scratch.diff(blocks, summary.version + 1);
+  const head = { member: 1, round: 7, base: summary.version };
+  const commit: Part["commit"] = {
+    blockCount,
+    isImport: false,
+    receipts: [[1, 2, Uint8Array.of(3)]],
+  };
+  return [
+    { ...head, position: 0, patches: patches.slice(0, 1) },
+    { ...head, position: 1, patches: patches.slice(1), commit },
+  ];
+}
+
+async function write(machine: SqliteMachine, script: string): Promise<Part[]> {
+  const parts = [];
+  for (const [sql] of parseScript(script)) {
+    parts.push(...runRound(machine, sql));
+    assertEquals(await apply(machine, parts.slice(-2)), [true, true]);
+  }
+  return parts;
+}
+
+const source = create();
+await source.open();
+// With an odd number of rounds, the cases take their snapshots between two
+// parts.
+const commands = await write(
+  source,
+  `CREATE TABLE t (a); INSERT INTO t VALUES (1), (randomblob(20000));
+  DELETE FROM t WHERE a != 1; VACUUM; CREATE INDEX i ON t (a)`,
+);
+await source.close();
+
+describe("SqliteMachine", () => {
+  const queries = parseScript(
+    "SELECT * FROM sqlite_schema; PRAGMA page_count; PRAGMA freelist_count; PRAGMA integrity_check",
+  );
+  for (const { name, run } of machineCases({ create, commands, queries })) {
+    it(name, run);
+  }
+
+  it("refuses parts that are out of order, outdated or from another round", async () => {
+    await using machine = create();
+    await machine.open();
+    const [first, last] = runRound(machine, "CREATE TABLE t (a)");
+    const strays = [{ ...last, round: 8 }, { ...last, position: 2 }];
+    assertEquals(
+      await apply(machine, [last, first, ...strays, last, first, last]),
+      [false, true, false, false, true, false, false],
+    );
+  });
+
+  it("repairs the pages that a refused VACUUM has truncated", async () => {
+    await using machine = create();
+    await machine.open();
+    await write(
+      machine,
+      "CREATE TABLE gap AS SELECT zeroblob(99999); CREATE TABLE t AS SELECT 5; DROP TABLE gap",
+    );
+    const [, { commit }] = runRound(machine, "VACUUM");
+    assertEquals(commit?.blockCount, 2);
+    while (!machine.scratch.refresh());
+    assertEquals(
+      machine.scratch.connection.control(
+        "SELECT * FROM t, pragma_integrity_check",
+      ),
+      [5n, "ok"],
+    );
+  });
+
+  it("copies and truncates a large file in slices", async () => {
+    const clock = systemClock();
+    const sizes = new Set<number>();
+    await using machine = create({
+      ...clock,
+      schedule(task) {
+        sizes.add(machine.state.blockCount);
+        clock.schedule(task);
+      },
+    });
+    await machine.open();
+    await write(machine, "CREATE TABLE t AS SELECT zeroblob(5000000)");
+    const { blockCount } = machine.state;
+    assertEquals(machine.scratch.refresh(), false);
+    await write(machine, "DROP TABLE t; VACUUM");
+    assert(sizes.size >= blockCount / RUN_BLOCKS);
+  });
+
+  it("yields to the event loop while applying a multi-part write", async () => {
+    const clock = systemClock();
+    const sizes: number[] = [];
+    await using machine = create({
+      ...clock,
+      schedule: (task) =>
+        clock.schedule(() => {
+          sizes.push(machine.state.blockCount);
+          task();
+        }),
+    });
+    await machine.open();
+    const [first, last] = runRound(
+      machine,
+      "CREATE TABLE t AS SELECT randomblob(14000)",
+    );
+    const parts = [...first.patches, ...last.patches]
+      .map((patch, position) => ({ ...first, position, patches: [patch] }));
+    await apply(machine, parts);
+    await apply(machine, [{ ...last, position: parts.length, patches: [] }]);
+    assertEquals(sizes, [1, 2, 3, 4, 5]);
+  });
+
+  it("puts no damaged block in a snapshot", async () => {
+    await using machine = create();
+    await machine.open();
+    await apply(machine, commands);
+    machine.state.file.write(5_000, Uint8Array.of(1, 2, 3));
+    await assertRejects(
+      () => Array.fromAsync(machine.snapshot().chunks()),
+      Error,
+      "has changed it",
+    );
+  });
+});

@@ -1,0 +1,219 @@
+/** Tests migrations and imports. */
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
+import { DatabaseSync } from "node:sqlite";
+import { describe, it } from "node:test";
+import { openDatabase, SqlError } from "@balsa/raft/sqlite";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { alone, assertValues, openThree } from "./members.ts";
+
+const TABLE = "CREATE TABLE t (a)";
+const ROW = "INSERT INTO t VALUES (1)";
+
+describe("migrate", () => {
+  it("applies each script once when all members call it", async () => {
+    await using three = await openThree();
+    await Promise.all(three.all.map((db) => db.migrate([TABLE, ROW])));
+    await assertValues(three.follower, [1]);
+  });
+
+  it("accepts a shorter list and new comments, but rejects an edited script", async () => {
+    await using db = await openDatabase(alone());
+    await db.migrate([TABLE, ROW]);
+    await db.migrate([`-- A comment\r\n${TABLE};`]);
+    await assertRejects(
+      () => db.migrate([TABLE, `${ROW}, (2)`, ROW]),
+      RangeError,
+      "migration 2 differs",
+    );
+    await assertValues(db, [1]);
+  });
+
+  it("rolls back only the failed script, which can be corrected", async () => {
+    await using db = await openDatabase(alone());
+    await assertRejects(
+      () => db.migrate([TABLE, `${ROW}; ${TABLE}`]),
+      SqlError,
+      "migration 2",
+    );
+    await assertValues(db, []);
+    await db.migrate([TABLE, ROW]);
+    await assertValues(db, [1]);
+  });
+
+  it("keeps a rebuilt table's child rows, and checks their foreign keys", async () => {
+    await using db = await openDatabase(alone());
+    const rebuild = (condition: string) =>
+      db.migrate([
+        `CREATE TABLE p (id PRIMARY KEY); INSERT INTO p VALUES (1);
+      CREATE TABLE t (a REFERENCES p ON DELETE CASCADE); ${ROW}`,
+        `PRAGMA foreign_keys=OFF; CREATE TABLE q (id PRIMARY KEY);
+      INSERT INTO q SELECT * FROM p WHERE ${condition};
+      DROP TABLE p; ALTER TABLE q RENAME TO p; PRAGMA foreign_keys=ON`,
+      ]);
+    await assertRejects(() => rebuild("false"), SqlError, "FOREIGN KEY");
+    await rebuild("true");
+    await assertValues(db, [1]);
+    await db.run("DELETE FROM p");
+    await assertValues(db, []);
+  });
+
+  it("cascades after PRAGMA foreign_keys = ON, or refuses the script", async () => {
+    await using db = await openDatabase(alone());
+    const schema =
+      `CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE other (a);
+      CREATE TABLE t (a REFERENCES p ON DELETE CASCADE);
+      INSERT INTO p VALUES (1); ${ROW}`;
+    const script = `PRAGMA foreign_keys = ON; DROP TABLE other;
+      DELETE FROM p; INSERT INTO p DEFAULT VALUES`;
+    await assertRejects(
+      () => db.migrate([schema, `PRAGMA foreign_keys = OFF; ${script}`]),
+      SqlError,
+      "not cascade",
+    );
+    await db.migrate([schema, script]);
+    await assertValues(db, []);
+  });
+
+  it("tolerates the broken keys of an imported file, but adds none", async () => {
+    const importFrom = fileWith(`foreign_keys = OFF;
+      CREATE TABLE p (a); CREATE TABLE mismatched (a REFERENCES p (a));
+      CREATE TABLE orphans (a REFERENCES gone); INSERT INTO orphans VALUES (1)`);
+    await using db = await openDatabase(alone({ importFrom }));
+    const off = "PRAGMA foreign_keys = OFF;";
+    await db.migrate([
+      "DROP TABLE t",
+      `${off} ALTER TABLE orphans RENAME TO t`,
+    ]);
+    await assertRejects(() => db.exec(off + ROW), SqlError, "no parent");
+    await assertValues(db, [1]);
+  });
+});
+
+/** Returns a database file as a crash would leave it. */
+function fileWith(pragma: string, suffixes = [""]): string {
+  const path = `${temporaryDirectory()}/db`;
+  const plain = new DatabaseSync(`${path}.live`);
+  plain.exec(`PRAGMA ${pragma}; ${TABLE}; ${ROW}`);
+  for (const end of suffixes) copyFileSync(`${path}.live${end}`, path + end);
+  plain.close();
+  return path;
+}
+
+describe("importFrom", () => {
+  for (
+    const pragma of [
+      "page_size = 1024",
+      "page_size = 65536",
+      "auto_vacuum = FULL",
+    ]
+  ) {
+    it(`gives all members a writable database with ${pragma}`, async () => {
+      await using three = await openThree({ importFrom: fileWith(pragma) });
+      for (const db of three.all) {
+        await db.run("INSERT INTO t VALUES (2), (randomblob(70000))");
+        await db.run("DELETE FROM t WHERE a > 2");
+        await db.vacuum();
+      }
+      for (const db of three.all) await assertValues(db, [1, 2, 2, 2]);
+    });
+  }
+
+  it("includes a hot WAL, leaves the source alone, and imports once", async () => {
+    const importFrom = fileWith("journal_mode = WAL", ["", "-wal"]);
+    const before = readFileSync(importFrom);
+    const directory = temporaryDirectory();
+    for (const expected of [[1], [1, 1]]) {
+      await using db = await openDatabase(alone({ directory, importFrom }));
+      await assertValues(db, expected);
+      await db.run(ROW);
+    }
+    assert(before.equals(readFileSync(importFrom)));
+  });
+
+  it("refuses a missing or empty file, another format, and a group with data", async () => {
+    const directory = temporaryDirectory();
+    const refuses = (importFrom: string, why: string) =>
+      assertRejects(
+        () => openDatabase(alone({ directory, importFrom })),
+        RangeError,
+        why,
+      );
+    const path = `${temporaryDirectory()}/text`;
+    await refuses(path, `${path}": The file does not exist`);
+    await refuses(fileWith("journal_mode = WAL"), "without its -wal file");
+    writeFileSync(path, TABLE.repeat(100));
+    await refuses(path, "not a database");
+    {
+      await using db = await openDatabase(alone({ directory }));
+      assertEquals(await db.all("SELECT * FROM sqlite_schema"), []);
+      await db.exec(TABLE);
+    }
+    await refuses(fileWith("user_version = 1"), "already has a database");
+  });
+});
+
+describe("A call with foreign keys off", () => {
+  it("does not let an old orphan excuse a new one", async () => {
+    const importFrom = fileWith(`foreign_keys = OFF;
+      CREATE TABLE p (a, b, PRIMARY KEY (b, a)); INSERT INTO p VALUES (1, 2);
+      CREATE TABLE c (b PRIMARY KEY, a, FOREIGN KEY (b, a) REFERENCES P) WITHOUT ROWID;
+      INSERT INTO c VALUES (2, 1), (3, 4)`);
+    await using db = await openDatabase(alone({ importFrom }));
+    for (
+      const loss of [
+        "DROP TABLE p",
+        "DELETE FROM p",
+        "ALTER TABLE p RENAME TO q; DELETE FROM q",
+      ]
+    ) {
+      const script = `DELETE FROM c WHERE b = 3; ${loss}`;
+      await assertRejects(
+        () => db.exec(script, { foreignKeys: false }),
+        SqlError,
+        "no parent",
+      );
+    }
+    await db.exec("INSERT INTO p VALUES (5, 6); INSERT INTO c VALUES (6, 5)", {
+      foreignKeys: false,
+    });
+  });
+
+  it("looks for orphans only in the tables that a call can affect", async () => {
+    let readCount = 0;
+    await using db = await openDatabase(
+      alone({
+        setup: (it) =>
+          it.function(
+            "spy",
+            { deterministic: true },
+            () => (readCount++, null),
+          ),
+      }),
+    );
+    await db.exec(`${TABLE}; CREATE TABLE p (a); CREATE UNIQUE INDEX i ON p (a);
+      CREATE TABLE big (a, b AS (spy()) REFERENCES p (a)); INSERT INTO big VALUES (1)`);
+    const off = "PRAGMA foreign_keys = OFF;";
+    readCount = 0;
+    await db.migrate([off + ROW, `PRAGMA defer_foreign_keys = ON; ${ROW}`]);
+    assertEquals(readCount, 0);
+    await assertRejects(
+      () => db.exec(`${off} DROP INDEX i`),
+      SqlError,
+      "unique key",
+    );
+  });
+
+  it("starts over with the keys off even if the callback catches the refusal", async () => {
+    await using db = await openDatabase(alone());
+    await db.exec(`CREATE TABLE p (a PRIMARY KEY); INSERT INTO p VALUES (1);
+      CREATE TABLE t (a REFERENCES p ON DELETE CASCADE); ${ROW}`);
+    await db.transaction((tx) =>
+      Promise.allSettled([
+        tx.run("PRAGMA foreign_keys = OFF"),
+        tx.run("REPLACE INTO p VALUES (1)"),
+      ])
+    );
+    await assertValues(db, [1]);
+  });
+});

@@ -1,0 +1,217 @@
+import { afterEach, describe, it } from "node:test";
+import {
+  assert,
+  assertEquals,
+  assertNotEquals,
+  assertRejects,
+  assertThrows,
+} from "@std/assert";
+import * as z from "zod";
+import { defineMachine, RaftError } from "../../../mod.ts";
+import { KvMachine } from "../../../src/machines/kv/mod.ts";
+import { startTestCluster } from "../../../src/testing/mod.ts";
+
+const MINUTE = 60_000;
+
+const newAlarm = defineMachine({
+  state: { rings: [] as number[] },
+  commands: {
+    set: {
+      input: z.object({ inMs: z.int(), repeats: z.boolean().default(false) }),
+      run: (_, alarm, ctx) => void ctx.after(alarm.inMs, "ring", alarm),
+    },
+    ring: {
+      input: z.object({ inMs: z.int(), repeats: z.boolean() }),
+      run(state, alarm, ctx) {
+        state.rings.push(Date.now());
+        if (alarm.repeats) ctx.after(alarm.inMs, "ring", alarm);
+      },
+    },
+    date: { run: () => new Date() },
+  },
+  queries: {
+    rings: (state) => state.rings,
+    clocks: () => [Date.now(), new Date(7).getTime(), performance.now()],
+  },
+});
+
+describe("startTestCluster", () => {
+  // Node 20 has no `await using`.
+  let running: AsyncDisposable | undefined;
+  const start: typeof startTestCluster = async (newMachine, options) =>
+    running = await startTestCluster(newMachine, options);
+  afterEach(() => running?.[Symbol.asyncDispose]());
+
+  it("freezes the handlers' clock between calls of advance()", async () => {
+    const now = new Date("2030-01-01T00:00:00Z");
+    const real = [Date, Date.now, performance.now];
+    const cluster = await start(newAlarm, { now });
+    assertEquals(await cluster.member(1).commands.date(), now);
+    await Promise.all([cluster.advance(2), cluster.advance(3)]);
+    assertEquals(cluster.now, now.getTime() + 5);
+    assertEquals(await cluster.member(2).queries.clocks(), [cluster.now, 7, 5]);
+    assertEquals([Date, Date.now, performance.now], real);
+  });
+
+  it("starts and fails over while the global timers are fake", async () => {
+    const names = ["setTimeout", "clearTimeout", "setImmediate"];
+    const real = names.map((name) => [name, Reflect.get(globalThis, name)]);
+    for (const name of names) Reflect.set(globalThis, name, () => {});
+    try {
+      const cluster = await start(newAlarm, { now: 0 });
+      const leader = await cluster.leader();
+      await leader.commands.set({ inMs: MINUTE });
+      await cluster.crash(leader.id);
+      await cluster.advance(MINUTE);
+      assertEquals(await (await cluster.leader()).queries.rings(), [MINUTE]);
+      await cluster.stop();
+    } finally {
+      Object.assign(globalThis, Object.fromEntries(real));
+    }
+  });
+
+  it("fires timers in order and at their due time, on all members", async () => {
+    const cluster = await start(newAlarm, { now: 0 });
+    await cluster.member(1).commands.set({ inMs: MINUTE, repeats: true });
+    await cluster.member(2).commands.set({ inMs: 1.5 * MINUTE });
+    await cluster.advance(MINUTE - 1);
+    assertEquals(await cluster.member(3).queries.rings(), []);
+    await cluster.advance(59 * MINUTE + 1);
+    const rings = Array.from({ length: 60 }, (_, at) => (at + 1) * MINUTE)
+      .toSpliced(1, 0, 1.5 * MINUTE);
+    for (const { id } of cluster.members) {
+      assertEquals(cluster.machine(id).inspect((state) => state.rings), rings);
+    }
+  });
+
+  it("uses real time for the deadline of a handler's call", async () => {
+    let work = () => {};
+    const newCaller = defineMachine({
+      state: {},
+      commands: { work: { run: () => work() } },
+      queries: { nothing: () => null },
+    });
+    const cluster = await start(newCaller, { size: 1 });
+    const { commands, queries } = cluster.member(1);
+    const call = new Promise((resolve) =>
+      work = () =>
+        resolve(queries.nothing(undefined, { minIndex: 99, timeoutMs: 1 }))
+    );
+    await cluster.advance(1_000 * MINUTE);
+    await Promise.all([
+      assertRejects(() => call, RaftError, "deadline"),
+      commands.work(),
+    ]);
+  });
+
+  it("skips a century between two timers", async () => {
+    const century = 36_525 * 24 * 60 * MINUTE;
+    const cluster = await start(newAlarm, { now: 0, size: 1 });
+    await cluster.member(1).commands.set({ inMs: century });
+    await cluster.advance(2 * century);
+    assertEquals(await cluster.member(1).queries.rings(), [century]);
+  });
+
+  for (const fault of ["stop", "crash"] as const) {
+    it(`keeps timers and data across a ${fault} of the leader`, async () => {
+      const cluster = await start(newAlarm, { now: 0 });
+      const first = await cluster.leader();
+      await first.commands.set({ inMs: MINUTE });
+      await cluster[fault](first.id);
+      await cluster.advance(2 * MINUTE);
+      assertNotEquals((await cluster.leader()).id, first.id);
+      const { queries } = await cluster.restart(first.id);
+      const rings = await queries.rings(undefined, { consistency: "stale" });
+      assertEquals(rings, [MINUTE]);
+    });
+  }
+
+  it("ignores a leader that is cut off", async () => {
+    const cluster = await start(newAlarm, { now: 0 });
+    const { commands, id } = await cluster.leader();
+    await commands.set({ inMs: MINUTE });
+    const others = [1, 2, 3].filter((other) => other !== id);
+    const addresses = others.map((other) => cluster.address(other));
+    cluster.network.partition([cluster.address(id)], addresses);
+    assert(others.includes((await cluster.leader()).id));
+    await cluster.advance(MINUTE);
+    const rings = () => cluster.machine(id).inspect((state) => state.rings);
+    assertEquals(rings(), []);
+    cluster.network.heal();
+    await cluster.advance(0);
+    assertEquals(rings(), [MINUTE]);
+  });
+
+  it("fires a timer late if the cluster was down when it was due", async () => {
+    const cluster = await start(newAlarm, { now: 0 });
+    await cluster.member(1).commands.set({ inMs: MINUTE });
+    await cluster.stop();
+    await cluster.advance(5 * MINUTE);
+    for (const id of [1, 2]) await cluster.restart(id);
+    await cluster.advance(0);
+    assertEquals(await cluster.member(1).queries.rings(), [5 * MINUTE]);
+  });
+
+  it("restarts a member with another release, and keeps that release", async () => {
+    const newCounter = defineMachine({
+      state: { rings: [] as number[] },
+      commands: {},
+      queries: { count: (state) => state.rings.length },
+    });
+    const cluster = await start(newAlarm, { size: 1 });
+    await cluster.member(1).commands.ring({ inMs: 0, repeats: false });
+    const upgraded = await cluster.restart(1, newCounter);
+    assertEquals(await upgraded.queries.count(), 1);
+    assertEquals(Object.keys((await cluster.restart(1)).queries), ["count"]);
+  });
+
+  it("passes the fake time to dueCommands()", async () => {
+    const cluster = await start(() => new KvMachine(), {
+      size: 1,
+    });
+    const member = cluster.member(1);
+    const lease = 7;
+    await member.propose({ type: "grant", ttlMs: MINUTE, lease });
+    await member.propose({
+      type: "put",
+      key: "a",
+      value: Uint8Array.of(1),
+      lease,
+    });
+    await cluster.advance(MINUTE - 1);
+    assertEquals(cluster.machine(1).size, 1);
+    // A lease ends a little later than its client expects.
+    await cluster.advance(1_000);
+    assertEquals(cluster.machine(1).size, 0);
+  });
+
+  it("gives up on a timer that is always due", async () => {
+    const newLoop = defineMachine({
+      state: {},
+      commands: { loop: { run: (_, __, ctx) => ctx.after(0, "loop") } },
+    });
+    const cluster = await start(newLoop, {
+      size: 1,
+      limits: { timeoutMs: 1_000 },
+    });
+    await cluster.member(1).commands.loop(undefined, { timeoutMs: MINUTE });
+    await assertRejects(() => cluster.advance(1), RaftError, "fire the timers");
+  });
+
+  it("rejects invalid arguments", async () => {
+    await assertRejects(
+      () => startTestCluster(newAlarm, { size: 0 }),
+      RangeError,
+      "size",
+    );
+    await assertRejects(
+      // @ts-expect-error: a machine in place of the function
+      () => startTestCluster(newAlarm()),
+      TypeError,
+      "newMachine",
+    );
+    const cluster = await start(newAlarm, { size: 1 });
+    assertThrows(() => cluster.member(0), RangeError, "expected 1 to 1");
+    await assertRejects(() => cluster.advance(-1), RangeError, "ms");
+  });
+});

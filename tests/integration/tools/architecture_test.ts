@@ -1,0 +1,524 @@
+/**
+ * Checks that each part of the project imports only the parts that it may use.
+ * The imports come from the compiler's module graph. docs/internals/architecture.md shows
+ * the same rules.
+ */
+import { before, describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import {
+  type Import,
+  loadedBy,
+  type ModuleGraph,
+  readModuleGraph,
+  readSources,
+  type SourceFile,
+  unitOf,
+} from "../../../tools/module_graph.ts";
+import { readEntryPoints } from "../../../tools/packages.ts";
+
+/** The imports that a part may have. Imports in `types` must be type-only. */
+interface Wall {
+  readonly code: readonly string[];
+  readonly types?: readonly string[];
+}
+
+/**
+ * Counts as a type-only import. It imports nothing, and its few values belong to
+ * its types, such as the size of an entry.
+ */
+const CORE_TYPES = "src/core/types.ts";
+
+/** The parts that all higher parts may import. */
+const common: readonly string[] = ["util", "contracts", "codec"];
+
+/** What a storage in files may import. It never imports another storage. */
+const fileStorage: readonly string[] = [
+  ...common,
+  "storage/common",
+  "storage/node",
+  "node:",
+  "npm:zod",
+];
+
+/** What it takes to run a cluster in memory. */
+const inMemory: readonly string[] = [
+  ...common,
+  "core",
+  "rsm",
+  "host",
+  "service",
+  "machines",
+  "storage/memory",
+  "transports/memory",
+  "npm:zod",
+];
+
+/**
+ * The allowed imports of each part. A name with a colon, such as `node:`,
+ * allows all specifiers that begin with it.
+ */
+const walls: Readonly<Record<string, Wall>> = {
+  util: { code: [] },
+  core: { code: [] },
+  contracts: { code: ["util"], types: ["core"] },
+  codec: {
+    code: ["util", "contracts", "npm:zod", "npm:cbor-x", "npm:@noble/hashes"],
+    types: ["core"],
+  },
+  rsm: { code: [...common, "core", "npm:zod"] },
+  host: { code: [...common, "core", "rsm", "npm:zod"] },
+  service: {
+    code: [
+      ...common,
+      "host",
+      "admin",
+      "catalog",
+      "storage/tools",
+      "storage/wal",
+      "transports/tcp",
+      "npm:zod",
+    ],
+    types: ["core"],
+  },
+  rpc: {
+    code: [...common, "host", "npm:eventsource-parser", "npm:hono", "npm:zod"],
+    types: ["core"],
+  },
+  edge: {
+    code: [
+      ...common,
+      "host",
+      "rpc",
+      "service",
+      "storage/kv",
+      "transports/link",
+      "transports/websocket",
+      "cloudflare:workers",
+      "npm:zod",
+    ],
+    types: ["core"],
+  },
+  workers: { code: [...common, "core", "host", "node:", "npm:zod"] },
+  machines: { code: [...common, "npm:zod"], types: ["core"] },
+  sqlite: {
+    code: [...common, "host", "service", "machines", "node:", "npm:zod"],
+    types: ["core"],
+  },
+  catalog: {
+    code: [...common, "host", "machines", "npm:zod"],
+    types: ["core"],
+  },
+  admin: {
+    code: [
+      ...common,
+      "host",
+      "storage/tools",
+      "transports/node",
+      "catalog",
+      "machines",
+      "node:",
+      "npm:@hono/",
+      "npm:hono",
+      "npm:zod",
+    ],
+    types: ["core"],
+  },
+  cli: {
+    code: [
+      ...common,
+      "admin",
+      "root",
+      "storage/common",
+      "storage/tools",
+      "node:",
+      "npm:@bomb.sh/tab",
+      "npm:commander",
+      "npm:zod",
+    ],
+    types: ["core"],
+  },
+  testing: { code: inMemory },
+  simulator: { code: [...inMemory, "testing"] },
+  "storage/common": { code: [...common, "npm:zod"], types: ["core"] },
+  "storage/node": { code: [...common, "storage/common", "node:"] },
+  "storage/memory": {
+    code: [...common, "storage/common", "npm:zod"],
+    types: ["core"],
+  },
+  "storage/wal": { code: fileStorage, types: ["core"] },
+  "storage/kv": { code: fileStorage, types: ["core"] },
+  "storage/tools": {
+    code: [
+      ...fileStorage,
+      "core",
+      "machines",
+      "rsm",
+      "storage/wal",
+      "transports/node",
+    ],
+  },
+  "transports/memory": { code: [...common, "npm:zod"], types: ["core"] },
+  "transports/websocket": {
+    code: [...common, "transports/link", "npm:@noble/curves", "npm:zod"],
+  },
+  "transports/link": {
+    code: [...common, "npm:@noble/curves", "npm:@noble/hashes", "npm:zod"],
+    types: ["core"],
+  },
+  "transports/node": {
+    code: [
+      ...common,
+      "transports/link",
+      "node:",
+      "npm:@noble/curves",
+      "npm:zod",
+    ],
+  },
+  "transports/tcp": {
+    code: [...common, "transports/link", "transports/node", "node:", "npm:zod"],
+    types: ["core"],
+  },
+  "transports/http": {
+    code: [
+      ...common,
+      "transports/link",
+      "transports/node",
+      "node:",
+      "npm:hono",
+      "npm:zod",
+    ],
+    types: ["core"],
+  },
+  root: { code: [...common, "core", "rsm", "host", "machines"] },
+};
+
+/**
+ * The layers of `src/host`. A file may import from its own layer and the layers
+ * below it. Type-only imports count as well.
+ */
+const hostOrder: readonly (readonly string[])[] = [
+  ["raft_host.ts"],
+  [
+    "autopilot.ts",
+    "discovery/",
+    "first_start.ts",
+    "hot_reload.ts",
+    "leader_balance.ts",
+    "local_group.ts",
+    "tombstones.ts",
+  ],
+  ["raft_group.ts"],
+  ["member/"],
+  ["feed/", "snapshots/"],
+  ["calls/"],
+  ["context/"],
+  ["options.ts", "settings.ts", "initial_members.ts"],
+  ["engine/"],
+];
+
+/**
+ * The layers of the simulator, from the highest to the lowest. The files that
+ * are in none of these folders run and shrink seeds, and are above all layers.
+ */
+const simulatorOrder: readonly string[] = [
+  "faults/",
+  "workloads/",
+  "world/",
+  "checks/",
+  "platform/",
+  "options/",
+  "base/",
+];
+
+/** Programs and tests, which no other part may import. */
+const outside: readonly string[] = [
+  "bench",
+  "contrib",
+  "docs",
+  "examples",
+  "tests",
+  "tools",
+];
+
+let graph: ModuleGraph;
+let sources: readonly SourceFile[];
+
+async function load(): Promise<void> {
+  graph ??= await readModuleGraph();
+  sources ??= await readSources();
+}
+
+function describeImport({ from, to }: Import): string {
+  return `${from} -> ${to}`;
+}
+
+function isAllowed(edge: Import, names: readonly string[]): boolean {
+  const target = edge.isLocal ? unitOf(edge.to) : edge.to;
+  return names.some((name) =>
+    edge.isLocal ? name === target : target.startsWith(name)
+  );
+}
+
+function breaches(): string[] {
+  const found: string[] = [];
+  for (const edge of graph.imports) {
+    const room = unitOf(edge.from);
+    if (outside.includes(room)) continue;
+    if (edge.isLocal && unitOf(edge.to) === room) continue;
+    const wall = walls[room];
+    const allowed = wall !== undefined &&
+      (isAllowed(edge, wall.code) ||
+        (edge.isTypeOnly || edge.to === CORE_TYPES) &&
+          isAllowed(edge, wall.types ?? []));
+    if (!allowed) found.push(describeImport(edge));
+  }
+  return found;
+}
+
+/**
+ * Finds import cycles. The result also contains nodes on a path between two
+ * cycles.
+ *
+ * @param nameOf Maps the path of a file to its node in the graph: the file
+ * itself or its part of the project.
+ */
+function findCycles(
+  nameOf: (path: string) => string,
+): string[] {
+  let edges = graph.imports.filter((edge) => edge.isLocal)
+    .map(({ from, to }) => ({ from: nameOf(from), to: nameOf(to) }))
+    .filter(({ from, to }) => from !== to);
+  for (;;) {
+    const importing = new Set(edges.map(({ from }) => from));
+    const imported = new Set(edges.map(({ to }) => to));
+    const rest = edges.filter(({ from, to }) =>
+      imported.has(from) && importing.has(to)
+    );
+    if (rest.length === edges.length) return [...importing].sort();
+    edges = rest;
+  }
+}
+
+describe("Module graph", () => {
+  before(load);
+
+  it("resolves every import", () => {
+    assertEquals(graph.errors, []);
+  });
+
+  it("contains all parts of the project", () => {
+    const rooms = new Set(graph.files.map(unitOf));
+    const empty = Object.keys(walls).filter((room) => !rooms.has(room));
+    assertEquals(empty, []);
+  });
+
+  it("has only allowed imports between parts", () => {
+    assertEquals(breaches(), []);
+  });
+
+  it("has no imports from bench into tests, except for tests/support", () => {
+    const found = graph.imports.filter(({ from, to }) =>
+      /^(?:bench|tests\/support)\//.test(from) &&
+      /^tests\/(?!support\/)/.test(to)
+    );
+    assertEquals(found.map(describeImport), []);
+  });
+
+  it("has no imports into contrib, not even from tests, tools or benchmarks", () => {
+    const found = graph.imports.filter(({ from, to }) =>
+      unitOf(to) === "contrib" && unitOf(from) !== "contrib"
+    );
+    assertEquals(found.map(describeImport), []);
+  });
+
+  it("has no imports from lower to higher layers in src/host", () => {
+    const levelOf = (path: string) =>
+      hostOrder.findLastIndex((names) =>
+        names.some((name) => path.startsWith(`src/host/${name}`))
+      );
+    const files = graph.files.filter((path) => unitOf(path) === "host");
+    assertEquals(files.filter((path) => levelOf(path) < 0), []);
+    const upward = graph.imports.filter(({ from, to }) =>
+      files.includes(from) && files.includes(to) && levelOf(to) < levelOf(from)
+    );
+    assertEquals(upward.map(describeImport), []);
+  });
+
+  it("has no import cycle between parts", () => {
+    assertEquals(findCycles(unitOf), []);
+  });
+
+  it("has no import cycle between files, including type-only imports", () => {
+    assertEquals(findCycles((path) => path), []);
+  });
+
+  it("has no imports from lower to higher layers in the simulator", () => {
+    const root = "src/simulator/";
+    const levelOf = (path: string) =>
+      simulatorOrder.findIndex((name) => path.startsWith(root + name));
+    const upward = graph.imports.filter(({ from, to }) =>
+      from.startsWith(root) && to.startsWith(root) &&
+      levelOf(to) < levelOf(from)
+    );
+    assertEquals(upward.map(describeImport), []);
+  });
+});
+
+describe("A program", () => {
+  before(load);
+
+  it("does not load hono, a node: module, a storage or a transport if it imports only the root module", () => {
+    const loaded = [...loadedBy(graph, "mod.ts")];
+    assert(loaded.length > 10, "the root module loads too few modules");
+    const foreign = loaded.filter((name) =>
+      /^node:|hono|^storage\/|^transports\//.test(name)
+    );
+    assertEquals(foreign, []);
+  });
+
+  it("loads only files of the core if it imports only the core", () => {
+    const loaded = [...loadedBy(graph, "src/core/mod.ts")];
+    assert(loaded.length > 5, "the core loads too few modules");
+    assertEquals(loaded.filter((name) => unitOf(name) !== "core"), []);
+  });
+
+  it("loads neither hono nor a node: module if it imports only machines/kv, metrics, testing or simulator", () => {
+    const entries = [
+      "src/admin/metrics/mod.ts",
+      "src/machines/kv/mod.ts",
+      "src/simulator/mod.ts",
+      "src/testing/mod.ts",
+    ];
+    for (const entry of entries) {
+      const foreign = [...loadedBy(graph, entry)].filter((name) =>
+        /^node:|^npm:(?:@hono|hono)/.test(name)
+      );
+      assertEquals(foreign, []);
+    }
+  });
+
+  it("loads no server code if it imports the client", () => {
+    const loaded = [...loadedBy(graph, "src/rpc/client.ts")];
+    const shared = /^src\/(?:util|codec|contracts)\/|^npm:(?:zod|eventsource)/;
+    assertEquals(loaded.filter((name) => !shared.test(name)).sort(), [
+      "src/host/calls/call_options.ts",
+      "src/host/calls/proposal_errors.ts",
+      "src/rpc/calls.ts",
+      "src/rpc/client.ts",
+      "src/rpc/failover.ts",
+      "src/rpc/http_client.ts",
+      "src/rpc/protocol.ts",
+    ]);
+  });
+
+  it("does not load the simulator if it imports testing", () => {
+    const loaded = [...loadedBy(graph, "src/testing/mod.ts")];
+    assert(loaded.includes("src/testing/test_cluster.ts"));
+    assertEquals(loaded.filter((name) => unitOf(name) === "simulator"), []);
+  });
+
+  it("loads no built-in storage or transport if it imports member and supplies its own", () => {
+    const imports = graph.imports.filter(({ isDynamic }) => !isDynamic);
+    const loaded = [...loadedBy({ ...graph, imports }, "src/service/mod.ts")];
+    assert(loaded.includes("src/host/raft_host.ts"));
+    const parts = /^node:|^storage\/|^transports\//;
+    assertEquals(loaded.filter((name) => parts.test(name)), []);
+  });
+
+  it("loads the replicated database and node:sqlite only if it asks for them", () => {
+    const loading = (matches: (name: string) => boolean) =>
+      [...readEntryPoints()]
+        .filter(([, file]) => [...loadedBy(graph, file)].some(matches))
+        .map(([specifier]) => specifier).sort();
+    assertEquals(loading((name) => unitOf(name) === "sqlite"), [
+      "@balsa/raft/sqlite",
+    ]);
+    assertEquals(loading((name) => name === "node:sqlite"), [
+      "@balsa/raft/sqlite",
+    ]);
+  });
+
+  it("loads no node: module if it imports storage/kv but opens no file", () => {
+    const imports = graph.imports.filter(({ isDynamic }) => !isDynamic);
+    const loaded = [...loadedBy({ ...graph, imports }, "storage/kv/mod.ts")];
+    assert(loaded.includes("storage/kv/sqlite.ts"));
+    assertEquals(loaded.filter((name) => name.startsWith("node:")), []);
+  });
+});
+
+describe("Imports of third-party packages", () => {
+  before(load);
+
+  it("include cbor-x only in src/codec/cbor.ts", () => {
+    const doors = graph.imports
+      .filter(({ from, to }) => to.startsWith("npm:cbor-x") && isPublic(from))
+      .map(({ from }) => from);
+    assertEquals([...new Set(doors)], ["src/codec/cbor.ts"]);
+  });
+
+  it("include zod/mini only with parseWith(), because parse() has no messages", () => {
+    const wrong = sources.filter(({ path, text }) =>
+      path.endsWith(".ts") && isPublic(path) &&
+      /^import .* "zod\/mini";/m.test(text) &&
+      /(?<!JSON|Date|URL)\.parse\(/.test(text)
+    );
+    assertEquals(wrong.map(({ path }) => path), []);
+  });
+
+  it("include zod only as a namespace, so that bundlers can drop unused parts", () => {
+    const wrong = sources.filter(({ text }) =>
+      /^import (?!type |\* as z from )[^;]*? from "zod(?:\/mini)?";/m.test(text)
+    );
+    assertEquals(wrong.map(({ path }) => path), []);
+  });
+});
+
+describe("Outgoing TLS connections", () => {
+  before(load);
+
+  const findSources = (pattern: RegExp) =>
+    sources.filter(({ path, text }) =>
+      path.endsWith(".ts") && (isPublic(path) || isProgram(path)) &&
+      pattern.test(text)
+    );
+
+  it("are opened only by connectTls()", () => {
+    const dialing = findSources(
+      /^import (?!type )(?:[^{;]|\{[^}]*\bconnect\b)[^;]*"node:(?:tls|http2)"|\("node:(?:tls|http2)"|new TLSSocket\(|Deno\.(?:connect|start)Tls\(/m,
+    );
+    assertEquals(dialing.map(({ path }) => path).sort(), [
+      "transports/node/connect_tls.ts",
+      // Connects only to itself, in memory.
+      "transports/node/credentials.ts",
+    ]);
+  });
+
+  it("of node:https and ws use httpsOptions() on Deno", () => {
+    const clients = findSources(/(?:from |\()"(?:node:https|ws)"/);
+    assert(clients.length > 0);
+    // Only Deno needs the options, and it has a WebSocket of its own.
+    const isSafe = /httpsOptions\(|globalThis\.WebSocket \?\? WebSocket/;
+    const wrong = clients.filter(({ text }) => !isSafe.test(text));
+    assertEquals(wrong.map(({ path }) => path), []);
+  });
+});
+
+function isProgram(path: string): boolean {
+  return /^(?:examples\/|contrib\/etcd\/(?!tests\/))/.test(path);
+}
+
+function isPublic(path: string): boolean {
+  return !outside.includes(unitOf(path));
+}
+
+describe("Examples", () => {
+  before(load);
+
+  it("import the library only by its public name", () => {
+    const wrong = graph.imports.filter(({ from, to, isLocal, specifier }) =>
+      unitOf(from) === "examples" && isLocal && unitOf(to) !== "examples" &&
+      !/^@balsa\/raft(?:\/|$)/.test(specifier)
+    );
+    assertEquals(wrong.map(describeImport), []);
+  });
+});

@@ -1,0 +1,187 @@
+import { existsSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import process from "node:process";
+import { describe, it } from "node:test";
+import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
+import { parseArguments } from "../../../verify/mutants/arguments.ts";
+import { MUTANTS } from "../../../verify/mutants/catalogue/mod.ts";
+import {
+  chooseMutants,
+  type Mutant,
+  patchedFiles,
+  StalePatchError,
+  takeShard,
+} from "../../../verify/mutants/mutant.ts";
+import { planChecks, selectTests } from "../../../verify/mutants/plan.ts";
+import { describeSum } from "../../../verify/mutants/report.ts";
+
+function readSource(file: string): string {
+  return readFileSync(join(process.cwd(), file), "utf8");
+}
+
+function mutantOf(patches: readonly (readonly [string, string])[]): Mutant {
+  return {
+    id: "example",
+    hazard: "H140",
+    what: "replaces some text",
+    patches: patches.map(([find, replace]) => ({ file: "a", find, replace })),
+  };
+}
+
+describe("the catalogue of mutants (H140)", () => {
+  it("contains only patches that apply to the current sources", () => {
+    const stale: string[] = [];
+    for (const mutant of MUTANTS) {
+      try {
+        assert(patchedFiles(mutant, readSource).size > 0, "no patches");
+      } catch (error) {
+        stale.push(`${mutant.id}: ${error}`);
+      }
+    }
+    assertEquals(stale, []);
+  });
+
+  it("patches only production code that has tests", () => {
+    const parts =
+      /^(src(?!\/testing)|storage|transports|examples\/kv|contrib\/etcd)\//;
+    for (const mutant of MUTANTS) {
+      for (const { file } of mutant.patches) {
+        assertMatch(file, parts, mutant.id);
+      }
+      const tests = selectTests(mutant);
+      assert(tests.length > 0, mutant.id);
+      for (const test of tests) assert(existsSync(test), test);
+    }
+  });
+
+  it("gives every mutant a unique id, a description and the rule that it breaks", () => {
+    const ids = MUTANTS.map(({ id }) => id);
+    assertEquals(new Set(ids).size, ids.length);
+    for (const { id, hazard, what } of MUTANTS) {
+      assertMatch(id, /^[a-z]+(-[a-z]+)+$/);
+      assertMatch(hazard, /^(–|(H\d+|§\d+(\.\d+)*)(, (H\d+|§\d+(\.\d+)*))*)$/);
+      assert(what.length > 20, id);
+    }
+  });
+
+  it("contains no two mutants with the same patches", () => {
+    const bugs = MUTANTS.map(({ patches }) => JSON.stringify(patches));
+    assertEquals(new Set(bugs).size, bugs.length);
+  });
+});
+
+describe("patchedFiles()", () => {
+  it("applies all patches of a mutant to the same file", () => {
+    const mutant = mutantOf([["one", "1"], ["two", "$& two"]]);
+    assertEquals(
+      patchedFiles(mutant, () => "one, two, three"),
+      new Map([["a", "1, $& two, three"]]),
+    );
+  });
+
+  it("throws if the old text is missing, occurs twice or equals the new text", () => {
+    const read = () => "one, two, two";
+    for (
+      const [find, replace, count] of [
+        ["three", "3", 0],
+        ["two", "2", 2],
+        ["one", "one", 1],
+      ] as const
+    ) {
+      assertThrows(
+        () => patchedFiles(mutantOf([[find, replace]]), read),
+        StalePatchError,
+        `a patch fits a in ${count} places`,
+      );
+    }
+  });
+});
+
+describe("planChecks()", () => {
+  function plan(file: string, more: Partial<Mutant> = {}): string[][] {
+    const patches = [{ file, find: "1", replace: "2" }];
+    const { ci, verify } = planChecks(
+      { ...mutantOf([]), patches, ...more },
+      500,
+    );
+    return [ci, verify].map((checks) =>
+      checks.map((check) => Object.values(check).join(" "))
+    );
+  }
+
+  it("excludes full-effort tests and higher seeds from the CI tier", () => {
+    assertEquals(plan("src/core/a.ts"), [
+      ["conformance", "tests tests/unit/core default", "simulator main 1 60 1"],
+      ["tests tests/unit/core full", "simulator main 61 500 1"],
+    ]);
+  });
+
+  it("credits the CI tier only with the tests and scenarios that it runs", () => {
+    const tests = ["tests/verify/a_test.ts"];
+    assertEquals(plan("src/catalog/a.ts", { tests })[0], [
+      "simulator catalog 1 60 10",
+    ]);
+    assertEquals(plan("src/rsm/a.ts", { tests, scenario: "sqlite" })[0], []);
+  });
+
+  it("skips the simulator for code that it never runs", () => {
+    assertEquals(plan("src/admin/a.ts", { tests: ["a_test.ts"] }), [[
+      "tests a_test.ts default",
+    ], ["tests a_test.ts full"]]);
+  });
+});
+
+describe("chooseMutants()", () => {
+  it("returns the mutants with the given ids, or all mutants if no ids are given", () => {
+    assertEquals(chooseMutants(MUTANTS, []), [...MUTANTS]);
+    const [first] = MUTANTS;
+    assertEquals(chooseMutants(MUTANTS, [first?.id ?? ""]), [first]);
+    assertThrows(() => chooseMutants(MUTANTS, ["none"]), RangeError, `"none"`);
+  });
+});
+
+describe("parseArguments()", () => {
+  it("rejects an unknown flag and a count of zero", () => {
+    assertThrows(() => parseArguments(["--nope"]), TypeError, "--nope");
+    assertThrows(() => parseArguments(["--seeds", "0"]), TypeError, "--seeds");
+  });
+});
+
+describe("--shard", () => {
+  it("puts every mutant into exactly one shard", () => {
+    const ids = ["1/3", "2/3", "3/3"]
+      .flatMap((text) =>
+        takeShard(MUTANTS, parseArguments(["--shard", text]).shard)
+      )
+      .map(({ id }) => id);
+    assertEquals(ids.sort(), MUTANTS.map(({ id }) => id).sort());
+  });
+
+  it("selects all mutants by default", () => {
+    assertEquals(
+      takeShard(MUTANTS, parseArguments([]).shard).length,
+      MUTANTS.length,
+    );
+  });
+
+  it("rejects a shard that does not exist", () => {
+    for (const text of ["0/3", "4/3", "1/0", "3"]) {
+      assertThrows(() => parseArguments(["--shard", text]), TypeError);
+    }
+  });
+});
+
+describe("describeSum()", () => {
+  it("counts the kills of the CI tier separately", () => {
+    const base = { id: "example", message: "", seconds: 1 };
+    const check = { suite: "conformance" } as const;
+    assertEquals(
+      describeSum([
+        { ...base, outcome: "killed", tier: "ci", check },
+        { ...base, outcome: "killed", tier: "verify", check },
+        { ...base, outcome: "invalid" },
+      ]),
+      "2 killed (1 by the CI tier), 0 survived, 1 invalid",
+    );
+  });
+});

@@ -1,0 +1,24 @@
+import { describe, it } from "node:test";
+import { assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { Journal } from "../../support/host/machines.ts";
+import { until } from "../../support/waiting.ts";
+import { withWorkerGroup } from "./worker_group.ts";
+
+describe("A group in a worker", () => {
+  it("logs its failure to the logger of the main thread", () =>
+    withWorkerGroup(new Journal(), {}, async ({ group, logger }) => {
+      await assertRejects(() => group.propose("throw"));
+      await until(() => logger.problems.length > 0);
+      assertMatch(logger.problems.join(), /^error member 1 failed: machineF/);
+    }));
+
+  it("is not ready while its host drains, but serves calls", () =>
+    withWorkerGroup(new Journal(), {}, async ({ group, host }) => {
+      host.drain();
+      await group.propose("a");
+      const { draining, ready } = group.status();
+      assertEquals([draining, ready], [true, false]);
+      assertEquals(host.status().draining, true);
+      assertMatch(group.explain().reasons.join(), /is shutting down/);
+    }));
+});

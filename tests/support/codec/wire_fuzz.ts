@@ -1,0 +1,127 @@
+/**
+ * Creates damaged frames for fuzz tests, and measures the memory that they cost.
+ * The same seed gives the same frames.
+ */
+import { Buffer } from "node:buffer";
+import { memoryUsage } from "node:process";
+import {
+  encodeControlFrame,
+  encodeFrame,
+  FRAME_KIND,
+} from "../../../src/codec/wire.ts";
+import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
+import type { Draw } from "../random.ts";
+
+/**
+ * Returns the memory that JavaScript uses. Other tests can run in this process,
+ * so the memory of the process would be misleading.
+ */
+export function usedBytes(): number {
+  const { external, heapUsed } = memoryUsage();
+  return external + heapUsed;
+}
+
+const VALID: readonly Uint8Array[] = [
+  ...Object.values(SAMPLES).map((message) =>
+    encodeFrame([{ group: 1, message }])
+  ),
+  encodeFrame(Object.values(SAMPLES).map((message) => ({ group: 2, message }))),
+];
+
+/**
+ * Returns a random frame, or a valid frame with one of several kinds of damage.
+ */
+export function damagedFrame(draw: Draw): Uint8Array {
+  switch (draw(8)) {
+    case 0:
+      return randomBytes(draw, draw(64));
+    case 1:
+      return withHeader(randomBytes(draw, draw(200)));
+    case 2:
+      return encodeControlFrame(FRAME_KIND.messages, randomValue(draw, 0));
+    case 3: {
+      const frame = pick(draw);
+      return frame.slice(0, draw(frame.length + 1));
+    }
+    case 4: {
+      const frame = pick(draw).slice();
+      frame.set(randomBytes(draw, 4));
+      return frame;
+    }
+    case 5:
+      return withHeader(splice(draw, pick(draw), pick(draw)));
+    default:
+      return flipBits(draw, pick(draw).slice());
+  }
+}
+
+/** Returns a copy of `frame` with random damage. It always differs. */
+export function damage(draw: Draw, frame: Uint8Array): Uint8Array {
+  for (;;) {
+    const copy = change(draw, frame);
+    if (Buffer.compare(copy, frame) !== 0) return copy;
+  }
+}
+
+function change(draw: Draw, frame: Uint8Array): Uint8Array {
+  const at = draw(frame.length);
+  switch (draw(5)) {
+    case 0:
+      return frame.slice(0, at);
+    case 1:
+      return new Uint8Array([
+        ...frame.subarray(0, at),
+        ...randomBytes(draw, draw(40)),
+        ...frame.subarray(at + draw(40)),
+      ]);
+    case 2:
+      return new Uint8Array([...frame, ...frame.subarray(at)]);
+    default:
+      return flipBits(draw, frame.slice());
+  }
+}
+
+function pick(draw: Draw): Uint8Array {
+  return VALID[draw(VALID.length)] ?? new Uint8Array(0);
+}
+
+function randomBytes(draw: Draw, length: number): Uint8Array {
+  return Uint8Array.from({ length }, () => draw(256));
+}
+
+function withHeader(body: Uint8Array): Uint8Array {
+  const frame = new Uint8Array(5 + body.length);
+  new DataView(frame.buffer).setUint32(0, body.length + 1);
+  frame[4] = FRAME_KIND.messages;
+  frame.set(body, 5);
+  return frame;
+}
+
+function splice(draw: Draw, left: Uint8Array, right: Uint8Array): Uint8Array {
+  const head = left.subarray(5, 5 + draw(left.length));
+  const tail = right.subarray(draw(right.length));
+  return new Uint8Array([...head, ...tail]);
+}
+
+function flipBits(draw: Draw, frame: Uint8Array): Uint8Array {
+  const flips = 1 + draw(4);
+  for (let i = 0; i < flips; i++) {
+    const at = draw(frame.length);
+    frame[at] = (frame[at] ?? 0) ^ (1 << draw(8));
+  }
+  return frame;
+}
+
+/** Returns a random number, boolean, byte array, text or nested list. */
+function randomValue(draw: Draw, depth: number): unknown {
+  const kind = draw(depth > 6 ? 5 : 9);
+  if (kind === 0) return draw(20);
+  if (kind === 1) return draw(2 ** 31) * 2 ** draw(23);
+  if (kind === 2) return draw(2) === 0;
+  if (kind === 3) return randomBytes(draw, draw(30));
+  if (kind === 4) return "x".repeat(draw(30));
+  return Array.from(
+    { length: draw(12) },
+    () => randomValue(draw, depth + 1),
+  );
+}

@@ -1,0 +1,96 @@
+/**
+ * A service with the native HTTP server of its runtime. Its only argument is JSON
+ * with the options. It proposes without a session, so no retry hides a lost write.
+ */
+import process from "node:process";
+import { serve } from "@hono/node-server";
+import { isRaftError } from "@balsa/raft";
+import {
+  exitWithError,
+  shutDownOnSignal,
+  startMember,
+} from "@balsa/raft/member";
+import { Journal } from "../../host/machines.ts";
+import { sleep, until } from "../../waiting.ts";
+
+const { port, shutdown, stopsAtWarning, tellsClients, ...options } = JSON.parse(
+  process.argv[2] ?? "",
+);
+if (stopsAtWarning) {
+  const warned = new Promise((warn) => options.log = { warn, error() {} });
+  warned.then(() => process.kill(process.pid, "SIGTERM"));
+}
+const member = await startMember({ ...options, machine: new Journal() })
+  .catch(exitWithError);
+
+let isClosing = false;
+
+async function fetch(request: Request): Promise<Response> {
+  const response = await respond(request);
+  if (tellsClients && member.status().draining) {
+    response.headers.set("connection", "close");
+  }
+  return response;
+}
+
+async function respond(request: Request): Promise<Response> {
+  const { pathname } = new URL(request.url);
+  if (pathname === "/readyz") {
+    const { ready, role } = member.status();
+    return new Response(role, { status: ready ? 200 : 503 });
+  }
+  if (pathname === "/watch") return new Response(feed());
+  const command = await request.text();
+  if (pathname === "/late") {
+    console.log("received");
+    await until(() => isClosing);
+    // A shutdown that did not wait would have stopped the member by then.
+    await sleep(200);
+  }
+  try {
+    const { index } = await member.propose(command);
+    return new Response(`${index}`);
+  } catch (error) {
+    if (!isRaftError(error)) throw error;
+    return new Response(error.message, { status: error.httpStatus });
+  }
+}
+
+function feed(): ReadableStream<Uint8Array> {
+  const encoder = new TextEncoder();
+  return new ReadableStream({
+    async start(stream) {
+      stream.enqueue(encoder.encode("watching\n"));
+      for await (const { event } of member.watch()) {
+        stream.enqueue(encoder.encode(`${event}\n`));
+      }
+      stream.close();
+    },
+  });
+}
+
+/** Starts the server, and returns the function that closes it. */
+function listen(): () => unknown {
+  const at = { hostname: "127.0.0.1", port };
+  if ("Deno" in globalThis) {
+    const server = Deno.serve({ ...at, onListen() {} }, fetch);
+    return () => server.shutdown();
+  }
+  if ("Bun" in globalThis) {
+    const server = Reflect.get(globalThis, "Bun").serve({ ...at, fetch });
+    return () => server.stop();
+  }
+  const server = serve({ ...at, fetch });
+  return () => server.close();
+}
+
+const close = listen();
+shutDownOnSignal(member, {
+  ...shutdown,
+  close() {
+    isClosing = true;
+    return close();
+  },
+});
+await member.ready;
+console.log("ready");

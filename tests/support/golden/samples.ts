@@ -1,0 +1,223 @@
+/**
+ * The samples that run on every runtime.
+ *
+ * @module
+ */
+import { assert } from "@std/assert";
+import * as z from "zod";
+import { defineMachine, Table } from "@balsa/raft";
+import { startCatalog } from "@balsa/raft/catalog";
+import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
+import { present } from "../present.ts";
+import { until } from "../waiting.ts";
+import { MEMBER, type Sample } from "./sample.ts";
+
+const DAY_MS = 86_400_000;
+const CENTURY_MS = 36_500 * DAY_MS;
+
+const newTables = defineMachine({
+  state: {
+    byNumber: new Table<number, unknown>(),
+    byText: new Table<string, number>(),
+    byTuple: new Table<[string, number], number>(),
+    timers: [] as string[],
+  },
+  event: z.int(),
+  commands: {
+    add: {
+      input: z.int(),
+      run(state, n, ctx) {
+        const values = [
+          new Date(n),
+          2n ** 64n,
+          new Map([[n, new Set([null])]]),
+        ];
+        state.byNumber.set(-n / 2, values);
+        state.byText.set(`ä\0${n}`, n);
+        state.byTuple.set(["a", n], n);
+        state.byTuple.set(["b", n], n);
+        state.byTuple.delete(["b", n - 1]);
+        state.timers.push(ctx.after(CENTURY_MS, "add", 0));
+        ctx.emit(n);
+        return state.timers.length;
+      },
+    },
+    cancel: {
+      input: z.null(),
+      run: ({ timers }, _, ctx) => timers.every((timer) => ctx.cancel(timer)),
+    },
+  },
+  queries: {
+    rows: ({ byNumber, byText, byTuple }) => [
+      ...byNumber.entries(),
+      ...byText.entries({ prefix: "ä\0" }),
+      ...byTuple.entries({ from: ["a", 1] }),
+    ],
+  },
+});
+
+/** Fields, tables, timers and events of `defineMachine`. */
+export const TABLES: Sample = {
+  name: "tables",
+  async start(host) {
+    const machine = newTables();
+    const group = await host.startGroup({ ...MEMBER, group: 1, machine });
+    return {
+      async write(round) {
+        await group.commands.add(round);
+        if (round > 2) assert(await group.commands.cancel(null), "lost timer");
+      },
+      read: () => group.queries.rows(),
+      checksum: () => machine.checksum?.(),
+    };
+  },
+};
+
+function newPrices(version: 1 | 2) {
+  const machine = defineMachine({
+    state: { prices: new Table<number, number>() },
+    version,
+    migrations: version === 2 ? { 2: { prices: (price) => price * 100 } } : {},
+    commands: {
+      add: { input: z.int(), run: ({ prices }, n) => void prices.set(n, n) },
+    },
+    queries: { all: ({ prices }) => [...prices.values()] },
+  })();
+  // This keeps the leader from rewriting the old rows in the background.
+  machine.dueCommands = () => undefined;
+  return machine;
+}
+
+/** A half-finished migration, whose table has rows of two versions. */
+const MIGRATION: Sample = {
+  name: "migration",
+  async start(host) {
+    let machine = newPrices(2);
+    let group = await host.startGroup({ ...MEMBER, group: 1, machine });
+    const restart = async (version: 1 | 2) => {
+      await group.stop();
+      machine = newPrices(version);
+      group = await host.startGroup({ ...MEMBER, group: 1, machine });
+    };
+    return {
+      async write(round) {
+        if (round === 1) {
+          await restart(1);
+          await group.commands.add(7);
+          await restart(2);
+        }
+        await group.commands.add(round);
+      },
+      read: () => group.queries.all(),
+      checksum: () => machine.checksum?.(),
+    };
+  },
+};
+
+function kvCommands(round: number): KvCommand[] {
+  const key = `key-${round}`;
+  const value = Uint8Array.of(round);
+  const lease = 2n ** 60n + BigInt(round);
+  const lock = { type: "lock", name: "job", ttlMs: DAY_MS } as const;
+  return [
+    { type: "identify", id: 7 },
+    { type: "setHistory", changes: 1_000, bytes: 1 << 20 },
+    { type: "setFull", isFull: false },
+    { type: "grant", ttlMs: DAY_MS, lease },
+    { type: "renew", lease },
+    { type: "put", key, value, lease, expect: { type: "absent" } },
+    { type: "put", key: "shared", value },
+    { ...lock, owner: key, wait: true },
+    {
+      type: "txn",
+      if: [{ key, value }, { key, field: "version", is: "equal", than: 1 }],
+      then: [
+        { type: "update", key, value: Uint8Array.of(round, round) },
+        { type: "put", key: "deleted/a", value },
+        { type: "put", key: "deleted/b", value },
+      ],
+    },
+    { type: "delete", key: "deleted/a" },
+    {
+      type: "txn",
+      then: [{ type: "deleteRange", key: "deleted/b", end: "e" }],
+    },
+    {
+      type: "batch",
+      commands: [
+        { type: "grant", ttlMs: DAY_MS, lease: 9 },
+        { type: "revoke", lease: 9 },
+      ],
+    },
+    { type: "compact", revision: 2 },
+  ];
+}
+
+/** Every command of the key-value machine, its history, and sessions. */
+const KV: Sample = {
+  name: "kv",
+  async start(host) {
+    const machine = new KvMachine();
+    const group = await host.startGroup({ ...MEMBER, group: 1, machine });
+    const putOnce = async (sequence: number) => {
+      const { result } = await group.session("client").propose(
+        { type: "put", key: "once", value: Uint8Array.of(sequence) },
+        { sequence },
+      );
+      return result;
+    };
+    const list = async (revision?: number) => {
+      const answer = await group.read({ type: "list", revision });
+      assert(answer.type === "list");
+      return answer.items;
+    };
+    return {
+      async write(round) {
+        for (const command of kvCommands(round)) await group.propose(command);
+        await putOnce(round);
+      },
+      read: async () => ({
+        retries: [await putOnce(1), await putOnce(2)],
+        items: await list(),
+        leases: await group.read({ type: "leases" }),
+        lock: await group.read({ type: "lock", name: "job" }),
+      }),
+      history: () => list(3),
+      checksum: () => machine.checksum(),
+    };
+  },
+};
+
+/** Named groups, deleted groups, and a backup of several groups. */
+const CATALOG: Sample = {
+  name: "catalog",
+  async start(host) {
+    const machine = new KvMachine();
+    const newMachine = newTables;
+    const catalog = await startCatalog(host, {
+      ...MEMBER,
+      machine,
+      newMachine,
+    });
+    await catalog.ready;
+    return {
+      async write(round) {
+        const { group } = await catalog.create("deleted");
+        await catalog.delete("deleted");
+        await until(() => host.member(group) === undefined);
+        const created = await catalog.create(`group-${round}`);
+        await created.commands.add(round);
+      },
+      read: () =>
+        Promise.all(
+          catalog.list().map(async ({ name }) => {
+            const { group, queries } = present(await catalog.open(name));
+            return { name, group, rows: await queries.rows() };
+          }),
+        ),
+      checksum: () => machine.checksum(),
+    };
+  },
+};
+
+export const SAMPLES: readonly Sample[] = [TABLES, MIGRATION, KV, CATALOG];

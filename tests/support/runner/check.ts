@@ -1,0 +1,47 @@
+/**
+ * `deno task check [NAME…]`: runs the static checks and the code blocks of the
+ * documentation, or only the named checks.
+ *
+ * @module
+ */
+import { globSync } from "node:fs";
+import process from "node:process";
+import { chooseConfig } from "../../../tools/choose_config.ts";
+import { DOCUMENTED_PATHS } from "../../../tools/module_doc.ts";
+import { CORES, denoRun, finish, refuse, runJobs } from "./jobs.ts";
+
+const deno = process.execPath;
+const config = `--config=${chooseConfig()}`;
+
+/** The DOM's types are global, so these are checked separately. */
+const PAGES = ["docs/playground/view/main.tsx", "examples/job_queue/page.ts"];
+const examples = globSync("examples/**/*.ts", { exclude: ["**/node_modules"] })
+  .filter((path) => !PAGES.includes(path.replaceAll("\\", "/")));
+
+/** The slowest come first, so that the cores finish together. */
+const CHECKS: Readonly<Record<string, readonly string[]>> = {
+  "docs:examples": [deno, "test", "-A", "--doc", config, ...DOCUMENTED_PATHS],
+  "types": [
+    ...[deno, "check", "-q", config, "mod.ts", "src", "storage", "transports"],
+    ...["tools", "tests", "contrib", ...examples, "bench"],
+    ...globSync("docs/*/*.ts"),
+  ],
+  "lint": [deno, "lint"],
+  "publish": [deno, "publish", "--dry-run", "--allow-dirty"],
+  "types:pages": [deno, "check", ...PAGES],
+  // This configuration declares no runtime's API.
+  "types:core": [deno, "check", "--config=tools/core.json", "src/core/mod.ts"],
+  "docs:reference": denoRun("tools/reference/main.ts", "--check"),
+  "docs:etcd": denoRun("contrib/etcd/docs/generate.ts", "--check"),
+  "docs:lint": denoRun("tools/doc_lint.ts"),
+  "format": [deno, "fmt", "--check"],
+};
+
+const known = Object.keys(CHECKS);
+const names = process.argv.length > 2 ? process.argv.slice(2) : known;
+const jobs = names.map((name) => ({
+  name,
+  command: CHECKS[name] ??
+    refuse(`Cannot check "${name}": expected ${known.toSorted().join(", ")}`),
+}));
+finish(await runJobs(jobs, CORES));

@@ -1,0 +1,20 @@
+/**
+ * `deno task test:seeds`: a short run of each search. The seeds are fixed, so
+ * that CI fails only because of a change. `deno task verify` draws fresh ones.
+ *
+ * @module
+ */
+import { CORES, finish, programJob, runJobs } from "./jobs.ts";
+import { CI_SEEDS } from "./tiers.ts";
+
+const SEARCHES = [
+  ["simulator", `--workers ${CORES} --seeds 1..${CI_SEEDS}`],
+  ["simulator", "--workers 1 --seeds 1..6 --machine kv --ticks 400"],
+  ["simulator", "--workers 1 --seeds 1..3 --scenario sqlite"],
+  ["crash", "--seed 1 --states 2000"],
+] as const;
+
+const jobs = SEARCHES.map(([search, args]) =>
+  programJob(`tests/verify/${search}/main.ts`, args)
+);
+finish(await runJobs(jobs, CORES));

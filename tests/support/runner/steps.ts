@@ -1,0 +1,202 @@
+/**
+ * The steps of `deno task verify`. Except for `soak`, each one must finish within
+ * 20 minutes on two cores; split a step that outgrows this.
+ *
+ * @module
+ */
+import type { Prerequisite } from "../requires.ts";
+import { CORES, programJob, runJobs } from "./jobs.ts";
+import type { Counts } from "./report.ts";
+import { runTests } from "./runtimes.ts";
+import { findTests, type Runtime } from "./tiers.ts";
+
+/** A part of the verification that can run on its own. */
+export interface Step {
+  /** `group:part` also runs when only the group is named. */
+  readonly name: string;
+  readonly description: string;
+  readonly requires?: readonly Prerequisite[];
+  /** The program that receives the arguments after `--`. */
+  readonly program?: string;
+  /** Runs the step, starting from `seed` if it is randomized. */
+  run(seed: number): Promise<Counts>;
+}
+
+interface Campaign extends Omit<Step, "run"> {
+  readonly program: string;
+  /** Returns the arguments of each run of the program. */
+  runs(seed: number): readonly string[];
+}
+
+const RUNTIMES: readonly Runtime[] = ["deno", "bun", "node"];
+const MUTANT_SHARDS = 4;
+const SIMULATOR = "tests/verify/simulator/main.ts";
+const CHAOS = "tests/verify/chaos/main.ts";
+const SOAK = "tests/verify/soak/main.ts";
+
+const ECOSYSTEM = "tests/verify/package/ecosystem_test.ts";
+
+/** A file belongs to the first part that matches it, so each runs exactly once. */
+const TEST_PARTS = [
+  [
+    "searches",
+    /^tests\/\w+\/(?:simulator\/runs|verify)\//,
+    "The tests of the simulator and the other searches",
+  ],
+  [
+    "server",
+    /^tests\/(?:e2e|verify)\/(?:chaos|hostile|examples\/kv)\/|^contrib\/etcd\/tests\/(?:e2e|verify)\//,
+    "The servers' end-to-end tests",
+  ],
+  ["e2e", /^tests\/(?:e2e|verify)\//, "The other end-to-end tests"],
+  ["tests", /^/, "All unit and integration tests"],
+] as const;
+
+function testSteps(runtime: Runtime): Step[] {
+  const parts = Map.groupBy(
+    findTests(runtime).filter((file) => file !== ECOSYSTEM),
+    (file) => TEST_PARTS.find(([, pattern]) => pattern.test(file))?.[0],
+  );
+  return TEST_PARTS.toReversed().map(([part, , what]) => ({
+    name: `${runtime}:${part}`,
+    description: `${what} on ${runtime}, at full effort`,
+    run: () =>
+      runTests(runtime, parts.get(part) ?? [], { env: { TEST_EFFORT: "1" } }),
+  }));
+}
+
+/** The runs are sequential, because each uses every core or measures time. */
+function campaign({ runs, ...step }: Campaign): Step {
+  return {
+    ...step,
+    run: (seed) =>
+      runJobs(runs(seed).map((args) => programJob(step.program, args)), 1),
+  };
+}
+
+function seedRange(first: number, count: number): string {
+  return `--seeds ${first}..${first + count - 1}`;
+}
+
+/** All steps, in the order in which they run. */
+export const STEPS: readonly Step[] = [
+  ...RUNTIMES.flatMap(testSteps),
+  {
+    name: "ecosystem",
+    description: "The tutorial, Vitest and Next.js with the newest packages",
+    run: () => runTests("deno", [ECOSYSTEM]),
+  },
+  campaign({
+    name: "sim:cluster",
+    description: "2,000 fresh seeds, which must reach every coverage mark",
+    program: SIMULATOR,
+    runs: (seed) => [`--workers ${CORES} ${seedRange(seed, 2_000)}`],
+  }),
+  campaign({
+    name: "sim:machines",
+    description: "Fresh seeds with the key-value machine and with SQLite",
+    program: SIMULATOR,
+    runs: (seed) => [
+      `--workers ${CORES} --machine kv ${seedRange(seed, 100)}`,
+      `--workers ${CORES} --scenario sqlite ${seedRange(seed, 150)}`,
+    ],
+  }),
+  campaign({
+    name: "crash",
+    description: "Recover the log from 200,000 simulated crash states",
+    program: "tests/verify/crash/main.ts",
+    runs: (seed) => [`--seed ${seed} --states 200000`],
+  }),
+  campaign({
+    name: "explore",
+    description: "Visit every state of a small group",
+    program: "tests/verify/explore/main.ts",
+    runs: () => ["--members 3 --entries 1"],
+  }),
+  ...Array.from({ length: MUTANT_SHARDS }, (_, index) =>
+    campaign({
+      name: `mutants:${index + 1}`,
+      description: `Catch injected bugs, part ${index + 1} of ${MUTANT_SHARDS}`,
+      program: "tests/verify/mutants/main.ts",
+      runs: () => [`--workers ${CORES} --shard ${index + 1}/${MUTANT_SHARDS}`],
+    })),
+  campaign({
+    name: "chaos:kills",
+    description:
+      "Kill members of a mixed-runtime cluster, on each transport with TLS",
+    requires: ["nginx"],
+    program: CHAOS,
+    runs: (seed) =>
+      ["tcp", "http", "websocket"].map((transport) =>
+        `--seed ${seed} --busy --runtime mixed --tls --transport ${transport} --faults killed,killed`
+      ),
+  }),
+  campaign({
+    name: "chaos:network",
+    description: "Pause and partition members, delay packets and fill disks",
+    requires: ["namespaces", "packet delay"],
+    program: CHAOS,
+    runs: (seed) => [`--seed ${seed} --busy --network`],
+  }),
+  campaign({
+    name: "chaos:sqlite",
+    description: "Transfer money in SQLite during kills and partitions",
+    requires: ["namespaces"],
+    program: "tests/verify/sqlite/chaos.ts",
+    runs: (seed) => [`--seed ${seed}`],
+  }),
+  campaign({
+    name: "operator",
+    description: "Operate and kill members of the job queue at random",
+    program: "tests/verify/examples/job_queue/main.ts",
+    runs: (seed) => [seedRange(seed, 10)],
+  }),
+  campaign({
+    name: "rolling",
+    description: "Restart every member under load without a failed request",
+    program: "tests/verify/chaos/rolling_main.ts",
+    runs: () => ["--runtime deno"],
+  }),
+  campaign({
+    name: "hostile",
+    description: "Attack Raft ports, remote calls and the data routes",
+    requires: ["procps"],
+    program: "tests/verify/hostile/main.ts",
+    runs: (seed) => [
+      `--seed ${seed} --frames 40000 --connections 1000`,
+      `--seed ${seed} --frames 4000 --connections 400 --transport websocket --runtime workerd`,
+      `--seed ${seed} --routes`,
+    ],
+  }),
+  campaign({
+    name: "etcd",
+    description: "Compare responses with a real etcd, and run etcdctl",
+    requires: ["etcd"],
+    program: "contrib/etcd/tests/verify/etcd/main.ts",
+    runs: (seed) => [`--seed ${seed}`],
+  }),
+  campaign({
+    name: "kubernetes",
+    description: "Kill the leader under a real Kubernetes API server",
+    requires: ["linux", "kubernetes"],
+    program: "contrib/etcd/tests/verify/kubernetes/main.ts",
+    runs: () => ["--kills 20"],
+  }),
+  campaign({
+    name: "bench",
+    description: "Check that the benchmarks still run",
+    program: "bench/main.ts",
+    runs: () => ["--quick --seconds 0.3"],
+  }),
+  {
+    name: "soak",
+    description:
+      "Run the job queue under faults for an hour, and look for leaks",
+    requires: ["namespaces"],
+    program: SOAK,
+    run(seed) {
+      const job = programJob(SOAK, `--seed ${seed}`);
+      return runJobs([{ ...job, timeoutMinutes: 80 }], 1);
+    },
+  },
+];

@@ -1,0 +1,150 @@
+/**
+ * Decides where each test file runs. The first folder below `tests` is the tier.
+ *
+ * @module
+ */
+import { existsSync, readdirSync, statSync } from "node:fs";
+import { join, relative } from "node:path";
+
+/** The runtimes that the tests run on. */
+export type Runtime = "deno" | "bun" | "node";
+
+const TIERS = ["unit", "integration", "e2e", "verify"] as const;
+
+/** `deno task test` runs the first tier, and `.ci/run` the first three. */
+export type Tier = typeof TIERS[number];
+
+/** `.ci/run` simulates the seeds from 1 to this number. */
+export const CI_SEEDS = 60;
+
+const ETCD_TESTS = "contrib/etcd/tests";
+
+/** What CI repeats on Bun and Node: real files, sockets, threads and encodings. */
+const RUNTIME_DEPENDENT = [
+  ...findPrefixes("tests/unit", [
+    "codec",
+    "host/calls/values",
+    "host/engine/clock_sockets",
+    "host/engine/failing_disks",
+    "host/snapshots/files",
+    "host/snapshots/sockets",
+    "service",
+    "smoke",
+    "storage/common",
+    "storage/kv/driver",
+    "storage/kv/sqlite",
+    "storage/node",
+    "storage/wal/contract",
+    "storage/wal/dsync",
+    "storage/wal/platform_limits",
+    "transports",
+    "util",
+  ]),
+  ...findPrefixes("tests/integration", [
+    "admin/fragmentation",
+    "admin/listener",
+    "admin/scheduled_backups",
+    "admin/server",
+    "cli/https",
+    "golden",
+    "rpc/fragmentation",
+    "rpc/sockets",
+    "service",
+    "simulator/runs/simulate",
+    "sqlite",
+    "storage/tools/fetch_with_ca",
+    "storage/tools/replace",
+    "storage/tools/restore",
+    "support",
+    "transports",
+    "workers",
+  ]),
+  ...findPrefixes("tests/e2e", ["examples/kv/fragmentation"]),
+  ...findPrefixes(`${ETCD_TESTS}/integration`, [
+    "etcd/fragments",
+    "http/tls",
+    "server/certificates",
+    "server/leaks",
+  ]),
+];
+
+/** Tests that call Deno's API or command line, or load TypeScript from a guide. */
+const DENO_ONLY: readonly RegExp[] = [
+  /^tests\/integration\/docs\/prefer_leader_test/,
+  /^tests\/integration\/tools\/(?!std_assert)/,
+  /^tests\/integration\/storage\/file_modes_test/,
+  /^tests\/integration\/verify\/(?:conformance\/main|mutants\/campaign)_test/,
+  /^tests\/(?:e2e|verify)\/(?!admin\/listener\/|chaos\/|examples\/kv\/|hostile\/|machines\/threads_test)/,
+  /^tests\/(?:e2e|verify)\/(?:chaos\/network_faults|examples\/kv\/(?:adapters|dashboard|example))_test/,
+  /^contrib\/etcd\/tests\/(?:integration\/architecture_test|(?:e2e|verify)\/(?!hostile\/|server\/))/,
+];
+
+/** A folder below a tier that runs in process, or a part of a large one. */
+const BATCH_FOLDER =
+  /^(?:contrib\/etcd\/)?tests\/(?:unit|integration)\/(?:(?:host(?=\/engine)|machines|simulator(?=\/runs)|storage|verify)\/)?[^/]+/;
+
+/** Returns true if the file imports `node:sqlite`, which Node 20 lacks. */
+export function needsNode24(file: string): boolean {
+  return /^tests\/\w+\/(?:golden\/|storage\/kv\/|simulator\/runs\/)?sqlite/
+    .test(file);
+}
+
+/** Returns the test files at or below the paths that `runtime` can run. */
+export function findTests(
+  runtime: Runtime,
+  paths: readonly string[] = ["tests", ETCD_TESTS],
+): string[] {
+  const files = paths.flatMap((path) =>
+    statSync(path).isFile()
+      ? [path]
+      : readdirSync(path, { recursive: true, encoding: "utf8" })
+        .map((name) => join(path, name))
+  );
+  return files.map((file) => relative(".", file)).sort()
+    .filter((file) => file.endsWith("_test.ts"))
+    .filter((file) =>
+      runtime === "deno" || !DENO_ONLY.some((pattern) => pattern.test(file))
+    );
+}
+
+/**
+ * Returns the tier of a test file or folder.
+ *
+ * @throws {Error} If it is outside the tiers, where it would never run.
+ */
+export function findTier(path: string): Tier {
+  const folder = /(?:^|\/)tests\/([^/]+)/.exec(path)?.[1];
+  const tier = TIERS.find((name) => name === folder);
+  if (tier !== undefined) return tier;
+  throw new Error(
+    `Cannot find the tier of ${path}: move it to tests/{${TIERS.join(",")}}`,
+  );
+}
+
+/** Returns true if CI also runs the file on Bun and Node. */
+export function dependsOnRuntime(file: string): boolean {
+  return RUNTIME_DEPENDENT.some((prefix) => file.startsWith(prefix));
+}
+
+/** Returns the path whose test files share a process with this one. */
+export function findBatch(file: string): string {
+  const folder = BATCH_FOLDER.exec(file)?.[0];
+  // Node 24 would otherwise run the neighbors of such a file too.
+  if (folder === undefined || needsNode24(file) !== needsNode24(folder)) {
+    return file;
+  }
+  return folder;
+}
+
+/**
+ * @param names Folders, or files without `_test.ts`.
+ * @throws {Error} If a name is stale, since its tests would silently stop running.
+ */
+function findPrefixes(root: string, names: readonly string[]): string[] {
+  return names.map((name) => {
+    const candidates = [`${root}/${name}_test.ts`, `${root}/${name}/`];
+    const path = candidates.find(existsSync);
+    if (path !== undefined) return path;
+    throw new Error(`Cannot repeat ${root}/${name}: it does not exist`);
+  });
+}

@@ -1,0 +1,54 @@
+/** A client of HTTP/2 that sends raw frames. */
+import { joinBytes } from "../../../../../src/util/bytes.ts";
+import { encodeHeaders } from "../../../../../transports/http/http2/hpack.ts";
+
+/** The first bytes of a client: the preface and empty settings. */
+export const START: Uint8Array = joinBytes([
+  new TextEncoder().encode("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
+  Uint8Array.of(0, 0, 0, 4, 0, 0, 0, 0, 0),
+]);
+
+/** Encodes a frame, by default of the first call. */
+export function frame(
+  type: number,
+  content: Uint8Array,
+  { flags = 0, id = 1 }: {
+    readonly flags?: number;
+    readonly id?: number;
+  } = {},
+): Uint8Array {
+  const bytes = new Uint8Array(9 + content.length);
+  const view = new DataView(bytes.buffer);
+  view.setUint32(0, content.length << 8 | type);
+  view.setUint8(4, flags);
+  view.setUint32(5, id);
+  bytes.set(content, 9);
+  return bytes;
+}
+
+/**
+ * Encodes calls with the same headers, and cancels each call at once. The first
+ * call puts the headers into the table of the server, so the others need only a
+ * few bytes.
+ */
+export function repeatCall(
+  headers: Readonly<Record<string, string>>,
+  count: number,
+): Uint8Array {
+  const names = Object.keys(headers);
+  const first = names.map((name) => {
+    const header = encodeHeaders({ [name]: headers[name] ?? "" });
+    header[0] = 0x40;
+    return header;
+  });
+  // The dynamic table begins with the index 62.
+  const others = Uint8Array.from(names, (_, at) => 0x80 + 62 + at);
+  const cancelled = Uint8Array.of(0, 0, 0, 8);
+  return joinBytes(
+    Array.from({ length: count }, (_, at) => {
+      const block = at === 0 ? joinBytes(first) : others;
+      const id = 2 * at + 1;
+      return [frame(1, block, { flags: 5, id }), frame(3, cancelled, { id })];
+    }).flat(),
+  );
+}

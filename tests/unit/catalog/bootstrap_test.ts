@@ -1,0 +1,117 @@
+/** Tests when a catalog entry advances to its next stage. */
+import { assertEquals } from "@std/assert";
+import { it } from "node:test";
+import type { GroupStatus, MemberStatus } from "@balsa/raft";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import { nextStep } from "../../../src/catalog/bootstrap.ts";
+import { activation, attempt } from "../../../src/catalog/entries.ts";
+import { until } from "../../support/waiting.ts";
+import {
+  addressOf,
+  put,
+  untilMembers,
+  WITH_WITNESS,
+  withHosts,
+} from "../../support/catalog/hosts.ts";
+
+const NAME = { name: "a", created: 1, revision: 2 };
+
+function membersOf(...ids: number[]) {
+  return ids.map((id) => ({ id, address: addressOf(id) }));
+}
+
+/** Gives the test a factory for the status of member 1 in a group of three. */
+function withLeader(
+  test: (
+    leader: (
+      third: Partial<MemberStatus>,
+      second?: Partial<MemberStatus>,
+    ) => GroupStatus,
+  ) => void,
+): Promise<void> {
+  return withHosts(1, async (hosts) => {
+    const { catalog: { member, ready } } = await hosts.start(1);
+    await ready;
+    const status = member.status();
+    test((third, second = {}) => ({
+      ...status,
+      members: status.members.flatMap((own) =>
+        membersOf(1, 2, 3).map((one, at) => ({
+          ...{ ...own, ...one, lastContactMs: 0, matchIndex: 1 },
+          ...[{}, second, third][at],
+        }))
+      ),
+    }));
+  });
+}
+
+it("the leader picks the reachable voters if they form a majority", () =>
+  withLeader((leader) => {
+    const entry = { ...NAME, stage: "requested" } as const;
+    const step = (status: GroupStatus) => nextStep(entry, status, undefined);
+    const silent = { lastContactMs: 60_000, state: "probe" } as const;
+    const quiesced = { ...silent, state: "replicate" } as const;
+    assertEquals(step(leader(quiesced)), attempt(entry, membersOf(1, 2, 3)));
+    assertEquals(step(leader({})), attempt(entry, membersOf(1, 2, 3)));
+    assertEquals(step(leader(silent)), attempt(entry, membersOf(1, 2)));
+    assertEquals(step(leader(silent, silent)), undefined);
+  }));
+
+it("a group becomes active only when all its initial members have data", () =>
+  withLeader((leader) => {
+    const members = membersOf(1, 2, 3);
+    const entry = {
+      ...NAME,
+      stage: "bootstrapping",
+      group: 9,
+      members,
+    } as const;
+    const step = (own: GroupStatus) => nextStep(entry, leader({}), own);
+    assertEquals(step(leader({ matchIndex: 0 })), undefined);
+    assertEquals(step(leader({})), activation(entry, 9));
+  }));
+
+it("a new group elects its leader without an election timeout", () =>
+  withHosts(3, async (hosts) => {
+    // The election timeout is longer than the timeout of the call.
+    const groupOptions = () => ({ tuning: { electionTicks: 10_000 } });
+    const [{ catalog }] = await hosts.startAll(() => ({ groupOptions }));
+    for (const name of ["a", "b", "c"]) await catalog.create(name);
+  }));
+
+it("a host that cannot start a new group joins it later, even if it leads the catalog", () =>
+  withHosts(3, async (hosts) => {
+    let broken = 0;
+    const all = await hosts.startAll((id) => ({
+      newMachine() {
+        if (id === broken) throw new Error("no memory");
+        return new KvMachine();
+      },
+    }));
+    for (const { catalog } of all) {
+      broken = catalog.member.id % 3 + 1;
+      const group = await catalog.create(`without-${broken}`);
+      await put(group, "served");
+      broken = 0;
+      await untilMembers(group, [1, 2, 3]);
+    }
+  }));
+
+it("a witness without a catalog is reported, and does not block a new group", () =>
+  withHosts(3, async (hosts) => {
+    const witness = await hosts.startHost(3);
+    const [first, second] = await Promise.all([
+      hosts.start(1, WITH_WITNESS),
+      hosts.start(2, WITH_WITNESS),
+      witness.startGroup({
+        ...WITH_WITNESS,
+        group: 1,
+        machine: new KvMachine(),
+      }),
+    ]);
+    await put(await first.catalog.create("a"), "served");
+    const isReported = () =>
+      [first, second].flatMap(({ catalog }) => catalog.member.problems())
+        .some(({ subject }) => subject === "witness 3");
+    await until(isReported);
+  }));

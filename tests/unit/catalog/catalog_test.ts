@@ -1,0 +1,309 @@
+/** Tests the creation and deletion of named groups. */
+import { reservedKey } from "../../../src/machines/kv/key_order.ts";
+import {
+  assert,
+  assertEquals,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
+import { describe, it } from "node:test";
+import { type CommittedCommand, RaftError } from "@balsa/raft";
+import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
+import { Entries } from "../../../src/catalog/entries.ts";
+import { sleep, until } from "../../support/waiting.ts";
+import {
+  addressOf,
+  has,
+  put,
+  untilMembers,
+  withHosts,
+} from "../../support/catalog/hosts.ts";
+
+describe("a catalog", () => {
+  it("runs a new group on all hosts, and gives a reused name an empty group", () =>
+    withHosts(3, async (hosts) => {
+      const signals: AbortSignal[] = [];
+      const all = await hosts.startAll(() => ({
+        onStart: ({ signal }) => signals.push(signal),
+      }));
+      const [{ catalog }] = all;
+      const orders = await catalog.create("orders");
+      await put(orders, "a");
+      assertEquals(catalog.list(), [{ name: "orders", group: orders.group }]);
+      for (const { catalog } of all) {
+        assertEquals(await has(await catalog.open("orders"), "a"), true);
+      }
+      assertEquals(await catalog.delete("orders"), true);
+      assertEquals(await catalog.delete("orders"), false);
+      assertEquals(await catalog.open("orders"), undefined);
+      await until(() => all.every(({ host }) => host.groups().length === 1));
+      assertEquals(signals.map(({ aborted }) => aborted), [true, true, true]);
+      assertEquals(await has(await catalog.create("orders"), "a"), false);
+    }));
+
+  it("lets all its groups quiesce, unless their options turn that off", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll(() => ({
+        groupOptions: (name) => ({
+          tuning: name === "awake"
+            ? { quiesceTicks: 0 }
+            : { electionTicks: 110 },
+        }),
+      }));
+      const awake = await catalog.create("awake");
+      const idle = [catalog.member, await catalog.create("idle")];
+      await until(() => idle.every((member) => member.status().quiesced));
+      assertEquals(awake.status().quiesced, false);
+    }));
+
+  it("refuses a new group while too many others are starting", () =>
+    withHosts(1, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll(() => ({
+        groupOptions(name) {
+          if (name.startsWith("stuck")) throw new Error("cannot start");
+          return {};
+        },
+      }));
+      await catalog.create("old");
+      const giveUp = new AbortController();
+      const wait = { signal: giveUp.signal, timeoutMs: 60_000 };
+      const stuck = Promise.allSettled(
+        Array.from(
+          { length: 128 },
+          (_, n) => catalog.create(`stuck${n}`, wait),
+        ),
+      );
+      const { code, outcome } = await assertRejects(
+        () => catalog.create("new", { timeoutMs: 2_000 }),
+        RaftError,
+      );
+      assertEquals([code, outcome], ["overloaded", "notAppended"]);
+      await catalog.create("old", { ifMissing: true });
+      giveUp.abort();
+      await stuck;
+      await catalog.create("new");
+    }));
+
+  it("refuses an existing name unless ifMissing is set", () =>
+    withHosts(3, async (hosts) => {
+      const all = await hosts.startAll();
+      const groups = await Promise.all(
+        all.map(({ catalog }) => catalog.create("a", { ifMissing: true })),
+      );
+      assertEquals(new Set(groups.map(({ group }) => group)).size, 1);
+      const { code, outcome } = await assertRejects(
+        () => all[0].catalog.create("a"),
+        RaftError,
+        'Cannot create group "a": it exists already',
+      );
+      assertEquals([code, outcome], ["conflict", "notAppended"]);
+    }));
+
+  it("applies a client's retry only once", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      const once = (sequence: number) => ({ once: { client: "c", sequence } });
+      const first = await catalog.create("a", once(1));
+      assertEquals(await catalog.create("a", once(1)), first);
+      await catalog.delete("a", once(2));
+      const second = await catalog.create("a");
+      assertEquals(await catalog.delete("a", once(2)), true);
+      assertEquals(catalog.get("a"), second);
+      await assertRejects(() => catalog.create("a", once(1)), Error, "deleted");
+    }));
+
+  it("rejects invalid names and options", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      await assertRejects(() => catalog.create(""), RangeError, "name");
+      await assertRejects(() => catalog.open("a".repeat(257)), RangeError);
+      const wrong = { timeoutMs: 1, ifMissing: true };
+      await assertRejects(() => catalog.delete("a", wrong), TypeError);
+      const noFunction = JSON.parse('{"newMachine":1}');
+      await assertRejects(() => hosts.start(2, noFunction), TypeError);
+    }));
+
+  it("refuses application groups in its reserved range of numbers", () =>
+    withHosts(1, async (hosts) => {
+      const { host } = await hosts.start(1);
+      const start = (group: number) =>
+        host.startGroup({
+          group,
+          members: [host.address],
+          machine: new KvMachine(),
+        });
+      await start(1_000_000);
+      await assertRejects(() => start(1_000_001), RangeError, "the catalog");
+    }));
+
+  it("creates a group despite a host failure, and adds that host later", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll();
+      await catalog.ready;
+      await until(() =>
+        catalog.member.transferLeadership(1).then(() => true, () => false)
+      );
+      hosts.network.partition([1, 2].map(addressOf), [addressOf(3)]);
+      const group = await catalog.create("a");
+      assertEquals(group.status().conf.voters, [1, 2]);
+      hosts.network.heal();
+      await untilMembers(group, [1, 2, 3]);
+    }));
+
+  it("stops its groups when its own member stops", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      const group = await catalog.create("a");
+      await catalog.member.stop();
+      assertEquals((await group.closed).code, "stopped");
+    }));
+
+  it("reports once that a group cannot start, and keeps trying", () =>
+    withHosts(1, async (hosts) => {
+      let tries = 0;
+      const { catalog, problems } = await hosts.start(1, {
+        newMachine() {
+          if (++tries < 3) throw new Error("no memory");
+          return new KvMachine();
+        },
+      });
+      await catalog.create("a");
+      assertEquals(problems, ['Cannot start group "a": no memory']);
+      assertEquals(catalog.member.problems(), []);
+    }));
+
+  it("reports once that files of a deleted group cannot be removed", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog, problems } = await hosts.start(1);
+      await catalog.create("a");
+      let calls = 0;
+      Object.assign(hosts.disks.get(1) ?? {}, {
+        destroyGroup: () => Promise.reject(new Error(`read-only ${++calls}`)),
+      });
+      await catalog.delete("a");
+      assert(calls >= 2, "the deletion was confirmed without a retry");
+      await catalog.create("a");
+      assertEquals(problems, ['Cannot delete group "a": read-only 1']);
+      assertEquals(catalog.member.problems().map((it) => it.message), problems);
+    }));
+});
+
+/** A machine that pauses its replay when group "a" reaches `stage`. */
+function heldMachine(stage: string) {
+  const machine = new KvMachine();
+  const entries = new Entries(machine, "catalog");
+  const apply = machine.apply.bind(machine);
+  let [reach, release] = [() => {}, () => {}];
+  const reached = new Promise<void>((resolve) => reach = resolve);
+  const released = new Promise<void>((resolve) => release = resolve);
+  const held = async (commands: readonly CommittedCommand<KvCommand>[]) => {
+    const results = [];
+    for (const command of commands) {
+      results.push(...apply([command]));
+      if (entries.all.get("a")?.stage !== stage) continue;
+      reach();
+      await released;
+    }
+    return results;
+  };
+  return { machine: Object.assign(machine, { apply: held }), reached, release };
+}
+
+describe("a host that restarts", () => {
+  for (const stage of ["bootstrapping", "active"]) {
+    it(`does not start a deleted group that log replay briefly shows as ${stage}`, () =>
+      withHosts(1, async (hosts) => {
+        const old = await hosts.start(1);
+        await old.catalog.create("a");
+        await old.catalog.delete("a");
+        await put(await old.catalog.create("a"), "kept");
+        const before = old.host.groups();
+        await hosts.stop();
+        const { machine, reached, release } = heldMachine(stage);
+        const { catalog, host } = await hosts.start(1, { machine });
+        try {
+          await reached;
+          // Give the host time to start the group by mistake.
+          await sleep(200);
+          assertEquals(host.groups(), before);
+        } finally {
+          release();
+        }
+        assertEquals(await has(await catalog.open("a"), "kept"), true);
+      }));
+  }
+
+  it("does not hand out a deleted group whose data is still there", () =>
+    withHosts(1, async (hosts) => {
+      const old = await hosts.start(1);
+      await old.catalog.create("a");
+      // The host crashes before it has deleted the data.
+      old.host.destroyGroup = () => Promise.resolve();
+      await old.catalog.delete("a");
+      await hosts.stop();
+      const { machine, reached, release } = heldMachine("active");
+      let hasResumed = false;
+      const onStart = () => hasResumed = true;
+      const { catalog, host } = await hosts.start(1, { machine, onStart });
+      try {
+        await reached;
+        await until(() => hasResumed);
+        assertEquals(catalog.get("a"), undefined);
+      } finally {
+        release();
+      }
+      await catalog.ready;
+      assertEquals(host.groups(), [1]);
+    }));
+
+  it("keeps a group's data if its catalog entry is lost", () =>
+    withHosts(1, async (hosts) => {
+      const old = await hosts.start(1);
+      const { group } = await old.catalog.create("a");
+      // Like a repair of the log, this leaves no trace of the group.
+      const { member } = old.catalog;
+      const all = await member.read({ type: "list", prefix: reservedKey("") });
+      for (const { key } of all.type === "list" ? all.items : []) {
+        await member.propose({ type: "delete", key });
+      }
+      await hosts.stop();
+      const { catalog, host, problems } = await hosts.start(1);
+      await catalog.ready;
+      assertEquals(host.groups(), [1, group]);
+      assertStringIncludes(`${problems}`, `Keeping the data of group ${group}`);
+    }));
+
+  it("refuses a storage that has lost only the catalog", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog, host } = await hosts.start(1);
+      const group = await catalog.create("a");
+      await Promise.all([catalog.member.stop(), group.closed]);
+      await host.destroyGroup(1, { wholeGroup: true });
+      await hosts.stop();
+      await assertRejects(() => hosts.start(1), RaftError, "has lost group 1");
+    }));
+
+  it("does not bootstrap an active group again after losing its data", () =>
+    withHosts(1, async (hosts) => {
+      const old = await hosts.start(1);
+      const group = await old.catalog.create("a");
+      await group.stop();
+      await old.host.destroyGroup(group.group, { wholeGroup: true });
+      await hosts.stop();
+      const { catalog } = await hosts.start(1);
+      assertEquals((await catalog.open("a"))?.status().conf.voters, []);
+    }));
+
+  it("finds its groups after all hosts have moved", () =>
+    withHosts(3, async (hosts) => {
+      const [old] = await hosts.startAll();
+      await put(await old.catalog.create("a"), "kept");
+      await hosts.stop();
+      const members = [1, 2, 3].map((id) => `moved-${id}:1`);
+      const [{ catalog }] = await hosts.startAll((id) => ({
+        members,
+        host: { address: `moved-${id}:1`, recovery: { moved: true } },
+      }));
+      assertEquals(await has(await catalog.open("a"), "kept"), true);
+    }));
+});

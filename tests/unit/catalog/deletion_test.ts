@@ -1,0 +1,120 @@
+/** Tests that a name is free only when its group can accept no more writes. */
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { describe, it } from "node:test";
+import { RaftError } from "@balsa/raft";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import { deletion, Entries } from "../../../src/catalog/entries.ts";
+import { LocalGroup } from "../../../src/host/local_group.ts";
+import { until } from "../../support/waiting.ts";
+import {
+  addressOf,
+  has,
+  type Hosts,
+  put,
+  untilMembers,
+  withHosts,
+} from "../../support/catalog/hosts.ts";
+
+const SOON = { timeoutMs: 2_000 };
+
+/**
+ * Cuts off host 1, the only voter of the group "a", from the catalog's
+ * majority. Returns that group, and the catalog of host 2.
+ */
+async function cutOffGroup(hosts: Hosts) {
+  const first = await hosts.start(1);
+  const old = await first.catalog.create("a");
+  // The group lags behind the growth of the cluster.
+  old.changeMembership = () => new Promise(() => {});
+  const [{ catalog }] = await Promise.all([hosts.start(2), hosts.start(3)]);
+  const add = [2, 3].map((id) => ({
+    id,
+    address: addressOf(id),
+    role: "voter" as const,
+  }));
+  await first.catalog.member.changeMembership({ add });
+  await untilMembers(catalog.member, [1, 2, 3]);
+  await catalog.open("a");
+  hosts.network.partition([addressOf(1)], [2, 3].map(addressOf));
+  await put(catalog.member, "has a leader");
+  return { catalog, host: first.host, old };
+}
+
+describe("a deletion", () => {
+  it("keeps the name reserved during a partition, and completes afterwards", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog, old } = await cutOffGroup(hosts);
+      await assertRejects(
+        () => catalog.delete("a", SOON),
+        RaftError,
+        "in time",
+      );
+      assertEquals(await catalog.open("a"), undefined);
+      await assertRejects(
+        () => catalog.create("a", SOON),
+        RaftError,
+        "in time",
+      );
+      await put(old, "old");
+      hosts.network.heal();
+      assertEquals(await has(await catalog.create("a"), "old"), false);
+      await assertRejects(() => put(old, "late"), RaftError);
+    }));
+
+  it("waits for all current hosts when forced", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog, host } = await cutOffGroup(hosts);
+      const force = true;
+      await assertRejects(
+        () => catalog.delete("a", { ...SOON, force }),
+        RaftError,
+        "in time",
+      );
+      await host.stop();
+      await catalog.member.changeMembership({ remove: [1] });
+      assertEquals(await catalog.delete("a", { force }), true);
+      await put(await catalog.create("a"), "new");
+    }));
+
+  it("frees the name while a minority is down", () =>
+    withHosts(3, async (hosts) => {
+      const [{ catalog }, , third] = await hosts.startAll();
+      const old = await catalog.create("a");
+      await untilMembers(old, [1, 2, 3]);
+      await put(old, "old");
+      await third?.host.stop();
+      assertEquals(await catalog.delete("a"), true);
+      assertEquals(await has(await catalog.create("a"), "old"), false);
+    }));
+
+  it("skips fencing the group if the cluster was restored midway", () =>
+    withHosts(1, async (hosts) => {
+      const machine = new KvMachine();
+      const { catalog } = await hosts.start(1, { machine });
+      await (await catalog.create("a")).stop();
+      await catalog.member.propose(deletion("a", "before-the-restore"));
+      const entries = new Entries(machine, "catalog");
+      assert(entries.all.get("a")?.stage !== "deleting");
+      await until(() => entries.all.size === 0);
+    }));
+});
+
+describe("a fenced group", () => {
+  it("refuses writes, reads and backups, also after a restart", () =>
+    withHosts(1, async (hosts) => {
+      const group = await (await hosts.start(1)).catalog.create("a");
+      assert(group instanceof LocalGroup);
+      await group.fence();
+      await hosts.stop();
+      const again = await (await hosts.start(1)).catalog.open("a");
+      assert(again !== undefined);
+      const calls = [
+        () => put(again, "a"),
+        () => has(again, "a"),
+        () => again.backup(),
+      ];
+      for (const call of calls) {
+        await assertRejects(call, RaftError, "is being deleted");
+      }
+    }));
+});

@@ -1,0 +1,41 @@
+import { assertEquals } from "@std/assert";
+import { describe, it } from "node:test";
+import { lendCopy } from "../../../src/codec/lent_copy.ts";
+
+function sample(byte: number) {
+  const bytes = (length: number) => new Uint8Array(length).fill(byte++);
+  return {
+    list: [bytes(0), bytes(100), bytes(100), bytes(5_000).subarray(1)],
+    map: new Map([[[1], new Set([new Date(5)])]]),
+    scalars: [null, undefined, 1n, "a"],
+  };
+}
+type Sample = ReturnType<typeof sample>;
+
+describe("lendCopy()", () => {
+  it("protects every part of the original from changes", () => {
+    const original = sample(1);
+    lendCopy(original, (copy) => {
+      assertEquals(copy, original);
+      const { list, map } = copy as Sample;
+      for (const bytes of list.reverse()) bytes.fill(0);
+      for (const [key, dates] of map) {
+        key.pop();
+        for (const date of dates) date.setTime(0);
+      }
+    });
+    assertEquals(original, sample(1));
+  });
+
+  it("gives each byte array its own buffer, even in a nested call", () => {
+    for (const byte of [1, 11]) {
+      lendCopy(sample(byte), (outer) => {
+        lendCopy(sample(21), (inner) => assertEquals(inner, sample(21)));
+        assertEquals(
+          (outer as Sample).list.map(({ buffer }) => new Uint8Array(buffer)),
+          sample(byte).list,
+        );
+      });
+    }
+  });
+});

@@ -1,0 +1,167 @@
+/** Checks the code that runs in a Worker, with stubs for its objects. */
+import { describe, it } from "node:test";
+import { assertEquals, assertRejects, assertThrows } from "@std/assert";
+import * as z from "zod";
+import { defineMachine, RaftError } from "../../../mod.ts";
+import { encodeFailure } from "../../../src/edge/encoding.ts";
+import { durableGroup, durableWitness } from "../../../src/edge/mod.ts";
+import { withToken } from "../../../transports/websocket/token.ts";
+import { assertMentions } from "../../support/messages.ts";
+import { bomb } from "../../support/bomb.ts";
+
+const machine = defineMachine({
+  state: { total: 0 },
+  commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
+});
+const GROUP = { machine, members: ["weur", "enam", "wnam"] };
+const secret = "s".repeat(32);
+const WITNESS = { address: "wss://w.example/raft", role: "witness" } as const;
+const SERVERS = ["wss://a.example/raft", "wss://b.example/raft"];
+
+/** Each object responds with its name and its location hint. */
+const env = {
+  MEMBER: {
+    idFromName: (name: string) => name,
+    get: (name: string, options: object) => ({
+      balsaWake: () => "ticket",
+      fetch: () => Response.json({ name, ...options }),
+    }),
+  },
+};
+const upgrade = (url: string, own = secret) =>
+  new Request(withToken(url, own), { headers: { upgrade: "websocket" } });
+
+describe("durableGroup", () => {
+  const mistakes: [string, object, string][] = [
+    ["lease reads", { tuning: { leaseReads: true } }, "leaseReads"],
+    ["a shared machine", { machine: machine() }, "its own machine"],
+    ["an unknown region", { members: ["europe"] }, "weur"],
+    ["a repeated name", { members: ["weur", "weur"] }, "weur-2"],
+    [
+      "a server that cannot connect back",
+      { members: ["weur", ...SERVERS] },
+      "url",
+    ],
+    ["a public URL without a secret", { url: "wss://w.example" }, "secret"],
+    ["a missing binding", { binding: "COUNTER" }, "env.COUNTER"],
+    ["a misplaced option", { timeoutMs: 5 }, "limits.timeoutMs"],
+  ];
+  for (const [name, options, fact] of mistakes) {
+    it(`refuses ${name}`, () => {
+      const { message } = assertThrows(
+        () => durableGroup({ ...GROUP, ...options }).connect(env),
+        Error,
+      );
+      assertMentions(message, fact);
+    });
+  }
+
+  it("rejects non-plain input, and requires client and sequence together", async () => {
+    const { commands, propose } = durableGroup(GROUP).connect(env);
+    const call = { name: "add", input: 1 } as const;
+    await assertRejects(() => propose(call, { sequence: 1 }), TypeError);
+    await assertRejects(() => propose(call, { client: "c" }), TypeError);
+    const { code, outcome } = await assertRejects(
+      () => commands.add(Object(() => 1)),
+      RaftError,
+    );
+    assertEquals([code, outcome], ["invalidCommand", "notAppended"]);
+  });
+
+  it("refuses the calls of operators", async () => {
+    const { propose, read } = durableGroup(GROUP).connect(env);
+    for (
+      const [send, name] of [[propose, "$repair"], [read, "$scan"]] as const
+    ) {
+      const { code } = await assertRejects(
+        () => send({ name } as never),
+        RaftError,
+      );
+      assertEquals(code, "invalidCommand");
+    }
+  });
+
+  it("stops input with shared references at the size limit", async () => {
+    const { commands } = durableGroup(GROUP).connect(env);
+    const { code, outcome } = await assertRejects(
+      () => commands.add(bomb()),
+      RaftError,
+    );
+    assertEquals([code, outcome], ["tooLarge", "notAppended"]);
+  });
+
+  it("keeps the outcome unknown if a response is lost and the retry is refused", async () => {
+    const refusal = new RaftError("tooLarge", "Cannot propose", {
+      outcome: "notAppended",
+    });
+    const get = (name: string) => ({
+      balsaCall: () =>
+        name === "weur"
+          ? Promise.reject(new Error("Network connection lost"))
+          : Promise.resolve(encodeFailure(refusal)),
+    });
+    const { commands } = durableGroup(GROUP).connect({
+      MEMBER: { ...env.MEMBER, get },
+    });
+    const { code, outcome } = await assertRejects(
+      () => commands.add(1, { idempotencyKey: "k" }),
+      RaftError,
+    );
+    assertEquals([code, outcome], ["tooLarge", "unknown"]);
+  });
+
+  it("forwards a peer's socket only if the peer has the secret", async () => {
+    const { fetch } = durableGroup({
+      ...GROUP,
+      members: ["weur-2", ...SERVERS],
+      secret,
+      url: "wss://w.example/raft",
+    });
+    const response = await fetch(upgrade("https://w.example/raft/weur-2"), env);
+    assertEquals(await response.json(), {
+      name: "weur-2",
+      locationHint: "weur",
+    });
+    for (
+      const [name, own, status] of [["weur-3", secret, 200], [
+        "registry",
+        secret,
+        404,
+      ], ["weur-2", "wrong", 403]] as const
+    ) {
+      assertEquals(
+        (await fetch(upgrade(`https://w.example/raft/${name}`, own), env))
+          .status,
+        status,
+      );
+    }
+    assertEquals(
+      (await fetch(new Request("https://w.example/raft/weur-2"), env)).status,
+      426,
+    );
+    assertEquals(
+      (await durableGroup(GROUP).fetch(upgrade("https://w.example/weur"), env))
+        .status,
+      404,
+    );
+  });
+});
+
+describe("durableWitness", () => {
+  const open = (options: object) =>
+    durableWitness({ secret, members: [...SERVERS, WITNESS], ...options })
+      .fetch(upgrade("https://w.example/raft"), env);
+
+  it("requires a secret, and must be listed in members", async () => {
+    await assertRejects(() => open({ secret: undefined }), TypeError, "secret");
+    await assertRejects(() => open({ members: SERVERS }), RangeError, "role");
+  });
+
+  it("has one object for each deployment", async () => {
+    const response = await open({ deployment: "restored", locationHint: "oc" });
+    assertEquals(await response.json(), {
+      name: `restored ${WITNESS.address}`,
+      locationHint: "oc",
+    });
+  });
+});

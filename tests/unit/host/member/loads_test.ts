@@ -1,0 +1,66 @@
+import { describe, it } from "node:test";
+import { assertEquals } from "@std/assert";
+import type { Load } from "../../../../src/core/ready.ts";
+import type { Entry } from "../../../../src/core/types.ts";
+import { startLoad } from "../../../../src/host/member/loads.ts";
+import { memberContext } from "../../../support/host/member_context.ts";
+
+/** Loads entries. Returns the resulting calls to the core and the member. */
+async function outcome(
+  load: Load,
+  options: { readonly appliedIndex: number; readonly fails: boolean },
+): Promise<string[]> {
+  const told: string[] = [];
+  const context = memberContext({
+    core: {
+      appliedIndex: options.appliedIndex,
+      entriesLoaded: (_: Load, entries: readonly Entry[]) =>
+        told.push(`loaded ${entries.length}`),
+      loadFailed: () => told.push("load failed"),
+    },
+    storage: {
+      read: ({ from, through }) =>
+        options.fails
+          ? Promise.reject(new Error("The entries are missing"))
+          : Promise.resolve(
+            Array.from({ length: through - from + 1 }, (_, at) => ({
+              type: "noop" as const,
+              term: 1,
+              index: from + at,
+            })),
+          ),
+    },
+    fail: () => told.push("the member fails"),
+  });
+  startLoad(context, load);
+  await context.tasks.idle();
+  return told;
+}
+
+const APPLY: Load = {
+  id: 1,
+  purpose: "apply",
+  from: 5,
+  through: 9,
+  maxBytes: 100,
+};
+const SEND: Load = { ...APPLY, purpose: 2 };
+
+describe("startLoad()", () => {
+  it("passes the requested entries to the core", async () => {
+    const options = { appliedIndex: 4, fails: false };
+    assertEquals(await outcome(APPLY, options), ["loaded 5"]);
+    assertEquals(await outcome(SEND, options), ["loaded 5"]);
+  });
+
+  it("stops a member that cannot read entries it must apply (H42)", async () => {
+    const options = { appliedIndex: 4, fails: true };
+    assertEquals(await outcome(APPLY, options), ["the member fails"]);
+    assertEquals(await outcome(SEND, options), ["load failed"]);
+  });
+
+  it("ignores a failure if a snapshot has replaced the entries", async () => {
+    const options = { appliedIndex: 20, fails: true };
+    assertEquals(await outcome(APPLY, options), []);
+  });
+});

@@ -1,0 +1,196 @@
+import { machineWith } from "../../../support/machines/kv/support.ts";
+import { assert, assertEquals } from "@std/assert";
+import { describe, it } from "node:test";
+import {
+  KV_LIMITS,
+  type KvCommand,
+  KvMachine,
+  type KvRevision,
+} from "../../../../src/machines/kv/mod.ts";
+import { utf8 } from "../../../support/rsm/support.ts";
+
+function run(machine: KvMachine, ...commands: readonly KvCommand[]): void {
+  machine.apply(
+    commands.map((command, index) => ({ index, term: 1, command })),
+  );
+}
+
+function put(key: string): KvCommand & { readonly type: "put" } {
+  return { type: "put", key, value: utf8(key) };
+}
+
+/** Returns the keys of a reported revision. */
+function keysOf(found: KvRevision | { readonly compacted: number } | void) {
+  assert(found !== undefined && "changes" in found);
+  return found.changes.map((change) =>
+    change.type === "put" ? change.item.key : `-${change.key}`
+  );
+}
+
+describe("KvMachine.watch()", () => {
+  it("reports each revision once, with the selected changes in order", async () => {
+    const machine = new KvMachine();
+    run(machine, put("a"));
+    const all = machine.watch();
+    const some = machine.watch({ after: 0, prefix: "a" });
+    const one = machine.watch({ after: 0, key: "a" });
+    const next = all.next();
+    const then = [put("b"), put("a2"), { type: "delete", key: "a" } as const];
+    run(machine, { type: "delete", key: "?" }, { type: "txn", then }, put("c"));
+    assertEquals(keysOf((await next).value), ["b", "a2", "-a"]);
+    assertEquals(keysOf((await all.next()).value), ["c"]);
+    assertEquals(keysOf((await some.next()).value), ["a"]);
+    assertEquals(keysOf((await some.next()).value), ["a2", "-a"]);
+    assertEquals(keysOf((await one.next()).value), ["a"]);
+    assertEquals(keysOf((await one.next()).value), ["-a"]);
+  });
+
+  it("ends when its signal aborts, even if more changes are available", async () => {
+    const machine = new KvMachine();
+    run(machine, put("a"), put("b"));
+    const abort = new AbortController();
+    const { signal } = abort;
+    const busy = machine.watch({ after: 0, signal });
+    assertEquals(keysOf((await busy.next()).value), ["a"]);
+    const idle = machine.watch({ signal }).next();
+    abort.abort();
+    assertEquals(await busy.next(), { done: true, value: undefined });
+    assertEquals(await idle, { done: true, value: undefined });
+  });
+
+  it("misses no changes, even if a single command overflows the history", async () => {
+    const machine = machineWith({ history: 2 });
+    const keys = ["a1", "a2", "a3", "a4", "a5"];
+    run(machine, { type: "txn", then: keys.map(put) });
+    const watch = machine.watch();
+    const next = watch.next();
+    const removal = { type: "deleteRange", key: "a", end: "b" } as const;
+    run(machine, put("b"), { type: "txn", then: [removal] }, put("c"));
+    assertEquals(keysOf((await next).value), ["b"]);
+    const removed = keys.map((key) => `-${key}`);
+    assertEquals(keysOf((await watch.next()).value), removed);
+    assertEquals(keysOf((await watch.next()).value), ["c"]);
+    await watch.return();
+  });
+
+  it("starts at the time of the call", async () => {
+    const machine = new KvMachine();
+    const watch = machine.watch();
+    run(machine, put("a"));
+    assertEquals(keysOf((await watch.next()).value), ["a"]);
+    await watch.return();
+  });
+
+  it("ends at once when `return` is called, even if it waits for a change", async () => {
+    const machine = new KvMachine();
+    const watch = machine.watch();
+    const next = watch.next();
+    await watch.return();
+    assertEquals(await next, { done: true, value: undefined });
+    assertEquals(machine.watchers.size, 0);
+  });
+
+  it("ends with the oldest available revision if the next change was compacted", async () => {
+    const machine = machineWith({ history: 2 });
+    const watch = machine.watch();
+    run(machine, put("a"));
+    const slow = machine.watch({ after: 0 });
+    assertEquals(keysOf((await slow.next()).value), ["a"]);
+    run(machine, ...["b", "c", "d", "e"].map(put));
+    run(machine, ...["f", "g", "h"].map(put));
+    const compacted = machine.oldestRevision;
+    assert(compacted > 1);
+    assertEquals((await slow.next()).value, { compacted });
+    assertEquals(await slow.next(), { done: true, value: undefined });
+    await watch.return();
+  });
+});
+
+describe("the history", () => {
+  it("keeps between N and 2N changes, and never splits a transaction", () => {
+    const history = 10;
+    const machine = machineWith({ history });
+    const lengthAt = (revision: number) => 1 + revision % 4;
+    let written = 0;
+    for (let revision = 1; revision <= 100; revision++) {
+      const then = Array.from(
+        { length: lengthAt(revision) },
+        (_, at) => put(`${at}`),
+      );
+      run(machine, { type: "txn", then });
+      written += then.length;
+      let kept = 0;
+      let next = machine.oldestRevision;
+      for (const found of machine.changesAfter(next) ?? []) {
+        next++;
+        assertEquals(found.revision, next);
+        assertEquals(found.changes.length, lengthAt(next));
+        kept += found.changes.length;
+      }
+      assertEquals(next, revision);
+      assert(kept >= Math.min(history, written), `${kept} changes`);
+      assert(kept <= 2 * history, `${kept} changes`);
+    }
+    assert(machine.oldestRevision > 0);
+  });
+
+  it("keeps fewer changes if the values that they replaced are large", () => {
+    const value = new Uint8Array(1 << 20);
+    for (const historyBytes of [undefined, 10 * (1 << 20)]) {
+      const machine = machineWith({ historyBytes });
+      const most = (historyBytes ?? KV_LIMITS.maxHistoryBytes) /
+        (1 << 20);
+      for (let revision = 1; revision <= 2 * most; revision++) {
+        run(machine, { type: "put", key: "a", value });
+        const kept = revision - machine.oldestRevision;
+        assert(kept <= most + 1, `${kept} changes`);
+        assert(kept >= Math.min(revision, most / 2), `${kept} changes`);
+      }
+    }
+  });
+});
+
+describe("a revision whose replaced values exceed the limit", () => {
+  it("stays in the history only until the next revision", () => {
+    const value = new Uint8Array(100);
+    const machine = machineWith({ historyBytes: 1_000 });
+    const keys = Array.from({ length: 50 }, (_, at) => `a${at}`);
+    run(machine, ...keys.map((key) => ({ type: "put", key, value } as const)));
+    const removal = { type: "deleteRange", key: "a", end: "b" } as const;
+    run(machine, { type: "txn", then: [removal] });
+    const { revision } = machine;
+    assertEquals(machine.oldestRevision, revision - 1);
+    run(machine, put("b"));
+    assertEquals(machine.oldestRevision, revision);
+  });
+});
+
+describe("KvMachine.changed()", () => {
+  it("resolves at once if its signal has aborted", () =>
+    new KvMachine().changed(AbortSignal.abort()));
+
+  it("resolves only after a change of the given keys and leases, or after a restore", async () => {
+    const machine = new KvMachine();
+    const lock = (owner: string) =>
+      ({ type: "lock", name: "l", owner, ttlMs: 10_000, wait: true }) as const;
+    run(machine, lock("a"), lock("b"), lock("c"), put("ä"));
+    const changed: (string | number)[] = [];
+    const waiting = [2, 3, "ä", "x"].map((subject) =>
+      machine.changed(undefined, [subject, "never"])
+        .then(() => changed.push(subject))
+    );
+    const changedBy = async (...commands: readonly KvCommand[]) => {
+      const next = machine.changed();
+      run(machine, ...commands);
+      await next;
+      return changed.splice(0);
+    };
+    assertEquals(await changedBy({ type: "renew", lease: 2 }, put("b")), []);
+    assertEquals(await changedBy({ type: "revoke", lease: 1 }), [2]);
+    assertEquals(await changedBy({ type: "revoke", lease: 3 }, put("b")), [3]);
+    assertEquals(await changedBy({ type: "delete", key: "ä" }), ["ä"]);
+    await machine.restore(machine.snapshot().chunks());
+    await Promise.all(waiting);
+    assertEquals(changed, ["x"]);
+  });
+});

@@ -1,0 +1,144 @@
+/**
+ * Records a run: random steps on a log that is reopened once.
+ *
+ * @module
+ */
+import type { Storage } from "../../../src/contracts/storage.ts";
+import { DEPLOYMENT } from "../../support/storage/wal/bench.ts";
+import { type DiskEvent, Recorder } from "./recorder.ts";
+import {
+  expectedStates,
+  openAndDescribe,
+  runStep,
+  type Step,
+  StepDrawer,
+} from "./steps.ts";
+import { EMPTY_DISK, logOn, type LogOptions } from "./trial.ts";
+import { Random } from "../../support/random.ts";
+
+const STEPS_PER_LIFE = 9;
+const LIVES = 2;
+
+/** A recorded run. */
+export interface RecordedRun {
+  readonly events: readonly DiskEvent[];
+  /** Expected contents after 0, 1, 2 … steps. */
+  readonly states: readonly string[];
+  /**
+   * Expected contents if a concurrent step had no effect, by its zero-based
+   * index.
+   */
+  readonly without: ReadonlyMap<number, readonly string[]>;
+  readonly options: LogOptions;
+}
+
+/** Records the run that belongs to a seed. */
+export async function recordRun(seed: number): Promise<RecordedRun> {
+  const random = new Random(seed);
+  const options: LogOptions = {
+    segmentBytes: 300 + random.below(4) * 400,
+    flush: random.chance(0.2) ? "dsync" : "fdatasync",
+    retainSegments: random.chance(0.2) ? 1 : 0,
+    retainSnapshots: 1 + random.below(2),
+  };
+  const run = new Run(random);
+  for (let life = 0; life < LIVES; life++) {
+    const storage = logOn(run.disk, options);
+    await storage.open({ deployment: DEPLOYMENT });
+    await run.live(storage);
+    await storage.close();
+    run.disk.acknowledge(run.steps.length);
+  }
+  const states = await expectedStates(run.steps);
+  await requireSelf(run.disk, options, states.at(-1));
+  const without = new Map<number, readonly string[]>();
+  for (const [at, until] of run.asides) {
+    // Compute the contents without the concurrent step `at`. Later steps may
+    // depend on its result, so omit the steps that started after its end.
+    const steps = run.steps.slice(0, until).toSpliced(at, 1);
+    const rest = await expectedStates(steps);
+    without.set(at, rest.toSpliced(at, 0, rest[at] ?? ""));
+  }
+  return { events: run.disk.events, states, without, options };
+}
+
+/** Runs steps and records which of them were concurrent. */
+class Run {
+  readonly disk: Recorder;
+  readonly steps: Step[] = [];
+  /**
+   * Maps the index of each concurrent `snapshot` step to the length of `steps`
+   * when it ended.
+   */
+  readonly asides: Map<number, number> = new Map();
+  readonly #random: Random;
+  readonly #drawer: StepDrawer;
+  /** Pending calls since the last opening. */
+  #calls: Promise<void>[] = [];
+  #aside: Promise<void> = Promise.resolve();
+  /** A destroyed group may be created again only after this has resolved. */
+  #destroying: Promise<unknown> = Promise.resolve();
+
+  constructor(random: Random) {
+    this.#random = random;
+    this.#drawer = new StepDrawer(random, { snapshots: random.chance(0.8) });
+    this.disk = new Recorder(EMPTY_DISK, random);
+  }
+
+  async live(storage: Storage): Promise<void> {
+    for (let i = 0; i < STEPS_PER_LIFE; i++) await this.#step(storage);
+    await Promise.all([...this.#calls, this.#aside]);
+    this.#calls = [];
+  }
+
+  async #step(storage: Storage): Promise<void> {
+    const { disk, steps } = this;
+    const step = this.#drawer.draw();
+    // Only writes may run concurrently with a snapshot that is being stored.
+    // All other steps wait for it.
+    if (step.type !== "write") await this.#aside;
+    if ("data" in step) {
+      // An empty batch flushes all earlier ones, including unsynced ones.
+      await Promise.all([...this.#calls, storage.write([])]);
+    }
+    if (step.type === "write" && step.batch.some(({ create }) => create)) {
+      await this.#destroying;
+    }
+    steps.push(step);
+    const count = steps.length;
+    const isAside = step.type === "snapshot" && this.#random.chance(0.6);
+    if (isAside) disk.setAside(count - 1);
+    disk.submit();
+    const isAcknowledged = step.type !== "write" || step.sync;
+    const call = runStep(storage, step).then(() => {
+      if (isAside) {
+        this.asides.set(count - 1, steps.length);
+        disk.setAside(undefined);
+      }
+      if (isAcknowledged) disk.acknowledge(count);
+    });
+    if (isAside) {
+      this.#aside = call;
+      return;
+    }
+    this.#calls.push(call);
+    if (step.type === "destroy") {
+      this.#destroying = Promise.all([this.#destroying, call]);
+    }
+    if ("data" in step || this.#random.chance(0.6)) await call;
+  }
+}
+
+/** Checks that the in-memory model agrees with the log if there is no crash. */
+async function requireSelf(
+  disk: Recorder,
+  options: LogOptions,
+  wanted: string | undefined,
+): Promise<void> {
+  const copy = new Recorder(disk.image(), new Random(0));
+  const state = await openAndDescribe(logOn(copy, options));
+  if (state === wanted) return;
+  throw new Error(
+    `Cannot test crashes: without a crash, the log contains ${state}, expected ${wanted}`,
+  );
+}

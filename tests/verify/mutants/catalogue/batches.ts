@@ -1,0 +1,171 @@
+/**
+ * Bugs in the batches of `member.commands`, and in the leader's staged writes.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const BATCHES = "src/host/calls/batches.ts";
+const FORK = "src/machines/define/fork.ts";
+const STAGED = "src/machines/define/staged_store.ts";
+const tests = ["tests/integration/simulator/runs/batches_test.ts"];
+
+/** All mutants of this file. */
+export const BATCH_BUGS: readonly Mutant[] = [
+  {
+    id: "batch-shares-an-id",
+    hazard: "–",
+    what: "the calls of a batch get the same ctx.id",
+    tests,
+    patches: [{
+      file: FORK,
+      find: `place.id + outcomes.length`,
+      replace: `place.id`,
+    }],
+  },
+  {
+    id: "batch-ids-overlap",
+    hazard: "–",
+    what: "the ids of a batch reach into those of the next entry",
+    tests,
+    patches: [{
+      file: FORK,
+      find: `index * MAX_BATCH_CALLS`,
+      replace: `index`,
+    }],
+  },
+  {
+    id: "batch-never-chained",
+    hazard: "–",
+    what: "a batch runs although its predecessor has not",
+    tests,
+    patches: [{
+      file: BATCHES,
+      find: `isChained: this.#inFlight.length > 0`,
+      replace: `isChained: false`,
+    }],
+  },
+  {
+    id: "cut-batch-continues-chain",
+    hazard: "–",
+    what: "the next batch overtakes the calls that were cut",
+    tests,
+    patches: [{
+      file: FORK,
+      find: `outcomes.length === calls.length`,
+      replace: `outcomes.length > 0`,
+    }],
+  },
+  {
+    id: "cut-call-stays-staged",
+    hazard: "–",
+    what: "the leader keeps the writes of a call that did not fit",
+    tests,
+    patches: [{
+      file: FORK,
+      find: `bytes += one.bytes;`,
+      replace: `bytes += one.bytes;
+      this.#stage(store, one.writes);`,
+    }],
+  },
+  {
+    id: "returned-calls-unsorted",
+    hazard: "–",
+    what: "calls are resent in the order in which their batches returned",
+    tests,
+    patches: [{
+      file: BATCHES,
+      find: `one.number - other.number`,
+      replace: `0`,
+    }],
+  },
+  {
+    id: "returned-calls-go-last",
+    hazard: "–",
+    what: "newer calls overtake those that are resent",
+    tests: ["tests/unit/machines/define/batches_test.ts"],
+    patches: [{
+      file: BATCHES,
+      find: `this.#returned.concat(this.#queue)`,
+      replace: `this.#queue.concat(this.#returned)`,
+    }],
+  },
+  {
+    id: "stop-ignores-batched-calls",
+    hazard: "H124",
+    what: "stop() rejects the calls that wait for their batch",
+    tests,
+    patches: [{
+      file: "src/host/calls/calls.ts",
+      find: `this.proposals.pendingCount + this.batches.pendingCount`,
+      replace: `this.proposals.pendingCount`,
+    }],
+  },
+  {
+    id: "expired-call-stays-in-batch",
+    hazard: "H104",
+    what: "a call that failed with notAppended is sent with its batch",
+    tests: ["tests/unit/machines/define/batches_test.ts"],
+    patches: [{
+      file: BATCHES,
+      find: `isAwaited && !proposal.isNotAppended`,
+      replace: `isAwaited`,
+    }],
+  },
+  {
+    id: "batch-keeps-first-write",
+    hazard: "–",
+    what: "a batch's effect has the first write to a row instead of the last",
+    tests,
+    patches: [{
+      file: FORK,
+      find: `dropOverwritten(writes), events`,
+      replace: `dropOverwritten(writes.reverse()).reverse(), events`,
+    }],
+  },
+  {
+    id: "batch-drops-range-delete",
+    hazard: "–",
+    what: "a range delete counts as a write to its first key",
+    tests: ["tests/unit/machines/define/batches_test.ts"],
+    patches: [{
+      file: FORK,
+      find: `if (write.length === 3) return true;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "staged-delete-is-invisible",
+    hazard: "–",
+    what: "the leader reads a row that an earlier call has deleted",
+    tests,
+    patches: [{
+      file: STAGED,
+      find: `if (write.length === 2) return undefined;`,
+      replace:
+        `if (write.length === 2) return this.#base(name).get(name, key);`,
+    }],
+  },
+  {
+    id: "scan-misses-staged-rows",
+    hazard: "–",
+    what: "a scan on the leader lacks the writes of earlier calls",
+    tests,
+    patches: [{
+      file: STAGED,
+      find: `if (this.#staged.has(name)) this.#merge(name);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "merged-rows-stay-staged",
+    hazard: "–",
+    what: "a staged row survives a later range delete",
+    tests,
+    patches: [{
+      file: STAGED,
+      find: `this.#staged.delete(name);`,
+      replace: ``,
+    }],
+  },
+];

@@ -1,0 +1,359 @@
+/**
+ * Bugs in the catalog of groups.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const BOOTSTRAP = "src/catalog/bootstrap.ts";
+const CALLS = "src/catalog/catalog.ts";
+const ENTRIES = "src/catalog/entries.ts";
+const GROUPS = "src/catalog/local_groups.ts";
+const MEMBERS = "src/catalog/members.ts";
+const RUNNER = "src/rsm/machine_runner.ts";
+const DELETION_TESTS = ["tests/unit/catalog/deletion_test.ts"];
+const hazard = "H80";
+
+/** All mutants of this file. */
+export const CATALOG_BUGS: readonly Mutant[] = [
+  {
+    id: "catalog-bootstraps-in-replay",
+    hazard,
+    what: "a host bootstraps a deleted group while it replays old lists",
+    patches: [{
+      file: GROUPS,
+      find: `return isCurrent && entry.members.some(`,
+      replace: `return entry.members.some(`,
+    }],
+  },
+  {
+    id: "catalog-joins-in-replay",
+    hazard,
+    what: "a host starts a deleted group while it replays old lists",
+    patches: [{
+      file: GROUPS,
+      find: `return isCurrent || stored.has(entry.group);`,
+      replace: `return true;`,
+    }],
+  },
+  {
+    id: "catalog-bootstraps-again",
+    hazard,
+    what: "a host without data bootstraps an active group",
+    patches: [{
+      file: GROUPS,
+      find: `{ join: true, members: moved }`,
+      replace: `{ members: catalog.status().conf.addresses }`,
+    }],
+  },
+  {
+    id: "catalog-hands-out-an-attempt",
+    hazard,
+    what: "a program gets a group that the leader can still give up",
+    patches: [{
+      file: GROUPS,
+      find: `if (entry.stage !== "active") return;`,
+      replace: `if (!("group" in entry)) return;`,
+    }],
+  },
+  {
+    id: "catalog-hands-out-in-replay",
+    hazard,
+    what: "a program gets a deleted group while the host replays old lists",
+    patches: [{
+      file: CALLS,
+      find: `if (this.#groups.followed === null) return undefined;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-deletes-the-unlisted",
+    hazard,
+    what: "a host deletes every group that its version of the list lacks",
+    patches: [{
+      file: GROUPS,
+      find: `if (this.entries.wasIssued(group)) return true;`,
+      replace: `if (group > 0) return true;`,
+    }],
+  },
+  {
+    id: "catalog-keeps-the-deleted",
+    hazard,
+    what: "a host stops a deleted group, but keeps its data",
+    patches: [{
+      file: GROUPS,
+      find:
+        `await this.#options.host.destroyGroup(group, { wholeGroup: true });`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-deletes-without-fence",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a name becomes free while its group still has a quorum",
+    patches: [{
+      file: GROUPS,
+      find: `await member.fence();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-delete-does-not-wait",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a deletion succeeds before the group has committed its fence",
+    patches: [{
+      file: CALLS,
+      find: `      await this.#untilGone(entry, wait);
+    }`,
+      replace: `    }`,
+    }],
+  },
+  {
+    id: "catalog-applies-after-fence",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a group accepts writes after its fence",
+    patches: [{
+      file: RUNNER,
+      find: `this.isFenced && control?.type !== "fence"`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "catalog-reads-after-fence",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a group answers queries after its fence",
+    patches: [{
+      file: RUNNER,
+      find: `if (this.isFenced) throw fenced("read");`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-captures-after-fence",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a snapshot or backup hides the fence",
+    patches: [{
+      file: RUNNER,
+      find: `if (this.isFenced) throw fenced("take a snapshot");`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-forces-without-all-hosts",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a forced deletion overlooks a host that is cut off",
+    patches: [{
+      file: CALLS,
+      find: `{ needsAll: true }`,
+      replace: `{}`,
+    }],
+  },
+  {
+    id: "catalog-restores-a-deletion",
+    tests: DELETION_TESTS,
+    hazard: "§6.4",
+    what: "a new cluster waits for the fence of a group that it lacks",
+    patches: [{
+      file: ENTRIES,
+      find: ` || deployment !== this.#deployment`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-open-is-stale",
+    hazard: "§6.4",
+    what: "`open` does not ask a quorum",
+    patches: [{
+      file: CALLS,
+      find: `await this.#groups.catchUp(options);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-replaces-a-name",
+    hazard: "§6.4",
+    what: "a creation replaces the group that has the name",
+    patches: [{
+      file: ENTRIES,
+      find: `expect: { type: "absent" }`,
+      replace: `expect: { type: "any" }`,
+    }],
+  },
+  {
+    id: "catalog-activates-late",
+    hazard,
+    what: "a late activation brings back a deleted group or an old attempt",
+    patches: [{
+      file: ENTRIES,
+      find: `if: [{ key: NAMES + name, revision }, isNotDeleted(name)],`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-attempts-late",
+    hazard,
+    what: "a late attempt replaces an active group",
+    patches: [{
+      file: ENTRIES,
+      find: `if: [{ key: NAMES + entry.name, revision: entry.revision }],`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-reuses-a-number",
+    hazard,
+    what: "a new attempt has the number of the last one",
+    patches: [{
+      file: ENTRIES,
+      find: `ISSUED_ABOVE + entry.revision`,
+      replace: `ISSUED_ABOVE + entry.created`,
+    }],
+  },
+  {
+    id: "catalog-tries-once",
+    hazard,
+    what: "the leader keeps an initial member that has failed",
+    patches: [{
+      file: BOOTSTRAP,
+      find: `if (!canSucceed) return`,
+      replace: `if (entry.stage === "requested") return`,
+    }],
+  },
+  {
+    id: "catalog-bootstraps-a-minority",
+    tests: ["tests/unit/catalog/bootstrap_test.ts"],
+    hazard,
+    what: "a new group stores its data on a minority of the voters",
+    patches: [{
+      file: BOOTSTRAP,
+      find: `chosen.length > voters.length / 2`,
+      replace: `true`,
+    }],
+  },
+  {
+    id: "catalog-activates-early",
+    tests: ["tests/unit/catalog/bootstrap_test.ts"],
+    hazard,
+    what: "a group becomes active before all its initial members have data",
+    patches: [{
+      file: BOOTSTRAP,
+      find: `members.every(({ matchIndex })`,
+      replace: `members.some(({ matchIndex })`,
+    }],
+  },
+  {
+    id: "catalog-keeps-removed-members",
+    hazard: "§4.1",
+    what: "groups keep the members that the catalog has removed",
+    patches: [{
+      file: MEMBERS,
+      find: `to.removed.includes(id)`,
+      replace: `to.removed.includes(-id)`,
+    }],
+  },
+  {
+    id: "catalog-witness-runs-no-groups",
+    hazard: "§4.1",
+    what: "a witness does not start the named groups",
+    tests: ["tests/unit/catalog/members_test.ts"],
+    patches: [{
+      file: GROUPS,
+      find: `this.#witnessList = list;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-witness-follows-stale-lists",
+    hazard: "§4.1",
+    what: "a witness returns to an older list",
+    tests: ["tests/unit/catalog/witness_list_test.ts"],
+    patches: [{
+      file: "src/catalog/witness_list.ts",
+      find: `list && current === undefined`,
+      replace: `list`,
+    }],
+  },
+  {
+    id: "catalog-waits-for-a-lost-voter",
+    hazard: "§4.1",
+    what: "a change waits for a new voter that never returns",
+    tests: ["tests/unit/catalog/members_test.ts"],
+    patches: [{
+      file: MEMBERS,
+      find: `wanted === "voter" ? "staging" : wanted`,
+      replace: `wanted`,
+    }],
+  },
+  {
+    id: "catalog-shrinks-early",
+    hazard: "§4.1",
+    what: "a group drops its old voters before it has new ones",
+    tests: ["tests/unit/catalog/members_test.ts"],
+    patches: [{
+      file: MEMBERS,
+      find: `wanted.length / 2`,
+      replace: `0`,
+    }],
+  },
+  {
+    id: "catalog-backup-needs-the-leader",
+    hazard: "§4.1",
+    what: "no other host takes a backup that fails on the leader",
+    tests: ["tests/integration/admin/scheduled_backups_test.ts"],
+    patches: [{
+      file: "src/admin/backup_handover.ts",
+      find: `this.#isAsked = !this.#hasFailed;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-follows-old-members",
+    hazard: "§4.1",
+    what: "a host that lags gives its groups old members",
+    patches: [{
+      file: MEMBERS,
+      find: `return ready && own?.address`,
+      replace: `return own?.address`,
+    }],
+  },
+  {
+    id: "catalog-removal-does-not-wait",
+    hazard: "§4.1",
+    what: "`untilRemoved` resolves while a group needs a removed host",
+    patches: [{
+      file: CALLS,
+      find: `if (!ready || hasRemoved(members)) return true;`,
+      replace: `return false;`,
+    }],
+  },
+  {
+    id: "catalog-removal-unconfirmed",
+    hazard: "H78",
+    what:
+      "`untilRemoved` resolves before a group's quorum knows of the removal",
+    tests: ["tests/unit/catalog/members_test.ts"],
+    patches: [{
+      file: CALLS,
+      find: `return !member.confirmRemovals();`,
+      replace: `return false;`,
+    }],
+  },
+  {
+    id: "catalog-forgets-after-removal",
+    hazard: "H79",
+    what:
+      "a removed host that restarts does not resume the groups that need it",
+    tests: ["tests/unit/catalog/members_test.ts"],
+    patches: [{
+      file: GROUPS,
+      find: `this.#overview = overview;`,
+      replace: ``,
+    }],
+  },
+];

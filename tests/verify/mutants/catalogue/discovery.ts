@@ -1,0 +1,347 @@
+/**
+ * Bugs of hosts that find their group without an id.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const CONF_CHANGE = "src/core/conf_change.ts";
+const DECISION = "src/host/discovery/decision.ts";
+const DISCOVERY = "src/host/discovery/discovery.ts";
+const RESPONSES = "src/host/discovery/responses.ts";
+const SEARCH = "src/host/discovery/search.ts";
+
+const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
+  {
+    id: "bootstrap-ignores-silent-hosts",
+    what: "a host bootstraps although an initial member does not respond",
+    patches: [{
+      file: DECISION,
+      find: `if (finding.type !== "empty") return [describe(finding)];`,
+      replace: `if (finding.type !== "empty") return [];`,
+    }],
+  },
+  {
+    id: "bootstrap-ignores-other-lists",
+    what: "a host bootstraps with hosts that list other members",
+    patches: [{
+      file: DECISION,
+      find: `if (isSame(numberedByAddress(finding.members), own)) return [];`,
+      replace: `if (finding.members.length > 0) return [];`,
+    }],
+  },
+  {
+    id: "bootstrap-numbers-unsorted",
+    what: "the initial ids depend on the order of the list",
+    patches: [{
+      file: "src/host/initial_members.ts",
+      find: `left.address < right.address ? -1 : 1`,
+      replace: `0`,
+    }],
+  },
+  {
+    id: "bootstrap-ignores-explicit-ids",
+    what:
+      "a host keeps its own numbers although another host has the option `id`",
+    patches: [{
+      file: DECISION,
+      find: `return { type: "bootstrap", members };`,
+      replace: `return { type: "bootstrap", members: own };`,
+    }],
+  },
+  {
+    id: "bootstrap-with-fewer-hosts",
+    what: "fewer hosts than `expect` bootstrap a group",
+    patches: [{
+      file: SEARCH,
+      find: `found.size === seeds.expect`,
+      replace: `found.size <= seeds.expect`,
+    }],
+  },
+  {
+    id: "bootstrap-with-more-hosts",
+    what: "more hosts than `expect` bootstrap a group",
+    patches: [{
+      file: SEARCH,
+      find: `found.size === seeds.expect`,
+      replace: `found.size >= seeds.expect`,
+    }],
+  },
+  {
+    id: "bootstrap-despite-join",
+    what: "a host with the option `join` bootstraps a group",
+    patches: [{
+      file: SEARCH,
+      find: `if (join) {`,
+      replace: `if (join && false) {`,
+    }],
+  },
+  {
+    id: "search-forgets-group",
+    what: "a host that has seen a committed entry offers to bootstrap again",
+    patches: [{
+      file: SEARCH,
+      find: `this.#hasCommitted ? this.#known : undefined`,
+      replace: `undefined`,
+    }],
+  },
+  {
+    id: "search-trusts-any-entry",
+    what:
+      "a host never bootstraps after it has seen an entry that is then lost",
+    patches: [{
+      file: SEARCH,
+      find: `this.#hasCommitted ? this.#known : undefined`,
+      replace: `this.#known`,
+    }],
+  },
+  {
+    id: "search-asks-only-seeds",
+    what: "a host does not find a leader that its list lacks",
+    patches: [{
+      file: SEARCH,
+      find: `[...addresses, ...this.#known ?? []]`,
+      replace: `addresses`,
+    }],
+  },
+  {
+    id: "search-chooses-a-cluster",
+    what: "a host joins one of two clusters that it finds",
+    patches: [{
+      file: DECISION,
+      find: `  if (other !== undefined) {
+    return wait(`,
+      replace: `  if (other !== undefined && false) {
+    return wait(`,
+    }],
+  },
+  {
+    id: "search-asks-oldest-leader",
+    what: "a host asks a leader although it has found a newer one",
+    patches: [{
+      file: DECISION,
+      find: `right.term - left.term`,
+      replace: `left.term - right.term`,
+    }],
+  },
+  {
+    id: "probe-hides-uncommitted",
+    what: "a member claims to be empty until it knows of a commit",
+    patches: [{
+      file: RESPONSES,
+      find: `if (lastIndex === 0)`,
+      replace: `if (commitIndex === 0)`,
+    }],
+  },
+  {
+    id: "join-ignores-version",
+    what: "a leader accepts a delayed request to join",
+    patches: [{
+      file: RESPONSES,
+      find: `  const { storageId, version } = applicant;`,
+      replace: `  const { storageId } = applicant;
+  const { version } = member.status().conf;`,
+    }],
+  },
+  {
+    id: "join-without-barrier",
+    what: "a leader without a quorum hands out an id",
+    patches: [{
+      file: RESPONSES,
+      find: `await member.reads.barrier(wait);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "join-ignores-removal",
+    what: "a removed address joins again by itself",
+    patches: [{
+      file: RESPONSES,
+      find: `conf.removedAddresses?.includes(address) === true`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "join-registers-nothing",
+    what: "a leader hands out an id without registering the storage",
+    patches: [{
+      file: RESPONSES,
+      find: `{ type: "register", id, storageId },`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "join-retry-of-any-disk",
+    what: "an empty disk gets the id of a non-voter that had another disk",
+    patches: [{
+      file: RESPONSES,
+      find: `owner === storageId &&`,
+      replace: `owner !== undefined &&`,
+    }],
+  },
+  {
+    id: "join-retry-of-voter",
+    what: "a voter that has lost its log but not its storage keeps its id",
+    patches: [{
+      file: RESPONSES,
+      find: ` && !conf.voters.includes(old.id)`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "join-retry-replaces",
+    what: "each retry of a request to join gets a new id",
+    patches: [{
+      file: RESPONSES,
+      find: `owner === storageId &&`,
+      replace: `false &&`,
+    }],
+  },
+  {
+    id: "join-takes-any-unregistered-id",
+    what:
+      "an empty disk gets the id of a voter whose disk is not registered yet",
+    patches: [{
+      file: RESPONSES,
+      find: ` && old.role === "staging"`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "join-takes-acknowledged-id",
+    what:
+      "an empty disk gets the id of a staging member that has acknowledged entries",
+    patches: [{
+      file: RESPONSES,
+      find: `old.matchIndex === 0`,
+      replace: `true`,
+    }],
+  },
+  {
+    id: "join-ignores-admission",
+    what: "a host does not get the id that `admit` has returned",
+    patches: [{
+      file: RESPONSES,
+      find: `owner === undefined &&`,
+      replace: `false &&`,
+    }],
+  },
+  {
+    id: "join-replaces-live-member",
+    what: "a leader replaces a member that has just responded",
+    patches: [{
+      file: RESPONSES,
+      find: `(old.lastContactMs ?? Infinity) < electionMs`,
+      replace: `electionMs < 0`,
+    }],
+  },
+  {
+    id: "join-replaces-waking-member",
+    what: "a leader replaces a quiesced member before it can respond",
+    patches: [{
+      file: RESPONSES,
+      find: `if (wasQuiesced)`,
+      replace: `if (wasQuiesced && electionMs < 0)`,
+    }],
+  },
+  {
+    id: "join-forgets-role",
+    what: "a learner or a witness returns as a voter",
+    patches: [{
+      file: RESPONSES,
+      find: `old.role === "voter" ? "staging" : old.role`,
+      replace: `"staging"`,
+    }],
+  },
+  {
+    id: "removed-joiner-waits",
+    what: "a member that was removed before its first entry waits forever",
+    patches: [{
+      file: DECISION,
+      find: `removed.includes(id))`,
+      replace: `removed.includes(-id))`,
+    }],
+  },
+  {
+    id: "outrun-member-waits",
+    what: "an initial member waits forever although others have bootstrapped",
+    patches: [{
+      file: DECISION,
+      find: `clusterId !== conf.clusterId`,
+      replace: `clusterId < 0`,
+    }],
+  },
+  {
+    id: "blank-member-ignores-dns",
+    what:
+      "a member that has not voted keeps initial members that DNS no longer shows",
+    patches: [{
+      file: DECISION,
+      find: `isSame(own, members) ? undefined`,
+      replace: `own.length > 0 ? undefined`,
+    }],
+  },
+  {
+    id: "voter-follows-dns",
+    what: "a member that has voted starts again with other initial members",
+    patches: [{
+      file: DECISION,
+      find: `term > 0 || members.length === 0`,
+      replace: `members.length === 0`,
+    }],
+  },
+  {
+    id: "stranded-member-restarts",
+    what: "a member that has stopped in a dead end starts in it again",
+    patches: [{
+      file: DISCOVERY,
+      find: `|| !isInDoubt) return false;`,
+      replace: `|| isInDoubt || !isInDoubt) return false;`,
+    }],
+  },
+  {
+    id: "blank-member-keeps-id",
+    what:
+      "a member that has neither voted nor stored entries does not search again",
+    patches: [{
+      file: "src/host/first_start.ts",
+      find: `stored !== undefined && !isBlank(stored)) return stored.id`,
+      replace: `stored !== undefined) return stored.id`,
+    }],
+  },
+  {
+    id: "removed-address-forgotten",
+    what: "a configuration does not record the address of a removed member",
+    patches: [{
+      file: CONF_CHANGE,
+      find: `if (address !== undefined) draft.removedAddresses.push(address);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "removed-address-kept",
+    what: "an address stays barred although a member has it again",
+    patches: [{
+      file: CONF_CHANGE,
+      find: `.filter((address) => !used.has(address))`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "replacement-shares-address",
+    what: "a new witness cannot take the address of the one that it replaces",
+    patches: [{
+      file: "src/core/validate_change.ts",
+      find: ` && !isRemoved(other.id)`,
+      replace: ``,
+    }],
+  },
+];
+
+/** All mutants of this file. */
+export const DISCOVERY_BUGS: readonly Mutant[] = BUGS.map((bug) => ({
+  ...bug,
+  hazard: "H80",
+  scenario: "discovery",
+  tests: ["tests/unit/host/discovery/discovery_test.ts"],
+}));

@@ -1,0 +1,257 @@
+/**
+ * Bugs in the execution of requests on the leader.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const EXECUTOR = "src/host/context/executor.ts";
+const SPECULATION = "src/rsm/speculation.ts";
+const UPGRADES = "src/host/context/upgrades.ts";
+const upgradeTests = ["tests/unit/host/context/upgrades_test.ts"];
+const FORK = "src/machines/define/fork.ts";
+const PROPOSALS = "src/host/calls/proposals.ts";
+const bankTests = ["tests/integration/simulator/runs/bank_test.ts"];
+const slowTests = ["tests/unit/machines/define/slow_handlers_test.ts"];
+const tests = ["tests/unit/host/context/executor_test.ts"];
+
+/** All mutants of this file. */
+export const EFFECTS: readonly Mutant[] = [
+  {
+    id: "fork-before-the-log-is-applied",
+    hazard: "§3.5",
+    what: "a leader forks a machine that lacks entries of its log",
+    tests: bankTests,
+    patches: [{
+      file: EXECUTOR,
+      find: `return !this.#hasFork && appliedIndex < this.#core.lastIndex;`,
+      replace: `return appliedIndex < 0;`,
+    }],
+  },
+  {
+    id: "fork-of-an-earlier-term",
+    hazard: "§3.5",
+    what: "a leader uses the fork of an earlier leadership",
+    tests: bankTests,
+    patches: [{
+      file: EXECUTOR,
+      find: `return role === "leader" && this.#speculation?.term === term;`,
+      replace: `return this.#speculation !== undefined;`,
+    }],
+  },
+  {
+    id: "fork-kept-after-a-refusal",
+    hazard: "§3.5",
+    what: "a fork keeps effects that the core has not appended",
+    tests: bankTests,
+    patches: [{
+      file: EXECUTOR,
+      find: `if (isRefused || !this.#speculation?.isInSync)`,
+      replace: `if (!this.#speculation?.isInSync)`,
+    }],
+  },
+  {
+    id: "paused-chunk-kept-after-another-entry",
+    hazard: "§3.5",
+    what: "a leader appends effects at other indexes than their handlers saw",
+    tests: slowTests,
+    patches: [{
+      file: EXECUTOR,
+      find: `this.#paused.first.index <= lastIndex`,
+      replace: `lastIndex < 0`,
+    }],
+  },
+  {
+    id: "requests-without-slices",
+    hazard: "§3.4",
+    what: "a leader sends no heartbeat until it has executed a whole chunk",
+    tests: slowTests,
+    patches: [{
+      file: EXECUTOR,
+      find: `this.#clock.now() >= endsAt`,
+      replace: `endsAt < 0`,
+    }],
+  },
+  {
+    id: "fork-kept-after-an-error",
+    hazard: "§3.5",
+    what: "a fork keeps the writes of a request that failed halfway",
+    tests,
+    patches: [{
+      file: SPECULATION,
+      find: `this.#isInSync = false;
+    return decline(`,
+      replace: `return decline(`,
+    }],
+  },
+  {
+    id: "sessions-not-forked",
+    hazard: "H103",
+    what: "a leader does not record the requests that it executes",
+    tests: bankTests,
+    patches: [{
+      file: SPECULATION,
+      find: `this.#sessions.admit(session, index, digest);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "forked-sessions-miss-a-clear",
+    hazard: "H103",
+    what: "a leader executes the requests of a cleared client",
+    tests,
+    patches: [{
+      file: SPECULATION,
+      find: `this.#sessions.clear(control.client);`,
+      replace: `{}`,
+    }],
+  },
+  {
+    id: "refusal-bypasses-the-log",
+    hazard: "§6.4",
+    what: "a leader reports a refusal before the writes that caused it commit",
+    tests,
+    patches: [{
+      file: PROPOSALS,
+      find: `export class Proposals`,
+      replace: `import { decodeEntry } from "../../rsm/command_codec.ts";
+export class Proposals`,
+    }, {
+      file: PROPOSALS,
+      find:
+        `this.#markAppended(chunk.slice(0, entries.length), "queued", outcome);`,
+      replace:
+        `this.#markAppended(chunk.slice(0, entries.length), "queued", outcome);
+        entries.forEach((entry, at) => {
+          const { control } = decodeEntry(entry);
+          const proposal = chunk[at];
+          if (control?.type !== "declined" || proposal === undefined) return;
+          this.#refuse(proposal, declined(control.code, control.message));
+        });`,
+    }],
+  },
+  {
+    id: "rebase-loses-an-effect",
+    hazard: "§3.5",
+    what:
+      "a fork that starts again from the store forgets its oldest pending effect",
+    tests: bankTests,
+    patches: [{
+      file: FORK,
+      find: `index > lastIndex)`,
+      replace: `index > lastIndex + 1)`,
+    }],
+  },
+  {
+    id: "postponed-timer-not-deleted",
+    hazard: "§3.5",
+    what: "a timer that has failed once stays in the state after it has fired",
+    tests: bankTests,
+    patches: [{
+      file: "src/machines/define/timers.ts",
+      find: `this.remove(id);
+    return timer;`,
+      replace: `if (timer[2] === 0) this.remove(id);
+    return timer;`,
+    }],
+  },
+  {
+    id: "rows-not-validated",
+    hazard: "–",
+    what: "a command stores a row that its schema refuses",
+    tests: ["tests/unit/machines/define/row_schemas_test.ts"],
+    patches: [{
+      file: "src/machines/define/transaction.ts",
+      find: `validate?.(key, copy.value);`,
+      replace: `void validate;`,
+    }],
+  },
+  {
+    id: "rename-staged-twice",
+    hazard: "–",
+    what: "the leader's view repeats the renames of an upgrade",
+    tests: ["tests/unit/machines/define/row_schemas_test.ts"],
+    patches: [{
+      file: "src/machines/define/fork.ts",
+      find: `writes.slice(this.#upgrade.length)`,
+      replace: `writes`,
+    }],
+  },
+  {
+    id: "spread-counts-as-naming",
+    hazard: "–",
+    what: "a migration may collect the rest of a row and forget it",
+    tests: ["tests/unit/machines/define/row_schemas_test.ts"],
+    patches: [{
+      file: "src/machines/define/row_migration.ts",
+      find: `isEnumerating = true;`,
+      replace: `isEnumerating = false;`,
+    }],
+  },
+  {
+    id: "migrated-row-migrated-again",
+    hazard: "§3.5",
+    what: "a row that the new version has written is converted once more",
+    tests: bankTests,
+    patches: [{
+      file: "src/machines/define/transaction.ts",
+      find: `version > written &&`,
+      replace: `version >= written &&`,
+    }],
+  },
+  {
+    id: "effects-without-a-limit",
+    hazard: "H36",
+    what: "a leader executes a whole chunk, however large its effects are",
+    tests,
+    patches: [{
+      file: SPECULATION,
+      find: `this.#isInSync && chunk.bytes < maxEntryBytes`,
+      replace: `this.#isInSync`,
+    }],
+  },
+  {
+    id: "version-raised-despite-an-older-voter",
+    hazard: "§3.10",
+    what: "a newer leader executes requests while an older voter is alive",
+    tests: upgradeTests,
+    patches: [{
+      file: UPGRADES,
+      find: `if (successors.length > 0 && hasTimeLeft) return true;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "version-raised-before-all-are-heard",
+    hazard: "§3.10",
+    what: "a new leader takes a voter that has not responded yet for gone",
+    tests: upgradeTests,
+    patches: [{
+      file: UPGRADES,
+      find: `ticks < electionTicks && this.#eligible.some(isUnheard)`,
+      replace: `ticks < 0 && this.#eligible.some(isUnheard)`,
+    }],
+  },
+  {
+    id: "unknown-command-applied",
+    hazard: "H127",
+    what: "an old release applies a command that its schema refuses",
+    tests: ["tests/unit/host/member/unknown_commands_test.ts"],
+    patches: [{
+      file: "src/rsm/machine_runner.ts",
+      find: `if (!held) this.#assertAccepted(decoded.command);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "outdated-member-answers",
+    hazard: "§6.4",
+    what: "a read that waited for an upgrade is answered by the older release",
+    tests: upgradeTests,
+    patches: [{
+      file: "src/rsm/machine_runner.ts",
+      find: `if (outdated !== undefined) throw outdated;`,
+      replace: ``,
+    }],
+  },
+];

@@ -1,0 +1,138 @@
+/**
+ * Bugs in the change feed.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const FEED = "src/host/feed/feed.ts";
+const RUNNER = "src/rsm/machine_runner.ts";
+const tests = ["tests/unit/host/feed/feed_test.ts"];
+
+/** All mutants of this file. */
+export const FEED_BUGS: readonly Mutant[] = [
+  {
+    id: "feed-hides-a-snapshot",
+    hazard: "§5.1",
+    what: "a reader continues after a snapshot has skipped events",
+    tests,
+    patches: [{
+      file: RUNNER,
+      find: `this.feed?.skipped(restored.eventIndex);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "feed-repeats-a-retry",
+    hazard: "§6.3",
+    what: "the retry of a session's command has events again",
+    tests,
+    patches: [{
+      file: RUNNER,
+      find: `if (step.type !== "apply") return step;`,
+      replace: `if (step.type === "retry") {
+        batch.withEvents.push({ ...entry, eventCount: 1 });
+      }
+      if (step.type !== "apply") return step;`,
+    }],
+  },
+  {
+    id: "feed-resumes-at-the-entry",
+    hazard: "§6.3",
+    what: "a cursor within an entry repeats the entry's earlier events",
+    tests,
+    patches: [{
+      file: FEED,
+      find: `index === from.index + 1 ? from.eventCount : 0;`,
+      replace: `0;`,
+    }],
+  },
+  {
+    id: "feed-resumes-by-index",
+    hazard: "§6.3",
+    what: "a cursor within an entry skips the entry's later events",
+    tests,
+    patches: [{
+      file: "src/host/feed/watch.ts",
+      find: `formatCursor(historyId, index - 1, at + 1)`,
+      replace: `formatCursor(historyId, index)`,
+    }],
+  },
+  {
+    id: "query-cursor-is-ahead",
+    hazard: "§6.3",
+    what: "a watch after a query's cursor misses the next entry",
+    tests,
+    patches: [{
+      file: RUNNER,
+      find: `formatCursor(this.#historyId, this.stateIndex)`,
+      replace: `formatCursor(this.#historyId, this.stateIndex + 1)`,
+    }],
+  },
+  {
+    id: "feed-accepts-foreign-cursor",
+    hazard: "§6.3",
+    what: "a watch resumes from a cursor of another history",
+    tests,
+    patches: [{
+      file: "src/host/feed/feed.ts",
+      find: `if (!this.#sharesHistory(from)) return [];`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "history-changes-with-leader",
+    hazard: "§6.3",
+    what: "each leader replaces the history id",
+    tests,
+    patches: [{
+      file: RUNNER,
+      find: `this.#historyId ??= entry`,
+      replace: `this.#historyId = entry`,
+    }],
+  },
+  {
+    id: "snapshot-loses-history",
+    hazard: "§6.3",
+    what: "a member that starts from a snapshot takes another history id",
+    tests,
+    patches: [{
+      file: RUNNER,
+      find: `this.#historyId = restored.historyId;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "restore-keeps-history",
+    hazard: "§6.3",
+    what: "a restored group keeps the history id of its backup",
+    tests: ["tests/integration/storage/tools/restore_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `this.#historyId = null;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "retention-ignores-history",
+    hazard: "§6.3",
+    what: "a schedule deletes the backups of another history",
+    tests: ["tests/integration/admin/scheduled_backups_test.ts"],
+    patches: [{
+      file: "src/admin/scheduled_backups.ts",
+      find: `it.historyId === historyId`,
+      replace: `true`,
+    }],
+  },
+  {
+    id: "retention-ignores-schedule",
+    hazard: "§6.3",
+    what: "a schedule deletes the backups of another schedule",
+    tests: ["tests/integration/admin/scheduled_backups_test.ts"],
+    patches: [{
+      file: "src/admin/scheduled_backups.ts",
+      find: `it.schedule === schedule`,
+      replace: `true`,
+    }],
+  },
+];

@@ -1,0 +1,218 @@
+/**
+ * Bugs in flow control, in the limits on uncommitted entries, and in the memory
+ * and loading of entries.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const WINDOW = "src/core/flow.ts";
+const PROGRESS = "src/core/progress.ts";
+const RAFT = "src/core/raft.ts";
+const RAFT_LOG = "src/core/raft_log.ts";
+const REPLICATION = "src/core/replication.ts";
+const TAIL = "src/core/log_tail.ts";
+
+/** All mutants of this file. */
+export const FLOW: readonly Mutant[] = [
+  {
+    id: "window-never-freed",
+    hazard: "H32",
+    what: "an acknowledgement does not free the window of appends in flight",
+    patches: [{
+      file: REPLICATION,
+      find: `progress.inflights.freeThrough(index);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "window-bytes-leak",
+    hazard: "H32, H35",
+    what: "acknowledged appends still count towards the bytes in flight",
+    patches: [{
+      file: WINDOW,
+      find: `this.#bytes -= this.#sizes[this.#start] ?? 0;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "window-bytes-unbounded",
+    hazard: "H36",
+    what: "a leader limits the number of appends in flight but not their bytes",
+    patches: [{
+      file: WINDOW,
+      find:
+        `return this.#count === this.#maxCount || this.#bytes >= this.#maxBytes;`,
+      replace: `return this.#count === this.#maxCount;`,
+    }],
+  },
+  {
+    id: "window-bytes-uncounted",
+    hazard: "H36",
+    what: "new appends do not count towards the bytes in flight",
+    patches: [{
+      file: WINDOW,
+      find: `this.#bytes += bytes;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "full-window-ignored",
+    hazard: "H36",
+    what: "a leader sends more appends although the window is full",
+    patches: [
+      {
+        file: PROGRESS,
+        find: `this.flowPaused = this.inflights.full;`,
+        replace: `this.flowPaused = false;`,
+      },
+      {
+        file: REPLICATION,
+        find: `progress.state === "replicate" && progress.inflights.full;`,
+        replace: `progress.nextIndex < 0;`,
+      },
+    ],
+  },
+  {
+    id: "full-window-not-reopened",
+    hazard: "H32",
+    what: "a heartbeat respond does not resume appends to a paused follower",
+    patches: [{
+      file: REPLICATION,
+      find: `progress.delivery.isPending) return;
+  progress.flowPaused = false;`,
+      replace: `progress.delivery.isPending) return;`,
+    }],
+  },
+  {
+    id: "heartbeat-answer-resends-nothing",
+    hazard: "H32, H34",
+    what: "a heartbeat respond does not make the leader send missing entries",
+    patches: [{
+      file: REPLICATION,
+      find:
+        `progress.matchIndex < raft.log.lastIndex || progress.state === "probe"`,
+      replace: `progress.matchIndex > raft.log.lastIndex`,
+    }],
+  },
+  {
+    id: "probe-not-paused",
+    hazard: "H36",
+    what: "a leader sends more probes before the first one is responded",
+    patches: [{
+      file: PROGRESS,
+      find: `if (count > 0) this.flowPaused = true;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "append-bytes-unbounded",
+    hazard: "H36",
+    what: "one append contains all missing entries, whatever their size",
+    patches: [{
+      file: REPLICATION,
+      find: `log.entriesFrom(progress.nextIndex, progress.batch.bytes);`,
+      replace: `log.entriesFrom(progress.nextIndex, Infinity);`,
+    }],
+  },
+  {
+    id: "uncommitted-bytes-never-released",
+    hazard: "H35",
+    what:
+      "committed entries still count towards the limit of uncommitted bytes",
+    patches: [{
+      file: RAFT,
+      find: `this.uncommittedBytes -= payloadBytes(this.log.tail.at(i));`,
+      replace: `payloadBytes(this.log.tail.at(i));`,
+    }],
+  },
+  {
+    id: "uncommitted-bytes-unbounded",
+    hazard: "H36",
+    what: "a leader ignores the limit of uncommitted bytes",
+    tests: ["tests/unit/core/replication_test.ts"],
+    patches: [{
+      file: REPLICATION,
+      find: `raft.uncommittedBytes + bytes > config.maxUncommittedBytes`,
+      replace: `raft.uncommittedBytes < 0`,
+    }],
+  },
+  {
+    id: "first-large-proposal-refused",
+    hazard: "–",
+    what: "a leader refuses a large proposal although nothing is uncommitted",
+    tests: ["tests/unit/core/replication_test.ts"],
+    patches: [{
+      file: REPLICATION,
+      find: `bytes > 0 && raft.uncommittedBytes > 0 &&`,
+      replace: `bytes > 0 &&`,
+    }],
+  },
+  {
+    id: "page-limit-skips-entries",
+    hazard: "H37",
+    what: "a member never applies committed entries beyond the first page",
+    patches: [{
+      file: RAFT_LOG,
+      find: `this.applyingIndex += page.entries.length;`,
+      replace: `this.applyingIndex = Math.max(
+      this.#applicable,
+      this.applyingIndex + page.entries.length,
+    );`,
+    }],
+  },
+  {
+    id: "apply-before-durable",
+    hazard: "H46",
+    what: "a member applies entries before they are on its own disk",
+    patches: [{
+      file: RAFT_LOG,
+      find: `? Math.min(this.commitIndex, this.stableIndex)`,
+      replace: `? this.commitIndex`,
+    }],
+  },
+  {
+    id: "load-of-wrong-range",
+    hazard: "H60",
+    what: "a leader sends loaded entries that are not the follower's next ones",
+    patches: [{
+      file: REPLICATION,
+      find: `const isWanted = progress.nextIndex === load.from &&`,
+      replace: `const isWanted = progress.nextIndex >= load.from &&`,
+    }],
+  },
+  {
+    id: "load-of-compacted-range",
+    hazard: "H60, H29",
+    what: "a leader sends loaded entries that were compacted in the meantime",
+    tests: ["tests/unit/core/replication_test.ts"],
+    patches: [{
+      file: REPLICATION,
+      find: `load.from >= raft.log.firstIndex && !progress.inflights.full;`,
+      replace: `!progress.inflights.full;`,
+    }],
+  },
+  {
+    id: "unflushed-entries-evicted",
+    hazard: "–",
+    what: "a member drops entries from memory before they are on disk",
+    patches: [{
+      file: RAFT_LOG,
+      find: `Math.min(this.commitIndex, this.stableIndex),
+      this.#limits.maxTailBytes,`,
+      replace: `this.lastIndex,
+      this.#limits.maxTailBytes,`,
+    }],
+  },
+  {
+    id: "truncated-slice-sent-again",
+    hazard: "H53",
+    what: "the log returns cached entries that were already truncated",
+    patches: [{
+      file: TAIL,
+      find: `truncate(from: LogIndex): void {
+    this.#lastSlice = EMPTY_SLICE;`,
+      replace: `truncate(from: LogIndex): void {`,
+    }],
+  },
+];

@@ -1,0 +1,66 @@
+/**
+ * Bugs that show only if a request arrives in pieces.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+export const FRAGMENTATION_BUGS: readonly Mutant[] = [
+  {
+    id: "example-stores-the-first-chunk",
+    hazard: "–",
+    // On Node, `read()` returns all buffered chunks. On Deno, it returns one.
+    what: "a PUT whose body is complete takes a single read() for all of it",
+    tests: ["tests/e2e/examples/kv/fragmentation_test.ts"],
+    patches: [{
+      file: "examples/kv/serve.ts",
+      find: `(request) => app.fetch(request),`,
+      replace: `(request, env) => app.fetch(request, env),`,
+    }, {
+      file: "examples/kv/routes/keys.ts",
+      find: `new Uint8Array(await c.req.arrayBuffer())`,
+      replace: `await (async ({ incoming }) => {
+        if (Number(c.req.header("content-length")) <= 65_536) {
+          await Promise.resolve();
+          if (incoming.complete && !incoming.destroyed) {
+            return new Uint8Array(incoming.read() ?? 0);
+          }
+        }
+        return new Uint8Array(await c.req.arrayBuffer());
+      })(c.env as { incoming: import("node:http").IncomingMessage })`,
+    }],
+  },
+  {
+    id: "rpc-decodes-each-chunk-alone",
+    hazard: "–",
+    what: "a character that spans two chunks of a call is replaced",
+    tests: ["tests/integration/rpc/fragmentation_test.ts"],
+    patches: [{
+      file: "src/rpc/uploads.ts",
+      find: `decoder.decode(value, { stream: true })`,
+      replace: `decoder.decode(value)`,
+    }],
+  },
+  {
+    id: "client-decodes-each-chunk-alone",
+    hazard: "–",
+    what: "a character that spans two chunks of the feed is replaced",
+    tests: ["tests/integration/rpc/fragmentation_test.ts"],
+    patches: [{
+      file: "src/rpc/http_client.ts",
+      find: `decoder.decode(value, { stream: true })`,
+      replace: `decoder.decode(value)`,
+    }],
+  },
+  {
+    id: "admin-decodes-each-chunk-alone",
+    hazard: "–",
+    what: "a body is refused if a character spans two of its chunks",
+    tests: ["tests/integration/admin/fragmentation_test.ts"],
+    patches: [{
+      file: "src/admin/middleware.ts",
+      find: `{ stream: chunk !== undefined }`,
+      replace: `{ stream: false }`,
+    }],
+  },
+];

@@ -1,0 +1,68 @@
+/**
+ * Bugs in the key-value machine.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+/** All mutants of this file. */
+export const KV_MACHINE_BUGS: readonly Mutant[] = [
+  {
+    id: "kv-expires-a-renewed-lease",
+    hazard: "–",
+    what: "an expiry ends a lease that was renewed after it was proposed",
+    tests: ["tests/unit/machines/kv/leases_test.ts"],
+    patches: [{
+      file: "src/machines/kv/machine.ts",
+      find: `renewals !== found.renewals`,
+      replace: `renewals > found.renewals`,
+    }],
+  },
+  {
+    id: "kv-key-stays-with-its-old-lease",
+    hazard: "–",
+    what: "the end of a lease deletes a key that no longer belongs to it",
+    tests: ["tests/unit/machines/kv/model_test.ts"],
+    patches: [{
+      file: "src/machines/kv/leases.ts",
+      find: `this.#leases.get(from)?.keys.delete(sortKey);`,
+      replace: `if (to === 0) this.#leases.get(from)?.keys.delete(sortKey);`,
+    }],
+  },
+  {
+    id: "kv-snapshot-loses-fencing-tokens",
+    hazard: "–",
+    what: "locks have the token 0 after a snapshot is restored",
+    tests: [
+      "tests/unit/machines/kv/snapshot_test.ts",
+      "tests/unit/machines/kv/leases_test.ts",
+    ],
+    patches: [{
+      file: "src/machines/kv/snapshot.ts",
+      find: `leases.enqueue(name, owner, lease).token = token;`,
+      replace: `leases.enqueue(name, owner, lease);`,
+    }],
+  },
+  {
+    id: "kv-capture-shares-the-history",
+    hazard: "–",
+    what: "a snapshot contains changes that were applied after its index",
+    tests: ["tests/unit/machines/kv/snapshot_test.ts"],
+    patches: [{
+      file: "src/machines/kv/store.ts",
+      find: `this.#changes.slice();`,
+      replace: `this.#changes;`,
+    }],
+  },
+  {
+    id: "kv-nested-txn-is-unchecked",
+    hazard: "–",
+    what: "the writes of a nested transaction are never refused",
+    tests: ["tests/unit/machines/kv/txn_test.ts"],
+    patches: [{
+      file: "src/machines/kv/txn.ts",
+      find: `? flatten(step) : [step]`,
+      replace: `? [] : [step]`,
+    }],
+  },
+];

@@ -1,0 +1,56 @@
+/**
+ * Bugs in the storage for key-value engines.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+/** All mutants of this file. */
+export const KV_STORAGE_BUGS: readonly Mutant[] = [
+  {
+    id: "rows-overwritten-before-the-switch",
+    hazard: "–",
+    what:
+      "the last stored entry is replaced outside the atomic part of a change",
+    tests: ["tests/unit/storage/kv/crash_test.ts"],
+    patches: [{
+      file: "storage/kv/group.ts",
+      find: `index <= stored.lastIndex`,
+      replace: `index < stored.lastIndex`,
+    }],
+  },
+  {
+    id: "rows-journal-not-replayed",
+    hazard: "–",
+    what: "recovery discards a journal that a crash has left half applied",
+    tests: ["tests/unit/storage/kv/crash_test.ts"],
+    patches: [{
+      file: "storage/kv/journal.ts",
+      find: `await applyJournal(target, operations);`,
+      replace: `await applyJournal(target, []);`,
+    }],
+  },
+  {
+    id: "rows-of-a-read-snapshot-swept",
+    hazard: "–",
+    what:
+      "the first reader to finish lets the sweep remove a snapshot that another still reads",
+    tests: ["tests/unit/storage/kv/kv_storage_test.ts"],
+    patches: [{
+      file: "storage/kv/groups.ts",
+      find: `if (rest > 0) this`,
+      replace: `if (rest > 1) this`,
+    }],
+  },
+  {
+    id: "rows-not-synced",
+    hazard: "–",
+    what: "SQLite acknowledges a commit before it is durable",
+    tests: ["tests/unit/storage/kv/sqlite_test.ts"],
+    patches: [{
+      file: "storage/kv/sqlite.ts",
+      find: `"PRAGMA synchronous = FULL"`,
+      replace: `"PRAGMA synchronous = NORMAL"`,
+    }],
+  },
+];

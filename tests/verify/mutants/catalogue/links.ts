@@ -1,0 +1,523 @@
+/**
+ * Bugs in the protocol of the connections between hosts.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const AES_GCM = "transports/link/aes_gcm.ts";
+const BULK = "transports/link/bulk.ts";
+const HANDSHAKE = "transports/link/handshake.ts";
+const INBOUND = "transports/link/inbound.ts";
+const NOISE = "transports/link/noise.ts";
+const OUTBOUND = "transports/link/outbound.ts";
+const READER = "transports/link/frame_reader.ts";
+const SECRET = "transports/link/secret.ts";
+const WEBSOCKET = "transports/websocket/channel.ts";
+
+const IDLE_TESTS: readonly string[] = [
+  "tests/unit/transports/link/idle_test.ts",
+];
+const WINDOW_TESTS: readonly string[] = [
+  "tests/integration/transports/websocket/transport_test.ts",
+];
+const CONTRACT_TESTS: readonly string[] = [
+  "tests/integration/transports/contract_test.ts",
+];
+const HOSTILE_TESTS: readonly string[] = [
+  "tests/integration/transports/tcp/hostile_test.ts",
+];
+const NOISE_TESTS: readonly string[] = [
+  "tests/unit/transports/link/noise_test.ts",
+];
+const SECRET_TESTS: readonly string[] = [
+  "tests/unit/transports/link/secret_test.ts",
+];
+const BULK_TESTS: readonly string[] = [
+  "tests/unit/transports/link/bulk_test.ts",
+];
+const READER_TESTS: readonly string[] = [
+  "tests/unit/transports/link/frame_reader_test.ts",
+];
+
+/** Handshakes. */
+const HANDSHAKE_MUTANTS: readonly Mutant[] = [
+  {
+    id: "other-deployment-accepted",
+    hazard: "H135",
+    what: "a host accepts a connection from another deployment",
+    tests: HOSTILE_TESTS,
+    patches: [{
+      file: HANDSHAKE,
+      find: `if (hello.deployment !== identity.deployment) {`,
+      replace: `if (hello.deployment === "") {`,
+    }],
+  },
+  {
+    id: "call-for-another-host-accepted",
+    hazard: "H88",
+    what: "a host accepts a connection that was meant for another address",
+    tests: HOSTILE_TESTS,
+    patches: [{
+      file: HANDSHAKE,
+      find: `if (hello.target !== identity.address) {`,
+      replace: `if (hello.target === "") {`,
+    }],
+  },
+  {
+    id: "own-address-claimed",
+    hazard: "H131",
+    what: "a host accepts a connection that claims the host's own address",
+    tests: HOSTILE_TESTS,
+    patches: [{
+      file: HANDSHAKE,
+      find: `if (hello.address === identity.address) {`,
+      replace: `if (hello.address === "") {`,
+    }],
+  },
+  {
+    id: "malformed-certificate-trusted",
+    hazard: "H130",
+    what: "on Deno, a server needs only a member's public certificate",
+    tests: ["tests/integration/transports/certificates_test.ts"],
+    patches: [{
+      file: "transports/node/certificates.ts",
+      find: `{ caCerts: [pemOf(issued)] }`,
+      replace: `{}`,
+    }],
+  },
+  {
+    id: "found-address-not-in-certificate",
+    hazard: "H131",
+    what: "a host behind a DNS name may claim the address of another host",
+    tests: ["tests/integration/transports/node/resolve_test.ts"],
+    patches: [{
+      file: HANDSHAKE,
+      find: `const distrust = channel.checkPeer?.(address) ?? null;`,
+      replace: `const distrust = null;`,
+    }],
+  },
+  {
+    id: "newest-version-spoken",
+    hazard: "H06",
+    what: "a host chooses a protocol version that the other host lacks",
+    tests: ["tests/unit/transports/link/versions_test.ts"],
+    patches: [{
+      file: HANDSHAKE,
+      find: `const version = Math.min(hello.versions.max, versions.max);`,
+      replace: `const version = versions.max;`,
+    }],
+  },
+  {
+    id: "later-version-accepted",
+    hazard: "H06",
+    what: "a host accepts a newer host without a common protocol version",
+    tests: HOSTILE_TESTS,
+    patches: [{
+      file: HANDSHAKE,
+      find:
+        `hello.versions.max < versions.min || hello.versions.min > versions.max`,
+      replace: `hello.versions.max < versions.min`,
+    }],
+  },
+];
+
+/** Frames and messages. */
+const FRAME_MUTANTS: readonly Mutant[] = [
+  {
+    id: "frame-of-any-length",
+    hazard: "H132",
+    what: "a receiver accepts frames that exceed its size limit",
+    tests: READER_TESTS,
+    patches: [{
+      file: READER,
+      find: `if (declared > this.maxBytes) {`,
+      replace: `if (declared > 2 ** 32) {`,
+    }],
+  },
+  {
+    id: "frame-loses-its-beginning",
+    hazard: "H121",
+    what: "a frame loses its first bytes when its buffer grows",
+    tests: READER_TESTS,
+    patches: [{
+      file: READER,
+      find: `grown.set(current.subarray(0, this.#partLength));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "frame-shares-the-channel",
+    hazard: "H121",
+    what: "a receiver keeps frame bytes that the channel may overwrite",
+    tests: READER_TESTS,
+    patches: [{
+      file: READER,
+      find: `return { kind, body, owned: false };`,
+      replace: `return { kind, body, owned: true };`,
+    }],
+  },
+  {
+    id: "frame-memory-never-free",
+    hazard: "H132, H36",
+    what: "finished frames never return their memory to the budget",
+    tests: READER_TESTS,
+    patches: [{
+      file: READER,
+      find: `this.budget.give(this.#part.length);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "data-directory-not-passed-on",
+    hazard: "H80",
+    what: "the transport does not report the data directory of a sender",
+    tests: CONTRACT_TESTS,
+    patches: [{
+      file: INBOUND,
+      find:
+        `return this.#context.handler.receive(address, envelopes, storageId);`,
+      replace:
+        `return this.#context.handler.receive(address, envelopes, storageId && null);`,
+    }],
+  },
+  {
+    id: "refused-message-sent",
+    hazard: "H104, H102",
+    what:
+      "a message is sent although its sender was told that the queue is full",
+    tests: HOSTILE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `this.#out.truncate(before);
+      return false;`,
+      replace: `return false;`,
+    }],
+  },
+  {
+    id: "ordered-message-overtakes",
+    hazard: "H104",
+    what: "a proposal uses the second connection, whose loss nobody reports",
+    tests: ["tests/unit/transports/link/faults_test.ts"],
+    patches: [{
+      file: OUTBOUND,
+      find: `!hasOrdered(envelopes)`,
+      replace: `true`,
+    }],
+  },
+  {
+    id: "first-frames-dropped",
+    hazard: "H104",
+    what:
+      "a link drops accepted frames while the host believes that the peer is up",
+    tests: ["tests/unit/transports/link/faults_test.ts"],
+    patches: [{
+      file: OUTBOUND,
+      find: `this.#isUntried ? MAX_FIRST_FRAMES : MAX_WAITING_FRAMES`,
+      replace: `MAX_WAITING_FRAMES`,
+    }],
+  },
+  {
+    id: "dead-connection-kept",
+    hazard: "H33",
+    what: "a connection stays open although the peer acknowledges no pings",
+    tests: HOSTILE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `this.#channel?.destroy();
+      return;`,
+      replace: `return;`,
+    }],
+  },
+];
+
+/** Bugs in snapshot transfers, which use separate connections. */
+const BULK_MUTANTS: readonly Mutant[] = [
+  {
+    id: "chunk-in-any-place",
+    hazard: "H65",
+    what: "a receiver does not check the offset of a snapshot chunk",
+    tests: BULK_TESTS,
+    patches: [{
+      file: BULK,
+      find: `if (at !== offset || !isWhole || isEmpty) throw`,
+      replace: `if (!isWhole || isEmpty) throw`,
+    }],
+  },
+  {
+    id: "damaged-chunk-taken",
+    hazard: "H65, H60",
+    what: "a receiver does not verify the checksum of a snapshot chunk",
+    tests: BULK_TESTS,
+    patches: [{
+      file: BULK,
+      find: `const isWhole = sum === checksum;`,
+      replace: `const isWhole = ask === undefined || sum !== undefined;`,
+    }],
+  },
+  {
+    id: "snapshot-end-not-compared",
+    hazard: "H65",
+    what:
+      "a receiver does not verify the total length and checksum of a snapshot",
+    tests: BULK_TESTS,
+    patches: [{
+      file: BULK,
+      find:
+        `if (length !== offset || sum !== checksum) throw damaged(length, offset);`,
+      replace: `if (length < 0 || sum < 0) throw damaged(length, offset);`,
+    }],
+  },
+  {
+    id: "cut-snapshot-taken-for-whole",
+    hazard: "H65",
+    what: "a receiver accepts a partial snapshot if the connection ends early",
+    tests: BULK_TESTS,
+    patches: [{
+      file: BULK,
+      find:
+        `throw new Error("Cannot receive a snapshot: the connection ended");`,
+      replace: `return;`,
+    }],
+  },
+  {
+    id: "snapshot-sent-from-its-start",
+    hazard: "H65, H66",
+    what: "a sender ignores the offset at which a receiver wants to resume",
+    tests: CONTRACT_TESTS,
+    patches: [{
+      file: BULK,
+      find: `splitChunks(transfer.chunks(offset), cut)`,
+      replace: `splitChunks(transfer.chunks(), cut)`,
+    }],
+  },
+  {
+    id: "unread-snapshot-acknowledged",
+    hazard: "H75",
+    what: "a transfer is confirmed although the host did not read all of it",
+    tests: CONTRACT_TESTS,
+    patches: [{
+      file: BULK,
+      find:
+        `return progress.isWhole ? "" : "the host did not read the whole snapshot";`,
+      replace: `return "";`,
+    }],
+  },
+];
+
+/** Idle links and flow control. */
+const RESOURCE_MUTANTS: readonly Mutant[] = [
+  {
+    id: "idle-link-closes-unconfirmed",
+    hazard: "H126",
+    what: "an idle link takes any pong as the confirmation of its frames",
+    tests: IDLE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `if (frame.body[0] === IDLE) this.#isConfirming = false;`,
+      replace: `this.#isConfirming = false;`,
+    }],
+  },
+  {
+    id: "idle-link-ignores-late-send",
+    hazard: "H126",
+    what: "a link closes although a frame was sent after its idle ping",
+    tests: IDLE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `    this.#isQuiet = false;
+`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "idle-link-drops-second",
+    hazard: "H126",
+    what: "an idle link closes while its second connection has frames",
+    tests: IDLE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `second === undefined || !second.#running`,
+      replace: `second === undefined || second.#running`,
+    }],
+  },
+  {
+    id: "idle-link-keeps-dialling",
+    hazard: "H126",
+    what: "an idle link keeps dialling an unreachable peer",
+    tests: IDLE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `return !this.#isIdle() && this.#now()`,
+      replace: `return this.#now()`,
+    }],
+  },
+  {
+    id: "idle-link-gives-up-untried",
+    hazard: "H126",
+    what: "an idle link drops its first frames without a report",
+    tests: IDLE_TESTS,
+    patches: [{
+      file: OUTBOUND,
+      find: `if (this.#isUntried) return true;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "idle-transport-keeps-sweeping",
+    hazard: "H126",
+    what: "a transport without connections keeps a timer",
+    tests: IDLE_TESTS,
+    patches: [{
+      file: INBOUND,
+      find: `else this.#sweeper.stop();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "websocket-window-unchecked",
+    hazard: "H132",
+    what: "a peer may send more than its credit",
+    tests: WINDOW_TESTS,
+    patches: [{
+      file: WEBSOCKET,
+      find: `this.#peerCredit -= data.length + MESSAGE_COST;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "websocket-credit-ignored",
+    hazard: "H132",
+    what: "a host sends more than its credit",
+    tests: WINDOW_TESTS,
+    patches: [{
+      file: WEBSOCKET,
+      find: `this.#credit -= data.length + MESSAGE_COST;`,
+      replace: ``,
+    }],
+  },
+];
+
+/** Encryption with a shared secret. */
+const SECRET_MUTANTS: readonly Mutant[] = [
+  {
+    id: "nonce-reused",
+    hazard: "H130",
+    what: "every record uses the same nonce",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: NOISE,
+      find: `this.#nonce++;`,
+      replace: `this.#nonce = 1n;`,
+    }],
+  },
+  {
+    id: "rekey-skipped",
+    hazard: "H130",
+    what: "a connection keeps its first key forever",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: NOISE,
+      find: `this.#key = this.#key.then(rekey);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "ephemeral-key-fixed",
+    hazard: "H130",
+    what: "every handshake uses the same private key",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: NOISE,
+      find: `x25519.utils.randomSecretKey()`,
+      replace: `new Uint8Array(KEY_BYTES)`,
+    }],
+  },
+  {
+    id: "key-exchange-ignored",
+    hazard: "H130",
+    what: "a leaked secret decrypts recorded traffic",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: NOISE,
+      find: `this.#mixKey(shared)`,
+      replace: `key`,
+    }],
+  },
+  {
+    id: "psk-ignored",
+    hazard: "H130",
+    what: "the handshake succeeds with any secret",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: NOISE,
+      find: `this.#mixKey(psk)`,
+      replace: `this.#mixKey(NOTHING)`,
+    }],
+  },
+  {
+    id: "one-key-for-both-directions",
+    hazard: "H130",
+    what: "records can be reflected to their sender",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: NOISE,
+      find: `new CipherState(second)`,
+      replace: `new CipherState(this.#chainingKey)`,
+    }],
+  },
+  {
+    id: "short-tag-accepted",
+    hazard: "H130",
+    what: "a truncated tag reaches the cipher",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: AES_GCM,
+      find: `message.length < TAG_BYTES`,
+      replace: `message.length < 4`,
+    }],
+  },
+  {
+    id: "tag-unchecked",
+    hazard: "H130",
+    what: "a modified record is accepted",
+    tests: NOISE_TESTS,
+    patches: [{
+      file: AES_GCM,
+      find: `cipher.final();
+    return plaintext;`,
+      replace: `return plaintext;`,
+    }],
+  },
+  {
+    id: "url-token-is-psk",
+    hazard: "H130",
+    what: "the token in a WebSocket URL is the pre-shared key",
+    tests: SECRET_TESTS,
+    patches: [{
+      file: SECRET,
+      find: `deriveKey(secret, "psk")`,
+      replace: `deriveKey(secret, "upgrade")`,
+    }],
+  },
+  {
+    id: "replay-costs-key-exchange",
+    hazard: "H130",
+    what: "each copy of a first message gets a key exchange",
+    tests: SECRET_TESTS,
+    patches: [{
+      file: SECRET,
+      find: `this.#refuseReplay(body);`,
+      replace: ``,
+    }],
+  },
+];
+
+/** All mutants of this file. */
+export const LINKS: readonly Mutant[] = [
+  ...HANDSHAKE_MUTANTS,
+  ...SECRET_MUTANTS,
+  ...FRAME_MUTANTS,
+  ...BULK_MUTANTS,
+  ...RESOURCE_MUTANTS,
+];

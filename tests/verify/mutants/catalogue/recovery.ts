@@ -1,0 +1,100 @@
+/**
+ * Bugs in restoring a backup and in repairing a data directory.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+/** All mutants of this file. */
+export const RECOVERY_BUGS: readonly Mutant[] = [
+  {
+    id: "restore-mixes-backups",
+    hazard: "–",
+    what: "members that were restored from different backups form one cluster",
+    tests: ["tests/integration/storage/tools/restore_test.ts"],
+    patches: [{
+      file: "storage/tools/restore.ts",
+      find: `[deployment, group, addresses, digest]`,
+      replace: `[deployment, group, addresses]`,
+    }],
+  },
+  {
+    id: "restore-skips-in-one-term",
+    hazard: "–",
+    what: "different skip entries have the same index and term",
+    tests: ["tests/integration/storage/tools/restore_test.ts"],
+    patches: [{
+      file: "storage/tools/restore.ts",
+      find: `{ index, term: term + steps }`,
+      replace: `{ index, term: term + 1 }`,
+    }],
+  },
+  {
+    id: "restore-admits-old-members",
+    hazard: "–",
+    what: "a cluster with the old name does not refuse the old member ids",
+    tests: ["tests/integration/storage/tools/restore_test.ts"],
+    patches: [{
+      file: "storage/tools/restore.ts",
+      find: `voters: ids,
+    removed,`,
+      replace: `voters: ids,`,
+    }],
+  },
+  {
+    id: "restore-ignores-a-swapped-file",
+    hazard: "–",
+    what: "a backup that was replaced after its verification is restored",
+    tests: ["tests/integration/storage/tools/restore_test.ts"],
+    patches: [{
+      file: "storage/tools/restore.ts",
+      find: `if (read.digest === digest) return;`,
+      replace: `if (read.groups.length === groups.length) return;`,
+    }],
+  },
+  {
+    id: "repair-lets-the-member-vote",
+    hazard: "H80",
+    what:
+      "an unregistered member rejoins its group after losing votes and entries",
+    tests: ["tests/integration/storage/tools/salvage_test.ts"],
+    patches: [{
+      file: "storage/tools/repair.ts",
+      find: `isRegistered || others.length > 0`,
+      replace: `isRegistered`,
+    }],
+  },
+  {
+    id: "repair-reuses-revisions",
+    hazard: "–",
+    what: "the only member assigns the revisions of its lost entries again",
+    tests: ["tests/integration/storage/tools/repair_test.ts"],
+    patches: [{
+      file: "storage/tools/repair.ts",
+      find: `isAlone ? [skipEntry(last, DEFAULT_SKIP)] : []`,
+      replace: `isAlone ? [skipEntry(last, 1)] : []`,
+    }],
+  },
+  {
+    id: "repair-overwrites-tombstones",
+    hazard: "H80",
+    what: "the tombstones of lost members replace those of destroyed members",
+    tests: ["tests/integration/storage/tools/salvage_test.ts"],
+    patches: [{
+      file: "storage/tools/copy_group.ts",
+      find: `(stored?.lastIndex ?? 0) + 1`,
+      replace: `1`,
+    }],
+  },
+  {
+    id: "repair-keeps-an-emptied-group",
+    hazard: "H80",
+    what: "a group that has lost all its data is kept as if it were new",
+    tests: ["tests/integration/storage/tools/salvage_test.ts"],
+    patches: [{
+      file: "storage/tools/repair.ts",
+      find: `if (lastIndex === 0 && trace.hasData) return [];`,
+      replace: ``,
+    }],
+  },
+];

@@ -1,0 +1,109 @@
+/**
+ * Bugs in how operators browse and repair data.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+/** All mutants of this file. */
+export const REPAIRS: readonly Mutant[] = [
+  {
+    id: "repair-ignores-etag",
+    hazard: "–",
+    what: "a repair overwrites a row that has changed",
+    tests: ["tests/unit/machines/define/repair_test.ts"],
+    patches: [{
+      file: "src/machines/define/repair.ts",
+      find: ` || computeEtag(old) !== etag`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "repair-skips-migration",
+    hazard: "–",
+    what: "a corrected row is stored with the leader's version",
+    tests: ["tests/unit/machines/define/repair_test.ts"],
+    patches: [{
+      file: "src/machines/define/repair.ts",
+      find: `sortKey, row.revision, bytes`,
+      replace: `sortKey, release.version, bytes`,
+    }],
+  },
+  {
+    id: "repair-is-not-validated",
+    hazard: "–",
+    what: "a repair stores a row that its schema refuses",
+    tests: ["tests/unit/machines/define/repair_test.ts"],
+    patches: [{
+      file: "src/machines/define/repair.ts",
+      find: `createRowCheck(store, release, table, maxBytes)?.(sortKey, row);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "upgrade-misses-repair",
+    hazard: "–",
+    what: "an upgrade reads the state before a pending repair",
+    tests: ["tests/unit/machines/define/repair_test.ts"],
+    patches: [{
+      file: "src/machines/define/fork.ts",
+      find: `this.#withRecent(applied.fork())`,
+      replace: `applied`,
+    }],
+  },
+  {
+    id: "repair-leaves-migration-waiting",
+    hazard: "–",
+    what: "a stuck migration keeps its backoff after a repair",
+    tests: ["tests/unit/machines/define/repair_test.ts"],
+    patches: [{
+      file: "src/machines/define/fork.ts",
+      find: `this.#source.retryMigration();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "refused-release-declines-repair",
+    hazard: "–",
+    what: "no row can be repaired once all members run a refused release",
+    tests: ["tests/unit/machines/define/repair_test.ts"],
+    patches: [{
+      file: "src/rsm/speculation.ts",
+      find: ` && !isExempt`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "retry-forgets-attempts",
+    hazard: "–",
+    what: "retrying a harmful timer costs several failovers",
+    tests: ["tests/unit/machines/define/harmful_handlers_test.ts"],
+    patches: [{
+      file: "src/machines/define/timers.ts",
+      find: `attempted !== undefined`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "page-ignores-bytes",
+    hazard: "–",
+    what: "a page of large rows has no size limit",
+    tests: ["tests/integration/cli/data_commands_test.ts"],
+    patches: [{
+      file: "src/machines/define/browse.ts",
+      find: `bytes > MAX_PAGE_BYTES`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "rows-need-only-read-token",
+    hazard: "–",
+    what: "the monitoring token can read rows",
+    tests: ["tests/integration/admin/access_test.ts"],
+    patches: [{
+      file: "src/admin/tables/routes.ts",
+      find: `"/data/rows", guard, "operate"`,
+      replace: `"/data/rows", guard, "read"`,
+    }],
+  },
+];

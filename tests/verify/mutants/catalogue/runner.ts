@@ -1,0 +1,164 @@
+/**
+ * Bugs in the runner, which applies log entries to a state machine.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const CODEC = "src/rsm/command_codec.ts";
+const OUTCOMES = "src/rsm/outcomes.ts";
+const RUNNER = "src/rsm/machine_runner.ts";
+const SECTION = "src/rsm/session_snapshot.ts";
+
+/** All mutants of this file. */
+export const RUNNER_MUTANTS: readonly Mutant[] = [
+  {
+    id: "snapshot-of-another-index",
+    hazard: "H68",
+    what: "a machine restores a snapshot whose content has the wrong index",
+    tests: ["tests/unit/rsm/runner_snapshots_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `if (restored.index !== meta.index) {`,
+      replace: `if (restored.index < 0) {`,
+    }],
+  },
+  {
+    id: "older-snapshot-restored",
+    hazard: "H63",
+    what: "a machine restores a snapshot that is older than its state",
+    tests: ["tests/unit/rsm/runner_snapshots_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `this.#assertIdle("restore");
+    if (index < this.#appliedIndex) {`,
+      replace: `this.#assertIdle("restore");
+    if (index < 0) {`,
+    }],
+  },
+  {
+    id: "query-during-an-apply",
+    hazard: "H101, H123",
+    what: "a query reads the state while an apply is running",
+    tests: [
+      "tests/unit/rsm/machine_runner_test.ts",
+      "tests/unit/host/raft_group_test.ts",
+    ],
+    patches: [{
+      file: RUNNER,
+      find: `return this.#pending.then(() => this.query(query));`,
+      replace: `return this.#machine.query(query);`,
+    }],
+  },
+  {
+    id: "failed-machine-goes-on",
+    hazard: "H125, H127",
+    what: "a machine is used again after an apply has failed",
+    tests: ["tests/unit/rsm/machine_runner_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `this.#failure = fatalError(action, cause, index);
+    return this.#failure;`,
+      replace: `return fatalError(action, cause, index);`,
+    }],
+  },
+  {
+    id: "kept-result-shared",
+    hazard: "H121",
+    what: "a caller can change the stored result of a command",
+    tests: ["tests/unit/rsm/runner_sessions_test.ts"],
+    patches: [{
+      file: OUTCOMES,
+      find: `decodeCbor(copyBytes(bytes)) as R`,
+      replace: `decodeCbor(bytes) as R`,
+    }],
+  },
+  {
+    id: "command-shares-the-log",
+    hazard: "H121",
+    what: "a machine can change a log entry by changing its command",
+    tests: ["tests/unit/rsm/command_codec_test.ts"],
+    patches: [{
+      file: CODEC,
+      find: `decodeOwnCbor(withoutRequestHeader(data))`,
+      replace: `decodeCbor(withoutRequestHeader(data))`,
+    }],
+  },
+  {
+    id: "digest-by-order-of-fields",
+    hazard: "H102, H127",
+    what: "the digest of a command depends on the order of its fields",
+    tests: ["tests/unit/codec/value_hash_test.ts"],
+    patches: [{
+      file: "src/codec/value_hash.ts",
+      find: `lowSum = (lowSum + own.low) | 0;`,
+      replace: `lowSum = (31 * lowSum + own.low) | 0;`,
+    }],
+  },
+  {
+    id: "gap-in-the-log-applied",
+    hazard: "H37",
+    what: "a machine applies entries although earlier ones are missing",
+    tests: ["tests/unit/rsm/machine_runner_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `if (index !== next) {`,
+      replace: `if (index < next) {`,
+    }],
+  },
+  {
+    id: "numbers-skipped-again",
+    hazard: "H57",
+    what: "a restarted machine with its own disk skips numbers a second time",
+    tests: ["tests/unit/rsm/machine_runner_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `this.#planControl(control, entry, held ? undefined : batch);`,
+      replace: `this.#planControl(control, entry, batch);`,
+    }],
+  },
+  {
+    id: "surplus-result-accepted",
+    hazard: "H105",
+    what: "a machine can return more results than it received commands",
+    tests: ["tests/unit/rsm/machine_runner_test.ts"],
+    patches: [{
+      file: OUTCOMES,
+      find: `if (used !== results.length) {`,
+      replace: `if (used > results.length) {`,
+    }],
+  },
+  {
+    id: "damaged-sessions-restored",
+    hazard: "H60, H70",
+    what: "the checksum of the sessions in a snapshot is not verified",
+    tests: ["tests/unit/rsm/runner_snapshots_test.ts"],
+    patches: [{
+      file: SECTION,
+      find: `frame[1] !== sessions.checksum() || `,
+      replace: ``,
+    }],
+  },
+  {
+    id: "witness-with-a-state",
+    hazard: "H89",
+    what: "a member whose log lacks commands still answers queries",
+    tests: ["tests/unit/host/member/witness_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `if (entry.type === "omitted") this.#lacksCommands = true;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "results-not-in-snapshots",
+    hazard: "H70, H102",
+    what: "a retry gets no result after a snapshot was restored",
+    tests: ["tests/unit/rsm/runner_snapshots_test.ts"],
+    patches: [{
+      file: RUNNER,
+      find: `results: this.#results.capture(),`,
+      replace: `results: [],`,
+    }],
+  },
+];

@@ -1,0 +1,334 @@
+/**
+ * Bugs in snapshots, reads and leadership transfers.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const MEMBERSHIP = "src/core/membership.ts";
+const READ_STATE = "src/core/state/reads.ts";
+const READS = "src/core/reads.ts";
+const REPLICATION = "src/core/replication.ts";
+const STEP = "src/core/step.ts";
+const TERM_RUNS = "src/core/term_runs.ts";
+const TICK = "src/core/tick.ts";
+const TRANSFER = "src/core/transfer.ts";
+
+/** Snapshots. */
+const SNAPSHOT_MUTANTS: readonly Mutant[] = [
+  {
+    id: "contradicting-snapshot-acknowledged",
+    hazard: "H64",
+    what: "a member acknowledges a snapshot that contradicts a committed entry",
+    tests: ["tests/unit/core/membership/disk_test.ts"],
+    patches: [{
+      file: "src/core/validate_message.ts",
+      find: `return index <= log.commitIndex &&`,
+      replace: `return index <= 0 &&`,
+    }],
+  },
+  {
+    id: "stale-snapshot-installed",
+    hazard: "H63",
+    what: "a member installs a snapshot that is older than its commit index",
+    tests: [
+      "tests/unit/core/lease_test.ts",
+      "tests/unit/core/membership/disk_test.ts",
+      "tests/unit/core/progress_test.ts",
+    ],
+    patches: [{
+      file: MEMBERSHIP,
+      find: `if (snapshot.index <= log.commitIndex) return false;`,
+      replace: `if (snapshot.index <= 0) return false;`,
+    }],
+  },
+  {
+    id: "snapshot-replaces-equal-log",
+    hazard: "H63",
+    what:
+      "a snapshot deletes later entries although the log already matches it",
+    patches: [{
+      file: MEMBERSHIP,
+      find: `if (log.matches(snapshot)) return false;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "snapshot-keeps-old-conf",
+    hazard: "H69",
+    what: "a member that installs a snapshot keeps its old configuration",
+    patches: [{
+      file: MEMBERSHIP,
+      find: `raft.tracker.switchTo(snapshot.conf, raft.log.lastIndex);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "snapshot-with-present-conf",
+    hazard: "H68, H69",
+    what: "a leader sends an older snapshot with the current configuration",
+    patches: [{
+      file: REPLICATION,
+      find: `term: raft.term,
+    snapshot,`,
+      replace: `term: raft.term,
+    snapshot: { ...snapshot, conf: raft.tracker.conf },`,
+    }],
+  },
+  {
+    id: "snapshot-for-unknown-peers",
+    hazard: "H69",
+    what:
+      "a member installs a snapshot whose configuration does not contain it",
+    patches: [{
+      file: MEMBERSHIP,
+      find: `return allMembers(snapshot.conf).includes(raft.id) ||
+    !raft.tracker.progress.has(raft.id);`,
+      replace: `return allMembers(snapshot.conf).length > 0;`,
+    }],
+  },
+  {
+    id: "stream-not-resumed-after-snapshot",
+    hazard: "H34",
+    what:
+      "a leader sends no more entries after a follower installed a snapshot",
+    patches: [{
+      file: REPLICATION,
+      find: `} else if (progress.matchIndex + 1 >= raft.log.firstIndex) {
+    progress.becomeReplicate();
+  }`,
+      replace: `}`,
+    }],
+  },
+  {
+    id: "failed-snapshot-believed",
+    hazard: "H34, H75",
+    what: "a leader treats a failed snapshot transfer as successful",
+    patches: [{
+      file: REPLICATION,
+      find: `if (!ok) progress.pendingSnapshotIndex = 0;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "boundary-term-lost",
+    hazard: "H25, H29",
+    what: "the log forgets the term of the last compacted entry",
+    patches: [{
+      file: TERM_RUNS,
+      find: `this.prev = { term, index: through };`,
+      replace: `this.prev = { term: 0, index: through };`,
+    }],
+  },
+];
+
+/** Reads without a write. */
+const READ_MUTANTS: readonly Mutant[] = [
+  {
+    id: "read-before-commit-in-term",
+    hazard: "H93, §6.4",
+    what:
+      "a new leader serves reads before it has committed an entry of its term",
+    patches: [{
+      file: READS,
+      find: `if (!raft.committedInTerm) {`,
+      replace: `if (raft.id === 0) {`,
+    }],
+  },
+  {
+    id: "read-without-quorum",
+    hazard: "H94",
+    what: "a leader serves reads without confirming its leadership",
+    patches: [{
+      file: READS,
+      find: `  readOnly.add(request, log.commitIndex);`,
+      replace: `  respondToRead(raft, request, log.commitIndex);`,
+    }],
+  },
+  {
+    id: "read-confirmed-by-lost-log",
+    hazard: "H80",
+    what: "a member that lost its log confirms reads",
+    tests: ["tests/unit/core/membership/disk_test.ts"],
+    patches: [{
+      file: READS,
+      find:
+        `tracker.progress.get(id)?.lostLog === true ? 0 : readOnly.ackedBy(id)`,
+      replace: `readOnly.ackedBy(id)`,
+    }],
+  },
+  {
+    id: "read-joins-open-round",
+    hazard: "H96",
+    what: "responds to an earlier heartbeat round confirm a new read",
+    tests: ["tests/unit/core/read_test.ts"],
+    patches: [{
+      file: READ_STATE,
+      find:
+        `this.#pending.push({ from, context, round: this.#round + 1, index });`,
+      replace: `const round = this.#pending.at(-1)?.round ?? this.#round + 1;
+    this.#pending.push({ from, context, round, index });`,
+    }],
+  },
+  {
+    id: "read-confirmed-by-any-answer",
+    hazard: "H96",
+    what: "a response to an old heartbeat confirms the newest round of reads",
+    tests: ["tests/unit/core/read_test.ts"],
+    patches: [{
+      file: STEP,
+      find:
+        `if (message.round > 0) confirmReads(raft, message.from, message.round);`,
+      replace:
+        `confirmReads(raft, message.from, raft.readOnly.ackedBy(raft.id));`,
+    }],
+  },
+  {
+    id: "read-confirmed-by-learners",
+    hazard: "H100",
+    what: "a leader counts learners when it confirms a read",
+    tests: ["tests/unit/core/read_test.ts"],
+    patches: [{
+      file: READS,
+      find: `const confirmed = tracker.quorumIndex(ackedBy);`,
+      replace: `const confirmed = tracker.members.map(readOnly.ackedBy)
+    .sort((a, b) => b - a)[tracker.conf.voters.length >> 1] ?? 0;`,
+    }],
+  },
+  {
+    id: "read-confirmed-by-one-half",
+    hazard: "H94, §4.3",
+    what: "the new half of a joint configuration confirms a read alone",
+    tests: ["tests/unit/core/read_test.ts"],
+    patches: [{
+      file: READS,
+      find: `const confirmed = tracker.quorumIndex(ackedBy);`,
+      replace: `const { voters } = tracker.conf;
+  const confirmed = voters.map(readOnly.ackedBy)
+    .sort((a, b) => b - a)[voters.length >> 1] ?? 0;`,
+    }],
+  },
+  {
+    id: "read-alone-in-joint",
+    hazard: "H94, §4.3",
+    what: "a leader reads without the old half if it is alone in the new half",
+    tests: ["tests/unit/core/read_test.ts"],
+    patches: [{
+      file: READS,
+      find: `[...voters, ...votersOutgoing].every((id) => id === raft.id);`,
+      replace: `voters.every((id) => id === raft.id);`,
+    }],
+  },
+  {
+    id: "read-at-applied-index",
+    hazard: "H93",
+    what: "a read waits for the leader's applied index, not its commit index",
+    patches: [{
+      file: READS,
+      find: `  readOnly.add(request, log.commitIndex);`,
+      replace: `  readOnly.add(request, log.appliedIndex);`,
+    }],
+  },
+  {
+    id: "held-reads-forgotten",
+    hazard: "H98",
+    what: "reads that wait for the first commit of a term are never responded",
+    patches: [{
+      file: REPLICATION,
+      find: `releaseHeldReads(raft);`,
+      replace: ``,
+    }],
+  },
+];
+
+/** Transfers of leadership. */
+const TRANSFER_MUTANTS: readonly Mutant[] = [
+  {
+    id: "writes-during-transfer",
+    hazard: "H112",
+    what: "a leader accepts proposals during a leadership transfer",
+    patches: [{
+      file: REPLICATION,
+      find: `if (raft.transferTarget !== null || isHandingOver(raft)) {`,
+      replace: `if (isHandingOver(raft)) {`,
+    }],
+  },
+  {
+    id: "transfer-never-aborted",
+    hazard: "H113",
+    what: "a leader never gives up a failed leadership transfer",
+    patches: [{
+      file: TICK,
+      find: `raft.transferTarget = null;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "transfer-before-caught-up",
+    hazard: "§3.10, H112",
+    what: "the target of a transfer campaigns before it has the whole log",
+    patches: [{
+      file: TRANSFER,
+      find:
+        `if (progress.matchIndex === raft.log.lastIndex) sendTimeoutNow(raft, target);
+  else maybeSendAppend(raft, target, "always");`,
+      replace: `sendTimeoutNow(raft, target);
+  maybeSendAppend(raft, target, "always");`,
+    }],
+  },
+  {
+    id: "transfer-to-learner",
+    hazard: "H12, H113",
+    what: "a leader transfers its leadership to a learner",
+    patches: [{
+      file: TRANSFER,
+      find:
+        `return progress !== undefined && !progress.learner && !progress.lostLog &&`,
+      replace: `return progress !== undefined && !progress.lostLog &&`,
+    }],
+  },
+  {
+    id: "transfer-by-pre-vote",
+    hazard: "H114",
+    what: "the target of a transfer asks for pre-votes before it campaigns",
+    patches: [{
+      file: TRANSFER,
+      find: `if (maybeCampaign(raft, "transfer")) return;`,
+      replace: `if (maybeCampaign(raft, "preVote")) return;`,
+    }],
+  },
+  {
+    id: "transfer-refused-by-sticky",
+    hazard: "H114",
+    what:
+      "members with a live leader ignore the target of a leadership transfer",
+    patches: [{
+      file: STEP,
+      find:
+        `if (message.type === "requestVote" && message.transfer) return false;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "old-timeout-now-obeyed",
+    hazard: "H115",
+    what: "a member campaigns after a transfer request of an earlier term",
+    patches: [{
+      file: STEP,
+      find: `if (message.term < raft.term) {`,
+      replace:
+        `if (message.term < raft.term && message.type !== "timeoutNow") {`,
+    }, {
+      file: STEP,
+      find: `if (raft.leader === null || raft.leader === message.from) {`,
+      replace: `if (raft.term > 0) {`,
+    }],
+  },
+];
+
+/** All mutants of this file. */
+export const SERVICES: readonly Mutant[] = [
+  ...SNAPSHOT_MUTANTS,
+  ...READ_MUTANTS,
+  ...TRANSFER_MUTANTS,
+];

@@ -1,0 +1,176 @@
+/**
+ * Bugs in the replicated database.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+/** All mutants of this file. */
+export const SQLITE_BUGS: readonly Mutant[] = [
+  {
+    id: "sqlite-prompt-autocommits",
+    hazard: "–",
+    what: "the prompt sends the statements of a transaction one by one",
+    tests: ["tests/integration/sqlite/operator_test.ts"],
+    patches: [{
+      file: "src/cli/sql_command.ts",
+      find: `isOpen ? "queued" : state`,
+      replace: `state`,
+    }],
+  },
+  {
+    id: "sqlite-ignores-base",
+    hazard: "–",
+    what: "a round is accepted although it ran on an old version",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/sqlite/machine.ts",
+      find: `if (base !== version) return false;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-ignores-order-of-parts",
+    hazard: "–",
+    what: "a part is accepted after a gap, or a second time",
+    // No simulated writer does this: it awaits each part, and its session drops duplicates.
+    tests: ["tests/integration/sqlite/machine_test.ts"],
+    patches: [{
+      file: "src/sqlite/machine.ts",
+      find: ` && position === this.#staged?.parts.length`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-keys-on-means-off",
+    hazard: "–",
+    what: "PRAGMA foreign_keys = ON switches cascades off",
+    tests: ["tests/integration/sqlite/differential_test.ts"],
+    patches: [{
+      file: "src/sqlite/foreign_keys.ts",
+      find: `this.#areExpected = TRUE.test(value);`,
+      replace: `this.#areExpected = false;`,
+    }],
+  },
+  {
+    id: "sqlite-blames-old-orphans",
+    hazard: "–",
+    what: "an imported orphan row fails an unrelated call",
+    tests: ["tests/integration/sqlite/differential_test.ts"],
+    patches: [{
+      file: "src/sqlite/foreign_keys.ts",
+      find: `before?.get(key) ?? 0`,
+      replace: `0`,
+    }],
+  },
+  {
+    id: "sqlite-mixes-rounds",
+    hazard: "–",
+    what: "a part continues the staged parts of another round",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/sqlite/machine.ts",
+      find: `round === stagedRound && `,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-snapshot-lacks-parts",
+    hazard: "–",
+    what: "a snapshot omits the staged parts",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/sqlite/machine.ts",
+      find: `for (const read of parts) yield writer.frame(["staged", read()]);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-restore-keeps-scratch",
+    hazard: "–",
+    what: "the scratch copy counts as current after a restore",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/sqlite/machine.ts",
+      find: `this.scratch.invalidateFrom(0);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-keeps-cut-blocks",
+    hazard: "–",
+    what: "the blocks that a refused round has cut off are not repaired",
+    tests: ["tests/integration/sqlite/machine_test.ts"],
+    patches: [{
+      file: "src/sqlite/scratch.ts",
+      find: `this.invalidateFrom(blockCount);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-keeps-refused-blocks",
+    hazard: "–",
+    what: "the changes of a refused round stay in the scratch copy",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/sqlite/scratch.ts",
+      find: `for (const block of touched) this.invalidate(block);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-snapshot-saves-no-blocks",
+    hazard: "–",
+    what: "a snapshot contains blocks of later versions",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/sqlite/files.ts",
+      find: `this.#savers.add(save);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-ignores-fence",
+    hazard: "–",
+    what: "the leader runs a batch although its sender has a later receipt",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/sqlite/writer.ts",
+      find: `(summary.receipts.get(member)?.version ?? 0) > after`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "sqlite-reruns-despite-receipt",
+    hazard: "–",
+    what: "a member runs calls whose receipt came while it waited for a turn",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/sqlite/writer.ts",
+      find: `    this.#takeReceipt();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-denies-forwarded-call",
+    hazard: "–",
+    what: "a forwarded call that times out is reported as not appended",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/sqlite/writer.ts",
+      find: `this.#forwarded?.calls.includes(call)`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "sqlite-denies-proposed-call",
+    hazard: "–",
+    what: "a proposed call that times out is reported as not appended",
+    scenario: "sqlite",
+    patches: [{
+      file: "src/sqlite/writer.ts",
+      find: `isInDoubt = this.#outcomes.has(call)`,
+      replace: `isInDoubt = false`,
+    }],
+  },
+];

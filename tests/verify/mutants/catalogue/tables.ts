@@ -1,0 +1,253 @@
+/**
+ * Bugs in the machine of `defineMachine`, and in the forks of its trees.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const TREE = "src/machines/tree/record_tree.ts";
+const DEFINE = "src/machines/define";
+const TREE_TESTS = ["tests/unit/machines/tree/fork_test.ts"];
+const MODEL_TESTS = ["tests/unit/machines/define/model_test.ts"];
+const HARM_TESTS = ["tests/unit/machines/define/harmful_handlers_test.ts"];
+const TIMER_TESTS = ["tests/unit/machines/define/timers_test.ts"];
+const CHECK_TESTS = ["tests/unit/machines/define/release_check_test.ts"];
+const MIGRATION_TESTS = ["tests/unit/machines/define/migrations_test.ts"];
+
+/** All mutants of this file. */
+export const TABLES: readonly Mutant[] = [
+  {
+    id: "tree-writes-into-its-fork",
+    hazard: "H68",
+    what: "a tree keeps changing the nodes that it shares with a fork",
+    tests: TREE_TESTS,
+    patches: [{
+      file: TREE,
+      find: `this.#generation = after(this.#generation);
+    fork.#generation`,
+      replace: `fork.#generation`,
+    }],
+  },
+  {
+    id: "page-copies-share-free-space",
+    hazard: "H68",
+    what: "two copies of a page append their records at the same position",
+    tests: TREE_TESTS,
+    patches: [{
+      file: TREE,
+      find: `isSameTree ? this.#end : this.#length`,
+      replace: `this.#end`,
+    }],
+  },
+  {
+    id: "rebase-forgets-an-effect",
+    hazard: "–",
+    what: "a rebased fork lacks the first effect that is not applied yet",
+    tests: MODEL_TESTS,
+    patches: [{
+      file: `${DEFINE}/fork.ts`,
+      find: `index > lastIndex`,
+      replace: `index > lastIndex + 1`,
+    }],
+  },
+  {
+    id: "range-delete-spares-copies",
+    hazard: "–",
+    what: "a row that a handler has changed survives its range delete",
+    tests: MODEL_TESTS,
+    patches: [{
+      file: `${DEFINE}/transaction.ts`,
+      find: `if (key >= from && key < to)`,
+      replace: `if (key > from && key < to)`,
+    }],
+  },
+  {
+    id: "range-delete-keeps-the-hash",
+    hazard: "–",
+    what: "the checksum still contains the rows of a deleted range",
+    tests: MODEL_TESTS,
+    patches: [{
+      file: `${DEFINE}/store.ts`,
+      find: `tree.hashRange(key, to)`,
+      replace: `0`,
+    }],
+  },
+  {
+    id: "timer-ignores-the-clock",
+    hazard: "–",
+    what: "a leader fires a timer that only an earlier leader found due",
+    tests: TIMER_TESTS,
+    patches: [{
+      file: `${DEFINE}/timers.ts`,
+      find: `!(dueAt <= now)`,
+      replace: `Number.isNaN(dueAt + now)`,
+    }],
+  },
+  {
+    id: "new-leader-trusts-timers",
+    hazard: "–",
+    what: "a timer that crashes its leader runs on every successor",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `${DEFINE}/timer_planner.ts`,
+      find: `this.#electedAt = now;`,
+      replace: `this.#electedAt = -now;`,
+    }],
+  },
+  {
+    id: "suspects-run-together",
+    hazard: "–",
+    what: "the neighbours of a crashing timer are set aside with it",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `${DEFINE}/timer_planner.ts`,
+      find: `count > (name === FIRE ? 1 : 0)`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "broken-command-keeps-running",
+    hazard: "–",
+    what: "each timer of a broken command costs several failovers",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `${DEFINE}/timers.ts`,
+      find: `MAX_CULPRITS = 3`,
+      replace: `MAX_CULPRITS = Infinity`,
+    }],
+  },
+  {
+    id: "handler-swallows-its-budget",
+    hazard: "–",
+    what: "a handler that catches `tooSlow` commits half of its work",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `${DEFINE}/state_view.ts`,
+      find: `budget?.assertKept();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "pause-counts-as-work",
+    hazard: "–",
+    what: "a pause of the process fails a small handler",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `${DEFINE}/time_budget.ts`,
+      find: `Math.min(gapMs, this.#longestGapMs)`,
+      replace: `gapMs`,
+    }],
+  },
+  {
+    id: "command-visits-every-leader",
+    hazard: "–",
+    what: "a command that deposes leaders is resent until its deadline",
+    tests: HARM_TESTS,
+    patches: [{
+      file: `src/host/calls/proposal.ts`,
+      find: `MAX_LEADERS = 3`,
+      replace: `MAX_LEADERS = Infinity`,
+    }],
+  },
+  {
+    id: "failed-timer-keeps-its-writes",
+    hazard: "–",
+    what: "the writes of a timer's command are stored although it has thrown",
+    tests: TIMER_TESTS,
+    patches: [{
+      file: `${DEFINE}/fork.ts`,
+      find: `[NO_VALUE, retry.writes(), []]`,
+      replace: `[NO_VALUE, [...transaction.writes(), ...retry.writes()], []]`,
+    }],
+  },
+  {
+    id: "raise-keeps-the-cursor",
+    hazard: "–",
+    what:
+      "the rewrite for a new version skips the rows of the previous rewrite",
+    tests: MIGRATION_TESTS,
+    patches: [{
+      file: `${DEFINE}/migrations.ts`,
+      find: `oldest : version]);
+    meta.delete(CURSOR_KEY);`,
+      replace: `oldest : version]);`,
+    }],
+  },
+  {
+    id: "check-ignores-new-rows",
+    hazard: "–",
+    what: "rows that the old leader writes after the scan are not checked",
+    tests: CHECK_TESTS,
+    patches: [{
+      file: `${DEFINE}/release_check.ts`,
+      find: `if (write.length === 4) this.#written.push([write[0], write[1]]);`,
+      replace: `void write;`,
+    }],
+  },
+  {
+    id: "check-ends-at-first-repair",
+    hazard: "–",
+    what: "repairing one bad row hides the others",
+    tests: CHECK_TESTS,
+    patches: [{
+      file: `${DEFINE}/release_check.ts`,
+      find: `if (!isClean) this.#scan = "due";`,
+      replace: `if (!isClean) this.#scan = "done";`,
+    }],
+  },
+  {
+    id: "rolled-back-release-stays-trusted",
+    hazard: "–",
+    what: "the second attempt at a release skips the check",
+    tests: CHECK_TESTS,
+    patches: [{
+      file: `${DEFINE}/stamp.ts`,
+      find: `own === previous ? "" : current`,
+      replace: `current`,
+    }],
+  },
+  {
+    id: "checking-leader-executes",
+    hazard: "–",
+    what: "a leader raises the version before its check has ended",
+    tests: CHECK_TESTS,
+    patches: [{
+      file: "src/host/context/upgrades.ts",
+      find: `if (checkedPercent !== undefined) return true;`,
+      replace: `void checkedPercent;`,
+    }],
+  },
+  {
+    id: "refused-leader-executes",
+    hazard: "–",
+    what: "a refused release runs commands if no other can lead",
+    tests: CHECK_TESTS,
+    patches: [{
+      file: "src/rsm/versions.ts",
+      find: `if (versions?.problem === undefined) return undefined;`,
+      replace: `if (versions?.problem !== "") return undefined;`,
+    }],
+  },
+  {
+    id: "row-migrates-twice",
+    hazard: "–",
+    what: "a migration also converts the rows that its own version has written",
+    tests: MIGRATION_TESTS,
+    patches: [{
+      file: `${DEFINE}/transaction.ts`,
+      find: `version > written`,
+      replace: `version >= written`,
+    }],
+  },
+  {
+    id: "bug-passes-as-refusal",
+    hazard: "–",
+    what: "a handler's bug reaches the caller as a deliberate HandlerError",
+    tests: ["tests/unit/machines/define/handlers_test.ts"],
+    patches: [{
+      file: `${DEFINE}/calls.ts`,
+      find: `, isBug: true`,
+      replace: ``,
+    }],
+  },
+];

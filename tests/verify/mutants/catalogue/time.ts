@@ -1,0 +1,406 @@
+/**
+ * Bugs in leases, in quiesced groups and in the detection of hanging disks.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+const ELECTION = "src/core/election.ts";
+const QUIESCE = "src/core/quiesce.ts";
+const RAFT = "src/core/raft.ts";
+const RAW_NODE = "src/core/raw_node.ts";
+const READS = "src/core/reads.ts";
+const STEP = "src/core/step.ts";
+const TRANSFER = "src/core/transfer.ts";
+
+/** Leases (thesis §6.4.1). */
+const LEASES: readonly Mutant[] = [
+  {
+    id: "lease-from-arrival",
+    hazard: "H95",
+    what: "a lease starts when a heartbeat is responded, not when it is sent",
+    tests: ["tests/unit/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `const sentAt = Math.min(message.sentAt, raft.now);`,
+      replace: `const sentAt = raft.now;`,
+    }],
+  },
+  {
+    id: "timestamp-returned-at-once",
+    hazard: "H95",
+    what: "a leader returns a timestamp before it has confirmed its leadership",
+    tests: ["tests/unit/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `progress.timestamps.reach(certainAt);`,
+      replace: `progress.timestamps.reach(Infinity);`,
+    }],
+  },
+  {
+    id: "lease-during-transfer",
+    hazard: "H99",
+    what: "a leader keeps its lease during a leadership transfer",
+    tests: ["tests/unit/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find:
+        `if (raft.lease.isForfeited || raft.transferTarget !== null) return -Infinity;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "lease-after-transfer",
+    hazard: "H99, H115",
+    what: "a leader uses its lease again after a failed leadership transfer",
+    tests: ["tests/unit/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find:
+        `if (raft.lease.isForfeited || raft.transferTarget !== null) return -Infinity;`,
+      replace: `if (raft.transferTarget !== null) return -Infinity;`,
+    }],
+  },
+  {
+    id: "lease-before-commit-in-term",
+    hazard: "H93",
+    what:
+      "a new leader has a lease before it has committed an entry of its term",
+    tests: ["tests/unit/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `if (!raft.committedInTerm) return -Infinity;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "lease-grant-forgotten-at-start",
+    hazard: "H95",
+    what: "a restarted member forgets its lease grant",
+    tests: ["tests/unit/core/lease_test.ts"],
+    patches: [{
+      file: RAFT,
+      find: `mayHaveGranted ? this.config.electionTicks : 0,`,
+      replace: `mayHaveGranted ? 0 : 0,`,
+    }],
+  },
+  {
+    id: "earlier-lease-ignored",
+    hazard: "H95",
+    what: "a restart that disables leases ends a lease grant",
+    tests: ["tests/unit/host/member/changed_timing_test.ts"],
+    patches: [{
+      file: RAFT,
+      find: `restored.grantedTicks ?? 0,`,
+      replace: `0,`,
+    }],
+  },
+  {
+    id: "earlier-lease-shortened",
+    hazard: "H95",
+    what: "a short lease grant replaces a longer one from before the restart",
+    tests: ["tests/unit/host/member/changed_timing_test.ts"],
+    patches: [{
+      file: READS,
+      find: `raft.lease.ignoreCandidateTicks < electionTicks`,
+      replace: `electionTicks > 0`,
+    }],
+  },
+  {
+    id: "earlier-lease-forgotten",
+    hazard: "H95",
+    what: "a shorter lease duration is stored before the earlier lease ends",
+    tests: ["tests/unit/host/member/changed_timing_test.ts"],
+    patches: [{
+      file: "src/host/tombstones.ts",
+      find: `if (storedMs <= leaseMs) return void await save();`,
+      replace: `await save(); if (storedMs <= leaseMs) return;`,
+    }],
+  },
+  {
+    id: "lease-grant-not-kept",
+    hazard: "H95",
+    what: "a member breaks its lease grant",
+    patches: [{
+      file: STEP,
+      find:
+        `(isBoundByLease(raft, message) || isNew && isSticky(raft, message))`,
+      replace: `isNew && raft.id === 0 && isBoundByLease(raft, message)`,
+    }],
+  },
+  {
+    id: "lease-grant-ends-early",
+    hazard: "H95",
+    what: "a member keeps its lease grant for half the time",
+    patches: [
+      {
+        file: READS,
+        find: `raft.lease.ignoreCandidateTicks = electionTicks;`,
+        replace: `raft.lease.ignoreCandidateTicks = electionTicks >> 1;`,
+      },
+      {
+        file: STEP,
+        find: `return raft.electionElapsed < electionTicks;`,
+        replace: `return raft.electionElapsed < electionTicks >> 1;`,
+      },
+    ],
+  },
+  {
+    id: "lease-holder-campaigns",
+    hazard: "H95",
+    what: "a member campaigns before its lease grant has ended",
+    tests: ["tests/unit/core/lease_test.ts"],
+    patches: [{
+      file: ELECTION,
+      find:
+        `if (kind !== "transfer" && raft.lease.ignoreCandidateTicks > 0) return false;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "lease-by-learners",
+    hazard: "H95, H100",
+    what: "a leader counts the grants of learners for its lease",
+    tests: ["tests/unit/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `return jointIndex(conf.voters, conf.votersOutgoing, reachedBy);`,
+      replace: `return jointIndex(
+    [...conf.voters, ...conf.learners],
+    conf.votersOutgoing,
+    reachedBy,
+  );`,
+    }],
+  },
+  {
+    id: "lease-by-one-voter",
+    hazard: "H95",
+    what: "the grant of a single voter gives the leader a lease",
+    tests: ["tests/unit/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `return jointIndex(conf.voters, conf.votersOutgoing, reachedBy);`,
+      replace: `return Math.max(
+    ...conf.voters.filter((id) => id !== raft.id).map(reachedBy),
+  );`,
+    }],
+  },
+  {
+    id: "lease-by-one-half",
+    hazard: "H95, §4.3",
+    what:
+      "the new half of a joint configuration gives the leader a lease alone",
+    tests: ["tests/unit/core/lease_test.ts"],
+    patches: [{
+      file: READS,
+      find: `return jointIndex(conf.voters, conf.votersOutgoing, reachedBy);`,
+      replace: `return jointIndex(conf.voters, [], reachedBy);`,
+    }],
+  },
+  {
+    id: "lease-over-suspension",
+    hazard: "H117",
+    what: "a lease remains valid after the clock has jumped",
+    tests: ["tests/unit/core/lease_test.ts"],
+    patches: [
+      {
+        file: READS,
+        find: `raft.lease.lowWaterMarkMs = raft.now;`,
+        replace: ``,
+      },
+      {
+        file: READS,
+        find: `for (const progress of raft.tracker.progress.values()) {
+    progress.grantedUntilMs = -Infinity;
+  }`,
+        replace: ``,
+      },
+    ],
+  },
+];
+
+/** Bugs in quiesced groups and in the detection of hanging disks. */
+const QUIESCING: readonly Mutant[] = [
+  {
+    id: "quiesced-never-wakes",
+    hazard: "H107",
+    what: "messages do not wake a quiesced member",
+    tests: ["tests/unit/core/quiesce_test.ts"],
+    patches: [{
+      file: STEP,
+      find: `if (raft.quiescence.isQuiesced && isWaking(raft, message)) {
+    wake(raft, message.from);
+  }`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "proposal-does-not-wake",
+    hazard: "H107",
+    what: "a proposal does not wake a quiesced leader",
+    tests: ["tests/unit/core/quiesce_test.ts"],
+    patches: [{
+      file: RAW_NODE,
+      find: `wake(this.#raft, null);
+    return submit(this.#raft, { requestId, commands, change: null });`,
+      replace:
+        `return submit(this.#raft, { requestId, commands, change: null });`,
+    }],
+  },
+  {
+    id: "quiesce-without-agreement",
+    hazard: "H107",
+    what: "a follower quiesces although it has more entries than the leader",
+    tests: ["tests/unit/core/quiesce_test.ts"],
+    patches: [{
+      file: QUIESCE,
+      find: `log.lastIndex === message.commitIndex;`,
+      replace: `log.lastIndex >= message.commitIndex;`,
+    }],
+  },
+  {
+    id: "quiesced-follower-unheard",
+    hazard: "H107",
+    what: "a follower that cannot quiesce yet does not tell the leader",
+    tests: ["tests/unit/core/quiesce_test.ts"],
+    patches: [
+      {
+        file: QUIESCE,
+        find: `quiescence.end();
+    ping(raft, message.from);`,
+        replace: ``,
+      },
+      {
+        file: QUIESCE,
+        find: `if (progress.matchIndex < log.lastIndex) return false;`,
+        replace: ``,
+      },
+      {
+        file: QUIESCE,
+        find: `if (progress.state !== "replicate") return false;`,
+        replace: `if (progress.nextIndex < 0) return false;`,
+      },
+      {
+        file: STEP,
+        find: `case "quiesce":
+      hearLeader(raft, message.from);`,
+        replace: `case "quiesce":
+      raft.electionElapsed = -Infinity;`,
+      },
+    ],
+  },
+  {
+    id: "quiesce-forgets-absent",
+    hazard: "H107",
+    what: "a quiesced leader does not remember which members were absent",
+    patches: [{
+      file: QUIESCE,
+      find:
+        `quiescence.absent = raft.tracker.members.filter((id) => isSilent(raft, id));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "late-pings-ignored",
+    hazard: "H107",
+    what: "late pings do not wake a quiesced member",
+    tests: ["tests/unit/host/member/quiesce_test.ts"],
+    patches: [{
+      file: "src/host/engine/peer_states.ts",
+      find: `return "late";`,
+      replace: `return "unchanged";`,
+    }],
+  },
+  {
+    id: "inbound-loss-ignored",
+    hazard: "H107",
+    what: "the end of a peer's connection is not reported",
+    tests: ["tests/unit/transports/link/idle_test.ts"],
+    patches: [{
+      file: "transports/link/inbound.ts",
+      find: `if (!hasOther)`,
+      replace: `if (hasOther)`,
+    }],
+  },
+  {
+    id: "autopilot-never-wakes",
+    hazard: "H107",
+    what: "the autopilot judges a quiesced group without waking it",
+    tests: ["tests/unit/host/autopilot_test.ts"],
+    patches: [{
+      file: "src/host/autopilot.ts",
+      find: `else this.#group.barrier().catch(noop);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "autopilot-counts-quiescence",
+    hazard: "H107",
+    what: "the autopilot takes quiesced members for gone",
+    tests: ["tests/unit/host/autopilot_test.ts"],
+    patches: [{
+      file: "src/host/autopilot.ts",
+      find: `if (this.#isComplete(status)) this.#health = new Map();`,
+      replace: `if (this.#isComplete(status)) noop();`,
+    }],
+  },
+  {
+    id: "quiesce-needs-everybody",
+    hazard: "H107",
+    what: "a group cannot quiesce while one member is down",
+    patches: [{
+      file: QUIESCE,
+      find: `if (isSilent(raft, id)) continue;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "stalled-leader-stays",
+    hazard: "H20",
+    what: "a leader with a hanging disk continues to lead",
+    tests: ["tests/unit/core/stall_test.ts"],
+    patches: [{
+      file: TRANSFER,
+      find: `if (!raft.isStalled || raft.transferTarget !== null) return;`,
+      replace: `if (raft.id > 0) return;`,
+    }],
+  },
+  {
+    id: "hung-machine-leads",
+    hazard: "H20",
+    what: "a leader whose apply() never returns continues to lead",
+    tests: ["tests/unit/host/member/hanging_machines_test.ts"],
+    patches: [{
+      file: "src/host/member/member.ts",
+      find: `machineWatch.isStalled || this.snapshots.isBlocked`,
+      replace: `this.snapshots.isBlocked`,
+    }],
+  },
+  {
+    id: "blocked-leader-leads",
+    hazard: "H20",
+    what:
+      "a leader that cannot send a snapshot to its quorum continues to lead",
+    tests: ["tests/unit/host/snapshots/resuming_test.ts"],
+    patches: [{
+      file: "src/host/member/member.ts",
+      find: `machineWatch.isStalled || this.snapshots.isBlocked`,
+      replace: `machineWatch.isStalled`,
+    }],
+  },
+  {
+    id: "tick-delay-with-fraction",
+    hazard: "H119",
+    what:
+      "the ticker waits for a fraction of a millisecond that the clock drops",
+    tests: ["tests/unit/host/engine/coarse_clock_test.ts"],
+    patches: [{
+      file: "src/util/timers.ts",
+      find: `const wholeMs = Math.ceil(delayMs);`,
+      replace: `const wholeMs = delayMs;`,
+    }],
+  },
+];
+
+/** All mutants of this file. */
+export const TIME: readonly Mutant[] = [...LEASES, ...QUIESCING];

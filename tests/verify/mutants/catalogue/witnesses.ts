@@ -1,0 +1,132 @@
+/**
+ * Bugs of witnesses without a machine, and of the idle connections that let them
+ * hibernate.
+ *
+ * @module
+ */
+import type { Mutant } from "../mutant.ts";
+
+/** All mutants of this file. */
+export const WITNESS_MUTANTS: readonly Mutant[] = [
+  {
+    id: "witness-role-not-in-cluster-id",
+    hazard: "H89",
+    what: "lists that disagree on a witness bootstrap together",
+    tests: ["tests/unit/host/initial_witness_test.ts"],
+    patches: [{
+      file: "src/host/first_start.ts",
+      find: `[deployment, group, sortedById(members)]`,
+      replace: `[deployment, group, withoutRoles(sortedById(members))]`,
+    }],
+  },
+  {
+    id: "witness-quorum-listed",
+    hazard: "H89",
+    what: "the initial witnesses may be a quorum",
+    tests: ["tests/unit/host/initial_witness_test.ts"],
+    patches: [{
+      file: "src/host/settings.ts",
+      find: `witnesses < majority(`,
+      replace: `witnesses <= majority(`,
+    }],
+  },
+  {
+    id: "witness-joins-as-voter",
+    hazard: "H89",
+    what: "a listed witness joins as a data member",
+    tests: ["tests/unit/host/initial_witness_test.ts"],
+    patches: [{
+      file: "src/host/discovery/responses.ts",
+      find: `wanted ?? "staging"`,
+      replace: `"staging"`,
+    }],
+  },
+  {
+    id: "witness-replaces-voter",
+    hazard: "H89",
+    what: "a wrong list turns a wiped voter into a witness",
+    tests: ["tests/unit/host/initial_witness_test.ts"],
+    patches: [{
+      file: "src/host/discovery/responses.ts",
+      find: `return isAdmitted ?`,
+      replace: `return true ?`,
+    }],
+  },
+  {
+    id: "witness-acknowledges-data",
+    hazard: "H89",
+    what: "a member without a machine acknowledges commands",
+    tests: ["tests/unit/host/initial_witness_test.ts"],
+    patches: [{
+      file: "src/host/member/witness.ts",
+      find: `!receivesData && `,
+      replace: ``,
+    }],
+  },
+  {
+    id: "witness-blocks-version",
+    hazard: "H89",
+    what: "a command version waits for the release of a witness",
+    tests: ["tests/unit/host/member/command_versions_test.ts"],
+    patches: [{
+      file: "src/host/member/version_activation.ts",
+      find: ` && !core.conf.witnesses.includes(id)`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "idle-trusts-old-version",
+    hazard: "H107",
+    what: "a leader trusts the version of a silent member",
+    tests: ["tests/unit/host/member/command_versions_test.ts"],
+    patches: [{
+      file: "src/host/member/version_activation.ts",
+      find: `silentMs >= electionMs`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "idle-forwards-blindly",
+    hazard: "H107",
+    what: "a follower forwards a write to a leader that may be long gone",
+    tests: ["tests/unit/host/context/idle_links_test.ts"],
+    patches: [{
+      file: "src/host/context/idle_links.ts",
+      find: `this.#wasQuiesced = this.#core.quiesced;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "idle-wakes-only-leader",
+    hazard: "H107",
+    what: "the other voters wake only at the first campaign",
+    tests: ["tests/unit/host/context/idle_links_test.ts"],
+    patches: [{
+      file: "src/core/quiesce.ts",
+      find: `if (cause !== null) return;`,
+      replace: `return;`,
+    }],
+  },
+  {
+    id: "idle-probes-witness",
+    hazard: "H107",
+    what: "whileLeading keeps a witness from hibernating",
+    tests: ["tests/unit/host/context/idle_links_test.ts"],
+    patches: [{
+      file: "src/host/context/idle_links.ts",
+      find: ` || witnesses.includes(id)`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "idle-balance-keeps-timer",
+    hazard: "H107",
+    what: "a host with one group keeps a timer after a peer has returned",
+    tests: ["tests/unit/host/context/idle_links_test.ts"],
+    patches: [{
+      file: "src/host/leader_balance.ts",
+      find: `this.#options.groups().length <= 1`,
+      replace: `false`,
+    }],
+  },
+];

@@ -1,0 +1,221 @@
+/** Uses the npm package as a new user would: with the newest version of everything. */
+import { spawnSync } from "node:child_process";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import process from "node:process";
+import { before, describe, it } from "node:test";
+import { assertEquals, assertStringIncludes } from "@std/assert";
+import { buildNpmPackage } from "../../../tools/build_npm.ts";
+import { freeAddress, freePorts } from "../../support/ports.ts";
+import { present } from "../../support/present.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { until } from "../../support/waiting.ts";
+import {
+  tutorialFile,
+  tutorialSettings,
+} from "../../support/e2e/docs/tutorial.ts";
+import { TestProcess } from "../../support/e2e/process.ts";
+
+const LINK = "https://raft.github.io";
+const MACHINE = tutorialFile("machine.ts");
+const POLLING = { limitMs: 60_000, everyMs: 200 };
+
+const runtimes = temporaryDirectory();
+const env = {
+  // npm also runs on the newest Node, because it avoids versions of a package
+  // whose `engines` exclude the current one.
+  PATH: `node_modules/.bin:${runtimes}/node_modules/.bin:${process.env.PATH}`,
+  NEXT_TELEMETRY_DISABLED: "1",
+};
+let tarball: string;
+
+function run(cwd: string, command: string): void {
+  const { status, stderr, stdout } = spawnSync("sh", ["-ec", command], {
+    cwd,
+    env: { ...process.env, ...env },
+    encoding: "utf8",
+  });
+  assertEquals(status, 0, `${command}: ${stdout}${stderr}`);
+}
+
+function save(cwd: string, file: string, text: string): void {
+  mkdirSync(dirname(join(cwd, file)), { recursive: true });
+  writeFileSync(join(cwd, file), text);
+}
+
+function createProject(packages: string): string {
+  const cwd = temporaryDirectory();
+  save(cwd, "package.json", "{}");
+  save(cwd, "machine.ts", MACHINE);
+  run(cwd, `npm install ${tarball} zod ${packages}`);
+  return cwd;
+}
+
+function start(cwd: string, command: string): AsyncDisposable {
+  const child = new TestProcess(command.split(" "), { cwd, env });
+  child.onLine("err", console.error);
+  // After a SIGKILL, the server process of `next dev` would keep running.
+  return {
+    [Symbol.asyncDispose]: async () => void await child.signal("SIGTERM"),
+  };
+}
+
+/** Returns the status and the body of the response. */
+async function request(url: string, init?: RequestInit): Promise<string> {
+  const response = await fetch(url, init);
+  return `${response.status} ${await response.text()}`;
+}
+
+async function waitForResponse(url: string, expected: RegExp): Promise<void> {
+  await until(async () => expected.test(await request(url).catch(String)), {
+    ...POLLING,
+    what: `get ${expected} from ${url}`,
+  });
+}
+
+before(() => {
+  tarball = buildNpmPackage(runtimes);
+  save(runtimes, "package.json", "{}");
+  run(runtimes, "npm install deno@latest bun@latest node@latest");
+});
+
+describe("the tutorial", () => {
+  const page = readFileSync("docs/getting-started/service.md", "utf8");
+  const setup = present(/```sh \[npm\]\n(npm install .*?)```/s.exec(page)?.[1]);
+
+  for (const hono of ["hono@latest", "hono@4.11.2"]) {
+    it(`compiles and runs on Deno, Bun and Node with ${hono}`, async () => {
+      const cwd = createProject("typescript @types/node");
+      run(cwd, setup.replace(" hono ", ` ${hono} `));
+      save(cwd, "service.ts", tutorialFile("service.ts"));
+      run(
+        cwd,
+        "tsc --noEmit --strict --skipLibCheck --module nodenext --types node --allowImportingTsExtensions service.ts",
+      );
+
+      const ports = await freePorts(6);
+      const settings = tutorialSettings()
+        .replace(/700(\d)/g, (_, id) => `${ports[id - 1]}`);
+      save(cwd, ".env", settings);
+      await using members = new AsyncDisposableStack();
+      const urls = ["deno run -A", "bun", "node"].map((runtime, at) => {
+        const args = `127.0.0.1 ${ports[at]} ${ports[at + 3]}`;
+        members.use(
+          start(cwd, `${runtime} --env-file=.env service.ts ${args}`),
+        );
+        return `http://127.0.0.1:${ports[at + 3]}`;
+      });
+      for (const url of urls) {
+        await waitForResponse(`${url}/admin/readyz`, /^200/);
+      }
+
+      const create = { method: "POST", body: LINK };
+      assertEquals(await request(`${urls[0]}/links/raft`, create), "201 ");
+      for (const url of urls) {
+        const link = `${url}/links/raft`;
+        assertEquals(await request(link), `200 {"url":"${LINK}"}`);
+        assertEquals(await request(link, create), '409 {"code":"taken"}');
+        for (const path of ["/admin", "/admin/", "/admin/openapi.json"]) {
+          assertEquals((await request(url + path)).slice(0, 3), "200", path);
+        }
+        run(
+          cwd,
+          `BALSA_ENDPOINT=${url}/admin BALSA_TOKEN=local-token balsa members`,
+        );
+      }
+    });
+  }
+});
+
+describe("a test cluster", () => {
+  it("fails over under the fake timers of Vitest and Bun, or says why it cannot", () => {
+    const cwd = createProject("vitest");
+    const imports = `
+      import { expect, test, vi } from "vitest";
+      import { newLinks } from "./machine.ts";
+    `;
+    const failover = `${imports}
+      import { startTestCluster } from "@balsa/raft/testing";
+      test("fails over", async () => {
+        vi.useFakeTimers();
+        await using cluster = await startTestCluster(newLinks);
+        const link = { slug: "raft", url: "${LINK}" };
+        const first = await cluster.leader();
+        await first.commands.create(link);
+        await cluster.crash(first.id);
+        const second = await cluster.leader();
+        await expect(second.commands.create(link)).rejects.toThrow("taken");
+      });
+    `;
+    const lateImport = `${imports}
+      vi.useFakeTimers();
+      const { startTestCluster } = await import("@balsa/raft/testing");
+      test("explains", () => expect(startTestCluster(newLinks)).rejects.toThrow("fake timers"));
+    `;
+    save(cwd, "failover.test.ts", failover);
+    save(cwd, "late_import.test.ts", lateImport);
+    run(cwd, "vitest run; bun test failover; bun test late_import");
+  });
+});
+
+describe("a member shared by a Next.js page and route", () => {
+  const FILES = {
+    "probe.js": `
+      import { HandlerError, isRaftError } from "@balsa/raft";
+      import { getMember } from "./member";
+      export async function probe() {
+        const { commands } = await getMember();
+        const create = (url) => commands.create({ slug: "raft", url }).catch((error) => error);
+        await create("${LINK}");
+        const error = await create("${LINK}");
+        return [error.code, error instanceof HandlerError, isRaftError(await create("?"))].join();
+      }`,
+    "app/layout.js":
+      "export default ({ children }) => <html><body>{children}</body></html>;",
+    "app/page.js": `
+      import { probe } from "../probe";
+      export const dynamic = "force-dynamic";
+      export default async () => <p>{await probe()}</p>;`,
+    "app/api/route.js": `
+      import { probe } from "../../probe";
+      export const GET = async () => new Response(await probe());`,
+  };
+  let cwd: string;
+  let url: string;
+
+  function startNext(command: "dev" | "start"): AsyncDisposable {
+    return start(cwd, `next ${command} -H 127.0.0.1 -p ${new URL(url).port}`);
+  }
+
+  async function assertServes(code: string): Promise<void> {
+    await waitForResponse(`${url}/api`, new RegExp(`^200 ${code}`));
+    for (const path of ["/", "/api", "/"]) {
+      assertStringIncludes(await request(url + path), `${code},true,true`);
+    }
+  }
+
+  before(async () => {
+    cwd = createProject(
+      "next react react-dom typescript @types/node @types/react",
+    );
+    const member = tutorialFile("member.ts", "docs/guides/hosts.md")
+      .replaceAll("127.0.0.1:7001", await freeAddress());
+    save(cwd, "member.ts", member);
+    for (const [file, text] of Object.entries(FILES)) save(cwd, file, text);
+    url = `http://${await freeAddress()}`;
+  });
+
+  it("throws errors that both the page and the route recognize in a production build", async () => {
+    run(cwd, "next build");
+    await using _server = startNext("start");
+    await assertServes("taken");
+  });
+
+  it("runs the new handlers after each edit under next dev", async () => {
+    await using _server = startNext("dev");
+    for (const code of ["first", "second", "third"]) {
+      save(cwd, "machine.ts", MACHINE.replace("taken", code));
+      await assertServes(code);
+    }
+  });
+});

@@ -1,0 +1,81 @@
+/** Runs examples/sqlite with one member each on Deno, Bun and Node. */
+import { assertEquals } from "@std/assert";
+import { cp } from "node:fs/promises";
+import { after, before, describe, it } from "node:test";
+import { bundle } from "../../../tools/programs.ts";
+import { freePorts } from "../../support/ports.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { TestProcess } from "../../support/e2e/process.ts";
+import { commandFor, SQLITE_RUNTIMES } from "../../support/e2e/runtimes.ts";
+
+describe("examples/sqlite", () => {
+  const directory = temporaryDirectory();
+  let servers: TestProcess[] = [];
+  let addresses: string[] = [];
+
+  async function start(): Promise<void> {
+    servers = SQLITE_RUNTIMES.map((runtime, at) => {
+      const env = {
+        HTTP_URL: `http://${addresses[at]}`,
+        RAFT_ADDRESS: `${addresses[at + 3]}`,
+        MEMBERS: addresses.slice(3).join(),
+        RAFT_SECRET: "only-for-members-on-this-host-0123",
+        ADMIN_TOKEN: "local-token",
+        DATA_DIRECTORY: `${directory}/${at}`,
+        DRAIN_MS: "0",
+      };
+      const command = commandFor(runtime, `${directory}/main.mjs`);
+      return new TestProcess(command, { env });
+    });
+    await Promise.all(servers.map((server) => server.line(/dashboard/)));
+  }
+
+  async function ask(at: number, path: string, body?: unknown) {
+    const response = await fetch(`http://${addresses[at % 3]}${path}`, {
+      headers: { authorization: "Bearer local-token" },
+      ...body !== undefined && { method: "POST", body: JSON.stringify(body) },
+    });
+    return { status: response.status, body: await response.json() };
+  }
+
+  before(async () => {
+    bundle("-o", `${directory}/main.mjs`, "examples/sqlite/main.ts");
+    await cp("examples/sqlite/migrations", `${directory}/migrations`, {
+      recursive: true,
+    });
+    addresses = (await freePorts(6)).map((port) => `127.0.0.1:${port}`);
+  });
+  after(async () => {
+    for (const server of servers) await server.signal("SIGKILL");
+  });
+
+  it("sells only what is in stock, and keeps its data after SIGTERM", async () => {
+    await start();
+    const raft = { id: 1, name: "raft", stock: 4 };
+    const oar = { id: 2, name: "oar", stock: 9 };
+    assertEquals(await ask(0, "/products", raft), { status: 201, body: raft });
+    assertEquals((await ask(1, "/products", raft)).status, 409);
+    assertEquals(await ask(2, "/products", oar), { status: 201, body: oar });
+    assertEquals((await ask(0, "/orders", {})).status, 400);
+    assertEquals((await ask(1, "/admin/status")).status, 200);
+
+    const order = [1, 2].map((product) => ({ product, quantity: 1 }));
+    const responses = await Promise.all(
+      Array.from({ length: 12 }, (_, at) => ask(at, "/orders", order)),
+    );
+    assertEquals(
+      responses.map(({ body, status }) => body.items?.length ?? status).sort(),
+      [1, 1, 1, 1, 1, 2, 2, 2, 2, 409, 409, 409],
+    );
+
+    for (const server of servers) {
+      const { code, err } = await server.signal("SIGTERM");
+      assertEquals(code, 0, err);
+    }
+    await start();
+    const soldOut = [{ ...raft, stock: 0 }, { ...oar, stock: 0 }];
+    for (const at of servers.keys()) {
+      assertEquals((await ask(at, "/products")).body, soldOut);
+    }
+  });
+});
