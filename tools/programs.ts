@@ -29,9 +29,7 @@ const SOURCES: readonly string[] = [
   "mod.ts",
   "src",
   "storage",
-  "tests/support/e2e",
   "tests/support",
-  "tests/support/transports/websocket/servers.ts",
   "tools/dev",
   "transports",
 ];

@@ -6,7 +6,7 @@ import { assertMentions } from "../../support/messages.ts";
 import {
   assertRefused,
   call,
-  Cluster,
+  InMemoryCluster,
   TOKEN,
 } from "../../support/admin/cluster.ts";
 
@@ -38,7 +38,7 @@ const OPERATE = [
 ];
 const ALL = [...OPEN, ...READ, ...INSPECT, ...OPERATE];
 
-const cluster = new Cluster();
+const cluster = new InMemoryCluster();
 
 const appWith = (options: AdminOptions) =>
   adminApp(cluster.at(1).member, options);

@@ -11,12 +11,12 @@ import { until } from "../../support/waiting.ts";
 import {
   assertRefused,
   call,
-  Cluster,
+  InMemoryCluster,
   TOKEN,
   untilShown,
 } from "../../support/admin/cluster.ts";
 
-const cluster = new Cluster();
+const cluster = new InMemoryCluster();
 
 describe("adminApp()", () => {
   afterEach(() => cluster.stop());

@@ -15,7 +15,7 @@ import { present } from "../../support/present.ts";
 import {
   assertRefused,
   call,
-  Cluster,
+  InMemoryCluster,
   TOKEN,
 } from "../../support/admin/cluster.ts";
 
@@ -127,7 +127,7 @@ it("a host with an empty disk is not ready until it has joined all groups", () =
   }));
 
 it("a program without a catalog refuses to create a group", async () => {
-  const cluster = await new Cluster().start(1);
+  const cluster = await new InMemoryCluster().start(1);
   const answer = await call(cluster.at(1).app, "POST /groups", { group: "a" });
   await cluster.stop();
   assertRefused(answer, 409, "noCatalog");

@@ -4,7 +4,11 @@ import { after, before, describe, it } from "node:test";
 import { adminApp, refuseForeignPages } from "@balsa/raft/admin";
 import { Hono } from "hono";
 import { assertMentions } from "../../support/messages.ts";
-import { assertRefused, call, Cluster } from "../../support/admin/cluster.ts";
+import {
+  assertRefused,
+  call,
+  InMemoryCluster,
+} from "../../support/admin/cluster.ts";
 
 type Headers = Record<string, string>;
 
@@ -123,7 +127,7 @@ describe("refuseForeignPages()", () => {
 });
 
 describe("The admin app without tokens", () => {
-  const cluster = new Cluster();
+  const cluster = new InMemoryCluster();
   let app: Hono;
   before(async () => {
     const { member } = (await cluster.start(1)).at(1);

@@ -11,11 +11,11 @@ import { until } from "../../support/waiting.ts";
 import {
   assertRefused,
   call,
-  Cluster,
+  InMemoryCluster,
   TOKEN,
 } from "../../support/admin/cluster.ts";
 
-const cluster = new Cluster();
+const cluster = new InMemoryCluster();
 
 function follower() {
   return present(

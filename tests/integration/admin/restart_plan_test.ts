@@ -9,7 +9,11 @@ import type { PlannedMember } from "../../../src/admin/schemas.ts";
 import { Journal } from "../../support/host/machines.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { until } from "../../support/waiting.ts";
-import { assertRefused, call, Cluster } from "../../support/admin/cluster.ts";
+import {
+  assertRefused,
+  call,
+  InMemoryCluster,
+} from "../../support/admin/cluster.ts";
 
 /**
  * Describes members: `V` voter, `L` leader, `l` learner, `W` witness; `-` is not
@@ -103,7 +107,7 @@ describe("planRestart() with a witness", () => {
 });
 
 describe("GET /restart-plan", () => {
-  const cluster = new Cluster();
+  const cluster = new InMemoryCluster();
   afterEach(() => cluster.stop());
 
   /** Waits until member 1 gives these reasons for the members 1, 2 and 3. */

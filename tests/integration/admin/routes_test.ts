@@ -1,10 +1,10 @@
 /** Tries every route of the admin app, so that a new one is covered too. */
 import { assertEquals } from "@std/assert";
 import { it } from "node:test";
-import { Cluster } from "../../support/admin/cluster.ts";
+import { InMemoryCluster } from "../../support/admin/cluster.ts";
 
 it("The admin app serves only health checks and static pages without a token", async () => {
-  const cluster = await new Cluster().start(1);
+  const cluster = await new InMemoryCluster().start(1);
   try {
     const { app } = cluster.at(1);
     const open = new Set<string>();

@@ -16,7 +16,7 @@ import { Journal } from "../../support/host/machines.ts";
 import { serveNatively } from "../../support/native_server.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { until } from "../../support/waiting.ts";
-import { Cluster, TOKEN } from "../../support/admin/cluster.ts";
+import { InMemoryCluster, TOKEN } from "../../support/admin/cluster.ts";
 
 function start(admin: AdminServerOptions, others: object = { id: 1 }) {
   return startMember({
@@ -54,7 +54,7 @@ const POST = "POST /snapshot HTTP/1.1";
 const LOCAL = "host: localhost";
 
 describe("A mounted admin app", () => {
-  const cluster = new Cluster({ realIo: true });
+  const cluster = new InMemoryCluster({ realIo: true });
   afterEach(() => cluster.stop());
 
   it("works on the runtime's native server, and lets it close after a drain", async () => {

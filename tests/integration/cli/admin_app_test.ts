@@ -9,7 +9,7 @@ import { Hono } from "hono";
 import { Journal } from "../../support/host/machines.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
-import { Cluster, TOKEN } from "../../support/admin/cluster.ts";
+import { InMemoryCluster, TOKEN } from "../../support/admin/cluster.ts";
 import { balsa, withServer } from "../../support/cli/run.ts";
 
 /** Runs a command, asserts that it succeeds, and returns its output. */
@@ -17,9 +17,9 @@ type Operate = (line: string) => Promise<string>;
 
 /** Runs a test whose commands go to member 1 of three. */
 async function withCluster(
-  test: (operate: Operate, cluster: Cluster) => Promise<void>,
+  test: (operate: Operate, cluster: InMemoryCluster) => Promise<void>,
 ): Promise<void> {
-  const cluster = await new Cluster({ realIo: true }).start(3);
+  const cluster = await new InMemoryCluster({ realIo: true }).start(3);
   const file = join(temporaryDirectory(), "token");
   writeFileSync(file, TOKEN);
   const { fetch } = new Hono().route("/my/admin", cluster.at(1).app);

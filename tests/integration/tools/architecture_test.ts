@@ -3,6 +3,7 @@
  * The imports come from the compiler's module graph. docs/internals/architecture.md shows
  * the same rules.
  */
+import { globSync, readFileSync } from "node:fs";
 import { before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import {
@@ -316,6 +317,15 @@ describe("Module graph", () => {
     assertEquals(breaches(), []);
   });
 
+  it("has no imports between tiers, except of the programs in tests/verify", () => {
+    const tierOf = (path: string) => /(?:^|\/)tests\/(\w+)/.exec(path)?.[1];
+    const found = graph.imports.filter(({ from, to, isLocal }) =>
+      isLocal && tierOf(from) !== undefined &&
+      ![undefined, tierOf(from), "support", "verify"].includes(tierOf(to))
+    );
+    assertEquals(found.map(describeImport), []);
+  });
+
   it("has no imports from bench into tests, except for tests/support", () => {
     const found = graph.imports.filter(({ from, to }) =>
       /^(?:bench|tests\/support)\//.test(from) &&
@@ -361,6 +371,33 @@ describe("Module graph", () => {
       levelOf(to) < levelOf(from)
     );
     assertEquals(upward.map(describeImport), []);
+  });
+});
+
+describe("The library", () => {
+  // A feature that does not fit has to pay for itself by deleting code.
+  const MAX_CODE_LINES = 93_000;
+  const BLANK_OR_COMMENT = /^\s*(?:$|\/[/*]|\*(?:[ /]|$))/;
+
+  it("stays within its budget of code lines", (test) => {
+    const { length } = globSync(["mod.ts", "{src,storage,transports}/**/*.*"])
+      .flatMap((path) => readFileSync(path, "utf8").split("\n"))
+      .filter((line) => !BLANK_OR_COMMENT.test(line));
+    const report = `${length} of ${MAX_CODE_LINES} code lines`;
+    test.diagnostic(report);
+    assert(length > 0 && length <= MAX_CODE_LINES, report);
+  });
+});
+
+describe("The tests folder", () => {
+  it("contains only the tiers and their shared helpers", () => {
+    assertEquals(globSync("*", { cwd: "tests" }).sort(), [
+      "e2e",
+      "integration",
+      "support",
+      "unit",
+      "verify",
+    ]);
   });
 });
 

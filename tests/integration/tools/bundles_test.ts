@@ -115,7 +115,7 @@ describe("A bundle for the browser", () => {
     const path = "examples/durable_objects/worker.ts";
     assertFits(
       path,
-      bundle(`export { default, Member } from "../../../${path}";`),
+      bundle(`export { default, Member } from "../../${path}";`),
       214,
     );
   });

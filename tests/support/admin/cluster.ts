@@ -82,7 +82,7 @@ export async function untilShown(app: Hono, pattern: RegExp): Promise<void> {
 }
 
 /** A cluster in memory. Time is virtual from its first host until `stop()`. */
-export class Cluster {
+export class InMemoryCluster {
   readonly network: MemoryNetwork = new MemoryNetwork();
   readonly servers: Server[] = [];
   readonly #hosts: RaftHost[] = [];

@@ -28,7 +28,7 @@ export interface Disk {
   entries: Entry[];
 }
 
-/** Options of a {@linkcode Cluster}. */
+/** Options of a {@linkcode FakeHostCluster}. */
 export interface ClusterOptions {
   readonly config?: ConfigOverrides;
   /** Additional settings for individual members, by id. */
@@ -164,7 +164,7 @@ export function restored(
 }
 
 /** A group of members and the network between them. */
-export class Cluster {
+export class FakeHostCluster {
   readonly members: Map<MemberId, Member> = new Map();
   /** Messages in flight, oldest first. */
   network: Message[] = [];

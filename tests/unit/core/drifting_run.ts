@@ -5,7 +5,7 @@
  * @module
  */
 import type { MemberId, Message } from "../../../src/core/mod.ts";
-import { bytes, Cluster } from "../../support/core/cluster.ts";
+import { bytes, FakeHostCluster } from "../../support/core/cluster.ts";
 import { TICK_MS } from "./timeline.ts";
 import { drawFrom } from "../../support/random.ts";
 
@@ -28,7 +28,7 @@ interface Clock {
 
 /** A run of a cluster with drifting clocks and random faults. */
 export class DriftingRun {
-  readonly cluster: Cluster;
+  readonly cluster: FakeHostCluster;
   readonly ids: readonly MemberId[];
   /** Milliseconds since the run began, in real time. */
   time = 0;
@@ -45,7 +45,7 @@ export class DriftingRun {
   constructor(seed: number, deliver?: (message: Message) => void) {
     this.#next = drawFrom(seed);
     const size = [3, 3, 5][this.#next(3)] ?? 3;
-    this.cluster = new Cluster(size, {
+    this.cluster = new FakeHostCluster(size, {
       config: { leaseMs: Math.floor(LEASE_MS), electionTicks: 10 },
     });
     this.ids = [...this.cluster.members.keys()];

@@ -12,11 +12,15 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { bytes, Cluster, commands } from "../../support/core/cluster.ts";
+import {
+  bytes,
+  commands,
+  FakeHostCluster,
+} from "../../support/core/cluster.ts";
 
 describe("a candidate with a slow disk", () => {
   it("requests no votes before its term and vote are durable (§3.8, H01)", () => {
-    const cluster = new Cluster(3, { config: { preVote: false } });
+    const cluster = new FakeHostCluster(3, { config: { preVote: false } });
     cluster.member(1).slowDisk = true;
     cluster.node(1).campaign();
     cluster.process(1);
@@ -29,7 +33,7 @@ describe("a candidate with a slow disk", () => {
   });
 
   it("does not lead the same term before and after a crash", () => {
-    const cluster = new Cluster(3, { config: { preVote: false } });
+    const cluster = new FakeHostCluster(3, { config: { preVote: false } });
     const candidate = cluster.member(1);
     candidate.slowDisk = true;
     cluster.node(1).campaign();

@@ -1,12 +1,12 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { Message } from "../../../src/core/mod.ts";
-import { bytes, Cluster, log } from "../../support/core/cluster.ts";
+import { bytes, FakeHostCluster, log } from "../../support/core/cluster.ts";
 
 describe("elections", () => {
   it("a follower campaigns after electionTicks to 2 * electionTicks - 1 ticks (H16)", () => {
     for (const id of [1, 2, 3]) {
-      const cluster = new Cluster(3);
+      const cluster = new FakeHostCluster(3);
       cluster.tick(id, 9);
       assertEquals(cluster.network, []);
       cluster.tick(id, 10);
@@ -15,7 +15,7 @@ describe("elections", () => {
   });
 
   it("a pre-vote raises no member's term, not even the candidate's (§9.6)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.drop = (message) => message.type !== "requestPreVote";
     cluster.node(1).campaign();
     cluster.settle();
@@ -24,7 +24,7 @@ describe("elections", () => {
   });
 
   it("a member that was isolated for a long time causes no election when it returns (H09)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.drop = (m) => m.from === 3 || m.to === 3;
     for (let i = 0; i < 200; i++) {
@@ -44,7 +44,7 @@ describe("elections", () => {
   });
 
   it("a corrupt or forged message cannot exhaust the range of terms", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const term = Number.MAX_SAFE_INTEGER;
     const head = { from: 2, to: 1, term };
@@ -69,7 +69,7 @@ describe("elections", () => {
   });
 
   it("a member sends a vote only after the vote is durable, and votes for only one candidate per term (H01, H02)", () => {
-    const cluster = new Cluster(3, { config: { preVote: false } });
+    const cluster = new FakeHostCluster(3, { config: { preVote: false } });
     cluster.member(3).slowDisk = true;
     cluster.node(1).campaign();
     cluster.process(1);
@@ -107,7 +107,7 @@ describe("elections", () => {
   });
 
   it("rejected candidates do not delay a member's own campaign (§3.4)", () => {
-    const cluster = new Cluster(3, { config: { preVote: false } });
+    const cluster = new FakeHostCluster(3, { config: { preVote: false } });
     cluster.elect(1);
     cluster.drop = (message) => message.to === 2;
     cluster.node(1).propose([bytes("a")]);
@@ -131,7 +131,7 @@ describe("elections", () => {
   });
 
   it("a member grants its vote again to the same candidate in the same term (H14)", () => {
-    const cluster = new Cluster(3, { config: { preVote: false } });
+    const cluster = new FakeHostCluster(3, { config: { preVote: false } });
     const ask: Message = {
       type: "requestVote",
       from: 1,
@@ -158,7 +158,7 @@ describe("elections", () => {
         [3, 1, true],
       ] as const
     ) {
-      const cluster = new Cluster(3, { logs: { 2: own } });
+      const cluster = new FakeHostCluster(3, { logs: { 2: own } });
       cluster.node(2).step({
         type: "requestVote",
         from: 1,
@@ -174,12 +174,12 @@ describe("elections", () => {
   });
 
   it("late pre-vote grants do not count as votes (H03)", () => {
-    const cluster = new Cluster(5);
+    const cluster = new FakeHostCluster(5);
     cluster.node(1).campaign();
     cluster.settle();
     const node = cluster.node(1);
     assertEquals(node.role, "leader");
-    const fresh = new Cluster(5, { config: { preVote: false } });
+    const fresh = new FakeHostCluster(5, { config: { preVote: false } });
     fresh.node(1).campaign();
     fresh.process(1);
     for (const from of [2, 3, 4, 5]) {
@@ -195,7 +195,7 @@ describe("elections", () => {
   });
 
   it("a candidate adopts the term from a refused pre-vote, which prevents a deadlock (H04)", () => {
-    const cluster = new Cluster(3, {
+    const cluster = new FakeHostCluster(3, {
       logs: { 1: log(1, 1, 1), 2: log(1), 3: log(1) },
       terms: { 1: 1, 2: 4, 3: 4 },
     });
@@ -209,7 +209,7 @@ describe("elections", () => {
   });
 
   it("a leader without contact to a quorum steps down", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.drop = (message) => message.to === 1;
     for (let i = 0; i < 20; i++) {
@@ -223,7 +223,7 @@ describe("elections", () => {
 
   it("a leader that hears only from learners steps down (H30)", () => {
     const conf = { voters: [1, 2, 3], learners: [4, 5] };
-    const cluster = new Cluster(5, { conf });
+    const cluster = new FakeHostCluster(5, { conf });
     cluster.elect(1);
     cluster.drop = ({ from, to }) => to === 1 && from < 4;
     for (let i = 0; i < 25; i++) {
@@ -236,7 +236,7 @@ describe("elections", () => {
   it("a leader that hears from only one half of a joint configuration steps down (H10, §4.3)", () => {
     const conf = { voters: [1, 2, 3], votersOutgoing: [1, 4, 5] };
     for (const silent of [[2, 3], [4, 5]]) {
-      const cluster = new Cluster(5, { conf });
+      const cluster = new FakeHostCluster(5, { conf });
       cluster.elect(1);
       cluster.drop = ({ from }) => silent.includes(from);
       for (let i = 0; i < 25; i++) {
@@ -248,7 +248,7 @@ describe("elections", () => {
   });
 
   it("a candidate steps down as soon as a response has a higher term (H18)", () => {
-    const cluster = new Cluster(5, { config: { preVote: false } });
+    const cluster = new FakeHostCluster(5, { config: { preVote: false } });
     cluster.node(1).campaign();
     cluster.process(1);
     const answer = (from: number, term: number, reject: boolean): void => {
@@ -269,7 +269,7 @@ describe("elections", () => {
   });
 
   it("a candidate with an old term learns the newer term from the first response (§3.3)", () => {
-    const cluster = new Cluster(2, {
+    const cluster = new FakeHostCluster(2, {
       terms: { 1: 3, 2: 9 },
       config: { preVote: false },
     });
@@ -280,7 +280,7 @@ describe("elections", () => {
   });
 
   it("duplicated votes count once, and votes of unknown members do not count (H12, H13)", () => {
-    const cluster = new Cluster(5, { config: { preVote: false } });
+    const cluster = new FakeHostCluster(5, { config: { preVote: false } });
     cluster.node(1).campaign();
     cluster.process(1);
     const vote = (from: number): string =>
@@ -302,7 +302,7 @@ describe("elections", () => {
 
   it("groups of one and of two members elect a leader and commit (H19)", () => {
     for (const size of [1, 2]) {
-      const cluster = new Cluster(size);
+      const cluster = new FakeHostCluster(size);
       cluster.elect(1);
       cluster.node(1).propose([bytes("a")]);
       cluster.settle();
@@ -315,7 +315,7 @@ describe("elections", () => {
   });
 
   it("two overlapping pre-vote rounds do not depose a leader (H08)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.node(1).campaign();
     cluster.process(1);
     cluster.deliver((m) => m.type === "requestPreVote");
@@ -333,7 +333,7 @@ describe("elections", () => {
 
 describe("leadership transfer", () => {
   it("elects the target without a timeout and loses no write (§3.10)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.node(1).propose([bytes("a")]);
     cluster.settle();
@@ -345,7 +345,7 @@ describe("leadership transfer", () => {
   });
 
   it("blocks proposals, and ends after a timeout if the target is down (H112, H113)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.drop = (message) => message.to === 3;
     cluster.node(1).transferLeadership(3);
@@ -363,7 +363,7 @@ describe("leadership transfer", () => {
   });
 
   it("ignores a timeoutNow that is not from the current leader (H115)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.node(2).step({ type: "timeoutNow", from: 3, to: 2, term: 1 });
     cluster.settle();

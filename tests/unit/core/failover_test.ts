@@ -3,15 +3,15 @@ import { assert, assertEquals } from "@std/assert";
 import type { MemberId, Message } from "../../../src/core/mod.ts";
 import {
   bytes,
-  Cluster,
   type ClusterOptions,
+  FakeHostCluster,
 } from "../../support/core/cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
 import { PROFILE } from "../../../src/core/profile.ts";
 
 /** A group whose leader has just died. */
 interface Orphans {
-  readonly cluster: Cluster;
+  readonly cluster: FakeHostCluster;
   readonly time: Timeline;
   /** The other voters, in the order in which they campaign. */
   readonly heirs: readonly MemberId[];
@@ -19,7 +19,7 @@ interface Orphans {
 
 /** Creates a group whose leader, member 1, can no longer be reached. */
 function orphans(size: number, options: ClusterOptions = {}): Orphans {
-  const cluster = new Cluster(size, options);
+  const cluster = new FakeHostCluster(size, options);
   cluster.elect(1);
   const time = new Timeline(cluster);
   time.pass(3);
@@ -111,7 +111,7 @@ describe("fast failover", () => {
 
   it("keeps the leader and the term if only one member wrongly suspects the leader (§9.6)", () => {
     for (const id of [2, 3]) {
-      const cluster = new Cluster(3);
+      const cluster = new FakeHostCluster(3);
       cluster.elect(1);
       const time = new Timeline(cluster);
       time.pass(1);
@@ -126,7 +126,7 @@ describe("fast failover", () => {
   });
 
   it("forgets suspicions and pre-vote requests when the leader sends a message (H05)", () => {
-    const cluster = new Cluster(5);
+    const cluster = new FakeHostCluster(5);
     cluster.elect(1);
     const time = new Timeline(cluster);
     time.pass(1);
@@ -233,7 +233,7 @@ describe("fast failover", () => {
   });
 
   it("does not make a learner campaign (H12)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.node(1).proposeConfChange({
       transition: "auto",

@@ -9,7 +9,7 @@ import {
   EMPTY_CONF,
   type Message,
 } from "../../../src/core/mod.ts";
-import { bytes, Cluster } from "../../support/core/cluster.ts";
+import { bytes, FakeHostCluster } from "../../support/core/cluster.ts";
 
 /** Configurations that no group can have. */
 const INVALID_CONFS: readonly Partial<ConfState>[] = [
@@ -25,7 +25,7 @@ const INVALID_CONFS: readonly Partial<ConfState>[] = [
 describe("a message from a faulty member", () => {
   it("cannot give a member an invalid configuration in a snapshot", () => {
     for (const invalid of INVALID_CONFS) {
-      const cluster = new Cluster(3);
+      const cluster = new FakeHostCluster(3);
       const conf = { ...EMPTY_CONF, ...invalid };
       const snapshot = { index: 7, term: 1, conf };
       const header = { from: 3, to: 2, term: 1 };
@@ -36,7 +36,7 @@ describe("a message from a faulty member", () => {
   });
 
   it("cannot give a member entries from a term above its own", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     const conf = { ...EMPTY_CONF, voters: [1, 2, 3] };
     const snapshot = { index: 7, term: 2, conf };
     const header = { from: 3, to: 2, term: 1 };
@@ -46,7 +46,7 @@ describe("a message from a faulty member", () => {
   });
 
   it("does not replace a live leader in its own term", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const node = cluster.node(2);
     const header = { from: 3, to: 2, term: node.term };
@@ -67,7 +67,7 @@ describe("a message from a faulty member", () => {
   });
 
   it("does not prevent a member from following the real leader", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     const node = cluster.node(2);
     const times = { round: 0, sentAt: 0, commitIndex: 0 };
     node.step({ type: "heartbeat", from: 3, to: 2, term: 1, ...times });
@@ -79,7 +79,7 @@ describe("a message from a faulty member", () => {
   });
 
   it("does not commit an entry that only one follower has", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.drop = ({ type }) => type === "appendEntriesResponse";
     cluster.node(1).propose([bytes("a")]);
@@ -93,7 +93,7 @@ describe("a message from a faulty member", () => {
   });
 
   it("cannot shut down a member that is in contact with its leader", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const node = cluster.node(2);
     const header = { type: "removed", from: 3, to: 2 } as const;
@@ -111,7 +111,7 @@ describe("a message from a faulty member", () => {
 
   it("cannot give a new member an invalid bootstrap configuration", () => {
     for (const invalid of INVALID_CONFS) {
-      const cluster = new Cluster(2, { conf: { voters: [] } });
+      const cluster = new FakeHostCluster(2, { conf: { voters: [] } });
       const bootstrapConf = { ...EMPTY_CONF, ...invalid };
       const node = cluster.node(2);
       node.step({

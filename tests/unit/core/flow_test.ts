@@ -8,13 +8,13 @@ import {
   type Message,
   type ProgressStatus,
 } from "../../../src/core/mod.ts";
-import { bytes, Cluster, log } from "../../support/core/cluster.ts";
+import { bytes, FakeHostCluster, log } from "../../support/core/cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
 import { PROFILE } from "../../../src/core/profile.ts";
 
 const KIB = 1_024;
 
-function progressOf(cluster: Cluster, id: MemberId): ProgressStatus {
+function progressOf(cluster: FakeHostCluster, id: MemberId): ProgressStatus {
   const leader = leaders(cluster)[0] ?? 1;
   const found = cluster.node(leader).status().progress.find((p) => p.id === id);
   if (found === undefined) throw new Error(`Cannot find progress of ${id}`);
@@ -34,9 +34,9 @@ function appendSizes(messages: readonly Message[], to: MemberId): number[] {
 }
 
 /** Creates a group in which member 3 lacks many entries of 4 KiB. */
-function lagging(count: number): [Cluster, Timeline] {
+function lagging(count: number): [FakeHostCluster, Timeline] {
   // With at most two appends in flight, the entries need several round trips.
-  const cluster = new Cluster(3, { config: { maxInflightCount: 2 } });
+  const cluster = new FakeHostCluster(3, { config: { maxInflightCount: 2 } });
   cluster.elect(1);
   cluster.drop = (m) => m.to === 3 && m.type === "appendEntries";
   const command = new Uint8Array(4 * KIB - 32);
@@ -54,8 +54,8 @@ function lagging(count: number): [Cluster, Timeline] {
  */
 function sendingLargeEntry(
   state: string,
-): { cluster: Cluster; time: Timeline; sent: Message[] } {
-  const cluster = new Cluster(3);
+): { cluster: FakeHostCluster; time: Timeline; sent: Message[] } {
+  const cluster = new FakeHostCluster(3);
   cluster.elect(1);
   const sent: Message[] = [];
   cluster.drop = (m) => {
@@ -166,7 +166,7 @@ describe("a leader's flow control", () => {
     assertEquals(progressOf(cluster, 3).batchBytes, grown / 2);
     cluster.node(1).reportUnreachable(3);
     assertEquals(progressOf(cluster, 3).batchBytes, grown / 2);
-    const divergent = new Cluster(3, {
+    const divergent = new FakeHostCluster(3, {
       logs: { 1: log(1, 1, 1, 2, 2), 3: log(1, 1) },
     });
     divergent.elect(1);
@@ -210,7 +210,7 @@ describe("a leader's flow control", () => {
   });
 
   it("sends each entry once even if the connection's queue fills up", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);
     const queue: Message[] = [];
@@ -248,7 +248,7 @@ describe("a leader's flow control", () => {
   });
 
   it("retransmits a lost entry promptly, even if many writes follow (H32)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);
     const write = () => {
@@ -272,7 +272,7 @@ describe("a leader's flow control", () => {
   });
 
   it("sends a silent follower only heartbeats and one probe (H36)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);
     const before = progressOf(cluster, 3).batchBytes;
@@ -304,8 +304,8 @@ describe("a follower that lost its log (H80)", () => {
    * Creates a group in which member 3 acknowledged two entries and then lost
    * its disk.
    */
-  function wiped(): [Cluster, Timeline] {
-    const cluster = new Cluster(3);
+  function wiped(): [FakeHostCluster, Timeline] {
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.node(1).propose([bytes("a")]);
     cluster.settle();
@@ -332,7 +332,7 @@ describe("a follower that lost its log (H80)", () => {
   });
 
   it("does not count towards a commit, even for entries that it had acknowledged earlier (H27)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.member(1).slowDisk = true;
     cluster.drop = (m) => m.to === 2 || m.from === 3;
@@ -371,7 +371,7 @@ describe("a follower that lost its log (H80)", () => {
   });
 
   it("is not confused with a follower whose rejection arrives late (H26)", () => {
-    const cluster = new Cluster(3, {
+    const cluster = new FakeHostCluster(3, {
       logs: { 1: log(1, 1, 1), 2: log(1, 1, 1) },
     });
     cluster.elect(1);

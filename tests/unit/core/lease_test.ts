@@ -1,7 +1,10 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import type { MemberId, Message } from "../../../src/core/mod.ts";
-import { Cluster, type ClusterOptions } from "../../support/core/cluster.ts";
+import {
+  type ClusterOptions,
+  FakeHostCluster,
+} from "../../support/core/cluster.ts";
 import { TICK_MS, Timeline } from "./timeline.ts";
 
 const LEASE_MS = 360;
@@ -13,9 +16,9 @@ const LEASE_MS = 360;
 function led(
   size: number,
   options: ClusterOptions = {},
-): [Cluster, Timeline] {
+): [FakeHostCluster, Timeline] {
   const config = { leaseMs: LEASE_MS, ...options.config };
-  const cluster = new Cluster(size, { ...options, config });
+  const cluster = new FakeHostCluster(size, { ...options, config });
   cluster.elect(1);
   return [cluster, new Timeline(cluster)];
 }
@@ -37,7 +40,7 @@ function requestVote(from: MemberId, to: MemberId, term: number): Message {
 }
 
 /** Returns the responses of a member to a message. */
-function answers(cluster: Cluster, message: Message): Message[] {
+function answers(cluster: FakeHostCluster, message: Message): Message[] {
   cluster.network = [];
   cluster.node(message.to).step(message);
   cluster.process(message.to);
@@ -77,7 +80,7 @@ describe("a lease (§6.4.1)", () => {
   });
 
   it("does not exist before the first commit of the term (H93)", () => {
-    const cluster = new Cluster(3, { config: { leaseMs: LEASE_MS } });
+    const cluster = new FakeHostCluster(3, { config: { leaseMs: LEASE_MS } });
     const time = new Timeline(cluster);
     cluster.drop = (m) => m.type === "appendEntriesResponse";
     cluster.elect(1);
@@ -126,7 +129,7 @@ describe("a lease (§6.4.1)", () => {
   });
 
   it("is not granted by a voter with an empty disk, which would forget it in a restart (H95)", () => {
-    const cluster = new Cluster(3, { config: { leaseMs: LEASE_MS } });
+    const cluster = new FakeHostCluster(3, { config: { leaseMs: LEASE_MS } });
     const time = new Timeline(cluster);
     const grants: number[] = [];
     cluster.drop = (m) => {
@@ -265,7 +268,7 @@ describe("a lease grant", () => {
   });
 
   it("does not delay the first election of a new group", () => {
-    const cluster = new Cluster(3, { config: { leaseMs: LEASE_MS } });
+    const cluster = new FakeHostCluster(3, { config: { leaseMs: LEASE_MS } });
     cluster.elect(2);
     assertEquals(cluster.node(2).role, "leader");
   });

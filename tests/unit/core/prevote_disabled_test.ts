@@ -13,12 +13,12 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { Cluster } from "../../support/core/cluster.ts";
+import { FakeHostCluster } from "../../support/core/cluster.ts";
 
 describe("a member without pre-vote and check-quorum", () => {
   for (const type of ["heartbeat", "appendEntries"] as const) {
     it(`responds to ${type} messages of an older term with its own term if it has no leader`, () => {
-      const cluster = new Cluster(3, {
+      const cluster = new FakeHostCluster(3, {
         config: { preVote: false, checkQuorum: false },
         terms: { 3: 7 },
       });

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { CoreConfig, MemberId, Message } from "../../../src/core/mod.ts";
-import { bytes, Cluster, log } from "../../support/core/cluster.ts";
+import { bytes, FakeHostCluster, log } from "../../support/core/cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
 
 /** Returns a filter that drops all messages except those on the given links. */
@@ -25,7 +25,7 @@ describe("pre-vote and check-quorum", () => {
           const configs = { 1: one, 2: two, 3: three };
           // Member 1 has the longest log, but the lowest term. Member 3 is
           // isolated.
-          const cluster = new Cluster(3, {
+          const cluster = new FakeHostCluster(3, {
             configs,
             logs: { 1: log(1, 1, 1), 2: log(1), 3: log(1) },
             terms: { 1: 1, 2: 4, 3: 2 },
@@ -43,7 +43,9 @@ describe("pre-vote and check-quorum", () => {
   it("let a member with a higher term rejoin with any combination of the two options (H05, H06)", () => {
     for (const one of flags()) {
       for (const two of flags()) {
-        const cluster = new Cluster(3, { configs: { 1: one, 2: two, 3: two } });
+        const cluster = new FakeHostCluster(3, {
+          configs: { 1: one, 2: two, 3: two },
+        });
         cluster.elect(1);
         cluster.node(1).propose([bytes("a")]);
         cluster.settle();
@@ -66,7 +68,7 @@ describe("pre-vote and check-quorum", () => {
   });
 
   it("let the followers elect a new leader after the old one has stepped down (H05)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);
     time.pass(5);
@@ -79,7 +81,7 @@ describe("pre-vote and check-quorum", () => {
   });
 
   it("replace a leader that reaches only one member of a connected majority (H10)", () => {
-    const cluster = new Cluster(5);
+    const cluster = new FakeHostCluster(5);
     cluster.elect(1);
     const time = new Timeline(cluster);
     time.pass(5);
@@ -100,7 +102,7 @@ describe("pre-vote and check-quorum", () => {
   });
 
   it("let a candidate with entries of a newer term replace an old leader without check-quorum (H06)", () => {
-    const cluster = new Cluster(5, {
+    const cluster = new FakeHostCluster(5, {
       configs: { 1: { checkQuorum: false, preVote: false } },
     });
     cluster.elect(1);
@@ -118,7 +120,7 @@ describe("pre-vote and check-quorum", () => {
   });
 
   it("keep the leader if members are connected in a chain (H10)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);
     time.pass(5);
@@ -133,7 +135,7 @@ describe("pre-vote and check-quorum", () => {
 
   it("replace a leader that can only send or only receive messages (H10)", () => {
     for (const isDeaf of [true, false]) {
-      const cluster = new Cluster(3);
+      const cluster = new FakeHostCluster(3);
       cluster.elect(1);
       const time = new Timeline(cluster);
       time.pass(5);
@@ -149,7 +151,7 @@ describe("pre-vote and check-quorum", () => {
   });
 
   it("count the vote of a promoted learner that is unaware of its promotion (H11)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const change = (type: "addLearner" | "addVoter") => {
       cluster.node(1).proposeConfChange({
@@ -175,7 +177,7 @@ describe("pre-vote and check-quorum", () => {
   });
 
   it("let a restarted leader campaign while the other members still follow it (H07)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);
     time.pass(3);
@@ -188,7 +190,7 @@ describe("pre-vote and check-quorum", () => {
   });
 
   it("do not narrow the range of the random election timeouts (H16, H109)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     const node = cluster.node(2);
     const drawn = new Set<number>();
     for (let round = 0; round < 300; round++) {

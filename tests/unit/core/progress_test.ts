@@ -6,7 +6,12 @@ import {
   type Message,
   RawNode,
 } from "../../../src/core/mod.ts";
-import { bytes, Cluster, log, restored } from "../../support/core/cluster.ts";
+import {
+  bytes,
+  FakeHostCluster,
+  log,
+  restored,
+} from "../../support/core/cluster.ts";
 import { leaders, TICK_MS, Timeline } from "./timeline.ts";
 import { drawFrom } from "../../support/random.ts";
 import { PROFILE } from "../../../src/core/profile.ts";
@@ -153,7 +158,7 @@ describe("replication to a follower (§3.5, §5.3)", () => {
   it("completes after any loss of messages, and then has no unacknowledged appends (H32, H33)", () => {
     for (let seed = 1; seed <= scaled(60); seed++) {
       const next = drawFrom(seed);
-      const cluster = new Cluster(3, {
+      const cluster = new FakeHostCluster(3, {
         config: {
           maxInflightCount: 1 + next(3),
           maxAppendBytes: 40 + next(200),
@@ -194,7 +199,7 @@ describe("replication to a follower (§3.5, §5.3)", () => {
   });
 
   it("tells a follower the last commit index even if all appends with this index are lost (H31)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.node(1).propose([bytes("a")]);
     cluster.drop = (m) =>

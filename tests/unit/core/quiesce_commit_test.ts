@@ -14,11 +14,15 @@
  */
 import { it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { bytes, Cluster, commands } from "../../support/core/cluster.ts";
+import {
+  bytes,
+  commands,
+  FakeHostCluster,
+} from "../../support/core/cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
 
 it("a disconnected member does not commit its own entries when the group quiesces", () => {
-  const cluster = new Cluster(3, { config: { quiesceTicks: 20 } });
+  const cluster = new FakeHostCluster(3, { config: { quiesceTicks: 20 } });
   const time = new Timeline(cluster);
   cluster.elect(1);
   cluster.drop = (m) => m.from === 1 || m.to === 1;

@@ -3,9 +3,9 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import type { MemberId, Message, RawNode } from "../../../src/core/mod.ts";
 import {
   bytes,
-  Cluster,
   type ClusterOptions,
   commands,
+  FakeHostCluster,
 } from "../../support/core/cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
 
@@ -15,7 +15,7 @@ const QUIESCE_TICKS = 20;
 function quiescedGroup(
   size = 3,
   options: ClusterOptions = {},
-): [Cluster, Timeline] {
+): [FakeHostCluster, Timeline] {
   const [cluster, time] = idle(size, options);
   time.pass(QUIESCE_TICKS + 1);
   assertEquals(quiescedIds(cluster), [...cluster.members.keys()]);
@@ -26,21 +26,25 @@ function quiescedGroup(
 function idle(
   size = 3,
   options: ClusterOptions = {},
-): [Cluster, Timeline] {
+): [FakeHostCluster, Timeline] {
   const config = { quiesceTicks: QUIESCE_TICKS, ...options.config };
-  const cluster = new Cluster(size, { ...options, config });
+  const cluster = new FakeHostCluster(size, { ...options, config });
   cluster.elect(1);
   cluster.node(1).propose([bytes("a")]);
   cluster.settle();
   return [cluster, new Timeline(cluster)];
 }
 
-function quiescedIds(cluster: Cluster): MemberId[] {
+function quiescedIds(cluster: FakeHostCluster): MemberId[] {
   return [...cluster.members.keys()].filter((id) => cluster.node(id).quiesced);
 }
 
 /** Returns all messages that are sent within a number of ticks. */
-function traffic(cluster: Cluster, time: Timeline, ticks: number): Message[] {
+function traffic(
+  cluster: FakeHostCluster,
+  time: Timeline,
+  ticks: number,
+): Message[] {
   const seen: Message[] = [];
   cluster.drop = (m) => {
     seen.push(m);
@@ -81,7 +85,7 @@ describe("an idle group", () => {
   });
 
   it("stays awake while work is pending", () => {
-    const busy: Record<string, (cluster: Cluster) => void> = {
+    const busy: Record<string, (cluster: FakeHostCluster) => void> = {
       "a member lacks entries": (cluster) => {
         cluster.drop = (m) => m.type === "appendEntries" && m.to === 3;
         cluster.node(1).propose([bytes("b")]);
@@ -170,7 +174,7 @@ describe("an idle group", () => {
 
   it("requires quiesceTicks to be 0 or at least electionTicks", () => {
     assertThrows(
-      () => new Cluster(1, { config: { quiesceTicks: 9 } }),
+      () => new FakeHostCluster(1, { config: { quiesceTicks: 9 } }),
       RangeError,
       "quiesceTicks is 9, expected 0 or at least electionTicks 10",
     );
@@ -388,7 +392,7 @@ describe("a group with a member that does not respond (H107)", () => {
    * Creates a group in which member 3 is gone and the others quiesced after
    * a write.
    */
-  function without3(): [Cluster, Timeline] {
+  function without3(): [FakeHostCluster, Timeline] {
     const [cluster, time] = idle();
     cluster.drop = (m) => m.from === 3 || m.to === 3;
     cluster.node(1).propose([bytes("b")]);

@@ -1,10 +1,10 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { bytes, Cluster } from "../../support/core/cluster.ts";
+import { bytes, FakeHostCluster } from "../../support/core/cluster.ts";
 
 describe("read index (§6.4)", () => {
   it("is confirmed by a round of heartbeats, on the leader and on followers", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.node(1).propose([bytes("a")]);
     cluster.settle();
@@ -17,7 +17,7 @@ describe("read index (§6.4)", () => {
   });
 
   it("waits until an entry of the current term is committed (H93)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.drop = (m) => m.type === "appendEntriesResponse";
     cluster.elect(1);
     assertEquals(cluster.node(1).role, "leader");
@@ -32,7 +32,7 @@ describe("read index (§6.4)", () => {
   });
 
   it("is not served by a leader that has lost its quorum (H94)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.drop = (m) => m.from === 1 || m.to === 1;
     cluster.node(1).readIndex(1);
@@ -60,7 +60,7 @@ describe("read index (§6.4)", () => {
       { conf: { voters: [1], votersOutgoing: [1, 2, 3] }, silent: [2, 3] },
     ];
     for (const { conf, silent } of cases) {
-      const cluster = new Cluster(5, { conf });
+      const cluster = new FakeHostCluster(5, { conf });
       cluster.elect(1);
       cluster.settle();
       cluster.drop = ({ from }) => silent.includes(from);
@@ -72,7 +72,7 @@ describe("read index (§6.4)", () => {
   });
 
   it("is not confirmed by a late response to an earlier round (H96)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.node(1).readIndex(1);
     cluster.process(1);
@@ -89,7 +89,7 @@ describe("read index (§6.4)", () => {
   });
 
   it("shares its round of heartbeats with all reads that arrive before the next Ready", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     for (let i = 1; i <= 3; i++) cluster.node(1).readIndex(i);
     cluster.process(1);
@@ -105,7 +105,7 @@ describe("read index (§6.4)", () => {
   });
 
   it("is confirmed by its own round or a later one, but not by an earlier one (H96)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     for (let i = 1; i <= 3; i++) {
       cluster.node(1).readIndex(i);
@@ -122,12 +122,12 @@ describe("read index (§6.4)", () => {
   });
 
   it("is refused immediately if there is no leader (H98)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     assertEquals(cluster.node(2).readIndex(1), "dropped");
   });
 
   it("waits until an entry of the current term is committed, even if there is only one voter (H97)", () => {
-    const cluster = new Cluster(1);
+    const cluster = new FakeHostCluster(1);
     cluster.elect(1);
     cluster.node(1).propose([bytes("a")]);
     cluster.settle();

@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { Cluster } from "../../support/core/cluster.ts";
+import { FakeHostCluster } from "../../support/core/cluster.ts";
 import { PROFILE } from "../../../src/core/profile.ts";
 
 describe("differences from etcd's Raft library, found by randomized tests", () => {
   it("a leader that names itself as target cancels its transfer (§3.10)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.drop = ({ type }) => type === "timeoutNow";
     cluster.node(1).transferLeadership(2);
@@ -18,7 +18,7 @@ describe("differences from etcd's Raft library, found by randomized tests", () =
 
   it("a follower that forgot its leader accepts timeoutNow only from that leader (H115)", () => {
     for (const [from, role] of [[1, "candidate"], [3, "follower"]] as const) {
-      const cluster = new Cluster(3);
+      const cluster = new FakeHostCluster(3);
       cluster.elect(1);
       const { term } = cluster.node(2);
       if (from === 1) cluster.node(2).forgetLeader();
@@ -29,7 +29,7 @@ describe("differences from etcd's Raft library, found by randomized tests", () =
 
   it("without fast failover, a follower ignores the vote request of its own leader (§4.2.3, H07)", () => {
     for (const fastFailover of [true, false]) {
-      const cluster = new Cluster(3, {
+      const cluster = new FakeHostCluster(3, {
         config: { [PROFILE]: { fastFailover }, preVote: false },
       });
       cluster.elect(1);
@@ -48,7 +48,7 @@ describe("differences from etcd's Raft library, found by randomized tests", () =
 
   it("a member does not respond to old leaders if mixedSettings, preVote and checkQuorum are off (H06)", () => {
     for (const mixedSettings of [true, false]) {
-      const cluster = new Cluster(3, {
+      const cluster = new FakeHostCluster(3, {
         config: {
           [PROFILE]: { mixedSettings },
           preVote: false,
@@ -66,7 +66,7 @@ describe("differences from etcd's Raft library, found by randomized tests", () =
   });
 
   it("the response to a read has the term in which the read was confirmed (§6.4)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(2);
     const terms: number[] = [];
     cluster.drop = (message) => {

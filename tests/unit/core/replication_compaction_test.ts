@@ -15,17 +15,21 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { Load } from "../../../src/core/mod.ts";
 import { EMPTY_CONF } from "../../../src/core/mod.ts";
-import { bytes, Cluster, type Member } from "../../support/core/cluster.ts";
+import {
+  bytes,
+  FakeHostCluster,
+  type Member,
+} from "../../support/core/cluster.ts";
 
 /**
  * Creates a leader that compacts its log while it loads entries for follower 3.
  */
 function compactedWhileLoading(): {
-  readonly cluster: Cluster;
+  readonly cluster: FakeHostCluster;
   readonly leader: Member;
   readonly load: Load;
 } {
-  const cluster = new Cluster(3, { config: { maxTailBytes: 0 } });
+  const cluster = new FakeHostCluster(3, { config: { maxTailBytes: 0 } });
   const leader = cluster.member(1);
   cluster.drop = ({ from, to }) => from === 3 || to === 3;
   cluster.elect(1);

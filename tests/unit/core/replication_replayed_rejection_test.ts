@@ -13,12 +13,12 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { Message } from "../../../src/core/mod.ts";
-import { bytes, Cluster } from "../../support/core/cluster.ts";
+import { bytes, FakeHostCluster } from "../../support/core/cluster.ts";
 import { Timeline } from "./timeline.ts";
 
 /** Member 1 leads. Returns helpers that observe member 3. */
 function watched() {
-  const cluster = new Cluster(3);
+  const cluster = new FakeHostCluster(3);
   const time = new Timeline(cluster);
   cluster.elect(1);
   time.pass(2);

@@ -6,11 +6,16 @@ import {
   assertNotEquals,
 } from "@std/assert";
 import type { Load } from "../../../src/core/mod.ts";
-import { bytes, Cluster, commands, log } from "../../support/core/cluster.ts";
+import {
+  bytes,
+  commands,
+  FakeHostCluster,
+  log,
+} from "../../support/core/cluster.ts";
 
 describe("replication", () => {
   it("commits a proposal as soon as a majority has stored it (§3.5)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     assertEquals(cluster.node(1).role, "leader");
     const outcome = cluster.node(1).propose([bytes("a"), bytes("b")]);
@@ -23,7 +28,7 @@ describe("replication", () => {
   });
 
   it("counts the leader's own copy of an entry only after the leader's flush (H41)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.member(1).slowDisk = true;
     cluster.drop = (message) => message.to === 3;
@@ -37,7 +42,7 @@ describe("replication", () => {
   });
 
   it("sends an acknowledgement only after the follower's flush (H01, H45)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.member(2).slowDisk = true;
     cluster.drop = (message) => message.to === 3;
@@ -52,7 +57,7 @@ describe("replication", () => {
   it("replaces a conflicting suffix after at most two rejections", () => {
     const stale = log(1, ...new Array(40).fill(2));
     const good = log(1, ...new Array(60).fill(3));
-    const cluster = new Cluster(3, {
+    const cluster = new FakeHostCluster(3, {
       logs: { 1: good, 2: stale, 3: good },
       terms: { 1: 3, 2: 3, 3: 3 },
     });
@@ -72,7 +77,7 @@ describe("replication", () => {
   });
 
   it("does not truncate the log when a delayed append with fewer entries arrives (H23)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.node(1).propose([bytes("a")]);
     cluster.process(1);
@@ -95,7 +100,7 @@ describe("replication", () => {
   });
 
   it("acknowledges its log only up to the last entry that the append has verified (H24)", () => {
-    const cluster = new Cluster(3, { logs: { 2: log(1, 1, 1) } });
+    const cluster = new FakeHostCluster(3, { logs: { 2: log(1, 1, 1) } });
     const follower = cluster.node(2);
     follower.step({
       type: "appendEntries",
@@ -118,7 +123,7 @@ describe("replication", () => {
   });
 
   it("does not commit an entry of an earlier term just because a majority has it (figure 8, H21, §3.6.2)", () => {
-    const cluster = new Cluster(5, {
+    const cluster = new FakeHostCluster(5, {
       logs: {
         1: log(1, 2),
         2: log(1, 2),
@@ -157,7 +162,7 @@ describe("replication", () => {
   });
 
   it("does not treat new entries as durable when an older write of the same indexes completes (H38)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     const follower = cluster.member(2);
     follower.slowDisk = true;
     const append = (term: number, entryTerm: number, count: number) => {
@@ -188,7 +193,7 @@ describe("replication", () => {
   });
 
   it("pauses when the window is full, and continues after a response to a heartbeat (H32)", () => {
-    const cluster = new Cluster(3, { config: { maxInflightCount: 2 } });
+    const cluster = new FakeHostCluster(3, { config: { maxInflightCount: 2 } });
     cluster.elect(1);
     cluster.drop = (message) => message.to === 2;
     for (const name of ["a", "b", "c", "d"]) {
@@ -207,14 +212,16 @@ describe("replication", () => {
   });
 
   it("accepts one proposal larger than maxUncommittedBytes if nothing is uncommitted", () => {
-    const cluster = new Cluster(3, { config: { maxUncommittedBytes: 10 } });
+    const cluster = new FakeHostCluster(3, {
+      config: { maxUncommittedBytes: 10 },
+    });
     cluster.elect(1);
     const command = bytes("more than ten bytes");
     assertEquals(cluster.node(1).propose([command]).type, "appended");
   });
 
   it("discards entries that storage returns after their range was compacted (H29, H60)", () => {
-    const cluster = new Cluster(3, { config: { maxTailBytes: 0 } });
+    const cluster = new FakeHostCluster(3, { config: { maxTailBytes: 0 } });
     cluster.elect(1);
     cluster.drop = ({ to }) => to === 3;
     for (const name of ["a", "b", "c"]) cluster.node(1).propose([bytes(name)]);
@@ -239,7 +246,7 @@ describe("replication", () => {
   });
 
   it("falls back to the snapshot if an entry that a follower needs is unreadable (H42)", () => {
-    const cluster = new Cluster(3, { config: { maxTailBytes: 0 } });
+    const cluster = new FakeHostCluster(3, { config: { maxTailBytes: 0 } });
     cluster.elect(1);
     cluster.drop = ({ to }) => to === 3;
     for (const name of ["a", "b", "c"]) cluster.node(1).propose([bytes(name)]);
@@ -263,7 +270,9 @@ describe("replication", () => {
   });
 
   it("refuses proposals beyond the uncommitted limit until entries are committed (H35)", () => {
-    const cluster = new Cluster(3, { config: { maxUncommittedBytes: 10 } });
+    const cluster = new FakeHostCluster(3, {
+      config: { maxUncommittedBytes: 10 },
+    });
     cluster.elect(1);
     cluster.drop = (message) => message.from === 1;
     assertEquals(cluster.node(1).propose([bytes("12345678")]).type, "appended");
@@ -282,7 +291,7 @@ describe("replication", () => {
   });
 
   it("reads old entries from storage for a follower that lags", () => {
-    const cluster = new Cluster(3, {
+    const cluster = new FakeHostCluster(3, {
       config: { maxTailBytes: 0, maxAppendBytes: 100 },
     });
     cluster.elect(1);
@@ -305,7 +314,7 @@ describe("replication", () => {
   });
 
   it("applies all committed entries again after a restart, including those in storage", () => {
-    const cluster = new Cluster(3, { tailEntries: 1 });
+    const cluster = new FakeHostCluster(3, { tailEntries: 1 });
     cluster.elect(1);
     for (const name of ["a", "b", "c"]) cluster.node(1).propose([bytes(name)]);
     cluster.settle();
@@ -315,7 +324,7 @@ describe("replication", () => {
   });
 
   it("tells a follower the index of the proposal that it forwarded", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     assertEquals(cluster.node(2).propose([bytes("a")], 7), {
       type: "forwarded",
@@ -330,7 +339,7 @@ describe("replication", () => {
   });
 
   it("refuses a proposal if there is no leader", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     assertEquals(cluster.node(1).propose([bytes("a")]), {
       type: "dropped",
       reason: "noLeader",
@@ -339,7 +348,7 @@ describe("replication", () => {
   });
 
   it("tells all followers the commit index without further writes (H31)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.node(1).propose([bytes("a")]);
     cluster.process(1);

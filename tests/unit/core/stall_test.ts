@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { MemberId } from "../../../src/core/mod.ts";
-import { bytes, Cluster } from "../../support/core/cluster.ts";
+import { bytes, FakeHostCluster } from "../../support/core/cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
 import type { ConfigOverrides } from "../../../src/core/config.ts";
 import { PROFILE } from "../../../src/core/profile.ts";
@@ -12,8 +12,8 @@ import { PROFILE } from "../../../src/core/profile.ts";
 function hanging(
   size: number,
   config: ConfigOverrides = {},
-): [Cluster, Timeline] {
-  const cluster = new Cluster(size, { config });
+): [FakeHostCluster, Timeline] {
+  const cluster = new FakeHostCluster(size, { config });
   cluster.elect(1);
   const time = new Timeline(cluster);
   time.pass(3);
@@ -21,7 +21,7 @@ function hanging(
   return [cluster, time];
 }
 
-function isStalled(cluster: Cluster, id: MemberId): boolean {
+function isStalled(cluster: FakeHostCluster, id: MemberId): boolean {
   return cluster.node(id).status().stalled;
 }
 
@@ -40,7 +40,7 @@ describe("a member whose disk hangs (H20)", () => {
 
   it("transfers the leadership if only a read of committed entries hangs", () => {
     const config = { maxTailBytes: 0, maxCommittedBytes: 1 };
-    const cluster = new Cluster(3, { config });
+    const cluster = new FakeHostCluster(3, { config });
     cluster.elect(1);
     cluster.member(1).load = () => {};
     cluster.node(1).propose([bytes("a"), bytes("b"), bytes("c")]);
@@ -109,7 +109,7 @@ describe("a member whose disk hangs (H20)", () => {
   });
 
   it("cannot gain leadership through a transfer (H113)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);
     cluster.member(3).slowDisk = true;
@@ -122,7 +122,7 @@ describe("a member whose disk hangs (H20)", () => {
   });
 
   it("reports no leader if the leader is silent", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     const time = new Timeline(cluster);
     cluster.member(3).slowDisk = true;
@@ -169,7 +169,7 @@ describe("a member whose disk hangs (H20)", () => {
   });
 
   it("keeps leadership if stallTicks is 0", () => {
-    const cluster = new Cluster(3, { config: { stallTicks: 0 } });
+    const cluster = new FakeHostCluster(3, { config: { stallTicks: 0 } });
     cluster.elect(1);
     cluster.member(1).slowDisk = true;
     cluster.node(1).propose([bytes("a")]);

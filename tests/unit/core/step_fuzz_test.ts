@@ -14,7 +14,7 @@ import {
   type Entry,
 } from "../../../src/core/types.ts";
 import { SimRandom } from "../../../src/simulator/base/prng.ts";
-import { bytes, Cluster } from "../../support/core/cluster.ts";
+import { bytes, FakeHostCluster } from "../../support/core/cluster.ts";
 
 const SEEDS = 300;
 const STEPS = 150;
@@ -135,7 +135,7 @@ function attack(seed: number): void {
     leaseMs: random.pick([0, 100]),
   };
   const witnesses = random.chance(0.2) ? [3] : [];
-  const cluster = new Cluster(3, { config, conf: { witnesses } });
+  const cluster = new FakeHostCluster(3, { config, conf: { witnesses } });
   if (random.chance(0.9)) cluster.elect(1);
   for (let step = 0; step < STEPS; step++) {
     const id = random.between(1, 3);
@@ -156,7 +156,7 @@ function attack(seed: number): void {
  * Processes the Readys of all members and delivers most messages. Calls no
  * `check()`, whose rules assume correct members.
  */
-function work(cluster: Cluster, random: SimRandom): void {
+function work(cluster: FakeHostCluster, random: SimRandom): void {
   for (const { node } of cluster.members.values()) {
     if (!node.hasReady()) continue;
     const ready = node.ready();

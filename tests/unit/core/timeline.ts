@@ -5,7 +5,7 @@
  * @module
  */
 import type { MemberId } from "../../../src/core/mod.ts";
-import type { Cluster } from "../../support/core/cluster.ts";
+import type { FakeHostCluster } from "../../support/core/cluster.ts";
 
 /** Milliseconds between two ticks. */
 export const TICK_MS = 50;
@@ -14,9 +14,9 @@ export const TICK_MS = 50;
 export class Timeline {
   /** Time on the clock of every member. */
   now = 1_000;
-  readonly #cluster: Cluster;
+  readonly #cluster: FakeHostCluster;
 
-  constructor(cluster: Cluster) {
+  constructor(cluster: FakeHostCluster) {
     this.#cluster = cluster;
   }
 
@@ -58,7 +58,7 @@ export class Timeline {
 }
 
 /** Returns the members that consider themselves to be the leader. */
-export function leaders(cluster: Cluster): MemberId[] {
+export function leaders(cluster: FakeHostCluster): MemberId[] {
   return [...cluster.members.keys()].filter((id) =>
     cluster.node(id).role === "leader"
   );

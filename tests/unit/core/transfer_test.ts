@@ -2,15 +2,15 @@ import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import {
   bytes,
-  Cluster,
   commands,
+  FakeHostCluster,
   type Member,
 } from "../../support/core/cluster.ts";
 import { leaders, Timeline } from "./timeline.ts";
 
 /** Creates a group led by member 1, which has committed a command. */
-function led(size = 3): [Cluster, Timeline] {
-  const cluster = new Cluster(size);
+function led(size = 3): [FakeHostCluster, Timeline] {
+  const cluster = new FakeHostCluster(size);
   cluster.elect(1);
   cluster.node(1).propose([bytes("a")]);
   cluster.settle();
@@ -20,7 +20,7 @@ function led(size = 3): [Cluster, Timeline] {
 /**
  * Starts a transfer to a member that has not yet applied a committed change.
  */
-function transferToSlowMember(): readonly [Cluster, Member] {
+function transferToSlowMember(): readonly [FakeHostCluster, Member] {
   const [cluster] = led();
   const target = cluster.member(3);
   target.slowMachine = true;
@@ -61,7 +61,7 @@ describe("leadership transfer (§3.10)", () => {
   });
 
   it("waits until the target has restored its state machine from a snapshot", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(1);
     cluster.drop = ({ to, type }) => to === 3 && type === "appendEntries";
     cluster.node(1).propose([bytes("a")]);
@@ -115,7 +115,7 @@ describe("leadership transfer (§3.10)", () => {
     }
     assertEquals(cluster.node(1).propose([bytes("b")]).type, "appended");
     // A member without a leader cannot forward the request.
-    const fresh = new Cluster(3);
+    const fresh = new FakeHostCluster(3);
     assertEquals(fresh.node(1).transferLeadership(2), "refused");
     fresh.node(1).campaign();
     assertEquals(fresh.node(1).transferLeadership(2), "refused");
@@ -175,7 +175,7 @@ describe("leadership transfer (§3.10)", () => {
   });
 
   it("can be requested on a follower before the target has responded to a new leader", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     const time = new Timeline(cluster);
     cluster.drop = (m) => m.from === 3;
     cluster.elect(1);

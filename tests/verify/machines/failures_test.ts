@@ -5,9 +5,9 @@ import { formatCursor } from "../../../src/codec/cursor.ts";
 import type { FeedItem } from "../../../mod.ts";
 import { until } from "../../support/waiting.ts";
 import {
-  type Cluster,
   IDS,
   ignoring,
+  type MachineProcessCluster,
   type Service,
   startCluster,
 } from "../../support/e2e/machines/cluster.ts";
@@ -74,7 +74,7 @@ const JOBS = 40;
  * this if the processes were so slow that no claim was left for the next leader.
  */
 async function assertExpiresOnce(
-  interrupt: (cluster: Cluster, leader: number) => Promise<void>,
+  interrupt: (cluster: MachineProcessCluster, leader: number) => Promise<void>,
 ): Promise<void> {
   await using cluster = await startCluster("queue");
   const all = Array.from({ length: JOBS }, (_, at) => at);

@@ -4,9 +4,9 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { until } from "../../support/waiting.ts";
 import { CallError } from "../../support/e2e/rpc.ts";
 import {
-  type Cluster,
   IDS,
   ignoring,
+  type MachineProcessCluster,
   startCluster,
 } from "../../support/e2e/machines/cluster.ts";
 import { Load } from "../../support/e2e/machines/load.ts";
@@ -14,7 +14,7 @@ import type { Release } from "../../support/e2e/machines/protocol.ts";
 
 /** Moves the leadership to a member until its release has booked under load. */
 async function bookWith(
-  { cluster, load }: { cluster: Cluster; load: Load },
+  { cluster, load }: { cluster: MachineProcessCluster; load: Load },
   id: number,
   release: Release,
 ): Promise<void> {
@@ -22,7 +22,7 @@ async function bookWith(
   await load.progress(release);
 }
 
-async function snapshotAll(cluster: Cluster): Promise<void> {
+async function snapshotAll(cluster: MachineProcessCluster): Promise<void> {
   await Promise.all(IDS.map((id) => cluster.member(id).call("snapshot")));
 }
 

@@ -9,7 +9,7 @@ import { present } from "../../support/present.ts";
 import type { Draw } from "../../support/random.ts";
 import { sleep } from "../../support/waiting.ts";
 import type { CallError } from "../../support/e2e/rpc.ts";
-import type { Cluster } from "../../support/e2e/sqlite/cluster.ts";
+import type { SqliteProcessCluster } from "../../support/e2e/sqlite/cluster.ts";
 import type { Order } from "../../support/e2e/sqlite/member.ts";
 
 const OPENING = [100, 100, 100, 100, 100, 100];
@@ -44,11 +44,11 @@ interface Call {
 export class Bank {
   /** In the order of their start. The index is the reference in the ledger. */
   readonly calls: Call[] = [];
-  readonly #cluster: Cluster;
+  readonly #cluster: SqliteProcessCluster;
   readonly #draw: Draw;
   #seen = 0;
 
-  constructor(cluster: Cluster, draw: Draw) {
+  constructor(cluster: SqliteProcessCluster, draw: Draw) {
     this.#cluster = cluster;
     this.#draw = draw;
   }

@@ -21,23 +21,25 @@ import {
 } from "../../support/e2e/network.ts";
 import { Bank, KINDS, SCHEMA } from "./bank.ts";
 import {
-  type Cluster,
   IDS,
   PROGRAM,
+  type SqliteProcessCluster,
   startCluster,
 } from "../../support/e2e/sqlite/cluster.ts";
 
 /** Begins a fault, and returns the function that ends it. */
-type Begin = (stage: Stage<Cluster>) => Promise<Begun["end"]> | Begun["end"];
+type Begin = (
+  stage: Stage<SqliteProcessCluster>,
+) => Promise<Begun["end"]> | Begun["end"];
 
 const HOLD_MS = 1_000;
 
-async function kill(cluster: Cluster, ids: readonly number[]) {
+async function kill(cluster: SqliteProcessCluster, ids: readonly number[]) {
   await cluster.kill(ids);
   return () => cluster.start(ids);
 }
 
-async function delay(cluster: Cluster, ms: number): Promise<void> {
+async function delay(cluster: SqliteProcessCluster, ms: number): Promise<void> {
   await Promise.all(IDS.map((id) => cluster.member(id).delay(ms)));
 }
 

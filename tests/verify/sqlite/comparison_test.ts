@@ -7,8 +7,8 @@ import { present } from "../../support/present.ts";
 import { type Draw, drawFrom } from "../../support/random.ts";
 import type { CallError } from "../../support/e2e/rpc.ts";
 import {
-  type Cluster,
   IDS,
+  type SqliteProcessCluster,
   startCluster,
 } from "../../support/e2e/sqlite/cluster.ts";
 
@@ -98,7 +98,7 @@ function outcomeOf(plain: DatabaseSync, sql: string): unknown {
 }
 
 async function assertSameContent(
-  cluster: Cluster,
+  cluster: SqliteProcessCluster,
   plain: DatabaseSync,
 ): Promise<void> {
   const schema = "SELECT name, type, sql FROM sqlite_schema ORDER BY 1";

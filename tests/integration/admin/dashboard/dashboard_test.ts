@@ -12,14 +12,14 @@ import { assertEachMentions } from "../../../support/messages.ts";
 import { sleep } from "../../../support/waiting.ts";
 import {
   call,
-  Cluster,
+  InMemoryCluster,
   openStream,
   TOKEN,
   untilShown,
 } from "../../../support/admin/cluster.ts";
 
 describe("the dashboard", () => {
-  const cluster = new Cluster();
+  const cluster = new InMemoryCluster();
   before(() => cluster.start(3));
   after(() => cluster.stop());
 

@@ -125,9 +125,9 @@ describe("planChecks()", () => {
   });
 
   it("skips the simulator for code that it never runs", () => {
-    assertEquals(plan("src/admin/a.ts", { tests: ["a_test.ts"] }), [[
-      "tests a_test.ts default",
-    ], ["tests a_test.ts full"]]);
+    assertEquals(plan("src/admin/a.ts", { tests: ["tests/unit/a_test.ts"] }), [[
+      "tests tests/unit/a_test.ts default",
+    ], ["tests tests/unit/a_test.ts full"]]);
   });
 });
 

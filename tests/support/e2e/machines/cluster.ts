@@ -60,7 +60,7 @@ export class Service extends RpcClient<Output> {
   }
 }
 
-export class Cluster extends ProcessCluster {
+export class MachineProcessCluster extends ProcessCluster {
   /** The members that are ready and get the calls of clients, by id. */
   readonly serving: Map<number, Service> = new Map();
   /** All processes so far. */
@@ -199,9 +199,9 @@ async function checksIn(
 export async function startCluster(
   release: Release,
   more?: Partial<StartOptions>,
-): Promise<Cluster> {
+): Promise<MachineProcessCluster> {
   const file = bundleOf("tests/support/e2e/machines/service.ts");
-  const cluster = new Cluster({
+  const cluster = new MachineProcessCluster({
     programs: RUNTIMES.map((runtime) => commandFor(runtime, file)),
     ports: { raft: await freePorts(IDS.length) },
   });

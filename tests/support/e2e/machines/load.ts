@@ -6,7 +6,7 @@
 import { assertEquals } from "@std/assert";
 import { sleep, until } from "../../waiting.ts";
 import { CallError } from "../rpc.ts";
-import type { Cluster } from "./cluster.ts";
+import type { MachineProcessCluster } from "./cluster.ts";
 import type { Attempt, Booking, Order } from "./protocol.ts";
 
 type Command = "pay" | "gamble";
@@ -24,13 +24,13 @@ export class Load implements AsyncDisposable {
   readonly acknowledged: Booking[] = [];
   /** The codes of all errors that clients have seen. */
   readonly errors: Set<string> = new Set();
-  readonly #cluster: Cluster;
+  readonly #cluster: MachineProcessCluster;
   /** The refs of calls that were not retried after their member was killed. */
   readonly #unknown = new Set<string>();
   readonly #clients: Promise<void>[];
   #isRunning = true;
 
-  constructor(cluster: Cluster, commands: readonly Command[]) {
+  constructor(cluster: MachineProcessCluster, commands: readonly Command[]) {
     this.#cluster = cluster;
     this.#clients = commands.flatMap((command) => [
       this.#run(command, "retries"),

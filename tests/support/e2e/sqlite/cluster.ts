@@ -44,7 +44,7 @@ export interface ClusterOptions extends Partial<DatabaseOptions> {
 }
 
 /** @typeParam More The calls that the program passes to `serve` */
-export class Cluster<More = Calls> extends ProcessCluster {
+export class SqliteProcessCluster<More = Calls> extends ProcessCluster {
   readonly #clients = new Map<number, RpcClient>();
   readonly #options: Partial<DatabaseOptions>;
 
@@ -147,7 +147,7 @@ export class Cluster<More = Calls> extends ProcessCluster {
 /** Starts three members. */
 export async function startCluster<More = Calls>(
   options: ClusterOptions = {},
-): Promise<Cluster<More>> {
+): Promise<SqliteProcessCluster<More>> {
   const { hasNarrowPermissions, network, program = PROGRAM, ...rest } = options;
   const [directory, file] = [temporaryDirectory(), bundleOf(program)];
   const permissions = hasNarrowPermissions
@@ -158,6 +158,6 @@ export async function startCluster<More = Calls>(
   );
   const ports = { raft: await freePorts(IDS.length + 1) };
   const layout = { directory, network, ports, programs };
-  const cluster = new Cluster<More>(layout, rest);
+  const cluster = new SqliteProcessCluster<More>(layout, rest);
   return await cluster.closeOnError(cluster.start(IDS));
 }

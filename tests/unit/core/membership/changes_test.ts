@@ -13,8 +13,8 @@ import {
 } from "../../../../src/core/mod.ts";
 import {
   bytes,
-  Cluster,
   type ClusterOptions,
+  FakeHostCluster,
   restored,
 } from "../../../support/core/cluster.ts";
 import { leaders, Timeline } from "../timeline.ts";
@@ -28,7 +28,7 @@ function change(
 }
 
 function propose(
-  cluster: Cluster,
+  cluster: FakeHostCluster,
   at: MemberId,
   steps: readonly ConfChangeStep[],
   guard?: ChangeGuard,
@@ -42,10 +42,10 @@ function reasonOf(outcome: ProposeOutcome): string {
 
 /** Creates a group led by member 1, which has heard from every voter. */
 function led(size: number, options: ClusterOptions = {}): {
-  cluster: Cluster;
+  cluster: FakeHostCluster;
   time: Timeline;
 } {
-  const cluster = new Cluster(size, options);
+  const cluster = new FakeHostCluster(size, options);
   const time = new Timeline(cluster);
   cluster.elect(1);
   time.pass(2);
@@ -54,7 +54,7 @@ function led(size: number, options: ClusterOptions = {}): {
 
 describe("a membership change", () => {
   it("is refused until the leader has committed an entry of its term (H76)", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.drop = (message) => message.type === "appendEntriesResponse";
     cluster.elect(1);
     assertEquals(cluster.node(1).role, "leader");

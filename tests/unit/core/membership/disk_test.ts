@@ -11,9 +11,9 @@ import {
 import { PROFILE } from "../../../../src/core/profile.ts";
 import {
   bytes,
-  Cluster,
   type ClusterOptions,
   commands,
+  FakeHostCluster,
   log,
   restored,
 } from "../../../support/core/cluster.ts";
@@ -24,10 +24,10 @@ import { leaders, Timeline } from "../timeline.ts";
  * commands.
  */
 function behind(options: ClusterOptions = {}): {
-  cluster: Cluster;
+  cluster: FakeHostCluster;
   time: Timeline;
 } {
-  const cluster = new Cluster(3, options);
+  const cluster = new FakeHostCluster(3, options);
   const time = new Timeline(cluster);
   cluster.elect(1);
   time.pass(2);
@@ -38,7 +38,7 @@ function behind(options: ClusterOptions = {}): {
   return { cluster, time };
 }
 
-function statusOf(cluster: Cluster, id: MemberId) {
+function statusOf(cluster: FakeHostCluster, id: MemberId) {
   const found = cluster.node(1).status().progress.find((m) => m.id === id);
   if (found === undefined) throw new Error(`Cannot find member ${id}`);
   return found;
@@ -88,7 +88,7 @@ describe("an initial member whose disk was replaced by an empty one (H80)", () =
 
   it("does not lead twice in the first term", () => {
     const config = { [PROFILE]: { unanimousBootstrap: true } };
-    const cluster = new Cluster(3, { config });
+    const cluster = new FakeHostCluster(3, { config });
     cluster.drop = ({ type }) => type === "appendEntries";
     cluster.elect(1);
     assertEquals([cluster.node(1).term, cluster.node(2).lastIndex], [1, 0]);
@@ -224,7 +224,7 @@ describe("an initial member whose disk was replaced by an empty one (H80)", () =
   });
 
   it("votes again after a snapshot that contains the leader's whole log", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     const time = new Timeline(cluster);
     cluster.drop = ({ from, to }) => from === 3 || to === 3;
     cluster.elect(1);
@@ -243,13 +243,13 @@ describe("an initial member whose disk was replaced by an empty one (H80)", () =
   });
 
   it("can become the leader if the disks of all other members are empty as well", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.elect(2);
     assertEquals(leaders(cluster), [2]);
   });
 
   it("votes normally after its first vote, even if its log is still empty", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     // Member 3 votes for member 1 and receives no entries. Later it restarts in
     // a higher term.
     cluster.drop = ({ to, type }) => to === 3 && type === "appendEntries";
@@ -282,7 +282,7 @@ describe("an initial member whose disk was replaced by an empty one (H80)", () =
   });
 
   it("is treated differently from a new member, which can vote with an empty log (H11)", () => {
-    const cluster = new Cluster(1);
+    const cluster = new FakeHostCluster(1);
     cluster.elect(1);
     cluster.join(2);
     cluster.node(1).proposeConfChange(
@@ -305,7 +305,7 @@ describe("a follower that lost acknowledged entries (H80, H27)", () => {
    * Creates a group in which member 3 acknowledged entry 3 and then lost its
    * disk.
    */
-  function lost(): { cluster: Cluster; time: Timeline } {
+  function lost(): { cluster: FakeHostCluster; time: Timeline } {
     const { cluster, time } = behind();
     cluster.member(3).wipe();
     return { cluster, time };
@@ -392,7 +392,7 @@ describe("a follower that lost acknowledged entries (H80, H27)", () => {
 
   it("confirms no read, lease or staleness bound, because it may have forgotten a newer leader", () => {
     const config = { leaseMs: 400, electionTicks: 10 };
-    const cluster = new Cluster(3, { config });
+    const cluster = new FakeHostCluster(3, { config });
     const time = new Timeline(cluster);
     cluster.elect(1);
     time.pass(2);

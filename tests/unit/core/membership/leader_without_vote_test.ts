@@ -11,7 +11,7 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { bytes, Cluster } from "../../../support/core/cluster.ts";
+import { bytes, FakeHostCluster } from "../../../support/core/cluster.ts";
 import { PROFILE } from "../../../../src/core/profile.ts";
 
 /**
@@ -19,7 +19,7 @@ import { PROFILE } from "../../../../src/core/profile.ts";
  * voter.
  */
 function committed(stepDownOnRemoval: "handOver" | false): number {
-  const cluster = new Cluster(2, {
+  const cluster = new FakeHostCluster(2, {
     config: { [PROFILE]: { stepDownOnRemoval } },
   });
   cluster.elect(1);

@@ -4,28 +4,28 @@ import type { ConfChangeStep, MemberId } from "../../../../src/core/mod.ts";
 import { CatchUpTracker } from "../../../../src/core/progress.ts";
 import {
   bytes,
-  Cluster,
   type ClusterOptions,
+  FakeHostCluster,
 } from "../../../support/core/cluster.ts";
 import { Timeline } from "../timeline.ts";
 
 function led(options: ClusterOptions = {}): {
-  cluster: Cluster;
+  cluster: FakeHostCluster;
   time: Timeline;
 } {
-  const cluster = new Cluster(3, options);
+  const cluster = new FakeHostCluster(3, options);
   const time = new Timeline(cluster);
   cluster.elect(1);
   time.pass(2);
   return { cluster, time };
 }
 
-function change(cluster: Cluster, step: ConfChangeStep): void {
+function change(cluster: FakeHostCluster, step: ConfChangeStep): void {
   cluster.node(1).proposeConfChange({ transition: "auto", steps: [step] });
   cluster.settle();
 }
 
-function stage(cluster: Cluster, id: MemberId): void {
+function stage(cluster: FakeHostCluster, id: MemberId): void {
   cluster.join(id);
   change(cluster, { type: "addStaging", id });
 }

@@ -4,9 +4,9 @@ import type { Entry, MemberId, Message } from "../../../../src/core/mod.ts";
 import { withoutPayload } from "../../../../src/core/witness_filter.ts";
 import {
   bytes,
-  Cluster,
   type ClusterOptions,
   commands,
+  FakeHostCluster,
   log,
 } from "../../../support/core/cluster.ts";
 import { leaders, Timeline } from "../timeline.ts";
@@ -16,10 +16,10 @@ const WITNESS = 3;
 
 /** Creates a group of two data members and a witness, led by member 1. */
 function led(options: ClusterOptions = {}): {
-  cluster: Cluster;
+  cluster: FakeHostCluster;
   time: Timeline;
 } {
-  const cluster = new Cluster(3, {
+  const cluster = new FakeHostCluster(3, {
     ...options,
     conf: { witnesses: [WITNESS], ...options.conf },
   });
@@ -29,12 +29,12 @@ function led(options: ClusterOptions = {}): {
   return { cluster, time };
 }
 
-function write(cluster: Cluster, text: string, at: MemberId = 1): void {
+function write(cluster: FakeHostCluster, text: string, at: MemberId = 1): void {
   cluster.node(at).propose([bytes(text)]);
   cluster.settle();
 }
 
-function typesOn(cluster: Cluster, id: MemberId): string[] {
+function typesOn(cluster: FakeHostCluster, id: MemberId): string[] {
   return cluster.member(id).disk.entries.map(({ type }) => type);
 }
 

@@ -14,7 +14,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import type { MemberId } from "../../../../src/core/mod.ts";
-import { Cluster } from "../../../support/core/cluster.ts";
+import { FakeHostCluster } from "../../../support/core/cluster.ts";
 import { Timeline } from "../timeline.ts";
 
 /**
@@ -22,8 +22,8 @@ import { Timeline } from "../timeline.ts";
  * Member 3 receives nothing. Member 2 receives the removal, but does not learn
  * that the removal is committed.
  */
-function withRemoval(): Cluster {
-  const cluster = new Cluster(4);
+function withRemoval(): FakeHostCluster {
+  const cluster = new FakeHostCluster(4);
   cluster.elect(1);
   new Timeline(cluster).pass(2);
   cluster.drop = (message) =>
@@ -44,7 +44,7 @@ function withRemoval(): Cluster {
  * Runs members 2, 3 and 4 without the leader. A member stops when it learns of
  * its removal.
  */
-function passWithoutLeader(cluster: Cluster): void {
+function passWithoutLeader(cluster: FakeHostCluster): void {
   const time = new Timeline(cluster);
   const isDead = (id: MemberId) =>
     id === 1 || cluster.node(id).removal !== null;

@@ -11,15 +11,15 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { Cluster } from "../../../support/core/cluster.ts";
+import { FakeHostCluster } from "../../../support/core/cluster.ts";
 import { leaders, Timeline } from "../timeline.ts";
 
 /**
  * Creates a cluster whose leader, member 1, has removed itself. Member 3 has
  * received no entries.
  */
-function withRemovedLeader(): Cluster {
-  const cluster = new Cluster(3);
+function withRemovedLeader(): FakeHostCluster {
+  const cluster = new FakeHostCluster(3);
   cluster.drop = ({ to, type }) =>
     to === 3 && (type === "appendEntries" || type === "requestVote");
   cluster.elect(1);

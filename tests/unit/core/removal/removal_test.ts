@@ -3,18 +3,18 @@ import { assert, assertEquals } from "@std/assert";
 import type { MemberId, Message } from "../../../../src/core/mod.ts";
 import {
   bytes,
-  Cluster,
   type ClusterOptions,
+  FakeHostCluster,
 } from "../../../support/core/cluster.ts";
 import { leaders, Timeline } from "../timeline.ts";
 import { PROFILE } from "../../../../src/core/profile.ts";
 
 /** Creates three members. Leader 1 proposes to remove `gone`. */
 function without(gone: MemberId, options: ClusterOptions = {}): {
-  cluster: Cluster;
+  cluster: FakeHostCluster;
   time: Timeline;
 } {
-  const cluster = new Cluster(3, options);
+  const cluster = new FakeHostCluster(3, options);
   const time = new Timeline(cluster);
   cluster.elect(1);
   time.pass(2);
@@ -30,7 +30,7 @@ function isFor(id: MemberId): (message: Message) => boolean {
 }
 
 /** Drops all messages from and to a member. */
-function cutOff(cluster: Cluster, id: MemberId): void {
+function cutOff(cluster: FakeHostCluster, id: MemberId): void {
   cluster.drop = (message) => message.from === id || message.to === id;
 }
 
@@ -42,7 +42,7 @@ describe("a removed member (§4.2.3)", () => {
   });
 
   it("is notified only after a quorum has persisted the commit of its removal (H79)", () => {
-    const late = new Cluster(3);
+    const late = new FakeHostCluster(3);
     late.elect(1);
     new Timeline(late).pass(2);
     late.node(1).proposeConfChange({
@@ -76,7 +76,7 @@ describe("a removed member (§4.2.3)", () => {
   });
 
   it("still votes after a restart, because other members may not know of its removal (H79)", () => {
-    const cluster = new Cluster(4);
+    const cluster = new FakeHostCluster(4);
     const time = new Timeline(cluster);
     cluster.elect(1);
     time.pass(2);
@@ -147,7 +147,7 @@ describe("a removed member (§4.2.3)", () => {
   });
 
   it("is notified by a follower if the leader failed before it could notify the member (H79)", () => {
-    const cluster = new Cluster(4);
+    const cluster = new FakeHostCluster(4);
     const time = new Timeline(cluster);
     cluster.elect(1);
     time.pass(2);
@@ -206,7 +206,7 @@ describe("a removed member (§4.2.3)", () => {
   it("is not notified on the strength of a no-op entry that predates the commit of its removal (H79)", () => {
     // A leader responds to a pre-vote request with an empty entry only if a
     // member was removed earlier.
-    const cluster = new Cluster(6, { conf: { removed: [7] } });
+    const cluster = new FakeHostCluster(6, { conf: { removed: [7] } });
     const time = new Timeline(cluster);
     cluster.elect(1);
     time.pass(2);
@@ -364,7 +364,7 @@ describe("a removed member (§4.2.3)", () => {
   });
 
   it("is notified by its former followers if it still leads an older term", () => {
-    const cluster = new Cluster(4);
+    const cluster = new FakeHostCluster(4);
     const time = new Timeline(cluster);
     cluster.elect(1);
     time.pass(2);
@@ -387,7 +387,7 @@ describe("a removed member (§4.2.3)", () => {
 
 describe("a message about a removal", () => {
   function hear(version: number, reason: "removed" | "replacedDisk") {
-    const cluster = new Cluster(3, { conf: { version: 5 } });
+    const cluster = new FakeHostCluster(3, { conf: { version: 5 } });
     cluster.elect(1);
     const before = cluster.node(1).term;
     cluster.node(1).step({
@@ -423,7 +423,7 @@ describe("a message about a removal", () => {
   });
 
   it("is not sent if the settings allow a removed member to be added again", () => {
-    const cluster = new Cluster(3, {
+    const cluster = new FakeHostCluster(3, {
       config: { [PROFILE]: { validateConfChanges: "pending" } },
     });
     const time = new Timeline(cluster);
@@ -450,7 +450,7 @@ describe("a message about a removal", () => {
 
 describe("votes (H11, H12)", () => {
   it("count even if the voter is not yet aware of its promotion", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     const time = new Timeline(cluster);
     cluster.elect(1);
     time.pass(2);
@@ -482,7 +482,7 @@ describe("votes (H11, H12)", () => {
   });
 
   it("are no longer requested by a candidate that has become a learner", () => {
-    const cluster = new Cluster(3);
+    const cluster = new FakeHostCluster(3);
     cluster.node(1).campaign();
     assertEquals(cluster.node(1).role, "preCandidate");
     cluster.node(1).applyConfChange({
@@ -493,7 +493,9 @@ describe("votes (H11, H12)", () => {
   });
 
   it("do not make a learner the leader", () => {
-    const cluster = new Cluster(3, { conf: { voters: [1, 2], learners: [3] } });
+    const cluster = new FakeHostCluster(3, {
+      conf: { voters: [1, 2], learners: [3] },
+    });
     cluster.elect(3);
     assertEquals(cluster.node(3).role, "follower");
     cluster.elect(1);

@@ -14,15 +14,15 @@
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { Cluster, log } from "../../../support/core/cluster.ts";
+import { FakeHostCluster, log } from "../../../support/core/cluster.ts";
 import { Timeline } from "../timeline.ts";
 
 /**
  * Creates a cluster in which member 3 has lost its disk and received the first
  * of three entries again.
  */
-function withHalfFilled(): { cluster: Cluster; time: Timeline } {
-  const cluster = new Cluster(3, {
+function withHalfFilled(): { cluster: FakeHostCluster; time: Timeline } {
+  const cluster = new FakeHostCluster(3, {
     logs: { 1: log(1, 1), 2: log(1, 1), 3: log(1, 1) },
     terms: { 1: 1, 2: 1, 3: 1 },
   });

@@ -26,7 +26,7 @@ interface Process {
 }
 
 /** Processes whose engines have no lock, on a virtual clock. */
-class Cluster {
+class LocklessCluster {
   readonly processes: Process[] = [];
   readonly #world = new World();
   readonly #hosts: RaftHost[] = [];
@@ -126,7 +126,7 @@ async function readAfterTakeover(
     readonly size: number;
   },
 ): Promise<void> {
-  const cluster = new Cluster(size);
+  const cluster = new LocklessCluster(size);
   const members: TestGroup[] = [];
   for (let id = 1; id <= size; id++) {
     members.push(await cluster.start(id, "old"));
@@ -161,7 +161,7 @@ describe("After a second process has opened an engine without a lock", () => {
   }
 
   it("an idle old process stops on its own", async () => {
-    const cluster = new Cluster(1);
+    const cluster = new LocklessCluster(1);
     const old = await cluster.start(1, "old");
     await cluster.run(old.propose("before"));
     await cluster.idle();

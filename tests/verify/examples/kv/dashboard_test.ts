@@ -13,7 +13,7 @@ import {
   useBrowser,
   verdict,
 } from "../../../support/e2e/browser.ts";
-import { Cluster, TOKEN } from "../../../support/admin/cluster.ts";
+import { InMemoryCluster, TOKEN } from "../../../support/admin/cluster.ts";
 import { KvCluster } from "../../../support/e2e/examples/kv/cluster.ts";
 
 const LOCAL = { hostname: "127.0.0.1", port: 0, onListen() {} };
@@ -240,7 +240,7 @@ describe("the dashboard of a cluster", () => {
 });
 
 describe("the dashboard mounted on a subpath of a service", () => {
-  const cluster = new Cluster({ realIo: true });
+  const cluster = new InMemoryCluster({ realIo: true });
   after(() => cluster.stop());
 
   it(
@@ -267,7 +267,7 @@ describe("the dashboard mounted on a subpath of a service", () => {
 });
 
 describe("the dashboard of an app with tokens", () => {
-  const cluster = new Cluster({ realIo: true });
+  const cluster = new InMemoryCluster({ realIo: true });
   after(() => cluster.stop());
 
   it(
