@@ -39,15 +39,19 @@ export {
 export { httpsOptions } from "../../transports/node/connect_tls.ts";
 export { PeerTrust } from "../../transports/node/peer_trust.ts";
 
-// The listener of both ports
+// The admin listener, on which both ports build
 export {
-  type FetchHandler,
-  type HttpServer,
-  type ListenerOptions,
-  type RequestEnv,
-  startListener,
-  type UpgradeHandler,
+  type ConnectionLimits,
+  Connections,
+  isHealthCheck,
+  STALLED_MS,
+} from "../../src/admin/listener/connections.ts";
+export {
+  createHttpServer,
+  runListener,
+  SOCKET_OPTIONS,
 } from "../../src/admin/listener/listen.ts";
+export { allowKeepAlive } from "../../transports/node/deno_bugs.ts";
 
 // HTTP/2, for gRPC
 export { ByteBuffer } from "../../transports/http/http2/byte_buffer.ts";

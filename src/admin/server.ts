@@ -9,6 +9,7 @@ import type { GroupHost } from "../host/raft_group.ts";
 import { isExposed } from "../util/exposure.ts";
 import { logOf } from "../util/log.ts";
 import { createApp } from "./app.ts";
+import { Connections } from "./listener/connections.ts";
 import { startListener } from "./listener/listen.ts";
 import { type AdminOptions, parseAdminOptions } from "./options.ts";
 
@@ -66,10 +67,11 @@ export function prepareServer(
       hostNames: [name, ...names],
     }, { isStandalone: true, linkToken });
     const where = { host: name, port: Number(port) };
+    const connections = new Connections({ maxConnections: MAX_CONNECTIONS });
     const server = await startListener(where, (request) => {
-      if (host.status().draining) server.connections.drain();
+      if (host.status().draining) connections.drain();
       return app.fetch(request);
-    }, { maxConnections: MAX_CONNECTIONS }).catch((cause) => {
+    }, connections).catch((cause) => {
       const message = `Cannot serve the admin app at ${listen}: ${
         messageOf(cause)
       }`;

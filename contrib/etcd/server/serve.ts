@@ -34,7 +34,8 @@ import { MAX_ENTRY_BYTES } from "../etcd/limits.ts";
 import { startEtcd } from "./etcd.ts";
 import { advertisedHosts } from "./certificate.ts";
 import { GROUP, MemberStorage } from "./member_storage.ts";
-import { listen, type UpgradeHandler } from "../http/listen.ts";
+import { listen } from "../http/listen.ts";
+import type { UpgradeHandler } from "../http/upgrades.ts";
 import type { Log } from "../util/log.ts";
 import {
   type ProcessIo,
@@ -117,7 +118,6 @@ export async function serve(
     maxConnections: shares.admin,
     maxWaiting: shares.waiting,
     serveWebSocket,
-    overrideGlobalObjects: true,
   }).catch((error) => {
     const where = formatHostPort(config.http);
     const message = `Cannot listen on ${where} for HTTP: ${messageOf(error)}`;

@@ -11,7 +11,7 @@ import {
 } from "@balsa/raft/transports/websocket";
 // @ts-types="@types/ws"
 import { WebSocket, WebSocketServer } from "ws";
-import type { UpgradeHandler } from "../http/listen.ts";
+import type { UpgradeHandler } from "../http/upgrades.ts";
 import { httpsOptions } from "../internal.ts";
 import { formatHostPort } from "../util/address.ts";
 

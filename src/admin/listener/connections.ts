@@ -1,8 +1,7 @@
 /**
  * Limits the connections of a port, and closes them without interrupting
  * requests. `node:http` cannot do this on its own: its connection limit lets
- * idle clients lock out new ones, and its timeouts cover neither TLS handshakes
- * nor responses.
+ * idle clients lock out new ones, and its timeouts do not cover responses.
  *
  * @module
  */
@@ -10,56 +9,46 @@ import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 
 /** A connection whose response is unread for this long may be evicted. */
-const STALLED_MS = 1_000;
-/** Maximum number of connections that are reserved for health checks. */
-const MAX_RESERVED = 16;
+export const STALLED_MS = 1_000;
 const HEALTH_CHECK = /^(\/groups\/\d+)?\/(livez|readyz)(\?|$)/;
-/** Smaller responses do not count towards `maxUnreadBytes`. */
-const LARGE_BYTES = 16 << 10;
 
 /** Limits for the clients of a port. */
 export interface ConnectionLimits {
   readonly maxConnections: number;
   /**
-   * Whether health checks get a response even if clients use all connections,
-   * and even without a client certificate.
+   * How many of them, but at most a quarter, are reserved for health checks.
    */
-  readonly admitsHealthChecks: boolean;
+  readonly maxReserved: number;
   /**
    * Maximum number of pipelined requests across all connections. They are cheap
    * for a client to send, but take memory on the server.
    */
   readonly maxPipelined: number;
-  /**
-   * Time limit for a TLS handshake, and then for the headers of the first
-   * request, in milliseconds.
-   */
+  /** Time limit for the headers of the first request, in milliseconds. */
   readonly headMs: number;
   /** Time limit for the headers of each further request, in milliseconds. */
   readonly idleMs: number;
-  /**
-   * How long a client may take to read a response after the server has written
-   * it, in milliseconds.
-   */
+  /** How long a client may leave written data unread, in milliseconds. */
   readonly responseMs: number;
-  /**
-   * Maximum size of all large responses that clients have not read, in bytes.
-   */
-  readonly maxUnreadBytes: number;
 }
+
+const DEFAULT_LIMITS: ConnectionLimits = {
+  maxConnections: 10_000,
+  maxReserved: 16,
+  maxPipelined: 4_000,
+  headMs: 10_000,
+  idleMs: 75_000,
+  responseMs: 30_000,
+};
 
 interface Connection {
   /** Unfinished responses. Only the first one is being handled. */
   readonly responses: ServerResponse[];
-  /** Number of running calls, if the client uses HTTP/2. */
-  calls: number;
   /** Time at which the connection opened, or a request last began or ended. */
   since: number;
   maxIdleMs: number;
-  /** Time at which a check first found the response written but not read. */
+  /** Time at which a check first found the response waiting for the client. */
   unreadSince: number;
-  /** Sends an HTTP/2 GOAWAY frame. */
-  goAway?: () => void;
 }
 
 /** Returns true for the requests of load balancers and other probes. */
@@ -73,25 +62,18 @@ export function isHealthCheck({ req }: ServerResponse): boolean {
  * only health checks get a response.
  */
 export class Connections {
-  readonly #limits: ConnectionLimits;
+  readonly limits: ConnectionLimits;
   readonly #open = new Map<Socket, Connection>();
   /** Open connections that may only be used for a health check. */
   readonly #reserved = new Set<Socket>();
   readonly #maxReserved: number;
-  /**
-   * Large responses that clients have not read completely, the oldest first.
-   */
-  readonly #unread = new Map<Socket, { bytes: number; since: number }>();
-  #unreadBytes = 0;
   #pipelined = 0;
-  #evictedCount = 0;
   #isDraining = false;
 
-  constructor(limits: ConnectionLimits) {
-    const { admitsHealthChecks, maxConnections } = this.#limits = limits;
-    this.#maxReserved = admitsHealthChecks
-      ? Math.min(Math.floor(maxConnections / 4), MAX_RESERVED)
-      : 0;
+  constructor(limits: Partial<ConnectionLimits> = {}) {
+    this.limits = { ...DEFAULT_LIMITS, ...limits };
+    const { maxConnections, maxReserved } = this.limits;
+    this.#maxReserved = Math.min(Math.floor(maxConnections / 4), maxReserved);
   }
 
   /** Number of open connections. */
@@ -99,47 +81,36 @@ export class Connections {
     return this.#open.size;
   }
 
-  /** Number of HTTP/1.1 requests without a complete response. */
+  /** Number of requests without a complete response. */
   get running(): number {
     return [...this.#open.values()]
       .reduce((sum, { responses }) => sum + responses.length, 0);
-  }
-
-  /** Size of all large responses that clients have not read, in bytes. */
-  get unreadBytes(): number {
-    return this.#unreadBytes;
-  }
-
-  /** Number of connections that were closed to stay within the limits. */
-  get evictedCount(): number {
-    return this.#evictedCount;
   }
 
   /**
    * Registers a new connection. Closes it or another one if there are too many.
    */
   add(socket: Socket): void {
+    socket.on("error", () => socket.destroy());
     if (!this.#makeRoom()) {
-      if (this.#maxReserved === 0) return this.#evict(socket);
+      if (this.#maxReserved === 0) return this.evict(socket);
       const [oldest] = this.#reserved;
       const isFull = this.#reserved.size >= this.#maxReserved;
-      if (isFull && oldest !== undefined) this.#evict(oldest);
+      if (isFull && oldest !== undefined) this.evict(oldest);
       this.#reserved.add(socket);
     }
     socket.once("close", () => this.forget(socket));
     this.#open.set(socket, {
       responses: [],
-      calls: 0,
       since: performance.now(),
-      maxIdleMs: this.#limits.headMs,
+      maxIdleMs: this.limits.headMs,
       unreadSince: Infinity,
     });
   }
 
   /** Returns true if a connection is open and has no unfinished request. */
   isIdle(socket: Socket): boolean {
-    const connection = this.#open.get(socket);
-    return connection !== undefined && isIdle(connection);
+    return this.#open.get(socket)?.responses.length === 0;
   }
 
   /** Stops counting a connection and its responses. */
@@ -148,11 +119,10 @@ export class Connections {
     this.#pipelined -= Math.max(length - 1, 0);
     this.#open.delete(socket);
     this.#reserved.delete(socket);
-    this.#release(socket);
   }
 
   /**
-   * Registers an HTTP/1.1 request until its response has been sent.
+   * Registers a request until its response has been sent.
    *
    * @returns False if the server is too busy for the request. Its connection
    *   has then been closed.
@@ -163,9 +133,9 @@ export class Connections {
     if (connection === undefined) return false;
     const { responses } = connection;
     const hasRoom = responses.length === 0 ||
-      this.#pipelined < this.#limits.maxPipelined;
+      this.#pipelined < this.limits.maxPipelined;
     if (!hasRoom || !this.#admit(response)) {
-      this.#evict(socket);
+      this.evict(socket);
       return false;
     }
     if (responses.push(response) > 1) this.#pipelined += 1;
@@ -173,14 +143,12 @@ export class Connections {
     if (this.#isDraining || this.#reserved.has(socket)) {
       response.setHeader("connection", "close");
     }
+    response.on("drain", () => connection.unreadSince = Infinity);
     response.once("close", () => {
       if (!this.#open.has(socket)) return;
       responses.shift();
       if (responses.length > 0) this.#pipelined -= 1;
-      this.#release(socket);
-      connection.since = performance.now();
-      connection.maxIdleMs = this.#limits.idleMs;
-      connection.unreadSince = Infinity;
+      this.touch(socket, this.limits.idleMs);
     });
     return true;
   }
@@ -193,52 +161,13 @@ export class Connections {
     return this.#makeRoom() && this.#reserved.delete(socket);
   }
 
-  /**
-   * Marks an HTTP/2 connection. It has no idle limit, because gRPC clients keep
-   * one connection for their whole life.
-   */
-  useHttp2(socket: Socket, goAway: () => void): void {
+  /** Restarts the idle time of a connection, with a new limit. */
+  protected touch(socket: Socket, maxIdleMs: number): void {
     const connection = this.#open.get(socket);
     if (connection === undefined) return;
-    connection.maxIdleMs = Infinity;
-    connection.goAway = goAway;
-    if (this.#isDraining) goAway();
-  }
-
-  /** Registers an HTTP/2 call. Call the returned function when it has ended. */
-  beginCall(socket: Socket): () => void {
-    const connection = this.#open.get(socket);
-    if (connection === undefined) return () => {};
-    connection.calls += 1;
-    return () => {
-      connection.calls -= 1;
-      connection.since = performance.now();
-    };
-  }
-
-  /**
-   * Reserves memory for all or part of a large response until the client has
-   * read it, evicting stalled readers if necessary.
-   *
-   * @returns False if there is no room, and the response must not be sent.
-   */
-  reserve(response: ServerResponse, bytes: number): boolean {
-    if (bytes < LARGE_BYTES) return true;
-    const now = performance.now();
-    // A single response may exceed the limit, or it could never be sent.
-    const maxBytes = Math.max(this.#limits.maxUnreadBytes - bytes, 0);
-    for (const [socket, { since }] of this.#unread) {
-      if (this.#unreadBytes <= maxBytes || now - since < STALLED_MS) break;
-      this.#evict(socket);
-    }
-    if (this.#unreadBytes > maxBytes) return false;
-    const { socket } = response.req;
-    // A client that is gone does not get the response.
-    if (this.#open.get(socket)?.responses[0] !== response) return true;
-    const earlier = this.#unread.get(socket)?.bytes ?? 0;
-    this.#unread.set(socket, { bytes: earlier + bytes, since: now });
-    this.#unreadBytes += bytes;
-    return true;
+    connection.since = performance.now();
+    connection.maxIdleMs = maxIdleMs;
+    connection.unreadSince = Infinity;
   }
 
   /**
@@ -250,7 +179,6 @@ export class Connections {
     if (this.#isDraining) return;
     this.#isDraining = true;
     for (const connection of this.#open.values()) {
-      connection.goAway?.();
       for (const response of connection.responses) {
         if (!response.headersSent) response.setHeader("connection", "close");
       }
@@ -265,12 +193,14 @@ export class Connections {
   sweep(idleMs: number = Infinity): void {
     const now = performance.now();
     for (const [socket, connection] of this.#open) {
-      if (connection.responses[0]?.writableEnded === true) {
+      // A body that comes in chunks does not end while its client is stalled.
+      const [response] = connection.responses;
+      if (response?.writableEnded || response?.writableNeedDrain) {
         connection.unreadSince = Math.min(connection.unreadSince, now);
       }
-      const isLate = isIdle(connection)
+      const isLate = this.isIdle(socket)
         ? now - connection.since >= Math.min(connection.maxIdleMs, idleMs)
-        : now - connection.unreadSince >= this.#limits.responseMs;
+        : now - connection.unreadSince >= this.limits.responseMs;
       if (isLate) this.#close(socket);
     }
   }
@@ -286,7 +216,7 @@ export class Connections {
    * new connection before its request arrives. Returns false if all are busy.
    */
   #makeRoom(): boolean {
-    const most = this.#limits.maxConnections - this.#maxReserved;
+    const most = this.limits.maxConnections - this.#maxReserved;
     if (this.#open.size - this.#reserved.size < most) return true;
     const now = performance.now();
     let found: Socket | undefined;
@@ -294,21 +224,16 @@ export class Connections {
     for (const [socket, connection] of this.#open) {
       const { since } = connection;
       if (since >= first || this.#reserved.has(socket)) continue;
-      if (!isIdle(connection) && !isStalled(connection, now)) continue;
+      if (!this.isIdle(socket) && !isStalled(connection, now)) continue;
       found = socket;
       first = since;
     }
-    if (found !== undefined) this.#evict(found);
+    if (found !== undefined) this.evict(found);
     return found !== undefined;
   }
 
-  #release(socket: Socket): void {
-    this.#unreadBytes -= this.#unread.get(socket)?.bytes ?? 0;
-    this.#unread.delete(socket);
-  }
-
-  #evict(socket: Socket): void {
-    this.#evictedCount += 1;
+  /** Closes a connection to stay within the limits. */
+  protected evict(socket: Socket): void {
     this.#close(socket);
   }
 
@@ -317,10 +242,6 @@ export class Connections {
     this.forget(socket);
     socket.destroy();
   }
-}
-
-function isIdle({ calls, responses }: Connection): boolean {
-  return calls === 0 && responses.length === 0;
 }
 
 /**

@@ -10,7 +10,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { GroupBackup } from "@balsa/raft";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { type BackupLimits, Backups } from "../../../src/admin/backups.ts";
-import { startListener } from "../../../src/admin/listener/listen.ts";
+import { listen } from "../../support/admin/listener/servers.ts";
 import { Problem } from "../../../src/admin/problem.ts";
 
 const MANIFEST = {
@@ -146,14 +146,7 @@ describe("Backups", () => {
       release: tell,
     };
     const group = { backup: () => Promise.resolve(endless) };
-    const address = { host: "127.0.0.1", port: 0 };
-    const server = await startListener(
-      address,
-      () => backups.respond(group, {}),
-      {
-        overrideGlobalObjects: false,
-      },
-    );
+    const server = await listen(() => backups.respond(group, {}));
     const socket = connect(server.address.port, "127.0.0.1");
     socket.on("error", () => {});
     const closed = new Promise((resolve) => socket.on("close", resolve));

@@ -4,11 +4,8 @@ import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import { describe, it } from "node:test";
 import { Servers } from "../../../src/cli/servers.ts";
-import {
-  tlsHandshakes,
-  withListener,
-} from "../../support/admin/listener/servers.ts";
-import { CA, OTHER_CA } from "../../support/certificates.ts";
+import { withListener } from "../../support/admin/listener/servers.ts";
+import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
 
 function get(endpoints: string, ca?: string): Promise<Response> {
   return new Servers({ endpoints, tls: () => ({ ca }) }).call("/");
@@ -16,7 +13,7 @@ function get(endpoints: string, ca?: string): Promise<Response> {
 
 describe("Servers", () => {
   it("suggests --ca if the server's CA is unknown", () =>
-    withListener({ handshakes: tlsHandshakes() }, async ({ address }) => {
+    withListener({ tls: HOSTS.host }, async ({ address }) => {
       const url = `https://127.0.0.1:${address.port}`;
       for (const trusted of [undefined, OTHER_CA]) {
         const { message } = await assertRejects(() => get(url, trusted), Error);
@@ -35,7 +32,7 @@ describe("Servers", () => {
     }));
 
   it("suggests https:// if a server closes a plaintext connection", () =>
-    withListener({ handshakes: tlsHandshakes() }, async ({ address }) => {
+    withListener({ tls: HOSTS.host }, async ({ address }) => {
       const silent = createServer((socket) => socket.end());
       await once(silent.listen(0, "127.0.0.1"), "listening");
       try {

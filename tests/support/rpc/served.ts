@@ -1,6 +1,6 @@
-import { startListener } from "../../../src/admin/listener/listen.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../src/testing/mod.ts";
+import { listen } from "../admin/listener/servers.ts";
 import { withTimeout } from "../waiting.ts";
 import { newCounter, OPTIONS } from "./machine.ts";
 
@@ -10,7 +10,7 @@ export async function withCounter<T>(
 ): Promise<T> {
   const cluster = await startTestCluster(newCounter, { size: 1 });
   const { fetch } = rpcApp(cluster.member(1), OPTIONS);
-  const server = await startListener({ host: "127.0.0.1", port: 0 }, fetch);
+  const server = await listen(fetch);
   try {
     const url = `http://127.0.0.1:${server.address.port}`;
     return await withTimeout(use(url), 60_000, "use the counter");

@@ -62,6 +62,8 @@ const RUNTIME_DEPENDENT = [
   ...findPrefixes("tests/e2e", ["examples/kv/fragmentation"]),
   ...findPrefixes(`${ETCD_TESTS}/integration`, [
     "etcd/fragments",
+    "http/listen",
+    "http/protocols",
     "http/tls",
     "server/certificates",
     "server/leaks",
@@ -76,7 +78,7 @@ const DENO_ONLY: readonly RegExp[] = [
   /^tests\/integration\/verify\/(?:conformance\/main|mutants\/campaign)_test/,
   /^tests\/(?:e2e|verify)\/(?!admin\/listener\/|chaos\/|examples\/kv\/|hostile\/|machines\/threads_test)/,
   /^tests\/(?:e2e|verify)\/(?:chaos\/network_faults|examples\/kv\/(?:adapters|dashboard|example))_test/,
-  /^contrib\/etcd\/tests\/(?:integration\/architecture_test|(?:e2e|verify)\/(?!hostile\/|server\/))/,
+  /^contrib\/etcd\/tests\/(?:integration\/architecture_test|(?:e2e|verify)\/(?!hostile\/|http\/|server\/))/,
 ];
 
 /** A folder below a tier that runs in process, or a part of a large one. */

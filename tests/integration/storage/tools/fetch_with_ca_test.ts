@@ -2,10 +2,9 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { fetchWithCa } from "@balsa/raft/tools";
 import { after, before, describe, it, mock } from "node:test";
-import type { HttpServer } from "../../../../src/admin/listener/listen.ts";
 import {
   listen,
-  tlsHandshakes,
+  type TestServer,
   withListener,
 } from "../../../support/admin/listener/servers.ts";
 import {
@@ -38,12 +37,10 @@ async function answer(request: Request): Promise<Response> {
 }
 
 describe("fetchWithCa()", () => {
-  const handshakes = tlsHandshakes();
-  const { mock: started } = mock.method(handshakes, "start");
-  let server: HttpServer;
+  let server: TestServer;
   let url = "";
   before(async () => {
-    server = await listen(answer, { handshakes });
+    server = await listen(answer, { tls: HOSTS.host });
     url = `https://127.0.0.1:${server.address.port}`;
   });
   after(() => server.close(0));
@@ -56,6 +53,7 @@ describe("fetchWithCa()", () => {
   });
 
   it("reuses a connection for requests with the same CA", async () => {
+    const { mock: started } = mock.method(server.connections, "add");
     const send = async (ca: string) => {
       await (await fetchWithCa(url, { ca, method: "POST", body: "a" })).text();
       return started.callCount();
@@ -82,7 +80,7 @@ describe("fetchWithCa()", () => {
 
   it("trusts a chain by its root or by its intermediate authority", () =>
     withListener(
-      { handshakes: tlsHandshakes(HOSTS.chained) },
+      { tls: HOSTS.chained },
       async ({ address }) => {
         for (const ca of [OTHER_CA + CA, INTERMEDIATE]) {
           const at = `https://127.0.0.1:${address.port}`;
@@ -94,7 +92,7 @@ describe("fetchWithCa()", () => {
 
   it("presents a client certificate, and needs its key", () =>
     withListener(
-      { handshakes: tlsHandshakes(HOSTS.host, ca) },
+      { tls: HOSTS.host, clientCa: ca },
       async ({ address }) => {
         const url = `https://127.0.0.1:${address.port}`;
         const statuses = [];

@@ -3,31 +3,68 @@
  *
  * @module
  */
-import type { Socket } from "node:net";
 import { createServer } from "node:tls";
 import {
+  type ConnectionLimits,
+  Connections,
+} from "../../../../src/admin/listener/connections.ts";
+import {
+  createHttpServer,
   type FetchHandler,
   type HttpServer,
-  type ListenerOptions,
+  runListener,
   startListener,
 } from "../../../../src/admin/listener/listen.ts";
 import { trustOptions } from "../../../../transports/node/certificates.ts";
+import { allowKeepAlive } from "../../../../transports/node/deno_bugs.ts";
 import { PeerTrust } from "../../../../transports/node/peer_trust.ts";
-import { HOSTS } from "../../certificates.ts";
 
-type Handshakes = NonNullable<ListenerOptions["handshakes"]>;
+const LOCAL = { host: "127.0.0.1", port: 0 };
 
-export function listen(
+interface TestOptions extends Partial<ConnectionLimits> {
+  /** The certificate of the server. Default: it uses no TLS. */
+  readonly tls?: { readonly cert: string; readonly key: string };
+  /** If it is set, clients without a certificate from this CA get status 401. */
+  readonly clientCa?: string;
+}
+
+/** A listening server, with its connections. */
+export interface TestServer extends HttpServer {
+  readonly connections: Connections;
+}
+
+export async function listen(
   fetch: FetchHandler,
-  options?: ListenerOptions,
-): Promise<HttpServer> {
-  return startListener({ host: "127.0.0.1", port: 0 }, fetch, options);
+  { clientCa, tls, ...limits }: TestOptions = {},
+): Promise<TestServer> {
+  const connections = new Connections(limits);
+  if (tls === undefined) {
+    return { ...await startListener(LOCAL, fetch, connections), connections };
+  }
+  const refuse = () => new Response("refused", { status: 401 });
+  const trusted = createHttpServer(fetch, connections);
+  const untrusted = createHttpServer(refuse, connections);
+  [trusted, untrusted].forEach(allowKeepAlive);
+  const trust = new PeerTrust();
+  const listener = createServer({
+    cert: tls.cert,
+    key: tls.key,
+    ...clientCa && { ...trustOptions(clientCa), requestCert: true },
+    rejectUnauthorized: false,
+  }, (socket) => {
+    const isTrusted = clientCa === undefined ||
+      trust.distrustOf(socket, clientCa, "the client") === null;
+    connections.add(socket);
+    (isTrusted ? trusted : untrusted).emit("connection", socket);
+  });
+  listener.on("tlsClientError", (_, socket) => socket.destroy());
+  return { ...await runListener(listener, LOCAL, connections), connections };
 }
 
 /** Runs a test with a server, and closes the server afterwards. */
 export async function withListener(
-  options: ListenerOptions,
-  test: (server: HttpServer) => Promise<void>,
+  options: TestOptions,
+  test: (server: TestServer) => Promise<void>,
   fetch: FetchHandler = () => new Response("ok"),
 ): Promise<void> {
   const server = await listen(fetch, options);
@@ -36,33 +73,4 @@ export async function withListener(
   } finally {
     await server.close(0);
   }
-}
-
-/** @param clientCa If it is set, clients need a certificate from this CA. */
-export function tlsHandshakes(
-  own?: { readonly cert: string; readonly key: string },
-  clientCa?: string,
-): Handshakes {
-  const { cert, key } = own ?? HOSTS.host;
-  const trust = new PeerTrust();
-  const running = new Map<unknown, Parameters<Handshakes["start"]>[1]>();
-  const server = createServer({
-    cert,
-    key,
-    ...clientCa && { ...trustOptions(clientCa), requestCert: true },
-    rejectUnauthorized: false,
-  }, (socket) => {
-    const distrust = clientCa === undefined
-      ? null
-      : trust.distrustOf(socket, clientCa, "the client");
-    running.get(socket.remotePort)?.(socket, distrust);
-  });
-  server.on("tlsClientError", (_, socket) => socket.destroy());
-  return {
-    start(socket: Socket, secured) {
-      running.set(socket.remotePort, secured);
-      server.emit("connection", socket);
-    },
-    review() {},
-  };
 }

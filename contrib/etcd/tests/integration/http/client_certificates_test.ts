@@ -13,6 +13,7 @@ import {
 } from "../../../../../tests/support/certificates.ts";
 import { START } from "../../../../../tests/support/transports/http/http2/raw_client.ts";
 import { onOneMember } from "../../support/etcd/cluster.ts";
+import { withListener } from "../../support/ports.ts";
 
 const LOCAL = { host: "127.0.0.1", port: 0 };
 const REFUSED = ["untrusted", "expired", "forged", "serverOnly"] as const;
@@ -53,17 +54,11 @@ async function fetchStatus(port: number, options: ConnectionOptions) {
   return { status, session: client.session };
 }
 
-async function withPort(
+function withPort(
   clientCa: () => string,
   use: (port: number) => Promise<void>,
 ): Promise<void> {
-  const options = { tls, clientCa };
-  const server = await listen(LOCAL, () => new Response("ok"), options);
-  try {
-    await use(server.address.port);
-  } finally {
-    await server.close(0);
-  }
+  return withListener({ tls, clientCa }, ({ address }) => use(address.port));
 }
 
 describe("the admin port with a client CA", () => {
@@ -102,6 +97,17 @@ describe("the admin port with a client CA", () => {
         await client.closed;
       }
     }));
+
+  it("does not let such a client upgrade to a WebSocket", () => {
+    const serveWebSocket = mock.fn();
+    const options = { tls, clientCa: () => CA, serveWebSocket };
+    return withListener(options, async ({ address }) => {
+      const upgrade = "\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n";
+      const request = get("/livez").replace("\r\n", upgrade);
+      assertEquals(await send(address.port, request, {}).answer, "");
+      assertEquals(serveWebSocket.mock.callCount(), 0);
+    });
+  });
 
   it("trusts an intermediate CA without its root", () =>
     withPort(() => INTERMEDIATE, async (port) => {
@@ -177,6 +183,16 @@ describe("the admin port with a client CA", () => {
 });
 
 describe("the etcd port with a client CA", () => {
+  it("reports why it refuses a client", () => {
+    const refusals: string[] = [];
+    const onRefused = (address: string, reason: string) =>
+      void refusals.push(`${address}: ${reason}`);
+    return onOneMember(async ({ server: { port } }) => {
+      await send(port, get("/livez"), {}).closed;
+      assertMatch(refusals.join("\n"), /^127\.0\.0\.1: .*certificate/m);
+    }, { tls, clientCa: () => CA, onRefused })();
+  });
+
   it(
     "sends nothing to a client without a trusted certificate",
     onOneMember(async ({ server: { port } }) => {

@@ -1,18 +1,18 @@
 /** Tests HTTP/2 and WebSockets on the same port as HTTP/1.1. */
 import { assertEquals, assertMatch } from "@std/assert";
 import type { Socket } from "node:net";
+import { PassThrough } from "node:stream";
 import { describe, it, mock } from "node:test";
-import type {
-  FetchHandler,
-  UpgradeHandler,
-} from "../../../../src/admin/listener/listen.ts";
-import { CA } from "../../../support/certificates.ts";
-import { exchange, RawClient } from "../../../support/raw_client.ts";
-import { sleep, until } from "../../../support/waiting.ts";
+import { CA, HOSTS } from "../../../../../tests/support/certificates.ts";
 import {
-  tlsHandshakes,
-  withListener,
-} from "../../../support/admin/listener/servers.ts";
+  exchange,
+  RawClient,
+} from "../../../../../tests/support/raw_client.ts";
+import { sleep, until } from "../../../../../tests/support/waiting.ts";
+import { detectHttpVersion } from "../../../http/http_version.ts";
+import type { FetchHandler } from "../../../http/listen.ts";
+import type { UpgradeHandler } from "../../../http/upgrades.ts";
+import { withListener } from "../../support/ports.ts";
 
 const GET = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
 const PREFACE = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -27,7 +27,7 @@ function echo(socket: Socket): void {
   socket.on("end", () => socket.destroy());
 }
 
-describe("The listener with HTTP/2", () => {
+describe("A port with HTTP/2", () => {
   /** Echoes each connection, and records how to begin a call on it. */
   function echoHttp2() {
     const calls: (() => () => void)[] = [];
@@ -55,21 +55,14 @@ describe("The listener with HTTP/2", () => {
       }
     }));
 
-  it("hands over no connection that was closed right after its first bytes", () => {
-    const { calls, serveHttp2 } = echoHttp2();
-    const handshakes = {
-      start(socket: Socket, secured: (socket: Socket, distrust: null) => void) {
-        secured(socket, null);
-        socket.once("data", () => socket.destroy());
-      },
-      review() {},
-    };
-    return withListener({ handshakes, serveHttp2 }, async (server) => {
-      await new RawClient(server).send(PREFACE).closed;
-      // The listener decides in a timer that was set before this one.
-      await sleep(1);
-      assertEquals(calls, []);
-    });
+  it("hands over no connection that was closed right after its first bytes", async () => {
+    const [socket, serve] = [new PassThrough(), mock.fn()];
+    detectHttpVersion(socket, serve);
+    socket.emit("data", new TextEncoder().encode(PREFACE));
+    socket.destroy();
+    // The port decides in a timer that was set before this one.
+    await sleep(1);
+    assertEquals(serve.mock.callCount(), 0);
   });
 
   it("has no idle limit for HTTP/2", () => {
@@ -95,6 +88,16 @@ describe("The listener with HTTP/2", () => {
     });
   });
 
+  it("sends GOAWAY on an HTTP/2 connection that opens during the drain", async () => {
+    let isTold = false;
+    const serveHttp2 = () => ({ close: () => isTold = true });
+    await withListener({ serveHttp2 }, async ({ address, connections }) => {
+      connections.drain();
+      new RawClient({ address }).send("PRI * HTTP/2.0");
+      await until(() => isTold);
+    });
+  });
+
   it("sends GOAWAY once when it drains", () => {
     const { close, serveHttp2 } = echoHttp2();
     return withListener({ serveHttp2 }, async (server) => {
@@ -107,14 +110,14 @@ describe("The listener with HTTP/2", () => {
 });
 
 for (const ca of [undefined, CA]) {
-  describe(`The listener with WebSockets, ${ca ? "with" : "without"} TLS`, () => {
+  describe(`A port with WebSockets, ${ca ? "with" : "without"} TLS`, () => {
     const serveWebSocket: UpgradeHandler = ({ url }, socket) => {
       socket.write(`upgraded ${url};`);
       echo(socket);
     };
     const options = {
       serveWebSocket,
-      handshakes: ca ? tlsHandshakes() : undefined,
+      tls: ca ? () => HOSTS.host : undefined,
     };
 
     it("hands over an upgraded connection, and leaves it open when it closes", () =>
