@@ -1,6 +1,6 @@
 /**
  * Reads and writes CBOR. Encodes entries and configurations for the storage and
- * the network. No other module imports cbor-x.
+ * the network. Apart from `wire.ts`, no other module imports cbor-x.
  *
  * @module
  */

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { viewOf } from "../util/bytes.ts";
 
 /** Limits for an untrusted CBOR item. */
 export interface CborLimits {
@@ -13,32 +14,24 @@ export interface CborLimits {
   readonly maxItems: number;
 }
 
-/** The result of a scan. */
-export interface CborScan {
-  /** True if the item contains a non-empty byte string. */
-  readonly hasBytes: boolean;
-}
-
-const HAS_BYTES: CborScan = { hasBytes: true };
-const NO_BYTES: CborScan = { hasBytes: false };
+const FLOAT64 = 0xfb;
 
 /**
  * Checks that `bytes` is exactly one CBOR item within the limits. Accepts
  * unsigned safe integers (H122), byte strings and text strings of known length,
- * booleans, null and arrays. Refuses maps (H133), tags, floats and indefinite
- * lengths. Allocates only a small stack, does not recurse, and reads each item
- * head once.
+ * booleans, null, undefined and arrays. Refuses maps (H133), tags, other numbers
+ * and indefinite lengths. Allocates only a small stack, does not recurse, and
+ * reads each item head once.
  *
  * @throws {Error} If the check fails. The message contains the position.
  */
-export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
+export function scanCbor(bytes: Uint8Array, limits: CborLimits): void {
   const end = bytes.length;
   // Number of remaining items in each open array. The outermost "array" is the
   // input, which contains exactly one item.
   const open: number[] = [1];
   let remaining = 1;
   let items = 0;
-  let hasBytes = false;
   let at = 0;
   for (;;) {
     while (remaining === 0) {
@@ -46,7 +39,7 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
       const outer = open.length;
       if (outer === 0) {
         if (at !== end) fail(`${end - at} bytes follow the item`, at);
-        return hasBytes ? HAS_BYTES : NO_BYTES;
+        return;
       }
       remaining = open[outer - 1] ?? 0;
     }
@@ -57,10 +50,13 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
     }
     const head = bytes[at] ?? 0;
     const major = head >> 5;
+    if (head === FLOAT64) {
+      if (!isWideInteger(bytes, at + 1)) fail("an unsupported number", at);
+      at += 9;
+      continue;
+    }
     if (major === 7) {
-      if (head < 0xf4 || head > 0xf6) {
-        fail("an unsupported value", at);
-      }
+      if (head < 0xf4 || head > 0xf7) fail("an unsupported value", at);
       at++;
       continue;
     }
@@ -77,7 +73,6 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
     // remaining bytes.
     if (value > end - at) fail("a length exceeds the input", at);
     if (major < 4) {
-      if (major === 2 && value > 0) hasBytes = true;
       at += value;
       continue;
     }
@@ -86,6 +81,13 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): CborScan {
     remaining = value;
     open.push(remaining);
   }
+}
+
+/** cbor-x writes the integers from 2^32 on as floats, which is exact. */
+function isWideInteger(bytes: Uint8Array, at: number): boolean {
+  if (at + 8 > bytes.length) return false;
+  const value = viewOf(bytes).getFloat64(at);
+  return Number.isSafeInteger(value) && value >= 2 ** 32;
 }
 
 /** Returns the length of an item head, or 0 for an unsupported form. */

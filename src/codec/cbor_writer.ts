@@ -1,6 +1,6 @@
 /**
- * Writes CBOR into one growing buffer, so that a frame with a thousand entries
- * needs no allocation per entry. `cbor.ts` reads CBOR.
+ * Writes CBOR that decodes to exactly the value that was written, for the
+ * application's values and for stored data. `cbor.ts` reads CBOR.
  *
  * @module
  */
@@ -16,6 +16,9 @@ const TEXT = 0x60;
 const ARRAY = 0x80;
 const MAP = 0xa0;
 const TAG = 0xc0;
+const FALSE = 0xf4;
+const TRUE = 0xf5;
+const NULL = 0xf6;
 const UNDEFINED = 0xf7;
 const FLOAT64 = 0xfb;
 const TWO_POW_32 = 0x1_0000_0000;
@@ -91,7 +94,6 @@ export class CborWriter {
   /** The bytes in `[0, #length)` are written. */
   #buffer: Uint8Array;
   #length = 0;
-  #items = 0;
   /** Path to the value being written, for error messages. */
   readonly #path: (string | number)[] = [];
 
@@ -105,11 +107,6 @@ export class CborWriter {
     return this.#length;
   }
 
-  /** Number of item heads written. Raw bytes do not count. */
-  get items(): number {
-    return this.#items;
-  }
-
   /** Size of the buffer in bytes. */
   get capacity(): number {
     return this.#buffer.length;
@@ -120,16 +117,6 @@ export class CborWriter {
     this.#head(UINT, value);
   }
 
-  bool(value: boolean): void {
-    this.#items++;
-    this.byte(value ? 0xf5 : 0xf4);
-  }
-
-  null(): void {
-    this.#items++;
-    this.byte(0xf6);
-  }
-
   /** Starts an array. The caller must write `count` items next. */
   array(count: number): void {
     this.#head(ARRAY, count);
@@ -138,7 +125,9 @@ export class CborWriter {
   /** Writes a byte string. */
   bytes(value: Uint8Array): void {
     this.#head(BYTES, value.length);
-    this.raw(value);
+    this.#ensure(value.length);
+    this.#buffer.set(value, this.#length);
+    this.#length += value.length;
   }
 
   /**
@@ -153,45 +142,6 @@ export class CborWriter {
     this.#value(value, 0);
   }
 
-  /** Appends one byte as it is. */
-  byte(value: number): void {
-    this.#ensure(1);
-    this.#buffer[this.#length++] = value;
-  }
-
-  /** Appends bytes as they are. */
-  raw(value: Uint8Array): void {
-    this.#ensure(value.length);
-    this.#buffer.set(value, this.#length);
-    this.#length += value.length;
-  }
-
-  /** Reserves `count` bytes for {@linkcode patch}. */
-  reserve(count: number): void {
-    this.#ensure(count);
-    this.#length += count;
-  }
-
-  /** Overwrites two or four bytes at `offset`, most significant first. */
-  patch(offset: number, width: 2 | 4, value: number): void {
-    for (let at = offset + width - 1; at >= offset; at--) {
-      this.#buffer[at] = value & 0xff;
-      value = Math.floor(value / 256);
-    }
-  }
-
-  /** Overwrites the byte at `offset`. */
-  patchByte(offset: number, value: number): void {
-    this.#buffer[offset] = value;
-  }
-
-  /** Makes room for `count` bytes at `offset` by moving all later bytes. */
-  insert(offset: number, count: number): void {
-    this.#ensure(count);
-    this.#buffer.copyWithin(offset + count, offset, this.#length);
-    this.#length += count;
-  }
-
   /**
    * Returns a view of the bytes from `offset` on. The next write may change it.
    */
@@ -204,28 +154,6 @@ export class CborWriter {
     this.#length = length;
   }
 
-  /** Removes all bytes and items. The writer keeps its buffer. */
-  clear(): void {
-    this.#length = 0;
-    this.#items = 0;
-  }
-
-  /**
-   * Returns the written bytes and continues with `next` as the buffer. The
-   * caller owns the result.
-   */
-  take(next: Uint8Array = new Uint8Array(256)): Uint8Array {
-    const taken = this.#buffer.subarray(0, this.#length);
-    this.#buffer = next;
-    this.clear();
-    return taken;
-  }
-
-  /** Returns a copy of the written bytes with a buffer of exactly that size. */
-  finish(): Uint8Array {
-    return this.#buffer.slice(0, this.#length);
-  }
-
   #value(value: unknown, depth: number): void {
     switch (typeof value) {
       case "string":
@@ -233,14 +161,13 @@ export class CborWriter {
       case "number":
         return this.#number(value);
       case "boolean":
-        return this.bool(value);
+        return this.#byte(value ? TRUE : FALSE);
       case "undefined":
-        this.#items++;
-        return this.byte(UNDEFINED);
+        return this.#byte(UNDEFINED);
       case "bigint":
         return this.#bigint(value);
       case "object":
-        return value === null ? this.null() : this.#object(value, depth);
+        return value === null ? this.#byte(NULL) : this.#object(value, depth);
       default:
         throw this.#notPlain(depth, `a ${typeof value}`);
     }
@@ -328,7 +255,6 @@ export class CborWriter {
       // floats.
       if (value >= -TWO_POW_32) return this.#head(NEGATIVE, -1 - value);
     }
-    this.#items++;
     this.#ensure(MAX_HEAD_BYTES);
     // NaN has many bit patterns, but equal values must give equal bytes.
     float.setFloat64(0, Number.isNaN(value) ? NaN : value);
@@ -379,7 +305,6 @@ export class CborWriter {
         buffer[start + ++at] = code;
       }
       if (at === length) {
-        this.#items++;
         buffer[start] = TEXT | length;
         this.#length = start + 1 + length;
         return;
@@ -403,9 +328,13 @@ export class CborWriter {
     return new NotPlainError(this.#path.slice(0, depth), what);
   }
 
+  #byte(value: number): void {
+    this.#ensure(1);
+    this.#buffer[this.#length++] = value;
+  }
+
   /** Writes an item head in its shortest form. */
   #head(major: number, value: number): void {
-    this.#items++;
     this.#ensure(MAX_HEAD_BYTES);
     const buffer = this.#buffer;
     let at = this.#length;

@@ -13,13 +13,17 @@ export const MINOR_RELEASE: number = 1;
 /** The release that a storage without a release record belongs to. */
 export const FIRST_RELEASE = 1;
 
+/** A range of protocol versions, both ends inclusive. */
+export interface ProtocolRange {
+  readonly min: number;
+  readonly max: number;
+}
+
 /**
  * Returns the protocol versions of a minor release: its own and its
  * predecessor's. Releases that are further apart share none, so their handshake
  * fails.
  */
-export function protocolVersions(
-  release: number,
-): { readonly min: number; readonly max: number } {
+export function protocolVersions(release: number): ProtocolRange {
   return { min: Math.max(FIRST_RELEASE, release - 1), max: release };
 }

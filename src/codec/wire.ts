@@ -3,26 +3,37 @@
  * length, one byte for version and kind, and one CBOR item. The length does not
  * include its own four bytes.
  *
+ * cbor-x encodes and decodes the item, and zod validates it with the schemas of
+ * `wire_messages.ts` and `wire_control.ts`. No decoded value shares memory with
+ * its frame (H121).
+ *
  * @module
  */
-import { scanCbor } from "./cbor_scan.ts";
-import { CborWriter } from "./cbor_writer.ts";
-import { decodeCbor, decodeStrictCbor } from "./cbor.ts";
+import { Encoder } from "cbor-x/encode";
+import * as z from "zod/mini";
 import { RaftError } from "../contracts/errors.ts";
+import type { Envelope } from "../contracts/transport.ts";
+import { decodeStrictCbor } from "./cbor.ts";
+import { type CborLimits, scanCbor } from "./cbor_scan.ts";
+import {
+  MINOR_RELEASE,
+  type ProtocolRange,
+  protocolVersions,
+} from "./minor_release.ts";
+import { parseWith } from "./parse.ts";
 import {
   describeSchemaError,
-  MAX_FRAME_ENVELOPES,
-  parseFrameItems,
-  type ProtocolRange,
+  list,
+  MAX_MESSAGE_COMMANDS,
+  MAX_MESSAGE_ENTRIES,
 } from "./schema.ts";
-import { MINOR_RELEASE, protocolVersions } from "./minor_release.ts";
-import { Slab } from "./slab.ts";
+import { toWire } from "./struct.ts";
 import {
-  readEnvelope,
-  SMALL_BUFFER_BYTES,
-  writeEnvelope,
-} from "./wire_messages.ts";
-import type { Envelope } from "../contracts/transport.ts";
+  type Control,
+  CONTROL_FRAMES,
+  type ControlKind,
+} from "./wire_control.ts";
+import { ENVELOPE } from "./wire_messages.ts";
 
 /** Length of the header, which precedes the CBOR item. */
 export const FRAME_HEADER_BYTES = 5;
@@ -51,12 +62,9 @@ export const FRAME_KIND = {
   diallerProof: 0x04,
   acceptorProof: 0x05,
   record: 0x06,
-  /** Replaces `accept` if the dialler only asks for the acceptor's address. */
   address: 0x07,
   messages: 0x11,
-  /** Contains 0, or {@linkcode IDLE}. */
   ping: 0x12,
-  /** Contains 0, {@linkcode RECEIVING} or {@linkcode IDLE}. */
   pong: 0x13,
   snapshotStart: 0x14,
   snapshotChunk: 0x15,
@@ -65,100 +73,69 @@ export const FRAME_KIND = {
   snapshotWanted: 0x18,
 } as const;
 
-/**
- * Payload of an unsolicited pong, which reports that the peer is still
- * receiving the frames ahead of the next ping.
- */
-export const RECEIVING = 1;
+const MAX_FRAME_ENVELOPES = 16_384;
 
 /**
- * Payload of the ping that precedes closing an idle connection, and of its
- * pong. Unlike other pongs, this one identifies its ping, and so proves that
- * all earlier frames were delivered.
+ * The largest message has 262,144 entries with three items each, which leaves
+ * 262,144 items for all other data in the frame. The deepest item is a member's
+ * address in the configuration of an `installSnapshot`.
  */
-export const IDLE = 2;
+const LIMITS: CborLimits = { maxDepth: 8, maxItems: 1 << 20 };
 
-/**
- * Maximum number of CBOR items in a frame. The largest message has 262,144
- * entries with three items each. The limit leaves 262,144 items for all other
- * data in the frame.
- */
-const MAX_FRAME_ITEMS = 1 << 20;
-const LIMITS = { maxDepth: 7, maxItems: MAX_FRAME_ITEMS } as const;
-const CONTROL_LIMITS = { maxDepth: 6, maxItems: 1 << 20 } as const;
-
-/**
- * Length of the CBOR head of the envelope array. The head always has a two-byte
- * count, so that the count can be filled in at the end.
- */
-const ENVELOPES_HEAD_BYTES = 3;
-const FRAME_START_BYTES = FRAME_HEADER_BYTES + ENVELOPES_HEAD_BYTES;
-
-/** Options of {@linkcode writeFrames} and {@linkcode decodeFrame}. */
+/** Options of the functions that encode and decode frames of messages. */
 export interface FrameLimits {
   /** Maximum length of a frame. Default {@linkcode DEFAULT_MAX_FRAME_BYTES}. */
   readonly maxFrameBytes?: number | undefined;
 }
 
+/** cbor-x documents `useBuffer`, but omits it from its types. */
+const encoder = new Encoder({
+  useRecords: false,
+  tagUint8Array: false,
+}) as Encoder & { useBuffer(buffer: Uint8Array): void };
+
+/** The buffer of cbor-x never shrinks, so it is replaced beyond this size. */
+const MAX_ENCODER_BYTES = 4 << 20;
+
+/** Returns a frame in its own buffer. `item` is not validated. */
+export function encodeRawFrame(kind: number, item: unknown): Uint8Array {
+  const body: Uint8Array = encoder.encode(item);
+  const length = 1 + body.length;
+  const frame = new Uint8Array(4 + length);
+  frame.set([length >> 24, length >> 16, length >> 8, length, kind]);
+  frame.set(body, FRAME_HEADER_BYTES);
+  if (body.buffer.byteLength > MAX_ENCODER_BYTES) {
+    // Where `Buffer` exists, cbor-x relies on its methods.
+    const buffer = Reflect.get(globalThis, "Buffer")?.alloc(8_192);
+    encoder.useBuffer(buffer ?? new Uint8Array(8_192));
+  }
+  return frame;
+}
+
+/** Encodes a frame that manages a connection. */
+export function encodeControlFrame<Kind extends ControlKind>(
+  kind: Kind,
+  content: Control<Kind>,
+): Uint8Array {
+  const item = toWire<unknown>(CONTROL_FRAMES[kind], content);
+  return encodeRawFrame(FRAME_KIND[kind], item);
+}
+
 /**
- * Appends envelopes to `writer` in as few frames as the limits allow. Writes
- * either all envelopes or none.
- *
- * @returns `true` if they were written, `false` if a single envelope is too
- * large.
+ * Encodes envelopes in order, as frames that a receiver accepts. Returns `null`
+ * if a single envelope is too large.
  */
-export function writeFrames(
-  writer: CborWriter,
+export function encodeFrames(
   envelopes: readonly Envelope[],
   limits: FrameLimits = {},
-): boolean {
-  const maxBytes = limits.maxFrameBytes ?? DEFAULT_MAX_FRAME_BYTES;
-  const undo = writer.length;
-  let start = beginFrame(writer);
-  let firstItem = writer.items;
-  let count = 0;
-  for (const envelope of envelopes) {
-    const envelopeStart = writer.length;
-    const envelopeItems = writer.items;
-    const isAllowed = writeEnvelope(writer, envelope);
-    count++;
-    const fitsThisFrame = writer.length - start - 4 <= maxBytes &&
-      writer.items - firstItem < MAX_FRAME_ITEMS &&
-      count <= MAX_FRAME_ENVELOPES;
-    if (isAllowed && fitsThisFrame) continue;
-    const fitsNewFrame = count > 1 &&
-      writer.length - envelopeStart + FRAME_START_BYTES - 4 <= maxBytes &&
-      writer.items - envelopeItems < MAX_FRAME_ITEMS;
-    if (!isAllowed || !fitsNewFrame) {
-      writer.truncate(undo);
-      return false;
-    }
-    writer.insert(envelopeStart, FRAME_START_BYTES);
-    endFrame(writer, start, envelopeStart, count - 1);
-    start = envelopeStart;
-    firstItem = envelopeItems;
-    count = 1;
-  }
-  endFrame(writer, start, writer.length, count);
-  return true;
-}
-
-function beginFrame(writer: CborWriter): number {
-  const start = writer.length;
-  writer.reserve(FRAME_START_BYTES);
-  return start;
-}
-
-function endFrame(
-  writer: CborWriter,
-  start: number,
-  end: number,
-  count: number,
-): void {
-  writer.patch(start, 4, end - start - 4);
-  writer.patchByte(start + 4, FRAME_KIND.messages);
-  writer.patchByte(start + FRAME_HEADER_BYTES, 0x99);
-  writer.patch(start + FRAME_HEADER_BYTES + 1, 2, count);
+): Uint8Array[] | null {
+  const frame = encodeIfFits(envelopes, limits);
+  if (frame !== null) return [frame];
+  if (envelopes.length < 2) return null;
+  const half = envelopes.length >> 1;
+  const first = encodeFrames(envelopes.slice(0, half), limits);
+  const second = first && encodeFrames(envelopes.slice(half), limits);
+  return second && [...first, ...second];
 }
 
 /**
@@ -170,24 +147,42 @@ export function encodeFrame(
   envelopes: readonly Envelope[],
   limits: FrameLimits = {},
 ): Uint8Array {
-  const writer = new CborWriter();
-  const isWritten = writeFrames(writer, envelopes, limits);
-  const frame = writer.finish();
-  if (isWritten && readLength(frame, 0) + 4 === frame.length) return frame;
+  const frame = encodeIfFits(envelopes, limits);
+  if (frame !== null) return frame;
   throw new RaftError(
     "frameTooLarge",
     `Cannot encode a frame: ${envelopes.length} envelopes do not fit into one frame`,
   );
 }
 
-/** Encodes plain data as a frame of any kind except messages. */
-export function encodeControlFrame(kind: number, value: unknown): Uint8Array {
-  const writer = new CborWriter();
-  writer.reserve(FRAME_HEADER_BYTES);
-  writer.value(value);
-  writer.patch(0, 4, writer.length - 4);
-  writer.patchByte(4, kind);
-  return writer.finish();
+function encodeIfFits(
+  envelopes: readonly Envelope[],
+  { maxFrameBytes = DEFAULT_MAX_FRAME_BYTES }: FrameLimits,
+): Uint8Array | null {
+  if (envelopes.length > MAX_FRAME_ENVELOPES) return null;
+  if (envelopes.some(hasTooManyParts)) return null;
+  const items = envelopes.map((envelope) => toWire(ENVELOPE, envelope));
+  const frame = encodeRawFrame(FRAME_KIND.messages, items);
+  const fits = frame.length - 4 <= maxFrameBytes && !hasTooManyItems(frame);
+  return fits ? frame : null;
+}
+
+function hasTooManyParts({ message }: Envelope): boolean {
+  return message.type === "appendEntries"
+    ? message.entries.length > MAX_MESSAGE_ENTRIES
+    : message.type === "propose" &&
+      message.commands.length > MAX_MESSAGE_COMMANDS;
+}
+
+function hasTooManyItems(frame: Uint8Array): boolean {
+  // An item has at least one byte, so only large frames need counting.
+  if (frame.length <= LIMITS.maxItems) return false;
+  try {
+    scanCbor(frame.subarray(FRAME_HEADER_BYTES), LIMITS);
+    return false;
+  } catch {
+    return true;
+  }
 }
 
 /** Reads the length from the first four bytes of a frame. */
@@ -197,8 +192,7 @@ export function readLength(bytes: Uint8Array, at: number): number {
 }
 
 /**
- * Decodes one frame of messages. The result shares no memory with `frame`
- * (H121).
+ * Decodes one frame of messages.
  *
  * @throws {RaftError} Only `frameTooLarge` or `malformedFrame`.
  */
@@ -223,53 +217,40 @@ export function decodeFrame(
   if (frame[4] !== FRAME_KIND.messages) {
     throw malformed(`its kind is ${frame[4]}, expected messages`);
   }
-  return decodeEnvelopes(frame.subarray(FRAME_HEADER_BYTES), { owned: false });
+  return decodeEnvelopes(frame.subarray(FRAME_HEADER_BYTES));
 }
 
-/** Small frames share buffers, because a new buffer costs as much as decoding. */
-const smallFrames = new Slab({
-  maxBytes: SMALL_BUFFER_BYTES,
-  maxShared: SMALL_BUFFER_BYTES / 2,
-});
-
-/** Ownership of the bytes passed to {@linkcode decodeEnvelopes}. */
-export interface Ownership {
-  /** True if the bytes never change again, so the result may share them. */
-  readonly owned: boolean;
-}
+const ENVELOPES = list(z.unknown(), MAX_FRAME_ENVELOPES);
 
 /**
  * Decodes the CBOR item of a frame of messages.
  *
  * @throws {RaftError} Only `malformedFrame`.
  */
-export function decodeEnvelopes(
-  body: Uint8Array,
-  { owned }: Ownership,
-): Envelope[] {
-  try {
-    const { hasBytes } = scanCbor(body, LIMITS);
-    // Byte fields are decoded as views, so they need a buffer that is never
-    // reused.
-    const source = hasBytes && !owned ? smallFrames.copy(body) : body;
-    return parseFrameItems(decodeCbor(source)).map(readEnvelope);
-  } catch (error) {
-    throw malformed(describeSchemaError(error), error);
-  }
+export function decodeEnvelopes(body: Uint8Array): Envelope[] {
+  return decode(
+    body,
+    (item) => parseWith(ENVELOPES, item).map((it) => parseWith(ENVELOPE, it)),
+  );
 }
 
 /**
- * Decodes the CBOR item of a frame that does not contain messages.
+ * Decodes the CBOR item of a frame that manages a connection.
  *
- * @param parse Validates the decoded value.
- * @throws {RaftError} `malformedFrame`.
+ * @throws {RaftError} Only `malformedFrame`.
  */
-export function decodeControl<T>(
+export function decodeControl<Kind extends ControlKind>(
+  kind: Kind,
   body: Uint8Array,
-  parse: (value: unknown) => T,
-): T {
+): Control<Kind> {
+  const parse = (item: unknown) =>
+    parseWith<unknown>(CONTROL_FRAMES[kind], item);
+  return decode(body, parse) as Control<Kind>;
+}
+
+function decode<T>(body: Uint8Array, parse: (item: unknown) => T): T {
   try {
-    return parse(decodeStrictCbor(body, CONTROL_LIMITS));
+    return parse(decodeStrictCbor(body, LIMITS));
   } catch (error) {
     throw malformed(describeSchemaError(error), error);
   }

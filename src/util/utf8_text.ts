@@ -1,6 +1,6 @@
 /**
  * Text that survives a round trip through UTF-8. Names and messages between
- * hosts are restricted to it, because hosts reject the CBOR tag for other text.
+ * hosts are restricted to it, because other text would arrive altered.
  *
  * @module
  */

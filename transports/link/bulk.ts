@@ -6,16 +6,8 @@
  *
  * @module
  */
-import { confStateToArray } from "../../src/codec/cbor.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
-import {
-  type Hello,
-  parseSnapshotAck,
-  parseSnapshotChunk,
-  parseSnapshotEnd,
-  parseSnapshotStart,
-  parseSnapshotWanted,
-} from "../../src/codec/schema.ts";
+import type { Hello } from "../../src/codec/wire_control.ts";
 import {
   decodeControl,
   encodeControlFrame,
@@ -40,7 +32,7 @@ import { toUtf8Text } from "../../src/util/utf8_text.ts";
 const MAX_CHUNK_BYTES = 256 << 10;
 /** Maximum size of everything in a chunk frame except the data. */
 const CHUNK_OVERHEAD_BYTES = 64;
-const PONG = encodeControlFrame(FRAME_KIND.pong, 0);
+const PONG = encodeControlFrame("pong", 0);
 
 /** Destroys a channel if a frame is expected, but no data arrives in time. */
 class Watchdog {
@@ -189,14 +181,14 @@ async function readOutcome(
       if (frame === null) return "the peer closed the connection";
       if (frame.kind === FRAME_KIND.pong) continue;
       if (frame.kind === FRAME_KIND.snapshotWanted) {
-        onWanted(decodeControl(frame.body, parseSnapshotWanted));
+        onWanted(decodeControl("snapshotWanted", frame.body).offset);
         continue;
       }
       if (frame.kind !== FRAME_KIND.snapshotAck) {
         return `the peer responded with a frame of kind ${frame.kind}`;
       }
-      const [taken, reason] = decodeControl(frame.body, parseSnapshotAck);
-      return taken ? "" : `the peer did not accept it: ${reason}`;
+      const { isAccepted, reason } = decodeControl("snapshotAck", frame.body);
+      return isAccepted ? "" : `the peer did not accept it: ${reason}`;
     }
   } catch (error) {
     return messageOf(error);
@@ -206,27 +198,12 @@ async function readOutcome(
 /** An error of the channel, as opposed to an error of the snapshot source. */
 class BrokenChannelError extends Error {}
 
-async function write(
-  channel: ByteChannel,
-  kind: number,
-  value: unknown,
-): Promise<void> {
+async function write(channel: ByteChannel, frame: Uint8Array): Promise<void> {
   try {
-    await channel.write(encodeControlFrame(kind, value));
+    await channel.write(frame);
   } catch (error) {
     throw new BrokenChannelError(messageOf(error));
   }
-}
-
-function startToArray(
-  { group, from, to, term, meta, token, bytes }: SnapshotTransfer,
-): unknown[] {
-  return [
-    ...[group, from, to, term],
-    ...[meta.index, meta.term, confStateToArray(meta.conf)],
-    token ?? null,
-    bytes ?? null,
-  ];
 }
 
 /** How to write a snapshot. */
@@ -243,16 +220,17 @@ async function writeSnapshot(
   transfer: SnapshotTransfer,
   { wanted, ...cut }: Writing,
 ): Promise<void> {
-  await write(channel, FRAME_KIND.snapshotStart, startToArray(transfer));
+  await write(channel, encodeControlFrame("snapshotStart", transfer));
   let offset = await wanted;
   let checksum = 0;
   for await (const bytes of splitChunks(transfer.chunks(offset), cut)) {
     checksum = crc32(bytes, checksum);
-    const chunk = [offset, bytes, checksum];
-    await write(channel, FRAME_KIND.snapshotChunk, chunk);
+    const chunk = { offset, bytes, checksum };
+    await write(channel, encodeControlFrame("snapshotChunk", chunk));
     offset += bytes.length;
   }
-  await write(channel, FRAME_KIND.snapshotEnd, [offset, checksum]);
+  const end = { length: offset, checksum };
+  await write(channel, encodeControlFrame("snapshotEnd", end));
 }
 
 async function* splitChunks(
@@ -293,15 +271,15 @@ export async function receiveSnapshot(
     },
   }).start();
   const ask = (offset: number) =>
-    writer.write(encodeControlFrame(FRAME_KIND.snapshotWanted, offset));
+    writer.write(encodeControlFrame("snapshotWanted", { offset }));
   try {
     const problem = await take({ handler, reader, watchdog, ask }, sender);
     pulse.stop();
     await writer.write(
-      encodeControlFrame(FRAME_KIND.snapshotAck, [
-        problem === "",
-        toUtf8Text(problem, 500),
-      ]),
+      encodeControlFrame("snapshotAck", {
+        isAccepted: problem === "",
+        reason: toUtf8Text(problem, 500),
+      }),
     );
     await channel.end();
   } finally {
@@ -366,7 +344,7 @@ async function take(
   const frame = await intake.watchdog.next(intake.reader);
   if (frame === null) return "the connection ended before the snapshot started";
   if (frame.kind !== FRAME_KIND.snapshotStart) throw misplaced(frame.kind);
-  const start = decodeControl(frame.body, parseSnapshotStart);
+  const start = decodeControl("snapshotStart", frame.body);
   if (handler.snapshot === undefined) {
     return "the host does not accept snapshots";
   }
@@ -416,18 +394,19 @@ async function* readCheckedChunks(
       throw new Error("Cannot receive a snapshot: the connection ended");
     }
     if (frame.kind === FRAME_KIND.snapshotEnd) {
-      const [length, sum] = decodeControl(frame.body, parseSnapshotEnd);
-      if (length !== offset || sum !== checksum) throw damaged(length, offset);
+      const end = decodeControl("snapshotEnd", frame.body);
+      if (end.length !== offset || end.checksum !== checksum) {
+        throw damaged(end.length, offset);
+      }
       return;
     }
     if (frame.kind !== FRAME_KIND.snapshotChunk) throw misplaced(frame.kind);
-    // The host may keep the chunk, so copy bytes that the reader reuses (H121).
-    const body = frame.owned ? frame.body : new Uint8Array(frame.body);
-    const [at, bytes, sum] = decodeControl(body, parseSnapshotChunk);
+    const chunk = decodeControl("snapshotChunk", frame.body);
+    const { bytes, offset: at } = chunk;
     checksum = crc32(bytes, checksum);
     // A partial snapshot outlives a broken connection, so verify each chunk
     // before using it (H65).
-    const isWhole = sum === checksum;
+    const isWhole = chunk.checksum === checksum;
     // A member receives one snapshot at a time. Refuse empty chunks, because
     // they would let a sender block other snapshots forever.
     const isEmpty = bytes.length === 0;

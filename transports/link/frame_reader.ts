@@ -11,13 +11,8 @@ import type { ByteChannel } from "./channel.ts";
 /** A frame from a channel. */
 export interface Frame {
   readonly kind: number;
-  /** The CBOR item. */
+  /** The CBOR item. It is valid until the next call of the reader. */
   readonly body: Uint8Array;
-  /**
-   * True if the caller may keep `body`. Otherwise, `body` is valid until the
-   * next call of the reader.
-   */
-  readonly owned: boolean;
 }
 
 /** A memory limit that several readers share. */
@@ -124,7 +119,7 @@ export class FrameReader {
     if (this.#part === undefined && available >= length) {
       const body = this.#chunk.subarray(this.#at, this.#at += length);
       this.#headerLength = 0;
-      return { kind, body, owned: false };
+      return { kind, body };
     }
     const part = this.#room(length, Math.min(available, length));
     const wanted = Math.min(available, length - this.#partLength);
@@ -138,7 +133,7 @@ export class FrameReader {
     this.dispose();
     this.#headerLength = 0;
     this.#provenBytes = Math.max(this.#provenBytes, length);
-    return { kind, body: part, owned: true };
+    return { kind, body: part };
   }
 
   /** Reads the next chunk from the channel. Returns `false` at the end. */

@@ -7,17 +7,8 @@
  *
  * @module
  */
-import {
-  type Accept,
-  acceptToArray,
-  type Hello,
-  helloToArray,
-  parseAccept,
-  parseHello,
-  parseOwnAddress,
-  parseRefusal,
-  type ProtocolRange,
-} from "../../src/codec/schema.ts";
+import type { ProtocolRange } from "../../src/codec/minor_release.ts";
+import type { Accept, Control, Hello } from "../../src/codec/wire_control.ts";
 import {
   decodeControl,
   encodeControlFrame,
@@ -163,7 +154,8 @@ async function greet<Response>(
     readonly read: (frame: Frame) => Response;
   },
 ): Promise<Omit<OpenedChannel<Response>, "secret">> {
-  const hello = helloToArray({
+  const hello = encodeControlFrame("hello", {
+    protocol: "balsa",
     versions: config.protocol,
     deployment: identity.deployment,
     address: identity.address,
@@ -175,7 +167,7 @@ async function greet<Response>(
   const maxBytes = MAX_HANDSHAKE_BYTES;
   const reader = new FrameReader(channel, { maxBytes, budget });
   try {
-    await channel.write(encodeControlFrame(FRAME_KIND.hello, hello));
+    await channel.write(hello);
     const accept = read(await nextResponse(reader));
     reader.maxBytes = config.maxFrameBytes;
     return { channel, reader, accept };
@@ -199,20 +191,22 @@ async function nextResponse(reader: FrameReader): Promise<Frame> {
     });
   }
   if (frame.kind !== FRAME_KIND.refusal) return frame;
-  const { code, message } = decodeControl(frame.body, parseRefusal);
+  const { code, message } = decodeControl("refusal", frame.body);
   throw new RejectedError(`Cannot connect: ${code}: ${message}`);
 }
 
-function expectBody({ kind, body }: Frame, expected: number): Uint8Array {
-  if (kind === expected) return body;
+function expectResponse<Kind extends "accept" | "address">(
+  expected: Kind,
+  { kind, body }: Frame,
+): Control<Kind> {
+  if (kind === FRAME_KIND[expected]) return decodeControl(expected, body);
   throw new RejectedError(
     `Cannot connect: the peer responded with a frame of kind ${kind}`,
   );
 }
 
 function readOwnAddress(frame: Frame, channel: ByteChannel): string {
-  const body = expectBody(frame, FRAME_KIND.address);
-  const address = decodeControl(body, parseOwnAddress);
+  const { address } = expectResponse("address", frame);
   checkPeerAddress(address);
   const distrust = channel.checkPeer?.(address) ?? null;
   if (distrust === null) return address;
@@ -220,10 +214,7 @@ function readOwnAddress(frame: Frame, channel: ByteChannel): string {
 }
 
 function readAccept(frame: Frame, versions: ProtocolRange): Accept {
-  const accept = decodeControl(
-    expectBody(frame, FRAME_KIND.accept),
-    parseAccept,
-  );
+  const accept = expectResponse("accept", frame);
   const { version } = accept;
   if (version >= versions.min && version <= versions.max) return accept;
   throw new RejectedError(
@@ -255,22 +246,21 @@ export function checkHello(
   const refusal = findRefusal(hello, identity, versions);
   if (refusal !== null) return refuse(refusal);
   if (hello.purpose === "address") {
-    const frame = encodeControlFrame(FRAME_KIND.address, [identity.address]);
+    const frame = encodeControlFrame("address", { address: identity.address });
     return { frame, refusal: null };
   }
   const version = Math.min(hello.versions.max, versions.max);
   const { clientAddress = null, storageId = null } = identity;
   const accept = { version, clientAddress, storageId };
-  const frame = encodeControlFrame(FRAME_KIND.accept, acceptToArray(accept));
-  return { frame, refusal: null };
+  return { frame: encodeControlFrame("accept", accept), refusal: null };
 }
 
 /** Returns a response that refuses the hello. */
 export function refuse(refusal: Refusal): HandshakeResult {
-  const frame = encodeControlFrame(FRAME_KIND.refusal, [
-    refusal.code,
-    toUtf8Text(refusal.message, 500),
-  ]);
+  const frame = encodeControlFrame("refusal", {
+    code: refusal.code,
+    message: toUtf8Text(refusal.message, 500),
+  });
   return { frame, refusal };
 }
 
@@ -288,8 +278,8 @@ export function readHello({ kind, body }: Frame): Hello {
   // A frame of another kind means that the peer uses another protocol. Replace
   // its body by an empty one, which the parser rejects as malformed.
   return decodeControl(
+    "hello",
     kind === FRAME_KIND.hello ? body : body.subarray(0, 0),
-    parseHello,
   );
 }
 

@@ -10,14 +10,13 @@ import {
   RaftError,
 } from "../../src/contracts/errors.ts";
 import {
+  decodeControl,
   decodeEnvelopes,
   encodeControlFrame,
   FRAME_KIND,
-  IDLE,
   MAX_HANDSHAKE_BYTES,
-  RECEIVING,
 } from "../../src/codec/wire.ts";
-import type { Hello } from "../../src/codec/schema.ts";
+import { type Hello, IDLE, RECEIVING } from "../../src/codec/wire_control.ts";
 import { receiveSnapshot } from "./bulk.ts";
 import { ByteBudget, type Frame, FrameReader } from "./frame_reader.ts";
 import {
@@ -41,9 +40,9 @@ import {
 } from "./channel.ts";
 import type { LinkConfig } from "./options.ts";
 
-const PONG = encodeControlFrame(FRAME_KIND.pong, 0);
-const IDLE_PONG = encodeControlFrame(FRAME_KIND.pong, IDLE);
-const PROGRESS = encodeControlFrame(FRAME_KIND.pong, RECEIVING);
+const PONG = encodeControlFrame("pong", 0);
+const IDLE_PONG = encodeControlFrame("pong", IDLE);
+const PROGRESS = encodeControlFrame("pong", RECEIVING);
 
 /** Number of periodic checks after which a silent connection is closed. */
 const MAX_SILENT_SWEEPS = 2;
@@ -412,7 +411,7 @@ export class Inbound {
   #handleFrame(connection: Connection, hello: Hello, frame: Frame): void {
     switch (frame.kind) {
       case FRAME_KIND.messages: {
-        const envelopes = decodeEnvelopes(frame.body, frame);
+        const envelopes = decodeEnvelopes(frame.body);
         try {
           const { address, storageId } = hello;
           return this.#context.handler.receive(address, envelopes, storageId);
@@ -423,7 +422,7 @@ export class Inbound {
       case FRAME_KIND.ping:
         return this.#respond(
           connection,
-          frame.body[0] === IDLE ? IDLE_PONG : PONG,
+          decodeControl("ping", frame.body) === IDLE ? IDLE_PONG : PONG,
         );
       default:
         throw new RaftError(

@@ -4,16 +4,16 @@
  *
  * @module
  */
-import { CborWriter } from "../../src/codec/cbor_writer.ts";
 import { envelopesBytes, isUrgent } from "../../src/contracts/envelopes.ts";
 import { isRaftError, messageOf } from "../../src/contracts/errors.ts";
 import {
+  decodeControl,
   encodeControlFrame,
+  encodeFrames,
   FRAME_KIND,
-  IDLE,
-  RECEIVING,
-  writeFrames,
 } from "../../src/codec/wire.ts";
+import { IDLE, RECEIVING } from "../../src/codec/wire_control.ts";
+import { joinBytes } from "../../src/util/bytes.ts";
 import { type ByteChannel, DialError, RejectedError } from "./channel.ts";
 import { type Dialler, openChannel, type OpenedChannel } from "./handshake.ts";
 import { Backoff, MIN_BYTES_PER_MS } from "./timing.ts";
@@ -47,7 +47,6 @@ const LATE_PINGS = 3;
  * main connection after this many consecutive pings without a response.
  */
 const DEAD_PINGS = 6;
-const FIRST_BUFFER_BYTES = 16 << 10;
 
 /**
  * A connection is stalled if a ping gets no response within this time plus two
@@ -60,8 +59,8 @@ const MAX_OVERTAKING_BYTES = 16 << 10;
 /** Maximum size of the queue of the second connection. */
 const MAX_OVERTAKING_QUEUE_BYTES = 1 << 20;
 
-const PING = encodeControlFrame(FRAME_KIND.ping, 0);
-const IDLE_PING = encodeControlFrame(FRAME_KIND.ping, IDLE);
+const PING = encodeControlFrame("ping", 0);
+const IDLE_PING = encodeControlFrame("ping", IDLE);
 
 /** The parts of the transport that a link uses. */
 export interface LinkContext extends Dialler {
@@ -128,11 +127,8 @@ export class OutboundLink {
    */
   #isUntried: boolean;
   /** Encoded frames for the next write. */
-  readonly #out = new CborWriter();
-  /** The buffer of an earlier write, kept for reuse. */
-  #spare: Uint8Array | undefined;
-  /** Size of the largest write since the last ping, in bytes. */
-  #largestBytes = 0;
+  readonly #out: Uint8Array[] = [];
+  #outBytes = 0;
   /** Size of the current write in bytes. 0 if there is none. */
   #inFlightBytes = 0;
   #missedPings = 0;
@@ -211,17 +207,15 @@ export class OutboundLink {
 
   #sendInOrder(envelopes: readonly Envelope[]): boolean {
     if (this.#channel === undefined) return this.#sendLater(envelopes);
-    const before = this.#out.length;
-    const waiting = before + this.#inFlightBytes;
+    const waiting = this.#outBytes + this.#inFlightBytes;
     if (waiting >= this.#maxQueueBytes) return false;
-    if (!writeFrames(this.#out, envelopes, this.#context.config)) return false;
+    const frames = encodeFrames(envelopes, this.#context.config);
+    if (frames === null) return false;
     // An empty queue accepts any size. Otherwise envelopes larger than
     // `maxQueueBytes` could never be sent.
-    const queued = this.#out.length + this.#inFlightBytes;
-    if (waiting > 0 && queued > this.#maxQueueBytes) {
-      this.#out.truncate(before);
-      return false;
-    }
+    const queued = frames.reduce((sum, { length }) => sum + length, waiting);
+    if (waiting > 0 && queued > this.#maxQueueBytes) return false;
+    this.#enqueue(frames);
     this.#probe();
     this.#flush();
     return true;
@@ -489,14 +483,15 @@ export class OutboundLink {
       for (;;) {
         const frame = await reader.next();
         if (frame === null || frame.kind !== FRAME_KIND.pong) break;
-        const isResponse = frame.body[0] !== RECEIVING;
+        const pong = decodeControl("pong", frame.body);
+        const isResponse = pong !== RECEIVING;
         if (!isResponse && this.#now() > (this.#receiveDeadlineMs ?? 0)) {
           continue;
         }
         if (this.#isSuspected) this.#reportState(connected);
         this.#missedPings = 0;
         if (isResponse) this.#responded();
-        if (frame.body[0] === IDLE) this.#isConfirming = false;
+        if (pong === IDLE) this.#isConfirming = false;
         this.#closeIfDrained();
       }
     } catch {
@@ -506,7 +501,7 @@ export class OutboundLink {
       reader.dispose();
       channel.destroy();
       this.#channel = undefined;
-      this.#out.truncate(0);
+      this.#out.length = this.#outBytes = 0;
     }
   }
 
@@ -531,7 +526,7 @@ export class OutboundLink {
 
   #sendWaiting(): void {
     for (const envelopes of this.#waiting) {
-      writeFrames(this.#out, envelopes, this.#context.config);
+      this.#enqueue(encodeFrames(envelopes, this.#context.config) ?? []);
     }
     this.#dropWaiting();
     this.#flush();
@@ -560,23 +555,34 @@ export class OutboundLink {
       this.suspect("late responses to pings");
     }
     this.#missedPings++;
-    // An idle link keeps no large buffers.
-    const usedBytes = Math.max(this.#largestBytes, FIRST_BUFFER_BYTES);
-    if ((this.#spare?.length ?? 0) > 4 * usedBytes) this.#spare = undefined;
-    this.#largestBytes = 0;
     this.#addPing();
     this.#flush();
   }
 
   #addPing(): void {
     this.#pingedAtMs = this.#now();
-    const bytes = this.#writtenBytes + this.#out.length;
+    const bytes = this.#writtenBytes + this.#outBytes;
     this.#pingedBytes ??= bytes;
     this.#receiveDeadlineMs ??= this.#now() +
       (bytes - this.#confirmedBytes) / MIN_BYTES_PER_MS;
     const asks = this.#isIdle() && !this.#isQuiet && !this.#isConfirming;
     if (asks) this.#isConfirming = this.#isQuiet = true;
-    this.#out.raw(asks ? IDLE_PING : PING);
+    this.#enqueue([asks ? IDLE_PING : PING]);
+  }
+
+  #enqueue(frames: readonly Uint8Array[]): void {
+    for (const frame of frames) {
+      this.#out.push(frame);
+      this.#outBytes += frame.length;
+    }
+  }
+
+  /** Empties the queue, and returns its bytes. */
+  #takeQueued(): Uint8Array {
+    const frames = this.#out.splice(0);
+    const only = frames.length === 1 ? frames[0] : undefined;
+    this.#outBytes = 0;
+    return only ?? joinBytes(frames);
   }
 
   #closeSecond(): void {
@@ -597,14 +603,10 @@ export class OutboundLink {
   async #write(channel: ByteChannel): Promise<void> {
     try {
       while (this.#out.length > 0 && this.#channel === channel) {
-        const next = this.#spare ?? new Uint8Array(FIRST_BUFFER_BYTES);
-        this.#spare = undefined;
-        const bytes = this.#out.take(next);
+        const bytes = this.#takeQueued();
         this.#inFlightBytes = bytes.length;
-        this.#largestBytes = Math.max(this.#largestBytes, bytes.length);
         this.#writtenBytes += bytes.length;
         await channel.write(bytes);
-        this.#spare = new Uint8Array(bytes.buffer);
       }
     } catch {
       channel.destroy();

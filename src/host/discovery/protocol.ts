@@ -13,7 +13,7 @@ import type {
 } from "../../core/types.ts";
 import { MAX_MEMBERS } from "../../core/validate_change.ts";
 import { wholeNumber } from "../../codec/options.ts";
-import { parseStorageId } from "../../codec/schema.ts";
+import { natural, storageId } from "../../codec/schema.ts";
 import type { InitialMember } from "../options.ts";
 import { GROUP_ID, NAME } from "../settings.ts";
 
@@ -68,7 +68,6 @@ export type JoinResponse =
   | { readonly id: MemberId }
   | { readonly reason: string };
 
-const natural = z.int().check(z.minimum(0));
 const role = z.optional(z.literal("witness"));
 const members = z.array(
   z.strictObject({ id: wholeNumber(), address: NAME, role }),
@@ -93,7 +92,7 @@ export const JOIN_REQUEST: z.ZodMiniType<JoinRequest> = z.object({
   group: GROUP_ID,
   role,
   version: natural,
-  storageId: z.pipe(z.string(), z.transform((id) => parseStorageId(id))),
+  storageId,
 });
 
 export const JOIN_RESPONSE: z.ZodMiniType<JoinResponse> = z.union([

@@ -198,8 +198,11 @@ function takeFrame(
   head.array(2);
   head.uint(kind);
   head.array(count);
-  const frame = writer.encodedFrame(head.take(), fields.writtenSince(0));
-  fields.clear();
+  const frame = writer.encodedFrame(
+    head.writtenSince(0),
+    fields.writtenSince(0),
+  );
+  fields.truncate(0);
   return frame;
 }
 

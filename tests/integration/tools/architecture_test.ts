@@ -486,11 +486,14 @@ describe("A program", () => {
 describe("Imports of third-party packages", () => {
   before(load);
 
-  it("include cbor-x only in src/codec/cbor.ts", () => {
+  it("include cbor-x only in cbor.ts and wire.ts of src/codec", () => {
     const doors = graph.imports
       .filter(({ from, to }) => to.startsWith("npm:cbor-x") && isPublic(from))
       .map(({ from }) => from);
-    assertEquals([...new Set(doors)], ["src/codec/cbor.ts"]);
+    assertEquals([...new Set(doors)].sort(), [
+      "src/codec/cbor.ts",
+      "src/codec/wire.ts",
+    ]);
   });
 
   it("include zod/mini only with parseWith(), because parse() has no messages", () => {

@@ -30,11 +30,11 @@ const PORTABLE: Readonly<Record<string, Portable>> = {
     maxKb: 40,
     except: ["openDenoKv", "openSqliteKv"],
   },
-  "@balsa/raft/transports/websocket": { maxKb: 57 },
-  "@balsa/raft/transports/link": { maxKb: 55 },
-  "@balsa/raft/durable-object": { maxKb: 178 },
+  "@balsa/raft/transports/websocket": { maxKb: 63 },
+  "@balsa/raft/transports/link": { maxKb: 61 },
+  "@balsa/raft/durable-object": { maxKb: 186 },
   "@balsa/raft/metrics": { maxKb: 14 },
-  "@balsa/raft/testing": { maxKb: 162 },
+  "@balsa/raft/testing": { maxKb: 165 },
   "@balsa/raft/simulator": { maxKb: 222 },
 };
 
@@ -116,7 +116,7 @@ describe("A bundle for the browser", () => {
     assertFits(
       path,
       bundle(`export { default, Member } from "../../${path}";`),
-      214,
+      222,
     );
   });
 

@@ -4,9 +4,11 @@
  */
 import { Buffer } from "node:buffer";
 import { memoryUsage } from "node:process";
+import { decodeCbor } from "../../../src/codec/cbor.ts";
 import {
-  encodeControlFrame,
   encodeFrame,
+  encodeRawFrame,
+  FRAME_HEADER_BYTES,
   FRAME_KIND,
 } from "../../../src/codec/wire.ts";
 import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
@@ -32,13 +34,13 @@ const VALID: readonly Uint8Array[] = [
  * Returns a random frame, or a valid frame with one of several kinds of damage.
  */
 export function damagedFrame(draw: Draw): Uint8Array {
-  switch (draw(8)) {
+  switch (draw(10)) {
     case 0:
       return randomBytes(draw, draw(64));
     case 1:
       return withHeader(randomBytes(draw, draw(200)));
     case 2:
-      return encodeControlFrame(FRAME_KIND.messages, randomValue(draw, 0));
+      return encodeRawFrame(FRAME_KIND.messages, randomValue(draw, 0));
     case 3: {
       const frame = pick(draw);
       return frame.slice(0, draw(frame.length + 1));
@@ -50,6 +52,11 @@ export function damagedFrame(draw: Draw): Uint8Array {
     }
     case 5:
       return withHeader(splice(draw, pick(draw), pick(draw)));
+    case 6:
+    case 7: {
+      const item = decodeCbor(pick(draw).subarray(FRAME_HEADER_BYTES));
+      return encodeRawFrame(FRAME_KIND.messages, replaceItem(draw, item));
+    }
     default:
       return flipBits(draw, pick(draw).slice());
   }
@@ -101,6 +108,15 @@ function splice(draw: Draw, left: Uint8Array, right: Uint8Array): Uint8Array {
   const head = left.subarray(5, 5 + draw(left.length));
   const tail = right.subarray(draw(right.length));
   return new Uint8Array([...head, ...tail]);
+}
+
+/** Replaces one item at any depth, so that the damage reaches the schemas. */
+function replaceItem(draw: Draw, item: unknown): unknown {
+  if (!Array.isArray(item) || item.length === 0 || draw(8) === 0) {
+    return randomValue(draw, 5);
+  }
+  const at = draw(item.length);
+  return item.with(at, replaceItem(draw, item[at]));
 }
 
 function flipBits(draw: Draw, frame: Uint8Array): Uint8Array {

@@ -169,9 +169,18 @@ describe("encodeCborBriefly()", () => {
 });
 
 describe("decodeStrictCbor()", () => {
-  it("rejects negative numbers, floats, tags, maps and undefined", () => {
-    const numbers = [-1, 0.5, 2n ** 64n, -(2n ** 63n)];
-    for (const value of [...numbers, "e\udcff", new Date(0), {}, undefined]) {
+  it("rejects negative numbers, fractions, tags and maps", () => {
+    const numbers = [
+      -1,
+      -0,
+      0.5,
+      2 ** 32 + 0.5,
+      2 ** 53,
+      NaN,
+      2n ** 64n,
+      -(2n ** 63n),
+    ];
+    for (const value of [...numbers, "e\udcff", new Date(0), {}]) {
       const decode = () => decodeStrictCbor(encodeCbor([value]), LIMITS);
       assertThrows(decode, Error, "Cannot decode CBOR");
     }

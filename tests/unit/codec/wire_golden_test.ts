@@ -4,27 +4,24 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { encodeCbor } from "../../../src/codec/cbor.ts";
 import { toHex } from "../../../src/util/bytes.ts";
+import { decodeCbor } from "../../../src/codec/cbor.ts";
 import {
-  acceptToArray,
-  helloToArray,
-  parseAccept,
-  parseHello,
-  parseOwnAddress,
-  parseSnapshotChunk,
-  parseSnapshotStart,
-  parseSnapshotWanted,
-} from "../../../src/codec/schema.ts";
+  type Control,
+  type ControlKind,
+  IDLE,
+  RECEIVING,
+} from "../../../src/codec/wire_control.ts";
 import {
   decodeControl,
   decodeFrame,
   encodeControlFrame,
   encodeFrame,
+  encodeRawFrame,
   FRAME_HEADER_BYTES,
   FRAME_KIND,
-  RECEIVING,
 } from "../../../src/codec/wire.ts";
+import type { Envelope } from "../../../src/contracts/transport.ts";
 import type { Message } from "../../../src/core/message.ts";
 import {
   CONF,
@@ -34,45 +31,127 @@ import { unhex } from "../../support/rsm/support.ts";
 
 /** Each sample in its own frame, for group 1. */
 const GOLDEN: { readonly [T in Message["type"]]: string } = {
-  requestVote: "0000000f1199000189010101020300186402f5",
-  requestVoteResponse: "0000000e1199000189020101020300f40000",
-  requestPreVote: "0000000f119900018803010102030019012c02",
-  requestPreVoteResponse: "000000101199000189040101020300f519012a02",
+  requestVote: "0000001111818501f7f7f7820086010203186402f5",
+  requestVoteResponse: "0000000f11818501f7f7f7820185010203f4f7",
+  requestPreVote: "0000001111818501f7f7f782028501020319012c02",
+  requestPreVoteResponse: "0000001311818501f7f7f7820385010203f58219012a02",
   appendEntries:
-    "0000005e119900018c0501010203000701068c020250303132333435363738396162636465660102430102030402400303582d82646175746f838368616464566f7465720463643a34826672656d6f7665018368726567697374657202623066f6f4",
+    "0000006411818501f7f7f78204890102030701068408840201040384020202038450303132333435363738396162636465664301020340582d82646175746f838368616464566f7465720463643a34826672656d6f7665018368726567697374657202623066f7f7",
   appendEntriesResponse:
-    "00000018119900018b060101020300f51a000111701a0001116f02f4",
+    "0000001a11818501f7f7f7820588010203f51a000111701a0001116f02f7",
   heartbeat:
-    "00000028119900018c0701010203001b0000000100000000091903e81b00000001000000011a800000011864",
+    "0000002a11818501f7f7f7820689010203fb41f0000000000000091903e8fb41f00000001000001a800000011864",
   heartbeatResponse:
-    "0000001f119900018a0801010203001b001fffffffffffff1903e81901681a8000003c",
+    "0000002111818501f7f7f7820787010203fb433fffffffffffff1903e81901681a8000003c",
   installSnapshot:
-    "0000003a11990001890901010203001832028c83010203820102810481028103f5810582820163613a31820263623a320781048182016230661affffffff",
-  timeoutNow: "0000000b11990001860a0101020300",
-  transferLeadership: "0000000c11990001870b010102030003",
+    "0000003d11818501f7f7f7820884010203831832028c83010203820102810481028103f5810582820163613a31820263623a320781048182016230661affffffff",
+  timeoutNow: "0000000d11818501f7f7f7820983010203",
+  transferLeadership: "0000000e11818501f7f7f7820a8401020303",
   propose:
-    "00000025119900018a0c01010200000c0382410740835082646175746f81826672656d6f76650307f4",
-  proposeResponse: "0000000f119900018a0d01010200000c030000",
-  readIndex: "0000000d11990001870e0101020000182c",
-  readIndexResponse: "0000000f11990001880f0101020000182c1863",
-  removed: "0000000e11990001891001010200000207f6",
-  quiesce: "0000000c11990001871101010203000c",
+    "0000002711818501f7f7f7820b870102000c0382410740835082646175746f81826672656d6f76650307f4",
+  proposeResponse:
+    "0000001d11818501f7f7f7820c870102000c6c7472616e7366657272696e670000",
+  readIndex: "0000000f11818501f7f7f7820d84010200182c",
+  readIndexResponse: "0000001111818501f7f7f7820e85010200182c1863",
+  removed: "0000001c11818501f7f7f7820f860102006c7265706c616365644469736b07f7",
+  quiesce: "0000000e11818501f7f7f78210840102030c",
 };
 
-const NONE = new Uint8Array(0);
+/** Envelopes with the optional parts that the samples lack. */
+const VARIANTS: Readonly<Record<string, readonly [Envelope, string]>> = {
+  "a bootstrap configuration and `recheck`": [
+    {
+      group: 1,
+      message: {
+        ...SAMPLES.appendEntries,
+        prevLogIndex: 0,
+        prevLogTerm: 0,
+        entries: [],
+        bootstrapConf: CONF,
+        recheck: true,
+      },
+    },
+    "0000004211818501f7f7f782048901020300000684008080808c83010203820102810481028103f5810582820163613a31820263623a320781048182016230661afffffffff5",
+  ],
+  "`recheck` in a rejection": [{
+    group: 1,
+    message: { ...SAMPLES.appendEntriesResponse, recheck: true },
+  }, "0000001a11818501f7f7f7820588010203f51a000111701a0001116f02f5"],
+  "the cluster id, version and release state of the sender": [{
+    group: 1,
+    clusterId: 0xffff_fffe,
+    machineVersion: 7,
+    releaseState: "refused",
+    message: SAMPLES.timeoutNow,
+  }, "00000018118185011afffffffe076772656675736564820983010203"],
+  "a request between hosts": [{
+    group: 1,
+    message: {
+      type: "host",
+      from: 0,
+      to: 0,
+      term: 0,
+      kind: "request",
+      requestId: 9,
+      data: Uint8Array.of(0x31),
+    },
+  }, "0000001811818501f7f7f78211860000006772657175657374094131"],
+};
 
-const HELLO = {
-  versions: { min: 1, max: 2 },
-  deployment: "orders",
-  address: "a:1",
-  clientAddress: null,
-  target: "b:2",
-  purpose: "messages",
-  storageId: "0f",
-} as const;
+const CONTROL: { readonly [K in ControlKind]: readonly [Control<K>, string] } =
+  {
+    hello: [
+      {
+        protocol: "balsa",
+        versions: { min: 1, max: 2 },
+        deployment: "orders",
+        address: "a:1",
+        clientAddress: null,
+        target: "b:2",
+        purpose: "messages",
+        storageId: "0f",
+      },
+      "0000002701886562616c7361820102666f726465727363613a31f663623a32686d65737361676573623066",
+    ],
+    accept: [
+      { version: 1, clientAddress: null, storageId: "0f" },
+      "00000007028301f6623066",
+    ],
+    refusal: [
+      { code: "wrongTarget", message: "no" },
+      "0000001103826b77726f6e67546172676574626e6f",
+    ],
+    address: [{ address: "a:1" }, "00000006078163613a31"],
+    ping: [IDLE, "000000021202"],
+    pong: [RECEIVING, "000000021301"],
+    snapshotStart: [
+      {
+        group: 1,
+        from: 2,
+        to: 3,
+        term: 4,
+        meta: { index: 5, term: 6, conf: CONF },
+        token: "token",
+        bytes: 9,
+      },
+      "0000003c1487010203048305068c83010203820102810481028103f5810582820163613a31820263623a320781048182016230661affffffff65746f6b656e09",
+    ],
+    snapshotWanted: [{ offset: 300_000 }, "0000000718811a000493e0"],
+    snapshotChunk: [{
+      offset: 5,
+      bytes: Uint8Array.of(1),
+      checksum: 0xffff_ffff,
+    }, "0000000a15830541011affffffff"],
+    snapshotEnd: [
+      { length: 6, checksum: 0xffff_ffff },
+      "000000081682061affffffff",
+    ],
+    snapshotAck: [{ isAccepted: true, reason: "" }, "000000041782f560"],
+  };
 
-const HELLO_HEX =
-  "0000001e01896562616c73610102666f726465727363613a31f663623a3200623066";
+function bodyOf(frame: Uint8Array): Uint8Array {
+  return frame.subarray(FRAME_HEADER_BYTES);
+}
 
 describe("Wire format", () => {
   for (const [type, golden] of Object.entries(GOLDEN)) {
@@ -86,138 +165,27 @@ describe("Wire format", () => {
     });
   }
 
-  it("encodes a bootstrap configuration as the golden bytes, and decodes them", () => {
-    const message = {
-      ...SAMPLES.appendEntries,
-      prevLogIndex: 0,
-      prevLogTerm: 0,
-      entries: [],
-      bootstrapConf: CONF,
-    };
-    const golden =
-      "0000003c119900018c050101020300000006808c83010203820102810481028103f5810582820163613a31820263623a320781048182016230661afffffffff4";
-    assertEquals(toHex(encodeFrame([{ group: 1, message }])), golden);
-    assertEquals(decodeFrame(unhex(golden)), [{ group: 1, message }]);
-  });
+  for (const [name, [envelope, golden]] of Object.entries(VARIANTS)) {
+    it(`encodes ${name} as the golden bytes, and decodes them`, () => {
+      assertEquals(toHex(encodeFrame([envelope])), golden);
+      assertEquals(decodeFrame(unhex(golden)), [envelope]);
+    });
+  }
 
-  it("encodes the `recheck` flag last, in both appends and rejections", () => {
-    for (
-      const plain of [SAMPLES.appendEntries, SAMPLES.appendEntriesResponse]
-    ) {
-      const message = { ...plain, recheck: true } as const;
-      const frame = encodeFrame([{ group: 1, message }]);
-      const without = encodeFrame([{ group: 1, message: plain }]);
-      assertEquals([without.at(-1), frame.at(-1)], [0xf4, 0xf5]);
-      assertEquals(decodeFrame(frame), [{ group: 1, message }]);
+  for (const kind of Object.keys(CONTROL) as ControlKind[]) {
+    it(`encodes a frame of kind ${kind} as the golden bytes, and decodes them`, () => {
+      const [content, golden] = CONTROL[kind];
+      assertEquals(toHex(encodeControlFrame(kind, content)), golden);
+      assertEquals(decodeControl(kind, bodyOf(unhex(golden))), content);
+    });
+  }
+
+  it("ignores items that later versions append to the frames of a handshake", () => {
+    for (const kind of ["hello", "accept", "refusal", "address"] as const) {
+      const [content, golden] = CONTROL[kind];
+      const items = decodeCbor(bodyOf(unhex(golden))) as unknown[];
+      const longer = encodeRawFrame(FRAME_KIND[kind], [...items, "new", [1]]);
+      assertEquals(decodeControl(kind, bodyOf(longer)), content);
     }
-  });
-
-  it("encodes the cluster id of a group as the golden bytes, and decodes them", () => {
-    const envelope = {
-      group: 1,
-      clusterId: 0xffff_fffe,
-      message: SAMPLES.requestVote,
-    };
-    const golden = "00000013119900018901010102031afffffffe186402f5";
-    assertEquals(toHex(encodeFrame([envelope])), golden);
-    assertEquals(decodeFrame(unhex(golden)), [envelope]);
-  });
-
-  it("encodes the version of a machine as the last item, and decodes it", () => {
-    const message = SAMPLES.timeoutNow;
-    const envelope = { group: 1, machineVersion: 7, message };
-    const golden = "0000000c11990001870a010102030007";
-    assertEquals(toHex(encodeFrame([envelope])), golden);
-    assertEquals(decodeFrame(unhex(golden)), [envelope]);
-  });
-
-  it("encodes the state of a release after its version, and decodes it", () => {
-    const message = SAMPLES.timeoutNow;
-    const envelope = { group: 1, releaseState: "refused", message } as const;
-    const golden = "0000000d11990001880a01010203000101";
-    assertEquals(toHex(encodeFrame([envelope])), golden);
-    assertEquals(decodeFrame(unhex(golden)), [envelope]);
-  });
-
-  it("encodes a hello as the golden bytes, and decodes them", () => {
-    const frame = encodeControlFrame(FRAME_KIND.hello, helloToArray(HELLO));
-    assertEquals(toHex(frame), HELLO_HEX);
-    const body = unhex(HELLO_HEX).subarray(FRAME_HEADER_BYTES);
-    assertEquals(decodeControl(body, parseHello), HELLO);
-  });
-
-  it("encodes refusal, ping and pong as the golden bytes", () => {
-    const frames = [
-      encodeControlFrame(FRAME_KIND.refusal, ["wrongTarget", "no"]),
-      encodeControlFrame(FRAME_KIND.ping, 0),
-      encodeControlFrame(FRAME_KIND.pong, 0),
-      encodeControlFrame(FRAME_KIND.pong, RECEIVING),
-    ];
-    assertEquals(frames.map(toHex), [
-      "0000001103826b77726f6e67546172676574626e6f",
-      "000000021200",
-      "000000021300",
-      "000000021301",
-    ]);
-  });
-
-  it("encodes the frames of a snapshot as the golden bytes, and decodes them", () => {
-    const conf = [[1], [], [], [], [], false, [], [], 0, [], []];
-    const start = [1, 2, 3, 4, 5, 6, conf, "token", 9];
-    const chunk = [5, new Uint8Array([1]), 0xffff_ffff] as const;
-    const frames = [
-      encodeControlFrame(FRAME_KIND.snapshotStart, start),
-      encodeControlFrame(FRAME_KIND.snapshotWanted, 300_000),
-      encodeControlFrame(FRAME_KIND.snapshotChunk, chunk),
-      encodeControlFrame(FRAME_KIND.snapshotEnd, [6, 0xffff_ffff]),
-      encodeControlFrame(FRAME_KIND.snapshotAck, [true, ""]),
-    ];
-    assertEquals(frames.map(toHex), [
-      "0000001c14890102030405068b810180808080f4808000808065746f6b656e09",
-      "00000006181a000493e0",
-      "0000000a15830541011affffffff",
-      "000000081682061affffffff",
-      "000000041782f560",
-    ]);
-    const bodies = frames.map((frame) => frame.subarray(FRAME_HEADER_BYTES));
-    const [first = NONE, second = NONE, third = NONE] = bodies;
-    const { meta, ...rest } = decodeControl(first, parseSnapshotStart);
-    assertEquals([meta.index, meta.term, meta.conf.voters], [5, 6, [1]]);
-    const route = { group: 1, from: 2, to: 3, term: 4 };
-    assertEquals(rest, { ...route, token: "token", bytes: 9 });
-    assertEquals(decodeControl(second, parseSnapshotWanted), 300_000);
-    assertEquals(decodeControl(third, parseSnapshotChunk), chunk);
-  });
-
-  it("encodes an accept as the golden bytes, and decodes them", () => {
-    const accept = {
-      version: 1,
-      clientAddress: null,
-      storageId: "0f",
-    };
-    const frame = encodeControlFrame(FRAME_KIND.accept, acceptToArray(accept));
-    assertEquals(
-      toHex(frame),
-      "000000070283" + "01f6623066",
-    );
-    const body = frame.subarray(FRAME_HEADER_BYTES);
-    assertEquals(decodeControl(body, parseAccept), accept);
-  });
-
-  it("encodes an address query as purpose 2, and decodes the golden response", () => {
-    assertEquals(helloToArray({ ...HELLO, purpose: "address" })[7], 2);
-    const frame = encodeControlFrame(FRAME_KIND.address, ["a:1"]);
-    assertEquals(toHex(frame), "0000000607" + "8163613a31");
-    const body = frame.subarray(FRAME_HEADER_BYTES);
-    assertEquals(decodeControl(body, parseOwnAddress), "a:1");
-  });
-
-  it("ignores extra items that later versions add to hello and accept frames", () => {
-    const longer = [...helloToArray(HELLO), "new", [1]];
-    assertEquals(decodeControl(encodeCbor(longer), parseHello), HELLO);
-    assertEquals(
-      decodeControl(encodeCbor([1, null, "0f", "new"]), parseAccept),
-      { version: 1, clientAddress: null, storageId: "0f" },
-    );
   });
 });

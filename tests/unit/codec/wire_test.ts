@@ -4,22 +4,29 @@
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { CborWriter } from "../../../src/codec/cbor_writer.ts";
+import { encode } from "cbor-x/encode";
+import * as z from "zod/mini";
+import { toWire } from "../../../src/codec/struct.ts";
+import { ENVELOPE, type MESSAGES } from "../../../src/codec/wire_messages.ts";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
 import { toHex } from "../../../src/util/bytes.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import {
-  decodeEnvelopes,
+  decodeControl,
   decodeFrame,
   encodeControlFrame,
   encodeFrame,
+  encodeFrames,
+  encodeRawFrame,
+  FRAME_HEADER_BYTES,
   FRAME_KIND,
-  readLength,
-  writeFrames,
 } from "../../../src/codec/wire.ts";
 import type { Entry } from "../../../src/core/types.ts";
 import type { Envelope } from "../../../src/contracts/transport.ts";
-import { SAMPLES } from "../../../src/testing/suites/transport_samples.ts";
+import {
+  CONF,
+  SAMPLES,
+} from "../../../src/testing/suites/transport_samples.ts";
 import { assertMentions } from "../../support/messages.ts";
 
 function append(entries: readonly Entry[], group = 1): Envelope {
@@ -33,7 +40,7 @@ function command(index: number, data: Uint8Array): Entry {
 }
 
 function framed(value: unknown): Uint8Array {
-  return encodeControlFrame(FRAME_KIND.messages, value);
+  return encodeRawFrame(FRAME_KIND.messages, value);
 }
 
 function assertMalformed(frame: Uint8Array): void {
@@ -41,22 +48,78 @@ function assertMalformed(frame: Uint8Array): void {
   assertEquals(error.code, "malformedFrame");
 }
 
-/** Splits the output of {@linkcode writeFrames} into frames. */
-function cut(bytes: Uint8Array): Uint8Array[] {
-  const frames: Uint8Array[] = [];
-  for (let at = 0; at < bytes.length;) {
-    const end = at + 4 + readLength(bytes, at);
-    frames.push(bytes.subarray(at, end));
-    at = end;
-  }
-  return frames;
+/** Returns a frame with one message, given as its tag and its fields. */
+function frameOf(
+  tag: unknown,
+  fields: unknown,
+  group: unknown = 1,
+): Uint8Array {
+  return framed([[group, undefined, undefined, undefined, [tag, fields]]]);
 }
+
+const APPEND = 4;
+const HEARTBEAT = 6;
+const BEAT = [1, 2, 3, 0, 0, 0, undefined, undefined, undefined];
+
+const HOST_MESSAGE = {
+  type: "host",
+  from: 0,
+  to: 0,
+  term: 0,
+  kind: "request",
+  requestId: 1,
+  data: Uint8Array.of(4, 5),
+} as const;
+const ALL: readonly Envelope[] = [...Object.values(SAMPLES), HOST_MESSAGE]
+  .map((message) => ({ group: 1, message }));
+
+type Message = Envelope["message"];
+type Decoded<M extends Message> = z.output<typeof MESSAGES[M["type"]]>;
+
+/** The types of the messages whose schema lacks a field or a possible value. */
+type Incomplete<M> = M extends Message
+  ? [M, Exclude<keyof M, "type">] extends [Decoded<M>, keyof Decoded<M>] ? never
+  : M["type"]
+  : never;
+
+describe("The schemas", () => {
+  it("cover all fields and values of all messages, or this does not compile", () => {
+    const incomplete: Record<Incomplete<Message>, never> = {};
+    assertEquals(incomplete, {});
+  });
+
+  it("convert a message with toWire() exactly as zod would", () => {
+    for (const envelope of ALL) {
+      assertEquals(toWire(ENVELOPE, envelope), z.encode(ENVELOPE, envelope));
+    }
+  });
+});
+
+describe("decodeControl()", () => {
+  it("returns bytes that are independent of the frame (H121)", () => {
+    const chunk = { offset: 0, bytes: Uint8Array.of(1, 2), checksum: 3 };
+    const frame = encodeControlFrame("snapshotChunk", chunk);
+    const body = frame.subarray(FRAME_HEADER_BYTES);
+    const decoded = decodeControl("snapshotChunk", body);
+    frame.fill(0xaa);
+    assertEquals(decoded, chunk);
+  });
+
+  it("returns text of any length and script unchanged", () => {
+    for (const unit of ["a", "é", "語", "🌳"]) {
+      for (const count of [0, 1, 23, 24, 63, 64, 256]) {
+        const ack = { isAccepted: false, reason: unit.repeat(count) };
+        const body = encodeControlFrame("snapshotAck", ack).subarray(5);
+        assertEquals(decodeControl("snapshotAck", body), ack);
+      }
+    }
+  });
+});
 
 describe("decodeFrame()", () => {
   it("returns bytes that are independent of the frame (H121)", () => {
     const one = [append([command(1, new Uint8Array([1, 2, 3]))])];
-    const several = [...one, { group: 2, message: SAMPLES.propose }];
-    for (const envelopes of [one, several]) {
+    for (const envelopes of [one, ALL]) {
       const frame = encodeFrame(envelopes);
       const decoded = decodeFrame(frame);
       frame.fill(0xaa);
@@ -64,111 +127,115 @@ describe("decodeFrame()", () => {
     }
   });
 
-  it("copies a command only if it is a small part of its frame", () => {
-    const envelopes = [
-      append([command(1, new Uint8Array(10).fill(1))], 1),
-      append([command(1, new Uint8Array(100_000).fill(2))], 2),
-    ];
-    const body = encodeFrame(envelopes).slice(5);
-    const buffers = decodeEnvelopes(body, { owned: true }).map(
-      ({ message }) => {
-        assert(message.type === "appendEntries");
-        const [entry] = message.entries;
-        assert(entry?.type === "command");
-        return entry.data.buffer;
-      },
+  it("does not let a small command keep a large frame in memory", () => {
+    const sizes = [10, 100_000];
+    const envelopes = sizes.map((size) =>
+      append([command(1, new Uint8Array(size))])
     );
-    assertEquals(buffers.map((buffer) => buffer === body.buffer), [
-      false,
-      true,
-    ]);
-    assertEquals(buffers[0]?.byteLength, 10);
+    const kept = decodeFrame(encodeFrame(envelopes)).map(({ message }) => {
+      assert(message.type === "appendEntries");
+      const [entry] = message.entries;
+      assert(entry?.type === "command");
+      return entry.data.buffer.byteLength;
+    });
+    assertEquals(kept, sizes);
   });
 
   it("accepts integers up to 2^53-1 and rejects larger ones (H122)", () => {
+    const encodeAll = (value: number) => {
+      const conf = { ...CONF, version: value, removed: [value] };
+      const entries = [{ type: "omitted", term: value, index: value }] as const;
+      const envelopes = [
+        { ...SAMPLES.readIndex, from: value, context: value },
+        {
+          ...SAMPLES.appendEntries,
+          term: value,
+          prevLogIndex: value - 1,
+          entries,
+          bootstrapConf: conf,
+        },
+      ].map((message) => ({ group: value, message }));
+      return { envelopes, frame: encodeFrame(envelopes) };
+    };
     for (const value of [2 ** 31, 2 ** 32 - 1, 2 ** 32, 2 ** 53 - 1]) {
-      const message = { ...SAMPLES.readIndex, context: value };
-      const frame = encodeFrame([{ group: value, message }]);
-      assertEquals(decodeFrame(frame), [{ group: value, message }]);
+      const { envelopes, frame } = encodeAll(value);
+      assertEquals(decodeFrame(frame), envelopes);
     }
-    const frame = encodeFrame([{
-      group: 1,
-      message: { ...SAMPLES.readIndex, context: 2 ** 53 - 1 },
-    }]);
-    frame[frame.length - 7] = 0x20;
-    assertMalformed(frame);
+    assertMalformed(encodeAll(2 ** 53).frame);
   });
 
   it("rejects an append whose last index exceeds 2^53-1 (H122)", () => {
-    const { message } = append([command(1, new Uint8Array(1))]);
-    const high = { ...message, prevLogIndex: 2 ** 53 - 1 };
+    const entries = [2 ** 53 - 1, 2 ** 53].map((index) =>
+      command(index, new Uint8Array(1))
+    );
+    const high = { ...append(entries).message, prevLogIndex: 2 ** 53 - 2 };
     assertMalformed(encodeFrame([{ group: 1, message: high }]));
   });
 
   it("rejects 0 as the id of a group or a member (H15)", () => {
-    for (const at of [1, 2, 3]) {
-      const fields = [7, 1, 1, 2, 3, 0, 0, 0, 0, 0, 0, 0];
-      fields[at] = 0;
-      assertMalformed(framed([fields]));
-    }
-    assertEquals(
-      decodeFrame(framed([[7, 1, 1, 2, 3, 0, 0, 0, 0, 0, 0, 0]])).length,
-      1,
-    );
+    assertEquals(decodeFrame(frameOf(HEARTBEAT, BEAT)).length, 1);
+    assertMalformed(frameOf(HEARTBEAT, BEAT, 0));
+    assertMalformed(frameOf(HEARTBEAT, BEAT.with(0, 0)));
+    assertMalformed(frameOf(HEARTBEAT, BEAT.with(1, 0)));
   });
 
   it("rejects unknown tags, missing or additional fields, and fields of the wrong type (H136)", () => {
-    const heartbeat = [7, 1, 1, 2, 3, 0, 0, 0, 0, 0, 0, 0];
-    assertMalformed(framed([[0, ...heartbeat.slice(1)]]));
-    assertMalformed(framed([[99, ...heartbeat.slice(1)]]));
-    assertMalformed(framed([heartbeat.slice(0, -1)]));
-    assertMalformed(framed([[...heartbeat, true]]));
-    assertMalformed(framed([[...heartbeat, 1]]));
-    assertMalformed(framed([[...heartbeat, 2, 2]]));
-    assertMalformed(framed([[...heartbeat.slice(0, -1), true]]));
-    assertMalformed(framed([[...heartbeat.slice(0, -1), "0"]]));
-    assertMalformed(framed([[13, 1, 1, 2, 0, 0, 5, 99, 0, 0]]));
-    assertMalformed(framed([[]]));
-    for (const clusterId of [2 ** 32, null]) {
-      const items = [
-        ...heartbeat.slice(0, 5),
-        clusterId,
-        ...heartbeat.slice(6),
-      ];
-      assertMalformed(framed([items]));
+    for (const tag of [18, "6", "constructor"]) {
+      assertMalformed(frameOf(tag, BEAT));
     }
+    const start = BEAT.slice(0, -1);
+    for (const end of [[], [0, 0], [true], ["0"], [null]]) {
+      assertMalformed(frameOf(HEARTBEAT, [...start, ...end]));
+    }
+    assertMalformed(frameOf(HEARTBEAT, BEAT.with(2, undefined)));
+    for (const part of [{ clusterId: 2 ** 32 }, { machineVersion: 0 }]) {
+      const message = SAMPLES.heartbeat;
+      assertMalformed(encodeFrame([{ group: 1, message, ...part }]));
+    }
+    assertMalformed(framed([[]]));
     assertMalformed(framed(7));
   });
 
   it("rejects entries that cannot be in a leader's log (H136)", () => {
-    const start = [5, 1, 1, 2, 3, 0, 0, 0, 0];
-    const end = [null, false];
+    // The leader has term 3, and the previous entry has index 4 and term 2.
+    const withEntries = (entries: unknown) =>
+      frameOf(APPEND, [1, 2, 3, 4, 2, 0, entries, undefined, undefined]);
     const none = new Uint8Array(0);
     const some = new Uint8Array(1);
+    const valid = [5, [2, 1], [2, 3], [none, some]];
+    assertEquals(decodeFrame(withEntries(valid)).length, 1);
     for (
       const entries of [
-        [1, 1],
-        [5, 1, none],
-        [4, 1, some],
-        [1, 0, none],
-        [1, 4, none],
-        [1, 2, none, 1, 1, none],
-        [2, 1, some],
-        [3, 1, some],
-        [1, none, none],
+        [6, [1], [2], [none]],
+        [5, [1, 1], [2], [none]],
+        [5, [1], [2, 2], [none]],
+        [5, [1], [2], []],
+        [5, [5], [2], [none]],
+        [5, [4], [2], [some]],
+        [5, [2], [2], [some]],
+        [5, [3], [2], [some]],
+        [5, [1], [1], [none]],
+        [5, [1], [4], [none]],
+        [5, [1, 1], [3, 2], [none, none]],
+        [5, [1], [none], [none]],
         "text",
       ]
-    ) assertMalformed(framed([[...start, entries, ...end]]));
-    assertEquals(
-      decodeFrame(framed([[...start, [2, 3, none], ...end]])).length,
-      1,
-    );
-    const behind = [5, 1, 1, 2, 3, 0, 4, 2, 0];
-    assertMalformed(framed([[...behind, [2, 1, none], ...end]]));
-    assertEquals(
-      decodeFrame(framed([[...behind, [2, 2, none], ...end]])).length,
-      1,
-    );
+    ) assertMalformed(withEntries(entries));
+  });
+
+  it("describes only the first of many wrong items (H134)", () => {
+    const wrong = new Array(1_000).fill(0);
+    const conf = { ...CONF, removed: wrong };
+    for (
+      const message of [
+        { ...SAMPLES.propose, commands: wrong },
+        { ...SAMPLES.appendEntries, bootstrapConf: conf },
+      ]
+    ) {
+      const frame = encodeFrame([{ group: 1, message }]);
+      const { cause } = assertThrows(() => decodeFrame(frame), RaftError);
+      assertEquals(Object(cause).issues.length, 1);
+    }
   });
 
   it("rejects maps, tags, floats, negative numbers and indefinite lengths", () => {
@@ -181,21 +248,15 @@ describe("decodeFrame()", () => {
         [0x20],
         [0x9f, 0xff],
         [0x5f, 0xff],
-        [0xf7],
+        [0xd9, 0xdf, 0xff, 0x82, 0x19, 0xe0, 0x00, 0x80], // a record
+        [0xe0], // a packed value
         [0x1c],
       ]
     ) {
-      const body = [0x81, ...item];
-      assertMalformed(
-        new Uint8Array([
-          0,
-          0,
-          0,
-          body.length + 1,
-          FRAME_KIND.messages,
-          ...body,
-        ]),
-      );
+      const header = [0, 0, 0, item.length + 2, FRAME_KIND.messages];
+      const frame = new Uint8Array([...header, 0x81, ...item]);
+      // The scanner gives this reason, so cbor-x has not seen the item.
+      assertThrows(() => decodeFrame(frame), RaftError, "Cannot decode CBOR");
     }
   });
 
@@ -256,7 +317,7 @@ describe("decodeFrame()", () => {
   });
 });
 
-describe("writeFrames()", () => {
+describe("encodeFrames()", () => {
   const entry = command(1, new Uint8Array(300));
 
   it("splits envelopes into several frames in order", () => {
@@ -264,9 +325,7 @@ describe("writeFrames()", () => {
       { length: 10 },
       (_, i) => append([entry], i + 1),
     );
-    const writer = new CborWriter(16);
-    assert(writeFrames(writer, envelopes, { maxFrameBytes: 1_000 }));
-    const frames = cut(writer.take());
+    const frames = encodeFrames(envelopes, { maxFrameBytes: 1_000 }) ?? [];
     assert(frames.length > 1);
     for (const frame of frames) assert(frame.length <= 1_004);
     const decoded = frames.flatMap((it) => decodeFrame(it));
@@ -275,27 +334,44 @@ describe("writeFrames()", () => {
 
   it("limits the number of envelopes per frame", () => {
     const beat = { group: 1, message: SAMPLES.heartbeat };
-    const writer = new CborWriter();
-    assert(writeFrames(writer, new Array(40_000).fill(beat)));
-    const counts = cut(writer.take()).map((it) => decodeFrame(it).length);
-    assertEquals(counts, [16_384, 16_384, 7_232]);
+    const frames = encodeFrames(new Array(16_385).fill(beat));
+    assertEquals(frames?.map((it) => decodeFrame(it).length), [8_192, 8_193]);
   });
 
-  it("writes nothing if a single envelope is too large", () => {
-    const writer = new CborWriter();
-    writer.uint(1);
+  it("limits the number of CBOR items per frame", () => {
+    const conf = { ...CONF, removed: new Array(600_000).fill(1) };
+    const snapshot = { index: 1, term: 1, conf };
+    const message = { ...SAMPLES.installSnapshot, snapshot };
+    const envelope = { group: 1, message };
+    assertEquals(encodeFrames([envelope, envelope])?.length, 2);
+  });
+
+  it("returns null if a single envelope is too large", () => {
     const large = append([command(1, new Uint8Array(2_000))]);
     const limits = { maxFrameBytes: 1_000 };
-    assertEquals(writeFrames(writer, [append([entry]), large], limits), false);
-    assertEquals(writer.take(), new Uint8Array([1]));
+    assertEquals(encodeFrames([append([entry]), large], limits), null);
   });
 
-  it("writes nothing if a message has more commands than a receiver accepts", () => {
+  it("returns null if a message has more commands than a receiver accepts", () => {
     const commands: Uint8Array[] = new Array(65_537).fill(new Uint8Array(0));
     const message = { ...SAMPLES.propose, commands };
-    const writer = new CborWriter();
-    assertEquals(writeFrames(writer, [{ group: 1, message }]), false);
-    assertEquals(writer.length, 0);
+    assertEquals(encodeFrames([{ group: 1, message }]), null);
+  });
+
+  it("returns frames that share no memory with cbor-x (H121)", () => {
+    for (const envelope of ALL) {
+      const frame = encodeFrame([envelope]);
+      assertEquals(frame.buffer.byteLength, frame.length);
+    }
+  });
+
+  it("leaves cbor-x with a small, working buffer after a large frame", () => {
+    encodeFrame([append([command(1, new Uint8Array(2 << 20))])]);
+    // All encoders of a process share the buffer.
+    const text = "é".repeat(100);
+    const encoded = encode(text);
+    assert(encoded.buffer.byteLength < 1 << 20);
+    assertEquals(new Uint8Array(encoded), encodeCbor(text));
   });
 
   it("writes an entry of the default maximum size into one frame", () => {

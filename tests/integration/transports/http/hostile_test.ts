@@ -6,7 +6,7 @@
 import { connect, createServer, type ServerHttp2Stream } from "node:http2";
 import { after, before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { helloToArray } from "../../../../src/codec/schema.ts";
+import type { Hello } from "../../../../src/codec/wire_control.ts";
 import {
   eventually,
   Host,
@@ -39,6 +39,7 @@ const DEPLOYMENT = "d";
 const CONTENT_TYPE = "application/vnd.balsa.frames";
 const MAX_FRAME_BYTES = 4_096;
 const FROM = "attacker:1";
+const ACCEPT = { version: 1, clientAddress: null, storageId: null };
 const BEAT = [{ group: 1, message: SAMPLES.heartbeat }];
 
 async function host(options: HttpTransportOptions = {}): Promise<Host> {
@@ -99,6 +100,7 @@ describe("the HTTP port", () => {
 
   it("responds to a refused handshake with a status that shows the reason", async () => {
     const hello = {
+      protocol: "balsa",
       versions: PROTOCOL_VERSIONS,
       deployment: DEPLOYMENT,
       address: FROM,
@@ -107,8 +109,7 @@ describe("the HTTP port", () => {
       target: target.address,
       purpose: "messages",
     } as const;
-    const frame = (value: Parameters<typeof helloToArray>[0]) =>
-      encodeControlFrame(FRAME_KIND.hello, helloToArray(value));
+    const frame = (value: Hello) => encodeControlFrame("hello", value);
     const forged = new Uint8Array([255, 255, 255, 255, FRAME_KIND.hello]);
     const cases = [
       [frame({ ...hello, deployment: "D" }), 403, "wrongDeployment"],
@@ -381,7 +382,7 @@ describe("a peer of the HTTP transport", () => {
         stream.pause();
         stream.respond({ ":status": 200, "content-type": CONTENT_TYPE });
         stream.write(
-          encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
+          encodeControlFrame("accept", ACCEPT),
         );
       });
     });
@@ -416,7 +417,7 @@ describe("a peer of the HTTP transport", () => {
         "content-type": CONTENT_TYPE,
       });
       stream.write(
-        encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
+        encodeControlFrame("accept", ACCEPT),
       );
       setTimeout(() => stream.session?.goaway(), 5);
     });

@@ -6,7 +6,7 @@
 import { createServer, type Socket } from "node:net";
 import { afterEach, beforeEach, describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { encodeControlFrame, FRAME_KIND } from "../../../../src/codec/wire.ts";
+import { encodeRawFrame, FRAME_KIND } from "../../../../src/codec/wire.ts";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import {
   eventually,
@@ -111,8 +111,7 @@ async function startHostile(
 }
 
 function claim(address: unknown): (socket: Socket) => void {
-  return (socket) =>
-    socket.end(encodeControlFrame(FRAME_KIND.address, [address]));
+  return (socket) => socket.end(encodeRawFrame(FRAME_KIND.address, [address]));
 }
 
 function resolve(
@@ -283,7 +282,7 @@ describe("resolve() with hostile responses", () => {
       (socket: Socket) => socket.write(new Uint8Array([0, 1, 0, 0, 7])),
       (socket: Socket) => socket.end(new Uint8Array([0, 0, 0, 9, 7, 0x81])),
       (socket: Socket) =>
-        socket.write(encodeControlFrame(FRAME_KIND.accept, ["a:1"])),
+        socket.write(encodeRawFrame(FRAME_KIND.accept, ["a:1"])),
       (socket: Socket) => socket.destroy(),
     ];
     const hostile = responses.map((_, at) => `127.0.1.${at + 1}`);

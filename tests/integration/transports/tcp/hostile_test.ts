@@ -4,7 +4,6 @@
  */
 import { after, before, describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { helloToArray } from "../../../../src/codec/schema.ts";
 import {
   eventually,
   Host,
@@ -13,6 +12,7 @@ import type { Envelope } from "../../../../src/contracts/transport.ts";
 import {
   encodeControlFrame,
   encodeFrame,
+  encodeRawFrame,
   FRAME_KIND,
   PROTOCOL_VERSIONS,
 } from "../../../../src/codec/wire.ts";
@@ -29,6 +29,7 @@ import { usedBytes } from "../../../support/codec/wire_fuzz.ts";
 import { drawFrom } from "../../../support/random.ts";
 import { RawListener, RawSocket } from "../../../support/raw_sockets.ts";
 
+const ACCEPT = { version: 1, clientAddress: null, storageId: null };
 const DEPLOYMENT = "d";
 const FROM = "attacker:1";
 
@@ -131,7 +132,7 @@ describe("the TCP port", () => {
   it("responds with a refusal if the first data is not a hello", async () => {
     const http = new TextEncoder().encode("\0\0\0\x10GET / HTTP/1.1\r\n\r\n");
     const beat = encodeFrame([{ group: 1, message: SAMPLES.heartbeat }]);
-    const odd = encodeControlFrame(FRAME_KIND.hello, ["balsa", 1]);
+    const odd = encodeRawFrame(FRAME_KIND.hello, ["balsa", 1]);
     for (const bytes of [http, beat, odd]) {
       const { code, response } = await refusal(bytes);
       assertEquals(code, "malformedFrame");
@@ -142,6 +143,7 @@ describe("the TCP port", () => {
 
   it("refuses a hello for another target, version or deployment", async () => {
     const hello = {
+      protocol: "balsa",
       versions: PROTOCOL_VERSIONS,
       deployment: DEPLOYMENT,
       address: FROM,
@@ -157,8 +159,7 @@ describe("the TCP port", () => {
       [{ ...hello, deployment: "D" }, "wrongDeployment"],
     ] as const;
     for (const [value, expected] of cases) {
-      const array = helloToArray(value);
-      const frame = encodeControlFrame(FRAME_KIND.hello, array);
+      const frame = encodeControlFrame("hello", value);
       const { code, response } = await refusal(frame);
       assertEquals(code, expected);
       assertEquals(response[4], FRAME_KIND.refusal);
@@ -340,7 +341,7 @@ describe("a peer of the TCP transport", () => {
       // Accept the hello, but acknowledge no pings.
       if (bytes[4] === FRAME_KIND.hello) {
         socket.write(
-          encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
+          encodeControlFrame("accept", ACCEPT),
         );
       }
     };
@@ -370,7 +371,7 @@ describe("a peer of the TCP transport", () => {
       // Accept the hello, but acknowledge no pings.
       if (bytes[4] === FRAME_KIND.hello) {
         socket.write(
-          encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
+          encodeControlFrame("accept", ACCEPT),
         );
       } else if (socket !== first) {
         hasOvertaken ||= bytes[4] === FRAME_KIND.messages;
@@ -414,10 +415,10 @@ describe("a peer of the TCP transport", () => {
     listener.onData = (socket, bytes) => {
       if (bytes[4] === FRAME_KIND.hello) {
         socket.write(
-          encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
+          encodeControlFrame("accept", ACCEPT),
         );
       } else if (states().includes("late")) {
-        socket.write(encodeControlFrame(FRAME_KIND.pong, 0));
+        socket.write(encodeControlFrame("pong", 0));
       }
     };
     dialler.transport.send(listener.address, []);
@@ -437,7 +438,7 @@ describe("a peer of the TCP transport", () => {
     listener.onData = (socket, bytes) => {
       if (bytes[4] !== FRAME_KIND.hello) return;
       socket.write(
-        encodeControlFrame(FRAME_KIND.accept, [1, null, null, null]),
+        encodeControlFrame("accept", ACCEPT),
       );
       socket.pause();
     };
@@ -497,8 +498,8 @@ describe("a peer of the TCP transport", () => {
     const dialler = await host({ minBackoffMs: 5, maxBackoffMs: 10 });
     const listener = await RawListener.open();
     listener.onData = (socket) => {
-      const refusal = ["wrongDeployment", "not yours"];
-      socket.write(encodeControlFrame(FRAME_KIND.refusal, refusal));
+      const refusal = { code: "wrongDeployment", message: "not yours" };
+      socket.write(encodeControlFrame("refusal", refusal));
     };
     dialler.transport.send(listener.address, []);
     await eventually("it is tried again", () => listener.accepted >= 3);

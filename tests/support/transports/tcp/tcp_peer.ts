@@ -1,7 +1,6 @@
 /** A peer of the TCP transport that sends raw bytes. */
 import type { ConnectionOptions } from "node:tls";
 import type { RawPeer } from "../../../../src/testing/suites/transport_host.ts";
-import { helloToArray } from "../../../../src/codec/schema.ts";
 import {
   encodeControlFrame,
   FRAME_KIND,
@@ -11,7 +10,8 @@ import { RawSocket } from "../../raw_sockets.ts";
 
 /** Returns the hello of a correct peer. */
 export function encodeHello(peer: Omit<RawPeer, "bytes">): Uint8Array {
-  const hello = helloToArray({
+  return encodeControlFrame("hello", {
+    protocol: "balsa",
     versions: PROTOCOL_VERSIONS,
     deployment: peer.deployment,
     address: peer.from,
@@ -20,7 +20,6 @@ export function encodeHello(peer: Omit<RawPeer, "bytes">): Uint8Array {
     target: peer.target,
     purpose: "messages",
   });
-  return encodeControlFrame(FRAME_KIND.hello, hello);
 }
 
 /** Connects and completes the handshake. Rejects if the host refuses it. */

@@ -4,11 +4,14 @@
 import { crc32 } from "node:zlib";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { confStateToArray } from "../../../../src/codec/cbor.ts";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import { sampleSnapshot } from "../../../../src/testing/suites/transport_samples.ts";
 import { Host } from "../../../../src/testing/suites/transport_host.ts";
-import { encodeControlFrame, FRAME_KIND } from "../../../../src/codec/wire.ts";
+import {
+  encodeControlFrame,
+  encodeRawFrame,
+  FRAME_KIND,
+} from "../../../../src/codec/wire.ts";
 import { receiveSnapshot } from "../../../../transports/link/bulk.ts";
 import {
   ByteBudget,
@@ -34,21 +37,16 @@ function receiver(): Host {
 }
 
 function start(): Uint8Array {
-  const { group, from, to, term, meta, token } = SAMPLE.transfer;
-  const what = [meta.index, meta.term, confStateToArray(meta.conf)];
-  const head = [group, from, to, term, ...what];
-  return encodeControlFrame(
-    FRAME_KIND.snapshotStart,
-    [...head, token, null],
-  );
+  const start = { ...SAMPLE.transfer, bytes: undefined };
+  return encodeControlFrame("snapshotStart", start);
 }
 
 function chunkFrame(...content: readonly unknown[]): Uint8Array {
-  return encodeControlFrame(FRAME_KIND.snapshotChunk, content);
+  return encodeRawFrame(FRAME_KIND.snapshotChunk, content);
 }
 
 function end(offset: number, checksum: number): Uint8Array {
-  return encodeControlFrame(FRAME_KIND.snapshotEnd, [offset, checksum]);
+  return encodeControlFrame("snapshotEnd", { length: offset, checksum });
 }
 
 /** Sends frames to a host and returns its responses. */
@@ -112,8 +110,8 @@ describe("a snapshot transfer", () => {
       end(5, crc32(B)),
     ]);
     assertEquals(said, [
-      encodeControlFrame(FRAME_KIND.snapshotWanted, 3),
-      encodeControlFrame(FRAME_KIND.snapshotAck, [true, ""]),
+      encodeControlFrame("snapshotWanted", { offset: 3 }),
+      encodeControlFrame("snapshotAck", { isAccepted: true, reason: "" }),
     ]);
     assertEquals(host.snapshots.map(({ bytes }) => bytes), [AB]);
   });
@@ -185,7 +183,7 @@ describe("a slow snapshot transfer", () => {
       await microtasks();
       while (clock.fireNext(second * 1_000)) await microtasks();
     }
-    const pong = encodeControlFrame(FRAME_KIND.pong, 0);
+    const pong = encodeControlFrame("pong", 0);
     assertEquals(said, Array(5).fill(pong));
     finish();
     await receiving;

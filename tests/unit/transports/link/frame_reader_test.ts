@@ -2,7 +2,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
-import { encodeControlFrame, FRAME_KIND } from "../../../../src/codec/wire.ts";
+import { encodeRawFrame, FRAME_KIND } from "../../../../src/codec/wire.ts";
 import { isSameBytes } from "../../../../src/util/bytes.ts";
 import type { ByteChannel } from "../../../../transports/link/channel.ts";
 import {
@@ -55,7 +55,7 @@ function join(frames: readonly Uint8Array[]): Uint8Array {
 describe("FrameReader", () => {
   const sizes = [0, 1, 2, 23, 24, 255, 256, 70_000, 3];
   const frames = sizes.map((size, at) =>
-    encodeControlFrame(FRAME_KIND.ping, new Uint8Array(size).fill(at))
+    encodeRawFrame(FRAME_KIND.ping, new Uint8Array(size).fill(at))
   );
 
   for (const size of [1, 2, 3, 4, 5, 6, 7, 64, 1_000, 65_536, 1_000_000]) {
@@ -71,17 +71,6 @@ describe("FrameReader", () => {
       assertEquals(reader.isMidFrame, false);
     });
   }
-
-  it("gives the caller ownership of a body that spans several chunks", async () => {
-    const reader = readerOf(cut(join(frames), 1_000));
-    const owned: [Uint8Array, Uint8Array][] = [];
-    for (const frame of frames) {
-      const found = await reader.next();
-      if (found?.owned) owned.push([found.body, frame.subarray(5)]);
-    }
-    assert(owned.length > 0);
-    for (const [body, expected] of owned) assert(isSameBytes(body, expected));
-  });
 
   it("refuses a length of 4 GiB without allocating memory for it (H132)", async () => {
     const reader = readerOf([new Uint8Array([255, 255, 255, 255, 1])]);
@@ -105,7 +94,7 @@ describe("FrameReader", () => {
 
   it("refuses a frame that exceeds the memory budget of all connections (H132)", async () => {
     const budget = new ByteBudget(100_000);
-    const frame = encodeControlFrame(FRAME_KIND.ping, new Uint8Array(200_000));
+    const frame = encodeRawFrame(FRAME_KIND.ping, new Uint8Array(200_000));
     const read = async () => {
       const channel = channelOf(cut(frame, 10_000));
       const reader = new FrameReader(channel, { maxBytes: 1 << 20, budget });
@@ -122,7 +111,7 @@ describe("FrameReader", () => {
 
   it("releases the memory of a complete frame", async () => {
     const budget = new ByteBudget(64 << 10);
-    const frame = encodeControlFrame(FRAME_KIND.ping, new Uint8Array(60_000));
+    const frame = encodeRawFrame(FRAME_KIND.ping, new Uint8Array(60_000));
     const chunks = cut(join([frame, frame, frame]), 999);
     const options = { maxBytes: 1 << 20, budget };
     const reader = new FrameReader(channelOf(chunks), options);

@@ -8,8 +8,8 @@ import { REQUEST_HEADER_BYTES } from "../../../../src/core/message.ts";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import type { Envelope } from "../../../../src/contracts/transport.ts";
 import {
-  encodeControlFrame,
   encodeFrame,
+  encodeRawFrame,
   FRAME_KIND,
 } from "../../../../src/codec/wire.ts";
 import {
@@ -316,7 +316,7 @@ describe("LinkTransport.start()", () => {
 
 describe("openChannel()", () => {
   it("releases the memory reserved for an incomplete response", async () => {
-    const hello = encodeControlFrame(FRAME_KIND.accept, ["x".repeat(1_000)]);
+    const hello = encodeRawFrame(FRAME_KIND.accept, ["x".repeat(1_000)]);
     const sockets: SocketFactory = {
       dial: () => {
         return Promise.resolve(channelWith([hello.subarray(0, 500)]));

@@ -3,16 +3,12 @@ import { readFileSync } from "node:fs";
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import {
-  parseAccept,
-  parseRefusal,
-  type ProtocolRange,
-} from "../../../../src/codec/schema.ts";
-import {
   decodeControl,
   FRAME_HEADER_BYTES,
 } from "../../../../src/codec/wire.ts";
 import {
   MINOR_RELEASE,
+  type ProtocolRange,
   protocolVersions,
 } from "../../../../src/codec/minor_release.ts";
 import { checkHello, refuse } from "../../../../transports/link/handshake.ts";
@@ -24,6 +20,7 @@ function negotiate(
 ): number | string {
   const { frame, refusal } = checkHello(
     {
+      protocol: "balsa",
       versions: dialler,
       deployment: "d",
       address: "dialler:1",
@@ -36,7 +33,7 @@ function negotiate(
     acceptor,
   );
   if (refusal !== null) return refusal.code;
-  return decodeControl(frame.subarray(FRAME_HEADER_BYTES), parseAccept).version;
+  return decodeControl("accept", frame.subarray(FRAME_HEADER_BYTES)).version;
 }
 
 describe("version negotiation", () => {
@@ -79,7 +76,7 @@ describe("a refusal", () => {
     for (const [message, expected] of cases) {
       const { frame } = refuse({ code: "wrongVersion", message });
       const body = frame.subarray(FRAME_HEADER_BYTES);
-      assertEquals(decodeControl(body, parseRefusal).message, expected);
+      assertEquals(decodeControl("refusal", body).message, expected);
     }
   });
 });

@@ -9,6 +9,7 @@ const AES_GCM = "transports/link/aes_gcm.ts";
 const BULK = "transports/link/bulk.ts";
 const HANDSHAKE = "transports/link/handshake.ts";
 const INBOUND = "transports/link/inbound.ts";
+const MESSAGES = "src/codec/wire_messages.ts";
 const NOISE = "transports/link/noise.ts";
 const OUTBOUND = "transports/link/outbound.ts";
 const READER = "transports/link/frame_reader.ts";
@@ -36,6 +37,7 @@ const SECRET_TESTS: readonly string[] = [
 const BULK_TESTS: readonly string[] = [
   "tests/unit/transports/link/bulk_test.ts",
 ];
+const WIRE_TESTS: readonly string[] = ["tests/unit/codec/wire_test.ts"];
 const READER_TESTS: readonly string[] = [
   "tests/unit/transports/link/frame_reader_test.ts",
 ];
@@ -150,11 +152,34 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     id: "frame-shares-the-channel",
     hazard: "H121",
     what: "a receiver keeps frame bytes that the channel may overwrite",
-    tests: READER_TESTS,
+    tests: WIRE_TESTS,
     patches: [{
-      file: READER,
-      find: `return { kind, body, owned: false };`,
-      replace: `return { kind, body, owned: true };`,
+      file: MESSAGES,
+      find: `const block = joinBytes(views);`,
+      replace:
+        `const block = views.length === 1 && views[0] || joinBytes(views);`,
+    }],
+  },
+  {
+    id: "chunk-shares-the-channel",
+    hazard: "H121",
+    what: "a receiver keeps a snapshot chunk that the channel may overwrite",
+    tests: WIRE_TESTS,
+    patches: [{
+      file: MESSAGES,
+      find: `decode: copyBytes,`,
+      replace: `decode: (same) => same ?? copyBytes(same),`,
+    }],
+  },
+  {
+    id: "entries-not-checked",
+    hazard: "H136",
+    what: "a receiver accepts entries that cannot be in the leader's log",
+    tests: WIRE_TESTS,
+    patches: [{
+      file: MESSAGES,
+      find: `if (term > append.term) return false;`,
+      replace: ``,
     }],
   },
   {
@@ -189,9 +214,11 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     tests: HOSTILE_TESTS,
     patches: [{
       file: OUTBOUND,
-      find: `this.#out.truncate(before);
-      return false;`,
-      replace: `return false;`,
+      find: `if (waiting > 0 && queued > this.#maxQueueBytes) return false;`,
+      replace: `if (waiting > 0 && queued > this.#maxQueueBytes) {
+      this.#enqueue(frames);
+      return false;
+    }`,
     }],
   },
   {
@@ -251,8 +278,8 @@ const BULK_MUTANTS: readonly Mutant[] = [
     tests: BULK_TESTS,
     patches: [{
       file: BULK,
-      find: `const isWhole = sum === checksum;`,
-      replace: `const isWhole = ask === undefined || sum !== undefined;`,
+      find: `const isWhole = chunk.checksum === checksum;`,
+      replace: `const isWhole = chunk.checksum >= 0;`,
     }],
   },
   {
@@ -263,9 +290,8 @@ const BULK_MUTANTS: readonly Mutant[] = [
     tests: BULK_TESTS,
     patches: [{
       file: BULK,
-      find:
-        `if (length !== offset || sum !== checksum) throw damaged(length, offset);`,
-      replace: `if (length < 0 || sum < 0) throw damaged(length, offset);`,
+      find: `if (end.length !== offset || end.checksum !== checksum) {`,
+      replace: `if (end.length < 0) {`,
     }],
   },
   {
@@ -314,7 +340,7 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     tests: IDLE_TESTS,
     patches: [{
       file: OUTBOUND,
-      find: `if (frame.body[0] === IDLE) this.#isConfirming = false;`,
+      find: `if (pong === IDLE) this.#isConfirming = false;`,
       replace: `this.#isConfirming = false;`,
     }],
   },

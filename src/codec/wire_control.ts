@@ -1,0 +1,96 @@
+/**
+ * The schemas of the frames that manage a connection: its handshake, its pings,
+ * and the transfer of a snapshot.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { address, id, natural, storageId } from "./schema.ts";
+import { struct } from "./struct.ts";
+import { bytes, snapshotMeta } from "./wire_messages.ts";
+
+/**
+ * Payload of an unsolicited pong, which reports that the peer is still
+ * receiving the frames ahead of the next ping.
+ */
+export const RECEIVING = 1;
+
+/**
+ * Payload of the ping that precedes closing an idle connection, and of its
+ * pong. Unlike other pongs, this one identifies its ping, and so proves that
+ * all earlier frames were delivered.
+ */
+export const IDLE = 2;
+
+const text = z.string().check(z.maxLength(512));
+const name = text.check(z.minLength(1));
+const version = id.check(z.maximum(0xffff));
+const crc32 = natural.check(z.maximum(0xffff_ffff));
+
+/** All versions share the handshake, and may only append fields to it (H136). */
+const HANDSHAKE = { isExtensible: true };
+
+/** The content of each kind of frame. Fields must not be reordered. */
+export const CONTROL_FRAMES = {
+  /** The first frame of the host that opens a connection. */
+  hello: struct({
+    protocol: z.literal("balsa"),
+    /** The versions that the dialler supports, both ends inclusive. */
+    versions: struct({ min: version, max: version })
+      .check(z.refine(({ min, max }) => min <= max, "Expected a version")),
+    deployment: name,
+    /** The address at which other hosts reach the dialler. */
+    address,
+    /** The address at which clients reach the dialler, or `null` if unknown. */
+    clientAddress: z.nullable(address),
+    /** The address that the dialler wants to reach. */
+    target: address,
+    /** With `address`, `target` is an IP address and a port. */
+    purpose: z.enum(["messages", "snapshot", "address"]),
+    /** Id of the dialler's data directory, or `null` if unknown. */
+    storageId: z.nullable(storageId),
+  }, HANDSHAKE),
+  /** Accepts a hello, and chooses the version of the connection. */
+  accept: struct({
+    version,
+    clientAddress: z.nullable(address),
+    storageId: z.nullable(storageId),
+  }, HANDSHAKE),
+  refusal: struct({ code: text, message: text }, HANDSHAKE),
+  /** Replaces `accept` if the dialler only asks for the acceptor's address. */
+  address: struct({ address }, HANDSHAKE),
+
+  ping: z.literal([0, IDLE]),
+  pong: z.literal([0, RECEIVING, IDLE]),
+
+  /** Announces a snapshot. `SnapshotTransfer` explains the fields. */
+  snapshotStart: struct({
+    group: id,
+    from: id,
+    to: id,
+    term: id,
+    meta: snapshotMeta.check(z.refine(
+      ({ index, term }) => index > 0 && term > 0,
+      "Expected a snapshot of at least one entry",
+    )),
+    token: z.optional(name),
+    bytes: z.optional(natural),
+  }),
+  /** Asks for the data from this offset on. */
+  snapshotWanted: struct({ offset: natural }),
+  /** `checksum` covers all data of this transfer, including this chunk. */
+  snapshotChunk: struct({ offset: natural, bytes, checksum: crc32 }),
+  snapshotEnd: struct({ length: natural, checksum: crc32 }),
+  /** `reason` explains why the snapshot was not accepted. */
+  snapshotAck: struct({ isAccepted: z.boolean(), reason: text }),
+};
+
+export type ControlKind = keyof typeof CONTROL_FRAMES;
+
+/** The content of a frame of this kind. */
+export type Control<Kind extends ControlKind> = Readonly<
+  z.output<typeof CONTROL_FRAMES[Kind]>
+>;
+
+export type Hello = Control<"hello">;
+export type Accept = Control<"accept">;
