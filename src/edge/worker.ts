@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { hasToken } from "../../transports/websocket/token.ts";
+import { authorizedAddress } from "../../transports/websocket/token.ts";
 import type { AnyGroup, RaftGroup } from "../host/raft_group.ts";
 import { systemClock } from "../util/clock.ts";
 import { describeFound } from "../util/describe_value.ts";
@@ -46,8 +46,9 @@ export interface DurableMembers<Env, Group = AnyGroup> {
   ) => DurableMember<Env, Group>;
   /**
    * Routes a server's WebSocket to the object whose address matches the request
-   * path. Responds with 404 for other paths, 426 without an upgrade, and 403 to
-   * a peer without the secret. None of these wakes an object.
+   * path. Responds with 404 for other paths, 426 without an upgrade, and 403 if
+   * the token in the URL was not made with the secret for that object. None of
+   * these creates or wakes an object.
    */
   readonly fetch: (request: Request, env: Env) => Promise<Response>;
 }
@@ -156,8 +157,10 @@ function defineMembers<Env, Group>(
       if (!isUpgrade(request)) {
         return new Response("Expected a WebSocket\n", { status: 426 });
       }
-      if (!hasToken(request.url, secrets())) {
-        return new Response("Wrong secret\n", { status: 403 });
+      // Any call creates the object, so the token must be for this very one.
+      const address = authorizedAddress(request.url, secrets());
+      if (!address || `${objectAt(address)?.id}` !== `${object.id}`) {
+        return new Response("Wrong secret or address\n", { status: 403 });
       }
       return await requestUpgrade(object.stub());
     },

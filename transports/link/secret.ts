@@ -54,10 +54,10 @@ interface Ciphers {
   readonly receive: CipherState;
 }
 
-/** Returns a key that reveals neither the secret nor the other purpose's key. */
+/** Returns a key that reveals neither the secret nor another purpose's key. */
 export function deriveKey(
   secret: string,
-  purpose: "psk" | "upgrade",
+  purpose: "psk" | `upgrade ${string}`,
 ): Uint8Array {
   return hmac(sha256, utf8ToBytes(secret), utf8ToBytes(`balsa/1 ${purpose}`));
 }

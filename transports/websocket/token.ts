@@ -3,28 +3,26 @@
  * socket is open, `Deno.serve` and Workers neither limit its messages nor drop a
  * peer that ignores the close frame, and each socket keeps a Durable Object awake.
  *
- * The dialler adds a MAC of the secret to the URL, since a standard `WebSocket`
- * cannot send headers. The token can be replayed and may appear in logs, so it
- * only gives access to the handshake.
+ * The dialler adds a token to the URL, since a standard `WebSocket` cannot send
+ * headers. The token can be replayed and may appear in logs, so it only gives
+ * access to the handshake. It names the address that was dialled, so that it
+ * cannot create or wake any Durable Object but the one at that address.
  *
  * @module
  */
-import { equalBytes } from "@noble/curves/utils.js";
+import { equalBytes, hexToBytes } from "@noble/curves/utils.js";
 import { toHex } from "../../src/util/bytes.ts";
 import { deriveKey } from "../link/secret.ts";
 
-const PARAMETER = /[?&]balsa-token=([0-9a-f]{64})/;
-
-function deriveToken(secret: string): string {
-  return toHex(deriveKey(secret, "upgrade"));
-}
+/** The MAC of an address, followed by the address, both in hexadecimal. */
+const PARAMETER = /[?&]balsa-token=([0-9a-f]{64})((?:[0-9a-f]{2})*)/;
 
 /** Returns the URL that a host with this secret dials. */
 export function withToken(address: string, secret: string | undefined): string {
   if (secret === undefined) return address;
-  return `${address}${address.includes("?") ? "&" : "?"}balsa-token=${
-    deriveToken(secret)
-  }`;
+  const target = toHex(new TextEncoder().encode(address));
+  const token = toHex(deriveKey(secret, `upgrade ${target}`)) + target;
+  return `${address}${address.includes("?") ? "&" : "?"}balsa-token=${token}`;
 }
 
 /** Removes the token from a URL, or from a message that quotes one. */
@@ -32,11 +30,18 @@ export function withoutToken(text: string): string {
   return text.replace(new RegExp(PARAMETER, "g"), "");
 }
 
-/** Returns true if a URL or a path has the token for one of the secrets. */
-export function hasToken(url: string, secrets: readonly string[]): boolean {
-  const encoder = new TextEncoder();
-  const found = encoder.encode(PARAMETER.exec(url)?.[1]);
-  return secrets.some((it) =>
-    equalBytes(found, encoder.encode(deriveToken(it)))
+/**
+ * Returns the address for which the token in a URL or a path was made, or
+ * `undefined` if it was made with none of the secrets. The address can differ
+ * from the URL, because proxies rewrite hosts and paths.
+ */
+export function authorizedAddress(
+  url: string,
+  secrets: readonly string[],
+): string | undefined {
+  const [, mac = "", target = ""] = PARAMETER.exec(url) ?? [];
+  const isValid = secrets.some((secret) =>
+    equalBytes(hexToBytes(mac), deriveKey(secret, `upgrade ${target}`))
   );
+  return isValid ? new TextDecoder().decode(hexToBytes(target)) : undefined;
 }

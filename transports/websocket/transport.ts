@@ -21,7 +21,7 @@ import {
 } from "../link/options.ts";
 import { WebSocketChannel, type WebSocketLike } from "./channel.ts";
 import { type ConnectWebSocket, WebSockets } from "./sockets.ts";
-import { hasToken, withToken } from "./token.ts";
+import { authorizedAddress, withToken } from "./token.ts";
 
 /**
  * Options of a {@linkcode WebSocketTransport}. It needs `secret` or `insecure`.
@@ -127,10 +127,9 @@ export class WebSocketTransport extends LinkTransport {
    * @param url The URL or the path of the request, including its query.
    */
   isAuthorized(url: string): boolean {
+    if (this.#secrets === undefined) return true;
     try {
-      if (this.#secrets === undefined || hasToken(url, this.#secrets())) {
-        return true;
-      }
+      if (authorizedAddress(url, this.#secrets()) !== undefined) return true;
       this.#sockets.report(
         "unknown",
         "its URL has no token for a known secret",

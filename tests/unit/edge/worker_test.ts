@@ -147,10 +147,67 @@ describe("durableGroup", () => {
   });
 });
 
+describe("The URL token", () => {
+  const url = "wss://w.example/raft";
+  const names = ["weur", "enam", "weur-2", "weur-20", "oc-7"];
+  const group = durableGroup({
+    ...GROUP,
+    members: ["weur", "enam", ...SERVERS],
+    secret,
+    url,
+  });
+  const witness = durableWitness({ secret, members: [...SERVERS, WITNESS] });
+  const tokenFor = (address: string) =>
+    new URL(withToken(address, secret)).search;
+
+  /** Returns the names of the objects that a request reaches. */
+  async function reached(
+    { fetch }: Pick<typeof witness, "fetch">,
+    path: string,
+  ) {
+    const called: string[] = [];
+    const get = (name: string) => {
+      called.push(name);
+      return env.MEMBER.get(name, {});
+    };
+    const headers = { upgrade: "websocket" };
+    const request = new Request(`https://w.example${path}`, { headers });
+    await fetch(request, { MEMBER: { ...env.MEMBER, get } });
+    return called;
+  }
+
+  it("reaches only its own object, even one that has joined under another URL", async () => {
+    for (const base of [url, "wss://old.example"]) {
+      for (const own of names) {
+        for (const name of [...names, "registry"]) {
+          const path = `/raft/${name}${tokenFor(`${base}/${own}`)}`;
+          assertEquals(await reached(group, path), name === own ? [own] : []);
+        }
+      }
+    }
+  });
+
+  it("of a server reaches no object", async () => {
+    for (const token of SERVERS.map(tokenFor)) {
+      assertEquals(await reached(group, `/raft/weur${token}`), []);
+      assertEquals(await reached(witness, `/raft${token}`), []);
+    }
+  });
+
+  it("cannot be changed to name another object", async () => {
+    const [own = "", other = ""] = ["weur-2", "weur-20"]
+      .map((name) => tokenFor(`${url}/${name}`));
+    for (let at = own.indexOf("=") + 3; at <= own.length; at++) {
+      const mixed = own.slice(0, at) + other.slice(at);
+      assertEquals(await reached(group, `/raft/weur-20${mixed}`), []);
+    }
+  });
+});
+
 describe("durableWitness", () => {
   const open = (options: object) =>
     durableWitness({ secret, members: [...SERVERS, WITNESS], ...options })
-      .fetch(upgrade("https://w.example/raft"), env);
+      .fetch(upgrade(WITNESS.address), env);
 
   it("requires a secret, and must be listed in members", async () => {
     await assertRejects(() => open({ secret: undefined }), TypeError, "secret");
