@@ -20,7 +20,7 @@ export interface AccessTokens {
 }
 
 /** Who may send a request. */
-type Role = "client" | "admin";
+export type Role = "client" | "admin";
 
 /** Leaves room for the longest token. Longer headers are refused unread. */
 const MAX_AUTHORIZATION_LENGTH = 1_024;

@@ -14,6 +14,7 @@ export type HeaderReader = (name: string) => string | undefined;
 
 /** Matches IP addresses and `localhost` names. */
 const ADDRESS = /^(\[[\da-f:.]+\]|\d+(\.\d+){3}|(.+\.)?localhost)$/;
+const JSON_TYPE = /^application\/json *(;[^,]*)?$/i;
 
 /**
  * Creates Hono middleware that stops other websites from calling your
@@ -68,15 +69,24 @@ export function refuseForeignPages(hostNames: readonly string[] = []): (
  * `Sec-Fetch-Site`. Other clients send neither header. Over plain HTTP,
  * browsers also omit both from some reads, see {@linkcode refuseUnknownHost}.
  *
+ * @param hasToken True if the request has a valid bearer token.
  * @throws {Problem} 403.
  */
-export function refuseCrossOrigin(header: HeaderReader): void {
+export function refuseCrossOrigin(
+  header: HeaderReader,
+  hasToken = false,
+): void {
   const origin = header("origin");
   const site = header("sec-fetch-site");
   if (origin === undefined && site === undefined) return;
-  const host = readHost(header);
+  // Over plain HTTP there is only `Origin`, which cannot be compared with a
+  // `Host` that a proxy has rewritten. A token alone is no substitute, because a
+  // proxy may add it for a cookie. But other sites cannot send JSON without a
+  // CORS preflight. After DNS rebinding they can, but have no token or cookie.
+  const isVouchedFor = hasToken && JSON_TYPE.test(header("content-type") ?? "");
   const isOwn = site === undefined
-    ? origin?.toLowerCase().replace(/^https?:\/\//, "") === host
+    ? isVouchedFor ||
+      origin?.toLowerCase().replace(/^https?:\/\//, "") === readHost(header)
     : site === "same-origin" || site === "none";
   if (isOwn) return;
   throw new Problem(

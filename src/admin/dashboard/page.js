@@ -392,7 +392,11 @@ function showLost(reason) {
 
 // Requests.
 
-const headers = () => token === "" ? {} : { authorization: `Bearer ${token}` };
+// The type shows a member behind a proxy that no other site sent the request.
+const headers = () => ({
+  "content-type": "application/json",
+  ...token !== "" && { authorization: `Bearer ${token}` },
+});
 
 function takeTokenFromLink() {
   const [, linked] = /^#token=([\w-]+)$/.exec(location.hash) ?? [];

@@ -126,6 +126,37 @@ describe("The admin app", () => {
     assertMentions(answer.text, "no token", "option `token`");
   });
 
+  it("serves the dashboard behind a proxy that rewrites Host, but only with a token", async () => {
+    const page = {
+      host: "127.0.0.1:8001",
+      origin: "http://admin.example",
+      "content-type": "application/json",
+    };
+    const withToken = { ...page, authorization: `Bearer ${TOKEN}` };
+    const harmless = reading.slice(0, -1);
+    assertEquals(await acceptedBy({ token: TOKEN }, withToken), ALL);
+    // This could be DNS rebinding through the proxy.
+    for (const headers of [page, withToken, { ...page, cookie: "id=1" }]) {
+      assertEquals(await acceptedBy({ insecure: true }, headers), harmless);
+    }
+    // The page asks for another token after a 401.
+    const answer = await call(appWith(both), "POST /snapshot", {}, page);
+    assertRefused(answer, 401, "unauthorized");
+    // Another site can send these, and a proxy may add the token for a cookie.
+    for (
+      const foreign of [
+        { "content-type": "text/plain; application/json" },
+        { "content-type": "application/json; a, text/plain" },
+        { "content-type": "application/x-www-form-urlencoded" },
+        { "content-type": "multipart/form-data" },
+        { "sec-fetch-site": "cross-site" },
+      ]
+    ) {
+      const headers = { ...withToken, ...foreign };
+      assertEquals(await acceptedBy({ token: TOKEN }, headers), harmless);
+    }
+  });
+
   it("refuses cross-origin requests, even with the token", async () => {
     const authorization = `Bearer ${TOKEN}`;
     const host = "service.example";

@@ -124,7 +124,9 @@ describe("The admin port", () => {
         ) {
           const { status, text } = await send(port, line, headers);
           const { code } = JSON.parse(text).error;
-          assertEquals([status, code], [403, "foreignPage"], line);
+          const isClosed = refusesAdmin && line.startsWith("POST");
+          const expected = isClosed ? "forbidden" : "foreignPage";
+          assertEquals([status, code], [403, expected], line);
         }
         const known = await send(port, "GET /status", { host: "etcd.example" });
         assertEquals(known.status, 200);
