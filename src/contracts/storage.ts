@@ -16,6 +16,7 @@ import type {
   TermRun,
 } from "../core/types.ts";
 import type { RaftError } from "./errors.ts";
+import type { Problem } from "./problems.ts";
 
 /** Identifies the owner of the data. */
 export interface StorageIdentity {
@@ -59,6 +60,11 @@ export interface OpenedStorage {
    * @throws {RaftError} `locked` if another process has taken over.
    */
   readonly confirmOwnership?: (() => Promise<void>) | undefined;
+  /**
+   * Returns what is wrong now, for `RaftGroup.problems`. The host calls it at
+   * once and then every few seconds, which keeps a Durable Object awake.
+   */
+  readonly problems?: (() => readonly Problem[]) | undefined;
 }
 
 /** A repair without any loss of durable data. */

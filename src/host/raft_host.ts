@@ -366,6 +366,7 @@ export class LocalHost implements RaftHost {
       engine.problems.add(() => [FLUSH_NOT_DURABLE]);
       engine.problems.review();
     }
+    if (opened.problems !== undefined) engine.watchStorage(opened.problems);
     storage.observe?.({
       failed: (error) => engine.storageFailed(error),
       damaged: (damage) => {

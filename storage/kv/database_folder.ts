@@ -6,7 +6,13 @@
  */
 import { existsSync, writeFileSync } from "node:fs";
 import { dirname, resolve } from "node:path";
-import { nodeFileSystem, syncAncestors } from "../node/file_system.ts";
+import type { Problem } from "../../src/contracts/problems.ts";
+import {
+  checkPermissions,
+  nodeFileSystem,
+  resolveLinks,
+  syncAncestors,
+} from "../node/file_system.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { failed } from "../common/errors.ts";
 
@@ -27,6 +33,13 @@ export async function createDatabaseFile(file: string): Promise<void> {
   } catch (error) {
     throw failed(`create "${file}"`, error);
   }
+}
+
+/** Returns `OrderedKv.problems` for a database file. */
+export function folderProblems(file: string): () => Problem[] {
+  // SQLite follows a symbolic link, and keeps its journals beside the target.
+  const directory = dirname(resolveLinks(file));
+  return () => checkPermissions(directory);
 }
 
 /**

@@ -117,7 +117,9 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
       `Cannot open Deno KV: "${path}" is a URL, expected the path of a file`,
     );
   }
-  const { createDatabaseFile } = await import("./database_folder.ts");
+  const { createDatabaseFile, folderProblems } = await import(
+    "./database_folder.ts"
+  );
   await createDatabaseFile(path);
   const lock = takeLock(path);
   try {
@@ -127,7 +129,7 @@ export async function openDenoKv(path: string): Promise<OrderedKv> {
       throw new TypeError("Deno.openKv did not return a Deno KV instance");
     };
     closeAndCheckpoint(await openFile(), path);
-    return new DenoKv(path, await openFile(), lock);
+    return new DenoKv(path, await openFile(), lock, folderProblems(path));
   } catch (error) {
     lock.close();
     throw failed(`open "${path}"`, error);
@@ -164,6 +166,7 @@ class DenoKv implements OrderedKv {
   };
   readonly isExclusive = true;
   readonly isDurable = isFlushDurable({ usesFullSync: false });
+  readonly problems: OrderedKv["problems"];
   readonly #kv: DenoKvInstance;
   readonly #lock: FileLock;
   /** The last {@linkcode KvGuard} that passed, and its row's version. */
@@ -174,7 +177,13 @@ class DenoKv implements OrderedKv {
   #queue: Promise<unknown> = Promise.resolve();
   #isClosed = false;
 
-  constructor(name: string, kv: DenoKvInstance, lock: FileLock) {
+  constructor(
+    name: string,
+    kv: DenoKvInstance,
+    lock: FileLock,
+    problems: OrderedKv["problems"],
+  ) {
+    this.problems = problems;
     this.name = name;
     this.#kv = kv;
     this.#lock = lock;

@@ -301,6 +301,7 @@ export class KvStorage implements Storage {
         groups: stored,
         repairs: [],
         ...kv.isDurable === false && { isDurable: false },
+        ...kv.problems && { problems: kv.problems },
         ...kv.isExclusive !== true &&
           { confirmOwnership: () => confirmOwnership(kv, ownership) },
       };

@@ -24,6 +24,7 @@
  *
  * @module
  */
+import type { Problem } from "../../src/contracts/problems.ts";
 
 /** Sets a row, whether or not it exists. */
 export interface RowSet {
@@ -114,6 +115,8 @@ export interface OrderedKv {
    * @default true
    */
   readonly isDurable?: boolean | undefined;
+  /** Returns what is wrong now, such as the permissions of the engine's files. */
+  readonly problems?: (() => readonly Problem[]) | undefined;
   /**
    * Reads the value of a row. Resolves with `undefined` if the row does not
    * exist.

@@ -146,13 +146,16 @@ export async function openSqliteKv(
     OPTIONS,
     options,
   );
-  const lock = await takeLock(path);
+  const folder = path === ":memory:"
+    ? undefined
+    : await import("./database_folder.ts");
+  const lock = await folder?.lockDatabase(path);
   let database: SqliteDatabase | undefined;
   try {
     return guarded(path, () => {
       database = driver(path);
       setUp(database, path);
-      return new SqliteKv(database, path, lock);
+      return new SqliteKv(database, path, lock, folder?.folderProblems(path));
     });
   } catch (error) {
     try {
@@ -162,12 +165,6 @@ export async function openSqliteKv(
     }
     throw error;
   }
-}
-
-async function takeLock(path: string): Promise<DirectoryLock | undefined> {
-  if (path === ":memory:") return undefined;
-  const { lockDatabase } = await import("./database_folder.ts");
-  return await lockDatabase(path);
 }
 
 function setUp(database: SqliteDatabase, path: string): void {
@@ -240,6 +237,7 @@ class SqliteKv implements OrderedKv {
   readonly limits: KvLimits = LIMITS;
   readonly isExclusive = true;
   readonly isDurable = isFlushDurable();
+  readonly problems: OrderedKv["problems"];
   readonly #database: SqliteDatabase;
   readonly #lock: DirectoryLock | undefined;
   readonly #get: SqliteStatement;
@@ -253,7 +251,9 @@ class SqliteKv implements OrderedKv {
     database: SqliteDatabase,
     path: string,
     lock: DirectoryLock | undefined,
+    problems: OrderedKv["problems"],
   ) {
+    this.problems = problems;
     this.name = path;
     this.#lock = lock;
     this.#database = database;

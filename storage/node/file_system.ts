@@ -9,6 +9,7 @@ import { dirname, resolve } from "node:path";
 import process from "node:process";
 import { errorCode } from "../common/errors.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
+import type { Problem } from "../../src/contracts/problems.ts";
 import { type DirectoryLock, lockDirectory } from "./lock.ts";
 
 /** An open file. */
@@ -41,6 +42,8 @@ export interface WalFileSystem {
   space?(
     path: string,
   ): { readonly freeBytes: number; readonly totalBytes: number };
+  /** Reports a directory in which every user may write. */
+  checkPermissions?(path: string): readonly Problem[];
   /** Opens a file. */
   open(path: string, mode: OpenMode): FileHandle;
   /** Closes a file. */
@@ -109,6 +112,7 @@ export function nodeFileSystem(): WalFileSystem {
       const { bavail, blocks, bsize } = fs.statfsSync(path);
       return { freeBytes: bavail * bsize, totalBytes: blocks * bsize };
     },
+    checkPermissions,
     open: (path, mode) => fs.openSync(path, toOpenFlags(mode), 0o600),
     close: (file) => fs.closeSync(file),
     size: (file) => fs.fstatSync(file).size,
@@ -142,6 +146,25 @@ export function nodeFileSystem(): WalFileSystem {
       ),
     lock: (path) => lockDirectory(path),
   };
+}
+
+/**
+ * Whoever can write to a directory can plant files in it, even if it is sticky.
+ * Write access for its group is not reported: it is granted on purpose, and
+ * Kubernetes restores it at every mount of a volume with `fsGroup`.
+ */
+export function checkPermissions(directory: string): Problem[] {
+  // Windows has access control lists, and makes up the mode.
+  if (process.platform === "win32") return [];
+  const mode = fs.statSync(directory).mode & 0o7777;
+  if ((mode & 0o002) === 0) return [];
+  return [{
+    code: "directoryWritable",
+    message:
+      `every user of this host can forge or replace the data in "${directory}", which has mode ${
+        mode.toString(8)
+      }: run \`chmod o-rwx\` on it, or move the data if the directory is shared`,
+  }];
 }
 
 function makeDirectory(path: string): readonly string[] {

@@ -56,7 +56,10 @@ export async function openLog(
 ): Promise<OpenResult<OpenLog>> {
   const { lock, ...owner } = await openDirectory({ ...settings, deployment });
   try {
-    return await openLocked(settings, { ...owner, lock, observer });
+    const log = await openLocked(settings, { ...owner, lock, observer });
+    const { directory, fileSystem } = settings;
+    const problems = () => fileSystem.checkPermissions?.(directory) ?? [];
+    return { ...log, opened: { ...log.opened, problems } };
   } catch (error) {
     await lock.release();
     throw error;

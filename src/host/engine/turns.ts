@@ -16,7 +16,7 @@ import type {
   StopReason,
   Waiting,
 } from "../../contracts/status.ts";
-import type { Storage } from "../../contracts/storage.ts";
+import type { OpenedStorage, Storage } from "../../contracts/storage.ts";
 import type {
   Envelope,
   PeerState,
@@ -40,7 +40,7 @@ import { OwnershipGate } from "./ownership.ts";
 import { Refusals } from "./refusals.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { ProblemList } from "../../contracts/problem_list.ts";
-import { checkDiskSpace } from "./disk_space.ts";
+import { checkDisk } from "./disk_checks.ts";
 
 /**
  * Minimum time budget for applying entries. It grows to match the rest of the
@@ -70,7 +70,7 @@ const MAX_TICK_SLICES = 16;
 const MAX_TICK_SPAN = 3;
 /** Milliseconds between two checks for absent members of quiesced groups. */
 const ABSENCE_CHECK_MS = 5_000;
-/** Milliseconds between two checks of the disk space and the certificates. */
+/** Milliseconds between two checks of the disk and the certificates. */
 const INSPECTION_MS = 5_000;
 /**
  * Groups woken per check for absent members on connected hosts, to avoid a
@@ -212,6 +212,7 @@ export class HostEngine implements TransportHandler {
     for (const member of this.#members.values()) this.reportChange(member);
   });
   readonly #inspectionTicker: Ticker;
+  #storageProblems: OpenedStorage["problems"];
   #diskProblems: readonly Problem[] = [];
   readonly #leaseGuard: LeaseGuard;
   /** Messages that arrived since the last turn. */
@@ -302,11 +303,20 @@ export class HostEngine implements TransportHandler {
     this.#options.transport.checkAddress?.(address);
   }
 
+  /** Lists the problems that the open storage reports, from now on. */
+  watchStorage(problems: NonNullable<OpenedStorage["problems"]>): void {
+    this.#storageProblems = problems;
+    this.#inspect();
+  }
+
   /** Adds a member, which then takes part in the turns. */
   add(member: Participant): void {
     this.#members.set(member.group, member);
     // Elsewhere, the timer would only prevent hibernation.
-    if (this.storage.space ?? this.#options.transport.credentials) {
+    if (
+      this.storage.space ?? this.#storageProblems ??
+        this.#options.transport.credentials
+    ) {
       this.#inspectionTicker.start();
     }
     this.wake(member);
@@ -485,7 +495,7 @@ export class HostEngine implements TransportHandler {
 
   /** Notices the problems that begin or end while all members are quiesced. */
   #inspect(): void {
-    this.#diskProblems = checkDiskSpace(this.storage);
+    this.#diskProblems = checkDisk(this.storage, this.#storageProblems);
     this.problems.review();
     for (const { problems } of this.#members.values()) {
       if (!problems.isEmpty) problems.review();

@@ -1,6 +1,12 @@
 /** Tests that the log, explain(), the dashboard and the metrics agree. */
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertMatch,
+  assertRejects,
+  fail,
+} from "@std/assert";
 import { defineMachine, HandlerBugError, HandlerError } from "@balsa/raft";
 import { adminApp, scheduleBackups } from "@balsa/raft/admin";
 import { startTestCluster } from "@balsa/raft/testing";
@@ -79,6 +85,32 @@ describe("the list of problems", () => {
       void scheduleBackups(group, { to, everyMs: 1_000 });
       await until(() => group.problems().length === 2);
       assertMatch(group.explain().reasons.join(), /Oops.*No bucket/);
+    }));
+
+  it("follows the problems of the storage, and a failure to find them", () =>
+    withLoggedWorld(1, async (world) => {
+      const listed = () => [{ code: "directoryWritable", message: "777" }];
+      let find = listed;
+      const disk = world.disk(1);
+      const create = disk.storage.bind(disk);
+      disk.storage = () => {
+        const storage = create();
+        return {
+          ...storage,
+          open: async (identity) => ({
+            ...await storage.open(identity),
+            problems: () => find(),
+          }),
+        };
+      };
+      await world.restartHost(1);
+      const { leader } = await world.ledGroup({ tuning: { quiesceTicks: 10 } });
+      const codes = [];
+      for (find of [listed, () => fail("No such directory"), () => []]) {
+        await world.advance(6_000);
+        codes.push(leader.problems().map(({ code }) => code));
+      }
+      assertEquals(codes, [["directoryWritable"], ["diskUnmonitored"], []]);
     }));
 
   it("follows the free disk space while the group is quiesced", () =>

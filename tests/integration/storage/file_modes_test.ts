@@ -1,6 +1,6 @@
-/** Data is not encrypted, so other users must not be able to read its files. */
+/** Data is not encrypted, so other users must not be able to read or write it. */
 import { assert, assertEquals } from "@std/assert";
-import { readdirSync, statSync } from "node:fs";
+import { chmodSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { adminApp } from "../../../src/admin/mod.ts";
@@ -14,6 +14,7 @@ import { fetchBackup } from "../../../storage/tools/fetch_backup.ts";
 import { WalStorage } from "../../../storage/wal/wal.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
 import { withServer } from "../../support/cli/run.ts";
+import { assertMentions } from "../../support/messages.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const STORAGES: Record<string, (path: string) => Storage> = {
@@ -54,6 +55,43 @@ describe("Only the owner can access the data and the backup", () => {
       } finally {
         await member.stop();
       }
+    });
+  }
+});
+
+describe("A directory that every user can write to is a problem", () => {
+  for (const [name, createStorage] of Object.entries(STORAGES)) {
+    const storageIn = (directory: string) =>
+      createStorage(name.includes("log") ? directory : join(directory, "db"));
+
+    it(`of a member on ${name}, from its start`, async () => {
+      const directory = temporaryDirectory();
+      chmodSync(directory, 0o777);
+      const member = await startMember({
+        id: 1,
+        members: ["only:1"],
+        storage: storageIn(directory),
+        transport: new MemoryNetwork().transport(),
+        machine: new KvMachine(),
+        log: false,
+      });
+      const found = member.problems()
+        .find(({ code }) => code === "directoryWritable");
+      await member.stop();
+      assertMentions(`${found?.message}`, directory, "777", "chmod");
+    });
+
+    it(`of ${name}, for as long as its mode allows that`, async () => {
+      const directory = temporaryDirectory();
+      const storage = storageIn(directory);
+      const { problems } = await storage.open({ deployment: "orders" });
+      // Kubernetes sets 2775 for `fsGroup`, and `/tmp` has 1777.
+      const reported = [0o700, 0o1777, 0o2775, 0o702, 0o770].filter((mode) => {
+        chmodSync(directory, mode);
+        return problems?.().length;
+      });
+      await storage.close();
+      assertEquals(reported, [0o1777, 0o702]);
     });
   }
 });

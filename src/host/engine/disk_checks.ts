@@ -1,0 +1,49 @@
+/**
+ * Warns of a full disk before it stops the host, and collects the problems that
+ * the storage reports itself.
+ *
+ * @module
+ */
+import { messageOf } from "../../contracts/errors.ts";
+import type { Problem } from "../../contracts/problems.ts";
+import type { OpenedStorage, Storage } from "../../contracts/storage.ts";
+
+const MIN_FREE_SHARE = 0.1;
+/** On a large disk, a tenth is still plenty. */
+const AMPLE_BYTES = 10 * 2 ** 30;
+
+/** Runs the checks of a storage. One that fails does not hide the other. */
+export function checkDisk(
+  storage: Storage,
+  problems: OpenedStorage["problems"],
+): Problem[] {
+  return [
+    ...attempt("measure the free disk space", () => checkSpace(storage)),
+    ...attempt("inspect the storage", () => problems?.() ?? []),
+  ];
+}
+
+function attempt(
+  action: string,
+  check: () => readonly Problem[],
+): readonly Problem[] {
+  try {
+    return check();
+  } catch (error) {
+    const message = `cannot ${action}: ${messageOf(error)}`;
+    return [{ code: "diskUnmonitored", message }];
+  }
+}
+
+function checkSpace(storage: Storage): Problem[] {
+  const { freeBytes = 0, totalBytes = 0 } = storage.space?.() ?? {};
+  const wantedBytes = Math.min(MIN_FREE_SHARE * totalBytes, AMPLE_BYTES);
+  if (freeBytes >= wantedBytes) return [];
+  const [free, total] = [freeBytes, totalBytes]
+    .map((bytes) => Math.floor(bytes / 2 ** 20));
+  return [{
+    code: "diskNearlyFull",
+    message:
+      `the disk has only ${free} of ${total} MiB left: free some space or enlarge it, because a full disk stops this host`,
+  }];
+}
