@@ -21,6 +21,9 @@ import { join, resolve } from "node:path";
 import process from "node:process";
 import { listPublishedDocuments, VERSION } from "./packages.ts";
 
+/** Keep this in step with `docs/reference/compatibility.md`. */
+export const OLDEST_HONO = "4.13.5";
+
 /** The import of the manifest, from which `balsa` takes its version. */
 const MANIFEST_IMPORT =
   /\bimport (\w+) from "[./]+deno\.json" with \{\s*type: "json"\s*\};/gm;
@@ -111,9 +114,9 @@ function completeManifest(folder: string, fields: object): void {
     sideEffects: false,
     ...fields,
   };
-  // Share the application's Hono. `@hono/zod-validator` sets the lower bound.
+  // Share the application's Hono.
   delete complete.dependencies.hono;
-  (complete.peerDependencies ??= {}).hono = "^4.11.2 || ^5";
+  (complete.peerDependencies ??= {}).hono = `^${OLDEST_HONO} || ^5`;
   writeFileSync(path, `${JSON.stringify(complete, null, 2)}\n`);
 }
 

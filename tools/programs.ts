@@ -21,6 +21,9 @@ import { basename, dirname, join, resolve } from "node:path";
 import process from "node:process";
 import { DEV_CONFIG, writeConfigs } from "./choose_config.ts";
 
+/** The Bun that tests use, and that the build tasks embed in executables. */
+export const BUN_VERSION = "1.5.0";
+
 /** Everything that a bundled program may import, apart from its own folder. */
 const SOURCES: readonly string[] = [
   "contrib",
@@ -43,7 +46,7 @@ export function findBun(): string {
   // The variable saves this process and its children further calls of npx.
   return process.env["TEST_BUN"] ||= run("npx", [
     "-y",
-    "bun@1.5.0",
+    `bun@${BUN_VERSION}`,
     "-e",
     script,
   ]).trim();

@@ -2,6 +2,14 @@ name: Executables
 
 on:
   workflow_call:
+    outputs:
+      digests:
+        description: The output of `sha256sum --binary` for all archives.
+        value: |
+          ${{ jobs.build.outputs.linux-x64 }}
+          ${{ jobs.build.outputs.linux-arm64 }}
+          ${{ jobs.build.outputs.macos-arm64 }}
+          ${{ jobs.build.outputs.windows-x64 }}
   workflow_dispatch:
 
 permissions:
@@ -20,6 +28,12 @@ jobs:
           - { platform: linux-arm64, runner: ubuntu-24.04-arm, suffix: "" }
           - { platform: macos-arm64, runner: macos-15, suffix: "" }
           - { platform: windows-x64, runner: windows-2025, suffix: .exe }
+    # The jobs of a matrix share their outputs, so each one sets its own.
+    outputs:
+      linux-x64: ${{ steps.digests.outputs.linux-x64 }}
+      linux-arm64: ${{ steps.digests.outputs.linux-arm64 }}
+      macos-arm64: ${{ steps.digests.outputs.macos-arm64 }}
+      windows-x64: ${{ steps.digests.outputs.windows-x64 }}
     defaults:
       run:
         shell: bash
@@ -27,7 +41,7 @@ jobs:
       PLATFORM: ${{ matrix.platform }}
       SUFFIX: ${{ matrix.suffix }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
@@ -37,9 +51,14 @@ jobs:
         run: deno test -A contrib/etcd/tests/verify/executable_test.ts
       # An archive preserves the permission to execute its files.
       - run: |
-          tar -czf "balsa-kv-$PLATFORM.tar.gz" LICENSE -C dist "kv$SUFFIX"
-          tar -czf "balsa-etcd-$PLATFORM.tar.gz" LICENSE -C dist "balsa-etcd$SUFFIX" "balsa$SUFFIX"
-      - uses: actions/upload-artifact@v6
+          tar -czf "balsa-kv-$PLATFORM.tar.gz" LICENSE -C dist "kv$SUFFIX" kv.NOTICES.txt
+          tar -czf "balsa-etcd-$PLATFORM.tar.gz" LICENSE -C dist "balsa-etcd$SUFFIX" "balsa$SUFFIX" balsa-etcd.NOTICES.txt balsa.NOTICES.txt
+      # Unlike sha256sum, OpenSSL is on every platform.
+      - id: digests
+        run: |
+          digests=$(openssl dgst -sha256 -r balsa-*.tar.gz | tr -d '\r')
+          printf '%s<<END\n%s\nEND\n' "$PLATFORM" "$digests" >> "$GITHUB_OUTPUT"
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
           name: executable-${{ matrix.platform }}
           path: balsa-*.tar.gz

@@ -1,4 +1,7 @@
 # RELEASING.md describes the procedure and the setup of the registries.
+#
+# Any job of a run can replace an artifact, but not the outputs of another job.
+# So the jobs that build pass on digests, and the jobs that publish check them.
 name: Release
 
 on:
@@ -14,8 +17,10 @@ jobs:
   package:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
+    outputs:
+      digests: ${{ steps.digests.outputs.digests }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
@@ -24,7 +29,12 @@ jobs:
           mkdir -p dist/release
           deno task -q release:check "$GITHUB_REF_NAME" > dist/release/notes.md
       - run: deno task build:npm dist/release
-      - uses: actions/upload-artifact@v6
+      - id: digests
+        working-directory: dist/release
+        run: |
+          digests=$(sha256sum --binary -- *)
+          printf 'digests<<END\n%s\nEND\n' "$digests" >> "$GITHUB_OUTPUT"
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
           name: package
           path: dist/release
@@ -46,15 +56,16 @@ jobs:
       contents: read
       id-token: write
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      # Deno skips versions that are already published.
+      # JSR takes the sources of the checked-out commit, so no artifact is
+      # involved. Deno skips versions that are already published.
       - run: deno publish
 
   npm:
-    needs: [ci, executables]
+    needs: [package, ci, executables]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     environment: release
@@ -62,12 +73,16 @@ jobs:
       id-token: write
     steps:
       # Trusted publishing needs npm 11.5.1 or later, which comes with Node 24.
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@249970729cb0ef3589644e2896645e5dc5ba9c38 # v6.5.0
         with:
           node-version: "24"
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
         with:
           name: package
+      - name: Check that the files are exactly those that were built
+        run: diff <(sha256sum --binary -- * | sort) <(sort <<< "$DIGESTS" | grep .)
+        env:
+          DIGESTS: ${{ needs.package.outputs.digests }}
       - name: Publish the version unless it is on npm already
         run: |
           version=${GITHUB_REF_NAME#v}
@@ -76,16 +91,22 @@ jobs:
           fi
 
   github:
-    needs: [jsr, npm]
+    needs: [package, executables, jsr, npm]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
         with:
           pattern: "{package,executable-*}"
           merge-multiple: true
+      - name: Check that the files are exactly those that were built
+        run: diff <(sha256sum --binary -- * | sort) <(sort <<< "$DIGESTS" | grep .)
+        env:
+          DIGESTS: |
+            ${{ needs.package.outputs.digests }}
+            ${{ needs.executables.outputs.digests }}
       - run: sha256sum balsa-* > SHA256SUMS
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file notes.md balsa-* SHA256SUMS
         env:

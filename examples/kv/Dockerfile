@@ -6,6 +6,7 @@ RUN npx -y deno@2.9.6 task build:bun
 
 FROM debian:bookworm-slim
 COPY --from=build /src/dist/kv /usr/local/bin/kv
+COPY --from=build /src/dist/kv.NOTICES.txt /usr/share/doc/kv/
 RUN install -d -o nobody /data
 USER nobody
 ENTRYPOINT ["kv", "serve", "--data=/data/member"]

@@ -1,13 +1,19 @@
-# Contains the server, `balsa` and the C library. Build it in the root of the
-# repository: docker build -f contrib/etcd/deploy/Dockerfile -t balsa-etcd .
+# Contains the server, `balsa`, the C library and their licences. Build it in the
+# root of the repository:
+# docker build -f contrib/etcd/deploy/Dockerfile -t balsa-etcd .
 FROM node:20.20.2-bookworm-slim AS build
 WORKDIR /src
 COPY . .
 RUN npx -y deno@2.9.6 task --cwd contrib/etcd build \
   && npx -y deno@2.9.6 task --cwd contrib/etcd build:balsa
-RUN mkdir -p /image/usr/bin /volume \
+RUN mkdir -p /image/usr/bin /image/usr/share/doc/balsa /volume \
   && cp dist/balsa-etcd dist/balsa /image/usr/bin/ \
-  && cp --parents $(ldd dist/balsa-etcd | grep -o '/[^ ]*') /image
+  && cp dist/*.NOTICES.txt /image/usr/share/doc/balsa/ \
+  && libraries=$(ldd dist/balsa-etcd | grep -o '/[^ ]*') \
+  && cp --parents $libraries /image \
+  && packages=$(dpkg -S $(printf '*/%s ' $(basename -a $libraries)) | grep -v ^diversion | cut -d: -f1 | sort -u) \
+  && cp --parents $(printf '/usr/share/doc/%s/copyright ' $packages) /image \
+  && cp --parents -r /usr/share/common-licenses /image
 
 FROM scratch
 COPY --from=build /image /

@@ -5,7 +5,7 @@ import { dirname, join } from "node:path";
 import process from "node:process";
 import { before, describe, it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import { buildNpmPackage } from "../../../tools/build_npm.ts";
+import { buildNpmPackage, OLDEST_HONO } from "../../../tools/build_npm.ts";
 import { freeAddress, freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
@@ -83,7 +83,7 @@ describe("the tutorial", () => {
   const page = readFileSync("docs/getting-started/service.md", "utf8");
   const setup = present(/```sh \[npm\]\n(npm install .*?)```/s.exec(page)?.[1]);
 
-  for (const hono of ["hono@latest", "hono@4.11.2"]) {
+  for (const hono of ["hono@latest", `hono@${OLDEST_HONO}`]) {
     it(`compiles and runs on Deno, Bun and Node with ${hono}`, async () => {
       const cwd = createProject("typescript @types/node");
       run(cwd, setup.replace(" hono ", ` ${hono} `));
