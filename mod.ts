@@ -192,7 +192,7 @@ export type {
 
 // The replaceable parts of a host
 export { type Clock, systemClock } from "./src/util/clock.ts";
-export type { LogFields, Logger } from "./src/util/log.ts";
+export { escapeControls, type LogFields, type Logger } from "./src/util/log.ts";
 export type {
   HostMetrics,
   MeasuredGroup,

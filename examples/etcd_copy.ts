@@ -1,6 +1,7 @@
 // Copies all keys from one server of etcd's API to another one:
 // etcd_copy.ts http://127.0.0.1:2379 http://127.0.0.1:8101
 import process from "node:process";
+import { escapeControls } from "@balsa/raft";
 import * as z from "zod";
 
 /** Number of keys that are read together. Their values can have 1.5 MiB each. */
@@ -109,7 +110,9 @@ async function call<T>(
   });
   const text = await response.text();
   if (!response.ok) {
-    throw new Error(`Cannot call ${path} at ${server}: ${text}`);
+    throw new Error(
+      `Cannot call ${path} at ${server}: ${escapeControls(text)}`,
+    );
   }
   return schema.parse(JSON.parse(text));
 }

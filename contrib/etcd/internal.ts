@@ -15,7 +15,6 @@ export { EXIT, type ExitCode, ExitError, usage } from "../../src/cli/exit.ts";
 export { parseTime } from "../../src/cli/forms.ts";
 export { type CommandIo, openProcessIo } from "../../src/cli/process_io.ts";
 export { runProgram } from "../../src/cli/program.ts";
-export { escapeControls } from "../../src/util/log.ts";
 export { prepareProcess } from "../../src/util/prepare_process.ts";
 export { onStopRequest } from "../../src/util/signals.ts";
 export { Throttle } from "../../src/util/throttle.ts";

@@ -3,7 +3,7 @@
  * have an `outcome`: `notAppended` if the write had no effect, and `unknown` if
  * it may still take effect, for example after a timeout.
  */
-import { isRaftError } from "@balsa/raft";
+import { escapeControls, isRaftError } from "@balsa/raft";
 import type { Context } from "hono";
 import { HTTPException } from "hono/http-exception";
 import type { ContentfulStatusCode } from "hono/utils/http-status";
@@ -51,7 +51,8 @@ function describe(error: Error) {
     return refused(401, "unauthorized", "Expected a valid bearer token");
   }
   // A client that hangs up during its upload is no fault of the server.
-  if (Reflect.get(error, "code") !== "ECONNRESET") console.error(error);
+  const isHangUp = Reflect.get(error, "code") === "ECONNRESET";
+  if (!isHangUp) console.error(escapeControls(error.stack ?? message));
   const outcome = "unknown";
   return { status: 500, code: "internal", message, outcome } as const;
 }

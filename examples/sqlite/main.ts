@@ -1,6 +1,6 @@
 /** One member of a shop on replicated SQLite. README.md says how to run it. */
 import process from "node:process";
-import { isRaftError } from "@balsa/raft";
+import { escapeControls, isRaftError } from "@balsa/raft";
 import { adminApp, refuseForeignPages } from "@balsa/raft/admin";
 import { exitWithError, shutDownOnSignal } from "@balsa/raft/member";
 import { connectDrizzle, openDatabase, SqlError } from "@balsa/raft/sqlite";
@@ -100,7 +100,8 @@ app.onError((thrown, c) => {
     // If the outcome is "unknown", the write may still take effect.
     return c.json({ message, outcome: error.outcome }, error.httpStatus);
   }
-  console.error(thrown);
+  // The error can quote what a client has sent.
+  console.error(escapeControls(`${thrown.stack}, caused by ${message}`));
   return c.body(null, 500);
 });
 

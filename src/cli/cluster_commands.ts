@@ -6,7 +6,6 @@
  */
 import * as z from "zod";
 import { messageOf } from "../contracts/errors.ts";
-import { escapeControls } from "../util/log.ts";
 import { sleep } from "../util/timers.ts";
 import {
   changedSchema,
@@ -42,29 +41,29 @@ export async function listMembers(call: Call): Promise<ExitCode> {
 
 const memberTable = formatter(
   membersSchema,
-  ({ members, version }) =>
-    `${
-      formatTable([
-        [
-          "MEMBER",
-          "ROLE",
-          "RAFT ADDRESS",
-          "HTTP ADDRESS",
-          "ENTRIES",
-          "LAST CONTACT",
-        ],
-        ...members.map((member) => [
-          `${member.id}`,
-          member.leader ? "leader" : member.role,
-          member.address,
-          member.clientAddress ?? "unknown",
-          `${member.match ?? "unknown"}`,
-          member.lastContactMs === null
-            ? "never"
-            : `${formatMs(member.lastContactMs)} ago`,
-        ]),
-      ])
-    }\nconfiguration version ${version}`,
+  ({ members, version }) => [
+    ...formatTable([
+      [
+        "MEMBER",
+        "ROLE",
+        "RAFT ADDRESS",
+        "HTTP ADDRESS",
+        "ENTRIES",
+        "LAST CONTACT",
+      ],
+      ...members.map((member) => [
+        `${member.id}`,
+        member.leader ? "leader" : member.role,
+        member.address,
+        member.clientAddress ?? "unknown",
+        `${member.match ?? "unknown"}`,
+        member.lastContactMs === null
+          ? "never"
+          : `${formatMs(member.lastContactMs)} ago`,
+      ]),
+    ]),
+    `configuration version ${version}`,
+  ],
 );
 
 /** `add [ID=]HOST:PORT…` */
@@ -289,11 +288,10 @@ export async function explain(call: Call): Promise<ExitCode> {
 
 const explanation = formatter(
   explanationSchema,
-  ({ reasons, serving }) =>
-    [
-      serving ? "this member can serve" : "this member cannot serve",
-      ...reasons.map((reason) => `- ${escapeControls(reason)}`),
-    ].join("\n"),
+  ({ reasons, serving }) => [
+    serving ? "this member can serve" : "this member cannot serve",
+    ...reasons.map((reason) => `- ${reason}`),
+  ],
 );
 
 /**
@@ -336,7 +334,11 @@ const readySchema = z.object({ ready: z.literal(true) });
 export async function showMetrics(call: Call): Promise<ExitCode> {
   const response = await call.servers.call("/metrics");
   const isExpected = (text: string) => text.startsWith("# ");
-  return await call.show(response, (text) => text.trimEnd(), isExpected);
+  return await call.show(
+    response,
+    (text) => text.trimEnd().split("\n"),
+    isExpected,
+  );
 }
 
 const eventsSchema = z.array(
@@ -357,9 +359,7 @@ export async function showEvents(call: Call): Promise<ExitCode> {
       // The Swedish locale formats times as 2026-12-31 23:59:59.
       const time = new Date(event.at).toLocaleString("sv");
       call.io.out(
-        call.form === "json"
-          ? JSON.stringify(event)
-          : `${time}  ${escapeControls(event.text)}`,
+        call.form === "json" ? JSON.stringify(event) : `${time}  ${event.text}`,
       );
     }
     return EXIT.ok;

@@ -15,7 +15,7 @@ import { messageOf } from "../contracts/errors.ts";
 import { quoteWords } from "../util/quote_words.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode, ExitError, usage } from "./exit.ts";
-import { formatTable, writeOutput } from "./output.ts";
+import { formatTable } from "./output.ts";
 import { jsonPost } from "./servers.ts";
 
 const DEFAULT_ROWS = 50;
@@ -40,8 +40,8 @@ export async function showData(call: Call): Promise<ExitCode> {
     }));
   call.io.out(
     call.form === "json"
-      ? tables.map((table) => stringify(table)).join("\n")
-      : `${formatRows(["table", "rows"], tables)}\n`,
+      ? tables.map((table) => JSON.stringify(table))
+      : [...formatRows(["table", "rows"], tables), ""],
   );
   if (tables.length === all.length) return EXIT.ok;
   return await printRows(call, reader, "$fields");
@@ -76,8 +76,8 @@ export async function runCall(call: Call): Promise<ExitCode> {
     z.object({ result: z.unknown().optional() }),
     jsonPost({ name, kind: call.flags.get("kind"), input: parseJson(input) }),
   );
-  if (call.form === "json") call.io.out(stringify({ result }));
-  else call.io.out(result === undefined ? "done" : stringify(result, 2));
+  if (call.form === "json") call.io.out(JSON.stringify({ result }));
+  else call.io.out(result === undefined ? "done" : formatJson(result, 2));
   return EXIT.ok;
 }
 
@@ -109,7 +109,7 @@ async function openReader(call: Call): Promise<TableReader> {
   const { openBackup } = await import("../admin/tables/backup_source.ts");
   const { readPage } = await import("../admin/tables/pages.ts");
   const fail = (error: unknown) => {
-    throw new ExitError(EXIT.failed, escapeText(messageOf(error)), error);
+    throw new ExitError(EXIT.failed, messageOf(error), error);
   };
   const source = await openBackup(file, call.flags.get("group")).catch(fail);
   return {
@@ -133,8 +133,8 @@ async function printRows(
     page = await reader.page({ table, prefix, limit, after: page?.next });
     limit -= page.rows.length;
     if (isJson) {
-      const text = page.rows.map((row) => `${stringify(row)}\n`).join("");
-      if (!await writeOutput(new TextEncoder().encode(text), call.io)) break;
+      const lines = page.rows.map((row) => JSON.stringify(row));
+      if (!await call.io.stream(lines)) break;
     } else rows.push(...page.rows);
   } while (page.next !== undefined && limit > 0);
   if (isJson) return EXIT.ok;
@@ -157,21 +157,22 @@ async function printRow(
   if (row === undefined) {
     throw new ExitError(EXIT.failed, `Cannot find the key ${key} in ${table}`);
   }
-  io.out(stringify(row, form === "json" ? 0 : 2));
+  io.out(formatJson(row, form === "json" ? 0 : 2));
   if (form === "json" || flags.has("backup") || !actions.includes("set")) {
     return EXIT.ok;
   }
   const kept = [...flags].filter(([name]) =>
     !/^(key|limit|prefix)$/.test(name)
   );
-  const target = escapeText(quoteWords([
+  const target = quoteWords([
     ...kept.map(([name, value]) => `--${name}=${value}`),
     `--expect=${row.etag}`,
     "--", // A negative key would look like a flag.
     table,
-    stringify(row.key),
-  ]));
-  io.out(`\nTo correct its value: balsa row set ${target} JSON`);
+    JSON.stringify(row.key),
+  ]);
+  io.out("");
+  io.out(`To correct its value: balsa row set ${target} JSON`);
   io.out(`To delete it:         balsa row delete ${target}`);
   return EXIT.ok;
 }
@@ -181,31 +182,21 @@ export function formatCell(column: string, cell: unknown): string {
   // Only the application's own values need quotes to show their type.
   const isText = typeof cell === "string" &&
     !/^(key|value|input)$/.test(column);
-  const text = isText
-    ? escapeText(cell).replaceAll("\n", "\\n")
-    : stringify(cell);
+  const text = isText ? cell : JSON.stringify(cell);
   return text.length > MAX_CELL_LENGTH
     ? `${text.slice(0, MAX_CELL_LENGTH)}…`
     : text;
 }
 
-function formatRows(columns: string[], rows: PageBody["rows"]): string {
+function formatRows(columns: string[], rows: PageBody["rows"]): string[] {
   return formatTable([
     columns.map((name) => formatCell("", name).toUpperCase()),
     ...rows.map((row) => columns.map((name) => formatCell(name, row[name]))),
   ]);
 }
 
-export function stringify(json: unknown, indent = 0): string {
-  return escapeText(JSON.stringify(json, null, indent));
-}
-
-/** Escapes what could drive a terminal or reorder text. JSON keeps its meaning. */
-export function escapeText(text: string): string {
-  return text.replace(
-    /(?!\n)[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu,
-    (it) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`,
-  );
+function formatJson(json: unknown, indent: number): string[] {
+  return JSON.stringify(json, null, indent).split("\n");
 }
 
 function parseJson(text: string | undefined): unknown {

@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { Buffer } from "node:buffer";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { dump } from "../../storage/tools/dump.ts";
 import {
@@ -15,7 +14,7 @@ import {
 import { type Verification, verify } from "../../storage/tools/verify.ts";
 import type { Call } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
-import { formatBytes, withBar, writeOutput } from "./output.ts";
+import { formatBytes, withBar } from "./output.ts";
 
 /** `inspect DIR` */
 export async function runInspect(call: Call): Promise<ExitCode> {
@@ -131,8 +130,7 @@ export async function runDump(call: Call): Promise<ExitCode> {
     through: call.number("to"),
   });
   for await (const entry of entries) {
-    const line = Buffer.from(`${JSON.stringify(entry)}\n`);
-    if (!await writeOutput(line, call.io)) break;
+    if (!await call.io.stream([JSON.stringify(entry)])) break;
   }
   return EXIT.ok;
 }

@@ -3,54 +3,34 @@
  *
  * @module
  */
-import { messageOf } from "../contracts/errors.ts";
-import { isClosedPipe } from "../util/line_writer.ts";
+import { escapeControls } from "../util/log.ts";
 import { sleep } from "../util/timers.ts";
-import { EXIT, ExitError } from "./exit.ts";
-import type { CommandIo } from "./process_io.ts";
+import type { Terminal } from "./terminal.ts";
 
 /** Delay before progress is shown. Shorter work shows no progress. */
 const FIRST_DRAW_MS = 300;
 const REDRAW_MS = 200;
 const BAR_WIDTH = 24;
 
-/**
- * Writes bytes to standard output, and waits until they are written.
- *
- * @returns False if the reader has closed the pipe, as `head` does.
- * @throws {ExitError} Code 1, if the write fails for another reason.
- */
-export async function writeOutput(
-  bytes: Uint8Array,
-  { write }: Pick<CommandIo, "write">,
-): Promise<boolean> {
-  try {
-    await write(bytes);
-    return true;
-  } catch (error) {
-    if (isClosedPipe(error)) return false;
-    throw lostOutput(error);
-  }
-}
-
-/** Creates the error for output that cannot be written. */
-export function lostOutput(error: unknown): ExitError {
-  return new ExitError(
-    EXIT.failed,
-    `Cannot write to standard output: ${messageOf(error)}`,
-    error,
-  );
-}
-
-/** Formats rows as aligned columns. The first row contains the titles. */
-export function formatTable(rows: readonly (readonly string[])[]): string {
+/** Formats rows as lines with aligned columns. The first row has the titles. */
+export function formatTable(table: readonly (readonly string[])[]): string[] {
+  // Measure the cells as they will be printed.
+  const rows = table.map((row) => row.map(escapeControls));
   const widths = (rows[0] ?? []).map((_, column) =>
     rows.reduce((most, row) => Math.max(most, row[column]?.length ?? 0), 0)
   );
   return rows.map((row) =>
     row.map((cell, column) => cell.padEnd(widths[column] ?? 0)).join("  ")
       .trimEnd()
-  ).join("\n");
+  );
+}
+
+/**
+ * Puts a server's JSON on one line, without parsing and rounding its numbers. In
+ * valid JSON, these characters can only be white space between tokens.
+ */
+export function toJsonLine(json: string): string {
+  return json.replace(/[\t\n\r]/g, "");
 }
 
 /** Parses JSON. Returns `null` if the text is not JSON. */
@@ -88,7 +68,7 @@ export function progressBar(done: number, total: number): string {
  * Writes nothing unless standard error is a terminal.
  */
 export async function showProgress<T>(
-  { bar }: Pick<CommandIo, "bar">,
+  { bar }: Pick<Terminal, "bar">,
   describe: () => string | Promise<string>,
   work: Promise<T>,
 ): Promise<T> {
@@ -121,7 +101,7 @@ export async function showProgress<T>(
  * fire during synchronous reads. `total` is the expected number of bytes.
  */
 export async function withBar<T>(
-  { bar }: Pick<CommandIo, "bar">,
+  { bar }: Pick<Terminal, "bar">,
   { total, what }: {
     readonly what: string;
     readonly total?: number | undefined;

@@ -14,7 +14,7 @@ import {
 } from "../util/line_writer.ts";
 import { sleep } from "../util/timers.ts";
 
-/** The output of a command. Tests replace it. */
+/** The raw output of a program. Commands get a `Terminal`. Tests replace it. */
 export interface CommandIo {
   /** Replaces standard input. */
   readonly input?: Readable & { readonly isTTY?: boolean };

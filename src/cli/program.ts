@@ -6,7 +6,6 @@
  */
 import { Command as Parser, CommanderError, Option } from "commander";
 import { messageOf } from "../contracts/errors.ts";
-import { escapeControls } from "../util/log.ts";
 import {
   argumentSpecs,
   Call,
@@ -18,8 +17,8 @@ import {
 } from "./command.ts";
 import { EXIT, ExitError, usage } from "./exit.ts";
 import { checkForm } from "./forms.ts";
-import { lostOutput } from "./output.ts";
 import type { CommandIo } from "./process_io.ts";
+import { type Lines, lostOutput, Terminal } from "./terminal.ts";
 
 /** The commands that every program has. */
 const BUILT_IN: Commands = {
@@ -33,7 +32,7 @@ const BUILT_IN: Commands = {
       if (args.length > 0 && namesBelow(program, first).length === 0) {
         throw usage(`Cannot find "${first}": unknown command`);
       }
-      parseCommand(program, [...args, "--help"], io.out);
+      parseCommand(program, [...args, "--help"], (lines) => io.out(lines));
       return Promise.resolve(EXIT.ok);
     },
   },
@@ -47,7 +46,7 @@ const BUILT_IN: Commands = {
 package. For zsh, put the script after the call to compinit in your .zshrc.`,
     run: async ({ args: [shell = ""], io, program }) => {
       const { completionScript } = await import("./completion.ts");
-      io.out(completionScript(program.name, shell));
+      io.out(completionScript(program.name, shell).split("\n"));
       return EXIT.ok;
     },
   },
@@ -66,22 +65,24 @@ export function allCommands(program: Program): Commands {
 /**
  * Runs a program and returns its exit code. Never rejects.
  *
- * @param report Gets the message of a failure, unless `--json` is set.
+ * @param report Gets the message of a failure, unless `--json` is set. It must
+ *   escape the message.
  */
 export async function runProgram(
   program: Program,
   args: readonly string[],
   io: CommandIo,
-  report: (message: string) => void = (message) =>
-    io.err(escapeControls(message)),
+  report?: (message: string) => void,
 ): Promise<number> {
+  const terminal = new Terminal(io);
   try {
     return await runCommand(program, args, io);
   } catch (error) {
     const { exitCode, json, message } = error instanceof ExitError
       ? error
       : new ExitError(EXIT.failed, messageOf(error));
-    if (args.includes("--json")) io.err(json);
+    if (args.includes("--json")) terminal.err(json);
+    else if (report === undefined) terminal.err(message);
     else report(message);
     return exitCode;
   }
@@ -98,17 +99,18 @@ async function runCommand(
   args: readonly string[],
   io: CommandIo,
 ): Promise<number> {
-  // Called by the shell completion scripts.
+  // Called by the shell completion scripts, which need the tabs unescaped.
   if (args[0] === "complete" && args[1] === "--") {
     const { completions } = await import("./completion.ts");
     io.out(completions(allCommands(program), args.slice(2)));
     return await finish(EXIT.ok, io);
   }
-  const parsed = parseCommand(program, args, io.out);
+  const terminal = new Terminal(io);
+  const parsed = parseCommand(program, args, (lines) => terminal.out(lines));
   if (parsed === undefined) return await finish(EXIT.ok, io);
   const { command, name } = parsed;
   try {
-    const code = await command.run(new Call(parsed, io));
+    const code = await command.run(new Call(parsed, terminal));
     return command.isServer === true ? code : await finish(code, io);
   } catch (error) {
     throw withHint(error, program, name);
@@ -126,7 +128,7 @@ async function runCommand(
 export function parseCommand(
   program: Program,
   words: readonly string[],
-  print: (text: string) => void,
+  print: (lines: Lines) => void,
 ): ParsedCommand | undefined {
   // `deno task` passes the separator `--` on to the program.
   const args = words[0] === "--" ? words.slice(1) : [...words];
@@ -152,7 +154,7 @@ export function parseCommand(
  */
 function createParser(
   program: Program,
-  print: (text: string) => void,
+  print: (lines: Lines) => void,
   found: (parsed: ParsedCommand) => void,
 ): Parser {
   const commands = allCommands(program);
@@ -168,7 +170,7 @@ function createParser(
     .helpOption("-h, --help", "print this help")
     .helpCommand(false)
     .configureOutput({
-      writeOut: (text) => print(text.trimEnd()),
+      writeOut: (text) => print(text.trimEnd().split("\n")),
       writeErr: () => {},
     })
     .configureHelp({

@@ -5,7 +5,6 @@
  * @module
  */
 import { messageOf } from "../contracts/errors.ts";
-import { escapeControls } from "../util/log.ts";
 import { sleep } from "../util/timers.ts";
 import { type PlannedMember, restartPlanSchema } from "../admin/schemas.ts";
 import { resolveIds } from "./cluster_commands.ts";
@@ -44,16 +43,16 @@ export async function planRestart(call: Call): Promise<ExitCode> {
     const isFinal = name === undefined || permanent;
     if (reason === null || isFinal || performance.now() >= deadline) {
       if (members.length === 0) call.print({ members, reason }, []);
-      else call.print({ members }, [describePlan(members)]);
+      else call.print({ members }, describePlan(members));
       if (reason === null) return EXIT.ok;
       io.err(
         name === undefined
-          ? `no member may stop now: ${escapeControls(reason)}`
-          : `member ${name} must not stop now: ${escapeControls(reason)}`,
+          ? `no member may stop now: ${reason}`
+          : `member ${name} must not stop now: ${reason}`,
       );
       return EXIT.failed;
     }
-    if (reason !== reported) io.err(`waiting: ${escapeControls(reason)}`);
+    if (reason !== reported) io.err(`waiting: ${reason}`);
     reported = reason;
     await sleep(POLL_MS);
   }
@@ -83,18 +82,18 @@ async function fetchDecision(call: Call): Promise<RestartDecision> {
   );
 }
 
-function describePlan(members: readonly PlannedMember[]): string {
+function describePlan(members: readonly PlannedMember[]): string[] {
   const table = formatTable([
     ["MEMBER", "ROLE", "READY", "MAY STOP"],
     ...members.map(({ id, leader, problem, ready, reason, role }) => [
       `${id}`,
       leader ? "leader" : role,
       ready ? "yes" : problem === undefined ? "no" : "unknown",
-      reason === null ? "yes" : `no: ${escapeControls(reason)}`,
+      reason === null ? "yes" : `no: ${reason}`,
     ]),
   ]);
   const notes = members.flatMap(({ note }) =>
-    note === undefined ? [] : `note: ${escapeControls(note)}`
+    note === undefined ? [] : `note: ${note}`
   );
-  return [table, ...notes].join("\n");
+  return [...table, ...notes];
 }

@@ -12,7 +12,7 @@ import { sqlOutputSchema } from "../admin/tables/schemas.ts";
 import { findControl, splitSql } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { Call } from "./command.ts";
-import { escapeText, formatCell, stringify } from "./data_commands.ts";
+import { formatCell } from "./data_commands.ts";
 import { EXIT, type ExitCode, ExitError } from "./exit.ts";
 import { formatTable, showProgress } from "./output.ts";
 import { ResponseError } from "./servers.ts";
@@ -53,7 +53,7 @@ async function prompt(call: Call, input: Readable): Promise<ExitCode> {
     } else text += `${line}\n`;
     const state = classify(text);
     if (state === "complete") {
-      await send(call, text).catch((it) => io.err(escapeText(messageOf(it))));
+      await send(call, text).catch((it) => io.err(messageOf(it)));
     }
     if (state === "complete" || state === "empty") text = "";
     await io.written();
@@ -94,7 +94,7 @@ async function send(
   const request = servers.read("/sql", sqlOutputSchema, init).catch(explain);
   const output = await showProgress(io, () => "running", request);
   const { changes, isTruncated, results } = output;
-  if (form === "json") io.out(stringify(output));
+  if (form === "json") io.out(JSON.stringify(output));
   else {
     for (const { columns, rows } of results) {
       io.out(
@@ -113,13 +113,7 @@ async function send(
 
 function explain(error: unknown): never {
   if (error instanceof ResponseError && error.code !== "foreignResponse") {
-    // SQLite's messages can quote data.
-    throw new ExitError(
-      EXIT.failed,
-      escapeText(error.message),
-      error,
-      escapeText(error.json),
-    );
+    throw error;
   }
   const advice = "the SQL may still take effect, so look before you retry it";
   throw new ExitError(EXIT.failed, `${messageOf(error)}; ${advice}`, error);

@@ -55,14 +55,26 @@ const MAX_LINE_LENGTH = 4_000;
 /** Maximum number of lines of an error and its causes. */
 const MAX_STACK_LINES = 60;
 
-/** Replaces control characters by escapes, for example a line break by `\n`. */
+/**
+ * Makes untrusted text safe to print as one line of a terminal or a log. It
+ * replaces control characters (C0, DEL and C1), bidirectional controls and line
+ * separators by their JSON escapes, such as `\n` and `\u009b`. A line of JSON
+ * keeps its value, and escaping twice changes nothing.
+ *
+ * @example
+ * ```ts
+ * import { escapeControls } from "@balsa/raft";
+ * import { assertEquals } from "@std/assert";
+ *
+ * assertEquals(escapeControls("\x9b2J\n"), "\\u009b2J\\n");
+ * ```
+ */
 export function escapeControls(text: string): string {
-  return text.replace(/\p{Cc}/gu, (character) => {
+  return text.replace(/[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu, (character) => {
     const escaped = JSON.stringify(character).slice(1, -1);
     if (escaped !== character) return escaped;
-    // `JSON.stringify` does not escape control characters from 0x7f on, but
-    // terminals interpret them.
-    return `\\u00${character.charCodeAt(0).toString(16)}`;
+    // `JSON.stringify` escapes nothing from 0x7f on.
+    return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
   });
 }
 

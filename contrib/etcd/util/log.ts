@@ -3,8 +3,7 @@
  *
  * @module
  */
-import type { LogFields, Logger } from "@balsa/raft";
-import { escapeControls } from "../internal.ts";
+import { escapeControls, type LogFields, type Logger } from "@balsa/raft";
 
 /** In descending order of severity. */
 export const LOG_LEVELS = ["error", "warn", "info"] as const;
@@ -62,7 +61,8 @@ export class Log implements Logger {
       return message.split("\n").map(escapeControls).join("\n  ");
     }
     const time = new Date().toISOString();
-    return JSON.stringify({ time, level, ...this.fields, ...fields, message });
+    const line = { time, level, ...this.fields, ...fields, message };
+    return escapeControls(JSON.stringify(line));
   }
 
   #line(level: LogLevel, message: string, fields?: LogFields): void {

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import process from "node:process";
 import { describe, it, mock } from "node:test";
 import { BALSA } from "../../../src/cli/commands.ts";
-import { writeOutput } from "../../../src/cli/output.ts";
+import { Terminal } from "../../../src/cli/terminal.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { balsa, runAs, withServer } from "../../support/cli/run.ts";
@@ -194,10 +194,11 @@ describe("balsa ready", () => {
     ));
 });
 
-describe("writeOutput()", () => {
+describe("Terminal.stream()", () => {
   it("tells its caller to stop if the reader has closed the pipe", async () => {
     const closed = Object.assign(new Error("Broken pipe"), { code: "EPIPE" });
     const write = () => Promise.reject(closed);
-    assertEquals(await writeOutput(new Uint8Array(1), { write }), false);
+    const io = { write, out() {}, err() {}, written: () => Promise.resolve() };
+    assertEquals(await new Terminal(io).stream(["a line"]), false);
   });
 });

@@ -28,7 +28,7 @@ const PRIVATE_NAMES = `
   ERROR EXIT ExitCode ExitError FlagSpec Headers HeldData Http2Call
   Http2Connection PeerTrust Program ReloadedFiles SOCKET_OPTIONS STALLED_MS
   Slab SortRange Throttle allowKeepAlive contains createHttpServer
-  encodeHeaders escapeControls hasAccess hashBytes hashText httpsOptions
+  encodeHeaders hasAccess hashBytes hashText httpsOptions
   includesAll isExposed isHealthCheck isWebSocketUrl normalizeCertificates
   onStopRequest openProcessIo parseCertificates parseLines parsePair parseTime
   parseTokens prepareProcess runListener runProgram scheduler toSortKey
