@@ -266,21 +266,3 @@ export const errorSchema: z.ZodType<ErrorBody> = z.object({
     outcome: z.enum(["notAppended", "unknown"]).optional(),
   }),
 });
-
-const ONCE =
-  "expected <client>/<sequence>, for example till-4/17. The client name can have up to 128 visible ASCII characters, but no slash. The sequence is a whole number up to 2^53 - 1";
-
-/** The header `Idempotency-Key`. */
-const idempotencyKey = z.string()
-  .regex(/^[\x21-\x2e\x30-\x7e]{1,128}\/\d{1,16}$/, ONCE)
-  .transform((text) => {
-    const [client = "", sequence] = text.split("/");
-    return { client, sequence: Number(sequence) };
-  })
-  .refine(({ sequence }) => Number.isSafeInteger(sequence), ONCE)
-  .describe("Makes the write safe to retry: <client>/<sequence>");
-
-/** The headers of every write that is safe to retry. */
-export const writeHeaders = z.object({
-  "idempotency-key": idempotencyKey.optional(),
-});

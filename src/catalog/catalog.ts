@@ -5,6 +5,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import { IDEMPOTENCY_KEY } from "../codec/idempotency_key.ts";
 import {
   callback,
   type CallShape,
@@ -13,6 +14,7 @@ import {
   withMethods,
 } from "../codec/options.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
+import { refuseUndefined } from "../contracts/named_calls.ts";
 import type { MemberStatus } from "../contracts/status.ts";
 import { WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { Session } from "../host/calls/session.ts";
@@ -22,7 +24,12 @@ import type { RaftGroup } from "../host/raft_group.ts";
 import { LocalHost, type RaftHost } from "../host/raft_host.ts";
 import { GROUP_OPTIONS, NAME, resolveMembers } from "../host/settings.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
-import type { KvCommand, KvResult } from "../machines/kv/types.ts";
+import type {
+  KvCommand,
+  KvResult,
+  KvTxn,
+  KvTxnResult,
+} from "../machines/kv/types.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import {
@@ -33,6 +40,7 @@ import {
   isEnding,
   isInUse,
   ISSUED_ABOVE,
+  once,
   removal,
   request,
 } from "./entries.ts";
@@ -67,7 +75,7 @@ const OPTIONS = z.strictObject({
   onProblem: z.optional(callback()),
 });
 const NAMED = z.object({ name: NAME });
-const CHANGE_OPTIONS = { ...WAIT_OPTIONS, once: z.unknown() };
+const CHANGE_OPTIONS = { ...WAIT_OPTIONS, idempotencyKey: IDEMPOTENCY_KEY };
 const CREATE_OPTIONS = { ...CHANGE_OPTIONS, ifMissing: z.boolean() };
 const DELETE_OPTIONS = { ...CHANGE_OPTIONS, force: z.boolean() };
 
@@ -281,8 +289,11 @@ class LocalCatalog<C, R, Q, A, E, M>
     const limits = this.#beginCall("delete", name, options, DELETE_OPTIONS);
     const wait = { ...limits, outcome: "unknown" } as const;
     const command = deletion(name, this.#host.deployment);
-    const result = await this.#propose(command, wait, options);
-    const hasBegun = result.type === "txn" && result.succeeded;
+    const { succeeded: hasBegun } = await this.#change(
+      `delete ${name}`,
+      command,
+      { wait, options },
+    );
     const entry = this.#findEntry(name);
     if (!hasBegun && !isEnding(entry)) return false;
     const isForced = options.force === true;
@@ -376,30 +387,47 @@ class LocalCatalog<C, R, Q, A, E, M>
     wait: Wait,
     options: CreateGroupOptions,
   ): Promise<RaftGroup<C, R, Q, A, E> | undefined> {
-    const result = await this.#propose(request(name), wait, options);
-    if (result.type !== "put" && options.ifMissing !== true) {
+    const { revision, succeeded } = await this.#change(
+      `create ${name}`,
+      request(name),
+      { wait, options },
+    );
+    if (!succeeded && options.ifMissing !== true) {
       const message = `${wait.action}: it exists already`;
       throw new RaftError("conflict", message, { outcome: "notAppended" });
     }
-    const created = result.type === "put"
-      ? result.revision
-      : this.#findEntry(name)?.created;
+    const created = succeeded ? revision : this.#findEntry(name)?.created;
     return await this.#untilRunning(name, created, {
       ...wait,
       outcome: "unknown",
     });
   }
 
-  async #propose(
-    command: KvCommand,
-    wait: Wait,
-    { once }: CatalogChangeOptions = {},
-  ): Promise<KvResult> {
-    const session = once ? this.member.session(once.client) : this.#session;
-    const own = once &&
-      { sequence: once.sequence, afterIndex: once.afterIndex };
-    const options = { ...own, ...this.#remaining(wait) };
-    const { result } = await session.propose(command, options);
+  /** Proposes the change of a call. A retry gets the first call's result. */
+  async #change(
+    call: string,
+    change: KvTxn,
+    { wait, options }: { wait: Wait; options: CatalogChangeOptions },
+  ): Promise<Pick<KvTxnResult, "revision" | "succeeded">> {
+    refuseUndefined({ name: call }, options, "idempotencyKey", "notAppended");
+    const { idempotencyKey: key } = options;
+    if (key === undefined) {
+      // The transaction reads nothing, so it has no other kind of result.
+      return await this.#propose(change, wait) as KvTxnResult;
+    }
+    await this.#propose(once(key, call, change), wait);
+    const receipt = this.#groups.entries.receiptOf(key);
+    if (receipt.call === call) return receipt;
+    const message =
+      `${wait.action}: its idempotency key was already used for another call`;
+    throw new RaftError("keyReused", message, { outcome: "notAppended" });
+  }
+
+  async #propose(command: KvCommand, wait: Wait): Promise<KvResult> {
+    const { result } = await this.#session.propose(
+      command,
+      this.#remaining(wait),
+    );
     if (result.type !== "full") return result;
     const message = `${wait.action}: the catalog is full`;
     throw new RaftError("tooLarge", message, { outcome: "notAppended" });

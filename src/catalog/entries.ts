@@ -1,7 +1,7 @@
 /**
  * The replicated list of groups, and the commands that change it. The list is
- * stored in a `KvMachine`, with a key for each name and a key for each group
- * number that was ever issued.
+ * stored in a `KvMachine`, with a key for each name, for each group number that
+ * was ever issued, and for each idempotency key.
  *
  * An entry passes through three stages: a client requests the name, the leader
  * issues a number and chooses the initial members, and the new group becomes
@@ -15,12 +15,19 @@
  */
 import * as z from "zod/mini";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
+import { sha256 } from "../codec/checksum.ts";
 import { parseWith } from "../codec/parse.ts";
 import type { GroupId } from "../core/types.ts";
 import type { InitialMember } from "../host/options.ts";
 import { reservedKey } from "../machines/kv/key_order.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
-import type { KvCommand, KvItem, KvQuery } from "../machines/kv/types.ts";
+import type {
+  KvCommand,
+  KvItem,
+  KvQuery,
+  KvTxn,
+} from "../machines/kv/types.ts";
+import { toBase64 } from "../util/bytes.ts";
 
 /** The keys are reserved, so a program can keep its own in the same machine. */
 const CATALOG_PREFIX = reservedKey("groups/");
@@ -33,6 +40,7 @@ const NAMES = `${CATALOG_PREFIX}names/`;
 const NAMES_END = `${CATALOG_PREFIX}names0`;
 const DELETIONS = `${CATALOG_PREFIX}deletions/`;
 const ISSUED = `${CATALOG_PREFIX}issued/`;
+const RECEIPTS = `${CATALOG_PREFIX}receipts/`;
 
 /** A trivial query, used as a read barrier. */
 export const ANY_QUERY: KvQuery = { type: "get", key: NAMES };
@@ -78,6 +86,11 @@ type Ending =
   | { readonly stage: "deleted" };
 
 const DELETION = z.object({ deployment: z.string(), isForced: z.boolean() });
+
+const RECEIPT = z.object({ call: z.string(), succeeded: z.boolean() });
+
+/** The result of the first call with an idempotency key. */
+export type Receipt = z.infer<typeof RECEIPT> & { readonly revision: number };
 
 /** A name in the catalog. */
 export type Entry = (Stage | Ending) & {
@@ -129,6 +142,14 @@ export class Entries {
    */
   wasIssued(group: GroupId): boolean {
     return this.#itemAt(ISSUED + group) !== null;
+  }
+
+  /** Returns the receipt of a key. Its change must have been applied. */
+  receiptOf(idempotencyKey: string): Receipt {
+    const item = this.#itemAt(receiptKey(idempotencyKey));
+    if (item === null) throw new Error("Cannot find the receipt of a change");
+    const { revision, value } = item;
+    return { ...parseWith(RECEIPT, decodeCbor(value)), revision };
   }
 
   #itemAt(key: string): KvItem | null {
@@ -184,21 +205,50 @@ export function isInUse(
   return entry.stage === "active" || entry.stage === "deleting";
 }
 
-/**
- * Requests a group. Like `deletion`, the command depends only on the name, so a
- * session recognizes a client's retry on every host.
- */
-export function request(name: string): KvCommand {
-  return { ...put(name, { stage: "requested" }), expect: { type: "absent" } };
+/** Requests a group. Succeeds if the name is free. */
+export function request(name: string): KvTxn {
+  return {
+    type: "txn",
+    if: [{ key: NAMES + name, exists: false }],
+    then: [put(name, { stage: "requested" })],
+  };
 }
 
 /** Begins a deletion. Succeeds if the name exists and is not deleted yet. */
-export function deletion(name: string, deployment: string): KvCommand {
+export function deletion(name: string, deployment: string): KvTxn {
   return {
     type: "txn",
     if: [{ key: NAMES + name, exists: true }, isNotDeleted(name)],
     then: [putDeletion(name, { deployment, isForced: false })],
   };
+}
+
+/**
+ * Runs `change` unless its idempotency key has a receipt, and stores the receipt
+ * in the same transaction. A session cannot do this, because it relies on
+ * growing sequence numbers, which a key does not have.
+ *
+ * @param call Tells a retry from another call with the same key.
+ */
+export function once(
+  idempotencyKey: string,
+  call: string,
+  change: KvTxn,
+): KvTxn {
+  const key = receiptKey(idempotencyKey);
+  const receipt = ({ succeeded }: Pick<Receipt, "succeeded">) =>
+    ({ type: "put", key, value: encodeCbor({ call, succeeded }) }) as const;
+  const then = [...change.then ?? [], receipt({ succeeded: true })];
+  return {
+    type: "txn",
+    if: [{ key, exists: false }],
+    then: [{ ...change, then, else: [receipt({ succeeded: false })] }],
+  };
+}
+
+/** Uses a hash, because an idempotency key can have any length. */
+function receiptKey(idempotencyKey: string): string {
+  return RECEIPTS + toBase64(sha256(encodeCbor(idempotencyKey))).slice(0, 22);
 }
 
 /** Moves an entry from `deleting` to `abandoned`. */

@@ -95,17 +95,14 @@ export interface CatalogProblem {
 /** Options of the calls that change a catalog. */
 export interface CatalogChangeOptions extends WaitOptions {
   /**
-   * Identifies a client's request, with the name of a session and the options
-   * of `Session.propose`. If the client retries the request on any host, it
-   * takes effect only once.
+   * Any non-empty text that identifies the call. A retry with the same key, on
+   * any host, gets the first result and changes nothing. A call for another name
+   * or of the other method fails with `keyReused`, and an explicit `undefined`
+   * with `invalidCommand`. The catalog never forgets a key.
    *
    * @default {none, so each call takes effect once}
    */
-  readonly once?: {
-    readonly client: string;
-    readonly sequence: number;
-    readonly afterIndex?: number | undefined;
-  } | undefined;
+  readonly idempotencyKey?: string;
 }
 
 /** Options of {@linkcode Catalog.delete}. */

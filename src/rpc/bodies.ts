@@ -4,6 +4,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import { IDEMPOTENCY_KEY, KEY_HEADER } from "../codec/idempotency_key.ts";
 import { fromJson, toJson } from "../codec/json.ts";
 import { parseOptions, text, wholeNumber } from "../codec/options.ts";
 import {
@@ -41,7 +42,7 @@ const SHARED = {
 const FIELDS = {
   command: z.strictObject({
     ...SHARED,
-    idempotencyKey: z.optional(text()),
+    idempotencyKey: z.optional(IDEMPOTENCY_KEY),
     once: z.optional(z.union([
       z.strictObject({ nonce: text(64), afterIndex: wholeNumber(0) }),
       z.literal("prepare"),
@@ -86,7 +87,7 @@ export function parseFields(
   } catch (error) {
     throw invalid(messageOf(error));
   }
-  const idempotencyKey = headers.get("idempotency-key");
+  const idempotencyKey = headers.get(KEY_HEADER.name);
   if (idempotencyKey === null || type === "query") return fields;
   // In the client's `headers`, one key would apply to all of its calls.
   if (fields.idempotencyKey ?? fields.once) {
@@ -94,7 +95,10 @@ export function parseFields(
       "the body already identifies the call, expected no Idempotency-Key header",
     );
   }
-  return { ...fields, idempotencyKey };
+  if (z.validate(IDEMPOTENCY_KEY, idempotencyKey)) {
+    return { ...fields, idempotencyKey };
+  }
+  throw invalid("expected a non-empty Idempotency-Key header");
 }
 
 /** Works on the text, because even `JSON.parse` would take too long. */

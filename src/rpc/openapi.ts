@@ -4,6 +4,7 @@
  * @module
  */
 import { $ZodType, toJSONSchema } from "zod/v4/core";
+import { KEY_HEADER } from "../codec/idempotency_key.ts";
 import { type Schema, toParser } from "../contracts/state_machine.ts";
 import type { Exposed } from "./server.ts";
 
@@ -27,7 +28,6 @@ const ERROR = json(
     }, ["code", "message"]),
   }),
 );
-const KEY = { name: "Idempotency-Key", in: "header", schema: STRING };
 const WATCH = {
   parameters: [{ name: "after", in: "query", schema: STRING }],
   responses: {
@@ -56,7 +56,7 @@ export function describeRoutes(exposed: ReadonlyMap<string, Exposed>): object {
     const required = schema && isRequired(schema) ? ["input"] : [];
     const post = {
       operationId: name,
-      parameters: type === "command" ? [KEY] : [],
+      parameters: type === "command" ? [KEY_HEADER] : [],
       requestBody: {
         required: true,
         ...json(

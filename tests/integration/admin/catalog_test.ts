@@ -136,18 +136,18 @@ it("a program without a catalog refuses to create a group", async () => {
 it("a group is created and deleted once if the operator retries the request", () =>
   withHosts(3, async (hosts) => {
     const [first, second] = await hosts.startAll();
-    const once = (sequence: unknown) => ({
+    const once = (key: unknown) => ({
       authorization: `Bearer ${TOKEN}`,
-      "idempotency-key": `operator/${sequence}`,
+      "idempotency-key": `${key}`,
     });
     const [one, other] = [
       adminApp(first.catalog, OPTIONS),
       adminApp(present(second).catalog, OPTIONS),
     ];
-    const create = (sequence: unknown) =>
-      call(one, "POST /groups", { group: "a" }, once(sequence));
-    const remove = (sequence: number) =>
-      call(other, "DELETE /groups/a", undefined, once(sequence));
+    const create = (key: unknown) =>
+      call(one, "POST /groups", { group: "a" }, once(key));
+    const remove = (key: unknown) =>
+      call(other, "DELETE /groups/a", undefined, once(key));
     assertEquals([(await create(1)).status, (await create(1)).status], [
       201,
       201,
@@ -164,8 +164,13 @@ it("a group is created and deleted once if the operator retries the request", ()
     assertEquals((await create(4)).status, 201);
     assertEquals((await remove(2)).status, 200);
     assert(await first.catalog.open("a") !== undefined);
-    for (const malformed of ["", "x", "1/2", "9".repeat(16)]) {
-      assertRefused(await create(malformed), 400, "badRequest");
+    assertRefused(await remove(4), 422, "keyReused");
+    assertRefused(await create(""), 400, "badRequest");
+    // The typed client's routes accept the same keys.
+    for (const key of [crypto.randomUUID(), "till-4/17", "a b/c/d"]) {
+      assertEquals((await remove(`delete ${key}`)).status, 200);
+      assertEquals((await create(key)).status, 201);
+      assertEquals((await create(key)).status, 201);
     }
   }));
 

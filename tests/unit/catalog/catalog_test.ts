@@ -102,7 +102,7 @@ describe("a catalog", () => {
   it("applies a client's retry only once", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
-      const once = (sequence: number) => ({ once: { client: "c", sequence } });
+      const once = (number: number) => ({ idempotencyKey: `key ${number}` });
       const first = await catalog.create("a", once(1));
       assertEquals(await catalog.create("a", once(1)), first);
       await catalog.delete("a", once(2));
@@ -110,6 +110,53 @@ describe("a catalog", () => {
       assertEquals(await catalog.delete("a", once(2)), true);
       assertEquals(catalog.get("a"), second);
       await assertRejects(() => catalog.create("a", once(1)), Error, "deleted");
+    }));
+
+  it("gives the retry of a refused call the same refusal, even after a restart", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog: before, host } = await hosts.start(1);
+      const early = { idempotencyKey: "early" };
+      const twice = { idempotencyKey: "twice".repeat(1_000) };
+      assertEquals(await before.delete("a", early), false);
+      await before.create("a");
+      await assertRejects(() => before.create("a", twice), Error, "exists");
+      await host.stop();
+      const { catalog } = await hosts.start(1);
+      await catalog.ready;
+      assertEquals(await catalog.delete("a", early), false);
+      assertEquals(await catalog.delete("a"), true);
+      await assertRejects(() => catalog.create("a", twice), Error, "exists");
+      assertEquals(catalog.list(), []);
+    }));
+
+  it("creates one group for concurrent calls with one key", () =>
+    withHosts(3, async (hosts) => {
+      const groups = await Promise.all(
+        (await hosts.startAll()).map(({ catalog }) =>
+          catalog.create("a", { idempotencyKey: "k" })
+        ),
+      );
+      assertEquals(new Set(groups.map(({ group }) => group)).size, 1);
+    }));
+
+  it("refuses a key that is missing or was used for another call", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      const key = { idempotencyKey: "k" };
+      const missing: object = { idempotencyKey: undefined };
+      await catalog.create("a", key);
+      for (
+        const [call, expected] of [
+          [() => catalog.create("b", key), "keyReused"],
+          [() => catalog.delete("a", key), "keyReused"],
+          [() => catalog.create("b", missing), "invalidCommand"],
+          [() => catalog.delete("a", missing), "invalidCommand"],
+        ] as const
+      ) {
+        const { code, outcome } = await assertRejects(call, RaftError);
+        assertEquals([code, outcome], [expected, "notAppended"]);
+      }
+      assertEquals(catalog.list().map(({ name }) => name), ["a"]);
     }));
 
   it("rejects invalid names and options", () =>

@@ -181,8 +181,19 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a creation replaces the group that has the name",
     patches: [{
       file: ENTRIES,
-      find: `expect: { type: "absent" }`,
-      replace: `expect: { type: "any" }`,
+      find: `if: [{ key: NAMES + name, exists: false }],`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "catalog-retry-applied",
+    hazard: "H102",
+    what: "a retry with the same idempotency key changes the catalog again",
+    tests: ["tests/unit/catalog/catalog_test.ts"],
+    patches: [{
+      file: ENTRIES,
+      find: `if: [{ key, exists: false }],`,
+      replace: ``,
     }],
   },
   {

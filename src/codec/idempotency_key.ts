@@ -1,0 +1,20 @@
+/**
+ * The grammar and the meaning of the header `Idempotency-Key`, for every route
+ * of the library that accepts it.
+ *
+ * @module
+ */
+import type * as z from "zod/mini";
+import { text } from "./options.ts";
+
+/** A key is opaque: Balsa only compares it with other keys. */
+export const IDEMPOTENCY_KEY: z.ZodMiniString<string> = text();
+
+/** The header, as a parameter of OpenAPI. */
+export const KEY_HEADER = {
+  name: "Idempotency-Key",
+  in: "header",
+  description:
+    "Any non-empty text, such as a UUID, that identifies this write. A retry with the same key gets the first result. Another write with the same key fails with keyReused.",
+  schema: { type: "string", minLength: 1 },
+} as const;
