@@ -181,8 +181,6 @@ export type {
   DiskMachine,
   DueCommands,
   ExtendedMachine,
-  ForkingMachine,
-  MachineFork,
   MachineHooks,
   MachineVersions,
   Schema,

@@ -125,7 +125,7 @@ export async function startLarge(
     }));
   };
   const migrated = async () => {
-    while (machine.versions?.oldest !== version) await sleep(POLL_MS);
+    while (member.status().versions?.oldest !== version) await sleep(POLL_MS);
   };
   return {
     member,

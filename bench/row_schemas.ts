@@ -6,6 +6,7 @@
  */
 import { defineMachine, Table } from "@balsa/raft";
 import * as z from "zod";
+import { internalsOf } from "../src/contracts/machine_internals.ts";
 import type { Context } from "./servers.ts";
 import { spread, type Table as Figures } from "./stats.ts";
 
@@ -50,11 +51,11 @@ function timeWrite(rows: Table<number>, row: unknown, count: number): number {
       put: { input: z.int(), run: ({ rows }, key) => rows.set(key, row) },
     },
   })();
-  const fork = machine.fork();
+  const fork = internalsOf(machine).fork?.();
   const startedAt = performance.now();
   for (let index = 1; index <= count; index++) {
     const call = { name: "put", input: index % 1_000 } as const;
-    const effect = fork.execute(call, { index, term: 1, maxBytes: 1 << 20 });
+    const effect = fork?.execute(call, { index, term: 1, maxBytes: 1 << 20 });
     machine.apply([{ index, term: 1, command: effect as never }]);
   }
   return (performance.now() - startedAt) * 1_000 / count;

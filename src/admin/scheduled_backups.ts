@@ -7,7 +7,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import { findCatalog, isCatalog } from "../catalog/registry.ts";
+import { isCatalog, widenCatalog } from "../catalog/host_catalog.ts";
 import type { Catalog } from "../catalog/types.ts";
 import {
   findLostHistory,
@@ -182,14 +182,11 @@ export function scheduleBackups(
 
 /** Returns a function that finds the groups to back up, once they run. */
 function createSourceFinder(
-  target: AnyGroup | GroupHost,
+  owner: AnyGroup | GroupHost,
 ): () => BackupSource | undefined {
+  // Back up the whole host, because a catalog stores only the groups' names.
+  const target = widenCatalog(owner);
   if (!("groups" in target)) {
-    // Back up the whole host, because the catalog itself stores only the
-    // groups' names.
-    if (findCatalog(target) !== undefined) {
-      return createSourceFinder(target.host);
-    }
     return () => ({
       member: target,
       scope: "group",

@@ -44,9 +44,9 @@ import {
   removal,
   request,
 } from "./entries.ts";
+import { HostCatalog } from "./host_catalog.ts";
 import { LocalGroups, type LocalGroupsOptions } from "./local_groups.ts";
 import { isRemoved } from "./members.ts";
-import { register } from "./registry.ts";
 import { OVERVIEW, toOverview } from "./removed_host.ts";
 import { START_FAILED } from "./start_failures.ts";
 import type {
@@ -221,11 +221,8 @@ class LocalCatalog<C, R, Q, A, E, M>
       "abort",
       () => stops.forEach((stop) => stop()),
     );
-    register({
-      catalog: this,
-      host: this.#host,
-      numbered: (group) => groups.activeMemberAt(group),
-    });
+    this.#host.catalog = new HostCatalog(this, groups);
+    for (const wake of this.#host.catalogWaiters.splice(0)) wake();
     this.ready = new Promise((resolve, reject) => {
       void groups.run(resolve);
       void this.member.closed.then(({ code, message }) =>

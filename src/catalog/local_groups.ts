@@ -39,7 +39,6 @@ import type {
   StartedGroup,
 } from "./types.ts";
 import type { Problem } from "../contracts/problems.ts";
-import { findProblemList } from "../contracts/problem_list.ts";
 import { followList, type GroupList } from "./witness_list.ts";
 
 /** Maximum number of groups starting or stopping concurrently. */
@@ -124,12 +123,10 @@ export class LocalGroups<C, R, Q, A, E, M> {
   constructor(options: LocalGroupsOptions<C, R, Q, A, E, M>) {
     this.#options = options;
     this.#startFailures = new StartFailures(options.host, options.catalog);
-    findProblemList(options.host)?.add(() =>
+    options.host.problems.add(() =>
       this.#listProblems().concat(this.#startFailures.problems())
     );
     this.entries = new Entries(options.machine, options.host.deployment);
-    options.host.isReserved = (group) =>
-      group > ISSUED_ABOVE && !this.#starting.has(group);
     this.#members = new GroupMembers({
       address: options.host.address,
       clock: options.host.clock,
@@ -167,6 +164,10 @@ export class LocalGroups<C, R, Q, A, E, M> {
   activeMemberAt(group: GroupId): RaftGroup<C, R, Q, A, E> | undefined {
     const running = this.#running.get(group);
     return running?.announced && running.member;
+  }
+
+  isReserved(group: GroupId): boolean {
+    return group > ISSUED_ABOVE && !this.#starting.has(group);
   }
 
   hasFailedToStart(group: GroupId): boolean {
@@ -572,7 +573,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     const isKnown = this.#failures.get(step)?.message === message;
     this.#failures.set(step, { message, lasts });
     if (isKnown) return;
-    findProblemList(host)?.review();
+    host.problems.review();
     try {
       onProblem?.(problem);
     } catch {

@@ -7,9 +7,6 @@
 import { brandClass } from "../util/brand.ts";
 import { RaftError } from "./errors.ts";
 
-/** An operator's write. It is the only request that a refused release executes. */
-export const REPAIR = "$repair";
-
 export const MAX_CALLER_LENGTH = 256;
 
 /**
@@ -46,11 +43,7 @@ export type Reply<Value = unknown> =
     };
   };
 
-/**
- * The names of a machine's commands and queries.
- *
- * @internal
- */
+/** The names of a machine's commands and queries. */
 export interface CallNames {
   readonly commands: readonly string[];
   readonly queries: readonly string[];
@@ -139,7 +132,7 @@ export class HandlerBugError extends Error {
 
 /** @throws {HandlerError | HandlerBugError} If the reply has an error. */
 export function unwrapReply(reply: unknown): unknown {
-  const { error, value } = reply as Reply; // See `names` of `MachineHooks`.
+  const { error, value } = reply as Reply; // See `MachineInternals.names`.
   if (error === undefined) return value;
   const { code, data, isBug, message } = error;
   throw isBug

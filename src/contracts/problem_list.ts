@@ -5,21 +5,23 @@
  * @module
  */
 import type { Problem } from "./problems.ts";
-import { logOf } from "../util/log.ts";
+import type { Log } from "../util/log.ts";
 
 type Source = () => readonly Problem[];
 
 /** Messages can quote user data, and travel in every dashboard report. */
 const MAX_MESSAGE_LENGTH = 2_000;
 
-/** Writes to the log that is attached to it. */
 export class ProblemList {
+  /** Gets a line when a problem begins or ends. */
+  log: Log;
   #sources: readonly Source[] = [];
   #known: readonly Problem[] = [];
   readonly #onChange: (() => void) | undefined;
 
   /** @param onChange Called when a problem begins or ends. */
-  constructor(onChange?: () => void) {
+  constructor(log: Log, onChange?: () => void) {
+    this.log = log;
     this.#onChange = onChange;
   }
 
@@ -52,7 +54,7 @@ export class ProblemList {
       ...problem,
       message: problem.message.slice(0, MAX_MESSAGE_LENGTH),
     }));
-    const log = logOf(this);
+    const { log } = this;
     for (const { cause, code, message } of begun) {
       log.write("warn", code, `${log.subject}: ${message}`, { cause });
     }
@@ -77,14 +79,15 @@ function subtract(
   return all.filter((problem) => !excluded.has(identify(problem)));
 }
 
-/** The list of each host, member and machine. It is not part of their API. */
-const LISTS = new WeakMap<object, ProblemList>();
+/** The key of {@linkcode ProblemOwner}, which keeps it out of the public API. */
+export const PROBLEMS: unique symbol = Symbol("problems");
 
-export function attachProblems(owner: object, list: ProblemList): void {
-  LISTS.set(owner, list);
+/** A member, to whose problems other parts of the library can add their own. */
+export interface ProblemOwner {
+  readonly [PROBLEMS]: ProblemList;
 }
 
-/** Returns `undefined` for a machine that runs without a member. */
-export function findProblemList(owner: object): ProblemList | undefined {
-  return LISTS.get(owner);
+/** Returns `undefined` for an application's stand-in for a member. */
+export function findProblemList(member: object): ProblemList | undefined {
+  return (member as Partial<ProblemOwner>)[PROBLEMS];
 }

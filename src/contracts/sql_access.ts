@@ -25,6 +25,3 @@ export interface SqlAccess {
   /** Runs a script, such as a `.dump` of the sqlite3 shell, atomically. */
   runScript(sql: string, signal: AbortSignal): Promise<SqlOutput>;
 }
-
-/** Maps each member that `openDatabase` has started to its database. */
-export const DATABASES: WeakMap<object, SqlAccess> = new WeakMap();

@@ -6,8 +6,6 @@
  */
 import type { LogIndex, Term } from "../core/types.ts";
 import { messageOf } from "./errors.ts";
-import type { CallNames } from "./named_calls.ts";
-import type { Problem } from "./problems.ts";
 
 /** A committed command with its position in the log. */
 export interface CommittedCommand<Command> {
@@ -40,45 +38,7 @@ export interface DueCommands<Command> {
   readonly isPersistent?: boolean | undefined;
 }
 
-/**
- * A leader's private view of a machine: its state, plus the effects that the
- * fork has returned so far. See {@linkcode ForkingMachine}.
- */
-export interface MachineFork<Command> {
-  /**
-   * Executes a request and returns its *effect*: the command that is replicated
-   * and passed to `apply` in its place. The effect must be plain data. It changes
-   * the fork, but never the machine.
-   *
-   * Unlike `apply`, this method may read the clock and draw random numbers. It
-   * must not do I/O, because its effect may never commit, in which case the
-   * next leader executes the request again.
-   *
-   * To decline a request, leave the fork unchanged and throw a `RaftError` with
-   * the code `invalidCommand`, `unknownCommand`, `outdated`, `tooLarge`, `tooSlow`
-   * or `unsupported`. The caller gets this code and message, and a session can use
-   * the sequence again. Any other error fails the call with `machineFailed`. No
-   * error stops the member.
-   *
-   * @param request As returned by the schema of the member that proposed it,
-   * which may run another release.
-   * @param entry The effect's position in the log if it commits, and its largest
-   * size as CBOR. A larger effect fails the call with `tooLarge`.
-   */
-  execute(
-    request: Command,
-    entry: {
-      readonly index: LogIndex;
-      readonly term: Term;
-      readonly maxBytes: number;
-    },
-  ): Command;
-}
-
-/**
- * The versions of a machine's data format, see `versions` of
- * {@linkcode ForkingMachine}. All are whole numbers.
- */
+/** The versions of a machine's data format. All are whole numbers. */
 export interface MachineVersions {
   /** The version that this release writes, at least 1. It never changes. */
   readonly own: number;
@@ -116,8 +76,8 @@ export interface SnapshotSource {
 
 /**
  * The state that a group replicates. Every member applies the same commands in
- * log order. {@linkcode DiskMachine}, {@linkcode ForkingMachine} and
- * {@linkcode MachineHooks} add optional capabilities.
+ * log order. {@linkcode DiskMachine} and {@linkcode MachineHooks} add optional
+ * capabilities.
  *
  * A correct machine follows these rules. `machineCases` of
  * `@balsa/raft/testing` tests them:
@@ -154,8 +114,7 @@ export interface SnapshotSource {
  *
  * **Ownership of bytes.** The machine owns the commands that `apply` gets,
  * including their byte fields. It may keep and change these bytes, but must not
- * use other parts of their `buffer`. With `copiesBytes` it may only read the
- * bytes, and only until `apply` ends. The sender owns the chunks that `restore`
+ * use other parts of their `buffer`. The sender owns the chunks that `restore`
  * gets, so the machine must copy the bytes that it keeps.
  *
  * **Errors.** If a method throws or its promise rejects:
@@ -168,7 +127,7 @@ export interface SnapshotSource {
  *   applies the same command again. If the error is a `RaftError` with the code
  *   `unsupportedFormat`, the member stops with this code.
  * - `query`: the read rejects with `machineFailed`.
- * - `dueCommands`, `eventsOf`, `fork`: the member stops with `machineFailed`.
+ * - `dueCommands`, `eventsOf`: the member stops with `machineFailed`.
  * - `snapshot`, or its chunks: the member continues. It keeps its log, which
  *   grows. It emits the event `snapshotProblem` and tries again later. The
  *   delay grows with each failure.
@@ -188,13 +147,12 @@ export interface StateMachine<Command, Result, Query, Answer> {
    * release adds a field with a default, old log entries still reach `apply`
    * without it.
    *
-   * Unless the machine has `fork` or `checksCommands`, the schema also guards
-   * `apply` against the commands of other releases. A leader refuses such a
-   * forwarded command with `unknownCommand`, and a member that finds one in its
-   * log stops with `unsupportedFormat`. The schema must therefore accept its
-   * own output, or the proposal fails with `invalidCommand`. It also has to
-   * keep accepting the commands in the log, at any later time and in later
-   * releases.
+   * The schema also guards `apply` against the commands of other releases. A
+   * leader refuses such a forwarded command with `unknownCommand`, and a member
+   * that finds one in its log stops with `unsupportedFormat`. The schema must
+   * therefore accept its own output, or the proposal fails with
+   * `invalidCommand`. It also has to keep accepting the commands in the log, at
+   * any later time and in later releases.
    */
   readonly command: Schema<Command>;
   /**
@@ -251,39 +209,6 @@ export interface DiskMachine {
   close(): void | Promise<void>;
 }
 
-/** Extends a {@linkcode StateMachine} that replicates effects, not commands. */
-export interface ForkingMachine<Command> {
-  /**
-   * Makes the leader execute each proposed command and replicate its effect
-   * instead. After a failover, the next leader may execute the command again.
-   * `apply` gets only effects, so members and releases have to agree on data,
-   * but not on the code that computes it. Either all members of a group have
-   * this method, or none.
-   *
-   * The leader calls `fork` when it has applied its whole log, and uses one
-   * fork at a time. While the fork is in use, `apply` gets exactly the fork's
-   * effects, in order. A fork therefore needs no copy of the state: it can keep
-   * the writes that are not applied yet, and read everything else from the
-   * machine.
-   */
-  fork(): MachineFork<Command>;
-  /**
-   * The current versions, for a machine with `fork` whose format can change. The
-   * host reads them after `open`, `apply` and `restore`. If they are malformed or
-   * the machine lacks `fork`, the start fails with a `TypeError`.
-   *
-   * The first effect of a leader whose `own` is above `stored` should raise
-   * `stored`. The host lets that happen only when no voter with an older release
-   * is left to lead. A member whose `own` is below `stored` still gets `apply` and
-   * `restore`, but no query, no request and no call of `dueCommands`.
-   */
-  readonly versions?: MachineVersions | undefined;
-  /** Not allowed, because the schema never checks effects. */
-  readonly checksCommands?: never;
-  /** Not allowed: use `versions`. */
-  readonly commandVersion?: never;
-}
-
 /**
  * The extensions of a {@linkcode StateMachine} that are independent of each other.
  *
@@ -325,11 +250,11 @@ export interface MachineHooks<Command, Event = Command> {
     commandVersion: number,
   ): DueCommands<Command> | undefined;
   /**
-   * For a machine without `fork`: a whole number that you raise in each release
-   * that adds commands. Once all members except witnesses have declared it, it
-   * appears as `status().versions.stored`, and the new commands are safe to
-   * propose. From then on, a member with a lower number stops with
-   * `unsupportedFormat`. Default: 1.
+   * A whole number that you raise in each release that adds commands. Once all
+   * members except witnesses have declared it, it appears as
+   * `status().versions.stored`, and the new commands are safe to propose. From
+   * then on, a member with a lower number stops with `unsupportedFormat`.
+   * Default: 1.
    */
   readonly commandVersion?: number | undefined;
   /**
@@ -343,12 +268,7 @@ export interface MachineHooks<Command, Event = Command> {
    */
   checksum?(): number | undefined;
   /**
-   * Returns what is wrong now, for `RaftGroup.problems`. Every member polls it,
-   * so it must be fast.
-   */
-  problems?(): readonly Problem[];
-  /**
-   * Returns the events that an applied command or effect adds to the change
+   * Returns the events that an applied command adds to the change
    * feed, see `RaftGroup.watch`. They must be plain data and depend only on the
    * argument, which the method must not change. The host calls it before `apply`,
    * and again for each reader, also while another call is pending. Default: the
@@ -368,61 +288,16 @@ export interface MachineHooks<Command, Event = Command> {
    * store `index` as its `appliedIndex`.
    */
   skipRevisions?(count: number, index: LogIndex): void | Promise<void>;
-  /**
-   * Called once per start with the time for which a request or query may block
-   * the member without causing an election. The machine can fail a longer call
-   * with the code `tooSlow`.
-   */
-  limitCallTime?(ms: number): void;
-  /**
-   * Replaces the default of `idempotency.maxBytes`, where memory is scarce.
-   *
-   * @internal
-   */
-  setDefaultKeyBytes?(bytes: number): void;
-  /**
-   * The methods of `member.commands` and `member.queries`. Only
-   * `defineMachine` sets this, because the machine must also execute batches.
-   */
-  readonly names?: CallNames | undefined;
-  /**
-   * Continues the check of this release for a few milliseconds. The host calls it
-   * after `apply`, and for as long as `versions` has `checkedPercent`.
-   *
-   * @param isForced Starts a full check, even if the release seems unchanged.
-   *
-   * @internal
-   */
-  checkRelease?(maxEntryBytes: number, isForced?: boolean): void;
-  /**
-   * True if `apply` itself refuses commands that it does not know, by throwing a
-   * `RaftError` with the code `unsupportedFormat`. The schema then runs only when
-   * a command is proposed. This saves time, and allows a schema that transforms its
-   * input, depends on the clock, or has become stricter. Default: `false`.
-   */
-  readonly checksCommands?: boolean | undefined;
-  /**
-   * True if the machine never changes the byte fields of a command, and copies
-   * the bytes that it keeps. The commands that `apply` gets may then share their
-   * bytes with the log. This saves memory and a copy of each command. The requests
-   * that a fork gets are always its own. Default: `false`.
-   */
-  readonly copiesBytes?: boolean | undefined;
 }
 
 /**
- * What a host accepts: a {@linkcode StateMachine} with any valid combination of
- * extensions. `versions` requires `fork`, and `fork` excludes `checksCommands`.
- * Use this type for variables and parameters; a class implements the interfaces.
+ * What a host accepts: a {@linkcode StateMachine} with any of its extensions. Use
+ * this type for variables and parameters; a class implements the interfaces.
  */
 export type ExtendedMachine<Command, Result, Query, Answer, Event = Command> =
   & StateMachine<Command, Result, Query, Answer>
   & MachineHooks<Command, Event>
-  & Partial<DiskMachine>
-  & (
-    | ForkingMachine<Command>
-    | { readonly fork?: undefined; readonly versions?: undefined }
-  );
+  & Partial<DiskMachine>;
 
 /**
  * Checks an unknown value. You can use a schema of zod, valibot, arktype or any

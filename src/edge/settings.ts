@@ -10,7 +10,7 @@ import {
   parseOptions,
   text,
 } from "../codec/options.ts";
-import type { MachineHooks } from "../contracts/state_machine.ts";
+import { internalsOf } from "../contracts/machine_internals.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { MEMBER_OPTIONS, type MemberOptions } from "../service/start_member.ts";
 import {
@@ -176,7 +176,7 @@ export function groupSettings(options: DurableOptions, env: object): Settings {
     registry: toObjectRef(namespace, "registry", undefined),
     machine() {
       const created = machine();
-      (created as MachineHooks<unknown>).setDefaultKeyBytes?.(16 * MIB);
+      internalsOf(created).setDefaultKeyBytes?.(16 * MIB);
       return created;
     },
     whileLeading,

@@ -5,6 +5,7 @@
  * @module
  */
 import { authorizedAddress } from "../../transports/websocket/token.ts";
+import { internalsOf } from "../contracts/machine_internals.ts";
 import type { AnyGroup, RaftGroup } from "../host/raft_group.ts";
 import { systemClock } from "../util/clock.ts";
 import { describeFound } from "../util/describe_value.ts";
@@ -172,7 +173,7 @@ function createClient<C, R, Q, A>(
 ): DurableClient<C, R, Q, A> {
   return createDurableClient({
     clock: systemClock(),
-    names: machine?.().names,
+    names: machine && internalsOf(machine()).names,
     timeoutMs: member.limits?.timeoutMs ?? 10_000,
     maxInputBytes: member.limits?.maxEntryBytes ?? MAX_VALUE_BYTES,
     addresses: objects,

@@ -4,6 +4,11 @@
  * @module
  */
 import { checkOptions, wholeNumber } from "../codec/options.ts";
+import {
+  type ProblemList,
+  type ProblemOwner,
+  PROBLEMS,
+} from "../contracts/problem_list.ts";
 import type { GroupId, LogIndex, MemberId, Term } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { Reply } from "../contracts/named_calls.ts";
@@ -16,6 +21,7 @@ import type {
   GroupStatus,
   StopReason,
 } from "../contracts/status.ts";
+import { LOG, type Log, type LogOwner } from "../util/log.ts";
 import {
   type Admission,
   admittedId,
@@ -94,7 +100,10 @@ export interface LocalGroupOptions<C, R, Q, A> {
  * Validates the options of each call, sets its deadline, and delegates it to a
  * component of the member. Asynchronous methods reject instead of throwing.
  */
-export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
+export class LocalGroup<C, R, Q, A, E>
+  implements RaftGroup<C, R, Q, A, E>, LogOwner, ProblemOwner {
+  readonly [LOG]: Log;
+  readonly [PROBLEMS]: ProblemList;
   readonly commands: Methods<C, CommandOptions>;
   readonly queries: Methods<Q, NamedQueryOptions>;
   readonly #options: LocalGroupOptions<C, R, Q, A>;
@@ -110,8 +119,11 @@ export class LocalGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   constructor(options: LocalGroupOptions<C, R, Q, A>) {
     this.#options = options;
     this.#member = options.member;
-    this.commands = bindCommands(this, options.member.runner.names);
-    this.queries = bindQueries(this, options.member.runner.names);
+    this[LOG] = options.member.log;
+    this[PROBLEMS] = options.member.problems;
+    const { names } = options.member.runner.internals;
+    this.commands = bindCommands(this, names);
+    this.queries = bindQueries(this, names);
   }
 
   /** Returns the member behind a group in this thread, for the test cluster. */

@@ -6,6 +6,7 @@
  */
 import * as z from "zod/mini";
 import { type CallShape, checkOptions } from "../codec/options.ts";
+import type { ProblemList } from "../contracts/problem_list.ts";
 import { RawNode, type RawNodeOptions } from "../core/raw_node.ts";
 import type { GroupId } from "../core/types.ts";
 import { RaftError } from "../contracts/errors.ts";
@@ -20,7 +21,13 @@ import {
 } from "../contracts/storage.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
-import { attachLog, Log, logOf, type LogSink, toLogSink } from "../util/log.ts";
+import {
+  LOG,
+  Log,
+  type LogOwner,
+  type LogSink,
+  toLogSink,
+} from "../util/log.ts";
 import { deriveHistoryId } from "../codec/history_id.ts";
 import { uniqueInteger } from "../util/random.ts";
 import {
@@ -76,7 +83,6 @@ import { LocalGroup } from "./local_group.ts";
 import type { AnyGroup, GroupHost, RaftGroup } from "./raft_group.ts";
 import { restoreGroup, type Snapshots } from "./snapshots/snapshots.ts";
 import { Tombstones } from "./tombstones.ts";
-import { attachProblems } from "../contracts/problem_list.ts";
 
 /** Default timeout of a request to another host, in milliseconds. */
 const REQUEST_MS = 5_000;
@@ -244,6 +250,12 @@ export interface HostSeams {
   ): MachineRunner<C, R, Q, A>;
 }
 
+/** What a host knows of its catalog. */
+export interface GroupManager {
+  /** Returns true if only the catalog may start this group. */
+  isReserved(group: GroupId): boolean;
+}
+
 const DESTROY_OPTIONS: CallShape<DestroyOptions> = { wholeGroup: z.boolean() };
 
 /**
@@ -261,10 +273,14 @@ interface Occupant {
 }
 
 /** The implementation of {@linkcode RaftHost}. */
-export class LocalHost implements RaftHost {
+export class LocalHost implements RaftHost, LogOwner {
   readonly address: string;
-  /** Set by a catalog. Returns true if only the catalog may start a group. */
-  isReserved: ((group: GroupId) => boolean) | undefined;
+  readonly [LOG]: Log;
+  /** The problems that affect all members. */
+  readonly problems: ProblemList;
+  /** Set when a catalog starts, which also calls and removes `catalogWaiters`. */
+  catalog: GroupManager | undefined;
+  readonly catalogWaiters: (() => void)[] = [];
   readonly #options: HostSettings;
   readonly #use: HostUse;
   readonly #seams: HostSeams | undefined;
@@ -292,6 +308,8 @@ export class LocalHost implements RaftHost {
     engine: HostEngine,
   ) {
     this.address = options.address;
+    this[LOG] = engine.log;
+    this.problems = engine.problems;
     this.#options = options;
     this.#use = use;
     this.#seams = seams;
@@ -360,8 +378,6 @@ export class LocalHost implements RaftHost {
       engine.found({ type: "repaired", repair });
     }
     const host = new LocalHost({ ...options, address }, use, seams, engine);
-    attachLog(host, log);
-    attachProblems(host, engine.problems);
     if (opened.isDurable === false) {
       engine.problems.add(() => [FLUSH_NOT_DURABLE]);
       engine.problems.review();
@@ -456,7 +472,7 @@ export class LocalHost implements RaftHost {
     options: GroupOptions<C, R, Q, A, E>,
   ): Promise<RaftGroup<C, R, Q, A, E>> {
     const settings = this.resolveSettings(parseGroupOptions(options));
-    if (this.isReserved?.(settings.group)) {
+    if (this.catalog?.isReserved(settings.group)) {
       throw new RangeError(
         `Cannot start group ${settings.group}: the catalog issues this number, expected a lower one`,
       );
@@ -546,7 +562,10 @@ export class LocalHost implements RaftHost {
         if (this.#stopping !== null) await storage.destroyGroup(group);
       }
       const local = this.#run<C, R, Q, A, E>(settings, member);
-      this.#attachDiagnostics(member, [local, machine]);
+      member.context.announcer.events.observer = memberEventLog(
+        member.log,
+        member.problems,
+      );
       this.#discovery.watch(given, member);
       return local;
     } catch (error) {
@@ -556,17 +575,6 @@ export class LocalHost implements RaftHost {
     } finally {
       release();
     }
-  }
-
-  /** Lets `owners` find the member's log and its list of problems. */
-  #attachDiagnostics<C, R, Q, A>(
-    { context, group, id, problems }: Member<C, R, Q, A>,
-    owners: readonly object[],
-  ): void {
-    const log = logOf(this).ofMember(group, id);
-    context.announcer.events.observer = memberEventLog(log, problems);
-    for (const owner of [problems, ...owners]) attachLog(owner, log);
-    for (const owner of owners) attachProblems(owner, problems);
   }
 
   async destroyGroup(

@@ -121,7 +121,7 @@ export class RpcServer {
   constructor(member: AnyGroup, options: RpcOptions) {
     const { authorize, expose } = parseOptions(ACTION, OPTIONS, options);
     const context = LocalGroup.memberOf(member)?.context;
-    const names = context?.runner.names;
+    const names = context?.runner.internals.names;
     if (context === undefined || names === undefined) {
       throw new TypeError(
         `${ACTION}: expected a member that runs a machine from defineMachine in this thread`,

@@ -20,9 +20,10 @@
  * @module
  */
 import { describePlace, NotPlainError } from "../codec/cbor_writer.ts";
+import { internalsOf } from "../contracts/machine_internals.ts";
 import {
   describeRefusal,
-  type ExtendedMachine,
+  type Schema,
   toParser,
 } from "../contracts/state_machine.ts";
 import { decodeCbor, decodeOwnCbor, encodeCborBriefly } from "../codec/cbor.ts";
@@ -88,12 +89,6 @@ const LOG_SLABS: SlabSizes = {
   maxShared: 4 * 1024,
 };
 
-/** The parts of a state machine that decide how its commands are checked. */
-export type CommandRules<C> = Pick<
-  ExtendedMachine<C, unknown, unknown, unknown>,
-  "checksCommands" | "command" | "copiesBytes" | "fork"
->;
-
 export class CommandCodec<C> {
   readonly #parse: (input: unknown) => C;
   /** Buffers for encoded entries, which stay in the log. */
@@ -104,11 +99,11 @@ export class CommandCodec<C> {
   /** True if the schema must also accept the commands in the log. */
   readonly #checksLog: boolean;
 
-  constructor(machine: CommandRules<C>) {
+  constructor(machine: { readonly command: Schema<C> }) {
+    const { checksCommands, copiesBytes, fork } = internalsOf(machine);
     this.#parse = toParser(machine.command);
-    this.#isSharing = machine.copiesBytes === true;
-    this.#checksLog = machine.fork === undefined &&
-      machine.checksCommands !== true;
+    this.#isSharing = copiesBytes === true;
+    this.#checksLog = fork === undefined && checksCommands !== true;
   }
 
   /**
@@ -138,7 +133,7 @@ export class CommandCodec<C> {
     const refusal = this.#findEncodedRefusal(data);
     if (refusal !== undefined) {
       throw invalidCommand(
-        `the schema refuses its own output (${refusal}), expected a schema that accepts it, because members check the log with the same schema. Transform the input before you propose it, or set \`checksCommands\` of the machine`,
+        `the schema refuses its own output (${refusal}), expected a schema that accepts it, because members check the log with the same schema. Transform the input before you propose it`,
       );
     }
     return session === undefined ? data : this.withSession(data, session);
@@ -215,7 +210,7 @@ export class CommandCodec<C> {
    */
   encodeExecuted(
     request: ExecutedRequest,
-    effects: readonly [] | readonly [effect: C],
+    effects: readonly [] | readonly [effect: unknown],
     maxBytes: number,
   ): Uint8Array {
     return this.#encoded.copy(

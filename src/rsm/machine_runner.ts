@@ -8,8 +8,11 @@
  */
 import { formatCursor } from "../codec/cursor.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
-import type { CallNames } from "../contracts/named_calls.ts";
 import { SnapshotFrameReader } from "../codec/snapshot_frames.ts";
+import {
+  internalsOf,
+  type MachineInternals,
+} from "../contracts/machine_internals.ts";
 import {
   CommandCodec,
   type DecodedEntry,
@@ -41,7 +44,7 @@ import { readSessions, sessionFrames } from "./session_snapshot.ts";
 import { Speculation } from "./speculation.ts";
 import { StoredResults } from "./stored_results.ts";
 import { Sessions } from "./sessions.ts";
-import { isUnfit, outdatedError, readVersions } from "./versions.ts";
+import { declaredVersions, isUnfit, outdatedError } from "./versions.ts";
 import type {
   Entry,
   LogIndex,
@@ -75,6 +78,8 @@ const APPLY_STEP: Step = { type: "apply" };
  * until a `restore` replaces the state.
  */
 export class MachineRunner<C, R, Q, A> {
+  /** The hooks of a built-in machine. Those with a method here need its guards. */
+  readonly internals: MachineInternals;
   readonly #machine: ExtendedMachine<C, R, Q, A, unknown>;
   readonly #codec: CommandCodec<C>;
   /** Compares this machine with those of the other members. */
@@ -128,6 +133,7 @@ export class MachineRunner<C, R, Q, A> {
     limits: SessionLimitOptions = {},
   ) {
     this.#machine = machine;
+    this.internals = internalsOf(machine);
     this.#codec = new CommandCodec(machine);
     this.#sessions = new Sessions(parseLimits(limits));
     this.#results = new StoredResults(this.sessionLimits.maxResultBytes);
@@ -172,7 +178,7 @@ export class MachineRunner<C, R, Q, A> {
   problems(): readonly Problem[] {
     if (this.pending !== undefined) return this.#problems;
     try {
-      return this.#problems = [...this.#machine.problems?.() ?? []];
+      return this.#problems = this.internals.problems?.() ?? [];
     } catch (cause) {
       const message = `problems() of the machine threw: ${messageOf(cause)}`;
       return [{ code: "handlerBug", message, cause }];
@@ -226,14 +232,9 @@ export class MachineRunner<C, R, Q, A> {
     return (this.#machine.appliedIndex ?? 0) > 0;
   }
 
-  /** The names of the machine's commands and queries, if it has any. */
-  get names(): CallNames | undefined {
-    return this.#machine.names;
-  }
-
   /** True if the leader executes the requests of this machine. */
   get canFork(): boolean {
-    return this.#machine.fork !== undefined;
+    return this.internals.fork !== undefined;
   }
 
   get mustClose(): boolean {
@@ -245,7 +246,7 @@ export class MachineRunner<C, R, Q, A> {
    *
    * @throws {RaftError} `machineFailed` or `unsupportedFormat` if the machine
    * throws. `stopped` if {@linkcode close} was called in the meantime.
-   * @throws {TypeError} If the machine's `versions` are not valid.
+   * @throws {TypeError} If the machine's `commandVersion` is not valid.
    */
   async open(): Promise<void> {
     this.#assertOpen();
@@ -347,16 +348,12 @@ export class MachineRunner<C, R, Q, A> {
     })());
   }
 
-  /** See `checkRelease` of `MachineHooks`. */
+  /** See `MachineInternals.checkRelease`. */
   checkRelease(maxEntryBytes: number): void {
-    if (this.#machine.checkRelease === undefined) return;
+    if (this.internals.checkRelease === undefined) return;
     if (this.#failure !== undefined) return;
-    this.#machine.checkRelease(maxEntryBytes);
+    this.internals.checkRelease(maxEntryBytes);
     this.#readVersions();
-  }
-
-  limitCallTime(ms: number): void {
-    this.#machine.limitCallTime?.(ms);
   }
 
   /**
@@ -367,15 +364,10 @@ export class MachineRunner<C, R, Q, A> {
   fork(term: Term): Speculation<C> {
     this.#assertUsable("fork the state machine");
     try {
-      const fork = this.#machine.fork?.();
-      if (typeof fork?.execute !== "function") {
-        throw new TypeError(
-          `The machine returned ${
-            describeFound(fork)
-          } from fork, expected an object with the method execute`,
-        );
-      }
-      return new Speculation(term, fork, this.#sessions.fork(), this.#codec);
+      const { fork, isRepair } = this.internals;
+      if (fork === undefined) throw new TypeError("The machine cannot fork");
+      const sessions = this.#sessions.fork();
+      return new Speculation(term, fork(), isRepair, sessions, this.#codec);
     } catch (cause) {
       throw this.#fail("fork the state machine", cause);
     }
@@ -783,11 +775,8 @@ export class MachineRunner<C, R, Q, A> {
 
   #readVersions(): void {
     if (this.#closing !== undefined) return;
-    this.#versions = readVersions(
-      this.#machine,
-      this.#versions,
-      this.#commandVersion,
-    );
+    this.#versions = this.internals.versions?.() ??
+      declaredVersions(this.#machine.commandVersion, this.#commandVersion);
   }
 
   /** Sets `#pending` until `work` settles. */
@@ -846,7 +835,7 @@ export class MachineRunner<C, R, Q, A> {
     if (refusal === undefined) return;
     throw new RaftError(
       "unsupportedFormat",
-      `The machine's schema refuses the command (${refusal}). If a newer release wrote it, start that release, and use \`commandVersion\` to hold new commands back until all members know them. If the schema once accepted it, make the schema accept it again, or set \`checksCommands\` of the machine`,
+      `The machine's schema refuses the command (${refusal}). If a newer release wrote it, start that release, and use \`commandVersion\` to hold new commands back until all members know them. If the schema once accepted it, make the schema accept it again`,
     );
   }
 
@@ -914,10 +903,7 @@ function otherKindOfMachine(
   action: string,
   found: "commands" | "effects",
 ): RaftError {
-  const kinds = {
-    commands: "a class that lacks the method fork",
-    effects: "defineMachine() or a class with the method fork",
-  };
+  const kinds = { commands: "a class", effects: "defineMachine()" };
   const own = found === "commands" ? kinds.effects : kinds.commands;
   return new RaftError(
     "unsupportedFormat",

@@ -82,7 +82,7 @@ export interface SessionSection {
   /** The last entry with events. A feed after this index has no gap. */
   readonly eventIndex: LogIndex;
   readonly historyId: string | null;
-  /** True if the machine that wrote the snapshot has the method `fork`. */
+  /** True if the machine that wrote the snapshot replicates effects. */
   readonly hasEffects: boolean;
   /** See `computedBy` of `MachineRunner`. */
   readonly computedBy: readonly MemberId[];

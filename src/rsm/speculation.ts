@@ -1,6 +1,6 @@
 /**
- * Executes requests on a leader before it appends them, for a machine with the
- * method `fork`.
+ * Executes requests on a leader before it appends them, for a machine with
+ * `MachineInternals.fork`.
  *
  * Every request becomes exactly one entry, so the requests of a chunk keep
  * their positions, and even a refusal reaches its caller only through the log.
@@ -11,8 +11,10 @@
  */
 import { digestValue } from "../codec/value_hash.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
-import { REPAIR } from "../contracts/named_calls.ts";
-import type { MachineFork } from "../contracts/state_machine.ts";
+import type {
+  MachineFork,
+  MachineInternals,
+} from "../contracts/machine_internals.ts";
 import type { EntryId, Term } from "../core/types.ts";
 import {
   type CommandCodec,
@@ -47,19 +49,22 @@ export interface Chunk {
 export class Speculation<C> {
   /** The only term in which the fork may be used. */
   readonly term: Term;
-  readonly #fork: MachineFork<C>;
+  readonly #fork: MachineFork;
+  readonly #isRepair: MachineInternals["isRepair"];
   readonly #sessions: Sessions;
   readonly #codec: CommandCodec<C>;
   #isInSync = true;
 
   constructor(
     term: Term,
-    fork: MachineFork<C>,
+    fork: MachineFork,
+    isRepair: MachineInternals["isRepair"],
     sessions: Sessions,
     codec: CommandCodec<C>,
   ) {
     this.term = term;
     this.#fork = fork;
+    this.#isRepair = isRepair;
     this.#sessions = sessions;
     this.#codec = codec;
   }
@@ -88,7 +93,7 @@ export class Speculation<C> {
     }
     const entry = this.#isInSync && chunk.bytes < maxEntryBytes
       ? this.#executeOne(
-        command as C, // The proposer's schema has checked it.
+        command,
         { session, digest: digestValue(command) },
         { index: index + entries.length, term },
         maxEntryBytes,
@@ -100,14 +105,14 @@ export class Speculation<C> {
   }
 
   #executeOne(
-    command: C,
+    command: unknown,
     request: ExecutedRequest,
     { index, term }: EntryId,
     maxEntryBytes: number,
     refusal: RaftError | undefined,
   ): Uint8Array {
     const isExempt = refusal?.code === "machineFailed" &&
-      Object(command).name === REPAIR;
+      this.#isRepair?.(command);
     if (refusal !== undefined && !isExempt) return decline(refusal);
     const { digest, session } = request;
     const isNew = session === undefined ||

@@ -1,68 +1,31 @@
 /**
- * Reads and checks the `versions` of a state machine.
+ * Compares the version of a state machine with that of its state.
  *
  * @module
  */
 import { RaftError, type RaftErrorOptions } from "../contracts/errors.ts";
-import type {
-  ExtendedMachine,
-  MachineVersions,
-} from "../contracts/state_machine.ts";
+import type { MachineVersions } from "../contracts/state_machine.ts";
 import { describeFound } from "../util/describe_value.ts";
 
 /**
- * Returns a copy of the machine's versions, or `null` if it has none.
+ * Returns the versions of a machine with a `commandVersion`, or else `null`.
  *
- * @param before The result of the previous call.
  * @param committed The `commandVersion` that the group has committed.
- * @throws {TypeError} If they are malformed, or if the machine lacks `fork`.
+ * @throws {TypeError} If `own` is malformed.
  */
-export function readVersions(
-  machine: Pick<
-    ExtendedMachine<unknown, unknown, unknown, unknown>,
-    "commandVersion" | "fork" | "versions"
-  >,
-  before: MachineVersions | null,
+export function declaredVersions(
+  own: number | undefined,
   committed: number,
 ): MachineVersions | null {
-  const { commandVersion: own, fork } = machine;
-  const isDeclared = fork === undefined && own !== undefined;
-  const versions: MachineVersions | undefined = isDeclared
-    ? { own, stored: committed, oldest: committed }
-    : machine.versions;
-  if (versions === undefined && before === null) return null;
-  if (fork === undefined && !isDeclared) {
-    throw new TypeError(
-      "Cannot use the machine's versions: it lacks the method fork, expected both or neither. A machine without fork declares `commandVersion`",
-    );
+  if (own === undefined) return null;
+  if (Number.isSafeInteger(own) && own >= 1) {
+    return { own, stored: committed, oldest: committed };
   }
-  const read = (
-    name: "own" | "stored" | "oldest" | "checkedPercent",
-    min: number,
-    max = Infinity,
-  ) => {
-    const value = versions?.[name] ?? NaN;
-    if (Number.isSafeInteger(value) && value >= min && value <= max) {
-      return value;
-    }
-    const label = isDeclared ? "`commandVersion`" : name;
-    const range = max === Infinity
-      ? `of at least ${min}`
-      : `from ${min} to ${max}`;
-    throw new TypeError(
-      `Cannot use the machine's versions: ${label} is ${
-        describeFound(versions?.[name])
-      }, expected a whole number ${range}`,
-    );
-  };
-  return {
-    own: read("own", before?.own ?? 1, before?.own),
-    stored: read("stored", 0),
-    oldest: read("oldest", 0),
-    ...versions?.problem !== undefined && { problem: String(versions.problem) },
-    ...versions?.checkedPercent !== undefined &&
-      { checkedPercent: read("checkedPercent", 0, 99) },
-  };
+  throw new TypeError(
+    `Cannot use the machine: \`commandVersion\` is ${
+      describeFound(own)
+    }, expected a whole number of at least 1`,
+  );
 }
 
 /**

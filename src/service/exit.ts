@@ -5,7 +5,7 @@
  */
 import { messageOf, type RaftErrorCode } from "../contracts/errors.ts";
 import { isObject } from "../util/is_object.ts";
-import { logOf, logWritten } from "../util/log.ts";
+import { DEFAULT_LOG, logWritten } from "../util/log.ts";
 import { ownProcess } from "../util/signals.ts";
 import { sleep } from "../util/timers.ts";
 
@@ -74,7 +74,7 @@ export function exitCodeOf(error: unknown): ExitCode {
 export function exitWithError(error: unknown): Promise<never> {
   const { cause, code } = isObject(error) ? error : {};
   const prefix = typeof code === "string" ? `${code}: ` : "";
-  logOf().write("error", "start", prefix + messageOf(error), {
+  DEFAULT_LOG.write("error", "start", prefix + messageOf(error), {
     cause: code === "machineFailed" ? cause : undefined,
   });
   return exitAfterLog(exitCodeOf(error));

@@ -5,7 +5,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import { findCatalog, untilCatalog } from "../catalog/registry.ts";
+import { untilCatalog, widenCatalog } from "../catalog/host_catalog.ts";
 import type { Catalog } from "../catalog/types.ts";
 import {
   abortSignal,
@@ -159,7 +159,7 @@ export function shutDownOnSignal(
   options: ShutdownOptions = {},
 ): Promise<ExitCode> {
   const { member } = parseOptions(ACTION, TARGET, {
-    member: findCatalog(target)?.host ?? target,
+    member: widenCatalog(target),
   });
   return new Shutdown(member, parseOptions(ACTION, OPTIONS, options)).run();
 }
@@ -239,7 +239,7 @@ class Shutdown {
 
   /** Without its catalog, a host would neither start nor delete groups. */
   async #watchCatalog(): Promise<void> {
-    const { catalog } = await untilCatalog(this.#target);
+    const catalog = await untilCatalog(this.#target);
     const reason = await catalog.member.closed;
     if (reason.code === "stopped") return;
     if (reason.code === "removed") {

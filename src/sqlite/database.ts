@@ -6,7 +6,6 @@
 import * as z from "zod/mini";
 import { checkOptions, wholeNumber } from "../codec/options.ts";
 import { messageOf } from "../contracts/errors.ts";
-import { DATABASES } from "../contracts/sql_access.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
 import { sleep } from "../util/timers.ts";
@@ -65,7 +64,7 @@ export function createDatabase(
 ): Database & { importOnce(path: string, wait: WaitOptions): Promise<void> } {
   const writer = new Writer(group, machine, settings);
   const context = { ...settings, group, machine, writer };
-  DATABASES.set(group, createSqlAccess(context));
+  machine.sqlAccess = createSqlAccess(context);
   return new MemberDatabase(context);
 }
 

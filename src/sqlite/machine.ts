@@ -13,6 +13,8 @@ import { join } from "node:path";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { hashInteger } from "../codec/hash.ts";
 import { frameChunks, SnapshotFrameWriter } from "../codec/snapshot_frames.ts";
+import { setInternals } from "../contracts/machine_internals.ts";
+import type { SqlAccess } from "../contracts/sql_access.ts";
 import type {
   CommittedCommand,
   DiskMachine,
@@ -71,7 +73,6 @@ export class SqliteMachine
     DiskMachine,
     MachineHooks<Part, never> {
   readonly command: Schema<Part> = PART;
-  readonly copiesBytes = true;
   readonly scratch: Scratch;
   summary: Summary = {
     version: 0,
@@ -83,6 +84,8 @@ export class SqliteMachine
   isApplying = false;
   /** Called after each applied part, and with no arguments after a restore. */
   onApplied: ((part?: Part, isAccepted?: boolean) => void) | undefined;
+  /** Set when the database is open. */
+  sqlAccess: SqlAccess | undefined;
   readonly #directory: CacheDirectory;
   readonly #options: ConnectionOptions;
   #state: StateFile | undefined;
@@ -96,6 +99,7 @@ export class SqliteMachine
     );
     this.#options = options;
     this.scratch = new Scratch(this, this.#directory, options);
+    setInternals(this, { copiesBytes: true, sqlAccess: () => this.sqlAccess });
   }
 
   get state(): StateFile {

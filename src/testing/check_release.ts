@@ -72,12 +72,12 @@ export async function checkRelease(
       unknown,
       unknown
     >;
-    if (machine.checkRelease === undefined) {
+    const runner = new MachineRunner(machine);
+    if (runner.internals.checkRelease === undefined) {
       throw new TypeError(`${ACTION}: expected a machine of defineMachine()`);
     }
-    const runner = new MachineRunner(machine);
     await runner.restore(manifest, reader.chunks());
-    machine.checkRelease(maxEntryBytes, true);
+    runner.internals.checkRelease(maxEntryBytes, true);
     do runner.checkRelease(maxEntryBytes); while (
       runner.versions?.checkedPercent !== undefined
     );

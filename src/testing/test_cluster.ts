@@ -24,8 +24,8 @@ import { SystemClock } from "../util/clock.ts";
 import { describeFound } from "../util/describe_value.ts";
 import { getRealTime } from "./real_time.ts";
 import { withVirtualGlobals } from "./virtual_globals.ts";
-import { attachProblems, findProblemList } from "../contracts/problem_list.ts";
-import { attachLog, logOf } from "../util/log.ts";
+import { findProblemList } from "../contracts/problem_list.ts";
+import { DEFAULT_LOG } from "../util/log.ts";
 
 type AnyMachine = ExtendedMachine<unknown, unknown, unknown, unknown>;
 
@@ -322,8 +322,7 @@ class Cluster<NewMachine extends () => unknown>
     const problems = findProblemList(group);
     if (problems !== undefined) {
       // A test's author needs the stack of a handler's bug.
-      attachLog(problems, logOf().ofMember(group.group, id));
-      attachProblems(own, problems);
+      problems.log = DEFAULT_LOG.ofMember(group.group, id);
     }
     const due = () => {
       if (latest?.at === this.#elapsed) return latest.due;

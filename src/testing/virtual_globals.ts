@@ -5,7 +5,11 @@
  *
  * @module
  */
-import type { MachineFork } from "../contracts/state_machine.ts";
+import {
+  INTERNALS,
+  internalsOf,
+  type MachineInternals,
+} from "../contracts/machine_internals.ts";
 
 /** What the handlers see in place of the runtime's clocks and entropy. */
 export interface VirtualGlobals {
@@ -20,12 +24,10 @@ export interface VirtualGlobals {
 type Method = (...args: unknown[]) => unknown;
 type Replacement = readonly [owner: object, name: string, value: unknown];
 
-/** The methods that may run handlers or read the clock, besides `fork`. */
+/** The public methods that may run handlers or read the clock. */
 const WITH_HANDLERS: readonly PropertyKey[] = [
-  "checkRelease",
   "dueCommands",
   "inspect",
-  "problems",
   "query",
 ];
 
@@ -33,34 +35,40 @@ const WITH_HANDLERS: readonly PropertyKey[] = [
  * Returns a machine that behaves like `machine`, but sees `globals`.
  *
  * @param overrides Replace methods of the machine, and also see `globals`.
+ * @param internals Replace those of the machine. All hooks see `globals`.
  */
 export function withVirtualGlobals<Machine extends object>(
   machine: Machine,
   globals: VirtualGlobals,
   overrides: Partial<Machine> = {},
+  internals: MachineInternals = internalsOf(machine),
 ): Machine {
   const replacements = replacementsFor(globals);
   const virtual =
     <Args extends unknown[], T>(work: (...args: Args) => T) =>
     (...args: Args) => withReplaced(replacements, () => work(...args));
-  const wrap = (name: PropertyKey, method: Method): Method => {
-    if (WITH_HANDLERS.includes(name)) return virtual(method);
-    if (name !== "fork") return method;
-    return (): MachineFork<unknown> => {
-      const fork = virtual(method)() as MachineFork<unknown>;
-      return { execute: virtual(fork.execute.bind(fork)) };
+  const hooks: Record<string, unknown> = { ...internals };
+  const { fork } = internals;
+  if (fork !== undefined) {
+    hooks.fork = () => {
+      const own = fork();
+      return { execute: virtual(own.execute.bind(own)) };
     };
-  };
+  }
+  for (const [name, hook] of Object.entries(hooks)) {
+    if (typeof hook === "function") hooks[name] = virtual(hook as Method);
+  }
   // Proxy a stand-in, because a proxy cannot replace the methods of a frozen
   // target. Methods are bound to the machine for the sake of its private
   // fields.
   return new Proxy<Machine>(Object.create(machine), {
     get(_, name) {
+      if (name === INTERNALS) return hooks;
       const value = Reflect.get(overrides, name) ?? Reflect.get(machine, name);
       // A schema can be a function with properties.
-      return typeof value === "function" && name !== "command"
-        ? wrap(name, value.bind(machine))
-        : value;
+      if (typeof value !== "function" || name === "command") return value;
+      const method: Method = value.bind(machine);
+      return WITH_HANDLERS.includes(name) ? virtual(method) : method;
     },
     set: (_, name, value) => Reflect.set(machine, name, value),
   });

@@ -209,16 +209,21 @@ export async function logWritten(): Promise<void> {
   await standardError?.written();
 }
 
-/** The log of each host, member and machine. It is not part of their API. */
-const LOGS = new WeakMap<object, Log>();
-const DEFAULT_LOG = new Log(toStandardError, "the member");
+/** For lines that belong to no host. Bundles that write none can drop it. */
+export const DEFAULT_LOG: Log = /* @__PURE__ */ new Log(
+  toStandardError,
+  "the member",
+);
 
-/** Makes `log` the result of {@linkcode logOf} for `owner`. */
-export function attachLog(owner: object, log: Log): void {
-  LOGS.set(owner, log);
+/** The key of {@linkcode LogOwner}, which keeps the log out of the public API. */
+export const LOG: unique symbol = Symbol("log");
+
+/** A host or a member. */
+export interface LogOwner {
+  readonly [LOG]: Log;
 }
 
-/** Returns the log of a host, a member or a machine, or else the default log. */
-export function logOf(owner?: object): Log {
-  return (owner && LOGS.get(owner)) ?? DEFAULT_LOG;
+/** Returns the default log for an application's stand-in for a host or member. */
+export function logOf(hostOrMember: object): Log {
+  return (hostOrMember as Partial<LogOwner>)[LOG] ?? DEFAULT_LOG;
 }

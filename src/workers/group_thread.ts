@@ -8,7 +8,7 @@ import type { GroupId } from "../core/types.ts";
 import { envelopesBytes } from "../contracts/envelopes.ts";
 import { RaftError } from "../contracts/errors.ts";
 import { systemClock } from "../util/clock.ts";
-import { attachLog, Log, type LogSink } from "../util/log.ts";
+import { Log, type LogSink } from "../util/log.ts";
 import { logStop } from "../host/engine/event_log.ts";
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import type {
@@ -157,15 +157,13 @@ export class GroupThread {
           rpc: this.rpc,
           number,
           clock: this.#viewClock,
+          log: this.#log.ofMember(view.status.group, view.status.id),
           maxPendingCount: maxPendingCount + maxPendingReads,
           maxPendingBytes,
           maxEntryBytes: options.limits.maxEntryBytes ??
             DEFAULT_CONFIG.maxEntryBytes,
           host: this,
         }, view);
-        const log = this.#log.ofMember(group.group, group.id);
-        attachLog(group, log);
-        attachLog(group.ownProblems, log);
         this.#electionTicks = Math.max(this.#electionTicks, electionTicks);
         resolve(group);
       };

@@ -68,6 +68,7 @@ import type {
   GroupStatus,
   StopReason,
 } from "../contracts/status.ts";
+import { LOG, type Log, type LogOwner } from "../util/log.ts";
 import { deepCopy, type RpcChannel } from "./rpc_channel.ts";
 import {
   FREQUENT,
@@ -82,13 +83,18 @@ import {
   MAX_VALUE_BYTES,
 } from "../codec/value_size.ts";
 import type { Problem } from "../contracts/problems.ts";
-import { attachProblems, ProblemList } from "../contracts/problem_list.ts";
+import {
+  ProblemList,
+  type ProblemOwner,
+  PROBLEMS,
+} from "../contracts/problem_list.ts";
 
 export interface RemoteGroupOptions {
   readonly rpc: RpcChannel;
   /** Identifies the group in the worker. */
   readonly number: number;
   readonly clock: ViewClock;
+  readonly log: Log;
   /** Maximum number of calls in flight. */
   readonly maxPendingCount: number;
   /** Maximum total size of the commands in flight. */
@@ -107,13 +113,15 @@ const PROPOSALS: ReadonlySet<string> = new Set([
   "leaveJoint",
 ]);
 
-export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
+export class RemoteGroup<C, R, Q, A, E>
+  implements RaftGroup<C, R, Q, A, E>, LogOwner, ProblemOwner {
   readonly closed: Promise<StopReason>;
   readonly commands: Methods<C, CommandOptions>;
   readonly queries: Methods<Q, NamedQueryOptions>;
   readonly #options: RemoteGroupOptions;
   /** The problems that arise on this thread, such as those of backups. */
-  readonly ownProblems: ProblemList = new ProblemList();
+  readonly [PROBLEMS]: ProblemList;
+  readonly [LOG]: Log;
   /** The latest state of the member that this thread knows. */
   #view: GroupView;
   /** As of the latest reply, which can be newer than the view. */
@@ -132,7 +140,8 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
 
   constructor(options: RemoteGroupOptions, view: GroupView) {
     this.#options = options;
-    attachProblems(this, this.ownProblems);
+    this[LOG] = options.log;
+    this[PROBLEMS] = new ProblemList(options.log);
     this.#view = view;
     this.commands = bindCommands(this, view.names);
     this.queries = bindQueries(this, view.names);
@@ -246,12 +255,12 @@ export class RemoteGroup<C, R, Q, A, E> implements RaftGroup<C, R, Q, A, E> {
   }
 
   problems(): readonly Problem[] {
-    return [...this.#view.problems, ...this.ownProblems.review()];
+    return [...this.#view.problems, ...this[PROBLEMS].review()];
   }
 
   explain(): Explanation {
     const { explanation: { reasons, serving }, status } = this.#view;
-    const own = this.ownProblems.review().map(({ message }) => message);
+    const own = this[PROBLEMS].review().map(({ message }) => message);
     const explanation = { serving, reasons: [...reasons, ...own] };
     return this.#isDraining
       ? explainDraining(status, explanation)

@@ -12,7 +12,7 @@ import { copyEnvelope, versionField } from "../contracts/envelopes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { EVENT_OPTIONS } from "../host/calls/call_options.ts";
 import { systemClock } from "../util/clock.ts";
-import { attachLog, Log, toLogSink } from "../util/log.ts";
+import { LOG, Log, toLogSink } from "../util/log.ts";
 import { Outbox } from "../host/engine/outbox.ts";
 import { EventStream } from "../host/engine/event_stream.ts";
 import { startReloadable } from "../host/hot_reload.ts";
@@ -139,6 +139,8 @@ export class WorkerHost<M extends Machines = Machines>
   implements AsyncDisposable {
   /** The address at which other hosts reach this host. */
   readonly address: string;
+  /** @internal */
+  readonly [LOG]: Log;
   readonly #options: Settings;
   readonly #threads: GroupThread[] = [];
   readonly #events = new EventStream<HostEvent>(() =>
@@ -160,6 +162,7 @@ export class WorkerHost<M extends Machines = Machines>
 
   private constructor(options: Settings) {
     this.address = options.address;
+    this[LOG] = new Log(toLogSink(options.log), `host ${this.address}`);
     this.#options = options;
     this.#outbox = new Outbox(options.transport, () => {});
   }
@@ -305,7 +308,6 @@ export class WorkerHost<M extends Machines = Machines>
     // thread.
     const shared = { ...others, log: log === false ? log : undefined };
     const sink = toLogSink(log);
-    attachLog(this, new Log(sink, `host ${this.address}`));
     for (let number = 0; number < workers; number++) {
       const emit = (event: HostEvent) => this.#events.emit(event);
       this.#threads.push(new GroupThread(number, newWorker(), emit, sink));

@@ -4,9 +4,8 @@
  * @module
  */
 import * as z from "zod";
-import { DATABASES } from "../../contracts/sql_access.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
-import { hasTables, type HostView } from "../host_view.ts";
+import { findDatabase, hasTables, type HostView } from "../host_view.ts";
 import type { AdminSettings } from "../options.ts";
 import { type Operation, shareOperation } from "../peers.ts";
 import { NOT_CACHED, unavailable } from "../problem.ts";
@@ -173,7 +172,7 @@ export class Dashboard {
     const own = member && reports.get(member.id);
     const listed = this.#view.list();
     const withData = listed.find(({ member }) =>
-      member && (hasTables(member) || DATABASES.has(member))
+      member && (hasTables(member) || findDatabase(member))
     );
     const groups = listed.flatMap(({ group, member }) =>
       member === undefined ? [] : {

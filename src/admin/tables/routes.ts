@@ -11,15 +11,15 @@ import { fromJson, toExactJson } from "../../codec/json.ts";
 import {
   HandlerBugError,
   HandlerError,
-  REPAIR,
   type Reply,
   unwrapReply,
 } from "../../contracts/named_calls.ts";
-import { DATABASES, type SqlOutput } from "../../contracts/sql_access.ts";
+import type { SqlOutput } from "../../contracts/sql_access.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { LIST_TABLES, SCAN_TABLE } from "../../machines/define/browse.ts";
+import { REPAIR } from "../../machines/define/calls.ts";
 import { logOf } from "../../util/log.ts";
-import { hasTables, type HostView } from "../host_view.ts";
+import { findDatabase, hasTables, type HostView } from "../host_view.ts";
 import { type Parts, resolveGroup } from "../member_routes.ts";
 import {
   json,
@@ -82,7 +82,7 @@ function findMember(context: Context, view: HostView): AnyGroup {
 function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
   const { guard, settings: { timeoutMs }, view } = parts;
   const openReader = (context: Context): TableReader => {
-    const db = DATABASES.get(view.get(resolveGroup(context, view)));
+    const db = findDatabase(view.get(resolveGroup(context, view)));
     if (db !== undefined) return readSqlTables(db, timeoutMs);
     const member = findMember(context, view);
     const ask = async <T>(name: string, input?: unknown) =>
@@ -176,7 +176,7 @@ function addSqlRoute(app: OpenAPIHono, { guard, settings, view }: Parts): void {
     responses: returns(sqlOutputSchema),
   }, async (c) => {
     const member = view.get(resolveGroup(c, view));
-    const db = DATABASES.get(member);
+    const db = findDatabase(member);
     if (db === undefined) {
       const message =
         `Cannot run SQL: group ${member.group} is not from openDatabase()`;

@@ -360,7 +360,7 @@ export class Proposals<R> {
   #isSuspect({ lostCount, lostIn }: Proposal<R>): boolean {
     const { core, runner } = this.#context;
     return lostCount >= MAX_LEADERS && core.term > lostIn &&
-      runner.names !== undefined;
+      runner.internals.names !== undefined;
   }
 
   #canSubmit({ forward }: Proposal<R>): boolean {

@@ -81,7 +81,7 @@ export class MemberContext<C = unknown, R = unknown, Q = unknown, A = unknown> {
     this.idleLinks = new IdleLinks(core, engine, peers);
     this.runner = runner;
     // The other half is for encoding the effect, and for the next heartbeat.
-    runner.limitCallTime(this.electionMs / 2);
+    runner.internals.limitCallTime?.(this.electionMs / 2);
     this.applier = new Applier(runner, engine.clock);
     const { electionTicks, maxEntryBytes } = settings.core;
     this.upgrades = new Upgrades({

@@ -32,7 +32,7 @@ import { Connections, type GroupPeers, type Sender } from "./connections.ts";
 import { HostRequests } from "./host_requests.ts";
 import { Outbox } from "./outbox.ts";
 import { HostEventLog } from "./event_log.ts";
-import { attachLog, type Log } from "../../util/log.ts";
+import type { Log } from "../../util/log.ts";
 import { EventStream } from "./event_stream.ts";
 import { WritePipeline } from "./write_pipeline.ts";
 import { Tasks } from "../../util/tasks.ts";
@@ -208,9 +208,8 @@ export class HostEngine implements TransportHandler {
   readonly #incomplete = new Set<Participant>();
   readonly #absenceTicker: Ticker;
   /** The problems that affect all members. */
-  readonly problems: ProblemList = new ProblemList(() => {
-    for (const member of this.#members.values()) this.reportChange(member);
-  });
+  readonly problems: ProblemList;
+  readonly log: Log;
   readonly #inspectionTicker: Ticker;
   #storageProblems: OpenedStorage["problems"];
   #diskProblems: readonly Problem[] = [];
@@ -288,7 +287,10 @@ export class HostEngine implements TransportHandler {
       tickMs: INSPECTION_MS,
       onTick: () => this.#inspect(),
     });
-    attachLog(this.problems, options.log);
+    this.log = options.log;
+    this.problems = new ProblemList(options.log, () => {
+      for (const member of this.#members.values()) this.reportChange(member);
+    });
     this.problems.add(() => options.transport.problems?.() ?? []);
     this.problems.add(() => this.#diskProblems);
   }

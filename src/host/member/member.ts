@@ -26,6 +26,7 @@ import type {
 } from "../../core/types.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import { isUnfit } from "../../rsm/versions.ts";
+import type { Log } from "../../util/log.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import { noop } from "../../util/tasks.ts";
 import type { Batches } from "../calls/batches.ts";
@@ -106,6 +107,7 @@ export class Member<C, R, Q, A> implements Participant {
   readonly checks: StateChecks;
   readonly feed: Feed;
   readonly meter: WriteMeter;
+  readonly log: Log;
   readonly problems: ProblemList;
   /**
    * Resolves when the member has stopped, its background work is done, all
@@ -177,7 +179,12 @@ export class Member<C, R, Q, A> implements Participant {
     );
     this.feed = runner.feed = new Feed(context, this.checks);
     this.snapshots = new Snapshots(context, options.restored);
-    this.problems = new ProblemList(() => context.engine.reportChange(this));
+    this.log = context.engine.log.ofMember(context.group, context.id);
+    this.problems = new ProblemList(
+      this.log,
+      () => context.engine.reportChange(this),
+    );
+    runner.internals.watchProblems?.(() => this.problems.review());
     this.problems.add(() => findProblems(context, this));
     this.problems.add(() => context.pace.problems());
   }

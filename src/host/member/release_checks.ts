@@ -7,7 +7,7 @@ import { classifyRelease } from "../../contracts/envelopes.ts";
 import type { LogIndex } from "../../core/types.ts";
 import type { MemberContext } from "../context/context.ts";
 
-/** Calls `checkRelease` of the state machine; see `MachineHooks`. */
+/** Calls `MachineInternals.checkRelease`. */
 export class ReleaseChecks {
   /** True if this turn should call {@linkcode runSlice}. */
   isDue = false;

@@ -8,12 +8,8 @@
  */
 import { encodeCborBriefly } from "../../codec/cbor.ts";
 import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
-import {
-  type NamedCall,
-  REPAIR,
-  type Reply,
-} from "../../contracts/named_calls.ts";
-import type { MachineFork } from "../../contracts/state_machine.ts";
+import type { MachineFork } from "../../contracts/machine_internals.ts";
+import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { LogIndex } from "../../core/types.ts";
 import {
   BATCH,
@@ -31,6 +27,7 @@ import {
   MIGRATE,
   parseCall,
   parseInput,
+  REPAIR,
   toErrorReply,
 } from "./calls.ts";
 import { CallContext, type Place } from "./command_context.ts";
@@ -54,7 +51,7 @@ export interface ForkSource {
   readonly release: Release;
   readonly view: StateView;
   readonly problems: MachineProblems;
-  /** See `limitCallTime` of `MachineHooks`. */
+  /** See `MachineInternals.limitCallTime`. */
   readonly budgetMs: number;
   /** The applied state. */
   readonly store: Store;
@@ -68,7 +65,7 @@ export interface ForkSource {
   retryMigration(): void;
 }
 
-type NewEntry = Parameters<MachineFork<unknown>["execute"]>[1];
+type NewEntry = Parameters<MachineFork["execute"]>[1];
 
 /** What one call did. Nothing of it is staged yet. */
 interface Executed<Outcome = Reply> {
@@ -106,8 +103,8 @@ const REBASE_WRITES = 1_024;
  */
 const IDLE_REBASE_WRITES = 256;
 
-/** See `ForkingMachine`. */
-export class Fork implements MachineFork<unknown> {
+/** See `MachineInternals.fork`. */
+export class Fork implements MachineFork {
   readonly #source: ForkSource;
   /** The state after all effects so far. `undefined` before the upgrade. */
   #store: StagedStore | undefined;

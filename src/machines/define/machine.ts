@@ -6,17 +6,11 @@
  */
 import { formatCursor } from "../../codec/cursor.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import type {
-  CallNames,
-  NamedCall,
-  Reply,
-} from "../../contracts/named_calls.ts";
-import type { Problem } from "../../contracts/problems.ts";
+import { setInternals } from "../../contracts/machine_internals.ts";
+import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type {
   CommittedCommand,
   DueCommands,
-  ForkingMachine,
-  MachineFork,
   MachineHooks,
   MachineVersions,
   Schema,
@@ -38,6 +32,7 @@ import {
   parseEffect,
   parseInput,
   parseProposedCall,
+  REPAIR,
   toErrorReply,
 } from "./calls.ts";
 import { Fork, type ForkSource } from "./fork.ts";
@@ -64,11 +59,8 @@ const MIGRATION_RETRY_MS = 60_000;
 export class TableMachine
   implements
     StateMachine<unknown, Reply, unknown, Reply>,
-    ForkingMachine<unknown>,
     MachineHooks<unknown> {
   readonly command: Schema<unknown> = { parse: parseProposedCall };
-  readonly copiesBytes = true;
-  readonly names: CallNames;
   readonly #planner = new TimerPlanner();
   readonly #own: { -readonly [Name in keyof ForkSource]: ForkSource[Name] };
   /**
@@ -84,7 +76,7 @@ export class TableMachine
 
   constructor(shared: Release) {
     const release = { ...shared }; // See `setDefaultKeyBytes`.
-    this.names = {
+    const names = {
       commands: [...release.commands.keys()],
       queries: [...release.queries.keys()],
       inputs: new Map(
@@ -93,7 +85,7 @@ export class TableMachine
         ) => [name, input]),
       ),
     };
-    const problems = new MachineProblems(release, this);
+    const problems = new MachineProblems(release);
     this.#own = {
       release,
       view: new StateView(release),
@@ -110,34 +102,21 @@ export class TableMachine
       retryMigration: () => this.#migrateAt = 0,
     };
     this.#check = new ReleaseCheck(this.#own.store, release, this.#own.view);
-  }
-
-  get versions(): MachineVersions {
-    const [stored, oldest] = this.#own.store.versions;
-    const own = this.#own.release.version;
-    return { own, stored, oldest, ...this.#check.status };
-  }
-
-  checkRelease(maxEntryBytes: number, isForced = false): void {
-    if (isForced) this.#check.force();
-    this.#check.runSlice(maxEntryBytes, this.#own.budgetMs);
-  }
-
-  /** Polled on every member, so each entry must be cheap to derive. */
-  problems(): Problem[] {
-    return this.#own.problems.list(this.#own.store);
-  }
-
-  fork(): MachineFork<unknown> {
-    return new Fork(this.#own);
-  }
-
-  limitCallTime(ms: number): void {
-    this.#own.budgetMs = ms;
-  }
-
-  setDefaultKeyBytes(bytes: number): void {
-    this.#own.release.defaultKeyBytes = bytes;
+    setInternals(this, {
+      copiesBytes: true,
+      names,
+      fork: () => new Fork(this.#own),
+      versions: () => this.#versions(),
+      checkRelease: (maxEntryBytes, isForced = false) => {
+        if (isForced) this.#check.force();
+        this.#check.runSlice(maxEntryBytes, this.#own.budgetMs);
+      },
+      isRepair: (request) => Object(request).name === REPAIR,
+      problems: () => problems.list(this.#own.store),
+      watchProblems: (review) => problems.onBug = review,
+      limitCallTime: (ms) => this.#own.budgetMs = ms,
+      setDefaultKeyBytes: (bytes) => release.defaultKeyBytes = bytes,
+    });
   }
 
   apply(entries: readonly CommittedCommand<unknown>[]): Reply[] {
@@ -253,6 +232,12 @@ export class TableMachine
     const { release, store, view } = this.#own;
     this.#check = new ReleaseCheck(store, release, view);
     this.#upgraded = undefined;
+  }
+
+  #versions(): MachineVersions {
+    const [stored, oldest] = this.#own.store.versions;
+    const own = this.#own.release.version;
+    return { own, stored, oldest, ...this.#check.status };
   }
 
   #beginRead(): Transaction {

@@ -5,7 +5,6 @@
  */
 import { messageOf } from "../../contracts/errors.ts";
 import { HandlerError } from "../../contracts/named_calls.ts";
-import { findProblemList } from "../../contracts/problem_list.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import { checkKeyCapacity } from "./idempotency.ts";
 import { decodeKey } from "./keys.ts";
@@ -28,16 +27,17 @@ interface Bug {
 }
 
 export class MachineProblems {
+  /** Called for each new bug of a handler. */
+  onBug: (() => void) | undefined;
   readonly #release: Release;
-  readonly #machine: object;
   #bugs: Bug[] = [];
   #migrationError: Error | undefined;
 
-  constructor(release: Release, machine: object) {
-    this.#machine = machine;
+  constructor(release: Release) {
     this.#release = release;
   }
 
+  /** Polled on every member, so each entry must be cheap to derive. */
   list(store: Store): Problem[] {
     this.#bugs = this.#bugs.filter(({ seenAt }) =>
       Date.now() - seenAt < BUG_MS
@@ -69,7 +69,7 @@ export class MachineProblems {
     const problem = { code: "handlerBug", subject, message, cause };
     this.#bugs.push({ name, problem, seenAt });
     // A query does not wake a quiesced member, which would log the bug.
-    findProblemList(this.#machine)?.review();
+    this.onBug?.();
   }
 
   timerFailed(name: string, cause: unknown): void {

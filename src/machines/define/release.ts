@@ -13,7 +13,7 @@ import { fingerprint } from "./fingerprint.ts";
 import { guardMigration } from "./row_migration.ts";
 import { createValidator, type RowValidator, SCHEMA } from "./row_schema.ts";
 import { FIELDS } from "./store.ts";
-import { declaredSchemas, Table } from "./table.ts";
+import { schemasOf, Table } from "./table.ts";
 import type { RowMigration } from "./transaction.ts";
 import { encodeBriefly } from "./values.ts";
 import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
@@ -148,7 +148,7 @@ export function parseDefinition(given: unknown): Release {
   for (const [name, value] of checkedEntries(definition.state)) {
     if (value instanceof Table) {
       tables.push(name);
-      const schemas = declaredSchemas.get(value);
+      const schemas = schemasOf(value);
       if (schemas) validators.set(name, createValidator(name, schemas));
     } else {
       defaults.set(
@@ -180,7 +180,7 @@ function listDemands(
 ): unknown {
   const data = Object.entries(state).map(([name, value]) => [
     name,
-    value instanceof Table ? declaredSchemas.get(value) : "field",
+    value instanceof Table ? schemasOf(value) : "field",
   ]);
   const inputs = Object.entries(commands).map((
     [name, { input }],

@@ -30,9 +30,14 @@ type RowAccess = (access: "read" | "write") => Rows;
 const accesses = new WeakMap<object, RowAccess>();
 
 /** Kept outside the class, so that they are not part of its public type. */
-export const declaredSchemas: WeakMap<object, TableSchemas> = new WeakMap();
+const declaredSchemas = new WeakMap<object, TableSchemas>();
 
 const SCHEMAS = z.strictObject({ key: SCHEMA, row: SCHEMA });
+
+/** Returns `undefined` for a table that was declared without schemas. */
+export function schemasOf(table: object): TableSchemas | undefined {
+  return declaredSchemas.get(table);
+}
 
 /** Returns a table whose methods use `access`. */
 export function boundTable(access: RowAccess): Table {

@@ -6,7 +6,6 @@
  */
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type {
-  ForkingMachine,
   MachineHooks,
   Schema,
   StateMachine,
@@ -270,11 +269,8 @@ export interface DefinedMachine<
     CallOf<Queries>,
     ReplyOf<Queries>
   >,
-  ForkingMachine<CallOf<Commands>>,
   MachineHooks<CallOf<Commands>, Event> {
-  /** See {@linkcode ForkingMachine}. */
-  readonly checksCommands?: never;
-  /** See {@linkcode ForkingMachine}. */
+  /** A definition has a `version` instead. */
   readonly commandVersion?: never;
   /** For tests: calls `read` like a query, and propagates its errors. */
   inspect<T>(read: (state: ReadonlyState<State>) => T): T;

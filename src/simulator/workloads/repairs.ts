@@ -6,17 +6,14 @@
  * @module
  */
 import { decodeOwnCbor } from "../../codec/cbor.ts";
-import {
-  REPAIR,
-  type Reply,
-  unwrapReply,
-} from "../../contracts/named_calls.ts";
+import { type Reply, unwrapReply } from "../../contracts/named_calls.ts";
 import {
   LIST_TABLES,
   SCAN_TABLE,
   type StoredPage,
   type TableSize,
 } from "../../machines/define/browse.ts";
+import { REPAIR } from "../../machines/define/calls.ts";
 import { ALL, decodeKey } from "../../machines/define/keys.ts";
 import { computeEtag } from "../../machines/define/repair.ts";
 import { type Timer, TIMERS } from "../../machines/define/timers.ts";

@@ -4,6 +4,7 @@
  * @module
  */
 import { isRaftError } from "../../contracts/errors.ts";
+import { internalsOf } from "../../contracts/machine_internals.ts";
 import type { StopReason } from "../../contracts/status.ts";
 import type { Envelope } from "../../contracts/transport.ts";
 import type { InstallSnapshot, Message } from "../../core/message.ts";
@@ -557,7 +558,9 @@ export class SimGroup implements GroupContext, MemberProgram {
     const { executions, group, releases, world } = this;
     const release = releases.install(id);
     const machine = world.workload.machine(machineDisk, { group, id, release });
-    if (release === 1) releases.firstVersion = machine.versions?.own ?? 0;
+    if (release === 1) {
+      releases.firstVersion = internalsOf(machine).versions?.().own ?? 0;
+    }
     releases.commandVersions.add(machine.commandVersion ?? 1);
     const random = this.#handlerRandom;
     return new Handlers(machine, { world, executions, clock, random, release });

@@ -6,10 +6,14 @@
  */
 import type { Batch, CallOutcome } from "../../codec/batch.ts";
 import { messageOf } from "../../contracts/errors.ts";
-import { REPAIR } from "../../contracts/named_calls.ts";
+import {
+  internalsOf,
+  type MachineFork,
+  type MachineInternals,
+} from "../../contracts/machine_internals.ts";
 import type {
   CommittedCommand,
-  MachineFork,
+  MachineVersions,
 } from "../../contracts/state_machine.ts";
 import type { Entry, EntryId, LogIndex, Term } from "../../core/types.ts";
 import { EXPIRE, FIRE, parseEffect } from "../../machines/define/calls.ts";
@@ -63,7 +67,7 @@ interface RunningCall extends HandlerInputs {
 
 /** A request that a leader has executed, without the calls that it has cut. */
 interface Execution extends HandlerInputs, Untagged {
-  readonly place: Parameters<MachineFork<unknown>["execute"]>[1];
+  readonly place: Parameters<MachineFork["execute"]>[1];
   readonly release: number;
   isRepeated: boolean;
 }
@@ -160,6 +164,7 @@ export class Handlers {
   readonly isDefined: boolean;
   readonly release: number;
   readonly #own: AnyMachine;
+  readonly #internals: MachineInternals;
   readonly #parts: HandlersParts;
   /** Set while a request is executed. */
   #call: RunningCall | undefined;
@@ -168,9 +173,10 @@ export class Handlers {
 
   constructor(own: AnyMachine, parts: HandlersParts) {
     this.#own = own;
+    this.#internals = internalsOf(own);
     this.#parts = parts;
     this.release = parts.release;
-    this.isDefined = own instanceof TableMachine;
+    this.isDefined = isDefined(own);
     const globals = {
       wallNow: () => this.#call?.wallNow ?? this.#wallNow(),
       now: () => {
@@ -179,7 +185,15 @@ export class Handlers {
       },
       random: () => (this.#call?.random ?? parts.random.float)(),
     };
-    this.machine = withVirtualGlobals(own, globals, this.#overrides());
+    const { fork } = this.#internals;
+    this.machine = withVirtualGlobals(own, globals, this.#overrides(), {
+      ...this.#internals,
+      fork: fork && (() => this.#recording(fork())),
+    });
+  }
+
+  get versions(): MachineVersions | null {
+    return this.#internals.versions?.() ?? null;
   }
 
   get isFaulty(): boolean {
@@ -196,9 +210,9 @@ export class Handlers {
     const { executions, world: { marks, options, time, workload } } =
       this.#parts;
     const { machine, release } = this;
-    machine.checkRelease?.(maxEntryBytes);
-    const { versions = null } = machine;
-    if (workload.exposesFault && !isUnfit(versions) && isInspectable(machine)) {
+    internalsOf(machine).checkRelease?.(maxEntryBytes);
+    const { versions } = this;
+    if (workload.exposesFault && !isUnfit(versions) && isDefined(machine)) {
       executions.isFaultExposed ||=
         machine.inspect(workload.exposesFault) === true;
     }
@@ -210,8 +224,8 @@ export class Handlers {
   }
 
   get hasTimerSetAside(): boolean {
-    return this.#own instanceof TableMachine &&
-      this.#own.problems().some(({ code }) => code === "timerSetAside");
+    const problems = this.#internals.problems?.() ?? [];
+    return problems.some(({ code }) => code === "timerSetAside");
   }
 
   /** True if a timer is due or a migration is unfinished. */
@@ -234,7 +248,7 @@ export class Handlers {
       now: () => execution.now,
       random: seededRandom(execution.seed),
     });
-    const expected = machine.fork?.().execute(
+    const expected = internalsOf(machine).fork?.().execute(
       execution.request,
       execution.place,
     );
@@ -270,10 +284,10 @@ export class Handlers {
   checkInvariant(describe: () => string): void {
     const { invariant } = this.#parts.world.workload;
     if (invariant === undefined) return;
-    if (this.isFaulty || isUnfit(this.#own.versions ?? null)) return;
+    if (this.isFaulty || isUnfit(this.versions)) return;
     let cause: unknown = "it returned false";
     try {
-      const result = isInspectable(this.machine)
+      const result = isDefined(this.machine)
         ? this.machine.inspect(invariant)
         : invariant(this.#own);
       if (withoutPromise(result) !== false) return;
@@ -310,10 +324,8 @@ export class Handlers {
   }
 
   #overrides(): Partial<AnyMachine> {
-    const fork = this.#own.fork?.bind(this.#own);
     const dueCommands = this.#own.dueCommands?.bind(this.#own);
     return {
-      ...fork && { fork: () => this.#recording(fork()) },
       query: (...args) => {
         const answer = this.#own.query(...args);
         this.#collectProblems();
@@ -328,12 +340,12 @@ export class Handlers {
     };
   }
 
-  #recording(fork: MachineFork<unknown>): MachineFork<unknown> {
+  #recording(fork: MachineFork): MachineFork {
     const { executions, random, release } = this.#parts;
     return {
       execute: (given, place) => {
         // Any release may execute a repair, which must not raise the version.
-        const isRepair = isRecord(given) && given.name === REPAIR;
+        const isRepair = this.#internals.isRepair?.(given) === true;
         if (this.isFaulty && !isRepair) {
           const text = `A faulty release executes entry ${place.index}`;
           this.#parts.world.time.fail(
@@ -341,7 +353,7 @@ export class Handlers {
           );
         }
         executions.hasSkippedFirst ||= this.isDefined && release > 1 &&
-          this.#own.versions?.stored === 0;
+          this.versions?.stored === 0;
         let untagged = this.isDefined
           ? removeTags(given)
           : { request: given, tags: [] };
@@ -367,7 +379,7 @@ export class Handlers {
           this.#call = undefined;
           executions.add(
             { ...inputs, ...untagged, place, release, isRepeated: false },
-            isRepair ? 0 : this.#own.versions?.own ?? 0,
+            isRepair ? 0 : this.versions?.own ?? 0,
           );
         }
       },
@@ -395,7 +407,9 @@ export class Handlers {
 
   #collectProblems(): void {
     if (!this.isDefined) return;
-    for (const problem of this.#own.problems?.() ?? []) this.#record(problem);
+    for (const problem of this.#internals.problems?.() ?? []) {
+      this.#record(problem);
+    }
   }
 
   #record({ cause, code, message }: Problem): void {
@@ -420,10 +434,6 @@ function describeRequest({ batch, request }: Untagged): string {
   return describeData(calls.length === 1 ? calls[0] : calls);
 }
 
-interface Inspectable {
-  inspect(read: (state: unknown) => unknown): unknown;
-}
-
-function isInspectable(machine: unknown): machine is Inspectable {
-  return isRecord(machine) && typeof machine.inspect === "function";
+function isDefined(machine: object): machine is TableMachine {
+  return machine instanceof TableMachine;
 }

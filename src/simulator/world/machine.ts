@@ -5,12 +5,15 @@
  * @module
  */
 import { messageOf } from "../../contracts/errors.ts";
-import type { CallNames, NamedCall } from "../../contracts/named_calls.ts";
+import {
+  internalsOf,
+  type MachineFork,
+  setInternals,
+} from "../../contracts/machine_internals.ts";
+import type { NamedCall } from "../../contracts/named_calls.ts";
 import {
   type CommittedCommand,
   type DueCommands,
-  type MachineFork,
-  type MachineVersions,
   type Schema,
   type SnapshotSource,
   type StateMachine,
@@ -61,16 +64,12 @@ export class WatchedMachine
   /** The clients and `dueCommands` have already parsed the commands. */
   readonly command: Schema<unknown> = { parse: (parsed) => parsed };
   readonly commandVersion: number | undefined;
-  readonly copiesBytes: boolean | undefined;
-  readonly names: CallNames | undefined;
   readonly skipRevisions?: (
     count: number,
     index: LogIndex,
   ) => void | Promise<void>;
   readonly close?: () => void | Promise<void>;
-  readonly fork?: () => MachineFork<unknown>;
   readonly eventsOf?: (command: unknown) => readonly unknown[];
-  readonly checkRelease?: (maxEntryBytes: number) => void;
   readonly checksum?: () => number;
   readonly dueCommands?: (
     now: number,
@@ -118,11 +117,21 @@ export class WatchedMachine
     this.handlers = handlers;
     this.#machine = machine;
     this.commandVersion = machine.commandVersion;
-    if (group.world.workload.releaseCount === 2 && machine.fork === undefined) {
+    const internals = internalsOf(machine);
+    const { checkRelease, fork } = internals;
+    if (group.world.workload.releaseCount === 2 && fork === undefined) {
       this.#codec = new CommandCodec(machine);
     }
-    this.copiesBytes = machine.copiesBytes;
-    this.names = machine.names;
+    setInternals(this, {
+      ...internals,
+      fork: fork && (() => this.#watchFork(fork())),
+      checkRelease: checkRelease && ((bytes) => handlers.checkRelease(bytes)),
+      // `Handlers` reports the problems. It also makes handlers slow on purpose,
+      // which must not fail their calls.
+      problems: undefined,
+      watchProblems: undefined,
+      limitCallTime: undefined,
+    });
     this.#group = group;
     this.#member = member;
     this.#process = process;
@@ -150,11 +159,6 @@ export class WatchedMachine
         return this.#flaw?.checksum(right) ?? right;
       };
     }
-    const fork = machine.fork?.bind(machine);
-    if (fork !== undefined) this.fork = () => this.#watchFork(fork());
-    if (handlers.isDefined) {
-      this.checkRelease = (maxBytes) => handlers.checkRelease(maxBytes);
-    }
     const eventsOf = machine.eventsOf?.bind(machine);
     if (eventsOf !== undefined) this.eventsOf = eventsOf;
     if (machine.dueCommands !== undefined) {
@@ -172,10 +176,6 @@ export class WatchedMachine
 
   get appliedIndex(): LogIndex | undefined {
     return this.#machine.appliedIndex;
-  }
-
-  get versions(): MachineVersions | undefined {
-    return this.#machine.versions;
   }
 
   async open(): Promise<void> {
@@ -243,7 +243,7 @@ export class WatchedMachine
     at?: { readonly cursor: string },
   ): unknown {
     this.#expectOpen("query");
-    if (isOutdated(this.versions ?? null)) {
+    if (isOutdated(this.handlers.versions)) {
       this.#check(() =>
         fail(
           "stateMachineSafety",
@@ -345,7 +345,7 @@ export class WatchedMachine
     };
   }
 
-  #watchFork(fork: MachineFork<unknown>): MachineFork<unknown> {
+  #watchFork(fork: MachineFork): MachineFork {
     this.#expectOpen("fork");
     const { marks } = this.#group.world;
     const term = this.#member.core?.term;
@@ -429,13 +429,13 @@ export class WatchedMachine
   #applyAll(
     entries: readonly CommittedCommand<unknown>[],
   ): unknown[] | Promise<unknown[]> {
-    const { stored = 0 } = this.versions ?? {};
+    const { stored = 0 } = this.handlers.versions ?? {};
     const [first] = entries;
     if (first !== undefined && this.#group.world.workload.isRepeatable) {
       this.#check(() => this.handlers.repeat(first));
     }
     const results = this.#work(this.#machine.apply(entries));
-    if (stored > 0 && (this.versions?.stored ?? 0) > stored) {
+    if (stored > 0 && (this.handlers.versions?.stored ?? 0) > stored) {
       this.#group.world.marks.hit("versionRaised");
     }
     return results instanceof Promise

@@ -269,7 +269,7 @@ export class SimMember implements CheckedMember {
       report();
     });
     around(core, "transferLeadership", (transfer, to) => {
-      const { own = 0, stored = 0 } = this.machine?.versions ?? {};
+      const { own = 0, stored = 0 } = this.machine?.handlers.versions ?? {};
       if (core.role === "leader" && own !== stored) {
         const version = this.handle?.status().members
           .find(({ id }) => id === to)?.version ?? -1;

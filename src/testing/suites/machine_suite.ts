@@ -5,6 +5,7 @@
  */
 import { describePlace, NotPlainError } from "../../codec/cbor_writer.ts";
 import { decodeCbor, encodeCbor } from "../../codec/cbor.ts";
+import { internalsOf } from "../../contracts/machine_internals.ts";
 import { CommandCodec } from "../../rsm/command_codec.ts";
 import { copyBytes, joinBytes } from "../../util/bytes.ts";
 import { toParser } from "../../contracts/state_machine.ts";
@@ -382,24 +383,17 @@ class MachineSuite<C, R, Q, A> {
     return { answers, checksum: machine.checksum?.() };
   }
 
-  /** Returns the parsed commands, or their effects if the machine has `fork`. */
+  /** Returns the parsed commands, or their effects for a defined machine. */
   async #logged(): Promise<C[]> {
     const machine = await this.#open();
     const commands = this.#options.commands.map(toParser(machine.command));
-    const before = machine.fork && await readSnapshot(machine);
-    const fork = machine.fork?.();
+    const fork = internalsOf(machine).fork?.();
     if (fork === undefined) return commands;
-    const effects = commands.map((command, at) =>
+    return commands.map((command, at) =>
       roundTrip(
         fork.execute(command, { index: at + 1, term: 1, maxBytes: Infinity }),
-      )
+      ) as C
     );
-    assertSame(
-      await readSnapshot(machine),
-      before,
-      "the snapshot after `execute`",
-    );
-    return effects;
   }
 
   /** Applies a range of the commands as one batch. */
@@ -421,7 +415,7 @@ class MachineSuite<C, R, Q, A> {
     }
     const before = log.map(copyBytes);
     const results = await machine.apply(batch);
-    if (machine.copiesBytes === true) {
+    if (internalsOf(machine).copiesBytes === true) {
       assertSame(log, before, "with copiesBytes, the log after apply");
       // Overwrite the buffers to catch a machine that retains them. A different
       // filler each time makes two such machines disagree.

@@ -231,6 +231,21 @@ const simulatorOrder: readonly string[] = [
   "base/",
 ];
 
+/** Caches and guards whose entries only their own module creates and uses. */
+const privateRegistries: readonly string[] = [
+  "src/admin/backup_handover.ts LISTENING",
+  "src/admin/listener/listen.ts servedInTurn",
+  "src/core/check_conf.ts VERIFIED",
+  "src/host/settings.ts usedMachines",
+  "src/machines/define/table.ts accesses",
+  "src/machines/define/table.ts declaredSchemas",
+  "src/simulator/checks/conf_model.ts KEYS",
+  "src/sqlite/sql_error.ts traced",
+  "src/util/aborts.ts watches",
+  "storage/kv/durable_object.ts inUse",
+  "transports/http/http2/frames.ts anonymousTurns",
+];
+
 /** Programs and tests, which no other part may import. */
 const outside: readonly string[] = [
   "bench",
@@ -510,6 +525,37 @@ describe("Imports of third-party packages", () => {
       /^import (?!type |\* as z from )[^;]*? from "zod(?:\/mini)?";/m.test(text)
     );
     assertEquals(wrong.map(({ path }) => path), []);
+  });
+});
+
+describe("Hidden connections between folders", () => {
+  before(load);
+
+  const findLibrary = (pattern: RegExp) =>
+    sources.filter(({ path }) => path.endsWith(".ts") && isPublic(path))
+      .flatMap(({ path, text }) =>
+        [...text.matchAll(pattern)].map(([, name]) => `${path} ${name}`)
+      ).sort();
+
+  /** Matches the declaration of a weak collection, or of an empty one to fill. */
+  const registry = String
+    .raw`(\w+)(?::[^=;]*)? =\s+new (?:Weak(?:Map|Set)\b|(?:Map|Set)(?:<[^;]*?>)?\(\);)`;
+
+  it("do not use an exported or static registry", () => {
+    const shared =
+      `^(?:export (?:const|let)| +static(?: readonly)?) #?${registry}`;
+    assertEquals(findLibrary(new RegExp(shared, "gm")), []);
+  });
+
+  // Give the object a typed field instead of adding to this list.
+  it("do not use a module-level registry, except for these private ones", () => {
+    const found = findLibrary(new RegExp(`^(?:const|let) ${registry}`, "gm"));
+    assertEquals(found.filter((name) => !privateRegistries.includes(name)), []);
+  });
+
+  it("do not use the name of a built-in command in rsm or host", () => {
+    const found = findLibrary(/("\$[a-z]+"|\b(?:BATCH|REPAIR)\b)/g);
+    assertEquals(found.filter((name) => /^src\/(?:rsm|host)\//.test(name)), []);
   });
 });
 

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { setInternals } from "../../../src/contracts/machine_internals.ts";
 import type {
   CommittedCommand,
   Schema,
@@ -72,12 +73,12 @@ export class SlowJournal extends Journal {
 /** A state machine that returns every command as its result. */
 export class Echo {
   readonly command: Schema<unknown>;
-  /** An echo knows every command, also the output of a transforming schema. */
-  readonly checksCommands = true;
   readonly applied: unknown[] = [];
 
   constructor(command: Schema<unknown> = { parse: (input) => input }) {
     this.command = command;
+    // An echo knows every command, also the output of a transforming schema.
+    setInternals(this, { checksCommands: true });
   }
 
   apply(entries: readonly CommittedCommand<unknown>[]): unknown[] {

@@ -3,7 +3,6 @@ import { assertEquals, assertThrows } from "@std/assert";
 import * as z from "zod";
 import {
   type DiskMachine,
-  type ForkingMachine,
   type Schema,
   toParser,
 } from "../../../src/contracts/state_machine.ts";
@@ -51,41 +50,7 @@ describe("toParser()", () => {
 // The type check runs these tests. They use classes, because an object literal
 // could also fail for an excess property.
 describe("the extensions of a state machine", () => {
-  const versions = { own: 1, stored: 0, oldest: 0 };
   const options = { group: 1, id: 1, members: [] };
-  class Forking extends Journal implements ForkingMachine<string> {
-    fork() {
-      return { execute: (request: string) => request };
-    }
-  }
-
-  it("allow `versions` only with `fork`", () => {
-    class Valid extends Forking {
-      readonly versions = versions;
-    }
-    class Invalid extends Journal {
-      readonly versions = versions;
-    }
-    void ((host: RaftHost) => [
-      host.startGroup({ ...options, machine: new Valid() }),
-      // @ts-expect-error `fork` is missing
-      host.startGroup({ ...options, machine: new Invalid() }),
-    ]);
-  });
-
-  it("allow `checksCommands` only without `fork`", () => {
-    class Valid extends Journal {
-      readonly checksCommands = true;
-    }
-    class Invalid extends Forking {
-      readonly checksCommands = true;
-    }
-    void ((host: RaftHost) => [
-      host.startGroup({ ...options, machine: new Valid() }),
-      // @ts-expect-error `fork` excludes `checksCommands`
-      host.startGroup({ ...options, machine: new Invalid() }),
-    ]);
-  });
 
   it("are checked even if the class does not declare them", () => {
     class Invalid extends Journal {

@@ -8,6 +8,7 @@ import {
 } from "@std/assert";
 import * as z from "zod";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
+import { setInternals } from "../../../src/contracts/machine_internals.ts";
 import { toHex } from "../../../src/util/bytes.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { CommandCodec, isForwardable } from "../../../src/rsm/command_codec.ts";
@@ -275,10 +276,9 @@ describe("CommandCodec.decode()", () => {
   it("returns plain byte arrays, whatever type the log contains (H127)", () => {
     const encoded = codec.encode(command);
     for (const isSharing of [false, true]) {
-      const codec = new CommandCodec({
-        command: schema,
-        copiesBytes: isSharing,
-      });
+      const codec = new CommandCodec(
+        setInternals({ command: schema }, { copiesBytes: isSharing }),
+      );
       for (const data of [encoded, Buffer.from(encoded)]) {
         const { bytes } = codec.decode(data).command as Append;
         assertEquals(Object.getPrototypeOf(bytes), Uint8Array.prototype);

@@ -6,15 +6,15 @@ import {
   assertThrows,
 } from "@std/assert";
 import { decodeCbor, encodeCbor } from "../../../../src/codec/cbor.ts";
+import { setInternals } from "../../../../src/contracts/machine_internals.ts";
+import { defineMachine } from "../../../../src/machines/define/define_machine.ts";
 import { copyBytes, joinBytes, toHex } from "../../../../src/util/bytes.ts";
 import { machineCases } from "../../../../src/testing/mod.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 import type {
   CommittedCommand,
-  MachineFork,
   SnapshotSource,
 } from "../../../../src/contracts/state_machine.ts";
-import { Journal } from "../../../support/host/machines.ts";
 import { plainSamples } from "../../../support/plain_data.ts";
 
 /** A violation of the contract, written as the end of a test name. */
@@ -199,13 +199,13 @@ class Names {
 
 /** A list of byte arrays that promises to copy them. */
 class Blobs {
-  readonly copiesBytes = true;
   readonly command = { parse: (input: unknown) => input as Uint8Array };
   readonly #bug: "keeps" | "changes" | undefined;
   #list: Uint8Array[] = [];
 
   constructor(bug?: "keeps" | "changes") {
     this.#bug = bug;
+    setInternals(this, { copiesBytes: true });
   }
 
   apply(entries: readonly CommittedCommand<Uint8Array>[]): number[] {
@@ -503,30 +503,17 @@ describe("isSame()", () => {
   });
 });
 
-describe("machineCases() for a machine with the method fork", () => {
-  /** @param isLeaking Whether `execute` also changes the machine. */
-  async function runCases(isLeaking: boolean): Promise<void> {
-    class Stamped extends Journal {
-      fork(): MachineFork<string> {
-        return {
-          execute: (request) => {
-            if (isLeaking) this.lines.push(request);
-            return `${request} ${Math.random()}`;
-          },
-        };
-      }
-    }
+describe("machineCases() for a defined machine", () => {
+  it("accepts handlers that are not deterministic", async () => {
     const cases = machineCases({
-      create: () => new Stamped(),
-      commands: ["a", "b", "c", "d"],
-      queries: [null],
+      create: defineMachine({
+        state: { total: 0 },
+        commands: { add: { run: (state) => state.total += Math.random() } },
+        queries: { total: (state) => state.total },
+      }),
+      commands: Array.from({ length: 4 }, () => ({ name: "add" } as const)),
+      queries: [{ name: "total" }],
     });
     for (const { run } of cases) await run();
-  }
-
-  it("accepts effects that are not deterministic", () => runCases(false));
-
-  it("rejects a fork that changes its machine", async () => {
-    await assertRejects(() => runCases(true), Error, "after `execute`");
   });
 });

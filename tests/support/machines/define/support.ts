@@ -6,14 +6,16 @@
 import { assertEquals, assertInstanceOf } from "@std/assert";
 import type { GroupOf } from "../../../../mod.ts";
 import { decodeOwnCbor, encodeCbor } from "../../../../src/codec/cbor.ts";
+import {
+  internalsOf,
+  type MachineFork,
+  type MachineInternals,
+} from "../../../../src/contracts/machine_internals.ts";
 import type {
   NamedCall,
   Reply,
 } from "../../../../src/contracts/named_calls.ts";
-import type {
-  ExtendedMachine,
-  MachineFork,
-} from "../../../../src/contracts/state_machine.ts";
+import type { ExtendedMachine } from "../../../../src/contracts/state_machine.ts";
 import { unwrapReply } from "../../../../src/contracts/named_calls.ts";
 import type { GroupOptions } from "../../../../src/host/options.ts";
 import { TableMachine } from "../../../../src/machines/define/machine.ts";
@@ -38,6 +40,21 @@ export function untyped(newMachine: () => unknown): TableMachine {
   const machine = newMachine();
   assertInstanceOf(machine, TableMachine);
   return machine;
+}
+
+type DefinedHook =
+  | "checkRelease"
+  | "fork"
+  | "limitCallTime"
+  | "problems"
+  | "versions";
+
+/** Returns the internals of a defined machine, which has all of these hooks. */
+export function hooksOf(
+  machine: object,
+): { [Name in DefinedHook]: NonNullable<MachineInternals[Name]> } {
+  assertInstanceOf(machine, TableMachine);
+  return internalsOf(machine) as ReturnType<typeof hooksOf>;
 }
 
 export async function snapshotBytes(
@@ -65,12 +82,12 @@ export class Leader {
   readonly log: Uint8Array[] = [];
   readonly events: unknown[] = [];
   #machine: TableMachine;
-  #fork: MachineFork<unknown>;
+  #fork: MachineFork;
   #appliedIndex = 0;
 
   constructor(newMachine: () => unknown) {
     this.#machine = untyped(newMachine);
-    this.#fork = this.#machine.fork();
+    this.#fork = hooksOf(this.#machine).fork();
   }
 
   get machine(): TableMachine {
@@ -79,7 +96,7 @@ export class Leader {
 
   /** The code and the message of each current problem. */
   get problems(): string[] {
-    return this.#machine.problems().map(({ code, message }) =>
+    return hooksOf(this.#machine).problems().map(({ code, message }) =>
       `${code}: ${message}`
     );
   }
@@ -121,8 +138,8 @@ export class Leader {
   /** Completes the check of the release, and returns its problem, if any. */
   check(): string | undefined {
     for (let slice = 0; slice < 10_000; slice++) {
-      this.#machine.checkRelease(this.maxBytes);
-      const { checkedPercent, problem } = this.#machine.versions;
+      hooksOf(this.#machine).checkRelease(this.maxBytes);
+      const { checkedPercent, problem } = hooksOf(this.#machine).versions();
       if (checkedPercent === undefined) return problem;
     }
     throw new Error("The check does not end");
@@ -147,7 +164,7 @@ export class Leader {
   /** Begins a new term, without the effects that are not applied. */
   failOver(): void {
     this.log.length = this.#appliedIndex;
-    this.#fork = this.#machine.fork();
+    this.#fork = hooksOf(this.#machine).fork();
     this.#machine.dueCommands(0, ++this.term);
   }
 
@@ -157,7 +174,7 @@ export class Leader {
     const bytes = await snapshotBytes(this.#machine);
     this.#machine = untyped(newMachine);
     await this.#machine.restore(toStream(bytes));
-    this.#fork = this.#machine.fork();
+    this.#fork = hooksOf(this.#machine).fork();
   }
 }
 

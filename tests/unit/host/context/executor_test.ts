@@ -1,7 +1,10 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { isRaftError, RaftError } from "../../../../src/contracts/errors.ts";
-import type { MachineFork } from "../../../../src/contracts/state_machine.ts";
+import {
+  type MachineFork,
+  setInternals,
+} from "../../../../src/contracts/machine_internals.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import { fulfilled, isolate } from "../../../support/host/outcomes.ts";
 import {
@@ -21,10 +24,15 @@ class NumberedJournal extends Journal {
   unknown: readonly string[] = [];
   executedCount = 0;
 
-  fork(): MachineFork<string> {
+  constructor() {
+    super();
+    setInternals(this, { fork: () => this.#fork() });
+  }
+
+  #fork(): MachineFork {
     const lines = [...this.lines];
     return {
-      execute: (request) => {
+      execute: (request: string) => {
         this.executedCount++;
         if (this.unknown.includes(request)) {
           throw new RaftError("unsupported", `Unknown command ${request}`);
@@ -65,7 +73,7 @@ async function expectFailure(
   return error;
 }
 
-describe("a machine that implements fork()", () => {
+describe("a machine that forks", () => {
   it("executes each request once on the leader, and applies its effect on all members", () =>
     withTrio({}, async ({ follower, leader, machines, members, world }) => {
       await world.value(Promise.all([
@@ -257,6 +265,6 @@ describe("a machine that implements fork()", () => {
       const forking = await world.restart(1, new NumberedJournal());
       const { code, message } = await world.value(forking.closed);
       assertEquals(code, "unsupportedFormat");
-      assertStringIncludes(message, "came from a class that lacks");
+      assertStringIncludes(message, "came from a class");
     }));
 });

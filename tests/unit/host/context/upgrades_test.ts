@@ -6,9 +6,9 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { isRaftError } from "../../../../src/contracts/errors.ts";
+import { setInternals } from "../../../../src/contracts/machine_internals.ts";
 import type {
   DueCommands,
-  MachineFork,
   MachineVersions,
 } from "../../../../src/contracts/state_machine.ts";
 import type { Message } from "../../../../src/core/message.ts";
@@ -36,16 +36,16 @@ class Release extends Journal {
   constructor(own: number) {
     super();
     this.#own = own;
+    setInternals(this, {
+      fork: () => ({ execute: (request) => `${own}:${request}` }),
+      versions: () => this.versions,
+    });
   }
 
   get versions(): MachineVersions {
     const [oldest = 0] = this.lines.map((line) => parseInt(line));
     const stored = parseInt(this.lines.at(-1) ?? "0");
     return { own: this.#own, stored, oldest };
-  }
-
-  fork(): MachineFork<string> {
-    return { execute: (request) => `${this.#own}:${request}` };
   }
 
   dueCommands(): DueCommands<string> {
@@ -443,18 +443,8 @@ describe("the versions of a machine", () => {
       assertEquals([versions, members[0]?.version], [null, null]);
     }));
 
-  const valid = { own: 1, stored: 0, oldest: 0 };
-  const fork = () => ({ execute: String });
-  for (
-    const [parts, message] of [
-      [{ versions: valid }, "lacks the method fork"],
-      [{ commandVersion: 1.5 }, "`commandVersion` is 1.5"],
-      [{ commandVersion: 0 }, "`commandVersion` is 0"],
-      [{ fork, versions: { ...valid, own: 0 } }, "own is 0"],
-      [{ fork, versions: { ...valid, stored: 1.5 } }, "stored is 1.5"],
-      [{ fork, versions: { ...valid, oldest: -1 } }, "oldest is -1"],
-    ] as const
-  ) {
+  for (const commandVersion of [1.5, 0]) {
+    const message = `\`commandVersion\` is ${commandVersion}`;
     it(`are refused at the start with "${message}"`, () =>
       withWorld(1, async (world) => {
         const error = await world.error(
@@ -462,7 +452,7 @@ describe("the versions of a machine", () => {
             group: 1,
             id: 1,
             members: [{ id: 1, address: world.place(1).address }],
-            machine: Object.assign(new Journal(), parts),
+            machine: Object.assign(new Journal(), { commandVersion }),
           }),
         );
         assertInstanceOf(error, TypeError);

@@ -33,7 +33,7 @@ function newEngine(clock: ManualClock): HostEngine {
 /** Creates a participant whose methods default to no-ops. */
 function participant(group: number, parts: Partial<Participant>): Participant {
   const idle: Participant = {
-    problems: new ProblemList(),
+    problems: new ProblemList(new Log(undefined, "member")),
     group,
     id: 1,
     peers: {

@@ -3,6 +3,7 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import * as z from "zod";
 import { formatCursor } from "../../../../src/codec/cursor.ts";
 import { hashText } from "../../../../src/codec/hash.ts";
+import { setInternals } from "../../../../src/contracts/machine_internals.ts";
 import type { CommittedCommand } from "../../../../src/contracts/state_machine.ts";
 import type { GroupOf } from "../../../../src/host/raft_group.ts";
 import { assertMentions } from "../../../support/messages.ts";
@@ -189,15 +190,15 @@ describe("watch()", () => {
             group: copiesBytes ? 1 : 2,
             id: 1,
             members: [memberAt(1)],
-            machine: {
+            machine: setInternals({
               command: z.object({ list: z.array(z.instanceof(Uint8Array)) }),
-              copiesBytes,
-              apply: (entries) =>
-                entries.map(({ command }) => void command.list.pop()),
+              apply: (
+                entries: readonly { command: { list: Uint8Array[] } }[],
+              ) => entries.map(({ command }) => void command.list.pop()),
               query: () => null,
               snapshot: () => new Journal().snapshot(),
               restore: () => Promise.resolve(),
-            },
+            }, { copiesBytes }),
           }),
         );
         const feed = member.watch();
@@ -496,17 +497,15 @@ describe("an iteration of watch()", () => {
 
   it("throws outdated if the state is newer than the release", () =>
     withWorld(1, async (world) => {
-      class Versioned extends Journal {
-        get versions() {
-          const stored = this.lines.includes("later") ? 2 : 1;
-          return { own: 1, stored, oldest: 1 };
-        }
-
-        fork() {
-          return { execute: String };
-        }
-      }
-      const { leader } = await world.ledGroup({ machines: [new Versioned()] });
+      const machine: Journal = setInternals(new Journal(), {
+        fork: () => ({ execute: String }),
+        versions: () => ({
+          own: 1,
+          stored: machine.lines.includes("later") ? 2 : 1,
+          oldest: 1,
+        }),
+      });
+      const { leader } = await world.ledGroup({ machines: [machine] });
       const reader = new FeedReader(leader.watch());
       await write(world, leader, ["a"]);
       await world.outcome(leader.propose("later"));

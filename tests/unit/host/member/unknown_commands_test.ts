@@ -2,6 +2,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import * as z from "zod";
 import { isRaftError } from "../../../../src/contracts/errors.ts";
+import { setInternals } from "../../../../src/contracts/machine_internals.ts";
 import type { Schema } from "../../../../src/contracts/state_machine.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import {
@@ -17,7 +18,9 @@ const NEW = z.enum(["pay", "refund"]);
 const TRANSFORMING = OLD.transform((type) => `${type}!`);
 
 function journal(command: Schema<string>, checksCommands = false): Journal {
-  return Object.assign(new Journal(), { command, checksCommands });
+  return setInternals(Object.assign(new Journal(), { command }), {
+    checksCommands,
+  });
 }
 
 /** Runs a test with three members, of which only a follower is upgraded. */
@@ -75,7 +78,7 @@ describe("a command that is invalid in another release", () => {
       const strict = await world.restart(1, journal(OLD));
       const { code, message } = await world.value(strict.closed);
       assertEquals(code, "unsupportedFormat");
-      assertStringIncludes(message, "checksCommands");
+      assertStringIncludes(message, "schema refuses");
       const trusting = await world.restart(1, journal(OLD, true));
       assertEquals(await world.value(trusting.read(null)), ["refund"]);
     }));

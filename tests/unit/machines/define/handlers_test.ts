@@ -19,6 +19,7 @@ import { present } from "../../../support/present.ts";
 import {
   accepting,
   assertCode,
+  hooksOf,
   Leader,
   withWallClock,
 } from "../../../support/machines/define/support.ts";
@@ -427,7 +428,10 @@ describe("a problem", () => {
     assertEquals(machine.leader.problems, []);
     machine.assertFails(({ rows }) => rows.get(NaN), "TypeError");
     assertEachMentions(machine.leader.problems, ["handlerBug", "run"]);
-    assertInstanceOf(machine.leader.machine.problems()[0]?.cause, TypeError);
+    assertInstanceOf(
+      hooksOf(machine.leader.machine).problems()[0]?.cause,
+      TypeError,
+    );
   });
 
   it("is raised for the first five distinct bugs in a handler", () => {

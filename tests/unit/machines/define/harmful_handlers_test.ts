@@ -8,6 +8,7 @@ import { assertEachMentions } from "../../../support/messages.ts";
 import { present } from "../../../support/present.ts";
 import {
   assertCode,
+  hooksOf,
   Leader,
   withTrio,
   withWallClock,
@@ -51,7 +52,9 @@ function jobs(onStep: (label: string, step: number) => void) {
 }
 
 function listSetAside({ machine }: Leader): string[] {
-  return machine.problems().filter(({ code }) => code === "timerSetAside")
+  return hooksOf(machine).problems().filter(({ code }) =>
+    code === "timerSetAside"
+  )
     .map(({ message }) => message);
 }
 
@@ -200,7 +203,7 @@ describe("the time budget", () => {
       const leader = new Leader(
         jobs((_, step) => clock.now += step === 50 ? 60_000 : 1),
       );
-      leader.machine.limitCallTime(500);
+      hooksOf(leader.machine).limitCallTime(500);
       leader.call("work", "a");
       assertEquals(leader.events, ["a"]);
     }));
@@ -212,7 +215,7 @@ describe("the time budget", () => {
         if (step === 0) runCount++;
         clock.now += 15;
       }));
-      leader.machine.limitCallTime(500);
+      hooksOf(leader.machine).limitCallTime(500);
       leader.call("start", new Array(20).fill("a"));
       leader.runAllDue();
       assertEquals(runCount, 3);

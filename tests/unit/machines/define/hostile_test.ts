@@ -5,6 +5,7 @@ import { defineMachine, Table } from "../../../../mod.ts";
 import {
   accepting,
   assertCode,
+  hooksOf,
   Leader,
 } from "../../../support/machines/define/support.ts";
 
@@ -49,7 +50,7 @@ describe("a defined machine", () => {
     }
     await leader.restart(release(2));
     leader.runAllDue();
-    assertEquals(leader.machine.versions.oldest, 2);
+    assertEquals(hooksOf(leader.machine).versions().oldest, 2);
   });
 
   it("propagates an error whose message is not a string", () => {

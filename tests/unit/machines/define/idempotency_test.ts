@@ -13,6 +13,7 @@ import { groupSettings } from "../../../../src/edge/settings.ts";
 import {
   accepting,
   assertCode,
+  hooksOf,
   Leader,
   snapshotBytes,
   withTrio,
@@ -188,7 +189,7 @@ describe("idempotency keys", () => {
         send(leader, `k${at}`, { caller });
       }
       assert(leader.problems.join().includes("keysNearLimit"));
-      assert(!leader.machine.problems()[0]?.message.includes("ada"));
+      assert(!hooksOf(leader.machine).problems()[0]?.message.includes("ada"));
       fill(leader, caller);
       assertEquals(send(leader, "k0", { caller }), 1);
       assertEquals(leader.call("sell"), count + 1);

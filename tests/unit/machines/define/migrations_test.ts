@@ -10,6 +10,7 @@ import { present } from "../../../support/present.ts";
 import {
   accepting,
   assertCode,
+  hooksOf,
   Leader,
   withWallClock,
 } from "../../../support/machines/define/support.ts";
@@ -85,7 +86,10 @@ function jobsOf3(count: number): Fields[] {
 }
 
 function versionsOf({ machine }: Leader): number[] {
-  return [machine.versions.stored, machine.versions.oldest];
+  return [
+    hooksOf(machine).versions().stored,
+    hooksOf(machine).versions().oldest,
+  ];
 }
 
 describe("a release with the same version", () => {

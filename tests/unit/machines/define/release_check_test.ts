@@ -9,6 +9,7 @@ import { assertMentions } from "../../../support/messages.ts";
 import { present } from "../../../support/present.ts";
 import {
   assertCode,
+  hooksOf,
   Leader,
   snapshotBytes,
   toStream,
@@ -77,8 +78,8 @@ function filled(count = 10): Leader {
 function follow(follower: Leader, leader: Leader) {
   follower.log.push(...leader.log.slice(follower.log.length));
   follower.apply();
-  follower.machine.checkRelease(follower.maxBytes);
-  return follower.machine.versions;
+  hooksOf(follower.machine).checkRelease(follower.maxBytes);
+  return hooksOf(follower.machine).versions();
 }
 
 describe("the check of a release", () => {
@@ -173,10 +174,14 @@ describe("the check of a release", () => {
   it("is skipped by a restart, but not by a second attempt after a rollback", async () => {
     const leader = filled();
     await leader.restart(strict);
-    assertEquals(leader.machine.versions.checkedPercent, 0);
+    assertEquals(hooksOf(leader.machine).versions().checkedPercent, 0);
     leader.runAllDue();
     await leader.restart(release({ row: z.int().min(0) }));
-    assertEquals(leader.machine.versions, { own: 1, stored: 1, oldest: 1 });
+    assertEquals(hooksOf(leader.machine).versions(), {
+      own: 1,
+      stored: 1,
+      oldest: 1,
+    });
     await leader.restart(release());
     leader.call("put", [7, -1]);
     await leader.restart(strict);
@@ -227,7 +232,7 @@ describe("the check of a release", () => {
       };
       const leader = filled(100);
       await leader.restart(release({ migration: { $fields } }));
-      leader.machine.limitCallTime(500);
+      hooksOf(leader.machine).limitCallTime(500);
       assertMentions(leader.check() ?? "", "$fields", "500 ms");
       rowMs = 1;
       clock.now += 100_000;
@@ -304,9 +309,9 @@ describe("a group whose members all get a new release at once", () => {
       await first.commands.fill(10);
       const slow = () => {
         const machine = untyped(throwing);
-        const check = machine.checkRelease.bind(machine);
+        const check = hooksOf(machine).checkRelease;
         let turnsAsLeader = 0;
-        machine.checkRelease = (maxBytes) => {
+        hooksOf(machine).checkRelease = (maxBytes) => {
           const member = cluster.member(1);
           if (member === first || member.status().role !== "leader") return;
           if (++turnsAsLeader > 200) check(maxBytes);

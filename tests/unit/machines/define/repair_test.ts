@@ -2,11 +2,11 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import { describe, it } from "node:test";
 import { defineMachine, Table } from "../../../../mod.ts";
-import { REPAIR } from "../../../../src/contracts/named_calls.ts";
 import {
   SCAN_TABLE,
   type StoredPage,
 } from "../../../../src/machines/define/browse.ts";
+import { REPAIR } from "../../../../src/machines/define/calls.ts";
 import { ALL, decodeKey } from "../../../../src/machines/define/keys.ts";
 import { computeEtag } from "../../../../src/machines/define/repair.ts";
 import { assertMentions } from "../../../support/messages.ts";
@@ -14,6 +14,7 @@ import { present } from "../../../support/present.ts";
 import { defineLinks } from "../../../support/machines/define/links.ts";
 import {
   assertCode,
+  hooksOf,
   Leader,
   withTrio,
   withWallClock,
@@ -49,7 +50,7 @@ describe("a repair", () => {
     assertMentions(present(leader.check()), `balsa data links '--key="a"'`);
     assertRefused(leader, setFirst(leader, { url: "worse" }), "invalidRepair");
     leader.call(REPAIR, setFirst(leader, GOOD));
-    assertEquals([leader.check(), leader.machine.versions.stored], [
+    assertEquals([leader.check(), hooksOf(leader.machine).versions().stored], [
       undefined,
       1,
     ]);
@@ -77,7 +78,10 @@ describe("a repair", () => {
     assertMentions(leader.problems.join(), "stuck", "balsa data links");
     leader.call(REPAIR, setFirst(leader, GOOD));
     leader.runAllDue();
-    assertEquals([leader.problems, leader.machine.versions.oldest], [[], 2]);
+    assertEquals([leader.problems, hooksOf(leader.machine).versions().oldest], [
+      [],
+      2,
+    ]);
     assertEquals(leader.ask("get", "a"), MIGRATED);
   });
 

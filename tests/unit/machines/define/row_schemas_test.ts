@@ -5,7 +5,11 @@ import { defineMachine, type Migration, Table } from "../../../../mod.ts";
 import type { Schema } from "../../../../src/contracts/state_machine.ts";
 import { assertMentions } from "../../../support/messages.ts";
 import { present } from "../../../support/present.ts";
-import { accepting, Leader } from "../../../support/machines/define/support.ts";
+import {
+  accepting,
+  hooksOf,
+  Leader,
+} from "../../../support/machines/define/support.ts";
 
 type Name = "a" | "b";
 type Step = Migration<Record<Name, Table<number, unknown>>>;
@@ -270,7 +274,7 @@ describe("renaming a table", () => {
     leader.execute({ name: "set", input: ["a", 0, "new"] });
     assert(present(leader.log.at(-1)).length < 200);
     assertEquals(leader.call("all"), [["new"], rows]);
-    assertEquals(leader.machine.versions.oldest, 2);
+    assertEquals(hooksOf(leader.machine).versions().oldest, 2);
   });
 
   it("never overwrites rows", async () => {

@@ -1,5 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
+import { internalsOf } from "../../../../src/contracts/machine_internals.ts";
 import {
   type KvCommand,
   KvMachine,
@@ -37,7 +38,7 @@ describe("KvMachine with maxBytes", () => {
     run(put("a"), machine);
     assertEquals(run(put("b"), machine), { type: "put", revision: 2 });
     assert(machine.isFull);
-    const [problem] = machine.problems();
+    const [problem] = internalsOf(machine).problems?.() ?? [];
     assertEquals(problem?.code, "storeFull");
     assertMentions(problem?.message ?? "", machine.bytes, 1_500);
     const refused: KvCommand[] = [

@@ -4,10 +4,13 @@
  * @module
  */
 import { RaftError } from "../../../../src/contracts/errors.ts";
+import {
+  type MachineFork,
+  setInternals,
+} from "../../../../src/contracts/machine_internals.ts";
 import type {
   CommittedCommand,
   DueCommands,
-  MachineFork,
   MachineVersions,
 } from "../../../../src/contracts/state_machine.ts";
 import type { LogIndex } from "../../../../src/core/types.ts";
@@ -37,6 +40,13 @@ interface RegisterEffect extends RegisterCommand {
 
 /** The leader declines one in this many writes, and fails on as many. */
 const REFUSED_EVERY = 41;
+
+interface RegisterFork extends MachineFork {
+  execute(
+    request: RegisterCommand,
+    entry: Parameters<MachineFork["execute"]>[1],
+  ): RegisterEffect;
+}
 
 /** No client uses this key. Its list contains the version of the state. */
 const VERSION_KEY = 1_000;
@@ -70,7 +80,12 @@ export function forkingRegisters(
 
 /** Checks that each effect follows from the state before its entry. */
 class ForkingRegisters extends RegisterMachine {
-  fork(): MachineFork<RegisterEffect> {
+  constructor(disk: MachineDisk | undefined) {
+    super(disk);
+    setInternals(this, { fork: () => this.fork() });
+  }
+
+  protected fork(): RegisterFork {
     const written = new Map<number, RegisterList>();
     return {
       execute: (request, { index }) => {
@@ -117,6 +132,10 @@ class VersionedRegisters extends ForkingRegisters {
   constructor(disk: MachineDisk | undefined, own: number) {
     super(disk);
     this.#own = own;
+    setInternals(this, {
+      fork: () => this.fork(),
+      versions: () => this.versions,
+    });
   }
 
   get versions(): MachineVersions {
@@ -129,7 +148,7 @@ class VersionedRegisters extends ForkingRegisters {
     return { commands: stored > 0 && stored < own ? [RAISE] : [] };
   }
 
-  override fork(): MachineFork<RegisterEffect> {
+  protected override fork(): RegisterFork {
     const fork = super.fork();
     return {
       execute: (request, entry) => ({

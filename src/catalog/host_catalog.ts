@@ -1,0 +1,62 @@
+/**
+ * Connects a host with its catalog. The admin app, the backups and the shutdown
+ * find the catalog this way, because it may start after them.
+ *
+ * @module
+ */
+import type { GroupId } from "../core/types.ts";
+import { LocalGroup } from "../host/local_group.ts";
+import type { AnyGroup } from "../host/raft_group.ts";
+import { type GroupManager, LocalHost } from "../host/raft_host.ts";
+import { isObject } from "../util/is_object.ts";
+import type { Catalog } from "./types.ts";
+
+/** The groups of a catalog on one host. */
+interface Groups extends GroupManager {
+  /** Finds a member even before the catalog is ready, for the operator. */
+  activeMemberAt(group: GroupId): AnyGroup | undefined;
+}
+
+/** The value of `LocalHost.catalog`. */
+export class HostCatalog implements GroupManager {
+  readonly catalog: Catalog<AnyGroup>;
+  readonly groups: Groups;
+
+  constructor(catalog: Catalog<AnyGroup>, groups: Groups) {
+    this.catalog = catalog;
+    this.groups = groups;
+  }
+
+  isReserved(group: GroupId): boolean {
+    return this.groups.isReserved(group);
+  }
+}
+
+export function isCatalog(value: unknown): value is Catalog<unknown> {
+  return isObject(value) && "untilRemoved" in value;
+}
+
+/** Returns `undefined`, unless `host` is a host that has started a catalog. */
+export function findCatalog(host: unknown): HostCatalog | undefined {
+  const found = host instanceof LocalHost ? host.catalog : undefined;
+  return found instanceof HostCatalog ? found : undefined;
+}
+
+/** Returns the host in place of a catalog or its member, or else `target`. */
+export function widenCatalog<T>(target: T | Catalog<unknown>): T | LocalHost {
+  const member = isCatalog(target) ? target.member : target;
+  const host = member instanceof LocalGroup && member.host;
+  if (!(host instanceof LocalHost)) return member as T;
+  return findCatalog(host)?.catalog.member === member ? host : member as T;
+}
+
+/** Never settles if `host` starts no catalog. */
+export async function untilCatalog(host: object): Promise<Catalog<AnyGroup>> {
+  for (;;) {
+    const found = findCatalog(host);
+    if (found !== undefined) return found.catalog;
+    await new Promise<void>((resolve) => {
+      if (host instanceof LocalHost) host.catalogWaiters.push(resolve);
+    });
+  }
+}

@@ -1,0 +1,137 @@
+/**
+ * The private half of the machine contract, between the host and the built-in
+ * machines. No entry point exports it, so it may change in any release.
+ *
+ * To add a hook, declare it in {@linkcode MachineInternals} and call it through
+ * `internals` of the `MachineRunner`. Wrappers pass it on without knowing it.
+ *
+ * @module
+ */
+import type { LogIndex, Term } from "../core/types.ts";
+import type { CallNames } from "./named_calls.ts";
+import type { Problem } from "./problems.ts";
+import type { SqlAccess } from "./sql_access.ts";
+import type { MachineVersions } from "./state_machine.ts";
+
+/**
+ * What a built-in machine offers besides its public methods. Wrappers copy this
+ * object with spread syntax, so it must have no getters and must not use `this`.
+ */
+export interface MachineInternals {
+  /**
+   * True if `apply` itself refuses commands that it does not know, by throwing a
+   * `RaftError` with the code `unsupportedFormat`. The schema then runs only when
+   * a command is proposed.
+   */
+  readonly checksCommands?: boolean | undefined;
+  /**
+   * True if the machine never changes the byte fields of a command, and copies
+   * the bytes that it keeps. The commands that `apply` gets may then share their
+   * bytes with the log. The requests that a fork gets are always its own.
+   */
+  readonly copiesBytes?: boolean | undefined;
+  /** The methods of `member.commands` and `member.queries`, sent in batches. */
+  readonly names?: CallNames | undefined;
+  /**
+   * Makes the leader execute each proposed command and replicate its effect
+   * instead. After a failover, the next leader may execute the command again.
+   * `apply` gets only effects, which the schema never checks. Either all members
+   * of a group have this hook, or none. An error stops the member.
+   *
+   * The leader forks when it has applied its whole log, and uses one fork at a
+   * time. While the fork is in use, `apply` gets exactly the fork's effects, in
+   * order. A fork therefore needs no copy of the state: it can keep the writes
+   * that are not applied yet, and read everything else from the machine.
+   */
+  readonly fork?: (() => MachineFork) | undefined;
+  /**
+   * Takes the place of `commandVersion` in a machine with `fork`. The host calls
+   * it after `open`, `apply`, `restore` and `checkRelease`.
+   *
+   * The first effect of a leader whose `own` is above `stored` should raise
+   * `stored`. The host lets that happen only when no voter with an older release
+   * is left to lead. A member whose `own` is below `stored` still gets `apply` and
+   * `restore`, but no query, no request and no call of `dueCommands`.
+   */
+  readonly versions?: (() => MachineVersions) | undefined;
+  /**
+   * Continues the check of this release for a few milliseconds. The host calls it
+   * after `apply`, and for as long as `versions` has `checkedPercent`.
+   *
+   * @param isForced Starts a full check, even if the release seems unchanged.
+   */
+  readonly checkRelease?:
+    | ((maxEntryBytes: number, isForced?: boolean) => void)
+    | undefined;
+  /** True for a request that runs even while `versions` has a `problem`. */
+  readonly isRepair?: ((request: unknown) => boolean) | undefined;
+  /** Returns what is wrong now. Every member polls it, so it must be fast. */
+  readonly problems?: (() => readonly Problem[]) | undefined;
+  /** Called once per start. The machine calls `review` to be polled at once. */
+  readonly watchProblems?: ((review: () => void) => void) | undefined;
+  /**
+   * Called once per start with the time for which a request or query may block
+   * the member without causing an election. The machine can fail a longer call
+   * with the code `tooSlow`.
+   */
+  readonly limitCallTime?: ((ms: number) => void) | undefined;
+  /** Replaces the default of `idempotency.maxBytes`, where memory is scarce. */
+  readonly setDefaultKeyBytes?: ((bytes: number) => void) | undefined;
+  /** Returns the database whose pages the machine holds, once that is open. */
+  readonly sqlAccess?: (() => SqlAccess | undefined) | undefined;
+}
+
+/**
+ * A leader's private view of a machine: its state, plus the effects that the
+ * fork has returned so far.
+ */
+export interface MachineFork {
+  /**
+   * Executes a request and returns its *effect*: the command that is replicated
+   * and passed to `apply` in its place. The effect must be plain data. It changes
+   * the fork, but never the machine.
+   *
+   * Unlike `apply`, this method may read the clock and draw random numbers. It
+   * must not do I/O, because its effect may never commit, in which case the
+   * next leader executes the request again.
+   *
+   * To decline a request, leave the fork unchanged and throw a `RaftError` with
+   * the code `invalidCommand`, `unknownCommand`, `outdated`, `tooLarge`, `tooSlow`
+   * or `unsupported`. The caller gets this code and message, and a session can use
+   * the sequence again. Any other error fails the call with `machineFailed`. No
+   * error stops the member.
+   *
+   * @param request As returned by the schema of the member that proposed it,
+   * which may run another release.
+   * @param entry The effect's position in the log if it commits, and its largest
+   * size as CBOR. A larger effect fails the call with `tooLarge`.
+   */
+  execute(
+    request: unknown,
+    entry: {
+      readonly index: LogIndex;
+      readonly term: Term;
+      readonly maxBytes: number;
+    },
+  ): unknown;
+}
+
+/**
+ * A symbol cannot collide with the members of an application's class. It is
+ * registered, because a machine may come from another copy of the library (see
+ * `brand.ts`).
+ */
+export const INTERNALS: unique symbol = Symbol.for("@balsa/raft/internals");
+
+/** Gives a machine its internals, without adding to its type. */
+export function setInternals<Machine extends object>(
+  machine: Machine,
+  internals: MachineInternals,
+): Machine {
+  return Object.assign(machine, { [INTERNALS]: internals });
+}
+
+/** Returns an empty object for an application's class. */
+export function internalsOf(machine: object): MachineInternals {
+  return Reflect.get(machine, INTERNALS) ?? {};
+}

@@ -1,0 +1,61 @@
+import { describe, it } from "node:test";
+import { assertEquals } from "@std/assert";
+import {
+  internalsOf,
+  type MachineInternals,
+  setInternals,
+} from "../../../src/contracts/machine_internals.ts";
+import { startTestCluster } from "../../../src/testing/test_cluster.ts";
+import { withVirtualGlobals } from "../../../src/testing/virtual_globals.ts";
+import { Journal } from "../../support/host/machines.ts";
+
+/** The compiler keeps this list complete. */
+const HOOKS = Object.keys(
+  {
+    checkRelease: true,
+    checksCommands: true,
+    copiesBytes: true,
+    fork: true,
+    isRepair: true,
+    limitCallTime: true,
+    names: true,
+    problems: true,
+    setDefaultKeyBytes: true,
+    sqlAccess: true,
+    versions: true,
+    watchProblems: true,
+  } satisfies Record<keyof MachineInternals, true>,
+);
+
+describe("the internals of a machine", () => {
+  it("are not taken from the members of an application's class", async () => {
+    const read = new Set<string>();
+    const newMachine = () => {
+      const machine = new Journal();
+      for (const name of HOOKS) {
+        Object.defineProperty(machine, name, { get: () => read.add(name) });
+      }
+      return machine;
+    };
+    await using cluster = await startTestCluster(newMachine, { size: 1 });
+    const member = await cluster.leader();
+    await member.propose("a");
+    await member.snapshot();
+    assertEquals(await member.read(null), ["a"]);
+    assertEquals([member.problems(), member.status().versions], [[], null]);
+    assertEquals([...read], []);
+  });
+
+  it("all pass through the test kit's wrapper, and see its clock", () => {
+    const hooks = HOOKS.filter((name) => name !== "fork");
+    const machine = setInternals({}, {
+      ...Object.fromEntries(hooks.map((name) => [name, () => Date.now()])),
+      fork: () => ({ execute: () => Date.now() }),
+    });
+    const globals = { now: () => 0, wallNow: () => 7 };
+    const wrapped = internalsOf(withVirtualGlobals(machine, globals));
+    for (const name of hooks) assertEquals(Reflect.get(wrapped, name)(), 7);
+    const entry = { index: 1, term: 1, maxBytes: 1 };
+    assertEquals(wrapped.fork?.().execute(null, entry), 7);
+  });
+});
