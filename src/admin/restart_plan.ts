@@ -27,8 +27,6 @@ export interface GroupState {
 
 /** With fewer voters, the cluster needs all of them for every write. */
 const MIN_VOTERS = 3;
-/** The suffix that marks a reason as permanent. */
-const ADVICE = "add a voter first";
 
 const readinessSchema = z.object({
   ready: z.boolean(),
@@ -176,16 +174,20 @@ export function planRestart(
   const hasLeader = members.some(({ leader }) => leader);
   const hasOthers = new Set(groups.map(({ group }) => group)).size > 1;
   const change = describeChange(dataVoters, groups);
-  const findObstacle = (member: MemberState): string | null => {
-    if (!voters.includes(member)) return change;
+  /** Returns an obstacle that waiting does not remove. */
+  const findShortage = (member: MemberState): string | null => {
+    if (!voters.includes(member)) return null;
     if (voters.length < MIN_VOTERS) {
-      return `a cluster of ${voters.length} voters needs all of them; ${ADVICE}`;
+      return `a cluster of ${voters.length} voters needs all of them`;
     }
     const othersNeedAll = hasOthers && dataVoters.length < MIN_VOTERS &&
       groups.some(({ hasWitness }) => !hasWitness);
-    if (othersNeedAll && dataVoters.includes(member)) {
-      return `some groups have no witness and need all ${dataVoters.length} voters; ${ADVICE}`;
-    }
+    return othersNeedAll && dataVoters.includes(member)
+      ? `some groups have no witness and need all ${dataVoters.length} voters`
+      : null;
+  };
+  const findObstacle = (member: MemberState): string | null => {
+    if (!voters.includes(member)) return change;
     if (!hasLeader) return "the cluster has no leader";
     const absent = voters.filter(({ id, ready }) => id !== member.id && !ready);
     const missing = absent.map(({ id }) => id);
@@ -195,8 +197,14 @@ export function planRestart(
       : `members ${missing.join(" and ")} are not ready`;
   };
   const planned = members.map((member) => {
-    const reason = findObstacle(member);
-    return { ...member, reason, permanent: reason?.endsWith(ADVICE) === true };
+    const shortage = findShortage(member);
+    return shortage === null
+      ? { ...member, reason: findObstacle(member), permanent: false }
+      : {
+        ...member,
+        reason: `${shortage}; add a voter first`,
+        permanent: true,
+      };
   });
   return planned.sort((a, b) =>
     Number(a.leader) - Number(b.leader) || a.id - b.id

@@ -48,8 +48,8 @@ export async function runTool(name: ToolName, call: Call): Promise<ExitCode> {
   } catch (error) {
     if (error instanceof ExitError) throw error;
     // Add context to system errors, which name only the file.
-    const isOurs = error instanceof Error &&
-      error.message.startsWith("Cannot ");
+    const isOurs = isRaftError(error) || error instanceof ToolError ||
+      error instanceof RangeError || error instanceof TypeError;
     const message = isOurs
       ? error.message
       : `Cannot run "${call.name}": ${describeIoError(error)}`;

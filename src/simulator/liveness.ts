@@ -254,11 +254,11 @@ async function serveWithHungMachine(world: Simulation): Promise<void> {
   });
   if (member.core?.status().hostStalled === true && canSpare(member)) {
     marks.hit("tailWithHungMachine");
-    const reasons = member.handle?.explain().reasons ?? [];
-    if (!reasons.some((reason) => reason.includes("returned from apply"))) {
+    const problems = member.handle?.problems() ?? [];
+    if (!problems.some(({ code }) => code === "machineStalled")) {
       fail(
         "progress",
-        `Member ${member.id} does not explain that its state machine hangs`,
+        `Member ${member.id} does not report that its state machine hangs`,
       );
     }
     await serve(world, "while the state machine of the old leader hangs");

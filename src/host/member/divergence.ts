@@ -46,10 +46,20 @@ export interface FailedCheck {
   readonly result: Tally;
 }
 
+/**
+ * Returns true if the member's state is certainly wrong. With only one
+ * independent vote against it, the member may be the correct one.
+ */
+export function isOutvoted({ id, own, reports, result }: FailedCheck): boolean {
+  return result.type === "decided" && result.votes > 1 &&
+    reports.every(({ checksum, member }) => member !== id || checksum === own);
+}
+
 /** Explains a divergence, and what the operator can do about it. */
 export function describeDivergence(
-  { from, id, index, own, reports, result }: FailedCheck,
+  check: FailedCheck,
 ): string {
+  const { from, id, index, own, reports } = check;
   const others = reports.filter(({ checksum }) => checksum !== own)
     .map(({ member }) => member).sort((a, b) => a - b);
   const cause = `because of an entry from ${from} to ${index}.`;
@@ -59,9 +69,7 @@ export function describeDivergence(
   if (others.includes(id)) {
     return `The state of member ${id} differs from its state before a restart, ${cause} Check whether the new release changes the initial state or the effect of a command. ${recheck}`;
   }
-  // With only one independent vote against it, this member may be the correct
-  // one.
-  const advice = result.type === "decided" && result.votes > 1
+  const advice = isOutvoted(check)
     ? "To repair a member, replace it by one with an empty disk"
     : `No majority decides which state is right (${
       describeSplit(reports)

@@ -45,6 +45,8 @@ interface Check {
 
 /** The state comparisons of one member. */
 export class StateChecks {
+  /** The comparison that has made this member diverge. */
+  failedCheck: FailedCheck | undefined;
   readonly #context: MemberContext;
   readonly #calls: OwnCalls;
   readonly #divergence: DivergenceRecord;
@@ -318,6 +320,7 @@ export class StateChecks {
     const { electionMs } = this.#context;
     const { index, result } = check;
     this.#status = "diverged";
+    this.failedCheck = check;
     this.#calls.rejectAll();
     const message = describeDivergence(check);
     const fail = () =>

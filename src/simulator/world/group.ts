@@ -5,7 +5,6 @@
  */
 import { isRaftError } from "../../contracts/errors.ts";
 import { internalsOf } from "../../contracts/machine_internals.ts";
-import type { StopReason } from "../../contracts/status.ts";
 import type { Envelope } from "../../contracts/transport.ts";
 import type { InstallSnapshot, Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
@@ -23,6 +22,7 @@ import {
 } from "../../host/calls/membership_change.ts";
 import type { MembershipOutcome } from "../../host/calls/memberships.ts";
 import { toInitialMembers } from "../../host/initial_members.ts";
+import type { FailedCheck } from "../../host/member/divergence.ts";
 import { tally } from "../../host/member/tally.ts";
 import { decodeEntry } from "../../rsm/command_codec.ts";
 import { TableMachine } from "../../machines/define/machine.ts";
@@ -452,8 +452,8 @@ export class SimGroup implements GroupContext, MemberProgram {
     this.states.refused(member, index);
   }
 
-  diverged(member: SimMember, reason: StopReason): void {
-    this.states.stopped(member, reason);
+  diverged(member: SimMember, check: FailedCheck): void {
+    this.states.stopped(member, check);
   }
 
   /** Breaks the connections to a member. */

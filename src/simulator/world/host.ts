@@ -4,9 +4,10 @@
  * @module
  */
 import { isRaftError, messageOf } from "../../contracts/errors.ts";
-import type { StopReason } from "../../contracts/status.ts";
 import { RawNode } from "../../core/raw_node.ts";
 import type { GroupId, LogIndex, MemberId } from "../../core/types.ts";
+import { LocalGroup } from "../../host/local_group.ts";
+import type { FailedCheck } from "../../host/member/divergence.ts";
 import { MACHINE_LIMIT_MS } from "../../host/member/shutdown.ts";
 import type { GroupOptions } from "../../host/options.ts";
 import { LocalHost, type RaftHost } from "../../host/raft_host.ts";
@@ -74,7 +75,7 @@ export interface MemberProgram {
    */
   refused(member: SimMember, index: LogIndex): void;
   /** Called when a member has stopped because of a diverged state. */
-  diverged(member: SimMember, reason: StopReason): void;
+  diverged(member: SimMember, check: FailedCheck): void;
   /** Called when a member has stopped permanently. */
   retire(member: SimMember, reason: "removed" | "replacedDisk"): void;
 }
@@ -529,8 +530,9 @@ export class SimHost {
         );
       }
       const program = this.#world.groupOf(member);
-      if (code === "diverged" && program.mayDiverge) {
-        return program.diverged(member, event.reason);
+      const check = LocalGroup.memberOf(handle)?.checks.failedCheck;
+      if (code === "diverged" && check && program.mayDiverge) {
+        return program.diverged(member, check);
       }
       switch (code) {
         case "stopped":

@@ -7,8 +7,12 @@
  *
  * @module
  */
-import type { StopReason } from "../../contracts/status.ts";
 import type { ConfState, LogIndex, MemberId } from "../../core/types.ts";
+import {
+  describeDivergence,
+  type FailedCheck,
+  isOutvoted,
+} from "../../host/member/divergence.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { Violation } from "../base/violation.ts";
 import type { MachineDisk } from "../base/workload.ts";
@@ -137,19 +141,21 @@ export class WrongStates {
    * Called when a member has stopped with `diverged`. Simulates an immediate
    * power failure, followed by a supervisor restart.
    */
-  stopped({ id }: SimMember, { index = 0, message }: StopReason): void {
+  stopped({ id }: SimMember, check: FailedCheck): void {
     const { world } = this.#group;
     const { marks, time } = world;
     const host = world.ensureHost(id);
-    const isOutvoted = message.includes("empty disk");
-    marks.hit(isOutvoted ? "stateOutvoted" : "statesTied");
-    if (message.includes("copied from")) marks.hit("copyNotCounted");
+    const hasCopy = check.reports.some((it) => it.copiedFrom.length > 0);
+    marks.hit(isOutvoted(check) ? "stateOutvoted" : "statesTied");
+    if (hasCopy && !isOutvoted(check)) marks.hit("copyNotCounted");
     const isRight = this.#flaws.get(id)?.hasShown === false;
-    if (isOutvoted && isRight && !this.#mayBeUnanimous) {
-      const text = `Member ${id} has the right state, but stopped: ${message}`;
+    if (isOutvoted(check) && isRight && !this.#mayBeUnanimous) {
+      const text = `Member ${id} has the right state, but stopped: ${
+        describeDivergence(check)
+      }`;
       return time.fail(new Violation("divergenceDetection", text));
     }
-    this.#divergedAt.set(id, index);
+    this.#divergedAt.set(id, check.index);
     world.crash(host);
     this.#later(this.#random.below(RESTART_MS), () => host.start());
   }

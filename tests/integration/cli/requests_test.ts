@@ -54,7 +54,8 @@ describe("A command that gets an error", () => {
   });
 
   it("prints it with advice, and unchanged with --json", () => {
-    const message = "Cannot write: no leader";
+    // The advice depends on `outcome`, not on the wording.
+    const message = "Cannot write to repeat-orders: no leader";
     const text = JSON.stringify({
       error: { code: "timeout", message, outcome: "unknown" },
     });
