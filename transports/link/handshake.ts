@@ -24,7 +24,12 @@ import {
   type SocketFactory,
 } from "./channel.ts";
 import { type ByteBudget, type Frame, FrameReader } from "./frame_reader.ts";
-import { exchangeKeys, RecordChannel, WrongSecretError } from "./secret.ts";
+import {
+  exchangeKeys,
+  RecordChannel,
+  type SecretChannels,
+  WrongSecretError,
+} from "./secret.ts";
 import { withDeadline } from "./timing.ts";
 import type { TransportIdentity } from "../../src/contracts/transport.ts";
 import type { LinkConfig } from "./options.ts";
@@ -35,8 +40,6 @@ export interface OpenedChannel<Response = Accept> {
   readonly channel: ByteChannel;
   readonly reader: FrameReader;
   readonly accept: Response;
-  /** The shared secret that this host has used. */
-  readonly secret: string | undefined;
 }
 
 export interface Dialler {
@@ -44,6 +47,7 @@ export interface Dialler {
   readonly identity: TransportIdentity;
   readonly config: LinkConfig;
   readonly budget: ByteBudget;
+  readonly secretChannels: SecretChannels;
 }
 
 /** Options of {@linkcode openChannel}. */
@@ -111,12 +115,11 @@ function dialAndHandshake<Response>(
       const proven = secret === undefined
         ? channel
         : await proveSecret(dialler, channel, secret);
-      const greeted = await greet(dialler, proven, {
+      return await greet(dialler, proven, {
         target: address,
         purpose,
         read: (frame) => read(frame, channel),
       });
-      return { ...greeted, secret };
     } catch (error) {
       channel.destroy();
       throw error;
@@ -131,7 +134,7 @@ function dialAndHandshake<Response>(
  * channel for the hello.
  */
 async function proveSecret(
-  { budget }: Dialler,
+  { budget, secretChannels }: Dialler,
   channel: ByteChannel,
   secret: string,
 ): Promise<ByteChannel> {
@@ -140,7 +143,8 @@ async function proveSecret(
   try {
     const readResponse = () => nextResponse(reader);
     const ciphers = await exchangeKeys(channel, secret, readResponse);
-    return new RecordChannel(channel, reader, ciphers);
+    const records = new RecordChannel(channel, reader, ciphers);
+    return secretChannels.add(records, secret);
   } catch (error) {
     reader.dispose();
     throw error;
@@ -153,7 +157,7 @@ async function greet<Response>(
   { purpose, read, target }: Pick<Hello, "target" | "purpose"> & {
     readonly read: (frame: Frame) => Response;
   },
-): Promise<Omit<OpenedChannel<Response>, "secret">> {
+): Promise<OpenedChannel<Response>> {
   const hello = encodeControlFrame("hello", {
     protocol: "balsa",
     versions: config.protocol,

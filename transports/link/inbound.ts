@@ -25,7 +25,11 @@ import {
   readHello,
   refuse,
 } from "./handshake.ts";
-import { SecretAcceptor, WrongSecretError } from "./secret.ts";
+import {
+  SecretAcceptor,
+  type SecretChannels,
+  WrongSecretError,
+} from "./secret.ts";
 import { MIN_BYTES_PER_MS } from "./timing.ts";
 import type { Tasks } from "../../src/util/tasks.ts";
 import { Ticker } from "../../src/util/timers.ts";
@@ -64,15 +68,16 @@ export interface InboundContext {
   readonly config: LinkConfig;
   readonly budget: ByteBudget;
   readonly tasks: Tasks;
+  readonly secretChannels: SecretChannels;
   /** Called when a peer has proved that it is alive. */
   readonly contact: (address: string) => void;
   /** Called when a peer's last connection for messages has ended. */
   readonly lost: (address: string) => void;
   /**
    * Reloads the credentials, and closes connections to peers that are no longer
-   * trusted. Returns the shared secrets, or `undefined` if they cannot be read.
+   * trusted.
    */
-  readonly review: () => readonly string[] | undefined;
+  readonly review: () => void;
   /** Returns true if `review` has anything to check. */
   readonly needsReview: () => boolean;
 }
@@ -82,10 +87,6 @@ interface Connection {
   /** Replaced when the peer has proved that it knows the shared secret. */
   channel: ByteChannel;
   reader: FrameReader;
-  /** The shared secret that the peer knows. */
-  secret: string | undefined;
-  /** True if the latest periodic check found that `secret` was removed. */
-  isOutdated: boolean;
   /**
    * Address from the peer's hello. `undefined` before the hello is accepted.
    */
@@ -117,12 +118,13 @@ export class Inbound {
    * Snapshot transfers detect silent peers themselves.
    */
   readonly #listening = new Set<Connection>();
-  readonly #acceptor = new SecretAcceptor();
+  readonly #acceptor: SecretAcceptor;
   readonly #sweeper: Ticker;
   #closed = false;
 
   constructor(context: InboundContext) {
     this.#context = context;
+    this.#acceptor = new SecretAcceptor(context.secretChannels);
     const { clock, keepaliveMs, maxMissedPings } = context.config;
     this.#sweeper = new Ticker({
       clock,
@@ -155,8 +157,6 @@ export class Inbound {
     const connection: Connection = {
       channel,
       reader: new FrameReader(channel, { maxBytes, budget }),
-      secret: undefined,
-      isOutdated: false,
       address: undefined,
       silentSweeps: 0,
       isResponding: false,
@@ -368,13 +368,8 @@ export class Inbound {
     const frame = await connection.reader.next();
     if (frame === null || secrets === undefined) return frame;
     const known = readSecrets(secrets);
-    const { channel, secret } = await this.#acceptor.accept(
-      connection,
-      frame,
-      known,
-    );
+    const channel = await this.#acceptor.accept(connection, frame, known);
     const maxBytes = MAX_HANDSHAKE_BYTES;
-    connection.secret = secret;
     connection.channel = channel;
     connection.reader = new FrameReader(channel, { maxBytes, budget });
     return await connection.reader.next();
@@ -459,8 +454,7 @@ export class Inbound {
    * those whose peer is no longer trusted.
    */
   #sweep(): void {
-    const secrets = this.#context.review();
-    if (secrets !== undefined) this.#closeOutdated(secrets);
+    this.#context.review();
     const { keepaliveMs, maxMissedPings } = this.#context.config;
     const leastBytes = MIN_BYTES_PER_MS * keepaliveMs * maxMissedPings;
     for (const connection of this.#listening) {
@@ -468,19 +462,6 @@ export class Inbound {
       const isSilent = silentSweeps >= MAX_SILENT_SWEEPS;
       if (isSilent || reader.isSlow(leastBytes)) channel.destroy();
       connection.silentSweeps++;
-    }
-  }
-
-  /**
-   * Closes connections whose shared secret was missing at two consecutive
-   * checks. After the first check, the peer still has time to learn the new
-   * secret.
-   */
-  #closeOutdated(secrets: readonly string[]): void {
-    for (const connection of this.#open) {
-      const { channel, isOutdated, secret } = connection;
-      connection.isOutdated = secret !== undefined && !secrets.includes(secret);
-      if (isOutdated && connection.isOutdated) channel.destroy();
     }
   }
 }

@@ -17,6 +17,7 @@ import { Inbound } from "./inbound.ts";
 import type { LinkConfig } from "./options.ts";
 import { type LinkContext, OutboundLink } from "./outbound.ts";
 import { type FindIps, resolveHosts } from "./resolve.ts";
+import { SecretChannels } from "./secret.ts";
 import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
 import { sleep } from "../../src/util/timers.ts";
 import { Tasks } from "../../src/util/tasks.ts";
@@ -68,6 +69,7 @@ export class LinkTransport implements Transport {
   readonly #closing = new AbortController();
   /** Outbound snapshots and calls of `resolve`. `close` waits for them. */
   readonly #calls = new Set<Promise<unknown>>();
+  readonly #secretChannels = new SecretChannels();
   #starting: Promise<Started> | undefined;
   #started: Started | undefined;
   #handler: TransportHandler | undefined;
@@ -218,10 +220,12 @@ export class LinkTransport implements Transport {
     const running = task(started.context, either.signal);
     const settled = running.catch(() => {});
     this.#calls.add(settled);
+    started.inbound.scheduleSweeps();
     try {
       return await running;
     } finally {
       this.#calls.delete(settled);
+      started.inbound.scheduleSweeps();
       signal?.removeEventListener("abort", abort);
       removeOnAbort(closing, abort);
     }
@@ -249,6 +253,7 @@ export class LinkTransport implements Transport {
       config,
       budget,
       tasks,
+      secretChannels: this.#secretChannels,
       peerState: (address, state) => this.#peerState(address, state),
       gaveUp: (address, link) => {
         if (this.#links.get(address) === link) this.#links.delete(address);
@@ -256,19 +261,17 @@ export class LinkTransport implements Transport {
       },
     };
     const inbound: Inbound = new Inbound({
-      identity,
+      ...context,
       handler,
-      config,
-      budget,
-      tasks,
       contact: (address) => this.#links.get(address)?.contact(),
       lost: (address) => this.#inboundLost(address),
       // Reload certificates even while idle: once they expire, no peer can
       // connect and trigger a reload.
-      needsReview: () => credentials !== undefined || this.#links.size > 0,
+      needsReview: () =>
+        credentials !== undefined || this.#links.size + this.#calls.size > 0,
       review: () => {
         if (credentials !== undefined) tasks.start(credentials.review());
-        return this.#reviewSecrets(identity.address);
+        this.#reviewSecrets(identity.address);
       },
     });
     if (this.#listen === false) {
@@ -306,19 +309,16 @@ export class LinkTransport implements Transport {
     this.#links.get(address)?.suspect("the peer's connection was lost");
   }
 
-  #reviewSecrets(address: string): readonly string[] | undefined {
+  #reviewSecrets(address: string): void {
     try {
-      const secrets = this.#config.secrets?.() ?? [];
-      for (const link of this.#links.values()) link.closeOutdated(secrets);
+      this.#secretChannels.review(this.#config.secrets?.() ?? []);
       this.#secretFailure = undefined;
-      return secrets;
     } catch (error) {
       const problem = this.#secretFailure =
         `the host cannot reload its secret, so new connections fail: ${
           messageOf(error)
         }`;
       this.#refused(address, "ownCredentials", problem);
-      return undefined;
     }
   }
 

@@ -116,8 +116,8 @@ export interface LinkOptions {
    * downtime, roll out `[old, new]`, then `[new, old]`, then `[new]` to all
    * hosts. Pass a function to change secrets without a restart. It is called by
    * the constructor and for every new connection, and its errors make these
-   * fail. It is also polled, and inbound connections whose secret was removed
-   * are closed.
+   * fail. It is also polled, and connections whose secret was removed are
+   * closed.
    *
    * Default: no secret. Hosts with and without a secret refuse each other, with
    * the code `wrongSecret`. To use no secret, leave the option out. `undefined`

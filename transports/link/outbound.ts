@@ -114,10 +114,6 @@ export class OutboundLink {
   #wasReached = false;
   /** Set only while connected. */
   #channel: ByteChannel | undefined;
-  /** The shared secret of the connection. */
-  #secret: string | undefined;
-  /** True if the latest check found that `#secret` was removed. */
-  #isOutdated = false;
   /** Frames that wait for a connection, the oldest first. */
   #waiting: (readonly Envelope[])[] = [];
   #waitingBytes = 0;
@@ -245,18 +241,6 @@ export class OutboundLink {
       refused: false,
       isOpen: true,
     });
-  }
-
-  /**
-   * Closes the connection if its secret is missing in two consecutive periodic
-   * checks. The delay gives the peer time to learn the new secret.
-   */
-  closeOutdated(secrets: readonly string[]): void {
-    this.#second?.closeOutdated(secrets);
-    const isOutdated = this.#secret !== undefined &&
-      !secrets.includes(this.#secret);
-    if (isOutdated && this.#isOutdated) this.#channel?.destroy();
-    this.#isOutdated = isOutdated;
   }
 
   /** Closes the connection and drops the queue. */
@@ -458,13 +442,11 @@ export class OutboundLink {
 
   /** Serves an open connection until it ends. */
   async #drive(
-    { channel, reader, accept, secret }: OpenedChannel,
+    { channel, reader, accept }: OpenedChannel,
   ): Promise<void> {
     const { config } = this.#context;
     if (this.#closing.signal.aborted) return channel.destroy();
     this.#channel = channel;
-    this.#secret = secret;
-    this.#isOutdated = false;
     this.#missedPings = 0;
     this.#isProbing = false;
     this.#isConfirming = this.#isQuiet = false;

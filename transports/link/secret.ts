@@ -93,10 +93,15 @@ export async function exchangeKeys(
 export class SecretAcceptor {
   /** Prefixes of the latest valid first messages, the oldest first. */
   readonly #seen = new Set<string>();
+  readonly #channels: SecretChannels;
+
+  constructor(channels: SecretChannels) {
+    this.#channels = channels;
+  }
 
   /**
-   * Responds to the first frame of a connection. Returns the dialler's secret
-   * and the channel for the hello.
+   * Responds to the first frame of a connection. Returns the channel for the
+   * hello.
    *
    * @throws {WrongSecretError} If the dialler uses none of the secrets.
    */
@@ -104,7 +109,7 @@ export class SecretAcceptor {
     { channel, reader }: { channel: ByteChannel; reader: FrameReader },
     { kind, body }: Frame,
     secrets: readonly string[],
-  ): Promise<{ readonly channel: ByteChannel; readonly secret: string }> {
+  ): Promise<ByteChannel> {
     if (kind !== FRAME_KIND.diallerProof) {
       throw new WrongSecretError(
         "The connecting host uses no shared secret, but the accepting host requires one",
@@ -119,7 +124,7 @@ export class SecretAcceptor {
       await respondToHello(channel, frame, null);
       const [receive, send] = handshake.split();
       const records = new RecordChannel(channel, reader, { send, receive });
-      return { channel: records, secret };
+      return this.#channels.add(records, secret);
     }
     throw new WrongSecretError(
       "The connecting host uses a shared secret that the accepting host does not know",
@@ -143,9 +148,37 @@ export class SecretAcceptor {
   }
 }
 
+/** The open channels of a transport, in both directions, with their secrets. */
+export class SecretChannels {
+  readonly #open = new Map<
+    RecordChannel,
+    { readonly secret: string; isOutdated: boolean }
+  >();
+
+  /** Watches a channel until it is destroyed. Returns the channel. */
+  add(channel: RecordChannel, secret: string): RecordChannel {
+    this.#open.set(channel, { secret, isOutdated: false });
+    channel.onDestroy = () => this.#open.delete(channel);
+    return channel;
+  }
+
+  /**
+   * Destroys the channels whose secret is missing in two consecutive calls. The
+   * delay gives the peer time to learn the new secret.
+   */
+  review(secrets: readonly string[]): void {
+    for (const [channel, use] of this.#open) {
+      const wasOutdated = use.isOutdated;
+      use.isOutdated = !secrets.includes(use.secret);
+      if (wasOutdated && use.isOutdated) channel.destroy();
+    }
+  }
+}
+
 /** A channel that sends its bytes in records over another channel. */
 export class RecordChannel implements ByteChannel {
   readonly remote: string;
+  onDestroy: (() => void) | undefined;
   readonly #channel: ByteChannel;
   readonly #reader: FrameReader;
   readonly #ciphers: Ciphers;
@@ -194,6 +227,7 @@ export class RecordChannel implements ByteChannel {
   destroy(): void {
     this.#channel.destroy();
     this.#reader.dispose();
+    this.onDestroy?.();
   }
 
   /** Encodes bytes as records. Without bytes, there is one empty record. */

@@ -7,6 +7,7 @@ import {
   type LinkOptions,
   resolveLinkOptions,
 } from "../../../../transports/link/options.ts";
+import { SecretChannels } from "../../../../transports/link/secret.ts";
 
 /** Returns `actRaw` for the contract suite. */
 export function actRawOver(
@@ -19,6 +20,7 @@ export function actRawOver(
       identity: { deployment, address: from },
       config: resolveLinkOptions(options),
       budget: new ByteBudget(1 << 20),
+      secretChannels: new SecretChannels(),
     };
     const { signal } = new AbortController();
     const { channel } = await openChannel(dialler, target, {

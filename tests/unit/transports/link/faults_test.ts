@@ -256,6 +256,26 @@ describe("a peer", () => {
     assertEquals(from.states(to.address).at(-1)?.type, "rejected");
   });
 
+  for (const side of ["sender", "receiver"] as const) {
+    it(`loses a running snapshot when the ${side} removes the secret`, async () => {
+      const network = new Network();
+      const secrets = { sender: [OLD], receiver: [OLD] };
+      const from = await network.host("a:1", { secret: () => secrets.sender });
+      const to = await network.host("b:1", { secret: () => secrets.receiver });
+      // The receiver's disk hangs, so the transfer stays open.
+      to.snapshot = () => new Promise(() => {});
+      let isRunning = true;
+      const sent = from.sendSnapshot(to, sampleSnapshot().transfer)
+        .catch(() => isRunning = false);
+      await network.run(12_000);
+      assert(isRunning);
+      secrets[side] = [NEW];
+      await network.run(11_000);
+      assert(!isRunning);
+      await sent;
+    });
+  }
+
   it("stays connected while the host reports that its secrets are unusable", async () => {
     const network = new Network();
     let secret = OLD;

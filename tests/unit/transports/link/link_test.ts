@@ -31,6 +31,7 @@ import { ManualClock } from "../../../support/host/manual_clock.ts";
 import { microtasks } from "../../../support/host/world.ts";
 import { encodeHello } from "../../../support/transports/tcp/tcp_peer.ts";
 import { NOT_UTF8 } from "../../../support/plain_data.ts";
+import { SecretChannels } from "../../../../transports/link/secret.ts";
 
 /** Returns a channel that delivers `chunks` and then ends. */
 function channelWith(chunks: Uint8Array[]): ByteChannel {
@@ -328,7 +329,13 @@ describe("openChannel()", () => {
     const { signal } = new AbortController();
     for (const link of [{}, { secret: "a secret with at least 32 bytes!" }]) {
       const config = resolveLinkOptions(link);
-      const dialler = { sockets, identity, config, budget };
+      const dialler = {
+        sockets,
+        identity,
+        config,
+        budget,
+        secretChannels: new SecretChannels(),
+      };
       const options = { purpose: "messages", signal } as const;
       await assertRejects(
         () => openChannel(dialler, "b:1", options),
