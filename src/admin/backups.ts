@@ -48,12 +48,14 @@ export class Backups {
   /**
    * Streams a backup with backpressure from the client.
    *
+   * @param isAllowed Returns false once the client's token has been revoked.
    * @throws {Problem} 503, if too many backups are running.
    * @throws {RaftError} If the group cannot start the backup.
    */
   async respond(
     group: { backup(options?: BackupOptions): Promise<GroupBackup> },
     options: BackupOptions,
+    isAllowed: () => boolean,
   ): Promise<Response> {
     if (this.#count >= this.#maxCount) {
       throw unavailable(
@@ -69,7 +71,7 @@ export class Backups {
       this.#count--;
       throw error;
     }
-    return new Response(this.#stream(backup), {
+    return new Response(this.#stream(backup, isAllowed), {
       headers: {
         ...BACKUP_HEADERS,
         "balsa-applied": `${backup.manifest.index}`,
@@ -82,7 +84,10 @@ export class Backups {
     for (const end of this.#running) end("the member stops");
   }
 
-  #stream(backup: GroupBackup): ReadableStream<Uint8Array<ArrayBuffer>> {
+  #stream(
+    backup: GroupBackup,
+    isAllowed: () => boolean,
+  ): ReadableStream<Uint8Array<ArrayBuffer>> {
     const bytes = backup.chunks();
     let timer: ReturnType<typeof setTimeout> | undefined;
     let abort: (reason: string) => void = () => {};
@@ -110,6 +115,7 @@ export class Backups {
         watch();
       },
       async pull(controller) {
+        if (!isAllowed()) return abort("the token is no longer valid");
         clearTimeout(timer);
         try {
           const { done, value } = await bytes.next();

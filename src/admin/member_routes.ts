@@ -207,10 +207,9 @@ function addBackupRoute(app: OpenAPIHono, parts: Parts): void {
     const backup = (options?: BackupOptions) =>
       backUpGroups(view, { ...options, timeoutMs });
     const source = group === view.first ? { backup } : view.get(group);
-    return await backups.respond(source, {
-      ...c.req.valid("query"),
-      timeoutMs,
-    });
+    const options = { ...c.req.valid("query"), timeoutMs };
+    const isAllowed = () => guard.allows(c.req, "operate");
+    return await backups.respond(source, options, isAllowed);
   });
 }
 

@@ -75,6 +75,8 @@ export function route<const Method extends string, const Path extends string>(
       guard.check(context.req, access);
       if (context.req.method === "POST" && maxBodyBytes !== "unread") {
         await readAsJson(context, maxBodyBytes);
+        // The client may have held back the body until its token was revoked.
+        guard.check(context.req, access);
       }
       context.header("cache-control", NOT_CACHED);
       await next();

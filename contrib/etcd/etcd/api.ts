@@ -14,7 +14,13 @@ import { lockServices } from "./locks.ts";
 import { maintenanceMethods, VERSION } from "./maintenance.ts";
 import { memberMethods } from "./members.ts";
 import { CallMetrics } from "./metrics.ts";
-import type { Method, Receiver } from "./service.ts";
+import type {
+  Caller,
+  Format,
+  Method,
+  Receiver,
+  UnaryMethod,
+} from "./service.ts";
 import { EtcdStore, type StoreOptions } from "./store.ts";
 import { Watches } from "./watch.ts";
 
@@ -70,6 +76,13 @@ const CHECK_MS = 500;
 export interface OpenStream {
   readonly method: Pick<Method, "needsAdmin">;
   readonly needsLeader: boolean;
+  readonly token: string | undefined;
+}
+
+interface UnaryCall<D> {
+  readonly caller: Caller;
+  readonly format: Format<D>;
+  readonly request: D;
   readonly token: string | undefined;
 }
 
@@ -170,6 +183,42 @@ export class Api {
     if (isAdmin?.(token) === false) throw etcdError("permissionDenied");
   }
 
+  /** Returns false if {@linkcode authorize} ignores the token of a method. */
+  checksToken(
+    { isOpen, needsAdmin }: Pick<Method, "isOpen" | "needsAdmin">,
+  ): boolean {
+    const check = this.#authenticate ?? (needsAdmin && this.#authenticateAdmin);
+    return !isOpen && Boolean(check);
+  }
+
+  /**
+   * Runs a unary call whose request has arrived. It checks the token again,
+   * because a client can hold back its request, and a lock can wait for ever.
+   */
+  async respond<D>(
+    method: UnaryMethod,
+    { caller, format, request, token }: UnaryCall<D>,
+  ): Promise<D> {
+    this.authorize(method, token);
+    let signal: AbortSignal | undefined;
+    let forget: (() => void) | undefined;
+    const watch = () => {
+      const ended = new AbortController();
+      const needs = { method, needsLeader: false, token };
+      forget = this.opened((error) => ended.abort(error), needs, {});
+      return AbortSignal.any([caller.signal, ended.signal]);
+    };
+    try {
+      return await method.respond(format, request, {
+        get signal() {
+          return signal ??= watch();
+        },
+      });
+    } finally {
+      forget?.();
+    }
+  }
+
   /** Returns the versions that the gateway reports. */
   version(): Readonly<Record<string, string>> {
     const cluster = `${VERSION.split(".", 2).join(".")}.0`;
@@ -212,9 +261,7 @@ export class Api {
     receiver: Pick<Receiver<unknown>, "interrupt">,
   ): () => void {
     // A token can be very long, so keep it only if it will be checked.
-    const check = this.#authenticate ??
-      (method.needsAdmin && this.#authenticateAdmin);
-    const known = check ? token : undefined;
+    const known = this.checksToken(method) ? token : undefined;
     const interrupt = (error?: unknown) => {
       receiver.interrupt?.();
       end(error);

@@ -206,11 +206,12 @@ async function respondOnce(
   }
   const request = parse(new TextDecoder().decode(body.take()));
   const text = JSON.stringify(
-    await method.respond(
-      limitedTo(api.maxRequestBytes),
+    await api.respond(method, {
+      caller: c.req.raw,
+      format: limitedTo(api.maxRequestBytes),
       request,
-      c.req.raw,
-    ),
+      token: c.req.header("authorization"),
+    }),
   );
   if (c.env.reserve?.(text.length) === false) {
     // A write may already be applied, so the status must not imply a refusal.

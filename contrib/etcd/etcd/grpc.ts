@@ -88,7 +88,10 @@ export function serveGrpc(socket: Duplex, client: Client): Http2Connection {
       const needsLeader = headers.has("hasleader");
       if (needsLeader) api.requireLeader();
       return method.type === "unary"
-        ? new UnaryCall(call, method, client, count)
+        ? new UnaryCall(call, method, client, {
+          count,
+          token: headers.get("token"),
+        })
         : openStream(call, method, {
           ...client,
           count,
@@ -145,6 +148,7 @@ class UnaryCall implements CallHandler, Caller {
   readonly #method: UnaryMethod;
   readonly #client: Client;
   readonly #count: CountCall;
+  readonly #token: string | undefined;
   readonly #budget: HeldData;
   readonly #maxBytes: number;
   readonly #frames: Frames;
@@ -157,7 +161,7 @@ class UnaryCall implements CallHandler, Caller {
     call: Http2Call,
     method: UnaryMethod,
     client: Client,
-    count: CountCall,
+    { count, token }: Pick<OpenStream, "token"> & { readonly count: CountCall },
   ) {
     const { api, budgets } = client;
     const { isOpen } = method;
@@ -165,6 +169,8 @@ class UnaryCall implements CallHandler, Caller {
     this.#method = method;
     this.#client = client;
     this.#count = count;
+    // A token can be very long, so keep it only if it will be checked.
+    this.#token = api.checksToken(method) ? token : undefined;
     this.#budget = isOpen ? budgets.anonymous : budgets.unfinished;
     this.#maxBytes = isOpen ? MAX_OPEN_REQUEST_BYTES : api.maxRequestBytes;
     this.#frames = new Frames(this.#maxBytes);
@@ -218,7 +224,12 @@ class UnaryCall implements CallHandler, Caller {
       const request = isCompressed
         ? await inflate(bytes, this.#maxBytes)
         : bytes;
-      const response = await this.#method.respond(PROTOBUF, request, this);
+      const response = await this.#client.api.respond(this.#method, {
+        caller: this,
+        format: PROTOBUF,
+        request,
+        token: this.#token,
+      });
       this.#count();
       this.#call.sendHeaders(HEADERS, false);
       void this.#call.sendData(response);

@@ -183,6 +183,8 @@ function addSqlRoute(app: OpenAPIHono, { guard, settings, view }: Parts): void {
       throw new Problem(404, "noTables", message);
     }
     const sql = await readText(c.req.raw, MAX_SQL_BYTES);
+    // The client may have held back the body until its token was revoked.
+    guard.check(c.req, "operate");
     const write = async () => {
       await requireQuorum(member, "run SQL", settings.timeoutMs);
       return await db.runScript(sql, c.req.raw.signal).catch(refuseSql);

@@ -1,5 +1,5 @@
 /** Tests who may use the admin app. */
-import { assert, assertEquals, assertThrows } from "@std/assert";
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { after, before, describe, it } from "node:test";
 import { adminApp, type AdminOptions } from "@balsa/raft/admin";
 import { assertMentions } from "../../support/messages.ts";
@@ -61,6 +61,33 @@ async function acceptedBy(
 describe("The admin app", () => {
   before(() => cluster.start(1));
   after(() => cluster.stop());
+
+  it("refuses a request whose token is revoked before its body arrives", async () => {
+    for (const path of ["/members", "/leader", "/data/repair", "/data/call"]) {
+      let tokens = [TOKEN];
+      const body = new ReadableStream({
+        pull(controller) {
+          tokens = [READER];
+          controller.close();
+        },
+      }, { highWaterMark: 0 });
+      const headers = { authorization: `Bearer ${TOKEN}` };
+      const init = { method: "POST", headers, body, duplex: "half" };
+      const response = await appWith({ token: () => tokens })
+        .request(path, init);
+      assertEquals([response.status, tokens], [401, [READER]], path);
+    }
+  });
+
+  it("ends a backup whose token is revoked", async () => {
+    let tokens = [TOKEN];
+    const headers = { authorization: `Bearer ${TOKEN}` };
+    const response = await appWith({ token: () => tokens })
+      .request("/backup", { headers });
+    assertEquals(response.status, 200);
+    tokens = [READER];
+    await assertRejects(() => response.arrayBuffer(), Error, "token");
+  });
 
   const both = { token: TOKEN, readToken: READER };
   const missing = () => ["", undefined as unknown as string];

@@ -63,7 +63,7 @@ async function begin(
   readonly body: ReadableStream<Uint8Array>;
 }> {
   const backups = new Backups(limits);
-  const { body } = await backups.respond(group, {});
+  const { body } = await backups.respond(group, {}, () => true);
   if (body === null) throw new Error("There is no body");
   return { backups, body };
 }
@@ -115,17 +115,19 @@ describe("Backups", () => {
     const backups = new Backups({ maxBackups: 2 });
     const group = new Group();
     const responses = [
-      await backups.respond(group, {}),
-      await backups.respond(group, {}),
+      await backups.respond(group, {}, () => true),
+      await backups.respond(group, {}, () => true),
     ];
-    const error = await assertRejects(() => backups.respond(group, {}));
+    const error = await assertRejects(() =>
+      backups.respond(group, {}, () => true)
+    );
     assert(error instanceof Problem);
     assertEquals([error.status, error.code], [503, "overloaded"]);
     await responses[0]?.body?.cancel();
-    responses.push(await backups.respond(group, {}));
+    responses.push(await backups.respond(group, {}, () => true));
     for (const { body } of responses.slice(1)) await body?.cancel();
     const failing = { backup: () => Promise.reject(new Error("no leader")) };
-    await assertRejects(() => backups.respond(failing, {}));
+    await assertRejects(() => backups.respond(failing, {}, () => true));
     assertEquals(backups.count, 0);
   });
 
@@ -146,7 +148,7 @@ describe("Backups", () => {
       release: tell,
     };
     const group = { backup: () => Promise.resolve(endless) };
-    const server = await listen(() => backups.respond(group, {}));
+    const server = await listen(() => backups.respond(group, {}, () => true));
     const socket = connect(server.address.port, "127.0.0.1");
     socket.on("error", () => {});
     const closed = new Promise((resolve) => socket.on("close", resolve));

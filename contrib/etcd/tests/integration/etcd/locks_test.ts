@@ -10,6 +10,7 @@ import {
   put,
   range,
   type Rpc,
+  Status,
 } from "../../support/etcd/client.ts";
 import { onOneMember } from "../../support/etcd/cluster.ts";
 
@@ -54,6 +55,24 @@ async function nextHolder(store: EtcdStore): Promise<() => Promise<unknown>> {
 }
 
 describe("locks of EtcdServer", () => {
+  const passwords = new Set(["kept", "removed"]);
+  it(
+    "serve no call that is pending when its password is removed",
+    onOneMember(async ({ client, machine }) => {
+      const headers = { token: "removed" };
+      await client.call(lock, { name }, { token: "kept" });
+      const heldBack = client.stream(put, headers);
+      heldBack.send({ key: bytes("b") });
+      const waiting = client.call(lock, { name }, headers);
+      while ([...machine.entries()].length < 2) await machine.changed();
+      passwords.delete("removed");
+      heldBack.endRequests();
+      await assertRejects(() => waiting);
+      assertEquals((await heldBack.ended)?.code, Status.Unauthenticated);
+      assertEquals([...machine.entries()].length, 1);
+    }, { authenticate: (password) => passwords.has(password) }),
+  );
+
   it(
     "keep a client's queue position when it retries",
     onOneMember(async ({ client }) => {
