@@ -31,11 +31,11 @@ export { ReloadedFiles } from "../../src/cli/reloaded_files.ts";
 export { isExposed } from "../../src/util/exposure.ts";
 export { isWebSocketUrl } from "../../src/util/websocket_url.ts";
 export {
-  includesAll,
+  dropExpired,
   parseCertificates,
   trustOptions,
 } from "../../transports/node/certificates.ts";
-export { httpsOptions } from "../../transports/node/connect_tls.ts";
+export { httpsOptions } from "../../transports/node/https_clients.ts";
 export { PeerTrust } from "../../transports/node/peer_trust.ts";
 
 // The admin listener, on which both ports build

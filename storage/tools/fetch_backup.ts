@@ -27,7 +27,8 @@ export interface FetchBackupOptions {
   /** Headers of the request, for example `authorization`. @default {none} */
   readonly headers?: Readonly<Record<string, string>> | undefined;
   /**
-   * Certificates of the authorities to trust for an `https:` URL, in PEM.
+   * Certificates of the authorities to trust for an `https:` URL, in PEM. On
+   * Deno, those of the system remain trusted too; see `fetchWithCa`.
    *
    * @default {those of the system}
    */

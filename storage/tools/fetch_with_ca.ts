@@ -6,13 +6,17 @@
 import { Buffer } from "node:buffer";
 import type { IncomingMessage } from "node:http";
 import { request } from "node:https";
-import { httpsOptions } from "../../transports/node/connect_tls.ts";
+import {
+  denoHttpClient,
+  httpsOptions,
+} from "../../transports/node/https_clients.ts";
 
 /** Options of {@linkcode fetchWithCa}. */
 export interface FetchWithCaOptions {
   /**
    * Certificates of the authorities that the client trusts, in PEM. They
-   * replace those of the system.
+   * replace those of the system. On Deno, they are added to those, unless the
+   * process starts with an empty `DENO_TLS_CA_STORE`.
    *
    * @default {those of the system}
    */
@@ -81,12 +85,9 @@ export async function fetchWithCa(
       `Cannot use \`ca\` or \`cert\` with ${target.origin}: it is not encrypted, expected an https: URL`,
     );
   }
-  if (ca === undefined && cert && key && "Deno" in globalThis) {
-    // Unlike `node:tls`, this stays strict after `setDefaultCACertificates`.
-    const client = Deno.createHttpClient({ cert, key, http2: false });
-    return await fetch(target, Object.assign(init, { client })).finally(() =>
-      client.close()
-    );
+  if ("Deno" in globalThis) {
+    const client = denoHttpClient(options);
+    return await fetch(target, Object.assign(init, { client }));
   }
   signal?.throwIfAborted();
   return await new Promise((resolve, reject) => {
@@ -96,7 +97,7 @@ export async function fetchWithCa(
     const sent = request(target, {
       method,
       headers: { ...length, ...headers },
-      ...httpsOptions(options, signal),
+      ...httpsOptions(options),
       signal,
     }, (message) => {
       const { headers, statusCode: status = 0 } = message;

@@ -135,7 +135,7 @@ class ServerConnections {
       socket,
       remote,
       checkPeer: (address) =>
-        tls === undefined ? null : tls.distrustOf(socket, address),
+        tls === undefined ? null : tls.checkPeer(socket, address),
       frameStreams: new Set(),
       isHost: false,
       unknownCalls: 0,

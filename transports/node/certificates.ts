@@ -1,24 +1,14 @@
 /**
- * Reads certificates and follows their chains, with the same results on all
- * runtimes.
+ * Reads certificates, with the same results on all runtimes. Verifying them is
+ * left to the runtime's TLS.
  *
  * @module
  */
 import { Buffer } from "node:buffer";
 import { X509Certificate } from "node:crypto";
-import type { PeerCertificate, TLSSocket } from "node:tls";
-import {
-  hasAmbiguousName,
-  hasNameConstraints,
-  isVersion1,
-  readPathLength,
-} from "./der.ts";
-import { hasSigned } from "./signatures.ts";
 
 /** First line of a certificate in PEM. */
 const BEGIN = "-----BEGIN CERTIFICATE-----";
-/** Maximum number of certificates of a peer that are examined. */
-const MAX_CHAIN = 10;
 
 /**
  * Parses all certificates of a PEM text, even if `cat` has left out the newline
@@ -55,9 +45,13 @@ export function pemOf(certificates: readonly X509Certificate[]): string {
   return certificates.map((one) => `${one.toString().trimEnd()}\n`).join("");
 }
 
-/** Returns when a certificate expires, in milliseconds since 1970. */
-export function endOf({ validTo }: X509Certificate): number {
+function endOf({ validTo }: X509Certificate): number {
   return Date.parse(validTo);
+}
+
+/** Returns when the first certificate expires, in milliseconds since 1970. */
+export function firstExpiry(certificates: readonly X509Certificate[]): number {
+  return Math.min(...certificates.map(endOf));
 }
 
 const MAX_NOTICE_MS = 30 * 86_400_000;
@@ -76,9 +70,42 @@ export function isCurrent(certificate: X509Certificate): boolean {
 }
 
 /**
- * Returns a chain of signatures from a certificate to one of the authorities,
- * including both ends, or `undefined` if there is none. All certificates in the
- * result are valid now.
+ * Returns the certificates that are valid now, in PEM, or `""` if none is.
+ *
+ * @throws {Error} Like {@linkcode parseCertificates}.
+ */
+export function dropExpired(pem: string): string {
+  return pemOf(parseCertificates(pem).filter(isCurrent));
+}
+
+/** Formats a subject or an issuer for a message. */
+export function quoteName(name: string | undefined): string {
+  return JSON.stringify((name ?? "").replaceAll("\n", ", "));
+}
+
+/** Says when an authority is valid. */
+export function describePeriod(
+  { subject, validFrom, validTo }: X509Certificate,
+): string {
+  const name = quoteName(subject);
+  return `the authority ${name} is valid only from ${validFrom} until ${validTo}`;
+}
+
+/**
+ * Returns true if a peer could present this certificate without having its key.
+ * Deno 2.9 accepts a copy of an authority, and skips the proof for some of them.
+ */
+export function isUnprovable(
+  der: Uint8Array,
+  authorities: readonly X509Certificate[],
+): boolean {
+  return "Deno" in globalThis && authorities.some(({ raw }) => raw.equals(der));
+}
+
+/**
+ * Returns the chain from a certificate to one of the authorities, including both
+ * ends, or `undefined` if there is none. All certificates in the result are
+ * valid now. It describes a host's own credentials, and proves nothing.
  *
  * @param presented The certificate, followed by intermediate certificates in
  *   any order.
@@ -94,10 +121,10 @@ export function findChain(
   const unused = new Set(others.filter((one) => one.ca && isCurrent(one)));
   const follow = (last: X509Certificate): X509Certificate[] | undefined => {
     if (roots.some(({ raw }) => raw.equals(last.raw))) return [last];
-    const root = roots.find((one) => hasSigned(one, last));
+    const root = roots.find((one) => last.checkIssued(one));
     if (root !== undefined) return [last, root];
     for (const next of unused) {
-      if (!hasSigned(next, last)) continue;
+      if (!last.checkIssued(next)) continue;
       unused.delete(next);
       const rest = follow(next);
       if (rest !== undefined) return [last, ...rest];
@@ -105,50 +132,6 @@ export function findChain(
     return undefined;
   };
   return follow(leaf);
-}
-
-/** A certificate as `getPeerCertificate(true)` returns it. */
-type LinkedCertificate = Pick<PeerCertificate, "raw"> & {
-  readonly issuerCertificate?: LinkedCertificate | undefined;
-};
-
-/**
- * Returns why a peer that the runtime has accepted is not trusted, or `null`.
- * If any certificate is X.509 v1 or not strict DER, Deno 2.9's `node:tls`
- * compares only the names in the chain. If it is the peer's own, Deno also skips
- * the proof that the peer has the private key. It trusts expired authorities.
- */
-export function recheckPeer(socket: TLSSocket, ca: string): string | null {
-  if (!("Deno" in globalThis)) return null;
-  try {
-    const chain = findChain(readPresented(socket), parseCertificates(ca));
-    if (chain === undefined) return "no valid authority signed it";
-    // An authority may be X.509 v1, unless the peer presents it as its own.
-    const issued = chain.length === 1 ? chain : chain.slice(0, -1);
-    // Deno's native TLS has the same parser, but throws if it fails.
-    Deno.createHttpClient({ caCerts: [pemOf(issued)] }).close();
-    if (issued.some(isVersion1)) return "Deno cannot verify X.509 v1";
-    if (issued.some(hasAmbiguousName)) return "one name contains another";
-    if (chain.slice(1).some((one, below) => below > readPathLength(one))) {
-      return "its chain is longer than an authority allows";
-    }
-    return chain.length > 2 && chain.some(hasNameConstraints)
-      ? "Deno cannot enforce name constraints on intermediates; add its direct issuer to `ca`"
-      : null;
-  } catch {
-    return "it is malformed";
-  }
-}
-
-function readPresented(socket: TLSSocket): X509Certificate[] {
-  const presented: X509Certificate[] = [];
-  let link: LinkedCertificate | undefined = socket.getPeerCertificate(true);
-  while (link !== undefined && presented.length < MAX_CHAIN) {
-    presented.push(parseDer(link.raw));
-    const next: LinkedCertificate | undefined = link.issuerCertificate;
-    link = next === link ? undefined : next;
-  }
-  return presented;
 }
 
 /**

@@ -5,23 +5,21 @@
  */
 import { createPrivateKey, type X509Certificate } from "node:crypto";
 import { Duplex } from "node:stream";
-import {
-  checkServerIdentity,
-  connect,
-  createServer,
-  type TLSSocket,
-} from "node:tls";
+import { connect, createServer, type TLSSocket } from "node:tls";
 import { messageOf } from "../../src/contracts/errors.ts";
 import {
-  endOf,
+  describePeriod,
   findChain,
   findRenewalDeadline,
+  firstExpiry,
   isCurrent,
+  isUnprovable,
   parseCertificates,
   pemOf,
+  quoteName,
   trustOptions,
 } from "./certificates.ts";
-import { isUnsupported } from "./signatures.ts";
+import { isValidFor } from "./member_names.ts";
 import { brandClass } from "../../src/util/brand.ts";
 
 /** The certificates and the key of a host, as PEM texts. */
@@ -134,10 +132,15 @@ export async function checkTlsCredentials(
       ? describeIssuer(presented, authorities)
       : await shakeHands(credentials, mutual);
     if (refusal !== null) problems.push({ kind: "trust", message: refusal });
+    if (mutual && isUnprovable(own.raw, authorities ?? [])) {
+      const message =
+        "the certificate is itself in `ca`, but Deno needs one that an authority has signed";
+      problems.push({ kind: "trust", message });
+    }
     const needed = chain ?? [own, ...presented.filter(isCurrent)];
     return {
       problems,
-      expiresAt: Math.min(...needed.map(endOf)),
+      expiresAt: firstExpiry(needed),
       renewBy: Math.min(...needed.map(findRenewalDeadline)),
     };
   } catch (error) {
@@ -196,7 +199,7 @@ export interface TlsSettings extends TlsCredentials {
  *
  * With these options, `node:tls` accepts peers with any certificate, because it
  * does not always report why it refuses a certificate. The caller must check
- * every peer with `TlsSource.distrustOf`.
+ * every peer with `PeerTrust.admit`.
  */
 export function tlsSettings({ ca, cert, key }: TlsCredentials): TlsSettings {
   return {
@@ -225,12 +228,13 @@ function* findProblems(
   isMutual: boolean,
 ): Generator<TlsProblem> {
   if (!isCurrent(own)) {
-    yield { kind: "period", message: `the certificate ${periodOf(own)}` };
+    const message =
+      `the certificate is valid only from ${own.validFrom} until ${own.validTo}`;
+    yield { kind: "period", message };
   }
-  const asPeer = own.toLegacyObject();
-  const other = hosts.find((host) => checkServerIdentity(host, asPeer));
+  const other = hosts.find((host) => !isValidFor(own, host));
   if (other !== undefined) {
-    const names = own.subjectAltName ?? nameOf(own.subject);
+    const names = own.subjectAltName ?? quoteName(own.subject);
     const message = `the certificate is for ${names}, expected ${other}`;
     yield { kind: "name", message };
   }
@@ -260,30 +264,14 @@ function describeIssuer(
   presented: ReturnType<typeof parseCertificates>,
   authorities: readonly X509Certificate[],
 ): string {
-  const unsupported = [...presented, ...authorities].find((issuer) =>
-    presented.some((one) => isUnsupported(issuer, one))
-  );
-  if (unsupported !== undefined) {
-    return `this runtime does not support the algorithm with which ${
-      nameOf(unsupported.subject)
-    } signs; use Ed25519, or SHA-2 with P-256, P-384, P-521 or a plain RSA key (for RSA-PSS, with a salt as long as the hash)`;
-  }
   const expired = [...presented, ...authorities].find((one) =>
     !isCurrent(one) && presented.some(({ issuer }) => issuer === one.subject)
   );
   return expired === undefined
     ? `no trusted authority has signed the certificate (its issuer is ${
-      nameOf(presented[0].issuer)
+      quoteName(presented[0].issuer)
     }); add the missing intermediate certificate or authority`
-    : `the authority ${nameOf(expired.subject)} ${periodOf(expired)}`;
-}
-
-function nameOf(name: string | undefined): string {
-  return JSON.stringify((name ?? "").replaceAll("\n", ", "));
-}
-
-function periodOf({ validFrom, validTo }: X509Certificate): string {
-  return `is valid only from ${validFrom} until ${validTo}`;
+    : describePeriod(expired);
 }
 
 /**

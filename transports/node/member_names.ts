@@ -3,11 +3,10 @@
  *
  * @module
  */
-import { X509Certificate } from "node:crypto";
+import type { X509Certificate } from "node:crypto";
 import { isIP } from "node:net";
+import { checkServerIdentity } from "node:tls";
 import * as z from "zod/mini";
-import { parseDer } from "./certificates.ts";
-import { readDnsNames } from "./der.ts";
 
 /** Returns true for an IP address, a host name or `*.DOMAIN`. */
 function isMemberName(name: string): boolean {
@@ -27,14 +26,40 @@ export const MEMBER_NAMES: z.ZodMiniOptional<
   );
 
 /**
+ * Deno does not escape `subjectAltName`, so a URI can contain what looks like a
+ * DNS name. `checkHost` is not fooled by that, but cannot be used alone: on Deno,
+ * it is case-sensitive and accepts the common name.
+ */
+function readDnsNames(certificate: X509Certificate): string[] {
+  return (certificate.subjectAltName ?? "").split(", ")
+    .flatMap((entry) => /^DNS:([\w*.-]+)$/.exec(entry)?.[1] ?? [])
+    .filter((name) => certificate.checkHost(name, { wildcards: false }))
+    .map((name) => name.toLowerCase());
+}
+
+/** Returns true if a certificate covers a host name or an IP address. */
+export function isValidFor(
+  certificate: X509Certificate,
+  host: string,
+): boolean {
+  if (isIP(host) !== 0) return certificate.checkIP(host) !== undefined;
+  const names = readDnsNames(certificate).map((name) => `DNS:${name}`);
+  const peer = {
+    ...certificate.toLegacyObject(),
+    subjectaltname: names.join(", "),
+  };
+  return checkServerIdentity(host, peer) === undefined;
+}
+
+/**
  * Returns why `host` may not be a member, or `null`.
  *
- * @param certificate In PEM or DER. The caller verifies that it is trusted.
+ * @param certificate The caller verifies that it is trusted.
  */
 export function checkMember(
   memberNames: readonly string[] | undefined,
   host: string,
-  certificate: string | Uint8Array,
+  certificate: X509Certificate,
 ): string | null {
   if (memberNames === undefined) return null;
   const name = host.toLowerCase();
@@ -42,12 +67,9 @@ export function checkMember(
   const isListed = !name.includes("*") &&
     memberNames.some((listed) => matches.includes(listed.toLowerCase()));
   if (!isListed) return `${host} is not one of the allowed member names`;
-  const parsed = typeof certificate === "string"
-    ? new X509Certificate(certificate)
-    : parseDer(certificate);
   const isNamed = isIP(name) === 0
-    ? readDnsNames(parsed).includes(name)
-    : parsed.checkIP(name) !== undefined;
+    ? readDnsNames(certificate).includes(name)
+    : certificate.checkIP(name) !== undefined;
   return isNamed
     ? null
     : `the certificate lacks the subjectAltName ${host}; a wildcard or a common name does not identify a member`;

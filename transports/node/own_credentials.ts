@@ -5,6 +5,7 @@
  */
 import { messageOf } from "../../src/contracts/errors.ts";
 import type { CredentialStatus } from "../../src/contracts/transport.ts";
+import { firstExpiry, parseCertificates } from "./certificates.ts";
 import {
   checkTlsCredentials,
   normalize,
@@ -13,7 +14,7 @@ import {
 } from "./credentials.ts";
 import { checkMember } from "./member_names.ts";
 
-/** Unchanged credentials are checked this often, because they can expire. */
+/** Unchanged credentials are checked this often, as one can become valid. */
 const RECHECK_MS = 60_000;
 const KEEPS_OLD =
   "the host keeps its old TLS credentials, because it cannot use the new ones";
@@ -32,6 +33,8 @@ export class OwnCredentials {
     problem: null,
   };
   #checkedAt = 0;
+  /** When a certificate in `#inUse` expires and must be dropped from it. */
+  #staleAt = Infinity;
   /** Resolves when all started checks have ended. Never rejects. */
   #checks: Promise<void> = Promise.resolve();
   #host = "";
@@ -70,6 +73,10 @@ export class OwnCredentials {
 
   /** Returns the credentials for a new connection. Never rejects. */
   async current(): Promise<TlsCredentials> {
+    if (Date.now() >= this.#staleAt) {
+      this.#staleAt = Infinity;
+      this.#seen = undefined;
+    }
     try {
       const next = { ...this.#read() };
       if (this.#seen === undefined || !isSame(next, this.#seen)) {
@@ -85,14 +92,12 @@ export class OwnCredentials {
   }
 
   /**
-   * Like {@linkcode current}, but also notices the passing of time: a refused
-   * certificate may have become valid, and the one in use may have expired.
+   * Like {@linkcode current}, but also notices that a refused certificate has
+   * become valid.
    */
   review(): Promise<TlsCredentials> {
-    const now = Date.now();
-    const { expiresAt, problem } = this.#status;
-    const isOld = Math.abs(now - this.#checkedAt) >= RECHECK_MS;
-    if (problem !== null || isOld || now >= expiresAt) this.#seen = undefined;
+    const isOld = Math.abs(Date.now() - this.#checkedAt) >= RECHECK_MS;
+    if (this.#status.problem !== null || isOld) this.#seen = undefined;
     return this.current();
   }
 
@@ -134,13 +139,11 @@ export class OwnCredentials {
         { hosts: [this.#host] },
       );
     if (problem !== undefined) return problem.message;
-    const unlisted = checkMember(
-      this.#memberNames,
-      this.#host,
-      credentials.cert,
-    );
+    const all = parseCertificates(credentials.cert + credentials.ca);
+    const unlisted = checkMember(this.#memberNames, this.#host, all[0]);
     if (unlisted !== null) return unlisted;
     this.#inUse = credentials;
+    this.#staleAt = firstExpiry(all);
     this.#status = { ...this.#status, expiresAt, renewBy };
     return null;
   }

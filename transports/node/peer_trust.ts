@@ -1,53 +1,117 @@
 /**
- * Decides whether the certificate of a TLS peer is trusted, with the same result
- * on all runtimes.
+ * Admits the TLS peers that the runtime has verified, and closes their
+ * connections when the reason to trust them ends.
  *
  * @module
  */
+import type { X509Certificate } from "node:crypto";
 import type { PeerCertificate, TLSSocket } from "node:tls";
-import { includesAll, recheckPeer } from "./certificates.ts";
+import {
+  describePeriod,
+  firstExpiry,
+  includesAll,
+  isCurrent,
+  isUnprovable,
+  parseCertificates,
+  parseDer,
+} from "./certificates.ts";
 
-/** Checks peers, and remembers the valid certificates for resumed sessions. */
+/** What the trust in a peer rests on. */
+interface Grounds {
+  /** The authorities that the handshake has used, in PEM. */
+  readonly ca: string;
+  /** When the first certificate expires, in milliseconds since 1970. */
+  readonly end: number;
+}
+
+/** Tracks the trusted peers of a port or a transport. */
 export class PeerTrust {
-  /**
-   * Valid certificates by fingerprint, each with its expiry time and the CAs
-   * that it was last verified against.
-   */
-  readonly #checked = new Map<string, { ca: string; end: number }>();
+  /** By the fingerprint of a certificate, for resumed sessions. */
+  readonly #verified = new Map<string, Grounds>();
+  readonly #open = new Map<TLSSocket, Grounds>();
 
   /**
-   * Returns `null` if the peer can be trusted, otherwise the reason.
+   * Call this once after each handshake. Returns why the peer is refused, or
+   * `null`, in which case {@linkcode review} watches the connection.
    *
-   * @param ca The authorities that the handshake has used, in PEM.
+   * @param ca The authorities that the handshake has used, in PEM. If one has
+   *   expired, all peers are refused, because Deno still trusts it.
    * @param who The name of the peer in the reason.
    */
-  distrustOf(socket: TLSSocket, ca: string, who: string): string | null {
-    const certificate = socket.getPeerCertificate();
-    if (!certificate?.valid_to) return `${who} has no certificate`;
-    const { fingerprint256, valid_from: start, valid_to: end } = certificate;
+  admit(socket: TLSSocket, ca: string, who: string): string | null {
+    try {
+      const grounds = this.#findGrounds(socket, ca, who);
+      if (typeof grounds === "string") return grounds;
+      this.#open.set(socket, grounds);
+      socket.once("close", () => this.#open.delete(socket));
+      return null;
+    } catch {
+      // Deno completes a handshake even if it cannot parse a certificate.
+      return `the certificate of ${who} is not trusted: its chain is malformed`;
+    }
+  }
+
+  /**
+   * Closes the connections for which a certificate has expired, or that were
+   * opened before an authority was removed. Call this regularly.
+   */
+  review(ca: string): void {
+    for (const [socket, grounds] of this.#open) {
+      if (!stillHold(grounds, ca)) socket.destroy();
+    }
+    for (const [fingerprint, grounds] of this.#verified) {
+      if (!stillHold(grounds, ca)) this.#verified.delete(fingerprint);
+    }
+  }
+
+  /** Returns the reason if there are none. */
+  #findGrounds(socket: TLSSocket, ca: string, who: string): Grounds | string {
+    const peer = socket.getPeerCertificate(true);
+    if (!peer?.valid_to) return `${who} has no certificate`;
     if (socket.isSessionReused()) {
-      // Some runtimes do not check the certificate of a resumed session.
-      const before = this.#checked.get(fingerprint256);
-      const isTrusted = before !== undefined && includesAll(ca, before.ca) &&
-        before.end > Date.now();
-      return isTrusted
-        ? null
+      // A resumed session has no chain, and some runtimes do not check it again.
+      const grounds = this.#verified.get(peer.fingerprint256);
+      return grounds !== undefined && stillHold(grounds, ca)
+        ? grounds
         : `${who} resumed a TLS session whose certificate is not trusted`;
     }
-    const reason = socket.authorized
-      ? recheckPeer(socket, ca)
-      : socket.authorizationError ?? "no valid authority signed it";
-    if (reason === null) {
-      const now = Date.now();
-      for (const [fingerprint, { end }] of this.#checked) {
-        if (end <= now) this.#checked.delete(fingerprint);
-      }
-      this.#checked.set(fingerprint256, { ca, end: Date.parse(end) });
-      return null;
+    const refuse = (reason: unknown) =>
+      `the certificate of ${who} is not trusted: ${reason} (it is for ${
+        namesOf(peer)
+      } and valid from ${peer.valid_from} until ${peer.valid_to})`;
+    if (!socket.authorized) {
+      return refuse(
+        socket.authorizationError ?? "no valid authority signed it",
+      );
     }
-    const names = namesOf(certificate);
-    return `the certificate of ${who} is not trusted: ${reason} (it is for ${names} and valid from ${start} until ${end})`;
+    const authorities = parseCertificates(ca);
+    if (isUnprovable(peer.raw, authorities)) {
+      return refuse("it is the certificate of an authority");
+    }
+    // No runtime reveals which of these it has relied on, so all of them count.
+    const all = [...readChain(peer), ...authorities];
+    const expired = all.find((one) => !isCurrent(one));
+    if (expired !== undefined) return refuse(describePeriod(expired));
+    const grounds = { ca, end: firstExpiry(all) };
+    this.#verified.set(peer.fingerprint256, grounds);
+    return grounds;
   }
+}
+
+function stillHold({ ca: before, end }: Grounds, ca: string): boolean {
+  return Date.now() < end && includesAll(ca, before);
+}
+
+/** A certificate as `getPeerCertificate(true)` returns it. */
+interface Link extends Pick<PeerCertificate, "raw"> {
+  readonly issuerCertificate?: Link | undefined;
+}
+
+function readChain(first: Link): X509Certificate[] {
+  // The loop also visits what it adds. A root is its own issuer.
+  const links = new Set([first]);
+  for (const link of links) links.add(link.issuerCertificate ?? link);
+  return [...links].map(({ raw }) => parseDer(raw));
 }
 
 /** Returns the names in a certificate, for a message. */

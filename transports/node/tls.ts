@@ -2,11 +2,16 @@
  * Mutual TLS between hosts. It uses `node:tls` on all runtimes, because
  * `Deno.listenTls` cannot ask for client certificates.
  *
+ * On Deno 2.9, its client accepts a server that has only copied a certificate
+ * (denoland/deno#36248). A shared secret is therefore required there. Until the
+ * server has proved that it knows the secret, it gets only the first message of
+ * the Noise handshake.
+ *
  * @module
  */
 import { createServer as createTcpServer, type Socket } from "node:net";
 import {
-  checkServerIdentity,
+  connect,
   createServer,
   type PeerCertificate,
   type Server,
@@ -25,15 +30,19 @@ import {
   RejectedError,
   type SocketCredentials,
 } from "../link/channel.ts";
-import { includesAll } from "./certificates.ts";
-import { connectTls } from "./connect_tls.ts";
+import { parseDer, trustOptions } from "./certificates.ts";
 import { type TlsCredentials, tlsSettings } from "./credentials.ts";
-import { CONFIGURING } from "../link/options.ts";
-import { checkMember } from "./member_names.ts";
+import { CONFIGURING, type LinkOptions } from "../link/options.ts";
+import { checkMember, isValidFor } from "./member_names.ts";
 import { connectOptions } from "./names.ts";
 import { OwnCredentials } from "./own_credentials.ts";
 import { namesOf, PeerTrust } from "./peer_trust.ts";
-import { type HandshakeLimits, Handshakes, listenOn } from "./sockets.ts";
+import {
+  connected,
+  type HandshakeLimits,
+  Handshakes,
+  listenOn,
+} from "./sockets.ts";
 import type { HostPort } from "../link/channel.ts";
 import type { Refusal } from "../link/handshake.ts";
 
@@ -44,6 +53,9 @@ export interface TlsOptions {
    * prove with a certificate that they are the host of their address. Use this
    * option on all hosts or on none. Default: no TLS.
    *
+   * On Deno, it needs `secret` too, because Deno cannot reliably verify the
+   * certificate of a host that it dials. All hosts then need that secret.
+   *
    * The host checks its own credentials as a peer would: the key, the validity
    * period, the name, the usage and the chain to an authority in `ca`. If the
    * first ones fail, the transport does not start and throws a
@@ -53,8 +65,9 @@ export interface TlsOptions {
    * new certificates at any time. If it throws or the new credentials fail the
    * check, the host keeps the old ones. It then reports the reason in
    * `explain()` and in a `refused` event with the code `ownCredentials`. Open
-   * connections continue, unless an authority was removed from `ca`: then the
-   * host closes all older connections, and the hosts connect again.
+   * connections continue until a certificate in the peer's chain expires, or an
+   * authority in `ca` expires or is removed. The hosts then connect again with
+   * their current credentials.
    */
   readonly tls?: TlsCredentials | (() => TlsCredentials) | undefined;
   /**
@@ -77,28 +90,34 @@ type WithParent<S extends Socket> = S & { readonly _parent?: Socket | null };
 /** The credentials of a host, and the connections that depend on them. */
 export class TlsSource implements SocketCredentials {
   readonly #own: OwnCredentials;
-  /** The authorities with which each open connection was checked. */
-  readonly #open = new Map<Socket, string>();
   readonly #trust = new PeerTrust();
   readonly #memberNames: TlsOptions["memberNames"];
 
   /** Returns `undefined` if the options do not ask for TLS. */
-  static from(options: TlsOptions): TlsSource | undefined {
-    const { memberNames, tls } = options;
+  static from(
+    options: TlsOptions & Pick<LinkOptions, "secret">,
+  ): TlsSource | undefined {
+    const { memberNames, secret, tls } = options;
     if (tls && "memberNames" in options && memberNames === undefined) {
       throw new RangeError(
         `${CONFIGURING}: memberNames is undefined. If it comes from an environment variable, set that variable. To allow every name, leave the option out`,
       );
     }
-    if (tls !== undefined) return new TlsSource(tls, memberNames);
-    if (memberNames === undefined) return undefined;
+    if (tls === undefined) {
+      if (memberNames === undefined) return undefined;
+      throw new RangeError(
+        `${CONFIGURING}: \`memberNames\` needs \`tls\`, because only a certificate proves a name`,
+      );
+    }
+    const source = new TlsSource(tls, memberNames);
+    if (secret !== undefined || !("Deno" in globalThis)) return source;
     throw new RangeError(
-      `${CONFIGURING}: \`memberNames\` needs \`tls\`, because only a certificate proves a name`,
+      `${CONFIGURING}: on Deno, \`tls\` needs \`secret\`, because Deno accepts forged certificates from the hosts that it dials. Give all members the same secret, whatever their runtime`,
     );
   }
 
   /** @throws {TlsCredentialsError} If the first credentials are damaged. */
-  constructor(
+  private constructor(
     tls: TlsCredentials | (() => TlsCredentials),
     memberNames?: readonly string[],
   ) {
@@ -123,39 +142,22 @@ export class TlsSource implements SocketCredentials {
     return this.#own.current();
   }
 
-  /** Adds an open connection that was checked with the authorities in `ca`. */
-  add(socket: Socket, ca: string): void {
-    this.#open.set(socket, ca);
-    socket.once("close", () => this.#open.delete(socket));
+  /** See {@linkcode PeerTrust.admit}. */
+  admit(socket: TLSSocket, ca: string, who: string): string | null {
+    return this.#trust.admit(socket, ca, who);
   }
 
-  /** Closes connections that were opened before an authority was removed. */
   async review(): Promise<void> {
-    const { ca } = await this.#own.review();
-    for (const [socket, before] of this.#open) {
-      if (!includesAll(ca, before)) socket.destroy();
-    }
+    this.#trust.review((await this.#own.review()).ca);
   }
 
-  /**
-   * Checks the certificate of an inbound peer. Returns `null` if it can be
-   * trusted, otherwise the reason for the refusal.
-   *
-   * @param address The address that the peer claims to have. Without it, the
-   *   function only checks that the certificate is trusted.
-   */
-  distrustOf(socket: WithParent<Socket>, address?: string): string | null {
-    const who = address ?? "the connecting host";
-    const below = socket._parent ?? socket;
-    if (!(socket instanceof TLSSocket)) return `${who} does not use TLS`;
+  /** Returns why an admitted inbound peer is not at `address`, or `null`. */
+  checkPeer(socket: Socket, address: string): string | null {
+    if (!(socket instanceof TLSSocket)) return `${address} does not use TLS`;
     const certificate = socket.getPeerCertificate();
-    const misnamed = address === undefined || !certificate?.valid_to
-      ? null
-      : this.checkName(certificate, address);
-    if (misnamed !== null) return misnamed;
-    const ca = this.#open.get(below);
-    if (ca === undefined) return `${who} has closed the connection`;
-    return this.#trust.distrustOf(socket, ca, who);
+    return certificate?.raw
+      ? this.checkName(certificate, address)
+      : `${address} has closed the connection`;
   }
 
   /** Returns why a certificate does not identify a member at `address`, or `null`. */
@@ -165,8 +167,9 @@ export class TlsSource implements SocketCredentials {
   ): string | null {
     try {
       const { host } = parseAddress(address);
-      if (checkServerIdentity(host, certificate) === undefined) {
-        return checkMember(this.#memberNames, host, certificate.raw);
+      const parsed = parseDer(certificate.raw);
+      if (isValidFor(parsed, host)) {
+        return checkMember(this.#memberNames, host, parsed);
       }
       const names = namesOf(certificate);
       return `the certificate of ${address} is for ${names}, expected ${host}`;
@@ -195,14 +198,19 @@ export async function dialTls(
   const credentials = await tls.current();
   const options = {
     ...credentials,
+    ...trustOptions(credentials.ca),
     ...connectOptions(at),
     ...alpn === undefined ? {} : { ALPNProtocols: [alpn] },
     minVersion: "TLSv1.3" as const,
-    // `checkPeer` checks the name.
+    // `admit` refuses with a better reason, and `checkPeer` checks the name.
+    rejectUnauthorized: false,
     checkServerIdentity: () => undefined,
   };
-  return await connectTls(options, signal, (socket) => {
-    tls.add(socket, credentials.ca);
+  const secured = (socket: TLSSocket) => {
+    const distrust = tls.admit(socket, credentials.ca, formatAddress(at));
+    if (distrust !== null) {
+      throw new RejectedError(`Cannot connect: ${distrust}`);
+    }
     // Read the certificate now: by the time the peer's name is known, the
     // socket may be closed and no longer provide it.
     const certificate = socket.getPeerCertificate();
@@ -211,7 +219,9 @@ export async function dialTls(
     const misnamed = checkPeer(formatAddress(at));
     if (misnamed === null) return open(socket);
     throw new RejectedError(`Cannot connect: ${misnamed}`);
-  });
+  };
+  const event = "secureConnect";
+  return await connected(connect(options), { event, signal, open: secured });
 }
 
 /** Options of {@linkcode listenTls}. */
@@ -264,6 +274,8 @@ class TlsListener {
    * no longer provide its address.
    */
   readonly #remotes = new WeakMap<Socket, string>();
+  /** The authorities that the handshake of each socket uses. */
+  readonly #authorities = new WeakMap<Socket, string>();
   /**
    * A TLS server that never listens: it is handed sockets that are already
    * accepted.
@@ -333,16 +345,18 @@ class TlsListener {
       this.#report(socket, { code: "wrongCertificate", message });
       return void socket.destroy();
     }
-    this.#options.tls.add(socket, next.ca);
+    this.#authorities.set(socket, next.ca);
     this.#server.emit("connection", socket);
   }
 
   #secured(socket: WithParent<TLSSocket>): void {
-    const message = this.#options.tls.distrustOf(socket);
+    const below = socket._parent ?? socket;
+    const ca = this.#authorities.get(below) ?? "";
+    const message = this.#options.tls.admit(socket, ca, "the connecting host");
     if (message !== null) {
       return this.#refuse(socket, { code: "wrongCertificate", message });
     }
-    if (socket._parent) this.#handshakes.finish(socket._parent);
+    this.#handshakes.finish(below);
     this.#events.accept(socket);
   }
 

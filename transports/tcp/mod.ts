@@ -103,7 +103,7 @@ function chooseSockets(
  *
  * Set `secret` (at least 32 random bytes) or `tls` to authenticate the members
  * and encrypt their traffic. Without either, the transport starts only on a
- * loopback address, unless you set `insecure`.
+ * loopback address, unless you set `insecure`. On Deno, `tls` needs `secret`.
  *
  * See `docs/guides/transports.md` and `docs/deployment/security.md`.
  *

@@ -28,8 +28,7 @@ export function tlsSockets(
         refusal: (refusal) => refuse(refusal).frame,
       }, {
         accept: (socket) => {
-          const checkPeer = (address: string) =>
-            tls.distrustOf(socket, address);
+          const checkPeer = (address: string) => tls.checkPeer(socket, address);
           accept(Object.assign(toChannel(socket), { checkPeer }));
         },
         refused,

@@ -5,7 +5,12 @@
  */
 import type { Socket } from "node:net";
 import { createServer, type Server, type TLSSocket } from "node:tls";
-import { includesAll, PeerTrust, trustOptions } from "../internal.ts";
+import {
+  dropExpired,
+  parseCertificates,
+  PeerTrust,
+  trustOptions,
+} from "../internal.ts";
 
 /** A certificate and its private key. */
 export interface ServerCertificate {
@@ -21,14 +26,14 @@ export interface ServerCertificate {
  */
 export interface PortTlsOptions {
   /**
-   * Returns the certificate for a new connection. Default: none, so the port
-   * uses no TLS.
+   * Returns the certificate for a new connection, which is closed when that
+   * certificate expires. Default: none, so the port uses no TLS.
    */
   readonly tls?: (() => ServerCertificate) | undefined;
   /**
    * Returns CAs in PEM. Clients must present a certificate that one of them has
-   * signed. A connection is closed when its certificate expires or a CA is
-   * removed. Needs `tls`. Default: clients need no certificate.
+   * signed. A connection is closed when a certificate in its chain expires, or
+   * a CA expires or is removed. Needs `tls`. Default: clients need no certificate.
    */
   readonly clientCa?: (() => string) | undefined;
   /**
@@ -54,15 +59,15 @@ export class TlsHandshakes {
   readonly #trust = new PeerTrust();
   /** Handshakes in progress, by {@linkcode connectionKey}. */
   readonly #running = new Map<string, Secured>();
-  /** The CAs and expiry time that each connection was verified with. */
-  readonly #trusted = new Map<TLSSocket, { ca: string; end: number }>();
+  /** When the certificate that each client has received expires. */
+  readonly #ends = new Map<TLSSocket, number>();
   #current: ServerCertificate & { ca: string | undefined; server: Server };
 
   /** Throws if the initial PEM data cannot be parsed. */
   constructor(tls: () => ServerCertificate, clientCa?: () => string) {
     this.#tls = tls;
     this.#clientCa = clientCa;
-    this.#current = this.#load(tls(), clientCa?.());
+    this.#current = this.#load(tls(), this.#readClientCa());
   }
 
   /** Starts a handshake. The caller enforces a timeout. */
@@ -77,19 +82,24 @@ export class TlsHandshakes {
 
   /** Closes the connections whose certificates may no longer be valid. */
   review(): void {
-    if (this.#trusted.size === 0) return;
     this.#refresh();
-    const { ca: current = "" } = this.#current;
-    for (const [socket, { ca, end }] of this.#trusted) {
-      if (end <= Date.now() || !includesAll(current, ca)) socket.destroy();
+    this.#trust.review(this.#current.ca ?? "");
+    for (const [socket, end] of this.#ends) {
+      if (end <= Date.now()) socket.destroy();
     }
+  }
+
+  /** Drops expired CAs, unless none would remain for a refusal to name. */
+  #readClientCa(): string | undefined {
+    const ca = this.#clientCa?.();
+    return ca && (dropExpired(ca) || ca);
   }
 
   /** Returns the server for the latest valid PEM data. */
   #refresh(): Server {
     const { ca, cert, key } = this.#current;
     try {
-      const [next, nextCa] = [this.#tls(), this.#clientCa?.()];
+      const [next, nextCa] = [this.#tls(), this.#readClientCa()];
       if (next.cert !== cert || next.key !== key || nextCa !== ca) {
         this.#current = this.#load(next, nextCa);
       }
@@ -100,31 +110,30 @@ export class TlsHandshakes {
   }
 
   #load({ cert, key }: ServerCertificate, ca: string | undefined) {
+    const ends = parseCertificates(cert).map((it) => Date.parse(it.validTo));
     const server = createServer({
       cert,
       key,
       // Prefer HTTP/1.1, so that only gRPC clients negotiate HTTP/2.
       ALPNProtocols: ["http/1.1", "h2"],
-      // `PeerTrust` verifies clients, because the runtimes are too lenient.
+      // `PeerTrust` refuses clients, so that the port can say why.
       ...this.#clientCa &&
         { ...trustOptions(ca ?? ""), requestCert: true },
       rejectUnauthorized: false,
     }, (socket) => {
       const secured = this.#running.get(connectionKey(socket));
       if (secured === undefined) return void socket.destroy();
-      secured(socket, ca === undefined ? null : this.#check(socket, ca));
+      // A client that accepts an expired certificate does not rely on it.
+      const end = Math.min(...ends.filter((end) => end > Date.now()));
+      this.#ends.set(socket, end);
+      socket.once("close", () => this.#ends.delete(socket));
+      secured(
+        socket,
+        ca === undefined ? null : this.#trust.admit(socket, ca, "the client"),
+      );
     });
     server.on("tlsClientError", (_, socket) => socket.destroy());
     return { ca, cert, key, server };
-  }
-
-  #check(socket: TLSSocket, ca: string): string | null {
-    const distrust = this.#trust.distrustOf(socket, ca, "the client");
-    if (distrust !== null) return distrust;
-    const end = Date.parse(socket.getPeerCertificate().valid_to);
-    this.#trusted.set(socket, { ca, end });
-    socket.once("close", () => this.#trusted.delete(socket));
-    return null;
   }
 }
 

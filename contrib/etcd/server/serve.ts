@@ -386,6 +386,11 @@ function makeTransport(
     maxHalfOpen: Math.min(Math.floor(files / 3), 64),
   };
   if (config.transport === "websocket") return webSocketTransport(shared, ca);
+  if (tls !== undefined && secret === undefined && "Deno" in globalThis) {
+    throw usage(
+      "Cannot use --tls-cert without --secret-file on Deno, which accepts forged certificates from the members that it dials. Give all members the same secret",
+    );
+  }
   const options = {
     ...shared,
     tls,

@@ -4,15 +4,17 @@
  *
  * @module
  */
+import process from "node:process";
 import {
   MAX_MESSAGE_BYTES,
+  type WebSocketLike,
   WebSocketTransport,
   type WebSocketTransportOptions,
 } from "@balsa/raft/transports/websocket";
 // @ts-types="@types/ws"
 import { WebSocket, WebSocketServer } from "ws";
 import type { UpgradeHandler } from "../http/upgrades.ts";
-import { httpsOptions } from "../internal.ts";
+import { dropExpired, httpsOptions } from "../internal.ts";
 import { formatHostPort } from "../util/address.ts";
 
 const SOCKET_OPTIONS = {
@@ -24,6 +26,8 @@ const SOCKET_OPTIONS = {
   // No limit covers sockets that are closing, so keep the close timeout short.
   closeTimeout: 1_000,
 };
+/** How often an open connection checks whether the CAs have changed. */
+const REVIEW_MS = 1_000;
 
 /**
  * Creates the transport, and the handler that the admin port needs for it.
@@ -34,14 +38,14 @@ export function webSocketTransport(
   options: WebSocketTransportOptions,
   ca: (() => string) | undefined,
 ): { transport: WebSocketTransport; serveWebSocket: UpgradeHandler } {
+  // Deno would trust the public CAs too. It reads this at its first use of TLS.
+  if (ca !== undefined) process.env.DENO_TLS_CA_STORE = "";
   const transport = new WebSocketTransport({
     ...options,
-    connect: (url, signal) =>
-      new WebSocket(url, {
-        ...SOCKET_OPTIONS,
-        ...new URL(url).protocol === "wss:" &&
-          httpsOptions({ ca: ca?.() }, signal),
-      }),
+    connect: (url) =>
+      new URL(url).protocol === "wss:"
+        ? connectWhileTrusted(url, ca)
+        : new WebSocket(url, SOCKET_OPTIONS),
   });
   const server = new WebSocketServer({
     ...SOCKET_OPTIONS,
@@ -64,4 +68,36 @@ export function webSocketTransport(
       });
     },
   };
+}
+
+/** Opens a `wss:` URL. The socket closes when a CA is replaced or expires. */
+function connectWhileTrusted(
+  url: string,
+  readCa: (() => string) | undefined,
+): WebSocketLike {
+  if (readCa === undefined) return connectTls(url, undefined);
+  const ca = dropExpired(readCa());
+  if (ca === "") throw new Error("Cannot connect: every CA has expired");
+  const socket = connectTls(url, ca);
+  const timer = setInterval(() => {
+    if (dropExpired(readCa()) === ca) return;
+    if (socket.terminate === undefined) socket.close();
+    else socket.terminate();
+  }, REVIEW_MS);
+  timer.unref();
+  socket.addEventListener("close", () => clearInterval(timer));
+  return socket;
+}
+
+function connectTls(url: string, ca: string | undefined): WebSocketLike {
+  if (!("Deno" in globalThis)) {
+    return new WebSocket(url, { ...SOCKET_OPTIONS, ...httpsOptions({ ca }) });
+  }
+  // On Deno, `ws` accepts forged certificates. The built-in client does not,
+  // but it cannot limit the size of messages.
+  const caCerts = ca === undefined ? [] : [ca];
+  const client = Deno.createHttpClient({ caCerts, http2: false });
+  const socket = new globalThis.WebSocket(url, { client });
+  socket.addEventListener("close", () => client.close());
+  return socket;
 }

@@ -98,6 +98,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
   // A host with both kinds of IP address, whose certificate contains neither.
   const address = "elsewhere.example:7002";
   const both = await start(address, {
+    secret,
     tls: HOSTS.elsewhere,
     listen: "[::]:7002",
   });

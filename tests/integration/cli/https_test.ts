@@ -1,11 +1,13 @@
 /** Tests the advice for TLS mistakes, which each runtime reports in its own words. */
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { once } from "node:events";
+import { writeFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
 import { describe, it } from "node:test";
 import { Servers } from "../../../src/cli/servers.ts";
 import { withListener } from "../../support/admin/listener/servers.ts";
 import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 function get(endpoints: string, ca?: string): Promise<Response> {
   return new Servers({ endpoints, tls: () => ({ ca }) }).call("/");
@@ -52,3 +54,35 @@ describe("Servers", () => {
       }
     }));
 });
+
+// Only Deno adds a private CA to those of the system.
+if ("Deno" in globalThis) {
+  describe("The option --ca", () => {
+    it("replaces the CAs of the system", () =>
+      withListener({ tls: HOSTS.host }, async ({ address }) => {
+        const folder = temporaryDirectory();
+        writeFileSync(`${folder}/system`, CA);
+        writeFileSync(`${folder}/other`, OTHER_CA);
+        const isRefused = async (...flags: string[]) => {
+          const endpoint = `--endpoint=https://127.0.0.1:${address.port}`;
+          const { stderr } = await new Deno.Command(Deno.execPath(), {
+            args: [
+              "run",
+              "-A",
+              "src/cli/main.ts",
+              "status",
+              endpoint,
+              ...flags,
+            ],
+            env: {
+              DENO_TLS_CA_STORE: "system",
+              SSL_CERT_FILE: `${folder}/system`,
+            },
+          }).output();
+          return new TextDecoder().decode(stderr).includes("Cannot reach");
+        };
+        const results = [isRefused(), isRefused(`--ca=${folder}/other`)];
+        assertEquals(await Promise.all(results), [false, true]);
+      }));
+  });
+}

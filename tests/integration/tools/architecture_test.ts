@@ -568,21 +568,21 @@ describe("Outgoing TLS connections", () => {
       pattern.test(text)
     );
 
-  it("are opened only by connectTls()", () => {
+  it("of node:tls are opened only by the transports, which need a secret on Deno", () => {
     const dialing = findSources(
       /^import (?!type )(?:[^{;]|\{[^}]*\bconnect\b)[^;]*"node:(?:tls|http2)"|\("node:(?:tls|http2)"|new TLSSocket\(|Deno\.(?:connect|start)Tls\(/m,
     );
     assertEquals(dialing.map(({ path }) => path).sort(), [
-      "transports/node/connect_tls.ts",
       // Connects only to itself, in memory.
       "transports/node/credentials.ts",
+      "transports/node/tls.ts",
     ]);
   });
 
-  it("of node:https and ws use httpsOptions() on Deno", () => {
+  it("of node:https and ws are never opened on Deno", () => {
     const clients = findSources(/(?:from |\()"(?:node:https|ws)"/);
     assert(clients.length > 0);
-    // Only Deno needs the options, and it has a WebSocket of its own.
+    // On Deno, `httpsOptions` throws, and there is a global WebSocket.
     const isSafe = /httpsOptions\(|globalThis\.WebSocket \?\? WebSocket/;
     const wrong = clients.filter(({ text }) => !isSafe.test(text));
     assertEquals(wrong.map(({ path }) => path), []);

@@ -1,11 +1,12 @@
 /** Runs every TLS client and server against every kind of certificate (H130). */
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals, assertThrows } from "@std/assert";
 import { execFile } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import process from "node:process";
 import { afterEach, describe, it } from "node:test";
 import { promisify } from "node:util";
 import { Servers } from "../../../src/cli/servers.ts";
+import { fetchBackup } from "../../../storage/tools/fetch_backup.ts";
 import { fetchWithCa } from "../../../storage/tools/fetch_with_ca.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
@@ -14,18 +15,21 @@ import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import {
   type Client,
   closeAll,
+  DEPLOYMENT,
   each,
   findTrustedServers,
   host,
   LIMIT_MS,
   member,
   MISNAMED,
+  recordSent,
   send,
   start,
   startTunnel,
   TRUSTED,
 } from "../../support/transports/certificate_checks.ts";
 import { OWN } from "../../support/transports/identities.ts";
+import { SECRET_FOR_TLS } from "../../support/transports/tls_secret.ts";
 
 /** Runs `code` for each `address` in a process whose system trusts the CA. */
 function withSystemCa(code: string): Client {
@@ -46,13 +50,19 @@ function withSystemCa(code: string): Client {
   };
 }
 
-const DIALING = { ...PATIENT, tls: OWN, listen: false } as const;
+const PLAIN = { ...PATIENT, ...SECRET_FOR_TLS, listen: false } as const;
+const DIALING = { ...PLAIN, tls: OWN };
 const CLIENTS: Readonly<Record<string, Client>> = {
-  "the TCP transport": member(() => new TcpTransport(DIALING)),
-  "the HTTP transport": member(() => new HttpTransport(DIALING)),
   "fetchWithCa()": each((address) => fetchWithCa(`https://${address}`, OWN)),
   "the command line": each((endpoints) =>
     new Servers({ endpoints, tls: () => ({ ca: OWN.ca }) }).call("/")
+  ),
+  "fetchBackup()": each((address) =>
+    fetchBackup({
+      url: `https://${address}`,
+      ca: OWN.ca,
+      file: `${temporaryDirectory()}/backup`,
+    })
   ),
   "the global fetch": withSystemCa("fetch(`https://${address}`)"),
   "the global WebSocket": withSystemCa(
@@ -68,14 +78,47 @@ describe("A TLS client sends data only to a good certificate", () => {
       assertEquals(await findTrustedServers(client), TRUSTED);
     });
   }
+});
 
-  it("DNS discovery, which learns the name later", async () => {
-    const client = member(
+const MEMBERS: Readonly<Record<string, [Client, trusted: string[]]>> = {
+  "the TCP transport": [member(() => new TcpTransport(DIALING)), TRUSTED],
+  "the HTTP transport": [member(() => new HttpTransport(DIALING)), TRUSTED],
+  "DNS discovery, which learns the name later": [
+    member(
       () => new TcpTransport(DIALING),
       async ({ transport }, address) => await transport.resolve?.(address),
-    );
-    const expected = [...MISNAMED, ...TRUSTED];
-    assertEquals(await findTrustedServers(client), expected);
+    ),
+    [...MISNAMED, ...TRUSTED],
+  ],
+};
+
+describe("A member sends its hello only to an authenticated server", () => {
+  afterEach(closeAll);
+
+  const isDeno = "Deno" in globalThis;
+  for (const [name, [client, trusted]] of Object.entries(MEMBERS)) {
+    it(name, async () => {
+      if (!isDeno) {
+        return assertEquals(await findTrustedServers(client), trusted);
+      }
+      // No server knows the secret, so none gets beyond the first message.
+      const sent = await recordSent(client);
+      for (const [identity, bytes] of sent) {
+        assert(!bytes.includes(DEPLOYMENT), identity);
+      }
+      // When this fails, Deno may be fixed, and `tls` may need no secret.
+      assert(sent.get("keyless, trailing byte")?.length);
+    });
+  }
+
+  if (!isDeno) return;
+  it("so TLS needs a secret on Deno", () => {
+    for (const Transport of [TcpTransport, HttpTransport]) {
+      for (const insecure of [false, true]) {
+        const create = () => new Transport({ insecure, tls: OWN });
+        assertThrows(create, RangeError, "`secret`");
+      }
+    }
   });
 });
 
@@ -87,8 +130,8 @@ describe("A TLS server serves only a good certificate", () => {
       const [port = 0] = await freePorts(1);
       const { address, findTrusted } = await startTunnel(port, "h2");
       const listen = `${host}:${port}`;
-      await start(new Transport({ tls: OWN, listen }), address);
-      const from = await start(new Transport({ ...PATIENT, listen: false }));
+      await start(new Transport({ ...DIALING, listen }), address);
+      const from = await start(new Transport(PLAIN));
       assertEquals(await findTrusted(() => send(from, address)), TRUSTED);
     });
   }

@@ -42,14 +42,14 @@ checkContract(
   http.actRaw,
 );
 checkContract(
-  "TcpTransport with mutual TLS",
-  (setup) => new TcpTransport({ ...setup, tls }),
-  (peer) => tcp.actRaw(peer, tls),
+  "TcpTransport with mutual TLS and a secret",
+  (setup) => new TcpTransport({ ...setup, secret, tls }),
+  (peer) => secrets.actRawWithSecret(peer, tls),
 );
 checkContract(
-  "HttpTransport with mutual TLS",
-  (setup) => new HttpTransport({ ...setup, tls }),
-  (peer) => http.actRaw(peer, tls),
+  "HttpTransport with mutual TLS and a secret",
+  (setup) => new HttpTransport({ ...setup, secret, tls }),
+  (peer) => secrets.actRawWithSecretOverHttp(peer, tls),
 );
 checkContract(
   "TcpTransport with a shared secret",

@@ -1,4 +1,5 @@
 /** Finds out which certificates a TLS client or server trusts. */
+import { Buffer } from "node:buffer";
 import { connect, createServer, type Socket } from "node:net";
 import type { Transport } from "../../../src/contracts/transport.ts";
 import { Host } from "../../../src/testing/suites/transport_host.ts";
@@ -8,17 +9,20 @@ import { freePorts } from "../ports.ts";
 import { until, withTimeout } from "../waiting.ts";
 import { BAD, GOOD } from "./identities.ts";
 import { type Identity, TlsPeer } from "./tls_peer.ts";
+import { present } from "../present.ts";
 
 export const host = "127.0.0.1";
 export const LIMIT_MS = 60_000;
 /** The good ones come last, to show that the others have broken nothing. */
 const IDENTITIES = Object.entries({ ...BAD, ...GOOD });
 export const TRUSTED = Object.keys(GOOD);
-/** Valid, but not for localhost. Deno cannot read the second, and refuses it. */
+/** Valid, but not for localhost. */
 export const MISNAMED = [
   "wrong name",
-  ..."Deno" in globalThis ? [] : ["name inside a URI"],
+  "name inside a URI",
+  "quoted name inside a URI",
 ];
+export const DEPLOYMENT = "the deployment that only the hello names";
 const EMPTY = { ...sampleSnapshot().transfer, bytes: 0, async *chunks() {} };
 export const closers: (() => unknown)[] = [];
 
@@ -42,7 +46,7 @@ export async function start(
   transport: Transport,
   address = "localhost:1",
 ): Promise<Host> {
-  const started = new Host(transport, { deployment: "d", address });
+  const started = new Host(transport, { deployment: DEPLOYMENT, address });
   await started.start();
   closers.push(() => transport.close());
   return started;
@@ -77,23 +81,39 @@ export function member(
   };
 }
 
-/** Returns the identities of the servers to which a client has sent data. */
-export async function findTrustedServers(client: Client): Promise<string[]> {
+/**
+ * Returns what a client has sent to the server of each identity, which never
+ * responds.
+ */
+export async function recordSent(client: Client): Promise<Map<string, Buffer>> {
   const addresses = [];
-  const results = new Map<string, boolean>();
+  const sent = new Map(IDENTITIES.map(([name]) => [name, Buffer.alloc(0)]));
+  const finished = new Set<string>();
   for (const [name, identity] of IDENTITIES) {
     addresses.push(
       await serve(async (socket) => {
         const peer = new TlsPeer(socket);
-        const hasData = await peer.accept(identity).then(() => peer.read())
-          .then(() => true, () => false);
-        results.set(name, results.get(name) || hasData);
+        try {
+          await peer.accept(identity);
+          for (;; socket.end()) {
+            const bytes = await peer.read();
+            sent.set(name, Buffer.concat([present(sent.get(name)), bytes]));
+          }
+        } finally {
+          finished.add(name);
+        }
       }),
     );
   }
   await withTimeout(client(addresses), LIMIT_MS, "dial all servers");
-  await until(() => results.size === IDENTITIES.length);
-  return IDENTITIES.map(([name]) => name).filter((name) => results.get(name));
+  await until(() => finished.size === IDENTITIES.length);
+  return sent;
+}
+
+/** Returns the identities of the servers to which a client has sent data. */
+export async function findTrustedServers(client: Client): Promise<string[]> {
+  const sent = [...await recordSent(client)];
+  return sent.filter(([, bytes]) => bytes.length > 0).map(([name]) => name);
 }
 
 /** Starts a proxy through which a plaintext client reaches a TLS port. */

@@ -17,8 +17,13 @@ function der(tag: number, ...parts: Buffer[]): Buffer {
 
 const sequence = (...parts: Buffer[]) => der(0x30, ...parts);
 const field = (id: string, value: Buffer) => sequence(der(6, hex(id)), value);
-const commonName = (name: string) =>
-  sequence(der(0x31, field("550403", der(0x0c, Buffer.from(name)))));
+/** A name with this prefix is a PrintableString instead of a UTF8String. */
+const PRINTABLE = "printable:";
+function commonName(name: string): Buffer {
+  const text = Buffer.from(name.replace(PRINTABLE, ""));
+  const type = name.startsWith(PRINTABLE) ? 0x13 : 0x0c;
+  return sequence(der(0x31, field("550403", der(type, text))));
+}
 const extension = (id: string, ...values: Buffer[]) =>
   field(id, der(4, sequence(...values)));
 const dns = (name: string) => der(0x82, Buffer.from(name));
@@ -27,13 +32,11 @@ const ECDSA_SHA256 = hex("300a06082a8648ce3d040302");
 const IS_CA = extension("551d13", hex("0101ff"));
 const LOCALHOST = extension("551d11", dns("localhost"));
 const ELSEWHERE = extension("551d11", dns("elsewhere.test"));
-const INSIDE_URI = extension(
-  "551d11",
-  dns("elsewhere.test"),
-  der(0x86, Buffer.from("a:b, DNS:localhost")),
-);
+const withUri = (uri: string) =>
+  extension("551d11", dns("elsewhere.test"), der(0x86, Buffer.from(uri)));
 const IS_LAST_CA = extension("551d13", hex("0101ff020100"));
 const CODE_SIGNING = extension("551d25", hex("06082b06010505070303"));
+const ONLY_EMAIL = extension("551d25", hex("06082b06010505070304"));
 const ONLY_ELSEWHERE = extension(
   "551d1e",
   der(0xa0, sequence(dns("elsewhere.test"))),
@@ -76,12 +79,17 @@ function toPem(raw: Buffer): string {
   return `-----BEGIN CERTIFICATE-----\n${lines}\n-----END CERTIFICATE-----\n`;
 }
 
+function exportKey({ key }: Issuer): string {
+  return `${key.export({ type: "pkcs8", format: "pem" })}`;
+}
+
 const ca = issue("CA", null, [IS_CA]);
 const v1Ca = issue("v1 CA", null, []);
 /** Has the name of the real CA, but another key. */
 const fakeCa = issue("CA", null, [IS_CA]);
 const limitedCa = issue("limited", ca, [IS_CA, ONLY_ELSEWHERE]);
 const limitedRoot = issue("limited root", null, [IS_CA, ONLY_ELSEWHERE]);
+const emailCa = issue("e-mail", ca, [IS_CA, ONLY_EMAIL]);
 const lastCa = issue("last", ca, [IS_LAST_CA]);
 const excessCa = issue("excess", lastCa, [IS_CA]);
 const member = issue("member", ca);
@@ -107,7 +115,30 @@ function padLength(element: Buffer): Buffer {
 export const OWN = {
   ca: toPem(ca.raw) + toPem(v1Ca.raw) + toPem(limitedRoot.raw),
   cert: toPem(raw),
-  key: `${member.key.export({ type: "pkcs8", format: "pem" })}`,
+  key: exportKey(member),
+};
+
+/** A time at which only the certificates of {@linkcode EXPIRING} have expired. */
+export const LATER = Date.UTC(2101, 0);
+
+function expiring(which: "leaf" | "intermediate" | "root") {
+  const years = (it: typeof which) =>
+    [2020, it === which ? 2100 : 2126] as const;
+  const root = issue("expiring root", null, [IS_CA], years("root"));
+  const middle = issue("middle", root, [IS_CA], years("intermediate"));
+  const leaf = issue("leaf", middle, [LOCALHOST], years("leaf"));
+  return {
+    ca: OWN.ca + toPem(root.raw),
+    cert: toPem(leaf.raw) + toPem(middle.raw),
+    key: exportKey(leaf),
+  };
+}
+
+/** Credentials by the certificate that expires. Their `ca` also trusts `OWN`. */
+export const EXPIRING = {
+  leaf: expiring("leaf"),
+  intermediate: expiring("intermediate"),
+  root: expiring("root"),
 };
 
 /** What a peer at localhost may present. */
@@ -140,7 +171,10 @@ export const BAD: Readonly<Record<string, Identity>> = {
   "expired": issue("member", ca, [LOCALHOST], [2020, 2021]),
   "not yet valid": issue("member", ca, [LOCALHOST], [2125, 2126]),
   "wrong name": issue("member", ca, [ELSEWHERE]),
-  "name inside a URI": issue("member", ca, [INSIDE_URI]),
+  "name inside a URI": issue("member", ca, [withUri("a:b, DNS:localhost")]),
+  "quoted name inside a URI": issue("member", ca, [
+    withUri('a:b, "DNS:localhost"'),
+  ]),
   "wrong usage": issue("member", ca, [LOCALHOST, CODE_SIGNING]),
   "non-CA issuer": below(member),
   "name constraint": below(limitedCa),
@@ -151,6 +185,17 @@ export const BAD: Readonly<Record<string, Identity>> = {
   ]),
   "name constraint of a root": below(limitedRoot, [
     issue("limited root", fakeCa, []).raw,
+  ]),
+  "name constraint of a root, in another string type": below(
+    { ...limitedRoot, name: `${PRINTABLE}limited root` },
+    [
+      issue(`${PRINTABLE}limited root`, { ...limitedRoot, key: fakeCa.key }, [])
+        .raw,
+    ],
+  ),
+  "CA for e-mail, sent as PEM": below(emailCa, [
+    issue("e-mail", fakeCa, []).raw,
+    Buffer.from(toPem(emailCa.raw)),
   ]),
   "path length, sent as PEM": below(excessCa, [
     issue("excess", fakeCa, []).raw,

@@ -27,12 +27,12 @@ const PRIVATE_NAMES = `
   AccessTokens ByteBuffer CallHandler CommandIo ConnectionLimits Connections
   ERROR EXIT ExitCode ExitError FlagSpec Headers HeldData Http2Call
   Http2Connection PeerTrust Program ReloadedFiles SOCKET_OPTIONS STALLED_MS
-  Slab SortRange Throttle allowKeepAlive contains createHttpServer
-  encodeHeaders hasAccess hashBytes hashText httpsOptions
-  includesAll isExposed isHealthCheck isWebSocketUrl normalizeCertificates
-  onStopRequest openProcessIo parseCertificates parseLines parsePair parseTime
-  parseTokens prepareProcess runListener runProgram scheduler toSortKey
-  toSortRange trustOptions usage variableName
+  Slab SortRange Throttle allowKeepAlive contains createHttpServer dropExpired
+  encodeHeaders hasAccess hashBytes hashText httpsOptions isExposed
+  isHealthCheck isWebSocketUrl normalizeCertificates onStopRequest
+  openProcessIo parseCertificates parseLines parsePair parseTime parseTokens
+  prepareProcess runListener runProgram scheduler toSortKey toSortRange
+  trustOptions usage variableName
 `.trim().split(/\s+/);
 
 function isSource(path: string): boolean {

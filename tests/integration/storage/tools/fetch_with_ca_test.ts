@@ -9,6 +9,7 @@ import {
 } from "../../../support/admin/listener/servers.ts";
 import {
   CA,
+  EXPIRED_CA,
   HOSTS,
   INTERMEDIATE,
   OTHER_CA,
@@ -76,6 +77,11 @@ describe("fetchWithCa()", () => {
   it("does not reuse a connection that another CA has verified", async () => {
     await (await fetchWithCa(url, { ca })).text();
     await assertRejects(() => fetchWithCa(url, { ca: OTHER_CA }));
+  });
+
+  it("ignores an expired CA", async () => {
+    await assertRejects(() => fetchWithCa(url, { ca: EXPIRED_CA }));
+    await (await fetchWithCa(url, { ca: EXPIRED_CA + CA })).text();
   });
 
   it("trusts a chain by its root or by its intermediate authority", () =>

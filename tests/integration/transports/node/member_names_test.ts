@@ -16,6 +16,7 @@ import { HOSTS } from "../../../support/certificates.ts";
 import { freeAddress, PATIENT } from "../../../support/ports.ts";
 import { requires } from "../../../support/requires.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
+import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 
 const OPENSSL = requires("openssl");
 const MEMBER_NAMES = ["127.0.0.1", "DB.corp.test", "*.kv.corp.test"];
@@ -27,7 +28,8 @@ const STRANGERS = [
   ["another host's certificate", "db.corp.test", "DNS=web.corp.test"],
   ["a wildcard certificate", "db.corp.test", "DNS=*.corp.test"],
   ["only the common name", "db.corp.test", ""],
-  ["the name inside a URI", "db.corp.test", "URI=a:b, DNS:db.corp.test"],
+  // On Deno, this trick would work for the common name.
+  ["the name inside a URI", "a.kv.corp.test", "URI=a:b, DNS:a.kv.corp.test"],
 ] as const;
 
 /** Returns a function that issues certificates with a member's common name. */
@@ -70,6 +72,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       const address = listen.replace("127.0.0.1", name);
       const options = {
         ...PATIENT,
+        ...SECRET_FOR_TLS,
         listen,
         tls: issue(altName),
         ...memberNames && { memberNames },

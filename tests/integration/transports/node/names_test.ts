@@ -13,6 +13,7 @@ import { TcpTransport } from "../../../../transports/tcp/mod.ts";
 import { ManualClock } from "../../../support/host/manual_clock.ts";
 import { HOSTS } from "../../../support/certificates.ts";
 import { freeAddress, PATIENT } from "../../../support/ports.ts";
+import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 
 describe("Names", () => {
   const found = [{ address: "10.0.0.1", family: 4 }];
@@ -109,7 +110,10 @@ describe("A connection to a host name", () => {
   it("uses the shared lookup over TLS and still checks the name in the certificate", async () => {
     const tls = HOSTS.host;
     await assertRejects(
-      () => send((listen) => new TcpTransport({ ...PATIENT, listen, tls })),
+      () =>
+        send((listen) =>
+          new TcpTransport({ ...PATIENT, ...SECRET_FOR_TLS, listen, tls })
+        ),
       Error,
       "expected member.invalid",
     );

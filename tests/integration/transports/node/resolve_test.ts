@@ -28,6 +28,7 @@ import { CA, HOSTS, OTHER_CA } from "../../../support/certificates.ts";
 import { assertMentions } from "../../../support/messages.ts";
 import { freePorts, PATIENT } from "../../../support/ports.ts";
 import { translateAddresses } from "./address_translation.ts";
+import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 
 type Options = TcpTransportOptions;
 type Create = (options: Options) => LinkTransport;
@@ -82,7 +83,12 @@ async function start(
   } = {},
 ): Promise<Host> {
   const listen = `127.0.0.1:${await assignLocalPort(ip)}`;
-  const transport = create({ ...PATIENT, listen, ...options });
+  const transport = create({
+    ...PATIENT,
+    ...options.tls && SECRET_FOR_TLS,
+    listen,
+    ...options,
+  });
   const host = new Host(transport, { deployment, address: `${name}:${port}` });
   closers.push(() => transport.close());
   await host.start();

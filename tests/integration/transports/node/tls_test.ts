@@ -35,6 +35,7 @@ import type {
 import { parseAddress } from "../../../../transports/link/channel.ts";
 import { RawSocket } from "../../../support/raw_sockets.ts";
 import { shakeHands } from "../../../support/transports/handshake.ts";
+import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 
 /** Options that both transports have. */
 type Options = TcpTransportOptions;
@@ -54,13 +55,16 @@ class Network {
   async host(options: Options, name?: string): Promise<Host> {
     const address = await freeAddress();
     const timing = { ...PATIENT, minBackoffMs: 5, maxBackoffMs: 10 };
-    const host = new Host(new this.#Transport({ ...timing, ...options }), {
-      deployment: "d",
-      address: name === undefined
-        ? address
-        : address.replace("127.0.0.1", name),
-      clientAddress: undefined,
-    });
+    const host = new Host(
+      new this.#Transport({ ...timing, ...SECRET_FOR_TLS, ...options }),
+      {
+        deployment: "d",
+        address: name === undefined
+          ? address
+          : address.replace("127.0.0.1", name),
+        clientAddress: undefined,
+      },
+    );
     await host.start();
     return host;
   }
@@ -478,7 +482,7 @@ describe("HttpTransport with mutual TLS", () => {
   it("accepts no connections through `fetch`, which cannot check certificates", async () => {
     const tls = HOSTS.host;
     assertThrows(() => new HttpTransport({ tls, mounted: true }), RangeError);
-    const transport = new HttpTransport({ tls });
+    const transport = new HttpTransport({ ...SECRET_FOR_TLS, tls });
     const host = new Host(transport, {
       deployment: "d",
       address: await freeAddress(),
@@ -517,7 +521,7 @@ describe("Signature algorithms of certificates", () => {
       const lines = der.toString("base64").match(/.{1,64}/g)?.join("\n");
       const cert = tls.cert.replace(/\n[^-]+/, `\n${lines}\n`);
       const problems = await problemsOf({ ...tls, cert });
-      assertIncludes(problems, ["no trusted authority has signed"]);
+      assertIncludes(problems, ["a TLS handshake with the certificate fails"]);
     });
   }
 
@@ -525,6 +529,8 @@ describe("Signature algorithms of certificates", () => {
     const problems = await problemsOf(SIGNED_WITH.pssWithLongSalt);
     const isNode = !("Deno" in globalThis || "Bun" in globalThis);
     if (isNode) assertEquals(problems, "");
-    else assertIncludes(problems, ["does not support the algorithm"]);
+    else {assertIncludes(problems, [
+        "a TLS handshake with the certificate fails",
+      ]);}
   });
 });

@@ -53,7 +53,7 @@ export async function listen(
     rejectUnauthorized: false,
   }, (socket) => {
     const isTrusted = clientCa === undefined ||
-      trust.distrustOf(socket, clientCa, "the client") === null;
+      trust.admit(socket, clientCa, "the client") === null;
     connections.add(socket);
     (isTrusted ? trusted : untrusted).emit("connection", socket);
   });

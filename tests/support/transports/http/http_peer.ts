@@ -44,9 +44,8 @@ export function openStream(address: string, tls?: ConnectionOptions): HttpPeer {
 /** Completes a handshake, sends bytes and waits until the host disconnects. */
 export async function actRaw(
   peer: RawPeer,
-  tls?: ConnectionOptions,
 ): Promise<void> {
-  const { session, stream, status, closed } = openStream(peer.target, tls);
+  const { session, stream, status, closed } = openStream(peer.target);
   stream.write(encodeHello(peer));
   const responded = await status;
   if (responded !== 200) {

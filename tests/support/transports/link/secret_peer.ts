@@ -15,6 +15,7 @@ import { FRAME_HEADER_BYTES, FRAME_KIND } from "../../../../src/codec/wire.ts";
 import { leave, openStream } from "../http/http_peer.ts";
 import { encodeHello } from "../tcp/tcp_peer.ts";
 import { RawSocket } from "../../raw_sockets.ts";
+import type { ConnectionOptions } from "node:tls";
 
 /** The secret of all hosts in the tests, unless a test says otherwise. */
 export const SECRET = "a shared secret with 32 bytes or more";
@@ -110,8 +111,9 @@ function toFrame(kind: number, body: Uint8Array): Buffer {
 /** Connects over TCP, and proves that the peer knows the secret. */
 export async function connectWithSecret(
   target: string,
+  tls?: ConnectionOptions,
 ): Promise<{ socket: RawSocket; dialler: SecretDialler }> {
-  const socket = await RawSocket.open(target);
+  const socket = await RawSocket.open(target, tls);
   const dialler = new SecretDialler();
   socket.write(dialler.proof);
   dialler.finish(await socket.read(RESPONSE_BYTES));
@@ -122,8 +124,11 @@ export async function connectWithSecret(
  * Completes a handshake over TCP, sends bytes in a record and waits until the
  * host disconnects.
  */
-export async function actRawWithSecret(peer: RawPeer): Promise<void> {
-  const { socket, dialler } = await connectWithSecret(peer.target);
+export async function actRawWithSecret(
+  peer: RawPeer,
+  tls?: ConnectionOptions,
+): Promise<void> {
+  const { socket, dialler } = await connectWithSecret(peer.target, tls);
   socket.write(dialler.record(encodeHello(peer)));
   const answer = await socket.read(RESPONSE_BYTES + 2 * FRAME_HEADER_BYTES);
   if (dialler.peekKind(answer.subarray(RESPONSE_BYTES)) !== FRAME_KIND.accept) {
@@ -135,8 +140,11 @@ export async function actRawWithSecret(peer: RawPeer): Promise<void> {
 }
 
 /** Does the same as {@linkcode actRawWithSecret} over HTTP/2. */
-export async function actRawWithSecretOverHttp(peer: RawPeer): Promise<void> {
-  const { session, stream, closed } = openStream(peer.target);
+export async function actRawWithSecretOverHttp(
+  peer: RawPeer,
+  tls?: ConnectionOptions,
+): Promise<void> {
+  const { session, stream, closed } = openStream(peer.target, tls);
   const dialler = new SecretDialler();
   let received = Buffer.alloc(0);
   stream.on("data", (chunk: Uint8Array) => {

@@ -1,5 +1,4 @@
 /** A peer of the TCP transport that sends raw bytes. */
-import type { ConnectionOptions } from "node:tls";
 import type { RawPeer } from "../../../../src/testing/suites/transport_host.ts";
 import {
   encodeControlFrame,
@@ -25,9 +24,8 @@ export function encodeHello(peer: Omit<RawPeer, "bytes">): Uint8Array {
 /** Connects and completes the handshake. Rejects if the host refuses it. */
 export async function completeHandshake(
   peer: Omit<RawPeer, "bytes">,
-  tls?: ConnectionOptions,
 ): Promise<RawSocket> {
-  const socket = await RawSocket.open(peer.target, tls);
+  const socket = await RawSocket.open(peer.target);
   socket.write(encodeHello(peer));
   const response = await socket.read(5);
   if (response[4] === FRAME_KIND.accept) return socket;
@@ -42,9 +40,8 @@ export async function completeHandshake(
 /** Completes a handshake, sends bytes and waits until the host disconnects. */
 export async function actRaw(
   peer: RawPeer,
-  tls?: ConnectionOptions,
 ): Promise<void> {
-  const socket = await completeHandshake(peer, tls);
+  const socket = await completeHandshake(peer);
   socket.write(peer.bytes);
   await socket.closed();
 }

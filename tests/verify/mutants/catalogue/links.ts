@@ -78,14 +78,25 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
-    id: "malformed-certificate-trusted",
+    id: "tls-without-secret-on-deno",
     hazard: "H130",
     what: "on Deno, a server needs only a member's public certificate",
     tests: ["tests/integration/transports/certificates_test.ts"],
     patches: [{
-      file: "transports/node/certificates.ts",
-      find: `{ caCerts: [pemOf(issued)] }`,
-      replace: `{}`,
+      file: "transports/node/tls.ts",
+      find: `secret !== undefined || !("Deno" in globalThis)`,
+      replace: `true`,
+    }],
+  },
+  {
+    id: "connection-outlives-certificate",
+    hazard: "H130",
+    what: "a peer stays connected after a certificate in its chain has expired",
+    tests: ["tests/integration/transports/node/expiry_test.ts"],
+    patches: [{
+      file: "transports/node/peer_trust.ts",
+      find: `Date.now() < end && `,
+      replace: ``,
     }],
   },
   {

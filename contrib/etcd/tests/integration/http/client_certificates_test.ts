@@ -1,5 +1,10 @@
 /** Tests both ports with clients that must present a certificate. */
-import { assertEquals, assertMatch, assertRejects } from "@std/assert";
+import {
+  assertEquals,
+  assertMatch,
+  assertNotMatch,
+  assertRejects,
+} from "@std/assert";
 import { fetchWithCa } from "@balsa/raft/tools";
 import type { Buffer } from "node:buffer";
 import { describe, it, mock } from "node:test";
@@ -7,12 +12,18 @@ import { connect, type ConnectionOptions } from "node:tls";
 import { listen } from "../../../http/listen.ts";
 import {
   CA,
+  EXPIRED_CA,
   HOSTS,
   INTERMEDIATE,
   OTHER_CA,
 } from "../../../../../tests/support/certificates.ts";
 import { START } from "../../../../../tests/support/transports/http/http2/raw_client.ts";
 import { onOneMember } from "../../support/etcd/cluster.ts";
+import {
+  EXPIRING,
+  LATER,
+  OWN,
+} from "../../../../../tests/support/transports/identities.ts";
 import { withListener } from "../../support/ports.ts";
 
 const LOCAL = { host: "127.0.0.1", port: 0 };
@@ -164,14 +175,49 @@ describe("the admin port with a client CA", () => {
     });
   });
 
-  it("closes a connection when its certificate expires", () =>
-    withPort(() => CA, async (port) => {
-      const client = send(port, get("/status"), HOSTS.host);
-      assertMatch(await client.answer, /^HTTP\/1.1 200 /);
-      const clock = mock.method(Date, "now", () => Date.UTC(9999, 0));
-      await client.closed;
-      clock.mock.restore();
+  it("closes a connection when any certificate that it relies on expires", async () => {
+    const { intermediate, leaf, root } = EXPIRING;
+    const pairs = [
+      ...[leaf, intermediate, root].map((client) => ({ client, own: OWN })),
+      ...[leaf, intermediate].map((own) => ({ client: OWN, own })),
+    ];
+    // An endless response, so that no idle timeout closes the connection.
+    const respond = () =>
+      new Response(
+        new ReadableStream({ start: (it) => it.enqueue(new Uint8Array(1)) }),
+      );
+    const ports = await Promise.all(pairs.map(async ({ client, own }) => {
+      const options = { tls: () => own, clientCa: () => client.ca };
+      const server = await listen(LOCAL, respond, options);
+      const open = ({ cert, key }: typeof OWN) =>
+        send(server.address.port, get("/status"), {
+          ...{ cert, key },
+          rejectUnauthorized: false,
+        });
+      const first = open(client);
+      assertMatch(await first.answer, /^HTTP\/1.1 200 /);
+      return { client, first, open, server };
     }));
+    const clock = mock.method(Date, "now", () => LATER);
+    try {
+      await Promise.all(ports.map(({ first }) => first.closed));
+      for (const { client, open } of ports.slice(0, 3)) {
+        assertNotMatch(await open(client).answer, /^HTTP\/1.1 200 /);
+        assertMatch(await open(OWN).answer, /^HTTP\/1.1 200 /);
+      }
+    } finally {
+      clock.mock.restore();
+      await Promise.all(ports.map(({ server }) => server.close(0)));
+    }
+  });
+
+  it("does not trust an expired CA", async () => {
+    for (const ca of [EXPIRED_CA, EXPIRED_CA + OTHER_CA]) {
+      await withPort(() => ca, async (port) => {
+        assertEquals((await fetchStatus(port, HOSTS.host)).status, "401");
+      });
+    }
+  });
 
   it("refuses to start without TLS or without a CA", async () => {
     const start = (options: Parameters<typeof listen>[2]) =>

@@ -18,12 +18,14 @@ import { PATIENT } from "../../../../../tests/support/ports.ts";
 import { listen } from "../../../http/listen.ts";
 import { webSocketTransport } from "../../../server/websocket.ts";
 import { onOneMember } from "../../support/etcd/cluster.ts";
+import { OTHER_CA } from "../../../../../tests/support/certificates.ts";
+import { until } from "../../../../../tests/support/waiting.ts";
 
 describe("The server's WebSocket transport", () => {
   afterEach(closeAll);
 
-  const create = () =>
-    webSocketTransport({ ...PATIENT, insecure: true }, () => OWN.ca);
+  const create = (ca = () => OWN.ca) =>
+    webSocketTransport({ ...PATIENT, insecure: true }, ca);
 
   it("sends data only to a good certificate", async () => {
     const client = member(
@@ -34,7 +36,7 @@ describe("The server's WebSocket transport", () => {
     assertEquals(await findTrustedServers(client), TRUSTED);
   });
 
-  it("connects through a port with TLS", async () => {
+  it("stays connected through a port with TLS until its CA is removed", async () => {
     const { serveWebSocket, transport } = create();
     const options = { serveWebSocket, tls: () => OWN };
     const server = await listen(
@@ -44,7 +46,11 @@ describe("The server's WebSocket transport", () => {
     );
     closers.push(() => server.close(0));
     const to = await start(transport, `wss://localhost:${server.address.port}`);
-    await (await start(create().transport, "wss://localhost:1")).connect(to);
+    let ca = OWN.ca;
+    const from = await start(create(() => ca).transport, "wss://localhost:1");
+    await from.connect(to);
+    ca = OTHER_CA;
+    await until(() => from.states(to.address).at(-1)?.type !== "connected");
   });
 });
 

@@ -201,8 +201,11 @@ export class KvCluster extends ProcessCluster {
     for (const [name, text] of Object.entries(files)) {
       writeFileSync(path(name), text);
     }
-    return this.hasProxy
-      ? ["--secret-file", path("secret")]
-      : Object.keys(HOSTS.host).map((name) => `--tls-${name}=${path(name)}`);
+    // On Deno, TLS needs the secret too.
+    const tls = this.hasProxy ? [] : Object.keys(HOSTS.host);
+    return [
+      ...["--secret-file", path("secret")],
+      ...tls.map((name) => `--tls-${name}=${path(name)}`),
+    ];
   }
 }
