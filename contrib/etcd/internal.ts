@@ -59,8 +59,11 @@ export {
   type Http2Call,
   Http2Connection,
 } from "../../transports/http/http2/connection.ts";
-export { ERROR } from "../../transports/http/http2/frames.ts";
-export { HeldData } from "../../transports/http/http2/held_data.ts";
+export {
+  type Budget,
+  ERROR,
+  type Pace,
+} from "../../transports/http/http2/frames.ts";
 export {
   encodeHeaders,
   type Headers,

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { HeldData } from "../internal.ts";
+import { HeldData } from "./held_data.ts";
 
 const MIB = 1024 * 1024;
 

@@ -11,10 +11,10 @@ import {
   encodeHeaders,
   ERROR,
   type Headers,
-  type HeldData,
   type Http2Call,
   Http2Connection,
 } from "../internal.ts";
+import { anonymousPace } from "./anonymous_pace.ts";
 import type { Api, OpenStream } from "./api.ts";
 import {
   type ClientBudgets,
@@ -22,6 +22,7 @@ import {
   REQUEST_BYTES,
 } from "./clients.ts";
 import { CANCELED, EtcdError, Status, toEtcdError } from "./errors.ts";
+import type { HeldData } from "./held_data.ts";
 import { checkRequestBytes } from "./limits.ts";
 import type { CountCall } from "./metrics.ts";
 import { malformed, PREFIX_BYTES, PROTOBUF } from "./protobuf.ts";
@@ -73,6 +74,7 @@ interface Client {
 /** Handles the calls of a connection. */
 export function serveGrpc(socket: Duplex, client: Client): Http2Connection {
   const { api, budgets } = client;
+  const pace = anonymousPace(socket);
   let isAnonymous = true;
   let refused = 0;
   const open = (call: Http2Call, headers: Headers): CallHandler => {
@@ -107,7 +109,7 @@ export function serveGrpc(socket: Duplex, client: Client): Http2Connection {
   };
   return new Http2Connection(socket, {
     ...LIMITS,
-    isAnonymous: () => isAnonymous,
+    pace: () => isAnonymous ? pace : undefined,
     held: budgets.held,
     waiting: {
       add: (key, bytes, end) =>

@@ -10,6 +10,7 @@
 import type { Duplex } from "node:stream";
 import { viewOf } from "../../../src/util/bytes.ts";
 import {
+  type Budget,
   ERROR,
   FLAG,
   FRAME,
@@ -17,8 +18,8 @@ import {
   Http2Error,
   type Http2Frame,
   MAX_FRAME_BYTES,
+  type Pace,
 } from "./frames.ts";
-import { type Budget, HeldData } from "./held_data.ts";
 import { HeaderDecoder, type Headers } from "./hpack.ts";
 
 const NOTHING = new Uint8Array();
@@ -90,17 +91,17 @@ export interface Http2Options {
   readonly maxReceived: number;
   /**
    * Limits the memory for responses that the clients have not read. All
-   * connections of a server share this object.
+   * connections of a server share this object. Default: no limit.
    */
-  readonly held?: HeldData;
+  readonly held?: Budget;
   /**
    * Limits the memory and time spent on unread output and incomplete frames, by
    * closing the connections that have waited longest. Shared by all connections
    * of a server. Default: no limits.
    */
   readonly waiting?: Budget;
-  /** While this returns true, the peer shares a rate limit with others. */
-  readonly isAnonymous?: () => boolean;
+  /** Returns the peer's current rate limit, if it has one. */
+  readonly pace?: () => Pace | undefined;
 }
 
 /** One request and its response. */
@@ -186,7 +187,6 @@ export class Http2Call {
 export class Http2Connection {
   readonly #frames: FrameSocket;
   readonly #options: Http2Options;
-  readonly #held: HeldData;
   readonly #decoder = new HeaderDecoder();
   readonly #calls = new Map<number, Http2Call>();
   /** Calls blocked by flow control or a full socket. */
@@ -217,7 +217,6 @@ export class Http2Connection {
   /** Takes over a connected socket. The caller handles its errors. */
   constructor(socket: Duplex, options: Http2Options) {
     this.#options = options;
-    this.#held = options.held ?? new HeldData();
     this.#maxReceived = options.maxReceived;
     const isServer = options.open !== undefined;
     this.#frames = new FrameSocket(socket, {
@@ -225,7 +224,7 @@ export class Http2Connection {
       waiting: options.waiting,
       handler: {
         receive: (frame) => this.#receive(frame),
-        isAnonymous: () => options.isAnonymous?.() ?? false,
+        pace: () => options.pace?.(),
         resume: () => this.#resume(),
         fail: (error) => {
           this.#sendGoaway(error.code);
@@ -291,7 +290,11 @@ export class Http2Connection {
     this.#pump(call);
     if (call.parts.at(-1) !== part) return;
     part.isHeld = true;
-    this.#held.add(call, part.bytes.length, () => call.cancel(ERROR.calm));
+    this.#options.held?.add(
+      call,
+      part.bytes.length,
+      () => call.cancel(ERROR.calm),
+    );
   }
 
   /** Call {@linkcode Http2Call.cancel} instead. */
@@ -338,7 +341,7 @@ export class Http2Connection {
       }
       if (!isWhole) continue;
       call.parts.shift();
-      if (part.isHeld) this.#held.remove(call, bytes.length);
+      if (part.isHeld) this.#options.held?.remove(call, bytes.length);
       if ((flags & FLAG.endStream) === 0) continue;
       call.isSent = true;
       if (!isData) return this.#finish(call);
@@ -374,7 +377,7 @@ export class Http2Connection {
     this.#calls.delete(call.id);
     this.#blocked.delete(call);
     this.#forgetReceived(call, call.received);
-    this.#held.remove(call);
+    this.#options.held?.remove(call);
     for (const { sent } of call.parts.splice(0)) sent?.();
     call.handler?.close();
     this.#endIfDone();

@@ -4,12 +4,10 @@
  * @module
  */
 import type { Duplex } from "node:stream";
-import { sleep } from "../../../src/util/timers.ts";
 import { Slab } from "../../../src/codec/slab.ts";
 import { viewOf } from "../../../src/util/bytes.ts";
 import { scheduler } from "../../../src/util/scheduler.ts";
 import { ByteBuffer } from "./byte_buffer.ts";
-import type { Budget } from "./held_data.ts";
 
 /** The types of frames. */
 export const FRAME = {
@@ -52,7 +50,7 @@ const MAX_HEADER_BLOCK = 65_536;
 /**
  * High-water mark of the socket. Progress is visible only when a whole write
  * completes, so writes must be small enough for a slow client to receive within
- * the `HeldData` timeout.
+ * the time limit of a `Budget`.
  */
 const MAX_UNSENT_BYTES = 256 * 1024;
 /** If the peer leaves more than this many bytes unread, the connection ends. */
@@ -61,13 +59,6 @@ const MAX_UNREAD_BYTES = 16 * MAX_UNSENT_BYTES;
 const MAX_WORK = 500;
 /** The cost of a HEADERS frame. Other frames cost 1. */
 const HEADERS_WORK = 10;
-/** The work after which an anonymous peer waits for its next turn. */
-const MAX_ANONYMOUS_WORK = 100;
-/**
- * The pause between such turns. Merely yielding would let anonymous peers use a
- * whole core, and starve the other sockets on Deno.
- */
-const ANONYMOUS_PAUSE_MS = 2;
 /** Grace period for the peer to read GOAWAY before the socket is destroyed. */
 const LINGER_MS = 1_000;
 /** Short writes of a connection share buffers, because a new one is expensive. */
@@ -106,12 +97,28 @@ interface OutgoingFrame {
   readonly content: Uint8Array;
 }
 
+/** Limits the memory that slow peers tie up. */
+export interface Budget {
+  /** Charges bytes to an owner. Calls `end` if the owner must give them up. */
+  add(owner: object, bytes: number, end: () => void): void;
+  /** Releases `bytes` of an owner, by default all of them. */
+  remove(owner: object, bytes?: number): void;
+}
+
+/** A rate limit for the frames of a peer. */
+export interface Pace {
+  /** Units of work between two pauses. A frame costs 1, and HEADERS 10. */
+  readonly maxWork: number;
+  /** Calls `resume` after a pause. */
+  wait(resume: () => void): void;
+}
+
 /** The callbacks of a {@linkcode FrameSocket}. */
 export interface FrameHandler {
   /** Handles a frame. An exception ends the connection. */
   receive(frame: Http2Frame): void;
-  /** See {@linkcode Http2Options.isAnonymous}. */
-  isAnonymous(): boolean;
+  /** See {@linkcode Http2Options.pace}. */
+  pace(): Pace | undefined;
   /** The socket may accept more data. */
   resume(): void;
   /** Called if the peer breaks the protocol, before the connection ends. */
@@ -159,7 +166,6 @@ export class FrameSocket {
     socket.on("drain", () => handler.resume());
     socket.once("end", () => socket.end());
     socket.once("close", () => {
-      anonymousTurns.delete(socket);
       waiting?.remove(socket);
       waiting?.remove(this);
     });
@@ -253,9 +259,9 @@ export class FrameSocket {
       socket.pause();
       this.#work = 0;
       const next = () => this.#handle();
-      if (!this.#handler.isAnonymous()) return this.#schedule(next);
-      anonymousTurns.set(socket, next);
-      void runAnonymousTurns();
+      const pace = this.#handler.pace();
+      if (pace === undefined) this.#schedule(next);
+      else pace.wait(next);
     } catch (error) {
       this.#handler.fail(
         error instanceof Http2Error
@@ -280,8 +286,8 @@ export class FrameSocket {
     const bytes = this.#rest;
     const view = viewOf(bytes);
     let at = 0;
-    // An anonymous peer must not avoid its pauses by sending small chunks.
-    if (!this.#handler.isAnonymous()) this.#work = 0;
+    // A rate-limited peer must not avoid its pauses by sending small chunks.
+    if (this.#handler.pace() === undefined) this.#work = 0;
     while (bytes.length - at >= FRAME_HEAD_BYTES && !this.#socket.destroyed) {
       const length = view.getUint32(at) >>> 8;
       const type = view.getUint8(at + 3);
@@ -297,10 +303,7 @@ export class FrameSocket {
       }
       const end = at + FRAME_HEAD_BYTES + length;
       if (end > bytes.length) break;
-      const maxWork = this.#handler.isAnonymous()
-        ? MAX_ANONYMOUS_WORK
-        : MAX_WORK;
-      if (this.#work >= maxWork) {
+      if (this.#work >= (this.#handler.pace()?.maxWork ?? MAX_WORK)) {
         this.#rest = bytes.subarray(at);
         return false;
       }
@@ -387,19 +390,4 @@ function withoutPadding(flags: number, content: Uint8Array): Uint8Array {
     throw new Http2Error(ERROR.protocol, "The padding is too long");
   }
   return content.subarray(1, content.length - padding);
-}
-
-/** Shared by all connections, so that opening more of them gains nothing. */
-const anonymousTurns = new Map<Duplex, () => void>();
-let isRunningTurns = false;
-
-async function runAnonymousTurns(): Promise<void> {
-  if (isRunningTurns) return;
-  isRunningTurns = true;
-  for (const [socket, turn] of anonymousTurns) {
-    await sleep(ANONYMOUS_PAUSE_MS);
-    anonymousTurns.delete(socket);
-    turn();
-  }
-  isRunningTurns = false;
 }

@@ -1,102 +1,28 @@
 /** Tests the flow control and the limits of HTTP/2 connections. */
-import { Duplex } from "node:stream";
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers";
 import { assert, assertEquals } from "@std/assert";
 import { joinBytes } from "../../../../../src/util/bytes.ts";
-import {
-  type CallHandler,
-  type Http2Call,
-  Http2Connection,
-  type Http2Options,
+import type {
+  CallHandler,
+  Http2Call,
 } from "../../../../../transports/http/http2/connection.ts";
-import {
-  ERROR,
-  type Http2Error,
-} from "../../../../../transports/http/http2/frames.ts";
-import { HeldData } from "../../../../../transports/http/http2/held_data.ts";
-import {
-  encodeHeaders,
-  type Headers,
-} from "../../../../../transports/http/http2/hpack.ts";
+import { ERROR } from "../../../../../transports/http/http2/frames.ts";
+import { encodeHeaders } from "../../../../../transports/http/http2/hpack.ts";
 import {
   frame,
   repeatCall,
   START,
 } from "../../../../support/transports/http/http2/raw_client.ts";
-import { withVirtualTime } from "../../../../support/host/virtual_time.ts";
-
-const LIMITS = {
-  maxCalls: 2,
-  window: 65_535,
-  maxReceived: 1 << 20,
-} as const;
-const IGNORED: CallHandler = { data() {}, end() {}, close() {} };
-const HEADERS = encodeHeaders({ ":method": "POST", ":path": "/" });
-/** One end of a connection in memory. */
-class Wire extends Duplex {
-  /** Receives what this end sends. */
-  other: Wire | undefined;
-  /** Number of bytes that this end has sent. */
-  sent = 0;
-  /** True if the other end does not read. */
-  isStuck = false;
-
-  override _read(): void {}
-
-  override _write(chunk: Uint8Array, _encoding: string, done: () => void) {
-    if (this.isStuck) return;
-    this.sent += chunk.length;
-    this.other?.push(chunk.slice());
-    done();
-  }
-
-  override _final(done: () => void): void {
-    this.other?.push(null);
-    done();
-  }
-}
-
-function wirePair(): readonly [Wire, Wire] {
-  const wires = [new Wire(), new Wire()] as const;
-  [wires[0].other, wires[1].other] = [wires[1], wires[0]];
-  return wires;
-}
-
-function connect(wire: Wire, options: Partial<Http2Options>): {
-  readonly connection: Http2Connection;
-  readonly failed: Promise<Http2Error>;
-} {
-  let connection: Http2Connection | undefined;
-  const failed = new Promise<Http2Error>((failed) => {
-    connection = new Http2Connection(wire, { ...LIMITS, ...options, failed });
-  });
-  assert(connection !== undefined);
-  return { connection, failed };
-}
-
-/** Connects a client with a server. Resolves errors of both connections. */
-function pair(
-  open: NonNullable<Http2Options["open"]>,
-  serverOptions: Partial<Http2Options> = {},
-): {
-  readonly client: Http2Connection;
-  readonly server: Http2Connection;
-  readonly wires: readonly [Wire, Wire];
-  readonly clientFailed: Promise<Http2Error>;
-  readonly serverFailed: Promise<Http2Error>;
-} {
-  const wires = wirePair();
-  const server = connect(wires[1], { open, ...serverOptions });
-  const client = connect(wires[0], {});
-  return {
-    client: client.connection,
-    server: server.connection,
-    wires,
-    clientFailed: client.failed,
-    serverFailed: server.failed,
-  };
-}
+import {
+  connect,
+  HEADERS,
+  IGNORED,
+  LIMITS,
+  pair,
+  turn,
+  wirePair,
+} from "../../../../support/transports/http/http2/wires.ts";
 
 /** Returns the contents of all frames with headers. */
 function headerBlocks(bytes: Uint8Array): Uint8Array[] {
@@ -111,8 +37,6 @@ function headerBlocks(bytes: Uint8Array): Uint8Array[] {
   }
   return blocks;
 }
-
-const turn = () => new Promise((resolve) => setTimeout(resolve));
 
 describe("An HTTP/2 connection", () => {
   it("streams a long body in both directions with backpressure", async () => {
@@ -194,26 +118,6 @@ describe("An HTTP/2 connection", () => {
     assertEquals((await clientFailed).message, "The peer does not use HTTP/2");
   });
 
-  it("cancels the longest-stalled call if clients leave too many responses unread", async () => {
-    const held = new HeldData(150_000);
-    const ended: string[] = [];
-    const open = (call: Http2Call, headers: Headers): CallHandler => ({
-      data() {},
-      end: () => void call.sendData(new Uint8Array(100_000)),
-      close: () => ended.push(headers.get("name") ?? ""),
-    });
-    const slow = { ...IGNORED, data: () => new Promise<void>(() => {}) };
-    for (const name of ["first", "second"]) {
-      const call = pair(open, { held }).client.request(encodeHeaders({ name }));
-      call.handler = slow;
-      call.end();
-      while (held.bytes === 0) await turn();
-    }
-    while (ended.length === 0) await turn();
-    assertEquals(ended, ["first"]);
-    assertEquals(held.bytes, 100_000);
-  });
-
   it("yields to the event loop while it handles many calls", async () => {
     let opened = 0;
     let inFirstTurn = 0;
@@ -247,28 +151,6 @@ describe("An HTTP/2 connection", () => {
     client.write(joinBytes([START, frame(1, block, { flags: 5 })]));
     assertEquals((await failed).code, ERROR.compression);
   });
-
-  it("shares one rate limit among all anonymous peers", () =>
-    withVirtualTime(async () => {
-      let opened = 0;
-      const open = (call: Http2Call): CallHandler => {
-        opened += 1;
-        call.sendHeaders(HEADERS, true);
-        return IGNORED;
-      };
-      for (let peer = 0; peer < 20; peer++) {
-        const [, server] = wirePair();
-        connect(server, { open, isAnonymous: () => true });
-        server.emit(
-          "data",
-          joinBytes([START, repeatCall({ ":path": "/" }, 50)]),
-        );
-      }
-      await new Promise((resolve) => setTimeout(resolve, 55));
-      assert(opened <= 500, `${opened} calls`);
-      await new Promise((resolve) => setTimeout(resolve, 1_000));
-      assertEquals(opened, 1_000);
-    }));
 
   it("acknowledges a new header table size in its next header block", async () => {
     const open = (call: Http2Call): CallHandler => {
@@ -319,25 +201,5 @@ describe("An HTTP/2 connection", () => {
     const pings = Array.from({ length: 300_000 }, () => ping);
     client.write(joinBytes([START, ...pings]));
     assertEquals((await failed).message, "The peer does not read");
-  });
-
-  it("closes if the client does not read, or does not complete a frame or its headers", async () => {
-    const ping = frame(6, new Uint8Array(8), { id: 0 });
-    const headers = frame(1, HEADERS);
-    const cases = [
-      [true, joinBytes([START, ping])],
-      [false, START.subarray(0, 2)],
-      [false, joinBytes([START, headers.subarray(0, 12)])],
-      [false, joinBytes([START, headers])],
-    ] as const;
-    for (const [isStuck, bytes] of cases) {
-      const waiting = new HeldData(undefined, 1);
-      const [client, server] = wirePair();
-      connect(server, { open: () => IGNORED, waiting });
-      server.isStuck = isStuck;
-      client.write(bytes);
-      await new Promise((resolve) => server.once("close", resolve));
-      assertEquals(waiting.bytes, 0);
-    }
   });
 });

@@ -1,3 +1,5 @@
+import type { Budget } from "../internal.ts";
+
 /** Default of the memory limit, in bytes. */
 const MAX_HELD_BYTES = 256 * 1024 * 1024;
 
@@ -10,14 +12,11 @@ interface Holder {
   readonly end: () => void;
 }
 
-/** The part of {@linkcode HeldData} that a connection uses. */
-export type Budget = Pick<HeldData, "add" | "remove">;
-
 /**
  * Limits the memory that slow clients tie up in unread responses and unfinished
  * requests. Shared by all connections of a server.
  */
-export class HeldData {
+export class HeldData implements Budget {
   readonly #maxBytes: number;
   readonly #maxMs: number;
   #bytes = 0;
