@@ -49,6 +49,11 @@ jobs:
         run: |
           curl -fsSL https://github.com/etcd-io/etcd/releases/download/v3.5.30/etcd-v3.5.30-linux-amd64.tar.gz | tar xz -C /tmp
           echo /tmp/etcd-v3.5.30-linux-amd64 >> "$GITHUB_PATH"
+      - if: matrix.step == 'h2spec'
+        run: |
+          mkdir -p /tmp/h2spec
+          curl -fsSL https://github.com/summerwind/h2spec/releases/download/v2.6.0/h2spec_linux_amd64.tar.gz | tar xz -C /tmp/h2spec
+          echo /tmp/h2spec >> "$GITHUB_PATH"
       - if: matrix.step == 'kubernetes'
         run: |
           "$CONDA/bin/conda" create -yp /tmp/kubernetes --override-channels -c conda-forge kubernetes-server=1.34

@@ -102,6 +102,11 @@ const PREREQUISITES = {
     remedy:
       "curl -fsSL https://github.com/etcd-io/etcd/releases/download/v3.5.30/etcd-v3.5.30-linux-amd64.tar.gz | tar xz -C /tmp && export PATH=/tmp/etcd-v3.5.30-linux-amd64:$PATH",
   },
+  h2spec: {
+    isMet: () => onPath("h2spec"),
+    remedy:
+      "mkdir -p /tmp/h2spec && curl -fsSL https://github.com/summerwind/h2spec/releases/download/v2.6.0/h2spec_linux_amd64.tar.gz | tar xz -C /tmp/h2spec && export PATH=$PATH:/tmp/h2spec",
+  },
   kubernetes: {
     isMet: () => onPath("kube-apiserver", "kube-controller-manager", "kubeadm"),
     remedy:

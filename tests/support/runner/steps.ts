@@ -176,6 +176,13 @@ export const STEPS: readonly Step[] = [
     runs: (seed) => [`--seed ${seed}`],
   }),
   campaign({
+    name: "h2spec",
+    description: "Check the HTTP/2 of the Raft port and the etcd port",
+    requires: ["h2spec"],
+    program: "contrib/etcd/tests/verify/h2spec/main.ts",
+    runs: () => [""],
+  }),
+  campaign({
     name: "kubernetes",
     description: "Kill the leader under a real Kubernetes API server",
     requires: ["linux", "kubernetes"],

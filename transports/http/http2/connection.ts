@@ -20,21 +20,27 @@ import {
   MAX_FRAME_BYTES,
   type Pace,
 } from "./frames.ts";
-import { HeaderDecoder, type Headers } from "./hpack.ts";
+import { type Field, HeaderDecoder, type Headers, toHeaders } from "./hpack.ts";
+import {
+  findViolation,
+  priorityBytes,
+  readSetting,
+  readUint31,
+  SETTING,
+  type StreamState,
+  type Violation,
+} from "./rules.ts";
 
 const NOTHING = new Uint8Array();
 const CONNECTION_WINDOW = 2 ** 30;
 const DEFAULT_WINDOW = 65_535;
-const MAX_WINDOW = 2 ** 31 - 1;
 /** Approximate memory that a received frame needs besides its content. */
 const RECEIVED_FRAME_BYTES = 256;
-/** The numbers of the settings (section 6.5.2). */
-const SETTING = {
-  tableSize: 1,
-  push: 2,
-  maxCalls: 3,
-  initialWindow: 4,
-} as const;
+/**
+ * The connection ends if the peer breaks the rules of more streams. The owner
+ * does not see malformed requests, so its own limits cannot count them.
+ */
+const MAX_STREAM_ERRORS = 16;
 /** Header block prefix that sets the size of the HPACK dynamic table to 0. */
 const NO_TABLE = 0x20;
 /**
@@ -118,6 +124,8 @@ export class Http2Call {
   isReceived = false;
   /** The remaining receive window. */
   allowance: number;
+  /** Bytes of the request that its `content-length` still promises. */
+  promised: number | undefined;
   /** Bytes that the handler has read since the last window update. */
   read = 0;
   /** Memory for the content that the handler may still hold. */
@@ -201,6 +209,12 @@ export class Http2Connection {
   #callWindow = DEFAULT_WINDOW;
   /** The latest stream id. Clients use odd ids. */
   #lastId = -1;
+  /**
+   * The highest id that this side has reset. A list of the ids would grow
+   * without limit, so late frames are tolerated on all lower streams.
+   */
+  #lastResetId = 0;
+  #streamErrors = 0;
   /** Memory for the received content of all open calls. */
   #received = 0;
   #maxReceived: number;
@@ -312,7 +326,7 @@ export class Http2Connection {
       const { bytes, flags, sent, type } = part;
       const left = bytes.length - part.at;
       const isData = type === FRAME.data;
-      const window = this.#callWindow + call.credit;
+      const window = this.#sendWindow(call);
       const room = isData && left > 0 ? Math.min(this.#window, window) : left;
       if (isData && (room <= 0 && left > 0 || this.#frames.isFull)) {
         this.#blocked.add(call);
@@ -399,103 +413,140 @@ export class Http2Connection {
   }
 
   #receive(frame: Http2Frame): void {
-    const { content, flags, id } = frame;
-    switch (frame.type) {
-      case FRAME.data:
-        return this.#receiveData(frame);
+    const { content, flags, id, length, type } = frame;
+    // Even a frame that is dropped changes the state of the connection.
+    if (type === FRAME.data) this.#countRead(length);
+    const fields = type === FRAME.headers ? this.#decode(frame) : [];
+    const call = this.#calls.get(id);
+    const state = this.#stateOf(id, call);
+    const promised = call === undefined ? contentLength(fields) : call.promised;
+    const violation = findViolation(frame, {
+      state,
+      fields,
+      promised,
+      isRequest: this.#options.open !== undefined,
+      receiveWindow: call?.allowance ?? Infinity,
+      sendWindow: id === 0 ? this.#window : this.#sendWindow(call),
+    });
+    if (violation !== undefined) return this.#refuse(id, violation);
+    if (id === 0) return this.#receiveControl(frame);
+    if (type === FRAME.headers && state === "idle") {
+      return this.#open(frame, toHeaders(fields), promised);
+    }
+    if (call === undefined) return;
+    switch (type) {
       case FRAME.headers:
-        return this.#receiveHeaders(frame);
-      case FRAME.reset: {
-        const call = this.#calls.get(id);
-        if (call !== undefined) this.#remove(call);
+        // On a server, these are trailers, which gRPC does not use in requests.
+        call.handler?.headers?.(toHeaders(fields));
+        if ((flags & FLAG.endStream) !== 0) this.#receivedAll(call);
         return;
-      }
-      case FRAME.settings:
-        if ((flags & FLAG.ack) !== 0) return;
-        this.#receiveSettings(content);
-        return this.#frames.write({
-          type: FRAME.settings,
-          flags: FLAG.ack,
-          content: NOTHING,
-        });
-      case FRAME.ping:
-        if ((flags & FLAG.ack) !== 0) return;
-        return this.#receivePing(new Uint8Array(content));
+      case FRAME.data:
+        return this.#receiveData(call, frame);
+      case FRAME.reset:
+        return this.#remove(call);
       case FRAME.window:
-        return this.#receiveWindow(id, content);
-      case FRAME.push:
-        throw new Http2Error(ERROR.protocol, "The peer must not push");
-      case FRAME.goaway: {
-        // After GOAWAY, a client closes the connection itself.
-        if (this.#options.open !== undefined || content.length < 8) return;
-        const view = new DataView(content.buffer, content.byteOffset);
-        const text = new TextDecoder().decode(content.subarray(8));
-        return this.#options.failed?.(new Http2Error(view.getUint32(4), text));
-      }
-      default:
-        // Priorities and unknown frames need no response.
+        call.credit += readUint31(content);
+        return this.#pump(call);
     }
   }
 
-  #receiveHeaders({ content, flags, id }: Http2Frame): void {
-    let headers: Headers;
+  #decode({ content, flags }: Http2Frame): Field[] {
     try {
-      headers = this.#decoder.decode(content);
+      return this.#decoder.decode(content.subarray(priorityBytes(flags)));
     } catch (cause) {
       throw new Http2Error(ERROR.compression, String(cause));
     }
-    const isLast = (flags & FLAG.endStream) !== 0;
-    const known = this.#calls.get(id);
-    if (known !== undefined) {
-      // On a server, these are trailers, which gRPC does not use in requests.
-      known.handler?.headers?.(headers);
-      if (isLast) this.#receivedAll(known);
-      return;
+  }
+
+  #stateOf(id: number, call: Http2Call | undefined): StreamState {
+    if (call !== undefined) return call.isReceived ? "ended" : "open";
+    if (id === 0) return "connection";
+    if (id > this.#lastId || id % 2 === 0) return "idle";
+    return id > this.#lastResetId ? "ended" : "reset";
+  }
+
+  #sendWindow(call: Http2Call | undefined): number {
+    return call === undefined ? 0 : this.#callWindow + call.credit;
+  }
+
+  /** Ends the stream or the connection in which the peer has broken a rule. */
+  #refuse(id: number, { code, reason, scope }: Violation): void {
+    if (scope === "connection" || id === 0) throw new Http2Error(code, reason);
+    this.#streamErrors += 1;
+    if (this.#streamErrors > MAX_STREAM_ERRORS) {
+      throw new Http2Error(ERROR.calm, `Too many errors. ${reason}`);
     }
+    this.#reset(id, code);
+    const call = this.#calls.get(id);
+    if (call !== undefined) this.#remove(call);
+  }
+
+  /** Handles a frame of stream 0. */
+  #receiveControl({ content, flags, type }: Http2Frame): void {
+    const isAck = (flags & FLAG.ack) !== 0;
+    switch (type) {
+      case FRAME.settings:
+        if (!isAck) this.#receiveSettings(content);
+        return;
+      case FRAME.ping:
+        if (!isAck) this.#receivePing(new Uint8Array(content));
+        return;
+      case FRAME.window:
+        this.#window += readUint31(content);
+        return;
+      case FRAME.goaway: {
+        // After GOAWAY, a client closes the connection itself.
+        if (this.#options.open !== undefined) return;
+        const code = viewOf(content).getUint32(4);
+        const text = new TextDecoder().decode(content.subarray(8));
+        return this.#options.failed?.(new Http2Error(code, text));
+      }
+    }
+  }
+
+  #open(
+    { content, flags, id }: Http2Frame,
+    headers: Headers,
+    promised: number | undefined,
+  ): void {
     const { maxCalls, open } = this.#options;
-    // This is a client. Ignore headers that the server sent before it noticed
-    // the end of the call.
-    if (open === undefined) return;
-    if (id % 2 === 0) {
-      throw new Http2Error(ERROR.protocol, "A client must use odd ids");
-    }
-    // Ignore headers for an earlier call. The client may have sent them before
-    // it received the end of the response.
-    if (id <= this.#lastId) return;
     if (this.#isClosing || this.#calls.size >= maxCalls) {
-      this.#lastId = id;
       return this.#reset(id, ERROR.refused);
     }
     const call = this.#add(id);
+    call.promised = promised;
+    // Set this first, so that an immediate response needs no reset.
+    call.isReceived = (flags & FLAG.endStream) !== 0;
     call.received = content.length + RECEIVED_FRAME_BYTES;
     this.#received += call.received;
-    const handler = open(call, headers);
-    if (this.#calls.get(id) !== call) return handler.close();
+    const handler = open?.(call, headers);
+    if (this.#calls.get(id) !== call) return handler?.close();
     call.handler = handler;
-    if (isLast) this.#receivedAll(call);
+    if (call.isReceived) this.#receivedAll(call);
   }
 
   #receivedAll(call: Http2Call): void {
-    // Ignore the end of a request if the handler has refused the request, or if
-    // the client has already ended it.
-    if (call.isReceived || this.#calls.get(call.id) !== call) return;
+    // Ignore the end of a request if the handler has refused the request.
+    if (this.#calls.get(call.id) !== call) return;
     call.isReceived = true;
     call.handler?.end();
     if (call.isSent) this.#remove(call);
   }
 
-  #receiveData({ content, flags, id, length }: Http2Frame): void {
+  /** Returns the credit for a DATA frame to the window of the connection. */
+  #countRead(length: number): void {
     this.#read += length;
-    if (this.#read >= CONNECTION_WINDOW / 2) {
-      this.#grant(0, this.#read);
-      this.#read = 0;
-    }
-    const call = this.#calls.get(id);
-    if (call === undefined || call.isReceived) return;
+    if (this.#read < CONNECTION_WINDOW / 2) return;
+    this.#grant(0, this.#read);
+    this.#read = 0;
+  }
+
+  #receiveData(
+    call: Http2Call,
+    { content, flags, id, length }: Http2Frame,
+  ): void {
     call.allowance -= length;
-    if (call.allowance < 0) {
-      throw new Http2Error(ERROR.flowControl, "The peer sends too much");
-    }
+    if (call.promised !== undefined) call.promised -= content.length;
     const size = length + RECEIVED_FRAME_BYTES;
     this.#received += size;
     call.received += size;
@@ -537,31 +588,17 @@ export class Http2Connection {
   }
 
   #receiveSettings(content: Uint8Array): void {
-    const view = viewOf(content);
-    for (let at = 0; at + 6 <= content.length; at += 6) {
-      const setting = view.getUint16(at);
-      if (setting === SETTING.tableSize) this.#hasNewTableSize = true;
-      if (setting !== SETTING.initialWindow) continue;
-      const window = view.getUint32(at + 2);
-      if (window > MAX_WINDOW) {
-        throw new Http2Error(ERROR.flowControl, "A window is too large");
-      }
+    this.#hasNewTableSize ||=
+      readSetting(content, SETTING.tableSize).length > 0;
+    for (const window of readSetting(content, SETTING.initialWindow)) {
       if (window > this.#callWindow) this.#isStalled = true;
       this.#callWindow = window;
     }
-  }
-
-  #receiveWindow(id: number, content: Uint8Array): void {
-    const view = viewOf(content);
-    const more = view.getUint32(0) & 0x7fff_ffff;
-    if (id === 0) this.#window += more;
-    const call = this.#calls.get(id);
-    if (call !== undefined) call.credit += more;
-    const window = this.#callWindow + (call?.credit ?? 0);
-    if (Math.max(this.#window, window) > MAX_WINDOW) {
-      throw new Http2Error(ERROR.flowControl, "A window is too large");
-    }
-    if (call !== undefined) this.#pump(call);
+    this.#frames.write({
+      type: FRAME.settings,
+      flags: FLAG.ack,
+      content: NOTHING,
+    });
   }
 
   /** Lets the peer send more data. */
@@ -570,6 +607,9 @@ export class Http2Connection {
   }
 
   #reset(id: number, code: number): void {
+    // A request that is refused has no call, but uses up its id.
+    this.#lastId = Math.max(this.#lastId, id);
+    this.#lastResetId = Math.max(this.#lastResetId, id);
     this.#frames.write({ type: FRAME.reset, id, content: integer(code) });
   }
 
@@ -584,6 +624,13 @@ export class Http2Connection {
   flush(): void {
     this.#frames.flush();
   }
+}
+
+/** Returns `NaN` if the header is repeated, which matches no body. */
+function contentLength(fields: readonly Field[]): number | undefined {
+  const found = fields.filter(([name]) => name === "content-length");
+  if (found.length === 0) return undefined;
+  return Number(found.map(([, value]) => value).join());
 }
 
 function integer(value: number): Uint8Array {

@@ -35,6 +35,7 @@ export const ERROR = {
   none: 0,
   protocol: 1,
   flowControl: 3,
+  streamClosed: 5,
   frameSize: 6,
   refused: 7,
   cancel: 8,
@@ -354,14 +355,13 @@ export class FrameSocket {
   #complete(frame: Http2Frame): void {
     const { flags, id, type } = frame;
     const open = this.#unfinished;
-    const isNext = type === FRAME.continuation;
-    if (isNext ? open?.first.id !== id : open !== undefined) {
+    const isNext = type === FRAME.continuation && open?.first.id === id;
+    if (open !== undefined && !isNext) {
       throw new Http2Error(ERROR.protocol, "The headers are incomplete");
     }
     let { content } = frame;
     const isHead = type === FRAME.headers;
     if (isHead || type === FRAME.data) content = withoutPadding(flags, content);
-    if (isHead && (flags & FLAG.priority) !== 0) content = content.subarray(5);
     const isWhole = (flags & FLAG.endHeaders) !== 0;
     if (!isNext && (!isHead || isWhole)) {
       return this.#deliver({ ...frame, content });

@@ -7,8 +7,11 @@
 /** Headers by their lower-case names. Repeated headers are joined by commas. */
 export type Headers = ReadonlyMap<string, string>;
 
+/** The name and the value of one header. */
+export type Field = readonly [string, string];
+
 /** The static table (appendix A). Its indexes start at 1. */
-const STATIC_TABLE: readonly (readonly [string, string])[] = `
+const STATIC_TABLE: readonly Field[] = `
 :authority
 :method GET
 :method POST
@@ -83,6 +86,9 @@ const CODE_LENGTHS =
   "qqkjmnmpqqqrrqopjlqrrqrollqqsrrrkoklmllnmmppooqnqrqqrrrrrsrrrrrq" +
   "u";
 
+/** The symbol for the end of a string, which must not be sent. */
+const EOS = 256;
+
 /** Maximum size of the dynamic table (RFC 7541, section 4.1). */
 const TABLE_BYTES = 4_096;
 /** Size of a table entry in addition to its text. */
@@ -139,41 +145,51 @@ export function encodeHeaders(
   return new Uint8Array(bytes);
 }
 
+/** Indexes fields by their names. */
+export function toHeaders(fields: readonly Field[]): Headers {
+  const headers = new Map<string, string>();
+  for (const [name, value] of fields) {
+    const before = headers.get(name);
+    headers.set(name, before === undefined ? value : `${before},${value}`);
+  }
+  return headers;
+}
+
 /** Decodes the headers of one connection. */
 export class HeaderDecoder {
   /** The dynamic table, oldest entry first. */
-  readonly #table: (readonly [string, string])[] = [];
+  readonly #table: Field[] = [];
   #tableBytes = 0;
   #maxTableBytes = TABLE_BYTES;
   #block: Uint8Array = new Uint8Array();
   #at = 0;
 
   /** @throws {Error} If the block is malformed. The connection must then end. */
-  decode(block: Uint8Array): Headers {
+  decode(block: Uint8Array): Field[] {
     this.#block = block;
     this.#at = 0;
-    const headers = new Map<string, string>();
+    const fields: Field[] = [];
     let bytes = 0;
     while (this.#at < block.length) {
       const first = block[this.#at] ?? 0;
       if ((first & 0xe0) === 0x20) {
+        if (fields.length > 0) throw new Error("The table is resized too late");
         this.#resize(this.#integer(5));
         continue;
       }
-      const [name, value] = first >= 0x80
+      const field = first >= 0x80
         ? this.#entry(this.#integer(7))
         : this.#literal(first >= 0x40);
-      bytes += name.length + value.length + ENTRY_BYTES;
+      bytes += sizeOf(field);
       if (bytes > MAX_HEADER_BYTES) {
         throw new Error(`The headers need more than ${MAX_HEADER_BYTES} bytes`);
       }
-      const before = headers.get(name);
-      headers.set(name, before === undefined ? value : `${before},${value}`);
+      fields.push(field);
     }
-    return headers;
+    return fields;
   }
 
-  #literal(isAdded: boolean): readonly [string, string] {
+  #literal(isAdded: boolean): Field {
     const index = this.#integer(isAdded ? 6 : 4);
     const name = index === 0 ? this.#text() : this.#entry(index)[0];
     const entry = [name, this.#text()] as const;
@@ -185,7 +201,7 @@ export class HeaderDecoder {
     return entry;
   }
 
-  #entry(index: number): readonly [string, string] {
+  #entry(index: number): Field {
     const entry = index <= STATIC_TABLE.length
       ? STATIC_TABLE[index - 1]
       : this.#table.at(STATIC_TABLE.length - index);
@@ -237,7 +253,7 @@ export class HeaderDecoder {
   }
 }
 
-function sizeOf([name, value]: readonly [string, string]): number {
+function sizeOf([name, value]: Field): number {
   return name.length + value.length + ENTRY_BYTES;
 }
 
@@ -260,5 +276,8 @@ function expand(bytes: Uint8Array): number[] {
       length = 0;
     }
   }
-  return found;
+  // The padding is the start of EOS, which consists of ones.
+  const isPadded = length < 8 && code === 2 ** length - 1;
+  if (isPadded && !found.includes(EOS)) return found;
+  throw new Error("The headers have a wrong end of string");
 }

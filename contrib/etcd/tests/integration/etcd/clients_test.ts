@@ -12,6 +12,7 @@ import { encodeHeaders } from "../../../../../transports/http/http2/hpack.ts";
 import {
   frame,
   repeatCall,
+  REQUEST,
   START,
 } from "../../../../../tests/support/transports/http/http2/raw_client.ts";
 import { put, Status, TestClient, watch } from "../../support/etcd/client.ts";
@@ -104,7 +105,7 @@ describe("the resource limits for etcd clients", () => {
     onServer({ held }, async (port) => {
       const message = new Uint8Array(5 + LENGTH);
       new DataView(message.buffer).setUint32(1, LENGTH + 1);
-      const headers = encodeHeaders({ ":method": "POST", ":path": watch.path });
+      const headers = encodeHeaders({ ...REQUEST, ":path": watch.path });
       const ended: number[] = [];
       const sockets = [1, 2, 3].map(() => connect(port, "127.0.0.1"));
       for (const [at, socket] of sockets.entries()) {

@@ -6,6 +6,7 @@ import { withVirtualTime } from "../../../../../tests/support/host/virtual_time.
 import {
   frame,
   repeatCall,
+  REQUEST,
   START,
 } from "../../../../../tests/support/transports/http/http2/raw_client.ts";
 import {
@@ -36,7 +37,9 @@ describe("An HTTP/2 connection", () => {
     });
     const slow = { ...IGNORED, data: () => new Promise<void>(() => {}) };
     for (const name of ["first", "second"]) {
-      const call = pair(open, { held }).client.request(encodeHeaders({ name }));
+      const call = pair(open, { held }).client.request(
+        encodeHeaders({ ...REQUEST, name }),
+      );
       call.handler = slow;
       call.end();
       while (held.bytes === 0) await turn();

@@ -6,6 +6,7 @@ import type { Message, Reply } from "../../../etcd/messages.ts";
 import { encodeFrame } from "../../../etcd/protobuf.ts";
 import { Http2Connection } from "../../../../../transports/http/http2/connection.ts";
 import { encodeHeaders } from "../../../../../transports/http/http2/hpack.ts";
+import { REQUEST } from "../../../../../tests/support/transports/http/http2/raw_client.ts";
 import {
   alarm,
   authenticate,
@@ -580,7 +581,7 @@ describe("HTTP/2 connections of EtcdServer", () => {
     "run a call only once, even if the client marks the end of its request several times",
     onOneMember(async (member) => {
       const request = encodeFrame("PutRequest", { key: bytes("a") });
-      const headers = encodeHeaders({ ":method": "POST", ":path": put.path });
+      const headers = encodeHeaders({ ...REQUEST, ":path": put.path });
       const end = frame(0, 1, 1, []);
       await talk(member, PREFACE, [
         ...SETTINGS,
@@ -600,7 +601,11 @@ describe("HTTP/2 connections of EtcdServer", () => {
   it(
     "refuse methods other than POST",
     onOneMember(async (member) => {
-      const headers = encodeHeaders({ ":method": "GET", ":path": put.path });
+      const headers = encodeHeaders({
+        ...REQUEST,
+        ":method": "GET",
+        ":path": put.path,
+      });
       const response = await talk(member, PREFACE, [
         ...SETTINGS,
         ...frame(1, 5, 1, [...headers]),

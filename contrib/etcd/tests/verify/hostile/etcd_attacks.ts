@@ -11,6 +11,7 @@ import { connect as connectTls } from "node:tls";
 import { encodeHeaders } from "../../../../../transports/http/http2/hpack.ts";
 import {
   frame,
+  REQUEST,
   START,
 } from "../../../../../tests/support/transports/http/http2/raw_client.ts";
 
@@ -42,7 +43,7 @@ function http1(connections: number, text: string): Attack {
 }
 
 function call(path: string, id: number): Uint8Array {
-  const headers = encodeHeaders({ ":method": "POST", ":path": path });
+  const headers = encodeHeaders({ ...REQUEST, ":path": path });
   return frame(HEADERS, headers, { flags: END_HEADERS, id });
 }
 

@@ -8,6 +8,13 @@ export const START: Uint8Array = joinBytes([
   Uint8Array.of(0, 0, 0, 4, 0, 0, 0, 0, 0),
 ]);
 
+/** The headers that every request needs. */
+export const REQUEST = {
+  ":method": "POST",
+  ":scheme": "http",
+  ":path": "/",
+} as const;
+
 /** Encodes a frame, by default of the first call. */
 export function frame(
   type: number,
@@ -30,19 +37,22 @@ export function frame(
  * Encodes calls with the same headers, and cancels each call at once. The first
  * call puts the headers into the table of the server, so the others need only a
  * few bytes.
+ *
+ * @param changes Headers that replace or follow those of {@linkcode REQUEST}.
  */
 export function repeatCall(
-  headers: Readonly<Record<string, string>>,
+  changes: Readonly<Record<string, string>>,
   count: number,
 ): Uint8Array {
-  const names = Object.keys(headers);
-  const first = names.map((name) => {
-    const header = encodeHeaders({ [name]: headers[name] ?? "" });
-    header[0] = 0x40;
-    return header;
-  });
-  // The dynamic table begins with the index 62.
-  const others = Uint8Array.from(names, (_, at) => 0x80 + 62 + at);
+  const first = Object.entries({ ...REQUEST, ...changes }).map(
+    ([name, value]) => {
+      const header = encodeHeaders({ [name]: value });
+      header[0] = 0x40;
+      return header;
+    },
+  );
+  // The dynamic table begins with its newest entry, at the index 62.
+  const others = Uint8Array.from(first, (_, at) => 0x80 + 62 + at).reverse();
   const cancelled = Uint8Array.of(0, 0, 0, 8);
   return joinBytes(
     Array.from({ length: count }, (_, at) => {

@@ -8,6 +8,7 @@ import {
 } from "../../../../../transports/http/http2/connection.ts";
 import type { Http2Error } from "../../../../../transports/http/http2/frames.ts";
 import { encodeHeaders } from "../../../../../transports/http/http2/hpack.ts";
+import { REQUEST } from "./raw_client.ts";
 
 export const LIMITS = {
   maxCalls: 2,
@@ -15,7 +16,7 @@ export const LIMITS = {
   maxReceived: 1 << 20,
 } as const;
 export const IGNORED: CallHandler = { data() {}, end() {}, close() {} };
-export const HEADERS = encodeHeaders({ ":method": "POST", ":path": "/" });
+export const HEADERS = encodeHeaders(REQUEST);
 
 /** One end of a connection in memory. */
 export class Wire extends Duplex {
