@@ -119,7 +119,7 @@ export class LocalGroup<C, R, Q, A, E>
   constructor(options: LocalGroupOptions<C, R, Q, A>) {
     this.#options = options;
     this.#member = options.member;
-    this[LOG] = options.member.log;
+    this[LOG] = options.member.problems.log;
     this[PROBLEMS] = options.member.problems;
     const { names } = options.member.runner.internals;
     this.commands = bindCommands(this, names);

@@ -562,10 +562,8 @@ export class LocalHost implements RaftHost, LogOwner {
         if (this.#stopping !== null) await storage.destroyGroup(group);
       }
       const local = this.#run<C, R, Q, A, E>(settings, member);
-      member.context.announcer.events.observer = memberEventLog(
-        member.log,
-        member.problems,
-      );
+      const { context: { announcer }, problems } = member;
+      announcer.events.observer = memberEventLog(problems.log, problems);
       this.#discovery.watch(given, member);
       return local;
     } catch (error) {

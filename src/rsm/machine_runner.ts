@@ -723,11 +723,7 @@ export class MachineRunner<C, R, Q, A> {
       const restored = await readSessions(reader);
       this.#assertOpen();
       this.#assertSupported(restored.commandVersion);
-      // A snapshot written with `fork` requires `fork`. The reverse is allowed,
-      // so that a machine can adopt `fork` by restoring a backup.
-      if (restored.hasEffects && !this.canFork) {
-        throw otherKindOfMachine("Cannot restore the snapshot", "effects");
-      }
+      this.#assertSameKind("Cannot restore the snapshot", restored.hasEffects);
       if (restored.index !== meta.index) {
         throw new RaftError(
           "corrupt",
@@ -815,15 +811,22 @@ export class MachineRunner<C, R, Q, A> {
    * commands.
    */
   #assertForm({ executed }: DecodedEntry, step: Step): void {
-    if (this.canFork !== (executed !== undefined)) {
-      const found = this.canFork ? "commands" : "effects";
-      throw otherKindOfMachine("Cannot read the log", found);
-    }
+    this.#assertSameKind("Cannot read the log", executed !== undefined);
     // Later effects build on this entry, so its effect can be neither skipped
     // nor invented.
     if (executed?.hasEffect === (step.type !== "apply")) {
       throw new Error("The leader's session table differed from this member's");
     }
+  }
+
+  #assertSameKind(action: string, hasEffects: boolean): void {
+    if (hasEffects === this.canFork) return;
+    const kinds = ["a class", "defineMachine()"];
+    const [found, own] = hasEffects ? kinds.reverse() : kinds;
+    throw new RaftError(
+      "unsupportedFormat",
+      `${action}: its machine came from ${found}, and this one comes from ${own}. Start the member with the machine that wrote its data`,
+    );
   }
 
   /**
@@ -841,9 +844,7 @@ export class MachineRunner<C, R, Q, A> {
 
   #assertSupported(commandVersion: number): void {
     const own = this.#versions?.own ?? 1;
-    // A machine that adopted `fork` by restoring a backup replays no commands,
-    // so their version is irrelevant.
-    if (commandVersion <= own || this.canFork) return;
+    if (commandVersion <= own) return;
     throw new RaftError(
       "unsupportedFormat",
       `The group uses \`commandVersion\` ${commandVersion}, but the machine declares ${own}. Start a later release`,
@@ -896,21 +897,6 @@ export class MachineRunner<C, R, Q, A> {
       next += 1;
     }
   }
-}
-
-/** @param found What the machine that wrote the data replicates. */
-function otherKindOfMachine(
-  action: string,
-  found: "commands" | "effects",
-): RaftError {
-  const kinds = { commands: "a class", effects: "defineMachine()" };
-  const own = found === "commands" ? kinds.effects : kinds.commands;
-  return new RaftError(
-    "unsupportedFormat",
-    `${action}: its machine came from ${
-      kinds[found]
-    }, and this one comes from ${own}. Start the member with the machine that wrote its data`,
-  );
 }
 
 function isThenable<A>(value: unknown): value is PromiseLike<A> {

@@ -139,8 +139,6 @@ export class WorkerHost<M extends Machines = Machines>
   implements AsyncDisposable {
   /** The address at which other hosts reach this host. */
   readonly address: string;
-  /** @internal */
-  readonly [LOG]: Log;
   readonly #options: Settings;
   readonly #threads: GroupThread[] = [];
   readonly #events = new EventStream<HostEvent>(() =>
@@ -162,7 +160,6 @@ export class WorkerHost<M extends Machines = Machines>
 
   private constructor(options: Settings) {
     this.address = options.address;
-    this[LOG] = new Log(toLogSink(options.log), `host ${this.address}`);
     this.#options = options;
     this.#outbox = new Outbox(options.transport, () => {});
   }
@@ -308,6 +305,8 @@ export class WorkerHost<M extends Machines = Machines>
     // thread.
     const shared = { ...others, log: log === false ? log : undefined };
     const sink = toLogSink(log);
+    // A declared field would appear in the API reference.
+    Object.assign(this, { [LOG]: new Log(sink, `host ${this.address}`) });
     for (let number = 0; number < workers; number++) {
       const emit = (event: HostEvent) => this.#events.emit(event);
       this.#threads.push(new GroupThread(number, newWorker(), emit, sink));

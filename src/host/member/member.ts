@@ -26,7 +26,6 @@ import type {
 } from "../../core/types.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import { isUnfit } from "../../rsm/versions.ts";
-import type { Log } from "../../util/log.ts";
 import { requestNumberBase } from "../../util/random.ts";
 import { noop } from "../../util/tasks.ts";
 import type { Batches } from "../calls/batches.ts";
@@ -107,7 +106,6 @@ export class Member<C, R, Q, A> implements Participant {
   readonly checks: StateChecks;
   readonly feed: Feed;
   readonly meter: WriteMeter;
-  readonly log: Log;
   readonly problems: ProblemList;
   /**
    * Resolves when the member has stopped, its background work is done, all
@@ -179,9 +177,9 @@ export class Member<C, R, Q, A> implements Participant {
     );
     this.feed = runner.feed = new Feed(context, this.checks);
     this.snapshots = new Snapshots(context, options.restored);
-    this.log = context.engine.log.ofMember(context.group, context.id);
+    const log = context.engine.log.ofMember(context.group, context.id);
     this.problems = new ProblemList(
-      this.log,
+      log,
       () => context.engine.reportChange(this),
     );
     runner.internals.watchProblems?.(() => this.problems.review());

@@ -1,5 +1,10 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
 import { isRaftError, RaftError } from "../../../../src/contracts/errors.ts";
 import {
   type MachineFork,
@@ -256,6 +261,18 @@ describe("a machine that forks", () => {
       const { code, message } = await world.value(plain.closed);
       assertEquals(code, "unsupportedFormat");
       assertStringIncludes(message, "came from defineMachine()");
+    }));
+
+  it("refuses a snapshot written by a machine without fork()", () =>
+    withWorld(1, async (world) => {
+      const { leader } = await world.ledGroup();
+      await world.value(leader.propose("a"));
+      await world.value(leader.snapshot());
+      await assertRejects(
+        () => world.restart(1, new NumberedJournal()),
+        RaftError,
+        "came from a class",
+      );
     }));
 
   it("refuses a log written by a machine without fork()", () =>
