@@ -56,9 +56,6 @@ describe("a cluster with a client CA", () => {
       `--members=1=127.0.0.1:${ports[0]},2=127.0.0.1:${ports[1]}`,
       file("http-tls-cert", HOSTS.host.cert),
       file("http-tls-key", HOSTS.host.key),
-      file("tls-cert", HOSTS.host.cert),
-      file("tls-key", HOSTS.host.key),
-      file("tls-ca", CA),
       file("client-ca", CA),
       file("token-file", "token-of-clients"),
       admin,
@@ -75,9 +72,23 @@ describe("a cluster with a client CA", () => {
 
   after(() => Promise.all(members.map((member) => member.signal("SIGKILL"))));
 
-  it("warns about the ignored token and the shared CA", async () => {
+  it("warns about the ignored token", async () => {
     await members[0]?.line(/ignores --token-file/, "err");
-    await members[0]?.line(/every client can act as a member/, "err");
+  });
+
+  it("warns about a CA that members share with clients, and needs a secret for TLS on Deno", async () => {
+    const [port] = await freePorts(1);
+    const member = startProgram([
+      ...["serve", "--id=1", `--data=${join(directory, "alone")}`],
+      `--members=1=127.0.0.1:${port}`,
+      ...["tls", "http-tls"].flatMap((name) => [
+        file(`${name}-cert`, HOSTS.host.cert),
+        file(`${name}-key`, HOSTS.host.key),
+      ]),
+      ...[file("tls-ca", CA), file("client-ca", CA)],
+    ]);
+    await member.line(/every client can act as a member/, "err");
+    await member.line(/--tls-cert without --secret-file on Deno/, "err");
   });
 
   it("accepts a certificate in place of a client token, but not an admin token", async () => {
