@@ -86,7 +86,7 @@ export async function fetchWithCa(
     );
   }
   if ("Deno" in globalThis) {
-    const client = denoHttpClient(options);
+    const client = denoHttpClient(target, options);
     return await fetch(target, Object.assign(init, { client }));
   }
   signal?.throwIfAborted();

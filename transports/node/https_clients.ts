@@ -17,18 +17,40 @@ type ClientCredentials = {
 
 /** Many servers close idle connections after five seconds. */
 const IDLE_MS = 4_000;
-/** Bounds the clients that rotated credentials leave behind. */
-const MAX_CLIENTS = 16;
-
 /**
- * Pools connections per set of credentials. It resumes no TLS sessions, which
- * would outlive the server's certificate.
+ * How long a pool gets new requests. Its connections and TLS sessions would
+ * otherwise outlive the certificates that they were opened with.
  */
-const agent = new Agent({
-  keepAlive: true,
-  timeout: IDLE_MS,
-  maxCachedSessions: 0,
-});
+const POOL_MS = 10_000;
+
+/** Keeps a connection pool for each set of options, for a limited time. */
+class Pools<Pool> {
+  readonly #pools = new Map<string, { pool: Pool; end: number }>();
+  readonly #release: (pool: Pool) => void;
+
+  /** `release` must let running requests finish. */
+  constructor(release: (pool: Pool) => void) {
+    this.#release = release;
+  }
+
+  get(options: object, create: () => Pool): Pool {
+    const now = performance.now();
+    for (const [key, { end, pool }] of this.#pools) {
+      if (now < end) continue;
+      this.#pools.delete(key);
+      this.#release(pool);
+    }
+    const key = JSON.stringify(options);
+    const entry = this.#pools.get(key) ??
+      { pool: create(), end: now + POOL_MS };
+    this.#pools.set(key, entry);
+    return entry.pool;
+  }
+}
+
+// The connections of an unused agent time out by themselves.
+const agents = new Pools<Agent>(() => {});
+const clients = new Pools<Deno.HttpClient>((client) => client.close());
 
 /**
  * Returns the options for `node:https` or `ws`.
@@ -43,17 +65,18 @@ export function httpsOptions(
   }
   const trust = ca === undefined ? {} : trustOptions(dropExpired(ca) || ca);
   // Explicit, so that NODE_TLS_REJECT_UNAUTHORIZED cannot turn the check off.
-  return { agent, cert, key, ...trust, rejectUnauthorized: true };
+  const options = { cert, key, ...trust, rejectUnauthorized: true };
+  const create = () =>
+    new Agent({ keepAlive: true, timeout: IDLE_MS, maxCachedSessions: 0 });
+  return { ...options, agent: agents.get(options, create) };
 }
 
-/** The clients by their options, the least recently used first. */
-const clients = new Map<string, Deno.HttpClient>();
-
 /**
- * Returns the `client` for Deno's `fetch`, which pools connections. It trusts
- * `ca` in addition to the authorities in `DENO_TLS_CA_STORE`.
+ * Returns the `client` for Deno's `fetch`. It trusts `ca` in addition
+ * to the authorities in `DENO_TLS_CA_STORE`.
  */
 export function denoHttpClient(
+  { origin }: URL,
   { ca, cert, key }: ClientCredentials,
 ): Deno.HttpClient {
   const options = {
@@ -63,14 +86,6 @@ export function denoHttpClient(
     http2: false,
     poolIdleTimeout: IDLE_MS,
   };
-  const name = JSON.stringify(options);
-  const client = clients.get(name) ?? Deno.createHttpClient(options);
-  clients.delete(name);
-  clients.set(name, client);
-  for (const [oldest, unused] of clients) {
-    if (clients.size <= MAX_CLIENTS) break;
-    clients.delete(oldest);
-    unused.close();
-  }
-  return client;
+  // A client would offer the TLS session of one port to all others of the host.
+  return clients.get([origin, options], () => Deno.createHttpClient(options));
 }

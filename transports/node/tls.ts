@@ -90,7 +90,9 @@ type WithParent<S extends Socket> = S & { readonly _parent?: Socket | null };
 /** The credentials of a host, and the connections that depend on them. */
 export class TlsSource implements SocketCredentials {
   readonly #own: OwnCredentials;
-  readonly #trust = new PeerTrust();
+  readonly inbound: PeerTrust = new PeerTrust();
+  /** Separate, so that no dialled certificate vouches for a resumed session. */
+  readonly outbound: PeerTrust = new PeerTrust();
   readonly #memberNames: TlsOptions["memberNames"];
 
   /** Returns `undefined` if the options do not ask for TLS. */
@@ -142,13 +144,10 @@ export class TlsSource implements SocketCredentials {
     return this.#own.current();
   }
 
-  /** See {@linkcode PeerTrust.admit}. */
-  admit(socket: TLSSocket, ca: string, who: string): string | null {
-    return this.#trust.admit(socket, ca, who);
-  }
-
   async review(): Promise<void> {
-    this.#trust.review((await this.#own.review()).ca);
+    const { ca } = await this.#own.review();
+    this.inbound.review(ca);
+    this.outbound.review(ca);
   }
 
   /** Returns why an admitted inbound peer is not at `address`, or `null`. */
@@ -207,7 +206,8 @@ export async function dialTls(
     checkServerIdentity: () => undefined,
   };
   const secured = (socket: TLSSocket) => {
-    const distrust = tls.admit(socket, credentials.ca, formatAddress(at));
+    const who = formatAddress(at);
+    const distrust = tls.outbound.admit(socket, credentials.ca, who);
     if (distrust !== null) {
       throw new RejectedError(`Cannot connect: ${distrust}`);
     }
@@ -352,7 +352,8 @@ class TlsListener {
   #secured(socket: WithParent<TLSSocket>): void {
     const below = socket._parent ?? socket;
     const ca = this.#authorities.get(below) ?? "";
-    const message = this.#options.tls.admit(socket, ca, "the connecting host");
+    const { inbound } = this.#options.tls;
+    const message = inbound.admit(socket, ca, "the connecting host");
     if (message !== null) {
       return this.#refuse(socket, { code: "wrongCertificate", message });
     }

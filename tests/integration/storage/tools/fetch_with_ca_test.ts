@@ -59,10 +59,27 @@ describe("fetchWithCa()", () => {
       await (await fetchWithCa(url, { ca, method: "POST", body: "a" })).text();
       return started.callCount();
     };
-    const first = await send(ca);
-    assertEquals(await send(ca), first);
+    const first = await send(ca + OTHER_CA);
+    assertEquals(await send(ca + OTHER_CA), first);
     assertEquals(await send(OTHER_CA + ca), first + 1);
   });
+
+  it("replaces its connections over time, but lets running requests finish", () =>
+    withListener({ tls: HOSTS.host }, async ({ address, connections }) => {
+      const { mock: started } = mock.method(connections, "add");
+      const send = async () =>
+        await (await fetchWithCa(`https://127.0.0.1:${address.port}`, { ca }))
+          .text();
+      await send();
+      const running = fetchWithCa(url, { ca, method: "PUT", body: "a" });
+      const later = performance.now() + 10_000;
+      const clock = mock.method(performance, "now", () => later);
+      const second = send();
+      clock.mock.restore();
+      await second;
+      assertEquals(started.callCount(), 2);
+      assertEquals(await (await running).text(), "PUT a");
+    }));
 
   it("closes an idle connection even if nobody has read the last response", async () => {
     assertEquals((await fetchWithCa(url, { ca })).status, 200);

@@ -6,7 +6,7 @@
 import { Buffer } from "node:buffer";
 import { X509Certificate } from "node:crypto";
 import { describe, it } from "node:test";
-import { connect, type ConnectionOptions } from "node:tls";
+import { connect, type ConnectionOptions, createServer } from "node:tls";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import {
   eventually,
@@ -33,6 +33,7 @@ import type {
   TlsCredentials,
 } from "../../../../transports/tcp/mod.ts";
 import { parseAddress } from "../../../../transports/link/channel.ts";
+import { listenOn } from "../../../../transports/node/sockets.ts";
 import { RawSocket } from "../../../support/raw_sockets.ts";
 import { shakeHands } from "../../../support/transports/handshake.ts";
 import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
@@ -244,6 +245,25 @@ for (const Transport of [TcpTransport, HttpTransport]) {
         const codes = target.refusals.map(({ code }) => code);
         assertEquals(codes, ["wrongCertificate", "wrongCertificate"]);
       }));
+
+    it("does not let a certificate that it has dialled vouch for a resumed session", async () => {
+      const host = await network.host({ tls: HOSTS.host });
+      const address = await freeAddress();
+      const server = createServer(HOSTS.serverOnly, (socket) => {
+        socket.on("error", () => {}).once("data", () => socket.destroy());
+      });
+      await listenOn(server, parseAddress(address));
+      await eventually("a report", () => {
+        host.transport.send(address, []);
+        return host.states(address).length > 0;
+      });
+      await resumeSession(host.address, HOSTS.serverOnly);
+      await eventually("two refusals", () => host.refusals.length === 2);
+      const codes = host.refusals.map(({ code }) => code);
+      assertEquals(codes, ["wrongCertificate", "wrongCertificate"]);
+      await host.transport.close();
+      server.close();
+    });
 
     it("does not connect to a host without TLS", async () => {
       const plain = await network.host({});

@@ -93,7 +93,8 @@ describe("a cluster with a client CA", () => {
 
   it("accepts a certificate in place of a client token, but not an admin token", async () => {
     await put(present(members[0]), "a", "1", { ca: CA, cert, key });
-    assertEquals((await operate("status", ...certificate)).code, 0);
+    const status = await operate("status", ...certificate);
+    assertEquals(status.code, 0, status.text);
     const token = `--token-file=${join(directory, "token-file")}`;
     const refused = await operate("status", token);
     assertStringIncludes(refused.text, "the client has no certificate");
@@ -104,7 +105,8 @@ describe("a cluster with a client CA", () => {
       "administrator's token",
     );
     const ofAdmin = `--token-file=${join(directory, "admin-token-file")}`;
-    assertEquals((await operate(...backup, ofAdmin)).code, 0);
+    const saved = await operate(...backup, ofAdmin);
+    assertEquals(saved.code, 0, saved.text);
   });
 
   it("logs why it drops an etcd client without a response", async () => {
