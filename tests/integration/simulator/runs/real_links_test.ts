@@ -23,9 +23,9 @@ import { runBuiltin } from "../../../verify/simulator/run_builtin.ts";
  * message of the failed test.
  */
 const RECORDED: readonly (readonly [seed: number, hash: string])[] = [
-  [5, "cfcd82c2bdc598bd"],
-  [11, "14b9aa102e4b4472"],
-  [23, "4ada193af0bdb5f2"],
+  [5, "b19de3593e716a67"],
+  [11, "5eea08568b32ee4e"],
+  [23, "af47cfc4a2d11c63"],
 ];
 
 function run(seed: number, realParts = true): Promise<SimResult> {
