@@ -38,7 +38,10 @@ const messageArgument: ReadonlyMap<string, number> = new Map([
 ]);
 
 const TESTS = ["tests/", "contrib/etcd/tests/"];
-const END_TO_END_TESTS = TESTS.map((folder) => `${folder}e2e/`);
+/** The tiers in which each file has a process of its own. */
+const ISOLATED_TESTS = TESTS.flatMap((
+  root,
+) => [`${root}e2e/`, `${root}verify/`]);
 
 const INTERNAL_NAME = /^(_handle|httpAllowHalfOpen)$/;
 /** A call that emits the event "listening" or sets the property. */
@@ -258,7 +261,7 @@ function plainSuite(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
 
 /** A top-level hook would also run for the other files in its process. */
 function noTopLevelHook(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
-  if (!isUnder(context, TESTS) || isUnder(context, END_TO_END_TESTS)) {
+  if (!isUnder(context, TESTS) || isUnder(context, ISOLATED_TESTS)) {
     return {};
   }
   const hooks = ["before", "after", "beforeEach", "afterEach"];

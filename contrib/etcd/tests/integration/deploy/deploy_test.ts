@@ -1,6 +1,6 @@
 /**
  * Checks that the deployment recipes are safe and that their numbers fit.
- * ../e2e/docs/pages_test.ts runs them.
+ * ../../verify/docs/pages_test.ts runs them.
  */
 import { globSync, readFileSync } from "node:fs";
 import { it } from "node:test";
