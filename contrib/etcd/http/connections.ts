@@ -38,7 +38,6 @@ export class ClientConnections extends Connections {
   readonly #unread = new Map<Socket, { bytes: number; since: number }>();
   #unreadBytes = 0;
   #evictedCount = 0;
-  #isDraining = false;
 
   constructor(limits: Partial<ClientLimits>) {
     super(limits);
@@ -63,7 +62,7 @@ export class ClientConnections extends Connections {
     if (socket.destroyed) return;
     this.#sessions.set(socket, { calls: 0, goAway });
     this.touch(socket, Infinity);
-    if (this.#isDraining) goAway();
+    if (this.isDraining) goAway();
   }
 
   /** Registers an HTTP/2 call. Call the returned function when it has ended. */
@@ -115,8 +114,7 @@ export class ClientConnections extends Connections {
   }
 
   override drain(): void {
-    if (this.#isDraining) return;
-    this.#isDraining = true;
+    if (this.isDraining) return;
     super.drain();
     for (const { goAway } of this.#sessions.values()) goAway();
   }

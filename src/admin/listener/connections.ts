@@ -63,12 +63,12 @@ export function isHealthCheck({ req }: ServerResponse): boolean {
  */
 export class Connections {
   readonly limits: ConnectionLimits;
+  protected isDraining = false;
   readonly #open = new Map<Socket, Connection>();
   /** Open connections that may only be used for a health check. */
   readonly #reserved = new Set<Socket>();
   readonly #maxReserved: number;
   #pipelined = 0;
-  #isDraining = false;
 
   constructor(limits: Partial<ConnectionLimits> = {}) {
     this.limits = { ...DEFAULT_LIMITS, ...limits };
@@ -140,7 +140,7 @@ export class Connections {
     }
     if (responses.push(response) > 1) this.#pipelined += 1;
     else connection.since = performance.now();
-    if (this.#isDraining || this.#reserved.has(socket)) {
+    if (this.isDraining || this.#reserved.has(socket)) {
       response.setHeader("connection", "close");
     }
     response.on("drain", () => connection.unreadSince = Infinity);
@@ -176,8 +176,8 @@ export class Connections {
    * on its way.
    */
   drain(): void {
-    if (this.#isDraining) return;
-    this.#isDraining = true;
+    if (this.isDraining) return;
+    this.isDraining = true;
     for (const connection of this.#open.values()) {
       for (const response of connection.responses) {
         if (!response.headersSent) response.setHeader("connection", "close");
