@@ -23,6 +23,7 @@
 import * as z from "zod/mini";
 import { sha256 } from "./checksum.ts";
 import { confStateFromArray, confStateToArray } from "./cbor.ts";
+import { natural } from "./schema.ts";
 import type { ConfState, GroupId, LogIndex, Term } from "../core/types.ts";
 import { joinBytes, startsWith, toHex } from "../util/bytes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
@@ -60,7 +61,6 @@ export interface BackupManifest {
 /** The latest time that a `Date` can represent. */
 const MAX_TIME_MS = 8_640_000_000_000_000;
 
-const natural = z.int().check(z.minimum(0));
 const manifestFrame = z.tuple([
   z.literal("manifest"),
   z.string().check(z.minLength(1), z.maxLength(1_024)),
