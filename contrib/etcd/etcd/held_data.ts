@@ -1,8 +1,5 @@
 import type { Budget } from "../internal.ts";
 
-/** Default of the memory limit, in bytes. */
-const MAX_HELD_BYTES = 256 * 1024 * 1024;
-
 interface Holder {
   bytes: number;
   /**
@@ -26,7 +23,7 @@ export class HeldData implements Budget {
   #timer: ReturnType<typeof setTimeout> | undefined;
 
   /** @param maxMs How long a call may wait. Default: without limit. */
-  constructor(maxBytes: number = MAX_HELD_BYTES, maxMs: number = Infinity) {
+  constructor(maxBytes: number, maxMs: number = Infinity) {
     this.#maxBytes = maxBytes;
     this.#maxMs = maxMs;
   }

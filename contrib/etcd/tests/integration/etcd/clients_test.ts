@@ -129,7 +129,7 @@ describe("the resource limits for etcd clients", () => {
   it(
     "close a connection that does not complete its headers in time",
     onServer(
-      { anonymous: new HeldData(undefined, 1) },
+      { anonymous: new HeldData(Infinity, 1) },
       async (port) => {
         const socket = connect(port, "127.0.0.1");
         socket.resume();

@@ -82,7 +82,7 @@ describe("An HTTP/2 connection", () => {
       [false, joinBytes([START, headers])],
     ] as const;
     for (const [isStuck, bytes] of cases) {
-      const waiting = new HeldData(undefined, 1);
+      const waiting = new HeldData(Infinity, 1);
       const [client, server] = wirePair();
       connect(server, { open: () => IGNORED, waiting });
       server.isStuck = isStuck;
