@@ -228,7 +228,7 @@ export function deletion(name: string, deployment: string): KvTxn {
  * in the same transaction. A session cannot do this, because it relies on
  * growing sequence numbers, which a key does not have.
  *
- * @param call Tells a retry from another call with the same key.
+ * @param call Distinguishes a retry from another call with the same key.
  */
 export function once(
   idempotencyKey: string,

@@ -36,13 +36,13 @@ export function isCatalog(value: unknown): value is Catalog<unknown> {
   return isObject(value) && "untilRemoved" in value;
 }
 
-/** Returns `undefined`, unless `host` is a host that has started a catalog. */
+/** Returns `undefined` unless `host` is a host that has started a catalog. */
 export function findCatalog(host: unknown): HostCatalog | undefined {
   const found = host instanceof LocalHost ? host.catalog : undefined;
   return found instanceof HostCatalog ? found : undefined;
 }
 
-/** Returns the host in place of a catalog or its member, or else `target`. */
+/** Maps a catalog or its member to the host. Returns other values unchanged. */
 export function widenCatalog<T>(target: T | Catalog<unknown>): T | LocalHost {
   const member = isCatalog(target) ? target.member : target;
   const host = member instanceof LocalGroup && member.host;

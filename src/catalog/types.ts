@@ -96,8 +96,8 @@ export interface CatalogProblem {
 export interface CatalogChangeOptions extends WaitOptions {
   /**
    * Any non-empty text that identifies the call. A retry with the same key, on
-   * any host, gets the first result and changes nothing. A call for another name
-   * or of the other method fails with `keyReused`, and an explicit `undefined`
+   * any host, gets the first result and changes nothing. Reusing the key for
+   * another name or method fails with `keyReused`. An explicit `undefined` fails
    * with `invalidCommand`. The catalog never forgets a key.
    *
    * @default {none, so each call takes effect once}

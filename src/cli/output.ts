@@ -27,7 +27,7 @@ export function formatTable(table: readonly (readonly string[])[]): string[] {
 
 /**
  * Puts a server's JSON on one line, without parsing and rounding its numbers. In
- * valid JSON, these characters can only be white space between tokens.
+ * valid JSON, these characters can only be whitespace between tokens.
  */
 export function toJsonLine(json: string): string {
   return json.replace(/[\t\n\r]/g, "");

@@ -83,7 +83,7 @@ export function scanCbor(bytes: Uint8Array, limits: CborLimits): void {
   }
 }
 
-/** cbor-x writes the integers from 2^32 on as floats, which is exact. */
+/** cbor-x writes integers of 2^32 and above as floats, without loss. */
 function isWideInteger(bytes: Uint8Array, at: number): boolean {
   if (at + 8 > bytes.length) return false;
   const value = viewOf(bytes).getFloat64(at);

@@ -45,7 +45,7 @@ export const CONTROL_FRAMES = {
     clientAddress: z.nullable(address),
     /** The address that the dialler wants to reach. */
     target: address,
-    /** With `address`, `target` is an IP address and a port. */
+    /** If this is "address", `target` is an IP address and a port. */
     purpose: z.enum(["messages", "snapshot", "address"]),
     /** Id of the dialler's data directory, or `null` if unknown. */
     storageId: z.nullable(storageId),

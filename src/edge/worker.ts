@@ -158,7 +158,7 @@ function defineMembers<Env, Group>(
       if (!isUpgrade(request)) {
         return new Response("Expected a WebSocket\n", { status: 426 });
       }
-      // Any call creates the object, so the token must be for this very one.
+      // Any call creates the object, so the token must name this object.
       const address = authorizedAddress(request.url, secrets());
       if (!address || `${objectAt(address)?.id}` !== `${object.id}`) {
         return new Response("Wrong secret or address\n", { status: 403 });

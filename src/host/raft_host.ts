@@ -278,7 +278,7 @@ export class LocalHost implements RaftHost, LogOwner {
   readonly [LOG]: Log;
   /** The problems that affect all members. */
   readonly problems: ProblemList;
-  /** Set when a catalog starts, which also calls and removes `catalogWaiters`. */
+  /** A catalog sets this when it starts, and then wakes the `catalogWaiters`. */
   catalog: GroupManager | undefined;
   readonly catalogWaiters: (() => void)[] = [];
   readonly #options: HostSettings;

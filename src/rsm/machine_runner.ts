@@ -78,7 +78,10 @@ const APPLY_STEP: Step = { type: "apply" };
  * until a `restore` replaces the state.
  */
 export class MachineRunner<C, R, Q, A> {
-  /** The hooks of a built-in machine. Those with a method here need its guards. */
+  /**
+   * The hooks of a built-in machine. If this class wraps a hook in a method, call
+   * that method instead, because it checks the state of the runner.
+   */
   readonly internals: MachineInternals;
   readonly #machine: ExtendedMachine<C, R, Q, A, unknown>;
   readonly #codec: CommandCodec<C>;

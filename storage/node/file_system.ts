@@ -42,7 +42,7 @@ export interface WalFileSystem {
   space?(
     path: string,
   ): { readonly freeBytes: number; readonly totalBytes: number };
-  /** Reports a directory in which every user may write. */
+  /** Reports a directory that every user can write to. */
   checkPermissions?(path: string): readonly Problem[];
   /** Opens a file. */
   open(path: string, mode: OpenMode): FileHandle;
@@ -154,7 +154,7 @@ export function nodeFileSystem(): WalFileSystem {
  * Kubernetes restores it at every mount of a volume with `fsGroup`.
  */
 export function checkPermissions(directory: string): Problem[] {
-  // Windows has access control lists, and makes up the mode.
+  // Windows uses access control lists, so its mode bits mean nothing.
   if (process.platform === "win32") return [];
   const mode = fs.statSync(directory).mode & 0o7777;
   if ((mode & 0o002) === 0) return [];

@@ -26,7 +26,7 @@ interface Grounds {
 
 /** Tracks the trusted peers of a port or a transport. */
 export class PeerTrust {
-  /** By the fingerprint of a certificate, for resumed sessions. */
+  /** Keyed by certificate fingerprint, to check resumed sessions. */
   readonly #verified = new Map<string, Grounds>();
   readonly #open = new Map<TLSSocket, Grounds>();
 
@@ -64,7 +64,7 @@ export class PeerTrust {
     }
   }
 
-  /** Returns the reason if there are none. */
+  /** Returns the grounds for trusting a peer, or the reason to refuse it. */
   #findGrounds(socket: TLSSocket, ca: string, who: string): Grounds | string {
     const peer = socket.getPeerCertificate(true);
     if (!peer?.valid_to) return `${who} has no certificate`;

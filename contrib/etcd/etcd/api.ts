@@ -193,7 +193,7 @@ export class Api {
 
   /**
    * Runs a unary call whose request has arrived. It checks the token again,
-   * because a client can hold back its request, and a lock can wait for ever.
+   * because a client can hold back its request, and a lock can wait forever.
    */
   async respond<D>(
     method: UnaryMethod,

@@ -59,7 +59,7 @@ export class TlsHandshakes {
   readonly #trust = new PeerTrust();
   /** Handshakes in progress, by {@linkcode connectionKey}. */
   readonly #running = new Map<string, Secured>();
-  /** When the certificate that each client has received expires. */
+  /** Expiry time of the server certificate that each client received. */
   readonly #ends = new Map<TLSSocket, number>();
   #current: ServerCertificate & { ca: string | undefined; server: Server };
 

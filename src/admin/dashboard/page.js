@@ -392,7 +392,7 @@ function showLost(reason) {
 
 // Requests.
 
-// The type shows a member behind a proxy that no other site sent the request.
+// Behind a proxy, the content type proves that no other site sent the request.
 const headers = () => ({
   "content-type": "application/json",
   ...token !== "" && { authorization: `Bearer ${token}` },

@@ -16,7 +16,8 @@ const HEALTH_CHECK = /^(\/groups\/\d+)?\/(livez|readyz)(\?|$)/;
 export interface ConnectionLimits {
   readonly maxConnections: number;
   /**
-   * How many of them, but at most a quarter, are reserved for health checks.
+   * Number of connections reserved for health checks. Capped at a quarter of
+   * `maxConnections`.
    */
   readonly maxReserved: number;
   /**

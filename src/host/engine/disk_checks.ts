@@ -12,7 +12,7 @@ const MIN_FREE_SHARE = 0.1;
 /** On a large disk, a tenth is still plenty. */
 const AMPLE_BYTES = 10 * 2 ** 30;
 
-/** Runs the checks of a storage. One that fails does not hide the other. */
+/** Runs the checks of a storage. If one throws, the other still runs. */
 export function checkDisk(
   storage: Storage,
   problems: OpenedStorage["problems"],

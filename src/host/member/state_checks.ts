@@ -45,7 +45,7 @@ interface Check {
 
 /** The state comparisons of one member. */
 export class StateChecks {
-  /** The comparison that has made this member diverge. */
+  /** The comparison that showed that this member has diverged. */
   failedCheck: FailedCheck | undefined;
   readonly #context: MemberContext;
   readonly #calls: OwnCalls;

@@ -37,8 +37,8 @@ const DEFAULT_WINDOW = 65_535;
 /** Approximate memory that a received frame needs besides its content. */
 const RECEIVED_FRAME_BYTES = 256;
 /**
- * The connection ends if the peer breaks the rules of more streams. The owner
- * does not see malformed requests, so its own limits cannot count them.
+ * A connection with more stream errors is closed. Its owner does not see
+ * malformed requests, so the owner's limits cannot count them.
  */
 const MAX_STREAM_ERRORS = 16;
 /** Header block prefix that sets the size of the HPACK dynamic table to 0. */

@@ -172,7 +172,7 @@ const RULES: Readonly<Record<number, FrameRule>> = {
         sendWindow + readUint31(content) > MAX_WINDOW,
     }],
   },
-  // Those that follow HEADERS arrive as part of that frame.
+  // Valid CONTINUATION frames have already been merged into their HEADERS.
   [FRAME.continuation]: { states: [] },
 };
 
