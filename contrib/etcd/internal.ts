@@ -1,6 +1,7 @@
 /**
  * The private names of the library that this server uses. No other source file
- * may import one, and `tests/integration/architecture_test.ts` keeps the list from growing.
+ * may import one, and `tests/integration/architecture_test.ts` keeps the list
+ * from growing.
  *
  * @module
  */
@@ -59,11 +60,7 @@ export {
   type Http2Call,
   Http2Connection,
 } from "../../transports/http/http2/connection.ts";
-export {
-  type Budget,
-  ERROR,
-  type Pace,
-} from "../../transports/http/http2/frames.ts";
+export { ERROR } from "../../transports/http/http2/frames.ts";
 export {
   encodeHeaders,
   type Headers,

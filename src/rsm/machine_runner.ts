@@ -183,7 +183,7 @@ export class MachineRunner<C, R, Q, A> {
     try {
       return this.#problems = this.internals.problems?.() ?? [];
     } catch (cause) {
-      const message = `problems() of the machine threw: ${messageOf(cause)}`;
+      const message = `cannot list the machine's problems: ${messageOf(cause)}`;
       return [{ code: "handlerBug", message, cause }];
     }
   }

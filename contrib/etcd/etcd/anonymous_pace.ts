@@ -4,7 +4,6 @@
  * @module
  */
 import type { Duplex } from "node:stream";
-import type { Pace } from "../internal.ts";
 
 /** The work after which an anonymous client waits for its next turn. */
 const MAX_WORK = 100;
@@ -19,7 +18,9 @@ const turns = new Map<Duplex, () => void>();
 let isRunning = false;
 
 /** Returns the pace at which the frames of an anonymous client are handled. */
-export function anonymousPace(socket: Duplex): Pace {
+export function anonymousPace(
+  socket: Duplex,
+): { readonly maxWork: number; wait(resume: () => void): void } {
   socket.once("close", () => turns.delete(socket));
   return {
     maxWork: MAX_WORK,

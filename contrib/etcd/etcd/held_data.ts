@@ -1,5 +1,3 @@
-import type { Budget } from "../internal.ts";
-
 interface Holder {
   bytes: number;
   /**
@@ -13,7 +11,7 @@ interface Holder {
  * Limits the memory that slow clients tie up in unread responses and unfinished
  * requests. Shared by all connections of a server.
  */
-export class HeldData implements Budget {
+export class HeldData {
   readonly #maxBytes: number;
   readonly #maxMs: number;
   #bytes = 0;

@@ -24,9 +24,9 @@ const ORDER: readonly string[] = [
 
 /** Remove names from this list when you can, but do not add any. */
 const PRIVATE_NAMES = `
-  AccessTokens Budget ByteBuffer CallHandler CommandIo ConnectionLimits
+  AccessTokens ByteBuffer CallHandler CommandIo ConnectionLimits
   Connections ERROR EXIT ExitCode ExitError FlagSpec Headers Http2Call
-  Http2Connection Pace PeerTrust Program ReloadedFiles SOCKET_OPTIONS
+  Http2Connection PeerTrust Program ReloadedFiles SOCKET_OPTIONS
   STALLED_MS Slab SortRange Throttle allowKeepAlive contains createHttpServer
   dropExpired encodeHeaders hasAccess hashBytes hashText httpsOptions
   isExposed isHealthCheck isWebSocketUrl normalizeCertificates onStopRequest
