@@ -285,21 +285,21 @@ class LocalCatalog<C, R, Q, A, E, M>
   ): Promise<boolean> {
     const limits = this.#beginCall("delete", name, options, DELETE_OPTIONS);
     const wait = { ...limits, outcome: "unknown" } as const;
-    const command = deletion(name, this.#host.deployment);
-    const { succeeded: hasBegun } = await this.#change(
+    const isForced = options.force === true;
+    const command = deletion(name, this.#host.deployment, isForced);
+    const { revision, succeeded } = await this.#change(
       `delete ${name}`,
       command,
       { wait, options },
     );
-    const entry = this.#findEntry(name);
-    if (!hasBegun && !isEnding(entry)) return false;
-    const isForced = options.force === true;
+    const entry = this.#findEntryAsOf(name, revision);
+    if (!succeeded && !isEnding(entry)) return false;
     if (isEnding(entry)) {
       if (isForced) await this.#abandon(entry, wait);
       await this.#untilGone(entry, wait);
     }
     await this.#untilFollowed(this.#groups.entries.revision, wait);
-    return hasBegun || isForced;
+    return succeeded;
   }
 
   async untilRemoved(options: WaitOptions = {}): Promise<void> {
@@ -329,6 +329,12 @@ class LocalCatalog<C, R, Q, A, E, M>
 
   #findEntry(name: string): Entry | undefined {
     return this.#groups.entries.all.get(name);
+  }
+
+  /** Ignores a later group of this name, which a late retry must not affect. */
+  #findEntryAsOf(name: string, revision: number): Entry | undefined {
+    const entry = this.#findEntry(name);
+    return entry && entry.created <= revision ? entry : undefined;
   }
 
   /** Validates a call's arguments and computes its deadline. */
@@ -393,7 +399,7 @@ class LocalCatalog<C, R, Q, A, E, M>
       const message = `${wait.action}: it exists already`;
       throw new RaftError("conflict", message, { outcome: "notAppended" });
     }
-    const created = succeeded ? revision : this.#findEntry(name)?.created;
+    const created = this.#findEntryAsOf(name, revision)?.created;
     return await this.#untilRunning(name, created, {
       ...wait,
       outcome: "unknown",
@@ -406,14 +412,18 @@ class LocalCatalog<C, R, Q, A, E, M>
     change: KvTxn,
     { wait, options }: { wait: Wait; options: CatalogChangeOptions },
   ): Promise<Pick<KvTxnResult, "revision" | "succeeded">> {
-    refuseUndefined({ name: call }, options, "idempotencyKey", "notAppended");
+    const [method = ""] = call.split(" ");
+    refuseUndefined({ name: method }, options, "idempotencyKey", "notAppended");
     const { idempotencyKey: key } = options;
     if (key === undefined) {
       // The transaction reads nothing, so it has no other kind of result.
       return await this.#propose(change, wait) as KvTxnResult;
     }
-    await this.#propose(once(key, call, change), wait);
-    const receipt = this.#groups.entries.receiptOf(key);
+    const keyed = { key, call, now: this.#host.clock.wallNow() };
+    const { entries } = this.#groups;
+    const expired = entries.expiredReceipts(keyed.now);
+    await this.#propose(once(keyed, change, expired), wait);
+    const receipt = entries.receiptOf(keyed);
     if (receipt.call === call) return receipt;
     const message =
       `${wait.action}: its idempotency key was already used for another call`;

@@ -1,7 +1,7 @@
 /**
  * The replicated list of groups, and the commands that change it. The list is
  * stored in a `KvMachine`, with a key for each name, for each group number that
- * was ever issued, and for each idempotency key.
+ * was ever issued, and for each recent idempotency key.
  *
  * An entry passes through three stages: a client requests the name, the leader
  * issues a number and chooses the initial members, and the new group becomes
@@ -40,7 +40,16 @@ const NAMES = `${CATALOG_PREFIX}names/`;
 const NAMES_END = `${CATALOG_PREFIX}names0`;
 const DELETIONS = `${CATALOG_PREFIX}deletions/`;
 const ISSUED = `${CATALOG_PREFIX}issued/`;
+/** Filed by day, so that one range holds all expired receipts. */
 const RECEIPTS = `${CATALOG_PREFIX}receipts/`;
+
+const DAY_MS = 86_400_000;
+/**
+ * The days on which a receipt is looked for, relative to today. A key lasts for
+ * 24 hours even if the hosts' clocks differ by up to a day.
+ */
+const RECEIPT_DAYS = [0, -1, -2, 1];
+const MAX_DROPPED_RECEIPTS = 16;
 
 /** A trivial query, used as a read barrier. */
 export const ANY_QUERY: KvQuery = { type: "get", key: NAMES };
@@ -88,6 +97,15 @@ type Ending =
 const DELETION = z.object({ deployment: z.string(), isForced: z.boolean() });
 
 const RECEIPT = z.object({ call: z.string(), succeeded: z.boolean() });
+
+/** A call with an idempotency key. */
+export interface KeyedCall {
+  readonly key: string;
+  /** Tells a retry from another call with the same key. */
+  readonly call: string;
+  /** The time of the call, in milliseconds since 1970. */
+  readonly now: number;
+}
 
 /** The result of the first call with an idempotency key. */
 export type Receipt = z.infer<typeof RECEIPT> & { readonly revision: number };
@@ -144,12 +162,23 @@ export class Entries {
     return this.#itemAt(ISSUED + group) !== null;
   }
 
-  /** Returns the receipt of a key. Its change must have been applied. */
-  receiptOf(idempotencyKey: string): Receipt {
-    const item = this.#itemAt(receiptKey(idempotencyKey));
-    if (item === null) throw new Error("Cannot find the receipt of a change");
+  /** Returns the receipt of a call. Its change must have been applied. */
+  receiptOf(call: KeyedCall): Receipt {
+    const item = receiptKeys(call).map((key) => this.#itemAt(key))
+      .find((item) => item !== null);
+    if (!item) throw new Error("Cannot find the receipt of a change");
     const { revision, value } = item;
     return { ...parseWith(RECEIPT, decodeCbor(value)), revision };
+  }
+
+  /** Returns the keys of a few expired receipts: more than a call adds. */
+  expiredReceipts(now: number): string[] {
+    const end = dayPrefix(now, Math.min(...RECEIPT_DAYS));
+    const keys: string[] = [];
+    for (const { key } of this.#machine.entries({ key: RECEIPTS, end })) {
+      if (keys.push(key) === MAX_DROPPED_RECEIPTS) break;
+    }
+    return keys;
   }
 
   #itemAt(key: string): KvItem | null {
@@ -214,41 +243,60 @@ export function request(name: string): KvTxn {
   };
 }
 
-/** Begins a deletion. Succeeds if the name exists and is not deleted yet. */
-export function deletion(name: string, deployment: string): KvTxn {
-  return {
+/**
+ * Begins a deletion. Succeeds if the name exists and is not deleted yet. A forced
+ * deletion also succeeds if it joins one that is in progress.
+ */
+export function deletion(
+  name: string,
+  deployment: string,
+  isForced: boolean,
+): KvTxn {
+  const exists = { key: NAMES + name, exists: true };
+  const begin: KvTxn = {
     type: "txn",
-    if: [{ key: NAMES + name, exists: true }, isNotDeleted(name)],
+    if: [exists, isNotDeleted(name)],
     then: [putDeletion(name, { deployment, isForced: false })],
   };
+  return isForced ? { type: "txn", if: [exists], then: [begin] } : begin;
 }
 
 /**
- * Runs `change` unless its idempotency key has a receipt, and stores the receipt
- * in the same transaction. A session cannot do this, because it relies on
- * growing sequence numbers, which a key does not have.
- *
- * @param call Distinguishes a retry from another call with the same key.
+ * Runs `change` unless its idempotency key has a receipt. The same transaction
+ * stores the receipt and drops the `expired` ones. A session cannot do this, because
+ * it relies on growing sequence numbers, which a key does not have.
  */
 export function once(
-  idempotencyKey: string,
-  call: string,
+  keyed: KeyedCall,
   change: KvTxn,
+  expired: readonly string[],
 ): KvTxn {
-  const key = receiptKey(idempotencyKey);
-  const receipt = ({ succeeded }: Pick<Receipt, "succeeded">) =>
-    ({ type: "put", key, value: encodeCbor({ call, succeeded }) }) as const;
+  const { call } = keyed;
+  const keys = receiptKeys(keyed);
+  const receipt = ({ succeeded }: Pick<Receipt, "succeeded">) => {
+    const value = encodeCbor({ call, succeeded });
+    return { type: "put", key: keys[0] ?? "", value } as const;
+  };
   const then = [...change.then ?? [], receipt({ succeeded: true })];
   return {
     type: "txn",
-    if: [{ key, exists: false }],
-    then: [{ ...change, then, else: [receipt({ succeeded: false })] }],
+    if: keys.map((key) => ({ key, exists: false })),
+    then: [
+      ...expired.map((key) => ({ type: "delete", key }) as const),
+      { ...change, then, else: [receipt({ succeeded: false })] },
+    ],
   };
 }
 
 /** Uses a hash, because an idempotency key can have any length. */
-function receiptKey(idempotencyKey: string): string {
-  return RECEIPTS + toBase64(sha256(encodeCbor(idempotencyKey))).slice(0, 22);
+function receiptKeys({ key, now }: KeyedCall): string[] {
+  const hash = toBase64(sha256(encodeCbor(key))).slice(0, 22);
+  return RECEIPT_DAYS.map((days) => dayPrefix(now, days) + hash);
+}
+
+function dayPrefix(now: number, days: number): string {
+  const date = new Date(now + days * DAY_MS).toISOString().slice(0, 10);
+  return `${RECEIPTS}${date}/`;
 }
 
 /** Moves an entry from `deleting` to `abandoned`. */

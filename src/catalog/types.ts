@@ -95,10 +95,11 @@ export interface CatalogProblem {
 /** Options of the calls that change a catalog. */
 export interface CatalogChangeOptions extends WaitOptions {
   /**
-   * Any non-empty text that identifies the call. A retry with the same key, on
-   * any host, gets the first result and changes nothing. Reusing the key for
-   * another name or method fails with `keyReused`. An explicit `undefined` fails
-   * with `invalidCommand`. The catalog never forgets a key.
+   * Any non-empty text that identifies the call. For at least 24 hours, a retry
+   * with the same key, on any host, gets the first result and changes nothing. If
+   * the group has been deleted since, a retry of `create` fails with `conflict`.
+   * Reusing the key for another name or method fails with `keyReused`, and an
+   * explicit `undefined` with `invalidCommand`.
    *
    * @default {none, so each call takes effect once}
    */

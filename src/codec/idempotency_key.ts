@@ -4,11 +4,12 @@
  *
  * @module
  */
-import type * as z from "zod/mini";
-import { text } from "./options.ts";
+import * as z from "zod/mini";
 
 /** A key is opaque: Balsa only compares it with other keys. */
-export const IDEMPOTENCY_KEY: z.ZodMiniString<string> = text();
+export const IDEMPOTENCY_KEY: z.ZodMiniString<string> = z.string().check(
+  z.minLength(1, { error: "expected a non-empty string" }),
+);
 
 /** The header, as a parameter of OpenAPI. */
 export const KEY_HEADER = {

@@ -1,5 +1,4 @@
 /** Tests the creation and deletion of named groups. */
-import { reservedKey } from "../../../src/machines/kv/key_order.ts";
 import {
   assert,
   assertEquals,
@@ -9,7 +8,8 @@ import {
 import { describe, it } from "node:test";
 import { type CommittedCommand, RaftError } from "@balsa/raft";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
-import { Entries } from "../../../src/catalog/entries.ts";
+import { Entries, once } from "../../../src/catalog/entries.ts";
+import { reservedKey } from "../../../src/machines/kv/key_order.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import {
   addressOf,
@@ -102,14 +102,14 @@ describe("a catalog", () => {
   it("applies a client's retry only once", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
-      const once = (number: number) => ({ idempotencyKey: `key ${number}` });
-      const first = await catalog.create("a", once(1));
-      assertEquals(await catalog.create("a", once(1)), first);
-      await catalog.delete("a", once(2));
+      const key = (number: number) => ({ idempotencyKey: `key ${number}` });
+      const first = await catalog.create("a", key(1));
+      assertEquals(await catalog.create("a", key(1)), first);
+      await catalog.delete("a", key(2));
       const second = await catalog.create("a");
-      assertEquals(await catalog.delete("a", once(2)), true);
+      assertEquals(await catalog.delete("a", key(2)), true);
       assertEquals(catalog.get("a"), second);
-      await assertRejects(() => catalog.create("a", once(1)), Error, "deleted");
+      await assertRejects(() => catalog.create("a", key(1)), Error, "deleted");
     }));
 
   it("gives the retry of a refused call the same refusal, even after a restart", () =>
@@ -128,6 +128,50 @@ describe("a catalog", () => {
       await assertRejects(() => catalog.create("a", twice), Error, "exists");
       assertEquals(catalog.list(), []);
     }));
+
+  it("keeps a late retry away from a later group of the same name", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await hosts.start(1);
+      const missed = { force: true, idempotencyKey: "missed" };
+      const joined = { force: true, idempotencyKey: "joined" };
+      const found = { ifMissing: true, idempotencyKey: "found" };
+      assertEquals(await catalog.delete("a", missed), false);
+      await catalog.create("a");
+      await catalog.create("a", found);
+      const deletions = [catalog.delete("a"), catalog.delete("a", joined)];
+      assertEquals(await Promise.all(deletions), [true, true]);
+      assertEquals(await catalog.delete("a", joined), true);
+
+      await catalog.create("a");
+      await assertRejects(() => catalog.create("a", found), Error, "deleted");
+      const retries = [catalog.delete("a"), catalog.delete("a", missed)];
+      assertEquals(await Promise.all(retries), [true, false]);
+    }));
+
+  it("remembers a key for a day at any hour, and drops its receipt later", () => {
+    const HOUR_MS = 3_600_000;
+    const machine = new KvMachine();
+    const entries = new Entries(machine, "tests");
+    let index = 0;
+    const isNew = (key: string, hour: number) => {
+      const keyed = { key, call: "create a", now: hour * HOUR_MS };
+      const expired = entries.expiredReceipts(keyed.now);
+      const command = once(keyed, { type: "txn", then: [] }, expired);
+      const [result] = machine.apply([{ index: ++index, term: 1, command }]);
+      return result?.type === "txn" && result.succeeded;
+    };
+    for (let hour = 100; hour < 400; hour++) {
+      assertEquals(isNew(`key ${hour}`, hour), true);
+      // Other hosts retry, whose clocks are behind or ahead.
+      for (const skew of [-23, 0, 23]) {
+        assertEquals(isNew(`key ${hour}`, hour + skew), false);
+        if (hour < 124) continue;
+        assertEquals(isNew(`key ${hour - 24}`, hour + skew), false);
+      }
+    }
+    const receipts = [...machine.entries({ key: reservedKey(""), end: null })];
+    assert(receipts.length >= 48 && receipts.length <= 72);
+  });
 
   it("creates one group for concurrent calls with one key", () =>
     withHosts(3, async (hosts) => {
