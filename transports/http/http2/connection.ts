@@ -476,8 +476,8 @@ export class Http2Connection {
     if (this.#streamErrors > MAX_STREAM_ERRORS) {
       throw new Http2Error(ERROR.calm, `Too many errors. ${reason}`);
     }
-    this.#reset(id, code);
     const call = this.#calls.get(id);
+    if (this.#stateOf(id, call) !== "reset") this.#reset(id, code);
     if (call !== undefined) this.#remove(call);
   }
 

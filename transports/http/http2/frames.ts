@@ -58,8 +58,10 @@ const MAX_UNSENT_BYTES = 256 * 1024;
 const MAX_UNREAD_BYTES = 16 * MAX_UNSENT_BYTES;
 /** Units of work after which the socket yields to the event loop. */
 const MAX_WORK = 500;
-/** The cost of a HEADERS frame. Other frames cost 1. */
+/** The basic cost of a HEADERS frame. That of other frames is 1. */
 const HEADERS_WORK = 10;
+/** Bytes that cost one more unit. DATA is exempt, since it is not parsed here. */
+const BYTES_PER_WORK = 64;
 /** Grace period for the peer to read GOAWAY before the socket is destroyed. */
 const LINGER_MS = 1_000;
 /** Short writes of a connection share buffers, because a new one is expensive. */
@@ -108,7 +110,7 @@ export interface Budget {
 
 /** A rate limit for the frames of a peer. */
 export interface Pace {
-  /** Units of work between two pauses. A frame costs 1, and HEADERS 10. */
+  /** Units of work between two pauses. A small frame costs 1, HEADERS 10. */
   readonly maxWork: number;
   /** Calls `resume` after a pause. */
   wait(resume: () => void): void;
@@ -309,6 +311,9 @@ export class FrameSocket {
         return false;
       }
       this.#work += type === FRAME.headers ? HEADERS_WORK : 1;
+      if (type !== FRAME.data) {
+        this.#work += Math.floor(length / BYTES_PER_WORK);
+      }
       // Stop if the peer does not read the responses that its frames cause.
       if (this.#unsentBytes > MAX_UNREAD_BYTES) {
         throw new Http2Error(ERROR.calm, "The peer does not read");

@@ -110,6 +110,10 @@ const RULES: Readonly<Record<number, FrameRule>> = {
       ...ofConnection(ERROR.streamClosed, "The peer has ended the stream"),
       fails: (_, { state }) => state === "ended",
     }, {
+      // They are dropped, but must be decoded first, so their number is limited.
+      ...ofStream(ERROR.streamClosed, "The stream was reset"),
+      fails: (_, { isRequest, state }) => isRequest && state === "reset",
+    }, {
       ...ofStream(ERROR.protocol, "A stream depends on itself"),
       states: ["idle", "open"],
       fails: ({ content, flags, id }) =>

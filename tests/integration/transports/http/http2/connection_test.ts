@@ -12,6 +12,7 @@ import { encodeHeaders } from "../../../../../transports/http/http2/hpack.ts";
 import {
   frame,
   repeatCall,
+  REQUEST,
   START,
 } from "../../../../support/transports/http/http2/raw_client.ts";
 import {
@@ -136,6 +137,34 @@ describe("An HTTP/2 connection", () => {
     client.write(joinBytes([START, repeatCall({ ":path": "/" }, 1_000)]));
     while (opened < 1_000) await turn();
     assert(inFirstTurn <= 50, `${inFirstTurn} calls`);
+  });
+
+  it("yields to the event loop sooner if the frames are large", async () => {
+    let opened = 0;
+    let inFirstTurn = 0;
+    const open = (call: Http2Call): CallHandler => {
+      if (opened++ === 0) setImmediate(() => inFirstTurn = opened);
+      call.sendHeaders(HEADERS, true);
+      return IGNORED;
+    };
+    const [client, server] = wirePair();
+    connect(server, { open });
+    const block = encodeHeaders({ ...REQUEST, padding: "x".repeat(8_000) });
+    const calls = Array.from(
+      { length: 40 },
+      (_, at) => frame(1, block, { flags: 5, id: 2 * at + 1 }),
+    );
+    client.write(joinBytes([START, ...calls]));
+    while (opened < 40) await turn();
+    assert(inFirstTurn > 0 && inFirstTurn <= 5, `${inFirstTurn} calls`);
+  });
+
+  it("ends if the client keeps sending headers on a stream that was reset", async () => {
+    const [client, server] = wirePair();
+    const { failed } = connect(server, { open: () => IGNORED });
+    const malformed = frame(1, encodeHeaders({ a: "b" }), { flags: 4 });
+    client.write(joinBytes([START, ...Array(100).fill(malformed)]));
+    assertEquals((await failed).code, ERROR.calm);
   });
 
   it("ends if a few bytes of headers expand to more than 16 KiB", async () => {
