@@ -83,12 +83,12 @@ export function quoteName(name: string | undefined): string {
   return JSON.stringify((name ?? "").replaceAll("\n", ", "));
 }
 
-/** Says when an authority is valid. */
+/** Says when a certificate is valid. */
 export function describePeriod(
-  { subject, validFrom, validTo }: X509Certificate,
+  { ca, subject, validFrom, validTo }: X509Certificate,
 ): string {
-  const name = quoteName(subject);
-  return `the authority ${name} is valid only from ${validFrom} until ${validTo}`;
+  const name = `${ca ? "authority" : "certificate"} ${quoteName(subject)}`;
+  return `the ${name} is valid only from ${validFrom} until ${validTo}`;
 }
 
 /**

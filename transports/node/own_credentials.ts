@@ -76,6 +76,10 @@ export class OwnCredentials {
     if (Date.now() >= this.#staleAt) {
       this.#staleAt = Infinity;
       this.#seen = undefined;
+      // The source may be failing, and an expired CA would refuse every peer.
+      this.#checks = this.#checks.then(async () => {
+        await this.#adopt(this.#inUse);
+      });
     }
     try {
       const next = { ...this.#read() };

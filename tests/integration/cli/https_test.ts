@@ -19,9 +19,15 @@ describe("Servers", () => {
       const url = `https://127.0.0.1:${address.port}`;
       for (const trusted of [undefined, OTHER_CA]) {
         const { message } = await assertRejects(() => get(url, trusted), Error);
-        assertMatch(message, /; use --ca with the authority of the server$/);
+        assertMatch(message, /; use --ca with the authority of the server/);
       }
       assertEquals(await (await get(url, CA)).text(), "ok");
+    }));
+
+  it("does not suggest that a server with a bad certificate is down", () =>
+    withListener({ tls: HOSTS.expired }, async ({ address }) => {
+      const url = `https://127.0.0.1:${address.port}`;
+      await assertRejects(() => get(url, CA), Error, "certificate is refused");
     }));
 
   it("explains that --ca implies HTTPS if the server has no TLS", () =>

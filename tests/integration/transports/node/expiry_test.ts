@@ -101,6 +101,19 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       await until(() => ended.every((hasEnded) => hasEnded()));
     });
 
+    it("but reconnects after an unused CA has expired, even if `tls` throws", async () => {
+      let isFailing = false;
+      const tls = () => {
+        if (isFailing) throw new Error("The vault is down");
+        return { ...OWN, ca: EXPIRING.root.ca };
+      };
+      const [host, peer] = [await startHost(tls), await startHost(tls)];
+      isFailing = true;
+      expire();
+      await send(host, peer.address);
+      await send(peer, host.address);
+    });
+
     it("but not those of a valid peer; and an unused CA may expire", async () => {
       const { ca } = EXPIRING.leaf;
       const host = await startHost(() => ({ ...OWN, ca }));
