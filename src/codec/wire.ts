@@ -104,6 +104,8 @@ export function encodeRawFrame(kind: number, item: unknown): Uint8Array {
   const frame = new Uint8Array(4 + length);
   frame.set([length >> 24, length >> 16, length >> 8, length, kind]);
   frame.set(body, FRAME_HEADER_BYTES);
+  // All encoders of the process share one buffer, including the application's.
+  body.fill(0);
   if (body.buffer.byteLength > MAX_ENCODER_BYTES) {
     // Where `Buffer` exists, cbor-x relies on its methods.
     const buffer = Reflect.get(globalThis, "Buffer")?.alloc(8_192);
