@@ -4,9 +4,9 @@
  * @module
  */
 import process from "node:process";
+import { internalsOf } from "../../../src/contracts/machine_internals.ts";
 import { startMember } from "../../../src/service/mod.ts";
 import { defineLinks } from "../../support/machines/define/links.ts";
-import { hooksOf } from "../../support/machines/define/support.ts";
 
 const [version, options = ""] = process.argv.slice(2);
 const machine = defineLinks(Number(version), findHost)();
@@ -14,7 +14,7 @@ await startMember({ ...JSON.parse(options), machine });
 
 /** Lets one URL slip through the release check, and then fail its migration. */
 function findHost(url: string): string {
-  return url === "late" && hooksOf(machine).versions().stored === 1
+  return url === "late" && internalsOf(machine).versions?.().stored === 1
     ? ""
     : new URL(url).host;
 }

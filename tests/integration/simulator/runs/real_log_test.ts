@@ -199,9 +199,9 @@ describe("Simulated hosts with the production log", () => {
       hashes.push(hash);
     }
     assertEquals(hashes, [
-      "ece9b9018adc01b6",
-      "ece9b9018adc01b6",
-      "eb696859c2712305",
+      "9d67b776ca3044e8",
+      "9d67b776ca3044e8",
+      "b324aedb0fee58ca",
     ]);
   });
 });

@@ -4,7 +4,6 @@ import { encodeCbor } from "../../../../src/codec/cbor.ts";
 import { SnapshotFrameWriter } from "../../../../src/codec/snapshot_frames.ts";
 import { defineMachine } from "../../../../src/machines/define/define_machine.ts";
 import type { SnapshotSource } from "../../../../src/contracts/state_machine.ts";
-import { Journal } from "../../../support/host/machines.ts";
 import {
   type TestMachine,
   withWorld,
@@ -14,15 +13,14 @@ import { assertMentions } from "../../../support/messages.ts";
 
 const newDefined = defineMachine({ state: {}, commands: {} });
 
-/** Writes a snapshot as `defineMachine` of a later release might do. */
-class Later extends Journal {
-  override snapshot(): SnapshotSource {
-    return {
-      async *chunks() {
-        yield new SnapshotFrameWriter().frame(["tables", 2]);
-      },
-    };
-  }
+/** Returns a machine that writes its snapshot as a later release might do. */
+function newLater(): TestMachine {
+  const snapshot = (): SnapshotSource => ({
+    async *chunks() {
+      yield new SnapshotFrameWriter().frame(["tables", 2]);
+    },
+  });
+  return Object.assign(newDefined(), { snapshot }) as never;
 }
 
 /** Appends an entry to the log of the stopped member 1. */
@@ -66,7 +64,7 @@ describe("the data of a later release", () => {
 
   it("prevents the start with unsupportedFormat: a snapshot of defineMachine", () =>
     withWorld(1, async (world) => {
-      const member = await world.member(1, new Later());
+      const member = await world.member(1, newLater());
       await world.leader([member]);
       await world.value(member.snapshot());
       const machine: TestMachine = newDefined() as never; // It never starts.
